@@ -6,17 +6,27 @@ cd "$(dirname "$0")/../.."
 source tests/common.sh
 
 RUNS=(sqlite redis power-loss sentinel unreplicated cluster slot-moves outages-sqlite outages-redis outages-sentinel
-    outages-cluster poison soak)
+    outages-cluster poison random soak)
 
 # Without the operator, who prunes records, every task is checked against its record.
 tasks=tasks,delays,retries,failures,cancellation,expiry,plain-functions,groups,rates,idempotency-keys
 tasks+=,ordered-groups,on-failure,outbox,workflows
 others=tasks,batches,debounce,unique-keys,checkpoints,schedules,streams,claiming,reliable-lists,operator-actions
+others+=,delays,retries,plain-functions,groups,rates,ordered-groups,on-failure,outbox
 processes=kill,deploy,frozen-worker,kill-producer
 network=network,refusal,latency,torn-reply,producer-network
 
 swarm() { # swarm STORE FEATURES FAULTS [OPTION...]
     "$tool" --store "$1" --features "$2" --faults "$3" "${@:4}"
+}
+
+# Seed 1 mostly waits for its many faults, so it runs beside the others.
+random_plans() {
+    local status=0
+    ("$tool" --seed 1 | sed 's/^/[seed 1] /') &
+    "$tool" --seed 2 --runs 3 || status=$?
+    wait $!
+    return $status
 }
 
 run() {
@@ -43,6 +53,7 @@ run() {
         outages-cluster) swarm cluster $others,workflows failover,read-only-server,slot-move --defaults false ;;
 
         poison) swarm redis ordered-groups,on-failure,outbox poison,clock-back,network ;;
+        random) random_plans ;;
         soak) "$tool" --store sqlite --soak 1 --seconds 25 ;;
         *) fail "unknown run \"$1\": choose from smoke ${RUNS[*]}" ;;
     esac

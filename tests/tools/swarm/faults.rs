@@ -11,7 +11,7 @@ use crate::handlers::{LIST, poison, simple};
 use crate::ledger::{Event, Ledger, SECOND, now};
 use crate::plan::{Durability, Fault, Feature, Kind, WORKERS};
 use crate::run::{Run, eventually};
-use crate::servers::{self, Servers};
+use crate::servers::Servers;
 
 pub(crate) const STEP_BACK: Duration = Duration::from_secs(3600);
 
@@ -123,7 +123,8 @@ impl Run {
             self.await_recovery(&name).await?;
         }
         process.signal("CONT")?;
-        self.ledger.fault(kind, if servers::has_one_lock(self.plan.store) { "" } else { &name }, from);
+        // If the process has held SQLite's write lock, the blocked workers have recorded their own stalls.
+        self.ledger.fault(kind, &name, from);
         Ok(())
     }
 

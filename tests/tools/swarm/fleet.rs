@@ -15,17 +15,17 @@ use crate::run::eventually;
 const SIGABRT: i32 = 6;
 const SIGTERM: i32 = 15;
 
-/// The place of one process. A fault locks the process or the proxy, so that each has one fault at a time.
+/// A worker or the producer, across restarts. A fault locks the process or the proxy, so that each has one fault at a time.
 pub(crate) struct Member {
     /// The names of its processes begin with this name.
     pub(crate) name: String,
     pub(crate) process: Mutex<Process>,
-    /// The way to the store, if that is a single server.
+    /// The proxy in front of the store, if the store is a single server.
     pub(crate) proxy: Option<Mutex<Proxy>>,
 }
 
 impl Member {
-    /// Prepares a place without starting its process. `urls` are those of the store and of the server with messages.
+    /// Creates a member without starting its process. `urls` are those of the store and of the subscribers' Redis server.
     pub(crate) fn new(
         role: &'static str,
         number: usize,

@@ -1,6 +1,6 @@
 //! The tasks and subscribers. Those with a [`Job`] record each attempt in the ledger, and the others their completed items.
 
-use std::fs::File;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub(crate) fn register(app: &mut App, features: &[Feature]) {
             Feature::Batches => app.register::<batched>(),
             Feature::Debounce => app.register::<debounced>(),
             Feature::Checkpoints => app.register::<resumed>(),
-            Feature::Workflows => workflows::register(app).register::<fails_once>(),
+            Feature::Workflows => workflows::register(app).register::<needs_file>(),
             Feature::Schedules => app.register::<tick>().register::<tock>().register::<nightly>(),
             Feature::Streams => app.subscribe::<on_entry>(),
             Feature::Claiming => app.subscribe::<on_claimed_entry>(),
@@ -200,10 +200,10 @@ pub(crate) fn simple_plain(#[state] ledger: &Ledger, key: String, millis: u64) {
     ledger.done(key);
 }
 
-/// Fails permanently unless an earlier execution has left a file in the folder of the run.
+/// Fails permanently until the main process creates a file in the folder of the run.
 #[dtq::task(queue = "other")]
-pub(crate) async fn fails_once(file: String) -> Result<(), TaskError> {
-    if File::create_new(file).is_ok() { Err(TaskError::permanent("fails on purpose")) } else { Ok(()) }
+pub(crate) async fn needs_file(file: String) -> Result<(), TaskError> {
+    if Path::new(&file).exists() { Ok(()) } else { Err(TaskError::permanent("fails on purpose")) }
 }
 
 #[dtq::task(queue = "main", batch(size = 4, wait = "500ms"))]

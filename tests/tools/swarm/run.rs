@@ -28,7 +28,7 @@ pub(crate) struct Run {
     pub(crate) folder: PathBuf,
     pub(crate) client: Client,
     pub(crate) ledger: Ledger,
-    /// The client of the server with messages.
+    /// The client of the subscribers' Redis server.
     pub(crate) messages: redis::Client,
     /// A fault locks the servers, so that they have one at a time.
     pub(crate) servers: Arc<Mutex<Servers>>,
@@ -38,7 +38,7 @@ pub(crate) struct Run {
     pub(crate) database: AppDatabase,
     /// The workflows that may still need a cancellation or a requeue.
     pub(crate) open_workflows: Mutex<Vec<Accepted>>,
-    /// The server with messages, unless it is the store.
+    /// The subscribers' Redis server, unless it is the store.
     _messages_server: Option<RedisServer>,
 }
 
@@ -68,6 +68,10 @@ impl Run {
         let servers = Servers::start(&plan, folder)?;
         servers.watch(folder)?;
         stalls::watch_disk(folder)?;
+        if servers.single().is_some() {
+            // The proxies of all processes run on this runtime.
+            stalls::watch_runtime(folder, "")?;
+        }
         let url = servers.url(plan.durability);
         let client = servers::connect(&plan, &url)?;
         let database = AppDatabase::sqlite_in(folder).await;

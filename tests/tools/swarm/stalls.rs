@@ -9,7 +9,7 @@ use dtq::Client;
 use dtq::types::{Priority, QueueName, TaskId};
 use tokio::time::{sleep, timeout};
 
-use crate::ledger::{Ledger, now};
+use crate::ledger::{Ledger, Micros, now};
 use crate::plan::Kind;
 
 /// A quarter of a short lease.
@@ -25,14 +25,32 @@ pub(crate) fn watch(folder: &Path, reach: &str, mut probe: impl FnMut() + Send +
         loop {
             probe();
             std::thread::sleep(INTERVAL);
-            let to = now();
-            if Duration::from_micros(to - from) > STALL {
-                ledger.fault(Kind::Stall, &ledger.process, from);
-            }
-            from = to;
+            from = record_if_late(&ledger, from);
         }
     };
     std::thread::Builder::new().spawn(repeat).map(drop)
+}
+
+/// Records when the Tokio runtime of this process wakes a task late, which a probe on its own thread does not notice.
+pub(crate) fn watch_runtime(folder: &Path, reach: &str) -> std::io::Result<()> {
+    let ledger = Ledger::open(folder, reach)?;
+    let mut from = now();
+    tokio::spawn(async move {
+        loop {
+            sleep(INTERVAL).await;
+            from = record_if_late(&ledger, from);
+        }
+    });
+    Ok(())
+}
+
+/// Records a stall if the probe that began at `from` took too long. Returns the current time.
+fn record_if_late(ledger: &Ledger, from: Micros) -> Micros {
+    let to = now();
+    if Duration::from_micros(to - from) > STALL {
+        ledger.fault(Kind::Stall, &ledger.process, from);
+    }
+    to
 }
 
 pub(crate) fn watch_disk(folder: &Path) -> std::io::Result<()> {

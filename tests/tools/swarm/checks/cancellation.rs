@@ -6,9 +6,10 @@ use dtq::types::Status;
 use super::evidence::{Attempt, Evidence};
 use crate::ledger::Event;
 
-/// Returns the number of cancellations that were sent. `outcomes.rs` checks those that came too late.
+/// Returns the number of verified replies. `outcomes.rs` checks the cancellations that came too late.
 pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
-    for entry in evidence.entries.iter().filter(|_| !evidence.plan.may_roll_back()) {
+    let mut verified = 0;
+    for entry in &evidence.entries {
         let Event::Cancelled(id) = &entry.event else { continue };
         let Some(task) = evidence.accepted.iter().find(|task| task.id == *id) else { continue };
         let status = evidence.status(id);
@@ -17,8 +18,9 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
         let is_late = |attempt: &&Attempt| attempt.began > entry.at && evidence.is_undisturbed(attempt, attempt.began);
         let late = evidence.attempts_of(task).into_iter().find(is_late);
         ensure!(late.is_none(), "{id} ran after it was cancelled: {late:?}");
+        verified += 1;
     }
-    Ok(evidence.events().filter(|event| matches!(event, Event::Cancelling(_))).count())
+    Ok(verified)
 }
 
 #[cfg(test)]

@@ -27,8 +27,8 @@ pub(super) struct Evidence {
     /// The attempts for each key, in the order in which the store delivered them.
     pub(super) attempts: BTreeMap<String, Vec<Attempt>>,
     pub(super) windows: Vec<Window>,
-    /// The tasks with an attempt that succeeded.
-    completed: HashSet<TaskId>,
+    /// The tasks whose records pruning can delete: an attempt has succeeded, and they have no idempotency key.
+    prunable: HashSet<TaskId>,
 }
 
 /// The final state of the store. A failover or a power failure undoes whole transitions with their events, so this state
@@ -112,8 +112,11 @@ impl Evidence {
             attempts.sort_by_key(|attempt| (if plan.may_roll_back() { 0 } else { attempt.number }, attempt.began));
         }
         let succeeded = attempts.values().flatten().filter(|attempt| attempt.ended(End::Succeeded));
-        let completed = succeeded.map(|attempt| attempt.task.clone()).collect();
-        Self { plan, entries, store, accepted, attempts, windows, completed }
+        let mut prunable: HashSet<_> = succeeded.map(|attempt| attempt.task.clone()).collect();
+        for task in accepted.iter().filter(|task| matches!(task.promise, Promise::Task(design) if design.is_keyed)) {
+            prunable.remove(&task.id);
+        }
+        Self { plan, entries, store, accepted, attempts, windows, prunable }
     }
 
     pub(super) fn events(&self) -> impl Iterator<Item = &Event> {
@@ -166,7 +169,7 @@ impl Evidence {
 
     /// Returns the status of a task, or `None` if the store has lost it.
     pub(super) fn status(&self, id: &TaskId) -> Option<Status> {
-        let pruned = (self.may_be_pruned() && self.completed.contains(id)).then_some(Status::Succeeded);
+        let pruned = (self.may_be_pruned() && self.prunable.contains(id)).then_some(Status::Succeeded);
         self.record(id).map(|record| record.status).or(pruned)
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use anyhow::ensure;
+use dtq::types::TaskId;
 
 use super::evidence::Evidence;
 use crate::ledger::{Accepted, Promise};
@@ -26,8 +27,13 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
     for (key, attempts) in &evidence.attempts {
         let (item, step) = key.split_once('/').unzip();
         ensure!(items.contains(item.unwrap_or(key)), "{key} ran, and was never accepted");
-        let only = first_ids.get(key).copied().or(step.map(|_| &attempts[0].task)).filter(|_| is_strict);
-        ensure!(only.is_none_or(|id| attempts.iter().all(|attempt| attempt.task == *id)), "{key} created two tasks");
+        let is_only_task = |id: &TaskId| attempts.iter().all(|attempt| attempt.task == *id);
+        if is_strict && let Some(id) = first_ids.get(key) {
+            ensure!(is_only_task(id), "the idempotency key {key} created two tasks");
+        }
+        if is_strict && step.is_some() {
+            ensure!(is_only_task(&attempts[0].task), "the step {key} has two tasks");
+        }
     }
     Ok(repeated)
 }

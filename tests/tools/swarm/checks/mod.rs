@@ -30,44 +30,54 @@ use std::path::Path;
 use anyhow::{Context, bail, ensure};
 
 use crate::plan::Feature::{self, *};
-use crate::plan::Kind;
+use crate::plan::{Kind, Plan};
 use crate::run::{Run, eventually};
 use evidence::Evidence;
 pub(crate) use recovery::every_worker_runs_new_work;
 
 type Check = fn(&Evidence) -> anyhow::Result<usize>;
 
-/// The name of each check, and the features with which it must examine something.
-const CHECKS: [(&str, Check, &[Feature]); 14] = [
+/// The file name of each check, and the features with which it must examine something.
+const CHECKS: [(&str, Check, &[Feature]); 16] = [
     ("outcomes", outcomes::check, &[Tasks, Delays, Retries, Failures, Expiry, PlainFunctions]),
     ("repeats", repeats::check, &[Retries]),
     ("ends", ends::check, &[Tasks]),
     ("keys", keys::check, &[IdempotencyKeys]),
-    ("cancellations", cancellation::check, &[Cancellation]),
-    ("dead letters", dead_letters::check, &[]),
+    ("cancellation", cancellation::check, &[Cancellation]),
+    ("dead_letters", dead_letters::check, &[]),
     ("concurrency", concurrency::check, &[Groups]),
+    ("round_robin", round_robin::check, &[Groups]),
+    ("rates", rates::check, &[Rates]),
     ("order", order::check, &[OrderedGroups]),
     ("on_failure", on_failure::check, &[OnFailure, OrderedGroups]),
     ("secrets", secrets::check, &[OnFailure, OrderedGroups]),
     ("outbox", outbox::check, &[Outbox]),
     ("workflows", workflows::check, &[Workflows]),
-    ("reliable lists", reliable_lists::check, &[ReliableLists]),
-    ("features and faults", coverage::check, &[]),
+    ("reliable_lists", reliable_lists::check, &[]),
+    ("coverage", coverage::check, &[]),
 ];
 
-/// The checks of claims. They do not apply if the store can lose the declared limits, or if its clock steps back.
-const CLAIM_CHECKS: [(&str, Check, &[Feature]); 2] =
-    [("round-robin", round_robin::check, &[Groups]), ("rates", rates::check, &[Rates])];
+/// Returns the checks whose promises do not hold under the faults of a plan.
+fn skipped(plan: &Plan) -> &'static [&'static str] {
+    if plan.may_roll_back() {
+        // The store can lose cancellations and the declared limits.
+        &["cancellation", "round_robin", "rates"]
+    } else if plan.injects(Kind::ClockBack) {
+        &["round_robin", "rates"]
+    } else {
+        &[]
+    }
+}
 
 /// Runs all checks, and prints what they have examined. Returns the number of items.
 pub(crate) async fn all(run: &Run) -> anyhow::Result<usize> {
     recovery::await_all(run).await?;
     let evidence = eventually(async || Evidence::collect(run).await).await?;
     let plan = &run.plan;
-    let checks_claims = !plan.may_roll_back() && !plan.injects(Kind::ClockBack);
+    let skipped = skipped(plan);
 
     let mut examined = Vec::new();
-    for (name, check, features) in CHECKS.iter().chain(CLAIM_CHECKS.iter().filter(|_| checks_claims)) {
+    for (name, check, features) in CHECKS.iter().filter(|(name, ..)| !skipped.contains(name)) {
         let count = check(&evidence).context(*name)?;
         ensure!(count > 0 || !features.iter().any(|feature| plan.has(*feature)), "{name}: nothing was examined");
         examined.extend((count > 0).then(|| format!("{name} {count}")));
@@ -76,6 +86,9 @@ pub(crate) async fn all(run: &Run) -> anyhow::Result<usize> {
 
     if plan.soak.is_none() {
         println!("  examined: {}", examined.join(", "));
+        if !skipped.is_empty() {
+            println!("  skipped: {}", skipped.join(", "));
+        }
         println!("  causes of repeats: {:?}", repeats::causes(&evidence)?);
     }
     if plan.may_lose_accepted() {

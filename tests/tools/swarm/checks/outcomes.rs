@@ -19,31 +19,33 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
 }
 
 fn check_task(evidence: &Evidence, task: &Accepted, design: Design) -> anyhow::Result<()> {
-    let attempts = evidence.attempts_of(task);
+    let (id, attempts) = (&task.id, evidence.attempts_of(task));
     let ended = |end| attempts.iter().filter(move |attempt| attempt.ended(end));
-    ensure!(attempts.iter().all(|attempt| attempt.number <= design.max_attempts), "it had too many attempts");
-    match evidence.status(&task.id) {
-        None => ensure!(evidence.may_be_lost(task), "the store has lost it"),
-        Some(Status::Cancelled) => ensure!(evidence.was_cancelled(&task.id), "nobody cancelled it"),
-        Some(Status::Expired) => {
-            ensure!(design.feature == Feature::Expiry, "it has no time to live");
-            let has_run = ended(End::Succeeded).any(|attempt| evidence.is_undisturbed(attempt, Micros::MAX));
-            ensure!(!has_run, "it expired after it had run");
+    ensure!(attempts.iter().all(|attempt| attempt.number <= design.max_attempts), "task {id} had too many attempts");
+    match evidence.status(id) {
+        None => ensure!(evidence.may_be_lost(task), "the store has lost task {id}"),
+        Some(Status::Cancelled) => {
+            ensure!(evidence.was_cancelled(id), "task {id} is cancelled without a call to `cancel`")
         }
-        Some(status) if status != design.end() => bail!("it is {status} instead of {}", design.end()),
+        Some(Status::Expired) => {
+            ensure!(design.feature == Feature::Expiry, "task {id} expired, but has no time to live");
+            let has_run = ended(End::Succeeded).any(|attempt| evidence.is_undisturbed(attempt, Micros::MAX));
+            ensure!(!has_run, "task {id} expired after it had run");
+        }
+        Some(status) if status != design.end() => bail!("task {id} is {status} instead of {}", design.end()),
         Some(Status::Succeeded) => {
-            if let Some(record) = evidence.record(&task.id) {
-                let token = evidence.result::<String>(&task.id);
+            if let Some(record) = evidence.record(id) {
+                let token = evidence.result::<String>(id);
                 let mut recorded = ended(End::Succeeded).filter(|attempt| attempt.number == record.attempt);
                 ensure!(
                     recorded.any(|attempt| Some(&attempt.token) == token.as_ref()),
-                    "no attempt returned its result"
+                    "no attempt returned the result of task {id}"
                 );
             }
         }
         Some(_) => {
             let is_explained = design.behavior != Behavior::Rejected || ended(End::Rejected).next().is_some();
-            ensure!(is_explained, "it failed permanently without having run");
+            ensure!(is_explained, "task {id} failed permanently without having run");
         }
     }
     Ok(())
@@ -77,8 +79,8 @@ mod tests {
     #[test]
     fn a_task_needs_a_final_record_and_the_attempt_of_its_result() {
         completed().succeeded(1, "worker#10").passes(check);
-        completed().fails(check, "the store has lost it");
-        accepted().stored(1, Status::Queued).fails(check, "it is queued");
+        completed().fails(check, "the store has lost task");
+        accepted().stored(1, Status::Queued).fails(check, "is queued");
         accepted().attempt("a", 1, 1, 10, End::Dropped).succeeded(1, "worker#10").fails(check, "no attempt returned");
         completed().succeeded(1, "worker#20").fails(check, "no attempt returned");
         completed()
@@ -91,7 +93,7 @@ mod tests {
     #[test]
     fn any_other_end_needs_a_reason() {
         completed().stored(1, Status::DeadLettered).fails(check, "instead of succeeded");
-        accepted().stored(1, Status::Cancelled).fails(check, "nobody cancelled it");
+        accepted().stored(1, Status::Cancelled).fails(check, "without a call");
         accepted().stored(1, Status::Expired).fails(check, "no time to live");
         let expired = Story::new().accepted("a", 1, design(Feature::Expiry)).stored(1, Status::Expired);
         expired.passes(check);
@@ -108,16 +110,19 @@ mod tests {
             story
         };
         story(Durability::Relaxed, 0).passes(check);
-        story(Durability::Relaxed, 2).fails(check, "the store has lost it");
-        story(Durability::Full, 0).fails(check, "the store has lost it");
+        story(Durability::Relaxed, 2).fails(check, "the store has lost task");
+        story(Durability::Full, 0).fails(check, "the store has lost task");
     }
 
     #[test]
-    fn only_a_completed_task_can_be_pruned() {
+    fn only_a_completed_task_without_a_key_can_be_pruned() {
         let [mut completed, mut accepted] = [completed(), accepted()];
         completed.plan.features.push(Feature::OperatorActions);
         completed.passes(check);
+        let keyed = Story::new().accepted("a", 1, Design { is_keyed: true, ..design(Feature::Tasks) });
+        let keyed = Story { plan: completed.plan.clone(), ..keyed.attempt("a", 1, 1, 10, End::Succeeded) };
+        keyed.fails(check, "the store has lost task");
         accepted.plan = completed.plan;
-        accepted.fails(check, "the store has lost it");
+        accepted.fails(check, "the store has lost task");
     }
 }

@@ -8,10 +8,10 @@ use anyhow::ensure;
 use super::evidence::Evidence;
 use crate::ledger::{Entry, Event};
 
+/// Returns the number of recovered deliveries. It depends on the timing, so no run requires any.
 pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
     let mut held = HashSet::new();
     let mut recovered = HashSet::new();
-    let mut settled = 0;
     for Entry { process, event, .. } in &evidence.entries {
         match event {
             Event::Received(delivery) => drop(held.insert((process, delivery))),
@@ -19,12 +19,11 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
             Event::Recovered => recovered.extend(held.iter().copied().filter(|(owner, _)| *owner == process)),
             Event::Settled(delivery) => {
                 ensure!(!recovered.contains(&(process, delivery)), "{process} settled {delivery} after its recovery");
-                settled += 1;
             }
             _ => {}
         }
     }
-    Ok(settled)
+    Ok(recovered.len())
 }
 
 #[cfg(test)]

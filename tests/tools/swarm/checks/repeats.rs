@@ -34,7 +34,8 @@ pub(super) fn causes(evidence: &Evidence) -> anyhow::Result<BTreeMap<String, usi
 fn cause(evidence: &Evidence, earlier: &Attempt, next: &Attempt, is_step: bool) -> anyhow::Result<String> {
     match earlier.end.filter(|(at, _)| *at <= next.began) {
         Some((_, End::Failed)) if next.number > earlier.number => return Ok("Retry".into()),
-        Some((_, End::Snoozed)) if next.number == earlier.number => return Ok("Snooze".into()),
+        // A worker may be killed after its claim and before the handler begins, so the ledger can skip a number.
+        Some((_, End::Snoozed)) if next.number >= earlier.number => return Ok("Snooze".into()),
         _ => {}
     }
     let mut faults: Vec<_> = evidence.faults_during(earlier, next.began).collect();
@@ -44,8 +45,9 @@ fn cause(evidence: &Evidence, earlier: &Attempt, next: &Attempt, is_step: bool) 
     let rollbacks = evidence.windows.iter().filter(|window| window.kind.rolls_back() && window.from <= earlier.began);
     faults.extend(rollbacks.filter(|_| is_step).map(|window| window.kind));
 
-    let fault =
-        faults.iter().min_by_key(|kind| **kind as u8).with_context(|| format!("nothing explains {}", next.token))?;
+    // A stall is often the effect of an injected fault, which is the better explanation.
+    let fault = faults.iter().find(|kind| **kind != Kind::Stall).or(faults.first());
+    let fault = fault.with_context(|| format!("nothing explains {}", next.token))?;
     // A shutdown returns a task without using an attempt.
     let may_repeat_number = faults.contains(&Kind::Deploy) || evidence.plan.may_roll_back();
     ensure!(earlier.number != next.number || may_repeat_number, "attempt {} ran twice", next.number);
@@ -66,6 +68,7 @@ mod tests {
     fn a_designed_failure_explains_only_the_next_attempt() {
         repeated(End::Failed, 2).passes(check);
         repeated(End::Snoozed, 1).passes(check);
+        repeated(End::Snoozed, 2).passes(check);
         repeated(End::Failed, 1).fails(check, "nothing explains");
         repeated(End::Succeeded, 2).fails(check, "nothing explains");
         repeated(End::Dropped, 2).fails(check, "nothing explains");

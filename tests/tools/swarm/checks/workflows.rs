@@ -9,7 +9,7 @@ use dtq::types::event::EventKind;
 use dtq::types::{Record, Status, TaskId, Timestamp};
 use serde::de::DeserializeOwned;
 
-use super::evidence::{Attempt, Evidence, Step};
+use super::evidence::{Attempt, Change, Evidence, Step};
 use crate::ledger::{Accepted, End, Event, Micros, Promise};
 use crate::plan::Kind;
 use crate::workload::Scenario;
@@ -48,13 +48,13 @@ impl Workflow<'_> {
     fn check(&self, scenario: Scenario) -> anyhow::Result<()> {
         let status = self.record.status;
         let is_cancelled = status == Status::Cancelled && self.evidence.was_cancelled(&self.record.id);
-        ensure!(status == Status::Succeeded || is_cancelled, "it is {status}");
+        ensure!(status == Status::Succeeded || is_cancelled, "the workflow is {status}");
         ensure!(self.attempts("reminder").is_empty(), "a step ran before it was due");
         match scenario {
             Scenario::FanOut(_) if is_cancelled => Ok(()),
             Scenario::FanOut(count) => {
                 let tokens: Vec<String> = self.result()?;
-                ensure!(tokens.len() == count as usize, "it has {} results", tokens.len());
+                ensure!(tokens.len() == count as usize, "the workflow has {} results", tokens.len());
                 tokens.iter().enumerate().try_for_each(|(n, token)| self.ensure_returned(&n.to_string(), token))
             }
             Scenario::Race => {
@@ -66,7 +66,7 @@ impl Workflow<'_> {
             Scenario::Tally(count) => self.tally(count),
             Scenario::Booking | Scenario::Compensation => self.booking(scenario),
             Scenario::Repair => self.ensure_completed(&["charge", "repaired", "ship"]),
-            Scenario::Requeue => self.ensure_completed(&["ship"]),
+            Scenario::Requeue => self.ensure_requeued().and_then(|()| self.ensure_completed(&["ship"])),
             Scenario::SharedStep => {
                 let token: String = self.result()?;
                 let first = self.evidence.accepted.iter().find(|other| other.key == self.key);
@@ -97,7 +97,10 @@ impl Workflow<'_> {
         } else {
             received == sent
         };
-        ensure!(is_complete || self.evidence.plan.may_lose_accepted(), "of {count} signals it received {received:?}");
+        ensure!(
+            is_complete || self.evidence.plan.may_lose_accepted(),
+            "of {count} signals the workflow received {received:?}"
+        );
         Ok(())
     }
 
@@ -118,12 +121,12 @@ impl Workflow<'_> {
             (Status::Succeeded, ["charge", "ship"], Scenario::Booking) | (Status::Cancelled, [], Scenario::Booking) => {
                 Ok(())
             }
-            (status, ..) => bail!("it is {status} after the steps {done:?}"),
+            (status, ..) => bail!("the workflow is {status} after the steps {done:?}"),
         }
     }
 
     fn result<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
-        self.evidence.result(&self.record.id).context("it has no result")
+        self.evidence.result(&self.record.id).context("the workflow has no result")
     }
 
     fn attempts(&self, step: &str) -> &[Attempt] {
@@ -136,6 +139,15 @@ impl Workflow<'_> {
                 self.attempts(step).iter().any(|attempt| attempt.ended(End::Succeeded)),
                 "`{step}` has not completed"
             );
+        }
+        Ok(())
+    }
+
+    /// The event logs of a soak test may have dropped the event.
+    fn ensure_requeued(&self) -> anyhow::Result<()> {
+        if self.is_strict && self.evidence.plan.soak.is_none() {
+            let is_requeue = |change: &Change| change.task == self.record.id && change.kind == EventKind::Requeued;
+            ensure!(self.evidence.store.changes.iter().any(is_requeue), "the workflow succeeded without a requeue");
         }
         Ok(())
     }
@@ -168,10 +180,17 @@ mod tests {
         let fan_out = || story(Scenario::FanOut(1), &["0"]);
         fan_out().succeeded(1, ["worker#10"]).passes(check);
         fan_out().fails(check, "the store has lost");
-        fan_out().stored(1, Status::Cancelled).fails(check, "it is cancelled");
+        fan_out().stored(1, Status::Cancelled).fails(check, "the workflow is cancelled");
         fan_out().succeeded(1, ["worker#20"]).fails(check, "no attempt of `0`");
         fan_out().succeeded(1, ["worker#10"]).changed(&[(2, EventKind::Started, 1)]).fails(check, "started after");
         story(Scenario::Repair, &["charge", "ship"]).succeeded(1, ()).fails(check, "`repaired` has not completed");
+    }
+
+    #[test]
+    fn a_failed_workflow_needs_a_requeue() {
+        let story = story(Scenario::Requeue, &["ship"]).succeeded(1, ());
+        story.fails(check, "without a requeue");
+        story.changed(&[(1, EventKind::Requeued, 0)]).passes(check);
     }
 
     #[test]
@@ -185,7 +204,7 @@ mod tests {
     fn signals_arrive_once_and_in_order() {
         story(Scenario::Tally(2), &[]).succeeded(1, [1, 2]).passes(check);
         for received in [&[1][..], &[2, 1], &[1, 1, 2]] {
-            story(Scenario::Tally(2), &[]).succeeded(1, received).fails(check, "it received");
+            story(Scenario::Tally(2), &[]).succeeded(1, received).fails(check, "the workflow received");
         }
     }
 

@@ -102,7 +102,13 @@ pub(crate) enum Feature {
 impl Feature {
     /// Returns true if the producer process makes the calls of this feature. The main process makes the others.
     pub(crate) fn is_produced(self) -> bool {
-        self as u8 <= Self::OnFailure as u8
+        use Feature::*;
+        match self {
+            Tasks | Delays | Retries | Failures | Cancellation | Expiry | PlainFunctions | Groups | Rates
+            | IdempotencyKeys | OrderedGroups | OnFailure => true,
+            Batches | Debounce | UniqueKeys | Checkpoints | Outbox | Workflows | Schedules | Streams | Claiming
+            | ReliableLists | OperatorActions => false,
+        }
     }
 }
 
@@ -206,11 +212,15 @@ impl Plan {
         if self.soak.is_some() { soak::RETENTION } else { Duration::from_secs(86_400) }
     }
 
-    /// Returns the attempts of a task that must succeed. A poison task can take two from its neighbours, and each other
-    /// fault one. The rest is a margin for a busy machine. The poison task has as many, so that neighbours which stay with
-    /// it become dead letters, too. It needs seconds for each attempt, so the margin is smaller then.
+    /// Returns the attempts of a task that must succeed. The budget is tight, so that a run fails if an outage uses up
+    /// attempts: a poison task can take two from its neighbours, each other fault one, and the rest is a margin for a busy
+    /// machine. The poison task has as many, so that neighbours which stay with it become dead letters, too.
+    ///
+    /// Constant faults overlap and can take any number of attempts, so their budget is generous. A poison task would need
+    /// minutes to use that up.
     pub(crate) fn max_attempts(&self) -> u32 {
-        if self.injects(Kind::Poison) { self.faults.len() as u32 + 5 } else { 100 }
+        let has_constant_faults = !self.span.is_zero() && self.soak.is_none();
+        if has_constant_faults && !self.injects(Kind::Poison) { 100 } else { self.faults.len() as u32 + 5 }
     }
 
     /// Returns the queues that each worker reads.

@@ -1,4 +1,4 @@
-//! The calls of each feature. A call is repeated until the store accepts it, and the ledger gets what must follow from it.
+//! The calls of each feature. A call is repeated until the store accepts it, and the ledger records its expected outcome.
 //!
 //! The producer process enqueues the tasks in `producer.rs`. The main process makes all other calls.
 
@@ -8,9 +8,9 @@ pub(crate) mod workflows;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dtq::types::TaskId;
 use dtq::types::limits::LimitChanges;
-use dtq::{Call, Client, EnqueueError, Idempotency, Task};
+use dtq::types::{Status, TaskId};
+use dtq::{Call, CancelOutcome, Client, EnqueueError, Idempotency, Task};
 use fastrand::Rng;
 use futures_util::future::try_join_all;
 use redis::FromRedisValue;
@@ -28,6 +28,9 @@ pub(crate) const ROUND: &str = "round";
 
 /// The items of a feature cycle through this many variants. A run has each of them, however slow the machine is.
 const VARIANTS: u32 = 6;
+
+/// The delay of a task that must be cancelled, or else its queue never drains.
+const NEVER: Duration = Duration::from_secs(7 * 86_400);
 
 /// Streams are trimmed to this length, which is far more than a subscriber can fall behind.
 const STREAM_LENGTH: &str = "5000";
@@ -125,10 +128,16 @@ impl Caller<'_> {
         Ok(accepted)
     }
 
-    async fn cancel(&self, id: &TaskId, after: Duration) -> anyhow::Result<()> {
+    async fn cancel(&self, Accepted { id, promise, .. }: &Accepted, after: Duration) -> anyhow::Result<()> {
         sleep(after).await;
         self.ledger.write(Event::Cancelling(id.clone()));
-        if eventually(async || self.client.cancel(id, "swarm").await).await? == dtq::CancelOutcome::Cancelled {
+        let is_cancelled = match eventually(async || self.client.cancel(id, "swarm").await).await? {
+            CancelOutcome::Cancelled => true,
+            // The reply to an earlier call was lost. A workflow may have started by then, and its steps can outlast it.
+            CancelOutcome::AlreadyFinished(Status::Cancelled) => matches!(promise, Promise::Task(_)),
+            _ => false,
+        };
+        if is_cancelled {
             self.ledger.write(Event::Cancelled(id.clone()));
         }
         Ok(())
@@ -229,7 +238,7 @@ impl Run {
         self.ask_messages(redis::Cmd::new().arg(words)).await
     }
 
-    /// Runs a command on the server with messages.
+    /// Runs a command on the subscribers' Redis server.
     pub(crate) async fn ask_messages<T: FromRedisValue>(&self, command: &redis::Cmd) -> anyhow::Result<T> {
         Ok(command.query_async(&mut self.messages.get_multiplexed_async_connection().await?).await?)
     }

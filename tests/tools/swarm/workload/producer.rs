@@ -9,16 +9,57 @@ use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::{Caller, Item};
+use super::{Caller, Item, NEVER, VARIANTS};
 use crate::handlers::{Behavior, Job, grouped, guarded, in_order, plain, rated, work};
 use crate::ledger::Promise;
-use crate::plan::Feature;
+use crate::plan::{Feature, Plan};
 use crate::worker::Arguments;
+
+/// What a task is designed to exercise.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Variant {
+    Ordinary,
+    /// Half of these tasks run for longer than a short lease.
+    LongRunning,
+    /// Runs long enough to overlap with other tasks of its group.
+    Overlapping,
+    Panics,
+    /// Fails in at most this many attempts, and then succeeds.
+    FailsUpTo(u32),
+    Snoozes,
+    Rejected,
+    Exhausted,
+    /// Fails in its only attempt, which is so slow that a fault is likely to end it.
+    OneSlowAttempt,
+    /// Is never due, so its cancellation cannot come too late.
+    NeverDue,
+}
+
+impl Variant {
+    /// Returns the variants through which the items of a feature cycle.
+    fn cycle(feature: Feature, plan: &Plan) -> [Self; VARIANTS as usize] {
+        use Variant::*;
+        match feature {
+            Feature::Tasks => [LongRunning, Ordinary, Ordinary, Ordinary, Ordinary, Ordinary],
+            Feature::Groups => [Overlapping; VARIANTS as usize],
+            Feature::Retries => [Panics, Panics, FailsUpTo(3), FailsUpTo(3), FailsUpTo(3), FailsUpTo(3)],
+            Feature::Failures => [Rejected, Rejected, Rejected, Exhausted, Exhausted, Exhausted],
+            Feature::OrderedGroups => [FailsUpTo(2), Snoozes, Rejected, Exhausted, OneSlowAttempt, Ordinary],
+            Feature::OnFailure => [OneSlowAttempt, Snoozes, Rejected, Exhausted, OneSlowAttempt, Ordinary],
+            // A rollback could undo the cancellation, and the task would stay in its queue.
+            Feature::Cancellation if !plan.may_roll_back() => {
+                [NeverDue, Ordinary, Ordinary, Ordinary, Ordinary, Ordinary]
+            }
+            _ => [Ordinary; VARIANTS as usize],
+        }
+    }
+}
 
 /// The behavior and the options of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Design {
     pub(crate) feature: Feature,
+    pub(crate) variant: Variant,
     pub(crate) behavior: Behavior,
     pub(crate) max_attempts: u32,
     pub(crate) dead_letter: bool,
@@ -32,8 +73,17 @@ pub(crate) struct Design {
 impl Design {
     /// Returns the design of a task that succeeds.
     pub(crate) fn new(feature: Feature, max_attempts: u32) -> Self {
-        let behavior = Behavior::Succeeds;
-        Self { feature, behavior, max_attempts, dead_letter: true, customer: 0, is_keyed: false, is_delayed: false }
+        let (variant, behavior) = (Variant::Ordinary, Behavior::Succeeds);
+        Self {
+            feature,
+            variant,
+            behavior,
+            max_attempts,
+            dead_letter: true,
+            customer: 0,
+            is_keyed: false,
+            is_delayed: false,
+        }
     }
 
     /// Returns the final status, unless the task is cancelled or expires.
@@ -103,25 +153,17 @@ impl Caller<'_> {
         let mut design = Design::new(feature, self.plan.max_attempts());
         let mut millis = if rng.u8(..4) == 0 { rng.u64(..800) } else { rng.u64(..60) };
         design.customer = rng.u32(..5);
-        match (feature, item.variant) {
-            // Longer than a short lease.
-            (Feature::Tasks, 0) if rng.bool() => millis = rng.u64(2_500..3_500),
-            (Feature::Groups, _) => millis = rng.u64(50..250),
-            (Feature::Retries, 0 | 1) => design.behavior = Behavior::Panics(rng.u32(1..=2)),
-            (Feature::Retries, _) => design.behavior = Behavior::Fails(rng.u32(1..=3)),
-            (Feature::OrderedGroups, 0) => design.behavior = Behavior::Fails(rng.u32(1..=2)),
-            (Feature::OrderedGroups | Feature::OnFailure, 1) => design.behavior = Behavior::Snoozes,
-            (Feature::Failures, 0..3) | (Feature::OrderedGroups | Feature::OnFailure, 2) => {
-                design.behavior = Behavior::Rejected;
-            }
-            (Feature::Failures, _) | (Feature::OrderedGroups | Feature::OnFailure, 3) => {
-                (design.behavior, design.max_attempts) = (Behavior::Exhausted, rng.u32(2..=3));
-            }
-            // One slow attempt, which a fault is likely to end.
-            (Feature::OrderedGroups, 4) | (Feature::OnFailure, 0 | 4) => {
-                (design.behavior, design.max_attempts, millis) = (Behavior::Exhausted, 1, 800);
-            }
-            _ => {}
+        design.variant = Variant::cycle(feature, self.plan)[item.variant as usize];
+        match design.variant {
+            Variant::LongRunning if rng.bool() => millis = rng.u64(2_500..3_500),
+            Variant::Overlapping => millis = rng.u64(50..250),
+            Variant::Panics => design.behavior = Behavior::Panics(rng.u32(1..=2)),
+            Variant::FailsUpTo(times) => design.behavior = Behavior::Fails(rng.u32(1..=times)),
+            Variant::Snoozes => design.behavior = Behavior::Snoozes,
+            Variant::Rejected => design.behavior = Behavior::Rejected,
+            Variant::Exhausted => (design.behavior, design.max_attempts) = (Behavior::Exhausted, rng.u32(2..=3)),
+            Variant::OneSlowAttempt => (design.behavior, design.max_attempts, millis) = (Behavior::Exhausted, 1, 800),
+            Variant::Ordinary | Variant::LongRunning | Variant::NeverDue => {}
         }
         if let Behavior::Fails(times) | Behavior::Panics(times) = design.behavior {
             design.max_attempts += times;
@@ -132,9 +174,10 @@ impl Caller<'_> {
         }
         design.dead_letter = design.end() == Status::Succeeded || rng.bool();
         design.is_delayed = self.mixes_in(Feature::Delays, feature, 8, rng);
-        // Without a key, a repeated call can create a task that the checks of these tasks would not know.
-        let needs_key =
-            matches!(feature, Feature::Groups | Feature::Rates | Feature::Failures) || design.has_on_failure();
+        // Without a key, a repeated call can create a task that the checks would not know, or that is never cancelled.
+        let needs_key = matches!(feature, Feature::Groups | Feature::Rates | Feature::Failures)
+            || design.has_on_failure()
+            || design.variant == Variant::NeverDue;
         design.is_keyed = needs_key || self.mixes_in(Feature::IdempotencyKeys, feature, 2, rng);
         (design, millis)
     }
@@ -165,14 +208,16 @@ impl Caller<'_> {
             if feature == Feature::Expiry {
                 call = call.ttl(ttl);
             }
-            if design.is_delayed {
+            if design.variant == Variant::NeverDue {
+                call = call.delay(NEVER);
+            } else if design.is_delayed {
                 call = call.delay(delay);
             }
             if design.is_keyed { call.idempotency_key(self.idempotency(&job.key)) } else { call }
         };
         let accepted = self.promise(&job.key, Promise::Task(design), &call).await?;
         if self.mixes_in(Feature::Cancellation, feature, 20, rng) {
-            self.cancel(&accepted.id, cancel_after).await?;
+            self.cancel(&accepted, cancel_after).await?;
         }
         if design.is_keyed && self.mixes_in(Feature::IdempotencyKeys, feature, 20, rng) {
             sleep(again_after).await;

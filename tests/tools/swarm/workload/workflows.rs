@@ -1,5 +1,6 @@
 //! The workflows, and the calls that signal, cancel and requeue them. `checks/workflows.rs` has their expected outcomes.
 
+use std::fs::File;
 use std::time::Duration;
 
 use dtq::prelude::*;
@@ -9,17 +10,14 @@ use futures_util::future::{join, try_join, try_join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::Item;
-use crate::handlers::{Behavior, Job, fails_once, simple, work};
+use super::{Item, NEVER};
+use crate::handlers::{Behavior, Job, needs_file, simple, work};
 use crate::ledger::{Accepted, Event, Promise};
 use crate::run::{Run, eventually};
 
 const APPROVED: Signal<()> = Signal::new("approved");
 /// A number to count, or `None` after the last one.
 const NUMBER: Signal<Option<u32>> = Signal::new("number");
-
-/// The delay of a step that must be cancelled, or else its queue never drains.
-const NEVER: Duration = Duration::from_secs(7 * 86_400);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Scenario {
@@ -145,11 +143,12 @@ async fn repair(flow: &Flow, steps: Steps, is_broken: bool) -> Result<(), TaskEr
     Ok(())
 }
 
-/// Fails once, which cancels the parallel step. The requeue may repeat that step, so its attempts are not recorded.
+/// Fails until its file exists, which cancels the parallel step. The requeue may repeat that step, so its attempts are
+/// not recorded.
 #[dtq::task]
 async fn requeued(flow: &Flow, steps: Steps) -> Result<(), TaskError> {
     let parallel = flow.run(steps.options(simple::enqueue(steps.key_of("parallel"), 50)));
-    try_join(flow.run(steps.options(fails_once::enqueue(steps.key.clone()))), parallel).await?;
+    try_join(flow.run(steps.options(needs_file::enqueue(steps.key.clone()))), parallel).await?;
     flow.run(steps.call("ship")).await?;
     Ok(())
 }
@@ -198,8 +197,8 @@ impl Run {
         };
         let id = &accepted.id;
         match scenario {
-            Scenario::FanOut(_) if rng.u8(..4) == 0 => self.caller().cancel(id, soon / 8).await?,
-            Scenario::Booking => self.caller().cancel(id, soon).await?,
+            Scenario::FanOut(_) if rng.u8(..4) == 0 => self.caller().cancel(&accepted, soon / 8).await?,
+            Scenario::Booking => self.caller().cancel(&accepted, soon).await?,
             Scenario::Race => {
                 sleep(soon).await;
                 self.signal(id, APPROVED, ()).await?;
@@ -258,8 +257,9 @@ impl Run {
     }
 
     /// Returns false if the workflow needs nothing more.
-    async fn attend_to(&self, Accepted { key, id, promise, .. }: &Accepted) -> anyhow::Result<bool> {
+    async fn attend_to(&self, accepted: &Accepted) -> anyhow::Result<bool> {
         use Scenario::*;
+        let Accepted { key, id, promise, .. } = accepted;
         let Promise::Workflow(scenario @ (Compensation | Repair | Requeue | Tally(_))) = promise else {
             return Ok(false);
         };
@@ -268,13 +268,16 @@ impl Run {
             (Compensation, Status::Waiting)
                 if self.client.history(id).await?.steps().any(|step| step.name == "ship") =>
             {
-                self.caller().cancel(id, Duration::ZERO).await?;
+                self.caller().cancel(accepted, Duration::ZERO).await?;
             }
             (Repair, Status::DeadLettered) => {
                 let arguments = serde_json::json!({ "steps": self.steps(key), "is_broken": false });
                 self.client.requeue([id.clone()]).arguments(arguments.to_string()).send("swarm").await?;
             }
-            (Requeue, Status::DeadLettered) => drop(self.client.requeue([id.clone()]).send("swarm").await?),
+            (Requeue, Status::DeadLettered) => {
+                File::create(self.folder.join(key))?;
+                self.client.requeue([id.clone()]).send("swarm").await?;
+            }
             (Tally(_), Status::Waiting) if self.plan.may_lose_accepted() => self.signal(id, NUMBER, None).await?,
             (_, status) => return Ok(!status.is_terminal()),
         }
