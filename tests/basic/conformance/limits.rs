@@ -8,7 +8,7 @@ use std::time::Duration;
 use dtq::store::{AuditQuery, Claim, Settlement, Store, Transition};
 use dtq::types::limits::LimitChanges;
 use dtq::types::{AuditAction, Delivery, Status};
-use dtq_tests::{DEFAULT, LEASE, World, claim_request, failure, on_both_stores, promptly, queue, task, worker};
+use dtq_tests::{DEFAULT, LEASE, World, claim_request, drains, failure, on_both_stores, promptly, queue, task, worker};
 use fastrand::Rng;
 use tokio::task::JoinSet;
 
@@ -74,6 +74,7 @@ async fn many_workers_at_once_never_pass_them(w: &World) {
     for n in 0..8 {
         workers.spawn(work(stores[n % 2].clone(), gauge.clone(), n as u64));
     }
+    drains("unfinished tasks", async || w.stats().await.succeeded.abs_diff(180)).await;
     promptly("eight workers", workers.join_all()).await;
     let limits = w.limits().await;
     assert!(limits.tasks.iter().all(|task| (task.running, task.throttled) == (0, 0)), "{limits:?}");

@@ -1,5 +1,7 @@
 //! Cancellation and compensation.
 
+use dtq_tests::drains;
+
 use super::*;
 
 #[dtq::task]
@@ -147,7 +149,7 @@ async fn a_cancellation_overtakes_a_backlog_and_a_pause(w: &World) {
     w.pause("other").await;
     handle.cancel("").await.unwrap();
     let default = fixture.client.queue("default");
-    dtq_tests::drains("steps to cancel", async || default.stats().await.unwrap().cancelled.abs_diff(900)).await;
+    drains("steps to cancel", async || default.stats().await.unwrap().cancelled.abs_diff(900)).await;
     fixture.probe.open(8);
     fixture.reaches(&handle, Status::Cancelled).await;
     assert_eq!(fixture.probe.count("charging"), 100);
