@@ -25,7 +25,7 @@ fn check_task(evidence: &Evidence, task: &Accepted, design: Design) -> anyhow::R
     match evidence.status(id) {
         None => ensure!(evidence.may_be_lost(task), "the store has lost task {id}"),
         Some(Status::Cancelled) => {
-            ensure!(evidence.was_cancelled(id), "task {id} is cancelled without a call to `cancel`")
+            ensure!(evidence.was_cancelled(id), "task {id} is cancelled without a call to `cancel`");
         }
         Some(Status::Expired) => {
             ensure!(design.feature == Feature::Expiry, "task {id} expired, but has no time to live");
