@@ -19,6 +19,7 @@ const HALF: usize = 10;
 async fn spans_an_outage(ctx: &Context, #[state] probe: &Probe, name: String, seconds: u32) -> u32 {
     probe.note(format!("{name} started {}", ctx.attempt()));
     tokio::select! {
+        biased;
         () = tokio::time::sleep(seconds * SECOND) => probe.note(format!("{name} ended")),
         () = ctx.cancelled() => probe.note(format!("{name} cancelled")),
     }
