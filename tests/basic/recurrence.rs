@@ -99,7 +99,7 @@ fn macros_and_library_agree_on_every_piece_of_every_field() {
 
 #[test]
 fn macros_and_library_agree_on_random_expressions() {
-    let seed = std::env::var("DTQ_TEST_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(4);
+    let seed = dtq_tests::first_seed();
     let mut random = Xorshift(seed);
     for _ in 0..40_000 {
         let count = if random.below(20) == 0 { random.below(8) } else { 5 };

@@ -9,7 +9,7 @@ use sqlx::any::AnyPoolOptions;
 use sqlx::{Any, AnyPool, AssertSqlSafe, Executor, Transaction};
 use tempfile::TempDir;
 
-use crate::{PostgresServer, eventually, temp_dir};
+use crate::{PostgresServer, drains, temp_dir};
 
 dtq::driver!(sqlx::Any);
 
@@ -132,11 +132,7 @@ impl AppDatabase {
     /// Waits until the relays have handled each row that is due, except for the retries of failing rows. The time limit applies to
     /// each step of their progress.
     pub async fn relayed(&self) {
-        let mut due = self.due_rows().await;
-        while due > 0 {
-            let fewer = || async move { Some(self.due_rows().await).filter(|left| *left < due) };
-            due = eventually("fewer rows of the outbox are due", fewer).await;
-        }
+        drains("due rows in the outbox", async || self.due_rows().await.unsigned_abs()).await;
     }
 
     /// Returns the errors of the rows in the outbox, in order.

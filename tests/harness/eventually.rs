@@ -33,7 +33,10 @@ pub async fn drains(what: &str, remaining: impl AsyncFn() -> u64) {
     while lowest > 0 {
         let lower = || async { Some(remaining().await).filter(|now| *now < lowest) };
         lowest = eventually(&format!("{what}: fewer than {lowest}"), lower).await;
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        if lowest > 0 {
+            // Steady progress would otherwise be polled without a pause.
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use dtq::types::{ErrorKind, Record, Status};
 use dtq::{App, Client, Handle, RunningWorker, Worker, WorkerConfig};
 use tokio::sync::Semaphore;
 
-use crate::{DEFAULT, World, eventually, queue};
+use crate::{DEFAULT, World, drains, eventually, queue};
 
 /// The longest possible lease.
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -52,11 +52,8 @@ impl Probe {
 
     /// Waits until this line was recorded `times` times. The time limit applies to each of them.
     pub async fn wait_for(&self, text: &str, times: usize) {
-        let mut seen = self.count(text);
-        while seen < times {
-            let more = || async move { Some(self.count(text)).filter(|count| *count > seen) };
-            seen = eventually(&format!("{times} times {text:?}, after {seen}"), more).await;
-        }
+        let missing = async || times.saturating_sub(self.count(text)) as u64;
+        drains(&format!("missing of {times} times {text:?}"), missing).await;
     }
 
     /// Waits until the test opens the gate.

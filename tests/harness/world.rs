@@ -175,7 +175,8 @@ impl World {
     /// Where another process finds the same data: a URL or a path.
     pub fn place(&self) -> String {
         match &self.home {
-            Home::Sqlite { .. } | Home::Memory { .. } => self.file().to_string_lossy().into_owned(),
+            Home::Sqlite { .. } => self.file().to_string_lossy().into_owned(),
+            Home::Memory { .. } => panic!("other processes cannot open an in-memory store"),
             Home::Redis(servers) => servers.worker_url(),
         }
     }

@@ -193,8 +193,7 @@ impl Life<'_> {
 }
 
 async fn a_long_random_life_passes_none_and_loses_no_slot(w: &World) {
-    let seed =
-        std::env::var("DTQ_TEST_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(|| fastrand::u64(..));
+    let seed = dtq_tests::first_seed();
     let rng = Rng::with_seed(seed);
     let mut life =
         Life { w, seed, rng, held: vec![], lost: vec![], past: vec![], limits: BTreeMap::new(), accepted: 0 };

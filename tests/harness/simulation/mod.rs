@@ -10,8 +10,8 @@ use std::time::Duration;
 pub use database::SimulatedDatabase;
 pub use process::{SimulatedProcess, StoreCall};
 
-use crate::World;
 use crate::checks::Check;
+use crate::{World, cases, first_seed};
 
 /// How many seeds each check runs with, unless `DTQ_TEST_CASES` is set.
 const SEEDS: u64 = 3;
@@ -34,8 +34,7 @@ macro_rules! on_simulated_time {
 
 /// Runs a check on simulated time. `DTQ_TEST_SEED` is the first seed, and `DTQ_TEST_CASES` the number of seeds.
 pub fn run_simulated(check: Check) {
-    let first = number_in("DTQ_TEST_SEED").unwrap_or(1);
-    for seed in (first..).take(number_in("DTQ_TEST_CASES").unwrap_or(SEEDS).try_into().unwrap()) {
+    for seed in first_seed()..first_seed() + cases(SEEDS) {
         simulate(seed, async |w| check(w).await);
     }
 }
@@ -51,9 +50,4 @@ pub fn simulate<T>(seed: u64, scenario: impl AsyncFnOnce(&World) -> T) -> T {
         eprintln!("to repeat this run, set DTQ_TEST_SEED={seed} DTQ_TEST_CASES=1");
         resume_unwind(panic)
     })
-}
-
-fn number_in(variable: &str) -> Option<u64> {
-    let text = std::env::var(variable).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{variable} is {text:?}: use a number")))
 }

@@ -38,11 +38,6 @@ const CASES: u32 = 50;
 /// The sequences of a run have at least this many operations on average.
 const MIN_AVERAGE_LENGTH: usize = 40;
 
-fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name)
-        .map_or(default, |value| value.parse().unwrap_or_else(|_| panic!("{name} is {value:?}: use a number")))
-}
-
 /// Tries sequences until one fails. Returns the shortest one found, and the reason.
 fn search(
     sequences: &impl Strategy<Value = Vec<Operation>>,
@@ -89,9 +84,8 @@ fn assert_follows_the_model(start: impl AsyncFn() -> World) {
     let world = Cell::new(None::<World>);
     let sequences = Cell::new(0_u32);
     let played = Cell::new(0);
-    let seed = setting("DTQ_TEST_SEED", 1);
-    let cases = u32::try_from(setting("DTQ_TEST_CASES", CASES.into())).expect("a number of cases");
-    assert!(cases > 0, "DTQ_TEST_CASES must be 1 or more");
+    let seed = dtq_tests::first_seed();
+    let cases = u32::try_from(dtq_tests::cases(CASES.into())).expect("a number of cases");
     let result = search(&operations::sequence(LENGTH), seed, cases, |operations| {
         let empty = runtime.block_on(async {
             match world.take() {

@@ -43,7 +43,7 @@ pub fn run<T>(seed: u64, scenario: impl Future<Output = T>) -> io::Result<T> {
 
     let output = runtime.block_on(async {
         BEGAN.set(Some(Instant::now()));
-        let process = Process::first(Scheduler::start(), |_| Fate::Reply(Duration::from_millis(1)));
+        let process = Process::new(Scheduler::start(), |_| Fate::Reply(Duration::from_millis(1)));
         process.run(scenario).await
     });
     if HAS_PANICKED.get() { Err(io::Error::other("a task of a simulated process panicked")) } else { Ok(output) }

@@ -46,8 +46,7 @@ struct State {
 }
 
 impl Process {
-    /// Creates the process of the scenario.
-    pub(super) fn first(
+    pub(super) fn new(
         scheduler: Arc<Scheduler>,
         network: impl Fn(&'static str) -> Fate + Send + Sync + 'static,
     ) -> Self {
@@ -58,7 +57,7 @@ impl Process {
     /// Creates another process in the same simulation. `network` gets the operation of each of its store calls.
     #[must_use]
     pub fn sibling(&self, network: impl Fn(&'static str) -> Fate + Send + Sync + 'static) -> Self {
-        Self::first(self.0.scheduler.clone(), network)
+        Self::new(self.0.scheduler.clone(), network)
     }
 
     /// Returns the process of the caller, or `None` outside a simulation.

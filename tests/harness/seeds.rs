@@ -1,0 +1,18 @@
+//! The variables that select the cases of random tests.
+
+/// Returns the first seed of a random test: `DTQ_TEST_SEED`, or 1.
+pub fn first_seed() -> u64 {
+    number_in("DTQ_TEST_SEED").unwrap_or(1)
+}
+
+/// Returns the number of cases of a random test: `DTQ_TEST_CASES`, or the test's default.
+pub fn cases(default: u64) -> u64 {
+    let cases = number_in("DTQ_TEST_CASES").unwrap_or(default);
+    assert!(cases > 0, "DTQ_TEST_CASES must be 1 or more");
+    cases
+}
+
+fn number_in(variable: &str) -> Option<u64> {
+    let text = std::env::var(variable).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable} is {text:?}: use a number")))
+}
