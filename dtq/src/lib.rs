@@ -39,6 +39,9 @@ mod workflow;
 
 // The project's own tests use these and the hidden modules. They are not public API and may change in any release.
 #[doc(hidden)]
+#[cfg(all(feature = "simulation", feature = "cli"))]
+pub use cli::run_command;
+#[doc(hidden)]
 pub use internal::clock;
 #[doc(hidden)]
 #[cfg(feature = "simulation")]

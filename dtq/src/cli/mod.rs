@@ -5,6 +5,8 @@ mod commands;
 mod confirm;
 mod error;
 mod filter;
+#[cfg(feature = "simulation")]
+mod in_process;
 mod output;
 mod progress;
 mod ready_file;
@@ -36,6 +38,8 @@ use set_up::SetUpFn;
 use settings::{Setting, Settings, Sources};
 use web::Web;
 
+#[cfg(feature = "simulation")]
+pub use in_process::run_command;
 pub use set_up::{SetUp, setup_result};
 
 /// Creates the client for a URL.

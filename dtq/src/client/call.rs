@@ -17,12 +17,13 @@ use super::{Client, Encoder, EnqueueError, Handle, current};
 use crate::context::Context;
 use crate::internal::poll_or_keep;
 use crate::task::arguments::Fields;
-use crate::task::definition::Task;
+use crate::task::definition::{Task, TaskDef};
 use crate::types::{Delay, Idempotency, Metadata, NewTask, Policy, Priority, QueueName, Timestamp, Unique};
 
 /// The options of a call, which start as those of its task.
 #[derive(Debug, Clone)]
 struct Options {
+    def: &'static TaskDef,
     queue: Option<String>,
     priority: u8,
     policy: Policy,
@@ -37,11 +38,12 @@ struct Options {
 }
 
 impl Options {
-    fn of<T: Task>() -> Self {
+    fn of(def: &'static TaskDef) -> Self {
         Self {
+            def,
             queue: None,
-            priority: T::DEF.priority,
-            policy: T::DEF.policy(),
+            priority: def.priority,
+            policy: def.policy(),
             delay: Delay::None,
             idempotency: None,
             unique: None,
@@ -54,9 +56,9 @@ impl Options {
 
     /// Returns the task to enqueue. `limit` is the maximum size of the arguments in bytes.
     fn new_task<T: Task>(&self, args: &T, limit: usize) -> Result<NewTask, EnqueueError> {
-        let template = self.template::<T>()?;
+        let template = self.template()?;
         let payload = args.append_payload(Vec::with_capacity(Fields::CAPACITY), limit);
-        let payload = payload.map_err(|error| unencodable::<T>(&error, limit))?.into();
+        let payload = payload.map_err(|error| unencodable(self.def, &error, limit))?.into();
         Ok(self.with_keys(NewTask { payload, ..template }, args))
     }
 
@@ -66,12 +68,12 @@ impl Options {
             return Ok(Vec::new());
         }
 
-        let template = self.template::<T>()?;
+        let template = self.template()?;
         let mut tasks = Vec::with_capacity(calls.len());
         let mut payloads = Payloads::default();
         for (index, args) in calls.iter().enumerate() {
             let added = payloads.add(args, limit);
-            added.map_err(|error| unencodable::<T>(&error, limit).of_many(index, calls.len()))?;
+            added.map_err(|error| unencodable(self.def, &error, limit).of_many(index, calls.len()))?;
             tasks.push(self.with_keys(template.clone(), args));
             if payloads.is_buffer_full() {
                 payloads.assign_to(&mut tasks);
@@ -82,21 +84,21 @@ impl Options {
     }
 
     /// Returns the task without its arguments and the keys derived from them.
-    fn template<T: Task>(&self) -> Result<NewTask, EnqueueError> {
-        let mut policy = Policy { ttl: self.ttl::<T>()?, ..self.policy.clone() };
-        if T::DEF.workflow {
-            policy.max_attempts = T::DEF.policy().max_attempts;
+    fn template(&self) -> Result<NewTask, EnqueueError> {
+        let mut policy = Policy { ttl: self.ttl()?, ..self.policy.clone() };
+        if self.def.workflow {
+            policy.max_attempts = self.def.policy().max_attempts;
         }
-        let queue = self.queue.as_deref().unwrap_or(T::DEF.queue);
-        let task = new_task(T::DEF.name, queue, self.priority, policy, Bytes::new())?;
+        let queue = self.queue.as_deref().unwrap_or(self.def.queue);
+        let task = new_task(self.def.name, queue, self.priority, policy, Bytes::new())?;
         let task = NewTask {
             delay: self.delay,
-            ordered: T::DEF.ordered,
-            on_failure: T::DEF.failure_handler(),
+            ordered: self.def.ordered,
+            on_failure: self.def.failure_handler(),
             metadata: self.metadata.clone(),
             ..task
         };
-        check_order_overrides(&task, T::DEF.queue, T::DEF.priority)?;
+        check_order_overrides(&task, self.def.queue, self.def.priority)?;
         Ok(task)
     }
 
@@ -107,17 +109,17 @@ impl Options {
             task = task.idempotent(key);
         }
         if task.uses_aliases() {
-            task.aliases = T::DEF.aliases.iter().map(|&alias| alias.to_owned()).collect();
+            task.aliases = self.def.aliases.iter().map(|&alias| alias.to_owned()).collect();
         }
         task
     }
 
     /// Returns the time to live: the option `ttl` or the time left until the deadline, whichever is shorter.
-    fn ttl<T: Task>(&self) -> Result<Option<Duration>, EnqueueError> {
+    fn ttl(&self) -> Result<Option<Duration>, EnqueueError> {
         let Some(deadline) = self.deadline else { return Ok(self.policy.ttl) };
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
-            return Err(EnqueueError::DeadlineExceeded { task: T::DEF.name.to_owned() });
+            return Err(EnqueueError::DeadlineExceeded { task: self.def.name.to_owned() });
         }
         Ok(Some(self.policy.ttl.map_or(left, |ttl| ttl.min(left))))
     }
@@ -125,7 +127,7 @@ impl Options {
     /// Returns the complete and checked tasks of calls. Opens no store.
     fn for_outbox<T: Task>(&self, calls: &[T]) -> Result<Vec<NewTask>, EnqueueError> {
         let encoder = Encoder::of(self.client.as_ref());
-        let encoder = encoder.map_err(|detail| EnqueueError::Unencodable { task: T::DEF.name.to_owned(), detail })?;
+        let encoder = encoder.map_err(|detail| EnqueueError::Unencodable { task: self.def.name.to_owned(), detail })?;
         let mut tasks = encoder.with_secrets(|| self.new_tasks(calls, encoder.limits.max_payload))?;
         encoder.prepare(&mut tasks)?;
         if let Some(flag) = &encoder.needs_relay {
@@ -257,6 +259,17 @@ macro_rules! option_methods {
             self.options.client = Some(client.clone());
             self
         }
+
+        /// Replaces the definition of the task, and resets all options. The simulator generates definitions at run time.
+        #[cfg(feature = "simulation")]
+        #[doc(hidden)]
+        pub fn defined_as(self, def: &'static TaskDef) -> Self {
+            Self { options: Options::of(def), ..self }
+        }
+
+        pub(crate) const fn def(&self) -> &'static TaskDef {
+            self.options.def
+        }
     };
 }
 
@@ -319,7 +332,7 @@ pub struct Call<T: Task> {
 impl<T: Task> Call<T> {
     /// Creates a call with these arguments and the task's own options.
     pub fn new(args: T) -> Self {
-        Self { args, options: Options::of::<T>(), request: None }
+        Self { args, options: Options::of(const { &T::DEF }), request: None }
     }
 
     option_methods!();
@@ -364,7 +377,7 @@ impl<T: Task> Future for Call<T> {
 
 impl<T: Task> fmt::Debug for Call<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Call").field("task", &T::DEF.name).finish_non_exhaustive()
+        f.debug_struct("Call").field("task", &self.options.def.name).finish_non_exhaustive()
     }
 }
 
@@ -401,7 +414,7 @@ pub struct CallMany<T: Task> {
 impl<T: Task> CallMany<T> {
     /// Creates one call for each item; `make` returns its arguments.
     pub fn new<I: IntoIterator>(items: I, make: impl Fn(I::Item) -> T) -> Self {
-        Self { calls: items.into_iter().map(make).collect(), options: Options::of::<T>(), request: None }
+        Self { calls: items.into_iter().map(make).collect(), options: Options::of(const { &T::DEF }), request: None }
     }
 
     option_methods!();
@@ -453,7 +466,10 @@ impl<T: Task> Future for CallMany<T> {
 
 impl<T: Task> fmt::Debug for CallMany<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CallMany").field("task", &T::DEF.name).field("calls", &self.calls.len()).finish_non_exhaustive()
+        f.debug_struct("CallMany")
+            .field("task", &self.options.def.name)
+            .field("calls", &self.calls.len())
+            .finish_non_exhaustive()
     }
 }
 
@@ -473,8 +489,8 @@ pub(crate) fn new_task(
     Ok(NewTask { priority, policy, ..NewTask::new(QueueName::new(queue)?, task, payload) })
 }
 
-fn unencodable<T: Task>(error: &serde_json::Error, limit: usize) -> EnqueueError {
-    let task = T::DEF.name.to_owned();
+fn unencodable(def: &TaskDef, error: &serde_json::Error, limit: usize) -> EnqueueError {
+    let task = def.name.to_owned();
     if error.is_io() {
         EnqueueError::PayloadTooLarge { task, limit }
     } else {

@@ -144,6 +144,14 @@ impl App {
         self
     }
 
+    /// Registers a function under a definition that the simulator has generated.
+    #[cfg(feature = "simulation")]
+    #[doc(hidden)]
+    pub fn register_as<T: Implementation>(&mut self, def: &crate::TaskDef) -> &mut Self {
+        self.explicit.push(Registration { def: *def, ..Registration::of::<T>() });
+        self
+    }
+
     /// Registers a task unless the program has one with its name.
     #[cfg(feature = "sqlite")]
     pub(crate) fn register_fallback<T: Implementation>(&mut self) {

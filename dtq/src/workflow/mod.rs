@@ -130,7 +130,7 @@ impl Flow {
     where
         T::Output: DeserializeOwned,
     {
-        self.step(&T::DEF, &call, None, futures::step)
+        self.step(call.def(), &call, None, futures::step)
     }
 
     /// Runs many tasks in parallel as one step (fan-out), and returns their results in order once all have finished.
@@ -142,15 +142,15 @@ impl Flow {
     where
         T::Output: DeserializeOwned,
     {
-        self.step(&T::DEF, &calls, Some(u32::try_from(calls.len()).unwrap_or(u32::MAX)), futures::steps)
+        self.step(calls.def(), &calls, Some(u32::try_from(calls.len()).unwrap_or(u32::MAX)), futures::steps)
     }
 
     /// Enqueues a detached task, which the workflow neither waits for nor cancels. A replay does not enqueue it again.
     #[track_caller]
     pub fn enqueue<T: Task>(&self, call: Call<T>) {
         let tasks = self.tasks(&call);
-        let command = Command::Enqueue(Invocation::new(&T::DEF, &tasks, None));
-        self.shared().issue(Issued::with_tasks(command, &T::DEF, tasks));
+        let command = Command::Enqueue(Invocation::new(call.def(), &tasks, None));
+        self.shared().issue(Issued::with_tasks(command, call.def(), tasks));
     }
 
     /// Waits for the next signal with this name, and returns its value.
@@ -257,7 +257,7 @@ impl Flow {
     #[must_use = "the workflow continues as new only if it awaits this future"]
     pub fn continue_as_new<T: Task, R>(&self, call: Call<T>) -> impl Future<Output = R> + Send + use<T, R> {
         let mut request = self.tasks(&call).pop().map(|task| match task.delay {
-            _ if T::DEF.name != self.task => Err(format!(
+            _ if task.task != self.task => Err(format!(
                 "`continue_as_new` takes a call of `{}`, not of `{}`: use `flow.enqueue(..)` to start another task",
                 self.task, task.task
             )),

@@ -23,6 +23,12 @@ pub(super) struct Output {
 }
 
 impl Output {
+    /// Creates an output that is not a terminal.
+    #[cfg(feature = "simulation")]
+    pub(super) fn plain(sink: impl Write + 'static) -> Self {
+        Self { sink: Box::new(sink), terminal: false, width: None, colours: false }
+    }
+
     /// Creates the output for standard output.
     pub(super) fn standard() -> Self {
         let terminal = std::io::stdout().is_terminal();

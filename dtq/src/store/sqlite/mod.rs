@@ -83,6 +83,24 @@ impl SqliteStore {
         Self::start(Location::Memory, ":memory:".into(), options)
     }
 
+    /// Returns the names of the tables that have rows.
+    #[cfg(feature = "simulation")]
+    #[doc(hidden)]
+    pub async fn tables_in_use(&self) -> Result<Vec<String>> {
+        let read = |view: &View<'_>| {
+            let mut tables = view.conn.prepare("SELECT name FROM sqlite_schema WHERE type = 'table'")?;
+            let mut in_use = Vec::new();
+            for name in tables.query_map((), |row| row.get::<_, String>(0))? {
+                let name = name?;
+                if view.conn.prepare(&format!("SELECT 1 FROM {name}"))?.exists(())? {
+                    in_use.push(name);
+                }
+            }
+            Ok(in_use)
+        };
+        self.read("tables_in_use", read).await
+    }
+
     fn start(location: Location, name: Arc<str>, options: SqliteOptions) -> Result<Self> {
         let limit = options.busy_timeout;
         let event_log_size = options.event_log_size;
