@@ -52,6 +52,13 @@ impl SimulatedDatabase {
         self.conn.lock().unwrap().execute(sql, [Clock::System.now().as_millis()]).unwrap();
     }
 
+    /// Returns the errors of the rows in the outbox.
+    pub fn errors(&self) -> Vec<String> {
+        let conn = self.conn.lock().unwrap();
+        let mut select = conn.prepare_cached("SELECT error FROM dtq_outbox WHERE error IS NOT NULL").unwrap();
+        select.query_map((), |row| row.get(0)).unwrap().map(Result::unwrap).collect()
+    }
+
     /// Returns the number of rows in the outbox.
     pub fn rows(&self) -> i64 {
         self.conn.lock().unwrap().query_row("SELECT count(*) FROM dtq_outbox", (), |row| row.get(0)).unwrap()

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dtq::simulation::{Fate, Process};
+use dtq::store::Store;
 use dtq::{App, Client, RunningWorker, Worker, WorkerConfig};
 use tokio::time::Instant;
 
@@ -63,13 +64,18 @@ impl Network {
 impl SimulatedProcess {
     /// Creates a process whose store calls take 1 to 3 ms.
     pub fn new(w: &World) -> Self {
+        Self::with_store(w.store())
+    }
+
+    /// Like [`SimulatedProcess::new`], for a store that does not belong to a world.
+    pub fn with_store(store: Arc<dyn Store>) -> Self {
         let network = Arc::<Mutex<Network>>::default();
         let scenario = Process::current().expect("a check in `on_simulated_time!`");
         let process = scenario.sibling({
             let network = network.clone();
             move |operation| network.lock().unwrap().carry(operation)
         });
-        Self { client: Client::with_store(w.store()), process, network }
+        Self { client: Client::with_store(store), process, network }
     }
 
     /// Starts a worker in this process. Its handlers can kill it through [`Process::current`].

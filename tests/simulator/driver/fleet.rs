@@ -1,0 +1,110 @@
+//! The worker processes of a run.
+
+use std::sync::Arc;
+
+use dtq_tests::{SimulatedDatabase, queue};
+use tokio_util::sync::CancellationToken;
+
+use crate::platform::{Platform, Process, WorkerProgram};
+use crate::program::Run;
+use crate::scenario::{Queue, Setting, Slot, Version};
+
+pub(super) struct Fleet<'a> {
+    platform: &'a dyn Platform,
+    database: &'a SimulatedDatabase,
+    run: &'a Arc<Run>,
+    workers: Vec<Worker>,
+}
+
+struct Worker {
+    slot: Slot,
+    process: Box<dyn Process>,
+    stop: CancellationToken,
+    exit: CancellationToken,
+    /// True if it stays frozen while the others run.
+    is_frozen: bool,
+}
+
+impl<'a> Fleet<'a> {
+    pub(super) const fn new(platform: &'a dyn Platform, database: &'a SimulatedDatabase, run: &'a Arc<Run>) -> Self {
+        Self { platform, database, run, workers: Vec::new() }
+    }
+
+    /// Lets the workers run until a future completes.
+    pub(super) async fn running(&self, future: impl Future<Output = ()>) {
+        self.alive().filter(|worker| !worker.is_frozen).for_each(|worker| worker.process.resume());
+        future.await;
+        self.workers.iter().for_each(|worker| worker.process.freeze());
+    }
+
+    /// Starts a worker, and asks the previous ones in its slot to shut down.
+    pub(super) async fn start(&mut self, slot: Slot, version: Version, settings: &[Setting]) {
+        self.stop(slot);
+        self.workers.retain(|worker| !worker.exit.is_cancelled());
+        self.run.ledger().started_versions.insert(version);
+
+        let (stop, exit) = (CancellationToken::new(), CancellationToken::new());
+        let mut app = self.run.app(version, exit.clone());
+        if !settings.contains(&Setting::NoRelay) {
+            app.outbox(self.database.clone());
+        }
+        let [low, high] = Queue::ALL.map(|name| queue(name.name()));
+        let mut config = self.platform.config().version(format!("{version:?}")).queues([high.clone(), low.clone()]);
+        for setting in settings {
+            config = match *setting {
+                Setting::Slots(slots) => config.concurrency(slots),
+                Setting::NoCache => config.workflow_cache(0),
+                Setting::Weighted => config.weighted_queues([(high.clone(), 3), (low.clone(), 1)]),
+                Setting::OnlyQueue(name) => config.queues([queue(name.name())]),
+                Setting::PruneEarly => config.retention_size(1),
+                Setting::NoRelay => config,
+            };
+        }
+
+        let process =
+            self.platform.start_worker(WorkerProgram { app, config, stop: stop.clone(), exit: exit.clone() }).await;
+        process.freeze();
+        self.workers.push(Worker { slot, process, stop, exit, is_frozen: false });
+    }
+
+    pub(super) fn stop(&self, slot: Slot) {
+        self.in_slot(slot).for_each(|worker| worker.stop.cancel());
+    }
+
+    pub(super) fn stop_all(&self) {
+        self.alive().for_each(|worker| worker.stop.cancel());
+    }
+
+    pub(super) fn kill(&mut self, slot: Slot) {
+        self.in_slot(slot).for_each(|worker| worker.exit.cancel());
+        self.workers.retain(|worker| worker.slot != slot);
+    }
+
+    pub(super) fn freeze(&mut self, slot: Slot) {
+        self.workers.iter_mut().filter(|worker| worker.slot == slot).for_each(|worker| worker.is_frozen = true);
+    }
+
+    /// Ends all freezes and outages.
+    pub(super) fn heal(&mut self) {
+        for worker in &mut self.workers {
+            worker.is_frozen = false;
+            worker.process.reconnect();
+        }
+    }
+
+    pub(super) fn processes(&self, slot: Slot) -> impl Iterator<Item = &dyn Process> {
+        self.in_slot(slot).map(|worker| &*worker.process)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.alive().next().is_none()
+    }
+
+    fn in_slot(&self, slot: Slot) -> impl Iterator<Item = &Worker> {
+        self.alive().filter(move |worker| worker.slot == slot)
+    }
+
+    fn alive(&self) -> impl Iterator<Item = &Worker> {
+        self.workers.iter().filter(|worker| !worker.exit.is_cancelled())
+    }
+}

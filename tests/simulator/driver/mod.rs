@@ -1,0 +1,170 @@
+//! Performs the script of a scenario, and inspects the store after each action.
+
+mod ending;
+mod fleet;
+mod operator;
+mod state;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dtq::types::event::EventCursor;
+use dtq::types::{TaskId, TaskSummary};
+use dtq::{Client, SignalError};
+use dtq_tests::SimulatedDatabase;
+use futures_util::FutureExt;
+use tokio_util::sync::CancellationToken;
+
+use crate::platform::Platform;
+use crate::program::{self, Run};
+use crate::promises::{self, Checked, Promise, Violation};
+use crate::scenario::{Action, StoreCall, Target, Version};
+use fleet::Fleet;
+
+/// Runs a scenario to its end. The ledger then has the promises that were broken.
+pub(crate) async fn drive(platform: &dyn Platform, database: &SimulatedDatabase, run: &Arc<Run>) {
+    let mut driver = Driver {
+        platform,
+        database,
+        run,
+        client: platform.operator(),
+        fleet: Fleet::new(platform, database, run),
+        version: Version::V1,
+        cursor: EventCursor::start(),
+        listing: Vec::new(),
+        has_set_limits: false,
+    };
+    match driver.run_script().await {
+        Ok(()) => promises::check_at_end(run),
+        Err(violation) => run.ledger().violations.push(violation),
+    }
+}
+
+struct Driver<'a> {
+    platform: &'a dyn Platform,
+    database: &'a SimulatedDatabase,
+    run: &'a Arc<Run>,
+    /// The client of the operator.
+    client: &'a Client,
+    fleet: Fleet<'a>,
+    /// The version that was deployed last.
+    version: Version,
+    cursor: EventCursor,
+    /// All tasks at the latest inspection.
+    listing: Vec<TaskSummary>,
+    has_set_limits: bool,
+}
+
+impl Driver<'_> {
+    /// Workers run only while an action lets time pass. They are frozen during inspections and operations, wherever they are.
+    async fn run_script(&mut self) -> Checked {
+        let run = self.run;
+        for action in &run.scenario.script {
+            run.ledger().note(format!("> {action:?}"));
+            self.perform(action).await?;
+            self.inspect().await?;
+        }
+        self.end().await
+    }
+
+    async fn perform(&mut self, action: &Action) -> Checked {
+        let producer = self.platform.producer();
+        match action {
+            Action::Enqueue(call) => {
+                if let Some(call) = self.run.prepare(self.version, call, self.client.store().now().await?) {
+                    self.fleet.running(producer.run(call.enqueue(producer.client()).boxed_local())).await;
+                }
+            }
+            Action::Commit(calls) => {
+                let now = self.client.store().now().await?;
+                for call in calls.iter().filter_map(|call| self.run.prepare(self.version, call, now)) {
+                    call.commit(producer.client(), self.database).await;
+                }
+            }
+            &Action::Send { workflow, signal, through_outbox } => {
+                let is_workflow =
+                    |id: &TaskId| self.run.ledger().call_of(id).is_some_and(|call| call.function.is_workflow());
+                if let Some(id) = self.select(workflow, |task| is_workflow(&task.id)).filter(is_workflow) {
+                    self.send_signal(&id, signal, through_outbox).await?;
+                }
+            }
+            Action::Operate(operation) => self.operate(operation).await?,
+            Action::Wait(millis) => self.wait(Duration::from_millis(*millis)).await,
+            Action::Pause(seconds) => self.platform.skip(Duration::from_secs(*seconds)).await,
+            Action::SetClockBack(seconds) => self.platform.set_clock_back(Duration::from_secs(*seconds)),
+
+            Action::Start(slot, version, settings) => {
+                self.version = *version;
+                self.fleet.start(*slot, *version, settings).await;
+            }
+            Action::Stop(slot) => self.fleet.stop(*slot),
+            Action::Kill(slot) => self.fleet.kill(*slot),
+            Action::Freeze(slot) => self.fleet.freeze(*slot),
+            Action::Disconnect { slot, refuses } => {
+                self.fleet.processes(*slot).for_each(|process| process.disconnect(*refuses))
+            }
+            Action::Heal => self.fleet.heal(),
+            Action::LoseReply(slot, call) => {
+                self.fleet.processes(*slot).for_each(|process| process.lose_reply(operation(*call)))
+            }
+            Action::LoseProducerReply => producer.lose_reply("enqueue"),
+        }
+        Ok(())
+    }
+
+    async fn wait(&self, time: Duration) {
+        self.fleet.running(self.platform.wait(time)).await;
+    }
+
+    /// Returns the task that a target selects. `fits` says whether the action applies to a task.
+    fn select(&self, target: Target, fits: impl Fn(&TaskSummary) -> bool) -> Option<TaskId> {
+        let (mut ids, number): (Vec<_>, _) = match target {
+            Target::Fitting(number) => {
+                (self.listing.iter().filter(|task| fits(task)).map(|task| task.id.clone()).collect(), number)
+            }
+            Target::Any(number) => (self.run.ledger().tasks.keys().cloned().collect(), number),
+        };
+        ids.sort();
+        ids.get(number % ids.len().max(1)).cloned()
+    }
+
+    /// Sends a signal with a value that no other signal has.
+    async fn send_signal(&self, workflow: &TaskId, signal: u8, through_outbox: bool) -> Checked {
+        let value = self.run.ledger().note(format!("signal {signal} to {workflow}"));
+        let call = self.client.signal(workflow, program::signal(signal), value);
+        match if through_outbox { call.in_transaction(self.database).await } else { call.await } {
+            Ok(()) | Err(SignalError::Finished { .. } | SignalError::NotFound { .. }) => Ok(()),
+            Err(error) => Err(Violation::new(Promise::CommandsWork, error)),
+        }
+    }
+
+    /// Runs a command of the latest version, and returns the JSON objects that it prints.
+    async fn command(&self, line: &str) -> Checked<Vec<serde_json::Value>> {
+        let app = self.run.app(self.version, CancellationToken::new());
+        let arguments: Vec<_> = line.split_whitespace().chain(["--json"]).collect();
+        let failed =
+            |error: &dyn std::fmt::Display| Violation::new(Promise::CommandsWork, format!("`{line}`: {error}"));
+        let output = dtq::run_command(self.client, &app, &arguments).await.map_err(|error| failed(&error))?;
+        output.lines().map(|line| serde_json::from_str(line).map_err(|error| failed(&error))).collect()
+    }
+
+    fn report(&self, promise: Promise, detail: String) {
+        self.run.ledger().report(promise, detail);
+    }
+}
+
+/// Returns the name of a store operation.
+const fn operation(call: StoreCall) -> &'static str {
+    match call {
+        StoreCall::Claim => "claim",
+        StoreCall::Settle => "settle",
+        StoreCall::Renew => "renew",
+        StoreCall::Advance => "advance",
+        StoreCall::CancelSteps => "cancel_steps",
+        StoreCall::ReadHistory => "history",
+        StoreCall::Relay => "relay",
+        StoreCall::Report => "report",
+        StoreCall::Once => "begin_once",
+        StoreCall::RunSchedule => "run_schedule",
+    }
+}

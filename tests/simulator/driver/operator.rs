@@ -1,0 +1,312 @@
+//! The actions of an operator.
+
+use std::time::Duration;
+
+use dtq::admin::{BulkError, Requeue, RequeueError};
+use dtq::types::limits::{LimitChanges, Rate};
+use dtq::types::schedule::ScheduleId;
+use dtq::types::{Status, TaskId, TaskSummary};
+use dtq::{CancelOutcome, NewSchedule, Recurrence, ScheduleError};
+
+use super::Driver;
+use crate::program::{HOURLY, policies};
+use crate::promises::{Checked, Promise, Violation};
+use crate::scenario::{Call, FunctionId, Limit, Operation, Queue, Schedule, Selection, Target, Verb, Version};
+
+const REASON: &str = "the script says so";
+
+/// What the operator was told about an action.
+#[derive(Debug, Default)]
+struct Answer {
+    /// The number of tasks or schedules that changed, or `None` for an action that has no such number.
+    changed: Option<u64>,
+    /// The number that its dry run gave, if it has one.
+    announced: Option<u64>,
+}
+
+impl Answer {
+    fn of(is_applied: bool) -> Self {
+        Self { changed: Some(is_applied.into()), announced: None }
+    }
+}
+
+impl Verb {
+    const fn command(self) -> &'static str {
+        match self {
+            Self::Cancel => "cancel",
+            Self::RunNow => "run-now",
+            Self::Requeue => "requeue",
+            Self::Discard => "dlq discard",
+            Self::Purge => "dlq purge",
+        }
+    }
+
+    /// Returns the statuses to which the book says it applies.
+    const fn statuses(self) -> &'static [Status] {
+        match self {
+            Self::Cancel => &Status::UNFINISHED,
+            Self::RunNow => &[Status::Delayed, Status::Retrying],
+            Self::Requeue => &[Status::DeadLettered, Status::Failed, Status::Cancelled, Status::Expired],
+            Self::Discard | Self::Purge => &[Status::DeadLettered],
+        }
+    }
+}
+
+impl Driver<'_> {
+    /// Performs an operation, and compares its effect with what the operator was told.
+    pub(super) async fn operate(&mut self, operation: &Operation) -> Checked {
+        let before = self.listing.clone();
+        let now = self.run.ledger().note(String::new());
+        let answer = self.answer(operation).await?;
+        self.has_set_limits |= matches!(operation, Operation::SetLimit(..));
+        let has_changed = self.inspect().await?;
+
+        let cancels = matches!(
+            operation,
+            Operation::One(Verb::Cancel, _)
+                | Operation::Bulk(Verb::Cancel, _)
+                | Operation::ForceCancel(_)
+                | Operation::RequeueAndCancel(_)
+        );
+        let mut may_have_expired = false;
+        for task in before.iter().filter(|task| !self.listing.contains(task)) {
+            let after = self.listing.iter().find(|after| after.id == task.id);
+            may_have_expired |= after.is_none() && task.status.is_terminal() && task.status != Status::DeadLettered;
+            let mut ledger = self.run.ledger();
+            let entry = ledger.task(&task.id);
+            entry.operations.push(now);
+            entry.is_cancelled_on_purpose |=
+                cancels && after.is_none_or(|after| after.cancel_requested || after.status == Status::Cancelled);
+        }
+        if may_have_expired && self.platform.is_real_time() {
+            return Ok(());
+        }
+
+        if answer.changed == Some(0) && has_changed {
+            self.report(
+                Promise::RefusedActionChangesNothing,
+                format!("{operation:?} was refused, but the tasks changed"),
+            );
+        }
+        if answer.announced.is_some() && answer.announced != answer.changed {
+            self.report(Promise::DryRunCountsWhatTheActionDoes, format!("{operation:?}: {answer:?}"));
+        }
+        Ok(())
+    }
+
+    async fn answer(&self, operation: &Operation) -> Checked<Answer> {
+        let queue = |name: &Queue| self.client.queue(name.name());
+        let schedules = self.client.schedules();
+        match operation {
+            Operation::One(verb, target) => return self.apply_to_one(*verb, *target).await,
+            Operation::Bulk(verb, selection) => return self.apply_to_all(*verb, *selection).await,
+            Operation::ForceCancel(target) => {
+                let Some(id) = self.select_for(Verb::Cancel, *target) else { return Ok(Answer::default()) };
+                return Ok(Answer::of(is_applied(self.client.force_cancel(&id, REASON).await?)));
+            }
+            Operation::Restart(target) => return requeue(self.requeue_of(*target).map(Requeue::restart)).await,
+            Operation::RequeueAndCancel(target) => return requeue(self.requeue_of(*target).map(Requeue::cancel)).await,
+            Operation::RequeueSucceeded(target) => {
+                let id = self.select(*target, |task| task.status == Status::Succeeded);
+                return requeue(id.map(|id| self.client.requeue([id]).include_succeeded())).await;
+            }
+            Operation::Correct(target) => return self.correct(*target).await,
+
+            Operation::PauseQueue(name) => drop(queue(name).pause(REASON).await?),
+            Operation::ResumeQueue(name) => drop(queue(name).resume(REASON).await?),
+            Operation::SetLimit(name, limit) => queue(name).set_limits(self.limit_changes(*limit), REASON).await?,
+            Operation::Prune(name) => drop(queue(name).prune(0, REASON).await?),
+
+            Operation::AddSchedule(call, schedule) => {
+                if let Some(new) = self.new_schedule(call, *schedule).await? {
+                    return schedule_answer(schedules.add(new).await);
+                }
+            }
+            Operation::ChangeSchedule(call, schedule) => {
+                if let Some(new) = self.new_schedule(call, *schedule).await? {
+                    return schedule_answer(schedules.change(new).await);
+                }
+            }
+            Operation::PauseSchedule(number)
+            | Operation::ResumeSchedule(number)
+            | Operation::RunScheduleNow(number)
+            | Operation::RemoveSchedule(number) => {
+                let Some(id) = self.schedule(*number).await? else { return Ok(Answer::default()) };
+                return match operation {
+                    Operation::PauseSchedule(_) => schedule_answer(schedules.pause(&id).await),
+                    Operation::ResumeSchedule(_) => schedule_answer(schedules.resume(&id).await),
+                    Operation::RunScheduleNow(_) => schedule_answer(schedules.run_now(&id).await),
+                    _ => schedule_answer(schedules.remove(&id).await),
+                };
+            }
+            Operation::Look(target) => {
+                self.look(*target).await?;
+                return Ok(Answer::of(false));
+            }
+        }
+        Ok(Answer::default())
+    }
+
+    fn select_for(&self, verb: Verb, target: Target) -> Option<TaskId> {
+        self.select(target, |task: &TaskSummary| verb.statuses().contains(&task.status))
+    }
+
+    async fn dry_run(&self, verb: Verb, selection: &str) -> Checked<Option<u64>> {
+        let output = self.command(&format!("{} {selection} --dry-run", verb.command())).await?;
+        Ok(output[0]["selected"].as_u64())
+    }
+
+    async fn apply_to_one(&self, verb: Verb, target: Target) -> Checked<Answer> {
+        let Some(id) = self.select_for(verb, target) else { return Ok(Answer::default()) };
+        let announced = self.dry_run(verb, &id.to_string()).await?;
+        let answer = match verb {
+            Verb::Cancel => Answer::of(is_applied(self.client.cancel(&id, REASON).await?)),
+            Verb::RunNow => Answer::of(self.client.run_now(&id, REASON).await?.is_applied()),
+            Verb::Requeue => requeue(Some(self.client.requeue([id]))).await?,
+            Verb::Discard => Answer::of(self.client.discard(&id, REASON).await?.is_applied()),
+            Verb::Purge => Answer::of(self.client.purge_dead_letter(&id, REASON).await?.is_applied()),
+        };
+        Ok(Answer { announced, ..answer })
+    }
+
+    async fn apply_to_all(&self, verb: Verb, selection: Selection) -> Checked<Answer> {
+        // The command line needs the queues, and rejects those that were never used.
+        let mut queues = self.client.queues().await?;
+        let mut statuses = verb.statuses();
+        let mut tasks = self.client.tasks();
+        let mut flags = String::new();
+        match selection {
+            Selection::Everything => {}
+            Selection::OfQueue(queue) => queues.retain(|name| name.as_str() == queue.name()),
+            Selection::OfFunction(id) => {
+                tasks = tasks.task(self.name_of(id));
+                flags += &format!(" --task {}", self.name_of(id));
+            }
+            Selection::OfGroup(group) => {
+                tasks = tasks.group(group.to_string());
+                flags += &format!(" --group {group}");
+            }
+            Selection::OfStatus(number) => statuses = &statuses[number % statuses.len()..][..1],
+        }
+        if queues.is_empty() {
+            return Ok(Answer::default());
+        }
+        for queue in &queues {
+            tasks = tasks.queue(queue);
+            flags += &format!(" --queue {queue}");
+        }
+        for status in statuses {
+            tasks = tasks.status(*status);
+            flags += &format!(" --status {status}");
+        }
+
+        let announced = self.dry_run(verb, &flags).await?;
+        let report = match verb {
+            Verb::Cancel => tasks.cancel(REASON).await,
+            Verb::RunNow => tasks.run_now(REASON).await,
+            Verb::Requeue => tasks.requeue(REASON).await,
+            Verb::Discard => tasks.discard(REASON).await,
+            Verb::Purge => tasks.purge(REASON).await,
+        };
+        let report = match report {
+            // The remedy is to wait, and the action is not applied to anything.
+            Err(BulkError::Store(dtq::StoreError::ClockBehind(_))) => return Ok(Answer::of(false)),
+            report => report.map_err(|error| Violation::new(Promise::CommandsWork, error))?,
+        };
+        Ok(Answer { changed: Some(report.done + report.requested), announced })
+    }
+
+    fn requeue_of(&self, target: Target) -> Option<Requeue> {
+        Some(self.client.requeue([self.select_for(Verb::Requeue, target)?]))
+    }
+
+    async fn correct(&self, target: Target) -> Checked<Answer> {
+        let Some(id) = self.select_for(Verb::Requeue, target) else { return Ok(Answer::default()) };
+        let Some(record) = self.client.get(&id).await? else { return Ok(Answer::default()) };
+        let mut arguments: serde_json::Value = serde_json::from_slice(&record.payload).unwrap_or_default();
+        if let Some(behaviour) = arguments.pointer_mut("/input/behaviour") {
+            behaviour.take();
+        }
+        requeue(Some(self.client.requeue([id]).arguments(arguments.to_string()))).await
+    }
+
+    /// Returns the name of a function in the latest version that has it.
+    fn name_of(&self, id: FunctionId) -> &'static str {
+        let mut programs =
+            [self.version, Version::V1, Version::V2].into_iter().map(|version| self.run.program(version));
+        programs.find_map(|program| program.task(id)).map_or("unknown", |task| task.def.name)
+    }
+
+    pub(super) fn limit_changes(&self, limit: Limit) -> LimitChanges {
+        let changes = LimitChanges::new();
+        match limit {
+            Limit::Depth(depth) => changes.depth(depth),
+            Limit::QueueConcurrency(limit) => changes.concurrency(limit),
+            Limit::QueueRatePerMinute(starts) => changes.rate(Rate::per_minute(starts)),
+            Limit::TaskConcurrency(id, limit) => changes.task_concurrency(self.name_of(id), limit),
+            Limit::TaskRatePerMinute(id, starts) => changes.task_rate(self.name_of(id), Rate::per_minute(starts)),
+            Limit::NoLimits => {
+                let tasks = [Version::V1, Version::V2].into_iter().flat_map(|version| &self.run.program(version).tasks);
+                tasks.fold(changes.no_depth().no_concurrency().no_rate(), |changes, task| {
+                    changes.task_concurrency_as_declared(task.def.name).task_rate_as_declared(task.def.name)
+                })
+            }
+        }
+    }
+
+    /// Returns `None` if the call cannot be scheduled, for example because it has a key.
+    async fn new_schedule(&self, call: &Call, schedule: Schedule) -> Checked<Option<NewSchedule>> {
+        let Some(call) = self.run.prepare(self.version, call, self.client.store().now().await?) else {
+            return Ok(None);
+        };
+        let recurrence = match schedule.every {
+            Some(seconds) => Recurrence::every(Duration::from_secs(seconds)),
+            None => Recurrence::cron(HOURLY, "UTC"),
+        };
+        let (missed, overlap) = policies(schedule);
+        let new = NewSchedule::new("added", recurrence.unwrap(), &call.call()).ok();
+        Ok(new.map(|new| new.missed(missed).overlap(overlap)))
+    }
+
+    async fn schedule(&self, number: usize) -> Checked<Option<ScheduleId>> {
+        let all = self.client.schedules().list().await?;
+        Ok(all.get(number % all.len().max(1)).map(|info| info.schedule.spec.id.clone()))
+    }
+
+    async fn look(&self, target: Target) -> Checked {
+        for line in ["status", "doctor", "workers", "queue list", "schedule list", "dlq group", "audit"] {
+            self.command(line).await?;
+        }
+        for queue in self.client.queues().await? {
+            self.command(&format!("queue limits {queue}")).await?;
+        }
+        if let Some(id) = self.select(target, |_| true) {
+            self.client.history(&id).await?;
+            self.client.export_history(&id).await?;
+            let key = self.client.get(&id).await?.and_then(|record| record.idempotency_key);
+            self.client.queue(id.queue()).find_by_key(&key.unwrap_or_default()).await?;
+            let _ = self.client.handle::<String>(id).result(Duration::ZERO).await;
+        }
+        Ok(())
+    }
+}
+
+fn is_applied(outcome: CancelOutcome) -> bool {
+    matches!(outcome, CancelOutcome::Cancelled | CancelOutcome::Requested)
+}
+
+async fn requeue(request: Option<Requeue>) -> Checked<Answer> {
+    let Some(request) = request else { return Ok(Answer::default()) };
+    match request.send(REASON).await {
+        Ok(outcomes) => Ok(Answer::of(outcomes[0].is_applied())),
+        Err(RequeueError::Store(error)) => Err(error.into()),
+        Err(_) => Ok(Answer::of(false)),
+    }
+}
+
+fn schedule_answer<T>(result: Result<T, ScheduleError>) -> Checked<Answer> {
+    match result {
+        Err(ScheduleError::Store(error)) => Err(error.into()),
+        result => Ok(Answer::of(result.is_ok())),
+    }
+}

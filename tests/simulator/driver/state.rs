@@ -1,0 +1,130 @@
+//! Reads the state of the store while the workers are frozen, and checks what must hold in every state.
+
+use dtq::EventQuery;
+use dtq::admin::Tasks;
+use dtq::types::{Status, TaskSummary};
+use dtq_tests::queue;
+
+use super::Driver;
+use crate::ledger::Event;
+use crate::program;
+use crate::promises::{self, Checked, Promise, Violation};
+use crate::scenario::Queue;
+
+/// More tasks than any scenario creates.
+const ALL: usize = 10_000;
+
+impl Driver<'_> {
+    /// Reads the tasks and the new events, and checks them. Returns true if anything has changed since the last inspection.
+    pub(super) async fn inspect(&mut self) -> Checked<bool> {
+        let listing = self.list_all().await?;
+        let has_events = self.read_events().await?;
+        if listing == self.listing {
+            return Ok(has_events);
+        }
+        let previous = std::mem::replace(&mut self.listing, listing);
+
+        for task in self.listing.iter().filter(|task| previous.iter().all(|known| known.id != task.id)) {
+            if let Some(record) = self.client.get(&task.id).await? {
+                program::identify(&mut self.run.ledger(), &record.id, &record.task, &record.payload, &record.metadata);
+            }
+        }
+        for status in Status::ALL {
+            if !with_status(&self.listing, status).eq(with_status(&previous, status)) {
+                self.check_pages(status).await?;
+            }
+        }
+        self.check_counts().await?;
+        promises::check_listing(self.run, &self.listing, self.has_set_limits);
+        Ok(true)
+    }
+
+    async fn list_all(&self) -> Checked<Vec<TaskSummary>> {
+        let mut listing = self.client.tasks().list(ALL).await?;
+        // In real time, a call that a worker sent before it was frozen can still arrive.
+        while self.platform.is_real_time() {
+            let earlier = std::mem::replace(&mut listing, self.client.tasks().list(ALL).await?);
+            if earlier == listing {
+                break;
+            }
+        }
+        Ok(listing)
+    }
+
+    /// Adds the new events of tasks to the ledger. Returns true if there were any.
+    async fn read_events(&mut self) -> Checked<bool> {
+        let queues = Queue::ALL.map(|name| queue(name.name())).to_vec();
+        let page = self.client.events(EventQuery::new(queues, self.cursor.clone()).limit(ALL)).await?;
+        self.cursor = page.next;
+
+        let mut ledger = self.run.ledger();
+        let earlier = ledger.events;
+        for event in page.events {
+            let Some(id) = event.task else { continue };
+            let seen = ledger.note(format!("  {id} {}", event.kind.as_str()));
+            ledger.events += 1;
+            let event = Event { kind: event.kind, number: ledger.events, seen };
+            ledger.task(&id).events.push(event);
+        }
+        Ok(ledger.events > earlier)
+    }
+
+    /// Checks that the listing of a status has the same tasks if it is read one task at a time.
+    async fn check_pages(&self, status: Status) -> Checked {
+        let tasks = self.client.tasks().status(status);
+        let is_reversed = self.run.ledger().events % 2 == 1;
+        let tasks = if is_reversed { tasks.newest_first() } else { tasks };
+        let listed = tasks.list(ALL).await?;
+        let paged = pages_of_one(&tasks, listed.len()).await?;
+
+        let mut expected: Vec<_> = with_status(&self.listing, status).map(|task| &task.id).collect();
+        let mut found: Vec<_> = paged.iter().map(|task| &task.id).collect();
+        expected.sort();
+        found.sort();
+        if paged != listed || found != expected {
+            let has_expired = self.platform.is_real_time() && self.list_all().await? != self.listing;
+            if !has_expired {
+                let detail = format!("the {status} tasks are {expected:?}, but the pages have {found:?}");
+                self.report(Promise::ListingsPage, detail);
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_counts(&self) -> Checked {
+        for name in Queue::ALL.map(Queue::name) {
+            let stats = self.client.queue(name).stats().await?;
+            let counts = Status::UNFINISHED.map(|status| (status, stats.of(status)));
+            for (status, count) in counts.into_iter().chain([(Status::DeadLettered, stats.dead_letters)]) {
+                let listed = with_status(&self.listing, status).filter(|task| task.id.queue().as_str() == name).count();
+                if listed as u64 != count {
+                    self.report(
+                        Promise::CountsMatchListings,
+                        format!("{name} counts {count} {status} tasks, and lists {listed}"),
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn with_status(listing: &[TaskSummary], status: Status) -> impl Iterator<Item = &TaskSummary> {
+    listing.iter().filter(move |task| task.status == status)
+}
+
+/// Reads a listing with pages of one task. Stops after more pages than the `expected` tasks can fill.
+async fn pages_of_one(tasks: &Tasks, expected: usize) -> Checked<Vec<TaskSummary>> {
+    let mut all = Vec::new();
+    let mut after = None;
+    for _ in 0..expected + 10 {
+        let page =
+            tasks.page(after.as_deref(), 1).await.map_err(|error| Violation::new(Promise::ListingsPage, error))?;
+        all.extend(page.tasks);
+        after = page.next;
+        if after.is_none() {
+            return Ok(all);
+        }
+    }
+    Err(Violation::new(Promise::ListingsPage, format!("the listing `{}` does not end", tasks.filter())))
+}

@@ -1,0 +1,369 @@
+//! Generates a scenario from a seed.
+//!
+//! Each seed leaves out a random third of the alternatives of every choice. The features that remain meet each other more often
+//! than they would if all were equally likely (Groce et al., "Swarm Testing", ISSTA 2012).
+
+use std::collections::BTreeMap;
+
+use fastrand::Rng;
+
+use crate::scenario::vocabulary::*;
+use crate::scenario::{
+    Action, Behaviour, CallOption, Change, Command, FunctionId, Limit, Operation, Queue, Selection, Setting, Slot,
+    Target, TaskOption, Verb, Version,
+};
+
+const HOUR: u64 = 3600;
+
+/// Evaluates one of the expressions, chosen by weight. The name identifies the choice, and its first alternative is never left out.
+macro_rules! one_of {
+    ($generator:expr, $name:literal: $($weight:expr => $value:expr),+ $(,)?) => {{
+        let chosen = $generator.choose($name, &[$($weight),+]);
+        let mut index = 0..;
+        $(if index.next() == Some(chosen) { $value } else)+ { unreachable!() }
+    }};
+}
+
+/// Returns the scenario of a seed.
+pub(crate) fn scenario(seed: u64) -> Scenario {
+    let scenario = Scenario { seed, functions: Vec::new(), changes: Vec::new(), script: Vec::new() };
+    let mut generator = Generator { rng: Rng::with_seed(seed), left_out: BTreeMap::new(), scenario };
+    generator.add_functions();
+    generator.add_changes();
+    generator.add_script();
+    generator.scenario
+}
+
+struct Generator {
+    rng: Rng,
+    /// For each choice: which alternatives this seed leaves out.
+    left_out: BTreeMap<&'static str, Vec<bool>>,
+    scenario: Scenario,
+}
+
+/// Choices.
+impl Generator {
+    fn choose(&mut self, name: &'static str, weights: &[u32]) -> usize {
+        let leave_out = || (0..weights.len()).map(|index| index > 0 && self.rng.u8(..3) == 0).collect();
+        let left_out = self.left_out.entry(name).or_insert_with(leave_out);
+        let weights =
+            weights.iter().zip(&*left_out).map(|(&weight, &is_left_out)| if is_left_out { 0 } else { weight });
+        let mut ticket = self.rng.u32(..weights.clone().sum::<u32>());
+        let mut is_drawn = |weight| ticket.checked_sub(weight).map(|rest| ticket = rest).is_none();
+        weights.into_iter().position(&mut is_drawn).unwrap()
+    }
+
+    fn pick<T: Copy>(&mut self, values: &[T]) -> T {
+        values[self.rng.usize(..values.len())]
+    }
+
+    fn several<T>(&mut self, count: std::ops::RangeInclusive<usize>, mut item: impl FnMut(&mut Self) -> T) -> Vec<T> {
+        (0..self.rng.usize(count)).map(|_| item(self)).collect()
+    }
+
+    fn queue(&mut self) -> Queue {
+        self.pick(&Queue::ALL)
+    }
+
+    /// Returns one of the functions so far.
+    fn function(&mut self) -> FunctionId {
+        self.scenario.functions[self.rng.usize(..self.scenario.functions.len())].id
+    }
+}
+
+/// The application.
+impl Generator {
+    /// Begins with the highest id, so that each function can call those that already exist.
+    fn add_functions(&mut self) {
+        for id in (0..self.rng.u8(1..=4)).rev() {
+            let can_call = u32::from(!self.scenario.functions.is_empty());
+            let kind = one_of!(self, "kind":
+                4 => Async(Vec::new()),
+                1 => Plain,
+                1 => Batch,
+                2 * can_call => Async(self.several(1..=2, Self::call)),
+                10 * can_call => Workflow(self.commands(2)),
+            );
+            let function = self.with_options(Function { id, options: Vec::new(), kind });
+            self.scenario.functions.insert(0, function);
+            if !self.scenario.is_valid() {
+                self.scenario.functions[0].options.clear();
+            }
+        }
+    }
+
+    /// Adds options that the macro permits together.
+    fn with_options(&mut self, mut function: Function) -> Function {
+        for _ in 0..self.rng.u8(..6) {
+            let mut extended = function.clone();
+            let option = self.task_option();
+            let needs_group = matches!(option, GroupConcurrency(_) | GroupRatePerMinute(_) | Ordered { .. });
+            if needs_group && !extended.options.contains(&Grouped) {
+                extended.options.push(Grouped);
+            }
+            extended.options.push(option);
+            if extended.is_permitted() {
+                function = extended;
+            }
+        }
+        function
+    }
+
+    fn task_option(&mut self) -> TaskOption {
+        one_of!(self, "task option":
+            12 => self.overridable_option(),
+            1 => FixedBackoff(self.pick(&[1, 60])),
+            1 => LinearBackoff(self.pick(&[1, 60])),
+            3 => OnFailure,
+            2 => Concurrency(self.pick(&[1, 2])),
+            2 => RatePerMinute(self.pick(&[1, 60])),
+            1 => Burst(3),
+            1 => Grouped,
+            1 => GroupConcurrency(self.pick(&[1, 2])),
+            1 => GroupRatePerMinute(self.pick(&[1, 60])),
+            7 => Ordered { holds: self.rng.bool() },
+            6 => IdempotencyKey { keep: self.pick(&[5, HOUR]) },
+            8 => Unique(self.pick(&[Started, Finished, Finished, Period(5)]), self.pick(&[Skip, Replace, Reschedule, Reject])),
+            2 => Debounce(self.pick(&[1, 10])),
+            1 => Scheduled(self.schedule()),
+        )
+    }
+
+    /// Returns an option that a call can have, too.
+    fn overridable_option(&mut self) -> TaskOption {
+        one_of!(self, "overridable option":
+            3 => InQueue(High),
+            1 => Priority(self.pick(&[0, 9])),
+            3 => MaxAttempts(self.pick(&[1, 2, 3])),
+            1 => Timeout(self.pick(&[1, 5])),
+            2 => Ttl(self.pick(&[1, 5, 600])),
+            3 => Retention(self.pick(&[0, 1, 2 * HOUR])),
+            1 => NoDeadLetter,
+        )
+    }
+
+    fn schedule(&mut self) -> Schedule {
+        let missed = self.pick(&[SkipMissed, RunOnce, RunAll]);
+        // Making up for every run of a short interval after a long pause would create thousands of tasks.
+        let every =
+            if missed == RunAll { self.pick(&[Some(HOUR), None]) } else { self.pick(&[Some(5), Some(HOUR), None]) };
+        Schedule { every, missed, may_overlap: self.rng.bool() }
+    }
+
+    fn call(&mut self) -> Call {
+        let option = |this: &mut Self| -> CallOption {
+            one_of!(this, "call option":
+                12 => Does(this.behaviour()),
+                3 => Key(this.pick(&[1, 2])),
+                2 => Group(this.pick(&[1, 2])),
+                1 => OwnArguments,
+                2 => Many(this.pick(&[0, 2, 3])),
+                2 => Delay(this.pick(&[1, 10, HOUR])),
+                1 => At(this.pick(&[1, 10])),
+                2 => With(this.overridable_option()),
+                1 => Named,
+            )
+        };
+        Call(self.function(), self.several(0..=2, option))
+    }
+
+    fn behaviour(&mut self) -> Behaviour {
+        // It takes a simulated minute for such a task to become a dead letter.
+        let rarely = u32::from(self.rng.u8(..4) == 0);
+        one_of!(self, "behaviour":
+            8 => Work(self.pick(&[20, 500, 3000])),
+            1 => Hang(self.pick(&[3, 35])),
+            1 => CheckpointOnce,
+            1 => Guarded,
+            3 => FailOnce,
+            1 => FailAlways,
+            8 => FailPermanently,
+            1 => PanicOnce,
+            1 => SnoozeOnce,
+            1 => RateLimitedOnce,
+            1 => CrashOnce,
+            rarely => CrashAlways,
+            1 => DropItself,
+        )
+    }
+
+    fn commands(&mut self, depth: u32) -> Vec<Command> {
+        self.several(1..=if depth == 2 { 3 } else { 2 }, |this| this.command(depth))
+    }
+
+    fn command(&mut self, depth: u32) -> Command {
+        let nests = u32::from(depth > 0);
+        one_of!(self, "command":
+            12 => self.step(),
+            6 => Detach(self.call()),
+            3 => Sleep(self.pick(&[1, 5, HOUR])),
+            2 => Receive(self.pick(&[0, 1])),
+            1 => Fail,
+            1 => NextRound,
+            2 * nests => Join(self.commands(depth - 1), self.commands(depth - 1)),
+            3 * nests => Race(self.commands(depth - 1), self.commands(depth - 1)),
+            3 * nests => Repeat(2, self.commands(depth - 1)),
+            3 * nests => Try(self.commands(depth - 1), self.commands(depth - 1)),
+            2 * nests => Compensated(self.commands(depth - 1), self.commands(depth - 1)),
+            nests => Patched(vec![self.step()]),
+            nests => Unguarded(self.commands(0)),
+        )
+    }
+
+    /// Returns a step, or a detached task if the function cannot be a step.
+    fn step(&mut self) -> Command {
+        let call = self.call();
+        let mut functions = self.scenario.functions.iter();
+        if functions.any(|function| function.id == call.0 && function.can_be_step()) {
+            Step(call)
+        } else {
+            Detach(call)
+        }
+    }
+
+    fn add_changes(&mut self) {
+        for _ in 0..self.rng.u8(..3) {
+            let change = self.change();
+            self.scenario.changes.push(change);
+            if !self.scenario.is_valid() {
+                self.scenario.changes.pop();
+            }
+        }
+    }
+
+    fn change(&mut self) -> Change {
+        let index = self.rng.usize(..self.scenario.functions.len());
+        let mut function = self.scenario.functions[index].clone();
+        let id = function.id;
+        one_of!(self, "change":
+            5 => {
+                function.options.retain(|_| self.rng.u8(..3) > 0);
+                NewOptions(id, self.with_options(function).options)
+            },
+            3 => Rename { function: id, with_alias: true },
+            1 => Rename { function: id, with_alias: false },
+            1 => Add(id),
+            1 => Remove(id),
+            1 => AddArgument(id),
+            1 => RenameFailureHandlers,
+            1 => DoubleTimers,
+        )
+    }
+}
+
+/// The script.
+impl Generator {
+    fn add_script(&mut self) {
+        let mut script = Vec::new();
+        for slot in 0..self.pick(&[0, 1, 1, 1, 2, 2]) {
+            script.push(self.start(slot, V1));
+        }
+        script.extend(self.several(1..=3, |this| Enqueue(this.call())));
+        for _ in 0..self.rng.u8(4..=16) {
+            script.push(self.action());
+            if self.rng.u8(..5) < 2 {
+                script.push(Wait(self.pick(&[1, 3, 8, 30, 30, 200, 1200, 1200, 4000])));
+            }
+        }
+        self.scenario.script = script;
+    }
+
+    fn start(&mut self, slot: Slot, version: Version) -> Action {
+        let setting = |this: &mut Self| -> Setting {
+            one_of!(this, "setting":
+                3 => Slots(this.pick(&[1, 2])),
+                3 => NoCache,
+                1 => Weighted,
+                1 => OnlyQueue(this.queue()),
+                1 => NoRelay,
+                1 => PruneEarly,
+            )
+        };
+        Start(slot, version, self.several(0..=2, setting))
+    }
+
+    fn action(&mut self) -> Action {
+        let slot = self.pick(&[0, 0, 1]);
+        one_of!(self, "action":
+            24 => Enqueue(self.call()),
+            8 => Commit(self.several(1..=3, Self::call)),
+            4 => Send { workflow: self.target(), signal: self.pick(&[0, 1]), through_outbox: self.rng.u8(..3) == 0 },
+            16 => Operate(self.operation()),
+            16 => Operate(self.task_operation()),
+            1 => Wait(12_000),
+            4 => Pause(self.pick(&[90, 2 * HOUR, 25 * HOUR])),
+            1 => SetClockBack(self.pick(&[2, 60])),
+            4 => self.start(slot, V1),
+            8 => self.start(slot, V2),
+            2 => Stop(slot),
+            3 => Kill(slot),
+            2 => Freeze(slot),
+            2 => Disconnect { slot, refuses: self.rng.bool() },
+            3 => Heal,
+            5 => LoseReply(slot, self.pick(&[
+                Claim, Claim, Settle, Settle, Renew, Advance, Advance, CancelSteps, ReadHistory, Relay, Report, Once, RunSchedule,
+            ])),
+            1 => LoseProducerReply,
+        )
+    }
+
+    fn target(&mut self) -> Target {
+        let number = self.rng.usize(..6);
+        if self.rng.u8(..6) == 0 { Any(number) } else { Fitting(number) }
+    }
+
+    fn verb(&mut self) -> Verb {
+        one_of!(self, "verb": 5 => Cancel, 2 => RunNow, 5 => Requeue, 1 => Discard, 1 => Purge)
+    }
+
+    fn task_operation(&mut self) -> Operation {
+        one_of!(self, "task operation":
+            10 => One(self.verb(), self.target()),
+            5 => Bulk(self.verb(), self.selection()),
+            1 => ForceCancel(self.target()),
+            2 => Restart(self.target()),
+            1 => RequeueAndCancel(self.target()),
+            1 => RequeueSucceeded(self.target()),
+            2 => Correct(self.target()),
+        )
+    }
+
+    fn operation(&mut self) -> Operation {
+        let number = self.rng.usize(..3);
+        one_of!(self, "operation":
+            8 => self.task_operation(),
+            3 => PauseQueue(self.queue()),
+            2 => ResumeQueue(self.queue()),
+            5 => SetLimit(self.queue(), self.limit()),
+            1 => Prune(self.queue()),
+            2 => AddSchedule(self.call(), self.schedule()),
+            1 => ChangeSchedule(self.call(), self.schedule()),
+            1 => PauseSchedule(number),
+            1 => ResumeSchedule(number),
+            1 => RunScheduleNow(number),
+            1 => RemoveSchedule(number),
+            2 => Look(self.target()),
+        )
+    }
+
+    fn selection(&mut self) -> Selection {
+        one_of!(self, "selection":
+            3 => Everything,
+            1 => OfQueue(self.queue()),
+            2 => OfFunction(self.function()),
+            1 => OfGroup(self.pick(&[0, 1])),
+            3 => OfStatus(self.rng.usize(..5)),
+        )
+    }
+
+    fn limit(&mut self) -> Limit {
+        one_of!(self, "limit":
+            2 => Depth(self.pick(&[1, 3])),
+            2 => QueueConcurrency(self.pick(&[0, 1])),
+            1 => QueueRatePerMinute(self.pick(&[1, 60])),
+            2 => TaskConcurrency(self.function(), self.pick(&[0, 1])),
+            1 => TaskRatePerMinute(self.function(), self.pick(&[1, 60])),
+            2 => NoLimits,
+        )
+    }
+}

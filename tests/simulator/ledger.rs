@@ -1,0 +1,223 @@
+//! What the users of an application could know about a run: their calls and the replies, the attempts that their functions saw,
+//! the event log, and their own actions. The promises are checked against it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dtq::types::event::EventKind;
+use dtq::types::{ErrorKind, TaskId};
+
+use crate::promises::Violation;
+use crate::scenario::{Function, Queue, Version};
+
+/// Orders the entries of a ledger. If one thing happened before another, its tick is lower.
+pub(crate) type Tick = usize;
+
+/// Identifies a call. Each replay of a workflow gives a call the same label.
+pub(crate) type Label = String;
+
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    /// One line for each tick.
+    pub(crate) trace: Vec<String>,
+    pub(crate) calls: BTreeMap<Label, CallEntry>,
+    pub(crate) tasks: BTreeMap<TaskId, TaskEntry>,
+    /// The number of events that were read.
+    pub(crate) events: usize,
+    /// The commands that workflows have reached.
+    pub(crate) reached: BTreeSet<Label>,
+    /// The results that workflows have received: the label of the step, and its task.
+    pub(crate) results: BTreeSet<(Label, StepResult)>,
+    /// The attempts that failed because their worker has the wrong code.
+    pub(crate) mismatches: Vec<Mismatch>,
+    pub(crate) started_versions: BTreeSet<Version>,
+    pub(crate) violations: Vec<Violation>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct CallEntry {
+    pub(crate) origin: Origin,
+    /// The function as the caller's version defines it.
+    pub(crate) function: Function,
+    /// The name of the task, and its aliases.
+    pub(crate) names: Vec<&'static str>,
+    /// True if both versions of a workflow have made the call, with different definitions. Either may have been stored.
+    pub(crate) is_ambiguous: bool,
+    pub(crate) queue: Queue,
+    pub(crate) key: u8,
+    pub(crate) group: u8,
+    /// The calls of one `enqueue_many` begin at the same tick, and differ in their index.
+    pub(crate) began: Tick,
+    pub(crate) index: u8,
+    /// `None` if the caller did not learn whether the call was accepted.
+    pub(crate) reply: Option<(Tick, Reply)>,
+    /// False if its label is only in its metadata, so that other calls can have equal arguments.
+    pub(crate) has_own_arguments: bool,
+    pub(crate) has_dropped_itself: bool,
+    /// When a task function was called with its arguments.
+    pub(crate) runs: Vec<Tick>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A producer or a task.
+    Direct,
+    Outbox,
+    Step(TaskId),
+    Detached(TaskId),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Reply {
+    Created,
+    /// The call relies on a task that already existed.
+    Joined(TaskId),
+    /// The call was accepted, but the caller got no handle.
+    Accepted,
+    Refused,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct TaskEntry {
+    /// The call that created it, if that is known. A task without retention can come and go unseen.
+    pub(crate) label: Option<Label>,
+    /// When it was first seen with that label.
+    pub(crate) identified: Option<Tick>,
+    /// If a workflow created it: the number of calls that the workflow had made before.
+    pub(crate) position: Option<u32>,
+    /// If a workflow created it: the branches that the workflow had taken before, by command.
+    pub(crate) decisions: BTreeMap<String, String>,
+    pub(crate) events: Vec<Event>,
+    /// When an operator changed it.
+    pub(crate) operations: Vec<Tick>,
+    /// True if an operator cancelled it.
+    pub(crate) is_cancelled_on_purpose: bool,
+    /// The `on_failure` tasks that ran for it.
+    pub(crate) failure_handlers: BTreeSet<TaskId>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Event {
+    pub(crate) kind: EventKind,
+    /// The position in the event log. It orders the events of one queue.
+    pub(crate) number: usize,
+    /// When it was read, which is some time after it happened.
+    pub(crate) seen: Tick,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum StepResult {
+    /// What the task returned to identify itself: its id, or in a batch its label.
+    Value(String),
+    Cancelled(TaskId),
+}
+
+#[derive(Debug)]
+pub(crate) struct Mismatch {
+    pub(crate) at: Tick,
+    pub(crate) task: TaskId,
+    pub(crate) version: Version,
+    pub(crate) kind: ErrorKind,
+    pub(crate) message: String,
+}
+
+impl Ledger {
+    /// Adds a line to the trace, and returns its tick.
+    pub(crate) fn note(&mut self, line: String) -> Tick {
+        self.trace.push(line);
+        self.trace.len()
+    }
+
+    pub(crate) fn task(&mut self, id: &TaskId) -> &mut TaskEntry {
+        self.tasks.entry(id.clone()).or_default()
+    }
+
+    /// Records which call created a task. Later calls may replace its arguments, so the first label stays.
+    pub(crate) fn identify(&mut self, id: &TaskId, label: &str) {
+        if self.task(id).label.is_none() {
+            let now = self.note(format!("{id} is the task of {label}"));
+            let task = self.task(id);
+            (task.label, task.identified) = (Some(label.to_owned()), Some(now));
+        }
+    }
+
+    /// Records the reply to a call, unless it already has one.
+    pub(crate) fn reply(&mut self, label: &str, reply: Reply) {
+        if self.calls.get(label).is_some_and(|call| call.reply.is_none()) {
+            let now = self.note(format!("{label}: {reply:?}"));
+            self.calls.entry(label.to_owned()).and_modify(|call| call.reply = Some((now, reply)));
+        }
+    }
+
+    /// Records that a task function was called, and returns how often that has happened for this call.
+    pub(crate) fn run(&mut self, label: &str) -> usize {
+        let now = self.note(format!("{label} runs"));
+        let runs = &mut self.calls.get_mut(label).expect("each label belongs to a call").runs;
+        runs.push(now);
+        runs.len()
+    }
+
+    /// Returns the call that created a task.
+    pub(crate) fn call_of(&self, id: &TaskId) -> Option<&CallEntry> {
+        self.calls.get(self.tasks.get(id)?.label.as_ref()?)
+    }
+
+    /// Returns the tasks that a call is known to have created.
+    pub(crate) fn tasks_of<'a>(&'a self, label: &'a str) -> impl Iterator<Item = (&'a TaskId, &'a TaskEntry)> {
+        self.tasks.iter().filter(move |(_, task)| task.label.as_deref() == Some(label))
+    }
+
+    /// Returns a tick by which a call had certainly reached the store.
+    pub(crate) fn stored_by(&self, label: &str) -> Option<Tick> {
+        let call = &self.calls[label];
+        let replied = call.reply.as_ref().filter(|_| call.origin == Origin::Direct).map(|(at, _)| *at);
+        let identified = self.tasks_of(label).filter_map(|(_, task)| task.identified);
+        replied.into_iter().chain(identified).chain(call.runs.first().copied()).min()
+    }
+
+    /// Returns a number that grows whenever the application gets further. Retries of stuck tasks do not count.
+    pub(crate) fn progress(&self) -> usize {
+        let ends = self.tasks.values().flat_map(TaskEntry::ends).count();
+        let runs = self.calls.values().filter(|call| !call.function.is_workflow()).map(|call| call.runs.len());
+        self.tasks.len() + self.reached.len() + ends + runs.sum::<usize>()
+    }
+}
+
+impl Origin {
+    /// Returns the workflow that made the call.
+    pub(crate) const fn workflow(&self) -> Option<&TaskId> {
+        match self {
+            Self::Step(workflow) | Self::Detached(workflow) => Some(workflow),
+            Self::Direct | Self::Outbox => None,
+        }
+    }
+}
+
+impl TaskEntry {
+    pub(crate) fn first(&self, kind: EventKind) -> Option<&Event> {
+        self.events.iter().find(|event| event.kind == kind)
+    }
+
+    /// Returns the events with which it ended. A task that was requeued has several.
+    pub(crate) fn ends(&self) -> impl Iterator<Item = &Event> {
+        self.events.iter().filter(|event| event.is_end())
+    }
+
+    /// Returns the events with which it ended for a recorded reason, instead of succeeding.
+    pub(crate) fn unsuccessful_ends(&self) -> impl Iterator<Item = &Event> {
+        self.ends().filter(|event| event.kind != EventKind::Succeeded)
+    }
+
+    pub(crate) fn was_requeued(&self) -> bool {
+        self.first(EventKind::Requeued).is_some()
+    }
+}
+
+impl Event {
+    pub(crate) const fn is_end(&self) -> bool {
+        self.is_failure() || matches!(self.kind, EventKind::Succeeded | EventKind::Cancelled | EventKind::Expired)
+    }
+
+    pub(crate) const fn is_failure(&self) -> bool {
+        matches!(self.kind, EventKind::Failed | EventKind::DeadLettered)
+    }
+}

@@ -1,0 +1,35 @@
+//! The simulator: generates applications and scripts from seeds, runs them, and checks the promises of the book.
+//! docs/internals/simulator.md explains how to use it.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod driver;
+mod expected;
+mod generate;
+mod ledger;
+mod platform;
+mod program;
+mod promises;
+mod scenario;
+mod search;
+mod shrink;
+
+use dtq_tests::{cases, first_seed};
+
+#[test]
+fn generated_scenarios_keep_the_promises() {
+    let threads = std::thread::available_parallelism().map_or(1, Into::into);
+    search::search(platform::simulated::run, first_seed()..first_seed() + cases(24), threads);
+}
+
+#[test]
+#[cfg_attr(not(feature = "standard"), ignore = "the basic tier needs no server")]
+fn generated_scenarios_keep_the_promises_on_redis() {
+    search::search(platform::redis::run, first_seed()..first_seed() + cases(4), 1);
+}
+
+#[test]
+fn a_scenario_always_runs_the_same_way() {
+    let scenario = generate::scenario(first_seed());
+    let trace = || platform::simulated::run(&scenario).ledger().trace.clone();
+    assert_eq!(trace(), trace());
+}

@@ -1,0 +1,234 @@
+//! Runs a scenario in real time, with a Redis server.
+//!
+//! Each worker has a thread with its own runtime, and reaches the server through its own proxy. The server's clock is stepped
+//! through the time that a script lets pass, and the durations that workers measure are shortened.
+
+use std::cell::RefCell;
+use std::sync::{Arc, Mutex, mpsc};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use dtq::{Client, RedisOptions, StoreError, WorkerConfig};
+use dtq_tests::{Fault, Proxy, RedisServer, ServerConfig, SimulatedDatabase};
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio_util::sync::CancellationToken;
+
+use super::{Platform, Process, WorkerProgram};
+use crate::driver;
+use crate::program::Run;
+use crate::scenario::Scenario;
+
+/// How much faster than in the scenario the timeouts of workers and the work of tasks are.
+const SPEED: u32 = 100;
+
+/// The longest real time for which the workers run during a wait.
+const MAX_WAIT: Duration = Duration::from_millis(60);
+
+/// The beginnings of the keys that belong to single tasks, keys or groups. See docs/internals/redis-keys.md.
+const TASK_KEYS: &[&str] = &[
+    "tasks",
+    "reports:",
+    "log:",
+    "done:",
+    "idempotency:",
+    "unique:",
+    "once:",
+    "permits:",
+    "parked:",
+    "groups:",
+    "round_robin:",
+    "order:",
+    "held_groups",
+    "holders",
+    "history:",
+    "flow:",
+    "steps:",
+    "waiters:",
+    "kept:",
+    "timers",
+];
+
+/// Runs a scenario. The timing differs from run to run.
+pub(crate) fn run(scenario: &Scenario) -> Arc<Run> {
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+
+    let run = Run::real(scenario, SPEED);
+    // The proxies share this thread with the driver, so they have passed on what a frozen worker sent when the driver reads twice.
+    runtime().block_on(async {
+        let server = ServerConfig::for_tests().start().unwrap();
+        let database = SimulatedDatabase::default();
+        let producer = RedisProcess::connect(&server).await;
+        let platform = Redis { operator: connect(&server.url()), server, database: database.clone(), producer };
+        driver::drive(&platform, &database, &run).await;
+    });
+    run
+}
+
+fn runtime() -> Runtime {
+    Builder::new_current_thread().enable_all().build().unwrap()
+}
+
+fn connect(url: &str) -> Client {
+    let patient = Duration::from_secs(60);
+    Client::redis(url, RedisOptions::default().response_timeout(patient).connect_timeout(patient)).unwrap()
+}
+
+struct Redis {
+    server: RedisServer,
+    database: SimulatedDatabase,
+    operator: Client,
+    producer: RedisProcess,
+}
+
+impl Platform for Redis {
+    fn operator(&self) -> &Client {
+        &self.operator
+    }
+
+    fn is_real_time(&self) -> bool {
+        true
+    }
+
+    fn config(&self) -> WorkerConfig {
+        let default = WorkerConfig::new();
+        let mut config = WorkerConfig::new()
+            .heartbeat(Duration::from_millis(100))
+            .drain_timeout(default.drain_timeout / SPEED)
+            .cancel_grace(default.cancel_grace / SPEED)
+            .outbox_poll(Duration::from_millis(10));
+        // A worker does not notice a step of the clock before its next claim.
+        config.poll = Duration::from_millis(20);
+        config
+    }
+
+    fn start_worker(&self, worker: WorkerProgram) -> LocalBoxFuture<'_, Box<dyn Process>> {
+        async {
+            let mut process = RedisProcess::connect(&self.server).await;
+            let (runtime, exit, client) = (runtime(), worker.exit.clone(), process.client.clone());
+            let handle = runtime.handle().clone();
+            let exiting = exit.clone();
+            let thread = std::thread::spawn(move || {
+                runtime.block_on(exiting.run_until_cancelled(worker.main(client)));
+                runtime.shutdown_background();
+            });
+            process.worker = Some(WorkerThread { runtime: handle, exit, thread });
+            Box::new(process) as Box<dyn Process>
+        }
+        .boxed_local()
+    }
+
+    fn producer(&self) -> &dyn Process {
+        &self.producer
+    }
+
+    fn wait(&self, time: Duration) -> LocalBoxFuture<'_, ()> {
+        async move {
+            let real = time.min(MAX_WAIT);
+            tokio::time::sleep(real / 2).await;
+            self.skip(time - real).await;
+            tokio::time::sleep(real / 2).await;
+        }
+        .boxed_local()
+    }
+
+    fn skip(&self, time: Duration) -> LocalBoxFuture<'_, ()> {
+        if !time.is_zero() {
+            self.server.advance(time);
+            self.database.make_due();
+        }
+        std::future::ready(()).boxed_local()
+    }
+
+    fn set_clock_back(&self, by: Duration) {
+        self.server.set_back(by);
+    }
+
+    fn task_data(&self) -> LocalBoxFuture<'_, Result<Vec<String>, StoreError>> {
+        let mut keys = self.server.keys();
+        keys.retain(|key| {
+            let Some((_, name)) = key.split_once("}:") else { return false };
+            let is_stream_of_tasks = name.strip_prefix('p').is_some_and(|priority| priority.parse::<u8>().is_ok());
+            if is_stream_of_tasks || name == "dead" {
+                self.server.command::<u64>(&["XLEN", key]) > 0
+            } else {
+                TASK_KEYS.iter().any(|start| name.starts_with(start))
+            }
+        });
+        std::future::ready(Ok(keys)).boxed_local()
+    }
+}
+
+struct RedisProcess {
+    proxy: Proxy,
+    client: Client,
+    worker: Option<WorkerThread>,
+    /// Dropping it lets a frozen worker continue.
+    frozen: RefCell<Option<mpsc::Sender<()>>>,
+}
+
+struct WorkerThread {
+    runtime: Handle,
+    exit: CancellationToken,
+    thread: JoinHandle<()>,
+}
+
+impl RedisProcess {
+    async fn connect(server: &RedisServer) -> Self {
+        let proxy = Proxy::to(server.port()).await.unwrap();
+        Self { client: connect(&proxy.url()), proxy, worker: None, frozen: RefCell::default() }
+    }
+}
+
+impl Process for RedisProcess {
+    fn client(&self) -> &Client {
+        &self.client
+    }
+
+    fn run<'a>(&'a self, future: LocalBoxFuture<'a, ()>) -> LocalBoxFuture<'a, ()> {
+        future
+    }
+
+    /// Blocks the worker's runtime. The thread that renews leases and sends heartbeats continues.
+    fn freeze(&self) {
+        let Some(worker) = self.worker.as_ref().filter(|_| self.frozen.borrow().is_none()) else { return };
+        let (is_blocked, when_blocked) = mpsc::channel::<()>();
+        let (resume, when_resumed) = mpsc::channel();
+        worker.runtime.spawn(async move {
+            drop(is_blocked);
+            let _ = when_resumed.recv();
+        });
+        // If the runtime has ended, it drops the task.
+        let _ = when_blocked.recv();
+        self.frozen.replace(Some(resume));
+    }
+
+    fn resume(&self) {
+        self.frozen.take();
+    }
+
+    fn disconnect(&self, refuses: bool) {
+        self.proxy.set(if refuses { Fault::Refuse } else { Fault::BlackHole });
+    }
+
+    fn reconnect(&self) {
+        self.proxy.set(Fault::None);
+    }
+
+    fn lose_reply(&self, operation: &'static str) {
+        // The name of each Lua function ends with its operation.
+        self.proxy.lose_reply_to(format!("{operation}\r\n"));
+    }
+}
+
+impl Drop for RedisProcess {
+    fn drop(&mut self) {
+        if let Some(worker) = self.worker.take() {
+            worker.exit.cancel();
+            self.resume();
+            worker.thread.join().unwrap();
+        }
+    }
+}

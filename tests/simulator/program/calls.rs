@@ -1,0 +1,257 @@
+//! Makes the calls of a scenario, and recognizes them in the tasks that they create.
+//!
+//! A task carries the label of its call in its arguments. If calls with the same key must have equal arguments, the label is only
+//! in the metadata, which dtq does not compare.
+
+use std::time::Duration;
+
+use dtq::types::{Metadata, TaskId, Timestamp};
+use dtq::{CallMany, Client, EnqueueError, Handle, Idempotency, OnConflict, Task, Unique};
+use dtq_tests::SimulatedDatabase;
+use serde::{Deserialize, Serialize};
+
+use super::functions::asynchronous;
+use super::{Definition, Run, function_named};
+use crate::ledger::{CallEntry, Label, Ledger, Origin, Reply};
+use crate::scenario::{
+    Behaviour, Call, CallOption, Conflict, Function, FunctionId, Kind, TaskOption, Until, Version, find,
+};
+
+/// The arguments that all functions take, besides their key and their group.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Input {
+    pub(super) label: Option<Label>,
+    /// `None` in the task of a declared schedule.
+    pub(super) function: Option<FunctionId>,
+    pub(crate) behaviour: Option<Behaviour>,
+    /// Set in the second round of a workflow: the detached calls of the first.
+    pub(super) earlier_calls: Option<Vec<Label>>,
+}
+
+impl Input {
+    /// Returns the label of the call that created a task with this input and this metadata.
+    pub(super) fn label(&self, metadata: &Metadata) -> Option<Label> {
+        self.label.clone().or_else(|| metadata.get("call").map(str::to_owned))
+    }
+}
+
+/// Records what a task says about the call that created it. Returns the label of the call whose arguments it now has.
+pub(crate) fn identify(
+    ledger: &mut Ledger,
+    id: &TaskId,
+    name: &str,
+    payload: &[u8],
+    metadata: &Metadata,
+) -> Option<Label> {
+    // An `on_failure` task inherits the metadata of another task.
+    function_named(name)?;
+    let label = asynchronous::from_payload(payload).ok()?.input.label(metadata)?;
+    ledger.identify(id, &label);
+
+    let is_own = ledger.task(id).label.as_ref() == Some(&label) && ledger.calls[&label].origin.workflow().is_some();
+    if let (true, Some(position), Some(decisions)) = (is_own, metadata.get("position"), metadata.get("decisions")) {
+        let decisions = decisions.split_whitespace().filter_map(|decision| decision.split_once('='));
+        let task = ledger.task(id);
+        task.position = position.parse().ok();
+        task.decisions = decisions.map(|(command, branch)| (command.to_owned(), branch.to_owned())).collect();
+    }
+    Some(label)
+}
+
+/// A call of the scenario, ready to be made.
+pub(crate) struct Prepared<'a> {
+    run: &'a Run,
+    definition: &'a Definition,
+    options: &'a [CallOption],
+    /// The time from which `At` counts.
+    now: Timestamp,
+    /// One label, or several for `enqueue_many`.
+    pub(super) labels: Vec<Label>,
+    pub(super) metadata: Vec<(&'static str, String)>,
+}
+
+/// Applies the options of a prepared call to a `Call` or a `CallMany`, which have the same methods but no common trait.
+macro_rules! with_options {
+    ($prepared:expr, $call:expr) => {{
+        let prepared = $prepared;
+        let seconds = Duration::from_secs;
+        let mut call = $call.defined_as(prepared.definition.def);
+        let key = prepared.key().to_string();
+        for option in &prepared.definition.function.options {
+            call = match *option {
+                TaskOption::Grouped => call.group(prepared.group().to_string()),
+                TaskOption::IdempotencyKey { keep } => call.idempotency_key(Idempotency::new(&key).keep(seconds(keep))),
+                TaskOption::Unique(until, conflict) => call.unique(unique(&key, until, conflict)),
+                TaskOption::Debounce(wait) => {
+                    call.unique(Unique::new(&key).debounce(seconds(wait), 10 * seconds(wait)))
+                }
+                _ => call,
+            };
+        }
+        // The first of two equal options counts.
+        for option in prepared.options.iter().rev() {
+            call = match *option {
+                CallOption::Delay(delay) => call.delay(seconds(delay)),
+                CallOption::At(delay) => call.at(prepared.now.plus(seconds(delay))),
+                CallOption::With(TaskOption::InQueue(queue)) => call.queue(queue.name()),
+                CallOption::With(TaskOption::Priority(level)) => call.priority(level),
+                CallOption::With(TaskOption::MaxAttempts(attempts)) => call.max_attempts(attempts),
+                CallOption::With(TaskOption::Timeout(timeout)) => call.timeout(seconds(timeout) / prepared.run.speed),
+                CallOption::With(TaskOption::Ttl(ttl)) => call.ttl(seconds(ttl)),
+                CallOption::With(TaskOption::Retention(retention)) => call.retention(seconds(retention)),
+                CallOption::With(TaskOption::NoDeadLetter) => call.dead_letter(false),
+                _ => call,
+            };
+        }
+        prepared.metadata.iter().fold(call, |call, (key, value)| call.meta(*key, value))
+    }};
+}
+
+fn unique(key: &str, until: Until, conflict: Conflict) -> Unique {
+    let until = match until {
+        Until::Started => dtq::Until::Started,
+        Until::Finished => dtq::Until::Finished,
+        Until::Period(period) => dtq::Until::Period(Duration::from_secs(period)),
+    };
+    Unique::new(key).until(until).on_conflict(match conflict {
+        Conflict::Skip => OnConflict::Skip,
+        Conflict::Replace => OnConflict::Replace,
+        Conflict::Reschedule => OnConflict::Reschedule,
+        Conflict::Reject => OnConflict::Error,
+    })
+}
+
+impl Run {
+    /// Prepares a call without recording it. Returns `None` if this version does not have the function.
+    pub(crate) fn prepare<'a>(&'a self, version: Version, call: &'a Call, now: Timestamp) -> Option<Prepared<'a>> {
+        let definition = self.program(version).task(call.0)?;
+        Some(Prepared { run: self, definition, options: &call.1, now, labels: Vec::new(), metadata: Vec::new() })
+    }
+}
+
+impl Prepared<'_> {
+    fn key(&self) -> u8 {
+        find!(self.options, CallOption::Key(key) => key).unwrap_or_default()
+    }
+
+    fn group(&self) -> u8 {
+        find!(self.options, CallOption::Group(group) => group).unwrap_or_default()
+    }
+
+    pub(super) fn many(&self) -> Option<u8> {
+        find!(self.options, CallOption::Many(count) => count)
+    }
+
+    /// Records the call in the ledger, unless a replay has done so before.
+    pub(super) fn record(&mut self, origin: &Origin, label: &str) {
+        self.labels = match self.many() {
+            Some(count) => (0..count).map(|index| format!("{label}#{index}")).collect(),
+            None => vec![label.to_owned()],
+        };
+        self.metadata.push(("call", label.to_owned()));
+
+        let Definition { function, def, .. } = self.definition;
+        let mut ledger = self.run.ledger();
+        let is_new = self.labels.iter().any(|label| !ledger.calls.contains_key(label));
+        let began = if is_new { ledger.note(format!("{label} calls {} with {:?}", def.name, self.options)) } else { 0 };
+        let queue = find!(self.options, CallOption::With(TaskOption::InQueue(queue)) => queue);
+        for (index, label) in (0..).zip(&self.labels) {
+            let call = CallEntry {
+                origin: origin.clone(),
+                function: function.clone(),
+                names: [&[def.name], def.aliases].concat(),
+                queue: queue.unwrap_or_else(|| function.queue()),
+                key: self.key(),
+                group: self.group(),
+                began,
+                index,
+                is_ambiguous: false,
+                has_own_arguments: self.has_own_arguments(),
+                has_dropped_itself: false,
+                reply: None,
+                runs: Vec::new(),
+            };
+            let differs = |earlier: &CallEntry| earlier.function != call.function || earlier.names != call.names;
+            let is_ambiguous = ledger.calls.get(label).is_some_and(differs);
+            ledger.calls.entry(label.clone()).or_insert(call).is_ambiguous |= is_ambiguous;
+        }
+    }
+
+    /// Returns false if the call must be able to share a task with another one. The answer is the same in both versions.
+    fn has_own_arguments(&self) -> bool {
+        let function = &self.definition.function;
+        self.many().is_some()
+            || function.kind == Kind::Batch
+            || self.options.contains(&CallOption::OwnArguments)
+            || !self.run.versions_of(function.id).any(Function::has_key)
+            || self.run.versions_of(function.id).any(Function::merges_calls)
+    }
+
+    fn arguments(&self, label: Option<&Label>) -> asynchronous {
+        let function = &self.definition.function;
+        let input = Input {
+            label: label.filter(|_| self.has_own_arguments()).cloned(),
+            function: Some(function.id),
+            behaviour: find!(self.options, CallOption::Does(behaviour) => behaviour),
+            earlier_calls: None,
+        };
+        asynchronous {
+            key: self.key(),
+            group: self.group(),
+            input,
+            added: self.definition.has_added_argument.then_some(1),
+        }
+    }
+
+    pub(crate) fn call(&self) -> dtq::Call<asynchronous> {
+        with_options!(self, dtq::Call::new(self.arguments(self.labels.first())))
+    }
+
+    pub(super) fn calls(&self) -> CallMany<asynchronous> {
+        with_options!(self, CallMany::new(&self.labels, |label| self.arguments(Some(label))))
+    }
+
+    fn record_with_new_label(&mut self, origin: &Origin) {
+        let label = format!("c{}", self.run.ledger().note(String::new()));
+        self.record(origin, &label);
+    }
+
+    /// Enqueues the call, and records the reply.
+    pub(crate) async fn enqueue(mut self, client: &Client) {
+        self.record_with_new_label(&Origin::Direct);
+        let results = match self.many() {
+            Some(_) => self.calls().on(client).enqueue_each().await,
+            None => Ok(vec![self.call().on(client).await]),
+        };
+        let results = results.unwrap_or_else(|error| vec![Err(error); self.labels.len()]);
+        for (label, result) in self.labels.iter().zip(results) {
+            record_reply(&mut self.run.ledger(), label, result);
+        }
+    }
+
+    /// Commits the call to the outbox, and records the reply.
+    pub(crate) async fn commit(mut self, client: &Client, database: &SimulatedDatabase) {
+        self.record_with_new_label(&Origin::Outbox);
+        let result = match self.many() {
+            Some(_) => self.calls().on(client).in_transaction(database).await,
+            None => self.call().on(client).in_transaction(database).await,
+        };
+        for label in &self.labels {
+            self.run.ledger().reply(label, if result.is_ok() { Reply::Accepted } else { Reply::Refused });
+        }
+    }
+}
+
+fn record_reply(ledger: &mut Ledger, label: &str, result: Result<Handle<String>, EnqueueError>) {
+    match result {
+        Ok(handle) if handle.is_duplicate() => ledger.reply(label, Reply::Joined(handle.id().clone())),
+        Ok(handle) => {
+            ledger.identify(handle.id(), label);
+            ledger.reply(label, Reply::Created);
+        }
+        // The book tells callers to treat this error as a success.
+        Err(EnqueueError::InProgress { id, .. }) => ledger.reply(label, Reply::Joined(id)),
+        Err(EnqueueError::Store { cause, .. }) if cause.may_be_applied() => {}
+        Err(_) => ledger.reply(label, Reply::Refused),
+    }
+}

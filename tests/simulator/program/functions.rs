@@ -1,0 +1,213 @@
+//! The task functions that are not workflows. They do what the behaviour in their input says.
+
+use std::time::Duration;
+
+use dtq::prelude::*;
+use dtq::types::{ErrorKind, Metadata};
+use dtq::{AttemptOutcome, Next};
+use tokio_util::sync::CancellationToken;
+
+use super::{Arc, Input, Run, function_named, identify};
+use crate::ledger::{Mismatch, Reply};
+use crate::promises::Promise;
+use crate::scenario::{Behaviour, Kind, Version};
+
+type Returned = Result<String, TaskError>;
+
+/// A function that returns a `Result` cannot drop its task, so the middleware does that if it sees this error.
+const DROP: &str = "drop this task";
+
+/// The worker process in which a function runs.
+#[derive(Clone)]
+pub(super) struct Process {
+    pub(super) run: Arc<Run>,
+    pub(super) version: Version,
+    /// Cancelling it crashes the process.
+    pub(super) exit: CancellationToken,
+}
+
+/// Every call has the arguments of this task, under the definition of another one.
+#[dtq::task]
+pub(crate) async fn asynchronous(
+    ctx: &Context,
+    #[state] process: &Process,
+    #[arg(default)] key: u8,
+    #[arg(default)] group: u8,
+    #[arg(default)] input: Input,
+    #[arg(default)] added: Option<u8>,
+) -> Returned {
+    let _ = (group, added);
+    let is_first_run = process.record_run(&input, ctx.metadata());
+    process.work(ctx, key, input.behaviour, is_first_run).await?;
+    let returned = process.outcome(input.behaviour, is_first_run, ctx.task_id().to_string());
+    if process.exit.is_cancelled() {
+        return std::future::pending().await;
+    }
+    if returned.is_ok() {
+        process.make_calls(ctx).await?;
+    }
+    returned
+}
+
+#[dtq::task]
+pub(super) async fn with_added_argument(
+    ctx: &Context,
+    #[state] process: &Process,
+    key: u8,
+    group: u8,
+    input: Input,
+    added: u8,
+) -> Returned {
+    asynchronous(ctx, process, key, group, input, Some(added)).await
+}
+
+#[dtq::task]
+pub(super) fn plain(ctx: &Context, #[state] process: &Process, #[arg(default)] input: Input) -> Returned {
+    process.outcome(input.behaviour, process.record_run(&input, ctx.metadata()), ctx.task_id().to_string())
+}
+
+#[dtq::task(batch(size = 3, wait = "1s"))]
+pub(super) async fn batch(#[state] process: &Process, #[each] input: Vec<Input>) -> Vec<Returned> {
+    let run = |input: Input| {
+        let is_first_run = process.record_run(&input, &Metadata::new());
+        process.outcome(input.behaviour, is_first_run, input.label.unwrap_or_default())
+    };
+    input.into_iter().map(run).collect()
+}
+
+#[dtq::task]
+pub(super) async fn on_failure(ctx: &Context, #[state] process: &Process, failed: FailedTask<asynchronous>) {
+    process.run.ledger().task(&failed.id).failure_handlers.insert(ctx.task_id().clone());
+}
+
+impl Process {
+    /// Returns true if this is the first run of the call. The task of a schedule has no call, so it never runs for the first time.
+    fn record_run(&self, input: &Input, metadata: &Metadata) -> bool {
+        let Some(label) = input.label(metadata) else { return false };
+        let mut ledger = self.run.ledger();
+        let drops_itself = input.behaviour == Some(Behaviour::DropItself);
+        ledger.calls.entry(label.clone()).and_modify(|call| call.has_dropped_itself |= drops_itself);
+        ledger.run(&label) == 1
+    }
+
+    /// Does the part of a behaviour that takes time or uses the context.
+    async fn work(
+        &self,
+        ctx: &Context,
+        key: u8,
+        behaviour: Option<Behaviour>,
+        is_first_run: bool,
+    ) -> Result<(), TaskError> {
+        let sleep = |millis| tokio::time::sleep(Duration::from_millis(millis) / self.run.speed);
+        match behaviour {
+            Some(Behaviour::Work(millis)) => tokio::select! {
+                biased;
+                () = ctx.cancelled() => return Err("stopped early".into()),
+                () = sleep(millis) => {}
+            },
+            Some(Behaviour::Hang(seconds)) => sleep(1000 * seconds).await,
+            Some(Behaviour::CheckpointOnce) => {
+                let id = ctx.task_id().to_string();
+                if let Some(other) = ctx.last_checkpoint::<String>()?.filter(|stored| *stored != id) {
+                    self.run
+                        .ledger()
+                        .report(Promise::ResultsBelongToTheirCall, format!("{id} got the checkpoint of {other}"));
+                }
+                ctx.progress(0.5, "half");
+                ctx.log("half");
+                ctx.checkpoint(&id)?;
+                ctx.flush().await?;
+                if is_first_run {
+                    return Err("interrupted".into());
+                }
+            }
+            Some(Behaviour::Guarded) => {
+                let side_effect = || async {
+                    sleep(200).await;
+                    Ok::<_, TaskError>(key)
+                };
+                let stored = ctx.once(key.to_string(), Duration::from_secs(600), side_effect).await?;
+                if stored != key {
+                    self.run
+                        .ledger()
+                        .report(Promise::ResultsBelongToTheirCall, format!("`once` of {key} returned {stored}"));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Returns the outcome of a behaviour. `result` identifies the task.
+    fn outcome(&self, behaviour: Option<Behaviour>, is_first_run: bool, result: String) -> Returned {
+        let delay = Duration::from_secs(2);
+        match (behaviour, is_first_run) {
+            (Some(Behaviour::FailOnce), true) | (Some(Behaviour::FailAlways), _) => Err("failed".into()),
+            (Some(Behaviour::FailPermanently), _) => Err(TaskError::permanent("failed permanently")),
+            // Unlike `panic!`, this prints nothing.
+            (Some(Behaviour::PanicOnce), true) => std::panic::resume_unwind(Box::new("on purpose")),
+            (Some(Behaviour::SnoozeOnce), true) => Err(TaskError::snooze(delay)),
+            (Some(Behaviour::RateLimitedOnce), true) => Err(TaskError::rate_limited(delay, "too many requests")),
+            (Some(Behaviour::CrashOnce), true) | (Some(Behaviour::CrashAlways), _) => {
+                self.exit.cancel();
+                Err("crashed".into())
+            }
+            (Some(Behaviour::DropItself), _) => Err(DROP.into()),
+            _ => Ok(result),
+        }
+    }
+
+    async fn make_calls(&self, ctx: &Context) -> Result<(), TaskError> {
+        let task = function_named(ctx.task()).and_then(|id| self.run.program(self.version).task(id));
+        let Some(Kind::Async(calls)) = task.map(|task| &task.function.kind) else { return Ok(()) };
+        let client = Client::current()?;
+        for call in calls.iter().filter_map(|call| self.run.prepare(self.version, call, ctx.enqueued_at())) {
+            call.enqueue(&client).await;
+        }
+        Ok(())
+    }
+
+    /// The middleware of each worker. It records which task belongs to which call, and how attempts end.
+    pub(super) async fn observe(self, ctx: Context, next: Next) -> AttemptOutcome {
+        let id = ctx.task_id();
+        let label = identify(&mut self.run.ledger(), id, ctx.task(), next.arguments(), ctx.metadata());
+        let is_workflow =
+            function_named(ctx.task()).is_some_and(|id| self.run.versions_of(id).any(|f| f.is_workflow()));
+        if let (true, Some(label)) = (is_workflow, label) {
+            self.run.ledger().run(&label);
+        }
+
+        let outcome = drop_if_asked(next.run().await);
+        let mut ledger = self.run.ledger();
+        let at = ledger.note(format!("{id} on {:?}: {outcome:?}", self.version));
+        // A workflow lists its detached calls in its result or its error. They are stored before its attempt ends.
+        let report = match &outcome {
+            AttemptOutcome::Succeeded(Some(result)) => serde_json::from_slice(result).unwrap_or_default(),
+            AttemptOutcome::Failed(failure) => failure.message.clone(),
+            _ => String::new(),
+        };
+        if is_workflow {
+            report.split_whitespace().for_each(|label| ledger.reply(label, Reply::Accepted));
+        }
+        if report.contains("the requeue did not repeat any step") || report.contains("the requeue cannot continue") {
+            ledger.report(Promise::RefusedRequeueOfWorkflowChangesNothing, format!("{id} failed again: {report}"));
+        }
+        if let AttemptOutcome::Retry { failure, .. } | AttemptOutcome::Failed(failure) = &outcome {
+            let (kind, message) = (failure.kind, failure.message.clone());
+            if matches!(kind, ErrorKind::Blocked | ErrorKind::Undecodable) {
+                ledger.mismatches.push(Mismatch { at, task: id.clone(), version: self.version, kind, message });
+            } else if kind == ErrorKind::Panic && !message.contains("on purpose") {
+                ledger.report(Promise::NothingPanics, format!("{id}: {message}"));
+            }
+        }
+        outcome
+    }
+}
+
+fn drop_if_asked(outcome: AttemptOutcome) -> AttemptOutcome {
+    match outcome {
+        AttemptOutcome::Retry { failure, .. } if failure.message == DROP => AttemptOutcome::Drop(failure.message),
+        AttemptOutcome::Batch(each) => AttemptOutcome::Batch(each.into_iter().map(drop_if_asked).collect()),
+        outcome => outcome,
+    }
+}

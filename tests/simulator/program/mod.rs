@@ -1,0 +1,230 @@
+//! Turns the functions of a scenario into a dtq application.
+//!
+//! The macro needs its options at compile time. So `functions.rs` has one real task function of each kind, which interprets the
+//! scenario, and a program registers it under definitions that it builds at run time.
+
+mod calls;
+mod functions;
+mod workflow;
+
+use std::cell::RefCell;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use dtq::types::limits::Rate;
+use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
+use dtq::types::{Backoff, OnDeadLetter};
+use dtq::{App, Task, TaskDef};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use calls::{Input, Prepared, identify};
+pub(crate) use workflow::signal;
+
+use crate::ledger::Ledger;
+use crate::scenario::{Change, Function, FunctionId, Kind, Missed, Queue, Scenario, Schedule, TaskOption, Version};
+
+const NAMES: [&str; 4] = ["f0", "f1", "f2", "f3"];
+const NEW_NAMES: [&str; 4] = ["g0", "g1", "g2", "g3"];
+
+/// The cron expression of all schedules without an interval.
+pub(crate) const HOURLY: &str = "0 * * * *";
+
+/// What the driver and the task functions of one run share.
+#[derive(Debug)]
+pub(crate) struct Run {
+    pub(crate) scenario: Scenario,
+    programs: [Program; 2],
+    /// Divides the durations that a worker measures on its own clock.
+    speed: u32,
+    ledger: Mutex<Ledger>,
+}
+
+/// One version of the application.
+#[derive(Debug)]
+pub(crate) struct Program {
+    pub(crate) tasks: Vec<Definition>,
+    failure_handlers: [&'static TaskDef; 2],
+}
+
+#[derive(Debug)]
+pub(crate) struct Definition {
+    pub(crate) function: Function,
+    pub(crate) def: &'static TaskDef,
+    has_added_argument: bool,
+}
+
+// A workflow function takes no state, so it finds its run here.
+thread_local! {
+    static SIMULATED_RUN: RefCell<Option<Arc<Run>>> = const { RefCell::new(None) };
+}
+static REAL_RUN: Mutex<Option<Arc<Run>>> = Mutex::new(None);
+
+impl Run {
+    /// Begins a run on this thread.
+    pub(crate) fn simulated(scenario: &Scenario) -> Arc<Self> {
+        let run = Self::new(scenario, 1);
+        SIMULATED_RUN.set(Some(run.clone()));
+        run
+    }
+
+    /// Begins a run on all threads that have no simulated one. There can be only one at a time.
+    pub(crate) fn real(scenario: &Scenario, speed: u32) -> Arc<Self> {
+        let run = Self::new(scenario, speed);
+        SIMULATED_RUN.set(None);
+        *REAL_RUN.lock().unwrap() = Some(run.clone());
+        run
+    }
+
+    fn new(scenario: &Scenario, speed: u32) -> Arc<Self> {
+        assert!(scenario.is_valid(), "the application of this scenario would not compile:\n{scenario}");
+        let programs = [Version::V1, Version::V2].map(|version| Program::new(scenario, version, speed));
+        Arc::new(Self { scenario: scenario.clone(), programs, speed, ledger: Mutex::default() })
+    }
+
+    fn current() -> Arc<Self> {
+        SIMULATED_RUN.with_borrow(Clone::clone).or_else(|| REAL_RUN.lock().unwrap().clone()).expect("a run")
+    }
+
+    pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) const fn program(&self, version: Version) -> &Program {
+        &self.programs[version as usize]
+    }
+
+    /// Returns the versions of a function.
+    pub(crate) fn versions_of(&self, id: FunctionId) -> impl Iterator<Item = &Function> {
+        self.programs.iter().filter_map(move |program| Some(&program.task(id)?.function))
+    }
+
+    /// Returns the application of a worker. A task that crashes the worker cancels `exit`.
+    pub(crate) fn app(self: &Arc<Self>, version: Version, exit: CancellationToken) -> App {
+        let mut app = App::new();
+        app.only_registered();
+        let program = self.program(version);
+        for Definition { function, def, has_added_argument } in &program.tasks {
+            match (&function.kind, version) {
+                (Kind::Async(_), _) if *has_added_argument => app.register_as::<functions::with_added_argument>(def),
+                (Kind::Async(_), _) => app.register_as::<functions::asynchronous>(def),
+                (Kind::Plain, _) => app.register_as::<functions::plain>(def),
+                (Kind::Batch, _) => app.register_as::<functions::batch>(def),
+                (Kind::Workflow(_), Version::V1) => app.register_as::<workflow::first_version>(def),
+                (Kind::Workflow(_), Version::V2) => app.register_as::<workflow::second_version>(def),
+            };
+        }
+        for def in program.failure_handlers {
+            app.register_as::<functions::on_failure>(def);
+        }
+        let process = functions::Process { run: self.clone(), version, exit };
+        app.state(process.clone()).middleware(move |ctx, next| process.clone().observe(ctx, next));
+        app
+    }
+}
+
+impl Program {
+    fn new(scenario: &Scenario, version: Version, speed: u32) -> Self {
+        let changes = if version == Version::V2 { &scenario.changes[..] } else { &[] };
+        let names = if changes.contains(&Change::RenameFailureHandlers) {
+            ["on_failure_new_low", "on_failure_new_high"]
+        } else {
+            ["on_failure_low", "on_failure_high"]
+        };
+        let failure_handlers = Queue::ALL.map(|queue| {
+            let mut def = functions::on_failure::DEF;
+            (def.name, def.queue) = (names[queue as usize], queue.name());
+            leak(def)
+        });
+
+        let define = |function: Function| {
+            let mut def = definition(&function, failure_handlers[function.queue() as usize], speed);
+            for change in changes {
+                if let Change::Rename { function: id, with_alias } = *change
+                    && id == function.id
+                {
+                    let id = usize::from(id);
+                    def.name = NEW_NAMES[id];
+                    def.aliases = if with_alias { &NAMES[id..=id] } else { &[] };
+                }
+            }
+            let has_added_argument = changes.contains(&Change::AddArgument(function.id));
+            Definition { function, def: leak(def), has_added_argument }
+        };
+        Self { tasks: scenario.functions_of(version).into_iter().map(define).collect(), failure_handlers }
+    }
+
+    pub(crate) fn task(&self, id: FunctionId) -> Option<&Definition> {
+        self.tasks.iter().find(|task| task.function.id == id)
+    }
+
+    /// Returns true if its workers can run a task with this stored name.
+    pub(crate) fn knows(&self, name: &str) -> bool {
+        let mut defs = self.tasks.iter().map(|task| task.def).chain(self.failure_handlers);
+        defs.any(|def| def.name == name || def.aliases.contains(&name))
+    }
+}
+
+/// Returns the function that has a name in either version, or `None` for an `on_failure` task.
+pub(crate) fn function_named(name: &str) -> Option<FunctionId> {
+    let position = |names: [&str; 4]| names.iter().position(|known| *known == name);
+    position(NAMES).or(position(NEW_NAMES))?.try_into().ok()
+}
+
+/// Calls refer to their definition for as long as they like, as they would to a constant.
+fn leak(def: TaskDef) -> &'static TaskDef {
+    Box::leak(Box::new(def))
+}
+
+/// Returns what the macro would generate for a function. The keys and the group of a call are set in `calls.rs`.
+fn definition(function: &Function, failure_handler: &'static TaskDef, speed: u32) -> TaskDef {
+    let seconds = Duration::from_secs;
+    let mut def = match function.kind {
+        Kind::Async(_) => functions::asynchronous::DEF,
+        Kind::Plain => functions::plain::DEF,
+        Kind::Batch => functions::batch::DEF,
+        Kind::Workflow(_) => workflow::first_version::DEF,
+    };
+    (def.name, def.queue) = (NAMES[usize::from(function.id)], function.queue().name());
+    def.batch.iter_mut().for_each(|batch| batch.wait /= speed);
+
+    for option in &function.options {
+        match *option {
+            TaskOption::InQueue(_) => {}
+            TaskOption::Priority(level) => def.priority = level,
+            TaskOption::MaxAttempts(attempts) => def.max_attempts = attempts,
+            TaskOption::FixedBackoff(delay) => def.backoff = Backoff::Fixed(seconds(delay)),
+            TaskOption::LinearBackoff(step) => def.backoff = Backoff::Linear { step: seconds(step), cap: seconds(600) },
+            TaskOption::Timeout(timeout) => def.timeout = Some(seconds(timeout) / speed),
+            TaskOption::Ttl(ttl) => def.ttl = Some(seconds(ttl)),
+            TaskOption::Retention(retention) => def.retention = seconds(retention),
+            TaskOption::NoDeadLetter => def.dead_letter = false,
+            TaskOption::OnFailure => def.on_failure = Some(failure_handler),
+            TaskOption::Concurrency(limit) => def.concurrency = Some(limit),
+            TaskOption::RatePerMinute(starts) => def.rate = Some(Rate::per_minute(starts)),
+            TaskOption::Burst(size) => def.burst = Some(size),
+            TaskOption::Grouped => def.group = Some("{group}"),
+            TaskOption::GroupConcurrency(limit) => def.group_concurrency = Some(limit),
+            TaskOption::GroupRatePerMinute(starts) => def.group_rate = Some(Rate::per_minute(starts)),
+            TaskOption::Ordered { holds: true } => def.ordered = Some(OnDeadLetter::Hold),
+            TaskOption::Ordered { holds: false } => def.ordered = Some(OnDeadLetter::Release),
+            TaskOption::IdempotencyKey { .. } => def.idempotency_key = Some("{key}"),
+            TaskOption::Unique(..) => def.unique = Some("{key}"),
+            TaskOption::Debounce(_) => (def.unique, def.debounced) = (Some("{key}"), true),
+            TaskOption::Scheduled(schedule) => {
+                def.every = schedule.every.map(seconds);
+                def.cron = schedule.every.is_none().then_some(HOURLY);
+                (def.missed, def.overlap) = policies(schedule);
+            }
+        }
+    }
+    def
+}
+
+pub(crate) const fn policies(schedule: Schedule) -> (MissedRunPolicy, OverlapPolicy) {
+    let missed = match schedule.missed {
+        Missed::SkipMissed => MissedRunPolicy::Skip,
+        Missed::RunOnce => MissedRunPolicy::Once,
+        Missed::RunAll => MissedRunPolicy::All,
+    };
+    (missed, if schedule.may_overlap { OverlapPolicy::Allow } else { OverlapPolicy::Skip })
+}

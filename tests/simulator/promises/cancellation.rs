@@ -1,0 +1,53 @@
+//! Cancelling one thing never fails another.
+
+use dtq::types::TaskId;
+use dtq::types::event::EventKind;
+
+use super::{Promise, Violation};
+use crate::ledger::{Ledger, Origin, Reply, StepResult};
+use crate::program::Run;
+
+pub(super) fn check(_: &Run, ledger: &Ledger) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    let mut report = |promise, detail| violations.push(Violation { promise, detail });
+    let is_deliberate =
+        |id: &TaskId| ledger.tasks.get(id).is_some_and(|task| task.is_cancelled_on_purpose) || drops_itself(ledger, id);
+
+    for (id, task) in ledger.tasks.iter().filter(|(id, _)| !is_deliberate(id)) {
+        let Some(cancelled) = task.first(EventKind::Cancelled) else { continue };
+        if ledger.call_of(id).is_some_and(|call| !matches!(call.origin, Origin::Step(_))) {
+            report(Promise::CancellationsHaveACause, format!("nobody cancelled {id}"));
+        }
+        for (label, call) in &ledger.calls {
+            if matches!(&call.reply, Some((_, Reply::Joined(joined))) if joined == id) && call.began < cancelled.seen {
+                report(Promise::SharedTasksOutliveOneCaller, format!("{id} was cancelled, although {label} needs it"));
+            }
+        }
+    }
+
+    for (label, result) in &ledger.results {
+        let StepResult::Cancelled(id) = result else { continue };
+        let call = &ledger.calls[label];
+        // After a requeue, a workflow may learn of steps that were cancelled with it.
+        let was_requeued = call.origin.workflow().is_some_and(|workflow| ledger.tasks[workflow].was_requeued());
+        if !is_deliberate(id) && !was_requeued {
+            let is_own = ledger.tasks.get(id).is_some_and(|task| task.label.as_ref() == Some(label));
+            let is_shared = !is_own && (call.function.has_key() || call.is_ambiguous);
+            let promise =
+                if is_shared { Promise::SharedTasksOutliveOneCaller } else { Promise::CancellationsHaveACause };
+            report(promise, format!("the step {label} failed, because {id} was cancelled"));
+        }
+    }
+    violations
+}
+
+/// Returns true if a task may have run with arguments that make it drop itself. Another call may have replaced its own.
+fn drops_itself(ledger: &Ledger, id: &TaskId) -> bool {
+    let Some(call) = ledger.call_of(id) else { return ledger.calls.values().any(|call| call.has_dropped_itself) };
+    let may_be_merged = |other: &&crate::ledger::CallEntry| {
+        other.function.id == call.function.id
+            && other.key == call.key
+            && (other.function.merges_calls() || other.is_ambiguous)
+    };
+    call.has_dropped_itself || ledger.calls.values().filter(may_be_merged).any(|other| other.has_dropped_itself)
+}

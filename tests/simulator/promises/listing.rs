@@ -1,0 +1,93 @@
+//! The promises that hold in every state, and that a listing of all tasks shows.
+
+use std::collections::BTreeMap;
+
+use dtq::types::event::EventKind;
+use dtq::types::{Status, TaskSummary};
+
+use super::{Promise, Violation};
+use crate::ledger::{CallEntry, Ledger, Origin};
+use crate::program::Run;
+use crate::scenario::{TaskOption, Until, find};
+
+/// Checks a listing of all tasks. `has_set_limits`: an operator may have overridden the declared limits.
+pub(crate) fn check_listing(run: &Run, listing: &[TaskSummary], has_set_limits: bool) {
+    let mut ledger = run.ledger();
+    let unfinished = listing.iter().filter(|task| !task.status.is_terminal());
+    let tasks: Vec<_> = unfinished.filter_map(|task| Some((task, ledger.call_of(&task.id)?))).collect();
+
+    let mut violations = [keys(run, &ledger, &tasks), steps(&ledger, &tasks)].concat();
+    if !has_set_limits && ledger.started_versions.len() == 1 {
+        violations.extend(concurrency(run, &ledger, listing));
+    }
+    for task in listing.iter().filter(|task| task.attempt > task.max_attempts) {
+        violations.push(Violation::new(Promise::LimitsHold, format!("{} is in attempt {}", task.id, task.attempt)));
+    }
+    ledger.violations.extend(violations);
+}
+
+/// An unfinished task, and the call that created it.
+type Unfinished<'a> = (&'a TaskSummary, &'a CallEntry);
+
+fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> {
+    let held_unique_key = |(task, call): Unfinished<'_>| {
+        let has_started = ledger.tasks[&task.id].first(EventKind::Started).is_some();
+        let is_held = run.versions_of(call.function.id).all(|function| match function.unique() {
+            Some((Until::Started, _)) => !has_started,
+            Some((Until::Period(_), _)) => false,
+            Some((Until::Finished, _)) | None => true,
+        });
+        task.unique_key.clone().filter(|_| is_held)
+    };
+
+    let mut violations = Vec::new();
+    for (index, &one) in tasks.iter().enumerate() {
+        for &other in &tasks[..index] {
+            let has_same_scope = one.0.id.queue() == other.0.id.queue()
+                && (one.0.task == other.0.task
+                    || [one, other].iter().any(|(task, call)| call.names[1..].contains(&task.task.as_str())));
+            let has_same_key = one.0.idempotency_key.is_some() && one.0.idempotency_key == other.0.idempotency_key
+                || held_unique_key(one).is_some_and(|key| held_unique_key(other) == Some(key));
+            if has_same_scope && has_same_key {
+                let detail = format!("{} and {} have the same key", one.0.id, other.0.id);
+                violations.push(Violation::new(Promise::KeysHaveOneHolder, detail));
+            }
+        }
+    }
+    violations
+}
+
+fn steps(ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> {
+    let is_left_behind = |(task, call): &&Unfinished<'_>| {
+        let Origin::Step(workflow) = &call.origin else { return false };
+        let workflow_has_ended = ledger.tasks[workflow].events.last().is_some_and(|event| event.is_end());
+        workflow_has_ended && !task.cancel_requested && !ledger.tasks[&task.id].was_requeued()
+    };
+    let report = |(task, _): &Unfinished<'_>| {
+        Violation::new(Promise::StepsEndWithTheirWorkflow, format!("{} is {}", task.id, task.status))
+    };
+    tasks.iter().filter(is_left_behind).map(report).collect()
+}
+
+/// Checks the limits that the only version so far declares.
+fn concurrency(run: &Run, ledger: &Ledger, listing: &[TaskSummary]) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    for task in ledger.started_versions.iter().flat_map(|version| &run.program(*version).tasks) {
+        let (options, def) = (&task.function.options, task.def);
+        let is_running = |task: &&TaskSummary| {
+            task.status == Status::Running && task.task == def.name && task.id.queue().as_str() == def.queue
+        };
+        let mut by_group = BTreeMap::<_, u32>::new();
+        listing.iter().filter(is_running).for_each(|task| *by_group.entry(&task.group).or_default() += 1);
+
+        let in_all = by_group.values().sum::<u32>();
+        let in_one_group =
+            by_group.iter().filter(|(group, _)| group.is_some()).map(|(_, count)| *count).max().unwrap_or(0);
+        if find!(options, TaskOption::Concurrency(limit) => limit).is_some_and(|limit| in_all > limit)
+            || find!(options, TaskOption::GroupConcurrency(limit) => limit).is_some_and(|limit| in_one_group > limit)
+        {
+            violations.push(Violation::new(Promise::LimitsHold, format!("{} runs {by_group:?}", def.name)));
+        }
+    }
+    violations
+}

@@ -1,0 +1,124 @@
+//! The promises of the book, as a user could state them. They are checked against what a user could see, so there is no second
+//! implementation of the store here.
+
+mod cancellation;
+mod fates;
+mod listing;
+mod order;
+mod workflows;
+
+use std::fmt;
+
+pub(crate) use listing::check_listing;
+
+use crate::ledger::Ledger;
+use crate::program::Run;
+
+/// A promise that a run can break. Some are special cases of others, so that an expected failure hides nothing else.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Promise {
+    /// An accepted call ran, was merged into a task that ran, or ended for a recorded reason.
+    CallsHaveAFate,
+    /// The same for a detached call of a workflow that would change the holder of its key.
+    DetachedMergesHaveAFate,
+    /// Every task ends with an event.
+    TasksEnd,
+    /// A refused call creates no task and never runs.
+    RefusedCallsDoNotRun,
+    /// A call creates at most one task, however often it is replayed or relayed.
+    CallsCreateOneTask,
+    /// Each permanent failure has exactly one `on_failure` task.
+    FailuresAreHandledOnce,
+    /// A step, a checkpoint and `ctx.once` return what belongs to them.
+    ResultsBelongToTheirCall,
+
+    /// The tasks of an ordered group run one at a time, in the order of the calls.
+    OrderedWorkRunsInOrder,
+    /// The same for calls that one workflow makes.
+    WorkflowCallsRunInOrder,
+    /// Nothing starts in a group while a dead letter holds it.
+    DeadLettersHoldTheirGroup,
+    /// No two unfinished tasks hold the same key.
+    KeysHaveOneHolder,
+    /// No more tasks run at once than a limit permits, and none gets more attempts.
+    LimitsHold,
+
+    /// A task is cancelled only by an operator, by itself, or by the workflow whose step it is.
+    CancellationsHaveACause,
+    /// A caller that waits for the holder of its key does not fail because another caller no longer needs that task.
+    SharedTasksOutliveOneCaller,
+    /// A workflow leaves no step behind that has yet to start.
+    StepsEndWithTheirWorkflow,
+
+    /// Each race is decided once, and each signal is received once.
+    DecisionsAreFinal,
+    /// Code that is unchanged, or changed as the book permits, blocks no workflow.
+    SafeCodeIsNeverBlocked,
+
+    /// A refused action changes nothing and triggers nothing.
+    RefusedActionChangesNothing,
+    /// The same for a requeue that cannot continue its workflow.
+    RefusedRequeueOfWorkflowChangesNothing,
+    /// A dry run counts what the action then does.
+    DryRunCountsWhatTheActionDoes,
+    /// Each listing pages to its end with pages of one, and shows each task once.
+    ListingsPage,
+    /// The counts of a queue agree with its listings.
+    CountsMatchListings,
+    /// No command fails on a healthy store.
+    CommandsWork,
+
+    /// If `tasks --check` passes, the new version can run every stored task.
+    CheckedDeploymentRuns,
+    /// The same for the tasks that stored `on_failure` options, schedules and outbox rows will create.
+    CheckCoversFutureTasks,
+    /// All work finishes, unless `doctor` names an obstacle.
+    DoctorNamesWhatIsStuck,
+    /// A graceful shutdown ends.
+    WorkersStop,
+    /// Neither dtq nor a task function panics, except on purpose.
+    NothingPanics,
+
+    /// No task is listed after its retention.
+    RetentionsEnd,
+    /// After all retentions, the store has no data of tasks.
+    StoreBecomesEmpty,
+    /// No row stays in the outbox forever.
+    OutboxBecomesEmpty,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Violation {
+    pub(crate) promise: Promise,
+    pub(crate) detail: String,
+}
+
+/// The result of a part of a run. An error ends the run.
+pub(crate) type Checked<T = ()> = Result<T, Violation>;
+
+impl Violation {
+    pub(crate) fn new(promise: Promise, detail: impl fmt::Display) -> Self {
+        Self { promise, detail: detail.to_string() }
+    }
+}
+
+impl From<dtq::StoreError> for Violation {
+    fn from(error: dtq::StoreError) -> Self {
+        Self::new(Promise::CommandsWork, error)
+    }
+}
+
+impl Ledger {
+    /// Records a violation. The run continues.
+    pub(crate) fn report(&mut self, promise: Promise, detail: String) {
+        self.violations.push(Violation { promise, detail });
+    }
+}
+
+/// Checks the promises that concern a whole run, once all its tasks have ended.
+pub(crate) fn check_at_end(run: &Run) {
+    let mut ledger = run.ledger();
+    let checks = [fates::check, order::check, cancellation::check, workflows::check];
+    let violations: Vec<_> = checks.into_iter().flat_map(|check| check(run, &ledger)).collect();
+    ledger.violations.extend(violations);
+}

@@ -1,0 +1,458 @@
+//! A scenario: a small application in two versions, and a script of what happens to it.
+//!
+//! The `Debug` output of these types is Rust code, so the names of all variants are unique. Durations are in seconds unless
+//! their name says otherwise. Each default is an absent option, so that removing an element of a list simplifies a scenario.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Everything that a printed scenario names.
+pub(crate) mod vocabulary {
+    pub(crate) use super::{
+        Action::*, Behaviour::*, Call, CallOption::*, Change::*, Command::*, Conflict::*, Function, Kind::*, Limit::*,
+        Missed::*, Operation::*, Queue::*, Scenario, Schedule, Selection::*, Setting::*, StoreCall::*, Target::*,
+        TaskOption::*, Until::*, Verb::*, Version::*,
+    };
+}
+
+/// Derives what each part of a scenario needs: it is printed, and the shrinker edits it as JSON.
+macro_rules! parts {
+    ($($item:item)*) => { $(#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)] $item)* };
+}
+
+/// Identifies a task function in both versions.
+pub(crate) type FunctionId = u8;
+
+/// Identifies one of the places in which a worker can run.
+pub(crate) type Slot = u8;
+
+parts! {
+    pub(crate) struct Scenario {
+        /// Decides latencies, jitter and the order in which woken tasks run.
+        pub(crate) seed: u64,
+        /// Version 1 of the application.
+        pub(crate) functions: Vec<Function>,
+        /// How version 2 differs. Workflows can also have commands that only version 2 issues.
+        pub(crate) changes: Vec<Change>,
+        pub(crate) script: Vec<Action>,
+    }
+
+    /// A task function. It calls only functions with a higher id.
+    pub(crate) struct Function {
+        pub(crate) id: FunctionId,
+        pub(crate) options: Vec<TaskOption>,
+        pub(crate) kind: Kind,
+    }
+
+    pub(crate) enum Kind {
+        /// An async function, which makes these calls before it succeeds.
+        Async(Vec<Call>),
+        Plain,
+        Batch,
+        Workflow(Vec<Command>),
+    }
+
+    /// An option of `#[dtq::task]`.
+    #[derive(Copy)]
+    pub(crate) enum TaskOption {
+        InQueue(Queue),
+        Priority(u8),
+        MaxAttempts(u32),
+        FixedBackoff(u64),
+        LinearBackoff(u64),
+        Timeout(u64),
+        Ttl(u64),
+        Retention(u64),
+        NoDeadLetter,
+        OnFailure,
+        Concurrency(u32),
+        RatePerMinute(u32),
+        Burst(u32),
+        Grouped,
+        GroupConcurrency(u32),
+        GroupRatePerMinute(u32),
+        Ordered { holds: bool },
+        IdempotencyKey { keep: u64 },
+        Unique(Until, Conflict),
+        Debounce(u64),
+        Scheduled(Schedule),
+    }
+
+    #[derive(Copy)]
+    pub(crate) enum Queue { Low, High }
+
+    #[derive(Copy)]
+    pub(crate) enum Until { Started, Finished, Period(u64) }
+
+    #[derive(Copy)]
+    pub(crate) enum Conflict { Skip, Replace, Reschedule, Reject }
+
+    #[derive(Copy)]
+    pub(crate) struct Schedule {
+        /// The interval, or `None` for a cron expression that is due every hour.
+        pub(crate) every: Option<u64>,
+        pub(crate) missed: Missed,
+        pub(crate) may_overlap: bool,
+    }
+
+    #[derive(Copy)]
+    pub(crate) enum Missed { SkipMissed, RunOnce, RunAll }
+
+    #[derive(Copy, PartialOrd, Ord)]
+    pub(crate) enum Version { V1, V2 }
+
+    pub(crate) enum Change {
+        NewOptions(FunctionId, Vec<TaskOption>),
+        Rename { function: FunctionId, with_alias: bool },
+        Add(FunctionId),
+        Remove(FunctionId),
+        /// Adds an argument without a default.
+        AddArgument(FunctionId),
+        RenameFailureHandlers,
+        DoubleTimers,
+    }
+
+    /// A call of a function.
+    pub(crate) struct Call(pub(crate) FunctionId, pub(crate) Vec<CallOption>);
+
+    #[derive(Copy)]
+    pub(crate) enum CallOption {
+        /// The argument from which the task builds its keys. The default is 0, so keys often collide.
+        Key(u8),
+        /// The same for its group.
+        Group(u8),
+        Does(Behaviour),
+        /// Gives the call arguments that no other call has, even if its key is the same.
+        OwnArguments,
+        /// Uses `enqueue_many` with this number of calls.
+        Many(u8),
+        Delay(u64),
+        /// Like `Delay`, but with an instant.
+        At(u64),
+        /// Overrides an option of the task.
+        With(TaskOption),
+        /// Names the step.
+        Named,
+    }
+
+    /// What a task does when it runs. A behaviour that ends in `Once` succeeds the second time.
+    #[derive(Copy)]
+    pub(crate) enum Behaviour {
+        /// Works for this many milliseconds, unless it is cancelled.
+        Work(u64),
+        /// Works for this many seconds, and ignores a cancellation.
+        Hang(u64),
+        /// Reports progress, stores a checkpoint, and fails. Then it continues from the checkpoint.
+        CheckpointOnce,
+        /// Has a side effect inside `ctx.once`, under the key of the call.
+        Guarded,
+        FailOnce,
+        FailAlways,
+        FailPermanently,
+        PanicOnce,
+        SnoozeOnce,
+        RateLimitedOnce,
+        CrashOnce,
+        CrashAlways,
+        DropItself,
+    }
+
+    /// A part of a workflow function.
+    pub(crate) enum Command {
+        Step(Call),
+        Detach(Call),
+        Sleep(u64),
+        /// Waits for the signal with this number.
+        Receive(u8),
+        Join(Vec<Command>, Vec<Command>),
+        Race(Vec<Command>, Vec<Command>),
+        Repeat(u8, Vec<Command>),
+        /// Runs the second list if the first fails.
+        Try(Vec<Command>, Vec<Command>),
+        /// Runs the second list if the workflow is cancelled during the first.
+        Compensated(Vec<Command>, Vec<Command>),
+        /// Only in version 2, behind `flow.patched`.
+        Patched(Vec<Command>),
+        /// Only in version 2, without a patch.
+        Unguarded(Vec<Command>),
+        Fail,
+        /// Continues as new in the first round, and does nothing in the second.
+        NextRound,
+    }
+
+    pub(crate) enum Action {
+        /// A producer makes a call. It has the version of the latest worker.
+        Enqueue(Call),
+        /// A producer commits calls to the outbox.
+        Commit(Vec<Call>),
+        Send { workflow: Target, signal: u8, through_outbox: bool },
+        Operate(Operation),
+        /// Lets this many milliseconds pass.
+        Wait(u64),
+        /// Stops all processes for this long, as if their machine were suspended.
+        Pause(u64),
+        SetClockBack(u64),
+
+        /// Starts a worker. If the slot has one, that shuts down gracefully meanwhile, as in a rolling deployment.
+        Start(Slot, Version, Vec<Setting>),
+        Stop(Slot),
+        Kill(Slot),
+        Freeze(Slot),
+        /// Cuts a worker off from the store. Its calls are refused at once, or else they time out.
+        Disconnect { slot: Slot, refuses: bool },
+        /// Ends all freezes and outages.
+        Heal,
+        LoseReply(Slot, StoreCall),
+        /// Loses the reply to the producer's next enqueue.
+        LoseProducerReply,
+    }
+
+    #[derive(Copy)]
+    pub(crate) enum Setting { Slots(usize), NoCache, Weighted, OnlyQueue(Queue), NoRelay, PruneEarly }
+
+    #[derive(Copy)]
+    pub(crate) enum StoreCall { Claim, Settle, Renew, Advance, CancelSteps, ReadHistory, Relay, Report, Once, RunSchedule }
+
+    /// Selects a task when the action is performed. The numbers wrap around.
+    #[derive(Copy)]
+    pub(crate) enum Target {
+        /// One of the tasks to which the action applies.
+        Fitting(usize),
+        /// One of all tasks that ever existed.
+        Any(usize),
+    }
+
+    pub(crate) enum Operation {
+        One(Verb, Target),
+        Bulk(Verb, Selection),
+        ForceCancel(Target),
+        Restart(Target),
+        RequeueAndCancel(Target),
+        RequeueSucceeded(Target),
+        /// Requeues a task with arguments that make it succeed.
+        Correct(Target),
+        PauseQueue(Queue),
+        ResumeQueue(Queue),
+        SetLimit(Queue, Limit),
+        Prune(Queue),
+        AddSchedule(Call, Schedule),
+        ChangeSchedule(Call, Schedule),
+        PauseSchedule(usize),
+        ResumeSchedule(usize),
+        RunScheduleNow(usize),
+        RemoveSchedule(usize),
+        /// Runs the commands that only read.
+        Look(Target),
+    }
+
+    /// An action that applies to one task or to a selection.
+    #[derive(Copy)]
+    pub(crate) enum Verb { Cancel, RunNow, Requeue, Discard, Purge }
+
+    #[derive(Copy)]
+    pub(crate) enum Selection {
+        Everything,
+        OfQueue(Queue),
+        OfFunction(FunctionId),
+        OfGroup(u8),
+        /// The tasks with one of the statuses to which the action applies.
+        OfStatus(usize),
+    }
+
+    #[derive(Copy)]
+    pub(crate) enum Limit {
+        Depth(u32),
+        QueueConcurrency(u32),
+        QueueRatePerMinute(u32),
+        TaskConcurrency(FunctionId, u32),
+        TaskRatePerMinute(FunctionId, u32),
+        NoLimits,
+    }
+}
+
+/// Returns the value of the first option in a list that matches a pattern.
+macro_rules! find {
+    ($options:expr, $pattern:pat => $value:expr) => {
+        $options.iter().find_map(|option| if let $pattern = *option { Some($value) } else { None })
+    };
+}
+pub(crate) use find;
+
+impl Queue {
+    pub(crate) const ALL: [Self; 2] = [Self::Low, Self::High];
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Low => "low",
+            Self::High => "high",
+        }
+    }
+}
+
+impl Function {
+    pub(crate) fn queue(&self) -> Queue {
+        find!(self.options, TaskOption::InQueue(queue) => queue).unwrap_or(Queue::Low)
+    }
+
+    pub(crate) const fn is_workflow(&self) -> bool {
+        matches!(self.kind, Kind::Workflow(_))
+    }
+
+    /// Returns `None` if it is not ordered, and otherwise whether a dead letter holds its group.
+    pub(crate) fn ordered(&self) -> Option<bool> {
+        find!(self.options, TaskOption::Ordered { holds } => holds)
+    }
+
+    pub(crate) fn has_idempotency_key(&self) -> bool {
+        self.options.iter().any(|option| matches!(option, TaskOption::IdempotencyKey { .. }))
+    }
+
+    /// Returns how long it holds its unique key, and what a conflict does. A debounced call replaces the waiting one.
+    pub(crate) fn unique(&self) -> Option<(Until, Conflict)> {
+        let debounce = find!(self.options, TaskOption::Debounce(_) => (Until::Started, Conflict::Replace));
+        find!(self.options, TaskOption::Unique(until, conflict) => (until, conflict)).or(debounce)
+    }
+
+    pub(crate) fn has_key(&self) -> bool {
+        self.has_idempotency_key() || self.unique().is_some()
+    }
+
+    /// Returns true if a call can change the task that holds its key.
+    pub(crate) fn merges_calls(&self) -> bool {
+        matches!(self.unique(), Some((_, Conflict::Replace | Conflict::Reschedule)))
+    }
+
+    pub(crate) fn schedule(&self) -> Option<Schedule> {
+        find!(self.options, TaskOption::Scheduled(schedule) => schedule)
+    }
+
+    /// Returns true if the compiler lets a workflow await it.
+    pub(crate) fn can_be_step(&self) -> bool {
+        !self.merges_calls() && self.ordered() != Some(true)
+    }
+
+    /// Returns true if the macro permits its options together. See "Combining options" in docs/reference/task-options.md.
+    pub(crate) fn is_permitted(&self) -> bool {
+        use TaskOption::*;
+        macro_rules! has {
+            ($pattern:pat) => {
+                self.options.iter().any(|option| matches!(option, $pattern))
+            };
+        }
+        let slot = |option: &TaskOption| match option {
+            LinearBackoff(_) => std::mem::discriminant(&FixedBackoff(0)),
+            Debounce(_) => std::mem::discriminant(&Unique(Until::Started, Conflict::Skip)),
+            other => std::mem::discriminant(other),
+        };
+        let mut slots = std::collections::HashSet::new();
+        let is_batch = self.kind == Kind::Batch;
+
+        let conflicts = [
+            !self.options.iter().all(|option| slots.insert(slot(option))),
+            has!(Burst(_)) && !has!(RatePerMinute(_) | GroupRatePerMinute(_)),
+            has!(GroupConcurrency(_) | GroupRatePerMinute(_) | Ordered { .. }) && !has!(Grouped),
+            has!(Scheduled(_)) && (self.has_key() || has!(Grouped) || is_batch),
+            is_batch && has!(Concurrency(_) | GroupConcurrency(_) | Ordered { .. }),
+            has!(Ordered { .. }) && (has!(GroupConcurrency(_)) || self.merges_calls()),
+            has!(Ordered { holds: true }) && has!(NoDeadLetter),
+            self.is_workflow() && has!(Timeout(_) | MaxAttempts(_) | Concurrency(_) | RatePerMinute(_) | Grouped),
+        ];
+        !conflicts.contains(&true)
+    }
+
+    /// Returns all commands of a workflow, including the nested ones.
+    fn commands(&self) -> Vec<&Command> {
+        let Kind::Workflow(body) = &self.kind else { return Vec::new() };
+        let mut all: Vec<_> = body.iter().collect();
+        let mut next = 0;
+        while let Some(command) = all.get(next) {
+            match *command {
+                Command::Join(one, other)
+                | Command::Race(one, other)
+                | Command::Try(one, other)
+                | Command::Compensated(one, other) => all.extend(one.iter().chain(other)),
+                Command::Repeat(_, body) | Command::Patched(body) | Command::Unguarded(body) => all.extend(body),
+                _ => {}
+            }
+            next += 1;
+        }
+        all
+    }
+}
+
+impl Scenario {
+    /// Returns the functions of a version.
+    pub(crate) fn functions_of(&self, version: Version) -> Vec<Function> {
+        let mut functions = self.functions.clone();
+        for change in &self.changes {
+            match (version, change) {
+                (Version::V1, Change::Add(id)) | (Version::V2, Change::Remove(id)) => {
+                    functions.retain(|function| function.id != *id);
+                }
+                (Version::V2, Change::NewOptions(id, options)) => {
+                    functions.iter_mut().filter(|function| function.id == *id).for_each(|function| {
+                        function.options.clone_from(options);
+                    });
+                }
+                _ => {}
+            }
+        }
+        functions
+    }
+
+    /// Returns true if the book says that version 2 can replay all histories of version 1.
+    pub(crate) fn is_safe_change(&self) -> bool {
+        let is_safe = |change: &Change| {
+            !matches!(
+                change,
+                Change::Rename { with_alias: false, .. } | Change::Add(_) | Change::Remove(_) | Change::AddArgument(_)
+            )
+        };
+        let mut commands = self.functions.iter().flat_map(Function::commands);
+        self.changes.iter().all(is_safe) && !commands.any(|command| matches!(command, Command::Unguarded(_)))
+    }
+
+    /// Returns true if both versions would compile, and follow the book's rule for patches.
+    pub(crate) fn is_valid(&self) -> bool {
+        [Version::V1, Version::V2].into_iter().all(|version| {
+            let functions = self.functions_of(version);
+            let can_be_step = |id| functions.iter().filter(|function| function.id == id).all(Function::can_be_step);
+            let is_valid = |command: &&Command| match command {
+                Command::Step(call) => can_be_step(call.0),
+                Command::Patched(body) => {
+                    matches!(body[..], [Command::Step(_) | Command::Detach(_) | Command::Sleep(_), ..])
+                }
+                _ => true,
+            };
+            let can_take_argument = |function: &Function| {
+                !self.changes.contains(&Change::AddArgument(function.id))
+                    || matches!(function.kind, Kind::Async(_)) && function.schedule().is_none()
+            };
+            // A scheduled workflow has no argument that says which function it is.
+            let scheduled = functions.iter().filter(|function| function.is_workflow() && function.schedule().is_some());
+
+            !functions.is_empty()
+                && scheduled.count() <= 1
+                && functions.iter().all(|function| {
+                    function.is_permitted() && can_take_argument(function) && function.commands().iter().all(is_valid)
+                })
+        })
+    }
+}
+
+/// Writes the Rust expression that creates the scenario.
+impl fmt::Display for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fn list(f: &mut fmt::Formatter<'_>, name: &str, items: &[impl fmt::Debug]) -> fmt::Result {
+            writeln!(f, "    {name}: vec![")?;
+            items.iter().try_for_each(|item| writeln!(f, "        {},", format!("{item:?}").replace('[', "vec![")))?;
+            writeln!(f, "    ],")
+        }
+        writeln!(f, "Scenario {{\n    seed: {},", self.seed)?;
+        list(f, "functions", &self.functions)?;
+        list(f, "changes", &self.changes)?;
+        list(f, "script", &self.script)?;
+        write!(f, "}}")
+    }
+}
