@@ -4,7 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common.sh
 
-PARTS=(lints docs features packaging tools costs models swarm topologies postgres servers oldest-rust)
+PARTS=(lints docs features packaging tools costs models swarm topologies postgres servers oldest-rust oldest-dependencies windows)
 installed="$PWD/target/test-tools"
 valkey="$installed/valkey-9.1/bin/valkey-server"
 
@@ -115,6 +115,8 @@ models() {
     DTQ_TEST_CASES=250 run_tests standard follows_the_model
     step "more seeds on simulated time"
     DTQ_TEST_CASES=20 run_tests basic ::simulated::
+    step "more random values on each store"
+    DTQ_TEST_CASES=1000 run_tests basic ::random_values_
 }
 
 swarm() {
@@ -175,6 +177,30 @@ oldest-rust() (
     DTQ_TEST_SERVER=/nonexistent cargo test --locked --quiet
     step "all features on $(rustc --version)"
     cargo check --locked --quiet -p dtq --all-features
+)
+
+# Only the published crates are copied, because the other members of the workspace may need newer versions.
+oldest-dependencies() (
+    export CARGO_TARGET_DIR="$PWD/target/oldest-dependencies" CARGO_INCREMENTAL=0
+    local copy="$CARGO_TARGET_DIR/source"
+    rm -rf "$copy"
+    mkdir -p "$copy"
+    cp -Rp dtq dtq-macros README.md "$copy"
+    sed -e '/^members = \[/,/^]/c\members = ["dtq", "dtq-macros"]' -e '/^default-members/d' Cargo.toml >"$copy/Cargo.toml"
+    cd "$copy"
+    step "all features with the oldest version of each direct dependency"
+    RUSTC_BOOTSTRAP=1 cargo generate-lockfile --quiet -Z direct-minimal-versions
+    cargo check --locked --quiet --keep-going -p dtq --all-features
+)
+
+# Nothing is linked, so the standard library for Windows is enough. The variables for SQLite skip its C build. The `tls` feature
+# is left out, because ring needs a C compiler for Windows.
+windows() (
+    export CARGO_TARGET_DIR="$PWD/target/windows" CARGO_INCREMENTAL=0
+    export CARGO_TARGET_X86_64_PC_WINDOWS_MSVC_RUSTFLAGS="--sysroot $installed/windows-std"
+    export LIBSQLITE3_SYS_USE_PKG_CONFIG=1 SQLITE3_LIB_DIR=/nonexistent
+    step "lints for Windows"
+    cargo clippy --locked --quiet --target x86_64-pc-windows-msvc -p dtq --features web,otel,encryption,anyhow -- -D warnings
 )
 
 [ $# -gt 0 ] || set -- "${PARTS[@]}"
