@@ -13,8 +13,8 @@ pub(crate) fn unique_id() -> Uuid {
 impl WorkerId {
     /// Creates the id of a new worker on this host.
     pub fn random() -> Self {
-        // Linux reports the host name in this file. Elsewhere the id is only the number.
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        let host = hostname::get().unwrap_or_default();
+        let host = host.to_string_lossy();
         let (number, _) = unique_id().as_u64_pair();
         let separator = if host.trim().is_empty() { "" } else { "-" };
         Self::named(format!("{}{separator}{number:016x}", host.trim()))

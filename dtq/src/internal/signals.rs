@@ -1,6 +1,7 @@
-//! Signals that end the program: Ctrl-C and SIGTERM.
+//! Signals that end the program: SIGINT and SIGTERM, and the console events of Windows.
 
-/// Waits for Ctrl-C or, on Unix, SIGTERM.
+/// Waits for a request to shut down: SIGINT (Ctrl-C) or SIGTERM. On Windows, these are Ctrl-C, Ctrl-Break, the closing of
+/// the console, a logoff and a system shutdown.
 ///
 /// Use it in a program that starts its own [`Worker`](crate::Worker), to stop a web server and then the worker.
 /// `#[dtq::main]` handles these signals itself. Once this future has been polled, the signals no longer terminate the
@@ -49,21 +50,38 @@ impl Signals {
     }
 }
 
-#[cfg(not(unix))]
-pub(crate) struct Signals;
+/// After the last three events, Windows ends the process within a few seconds, even if it handles them.
+#[cfg(windows)]
+pub(crate) struct Signals {
+    ctrl_c: tokio::signal::windows::CtrlC,
+    ctrl_break: tokio::signal::windows::CtrlBreak,
+    close: tokio::signal::windows::CtrlClose,
+    logoff: tokio::signal::windows::CtrlLogoff,
+    shutdown: tokio::signal::windows::CtrlShutdown,
+}
 
-#[cfg(not(unix))]
+#[cfg(windows)]
 impl Signals {
     /// Starts to listen for signals. Earlier signals are ignored.
     pub(crate) fn listen() -> std::io::Result<Self> {
-        Ok(Self)
+        use tokio::signal::windows;
+        Ok(Self {
+            ctrl_c: windows::ctrl_c()?,
+            ctrl_break: windows::ctrl_break()?,
+            close: windows::ctrl_close()?,
+            logoff: windows::ctrl_logoff()?,
+            shutdown: windows::ctrl_shutdown()?,
+        })
     }
 
     /// Waits for the next signal.
     pub(crate) async fn next(&mut self) {
-        // If the program cannot listen for signals, none can arrive.
-        if tokio::signal::ctrl_c().await.is_err() {
-            std::future::pending::<()>().await;
+        tokio::select! {
+            _ = self.ctrl_c.recv() => {}
+            _ = self.ctrl_break.recv() => {}
+            _ = self.close.recv() => {}
+            _ = self.logoff.recv() => {}
+            _ = self.shutdown.recv() => {}
         }
     }
 }

@@ -78,9 +78,36 @@ pub fn open(url: &str) -> Result<Arc<dyn Store>, StoreError> {
 /// Returns the file of a SQLite URL if that file does not exist.
 pub(crate) fn missing_file(url: &str) -> Option<std::path::PathBuf> {
     let (scheme, rest) = url.split_once(':')?;
-    let path = rest.strip_prefix("//").unwrap_or(rest);
-    let is_file = scheme.eq_ignore_ascii_case("sqlite") && !matches!(path, "" | ":memory:") && !path.contains('?');
+    let path = sqlite_path(rest, cfg!(windows)).ok()?;
+    let is_file = scheme.eq_ignore_ascii_case("sqlite") && path != ":memory:";
     (is_file && !Path::new(path).exists()).then(|| path.into())
+}
+
+/// Returns the path in a SQLite URL, given the text after `sqlite:`. The error says why there is none.
+fn sqlite_path(rest: &str, is_windows: bool) -> Result<&str, String> {
+    // `canonicalize` returns paths with this prefix on Windows. Its question mark starts no option.
+    let without_verbatim_prefix =
+        |path| [r"\\?\", "//?/"].into_iter().find_map(|prefix| str::strip_prefix(path, prefix));
+    let mut path = rest.strip_prefix("//").unwrap_or(rest);
+    if is_windows {
+        path = match path.as_bytes() {
+            _ if without_verbatim_prefix(rest).is_some() => rest,
+            // As in `file:///C:/..`, the slash before a drive is not part of the path.
+            [b'/', drive, b':', ..] if drive.is_ascii_alphabetic() => &path[1..],
+            _ => path,
+        };
+    }
+
+    let file = without_verbatim_prefix(path).filter(|_| is_windows).unwrap_or(path);
+    match file.split_once('?') {
+        None if file.is_empty() => Err("the URL names no file; use sqlite:FILE or sqlite::memory:".to_owned()),
+        None => Ok(path),
+        // A question mark is more often meant as an option than as a part of the name.
+        Some((_, query)) => Err(format!(
+            "its URL has the unknown option {:?}; SQLite URLs take no options: write sqlite:FILE, or use SqliteOptions",
+            query.split(['=', '&']).next().unwrap_or_default()
+        )),
+    }
 }
 
 /// Opens a SQLite file, or `:memory:`.
@@ -128,20 +155,8 @@ fn unusable(store: &str, detail: &str) -> StoreError {
 
 #[cfg(feature = "sqlite")]
 fn sqlite_url(rest: &str) -> Result<Arc<dyn Store>, StoreError> {
-    match rest.strip_prefix("//").unwrap_or(rest) {
-        "" => Err(unusable("sqlite", "the URL names no file; use sqlite:FILE or sqlite::memory:")),
-        path if path.contains('?') => Err(unusable("sqlite", &unknown_option(path))),
-        path => sqlite(path.as_ref(), SqliteOptions::default()),
-    }
-}
-
-/// Rejects a '?' in a file name, because it is more often meant as an option.
-#[cfg(feature = "sqlite")]
-fn unknown_option(path: &str) -> String {
-    let name = path.split('?').nth(1).and_then(|query| query.split(['=', '&']).next()).unwrap_or_default();
-    format!(
-        "its URL has the unknown option {name:?}; SQLite URLs take no options: write sqlite:FILE, or use SqliteOptions"
-    )
+    let path = sqlite_path(rest, cfg!(windows)).map_err(|problem| unusable("sqlite", &problem))?;
+    sqlite(path.as_ref(), SqliteOptions::default())
 }
 
 #[cfg(not(feature = "sqlite"))]
@@ -162,6 +177,31 @@ fn redis_url(_url: &str) -> Result<Arc<dyn Store>, StoreError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sqlite_url_can_have_a_windows_path() {
+        for (rest, path) in [
+            ("///C:/data/dtq.db", "C:/data/dtq.db"),
+            ("//C:/data/dtq.db", "C:/data/dtq.db"),
+            ("/c:/dtq.db", "c:/dtq.db"),
+            (r"C:\data\dtq.db", r"C:\data\dtq.db"),
+            (r"\\?\C:\data\dtq.db", r"\\?\C:\data\dtq.db"),
+            (r"//\\?\C:\data\dtq.db", r"\\?\C:\data\dtq.db"),
+            ("//?/C:/data/dtq.db", "//?/C:/data/dtq.db"),
+            ("///data/dtq.db", "/data/dtq.db"),
+            (":memory:", ":memory:"),
+        ] {
+            assert_eq!(sqlite_path(rest, true), Ok(path));
+        }
+        assert!(sqlite_path(r"\\?\C:\dtq.db?mode=rwc", true).unwrap_err().contains("unknown option \"mode\""));
+        assert!(sqlite_path(r"\\?\", true).unwrap_err().contains("names no file"));
+    }
+
+    #[test]
+    fn other_systems_have_no_drives() {
+        assert_eq!(sqlite_path("///C:/dtq.db", false), Ok("/C:/dtq.db"));
+        assert!(sqlite_path(r"\\?\C:\dtq.db", false).unwrap_err().contains("unknown option"));
+    }
 
     #[test]
     fn a_url_that_is_not_understood_is_not_repeated() {
