@@ -59,6 +59,8 @@ async fn measure(ctx: Context, next: Next) -> AttemptOutcome {
 #[dtq::task(max_attempts = 1)]
 async fn works() {
     tracing::info!("working");
+    log::error!("through the log crate");
+    log::debug!("below the level");
 }
 
 #[dtq::task(max_attempts = 1)]

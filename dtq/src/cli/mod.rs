@@ -159,7 +159,7 @@ fn warn_about_unknown_tasks(names: &[String]) {
 fn serve(program: &'static str, store: &StoreSettings, listen: Option<String>, label: Option<String>) -> CliResult {
     let web = Web::listen(program, &store.sources.web(listen, label, "127.0.0.1:8420").map_err(CliError::usage)?)?;
     store.exists()?;
-    let _ = tracing::dispatcher::set_global_default(settings::logging(false));
+    settings::install_logging(settings::logging(false));
     let runtime = Builder::new_current_thread().enable_all().build().map_err(CliError::failure)?;
     runtime.block_on(async { web.serve(store.client()?).await })
 }

@@ -9,6 +9,7 @@ use tracing::Dispatch;
 use tracing::dispatcher;
 use tracing::subscriber::NoSubscriber;
 
+use super::settings::install_logging;
 use crate::types::task_error::{BoxError, IntoTaskError};
 use crate::worker::app::App;
 
@@ -35,7 +36,7 @@ pub(super) async fn run(set_up: SetUp<'_>, logging: Dispatch) -> Result<SetUpVal
         if has_own { set_up.as_mut().poll(cx) } else { dispatcher::with_default(&logging, || set_up.as_mut().poll(cx)) }
     });
     let done = done.await;
-    let _ = dispatcher::set_global_default(logging);
+    install_logging(logging);
     done
 }
 

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use tracing::Dispatch;
+use tracing::level_filters::LevelFilter;
+use tracing_log::{AsLog, LogTracer};
 use tracing_subscriber::EnvFilter;
 
 use super::args::{StoreArgs, WorkerArgs};
@@ -201,6 +203,13 @@ pub(super) fn logging(json: bool) -> Dispatch {
     // Colours are only used on a terminal.
     let builder = builder.with_ansi(std::io::stderr().is_terminal());
     if json { builder.json().into() } else { builder.into() }
+}
+
+/// Makes `logging` the global subscriber, and sends it the records of the `log` crate. A subscriber or a logger that the program
+/// has installed stays in place.
+pub(super) fn install_logging(logging: Dispatch) {
+    let _ = tracing::dispatcher::set_global_default(logging);
+    let _ = LogTracer::init_with_filter(LevelFilter::current().as_log());
 }
 
 fn duration(name: &str, found: &Setting<String>) -> Result<Duration, String> {

@@ -8,7 +8,7 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_e2e_observed");
 async fn log_lines_of_handlers_show_their_task() {
     // The filter names only the program.
     let program = Program::start(Program::command_of(PROGRAM, &[]).env("RUST_LOG", "e2e_observed=info"));
-    for (task, line) in [("works", "working"), ("computes", "computing")] {
+    for (task, line) in [("works", "working"), ("works", "through the log crate"), ("computes", "computing")] {
         program.logs(line, 1).await;
         let line = program.lines(line).remove(0);
         for words in [format!("task=\"{task}\""), "id=default:5-".into(), "attempt=1".into(), "queue=default".into()] {
@@ -17,6 +17,8 @@ async fn log_lines_of_handlers_show_their_task() {
     }
     assert_eq!(program.lines("set-up begins").len(), 1);
     program.logs("measured works attempt 1: None", 1).await;
+    assert!(program.lines("through the log crate")[0].contains(" e2e_observed: "), "the line has its own target");
+    assert_eq!(program.lines("below the level").len(), 0);
     program.logs("measured computes attempt 1: Some(\"no result\")", 1).await;
 }
 
