@@ -1,6 +1,5 @@
 //! Errors of task handlers, and whether they are retried.
 
-use std::any::Any;
 use std::error::Error as StdError;
 use std::fmt;
 use std::time::Duration;
@@ -52,27 +51,28 @@ pub(crate) enum Directive {
 ///     Ok(text.trim().parse::<u64>().permanent()?)
 /// }
 /// ```
-pub struct TaskError(ClassifiedError);
+pub struct TaskError(Mark);
 
 impl TaskError {
-    /// Creates a retryable error. The task is retried after its backoff if it has attempts left.
+    /// Creates a retryable error. The task is retried after its backoff if it has attempts left. If the error or one of
+    /// its causes is a [`ClassifiedError`], its retry behaviour applies instead.
     pub fn new(error: impl Into<BoxError>) -> Self {
         Self::from_boxed(error.into())
     }
 
     /// Creates a permanent error: the task fails at once, without a retry.
     pub fn permanent(error: impl Into<BoxError>) -> Self {
-        Self(ClassifiedError { directive: Directive::Permanent, source: error.into() })
+        Self(Mark { directive: Directive::Permanent, source: error.into() })
     }
 
     /// Creates a retryable error with its own delay, which replaces the backoff. The task must have attempts left.
     pub fn retry_after(delay: Duration, error: impl Into<BoxError>) -> Self {
-        Self(ClassifiedError { directive: Directive::RetryAfter(delay), source: error.into() })
+        Self(Mark { directive: Directive::RetryAfter(delay), source: error.into() })
     }
 
     /// Snoozes the task: it runs again after `delay`, without using up an attempt.
     pub fn snooze(delay: Duration) -> Self {
-        Self(ClassifiedError { directive: Directive::Snooze(delay), source: "snoozed".into() })
+        Self(Mark { directive: Directive::Snooze(delay), source: "snoozed".into() })
     }
 
     /// Reports that an external service has rate-limited the task, for example with HTTP status 429.
@@ -81,12 +81,12 @@ impl TaskError {
     /// this applies to all tasks with its name in its queue. This task then runs again ahead of the others, without
     /// using up an attempt.
     pub fn rate_limited(delay: Duration, error: impl Into<BoxError>) -> Self {
-        Self(ClassifiedError { directive: Directive::RateLimited(delay.min(MAX_RATE_LIMITED)), source: error.into() })
+        Self(Mark { directive: Directive::RateLimited(delay.min(MAX_RATE_LIMITED)), source: error.into() })
     }
 
     /// Returns the same error as a permanent one.
     pub(crate) fn into_permanent(self) -> Self {
-        Self(ClassifiedError { directive: Directive::Permanent, ..self.0 })
+        Self(Mark { directive: Directive::Permanent, ..self.0 })
     }
 
     /// Returns true if this error fails the task without a retry.
@@ -96,19 +96,22 @@ impl TaskError {
 
     /// Returns an error for a secret whose encryption key is missing.
     pub(crate) fn missing_key(message: String) -> Self {
-        Self(ClassifiedError { directive: Directive::MissingKey, source: message.into() })
+        Self(Mark { directive: Directive::MissingKey, source: message.into() })
     }
 
     pub(crate) fn directive(&self) -> Directive {
         self.0.directive
     }
 
-    fn from_boxed(error: BoxError) -> Self {
-        Self(match error.downcast::<ClassifiedError>() {
-            Ok(marked) => *marked,
-            Err(source) => ClassifiedError { directive: Directive::Retry, source },
-        })
+    fn from_boxed(source: BoxError) -> Self {
+        let outermost_mark = chain(&*source).find_map(|error| error.downcast_ref::<Mark>());
+        Self(Mark { directive: outermost_mark.map_or(Directive::Retry, |mark| mark.directive), source })
     }
+}
+
+/// Returns an error and its causes.
+fn chain<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
+    std::iter::successors(Some(error), |&error| error.source())
 }
 
 /// Formats the error and its causes, joined by `: `.
@@ -121,7 +124,8 @@ impl fmt::Display for TaskError {
 /// Formats an error and its causes. Some errors end with the text of their cause, which is then not repeated.
 pub(super) fn with_causes(error: &dyn StdError) -> String {
     let mut text = error.to_string();
-    for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
+    // A mark has the text of the error before it.
+    for cause in error.source().into_iter().flat_map(chain).filter(|cause| !cause.is::<Mark>()) {
         let cause = format!(": {cause}");
         if !text.ends_with(&cause) {
             text += &cause;
@@ -139,9 +143,7 @@ impl fmt::Debug for TaskError {
 /// Converts every `std::error::Error`, boxed errors, strings and `anyhow::Error`.
 impl<E: Into<BoxError> + 'static> From<E> for TaskError {
     fn from(error: E) -> Self {
-        let directive = directive_in_anyhow(&error);
-        let Self(marked) = Self::from_boxed(error.into());
-        Self(ClassifiedError { directive: directive.unwrap_or(marked.directive), ..marked })
+        Self::from_boxed(error.into())
     }
 }
 
@@ -153,47 +155,58 @@ impl From<TaskError> for anyhow::Error {
     }
 }
 
-/// Returns the directive of a [`ClassifiedError`] inside an `anyhow::Error`. It must be read before the error is boxed.
-#[cfg(feature = "anyhow")]
-fn directive_in_anyhow(error: &dyn Any) -> Option<Directive> {
-    error.downcast_ref::<anyhow::Error>()?.downcast_ref().map(|marked: &ClassifiedError| marked.directive)
-}
-
-#[cfg(not(feature = "anyhow"))]
-fn directive_in_anyhow(_: &dyn Any) -> Option<Directive> {
-    None
-}
-
 /// A [`TaskError`] in a form that implements `std::error::Error`.
 ///
-/// [`ResultExt`] and some methods of [`Context`](crate::Context) return it. It keeps its retry behaviour when `?`
-/// converts it into a [`TaskError`], a boxed error or an `anyhow::Error`.
-pub struct ClassifiedError {
+/// [`ResultExt`] and some methods of [`Context`](crate::Context) return it. It keeps its retry behaviour inside any other
+/// error that has it in its chain of [sources](StdError::source), such as a boxed error, an `anyhow::Error`, an
+/// `eyre::Report`, or an enum of `thiserror` with `#[from]`, `#[source]` or `#[error(transparent)]`. If a chain has several,
+/// the outermost one applies.
+pub struct ClassifiedError(Mark);
+
+/// An error with its directive.
+///
+/// It is the source of a [`ClassifiedError`] and has the same text. A transparent wrapper hides the type of the error that it
+/// wraps, but returns the source of that error, so only this type can always be found in a chain.
+#[derive(Debug)]
+struct Mark {
     directive: Directive,
     source: BoxError,
 }
 
-impl From<TaskError> for ClassifiedError {
-    fn from(error: TaskError) -> Self {
-        error.0
-    }
-}
-
-impl fmt::Display for ClassifiedError {
+impl fmt::Display for Mark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.source, f)
     }
 }
 
+impl StdError for Mark {
+    fn source(&self) -> Option<&(dyn StdError + 'static)> {
+        self.source.source()
+    }
+}
+
+impl From<TaskError> for ClassifiedError {
+    fn from(error: TaskError) -> Self {
+        Self(error.0)
+    }
+}
+
+impl fmt::Display for ClassifiedError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.0, f)
+    }
+}
+
 impl fmt::Debug for ClassifiedError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}: {:?}", self.directive, self.source)
+        write!(f, "{:?}: {:?}", self.0.directive, self.0.source)
     }
 }
 
 impl StdError for ClassifiedError {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
-        self.source.source()
+        // The default needs no mark.
+        if self.0.directive == Directive::Retry { self.0.source() } else { Some(&self.0) }
     }
 }
 
@@ -224,11 +237,11 @@ pub trait ResultExt<T> {
 
 impl<T, E: Into<BoxError>> ResultExt<T> for Result<T, E> {
     fn permanent(self) -> Result<T, ClassifiedError> {
-        self.map_err(|error| ClassifiedError { directive: Directive::Permanent, source: error.into() })
+        self.map_err(|error| TaskError::permanent(error).into())
     }
 
     fn retry_after(self, delay: Duration) -> Result<T, ClassifiedError> {
-        self.map_err(|error| ClassifiedError { directive: Directive::RetryAfter(delay), source: error.into() })
+        self.map_err(|error| TaskError::retry_after(delay, error).into())
     }
 }
 
@@ -320,5 +333,41 @@ mod tests {
         assert!(!TaskError::from(anyhow::anyhow!("busy")).is_permanent());
         let there = anyhow::Error::from(TaskError::permanent("no order"));
         assert!(TaskError::from(there).is_permanent());
+    }
+
+    #[derive(Debug, thiserror::Error)]
+    enum Wrapper {
+        #[error("the import failed")]
+        Source(#[source] ClassifiedError),
+        #[error("the import failed: {0}")]
+        Quoted(#[source] ClassifiedError),
+        #[error(transparent)]
+        Transparent(ClassifiedError),
+        #[error(transparent)]
+        Io(std::io::Error),
+    }
+
+    fn marked() -> ClassifiedError {
+        Err::<(), _>("no row").permanent().unwrap_err()
+    }
+
+    #[test]
+    fn a_mark_is_found_in_any_wrapper_and_its_text_is_not_repeated() {
+        for (wrapper, text) in [
+            (Wrapper::Source(marked()), "the import failed: no row"),
+            (Wrapper::Quoted(marked()), "the import failed: no row"),
+            (Wrapper::Transparent(marked()), "no row"),
+            (Wrapper::Io(std::io::Error::other(marked())), "no row"),
+        ] {
+            let error = wrapper.into_task_error();
+            assert_eq!((error.is_permanent(), error.to_string().as_str()), (true, text));
+        }
+    }
+
+    #[test]
+    fn the_outermost_mark_applies() {
+        let delay = Duration::from_secs(5);
+        let outer = Err::<(), _>(Wrapper::Source(marked())).retry_after(delay).unwrap_err();
+        assert_eq!(Wrapper::Transparent(outer).into_task_error().directive(), Directive::RetryAfter(delay));
     }
 }

@@ -1,4 +1,4 @@
-//! `permanent_if` and `aliases`.
+//! Permanent errors, `permanent_if` and `aliases`.
 
 use std::fmt;
 
@@ -42,6 +42,21 @@ fn looks_up_by_rule(row: String) -> Result<(), TaskError> {
     Err(TaskError::retry_after(std::time::Duration::from_secs(60), format!("{row} not found")))
 }
 
+#[derive(Debug, thiserror::Error)]
+enum ImportError {
+    #[error(transparent)]
+    Marked(#[from] dtq::ClassifiedError),
+}
+
+fn parse_row(row: &str) -> Result<u8, ImportError> {
+    Ok(row.parse().permanent()?)
+}
+
+#[dtq::task(backoff = fixed("10m"))]
+fn imports_through_wrappers(row: String) -> anyhow::Result<u8> {
+    anyhow::Context::context(parse_row(&row), "row 7")
+}
+
 #[dtq::task(aliases = ["renamed.once", "renamed:twice"])]
 async fn renamed_task(n: u8) -> u8 {
     n
@@ -56,6 +71,15 @@ async fn an_error_of_which_the_rule_says_so_fails_at_once(w: &World) {
     let handle = looks_up_by_rule::enqueue("row 7".to_owned()).on(&fixture.client).await.unwrap();
     let record = fixture.reaches(&handle, Status::DeadLettered).await;
     assert_eq!(failures(&record), [(1, ErrorKind::Permanent, "row 7 not found")]);
+    worker.stop().await;
+}
+
+async fn a_mark_is_found_inside_other_errors(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = imports_through_wrappers::enqueue("x".into()).on(&fixture.client).await.unwrap();
+    let record = fixture.reaches(&handle, Status::DeadLettered).await;
+    assert_eq!(failures(&record), [(1, ErrorKind::Permanent, "row 7: invalid digit found in string")]);
     worker.stop().await;
 }
 
@@ -81,6 +105,7 @@ async fn a_task_stored_under_an_old_name_is_run_by_the_new_one(w: &World) {
 
 on_both_stores! {
     an_error_of_which_the_rule_says_so_fails_at_once,
+    a_mark_is_found_inside_other_errors,
     any_other_error_is_retried,
     a_task_stored_under_an_old_name_is_run_by_the_new_one,
 }
