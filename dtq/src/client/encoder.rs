@@ -35,9 +35,11 @@ impl Encoder {
     }
 
     /// Returns the encoder of this client, or of the current one. If the process has no client yet, returns the encoder that its
-    /// client would have, and opens no store. The error says why the configured key ring is invalid.
+    /// client would have, and opens no store. Returns an error if the configured key ring is invalid, or if several
+    /// clients are possible.
     pub(crate) fn of(client: Option<&super::Client>) -> Result<Self, String> {
-        match client.cloned().or_else(current::existing) {
+        let client = client.map_or_else(current::for_encoding, |client| Ok(Some(client.clone())));
+        match client.map_err(|error| error.to_string())? {
             Some(client) => Ok(client.encoder),
             None => KeyRing::from_env().map(Self::new),
         }

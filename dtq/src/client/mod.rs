@@ -7,6 +7,7 @@ mod by_key;
 mod call;
 mod completion;
 mod current;
+mod defaults;
 mod encoder;
 mod enqueue_all;
 #[cfg(feature = "web")]
@@ -32,6 +33,7 @@ pub(crate) use by_key::KeyQuery;
 pub(crate) use call::new_task;
 pub use call::{Call, CallMany};
 pub use current::ClientScope;
+pub(crate) use defaults::RuntimeUser;
 pub(crate) use encoder::Encoder;
 pub use enqueue_all::Calls;
 pub use errors::{EnqueueError, ResultError};
@@ -199,13 +201,15 @@ impl Client {
         self.encoder.with_secrets(function)
     }
 
-    /// Creates a client that invokes a callback for each enqueued task, and sets a flag for each call in a transaction.
+    /// Creates the client of a test. It invokes a callback for each enqueued task, and sets a flag for each call in a
+    /// transaction.
     #[cfg(feature = "sqlite")]
     pub(crate) fn recorded(
         store: Arc<dyn Store>,
         recorder: Recorder,
         needs_relay: Arc<std::sync::atomic::AtomicBool>,
     ) -> Self {
+        defaults::expect_tests();
         let mut client = Self::new(store, Some(recorder));
         client.encoder.needs_relay = Some(needs_relay);
         client
@@ -235,26 +239,35 @@ impl Client {
 
     /// Returns the client that `enqueue` uses by default.
     ///
-    /// Inside a task function, a `#[dtq::test]` or a [`Client::scope`], this is the client of that worker, test or
-    /// scope. Elsewhere it is the process-wide client. Unless [`Client::make_current`] or a worker has set one, that
-    /// client is created on first use from `DTQ_URL`, or else from `url` in the settings file (`DTQ_CONFIG` or
-    /// `dtq.toml`), or else for the file `dtq.db` in the working directory.
+    /// The first of these applies:
+    ///
+    /// 1. Inside a task function or a [`Client::scope`], it is the client of that worker or scope.
+    /// 2. On a Tokio runtime on which a worker or a `TestApp` has been started, it is their client. This covers the
+    ///    futures that handlers and tests spawn.
+    /// 3. It is the process-wide client of [`Client::make_current`], or else the client of the process's workers.
+    /// 4. A process-wide client is created from `DTQ_URL`, or else from `url` in the settings file (`DTQ_CONFIG` or
+    ///    `dtq.toml`), or else for the file `dtq.db` in the working directory.
     ///
     /// # Errors
+    /// Returns [`StoreError::NoCurrentClient`] instead of guessing: if these workers use different stores, or if a worker
+    /// on this runtime uses another store than the process-wide client. In a process that has created a `TestApp`, only
+    /// `make_current` provides a client after the second rule, so that a test cannot reach a real store by accident.
+    ///
     /// Returns the errors of [`Client::connect`] if the client has to be created, and [`StoreError::Unusable`] if
     /// `dtq.toml` is needed but cannot be read.
     pub fn current() -> Result<Self, StoreError> {
         current::get(false)
     }
 
-    /// Makes this client the process-wide default. Returns false, and changes nothing, if there already is one.
+    /// Makes this client the process-wide default, see [`Client::current`]. Returns false, and changes nothing, if there
+    /// already is one.
     pub fn make_current(&self) -> bool {
-        current::set(self.clone())
+        defaults::choose(self)
     }
 
     /// Wraps a future so that [`Client::current`] returns this client inside it, and every `enqueue` there uses it.
     ///
-    /// The scope is task-local: futures that are started with `tokio::spawn` use the process-wide client.
+    /// The scope is task-local: futures that are started with `tokio::spawn` leave it, unless you wrap them too.
     pub fn scope<F: Future>(&self, future: F) -> ClientScope<F> {
         self.clone().into_scope(future)
     }
@@ -263,10 +276,9 @@ impl Client {
         current::scope(self, future)
     }
 
-    /// Sets the current client of this thread, outside of any scope, and returns the previous one.
-    #[cfg(feature = "sqlite")]
-    pub(crate) fn replace_thread_client(client: Option<Self>) -> Option<Self> {
-        current::replace_thread_client(client)
+    /// Lets the futures that a worker or a test spawns on the current runtime find this client.
+    pub(crate) fn use_on_runtime(&self, user: RuntimeUser) {
+        defaults::use_on_runtime(self, user);
     }
 
     pub(crate) fn propagate_scope<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {

@@ -38,7 +38,7 @@ fn kind(error: &StoreError) -> &'static str {
         StoreError::Unreachable { .. } => "unreachable",
         StoreError::Timeout { .. } => "timeout",
         StoreError::Refused { .. } => "refused",
-        StoreError::Unusable { .. } | StoreError::InvalidKeyRing(_) => "unusable",
+        StoreError::Unusable { .. } | StoreError::InvalidKeyRing(_) | StoreError::NoCurrentClient(_) => "unusable",
         StoreError::Rejected { .. }
         | StoreError::Name(_)
         | StoreError::InvalidCursor(_)

@@ -23,6 +23,11 @@ pub enum StoreError {
     /// A client could not be created, because `DTQ_ENCRYPTION_KEYS` is invalid. The message contains no key.
     #[error("{0}")]
     InvalidKeyRing(String),
+    /// The call names no client, and the [current client](crate::Client::current) is ambiguous. Nothing was sent.
+    #[error(
+        "the call names no client, and {0}: pass one with `.on(&client)`, or wrap the future in `client.scope(..)`"
+    )]
+    NoCurrentClient(String),
     /// A bulk action stopped, because it cannot tell which tasks of a queue were enqueued after the action began.
     #[error(
         "the clock of queue {0} is behind the time at which the action began, so the action stopped there; \

@@ -87,6 +87,11 @@ pub trait Store:
     /// Returns the store's address as errors show it, without the password.
     fn address(&self) -> &str;
 
+    /// Returns a text that tells this store apart from others in the process, including those at the same address.
+    fn location(&self) -> String {
+        self.address().to_owned()
+    }
+
     /// Connects to the store and checks for settings that endanger tasks. The worker calls it once at startup.
     ///
     /// # Errors

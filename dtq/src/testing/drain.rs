@@ -10,12 +10,13 @@ use futures_util::future::BoxFuture;
 use super::outbox::assert_no_row_fails;
 use super::report::{AttemptReport, DrainReport};
 use super::{TestApp, format_duration};
+use crate::client::RuntimeUser;
 use crate::context::shared_state::States;
 use crate::internal::lock;
 use crate::registry::{Registry, RegistryError};
-use crate::store::{ClaimReply, EventQuery};
+use crate::store::EventQuery;
 use crate::types::{Delivery, ErrorKind, EventCursor, EventKind, Lease, TaskId};
-use crate::worker::{ManualWorker, WorkerConfig};
+use crate::worker::{Claimed, ManualWorker, WorkerConfig};
 
 /// How long handlers may run, in real time, before the test fails.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -94,12 +95,14 @@ impl TestApp {
         let mut lost = Vec::new();
         loop {
             let claimed = self.claimed(&worker, Location::caller()).await;
-            if claimed.deliveries.is_empty() && !claimed.more {
+            if claimed.tasks.is_empty() && !claimed.more {
                 return lost;
             }
             let mut call_log = self.call_log();
-            claimed.deliveries.iter().for_each(|delivery| call_log.record_delivery(delivery));
-            lost.extend(claimed.deliveries.into_iter().map(|delivery| delivery.lease.task_id));
+            for (delivery, _) in claimed.tasks {
+                call_log.record_delivery(&delivery);
+                lost.push(delivery.lease.task_id);
+            }
         }
     }
 
@@ -120,12 +123,12 @@ impl TestApp {
             let failing_rows = self.relay_outboxes(caller).await;
             let step = self.step.lock().await;
             let claimed = self.claimed(&worker, caller).await;
-            let some = claimed.more || !claimed.deliveries.is_empty();
-            for delivery in claimed.deliveries {
+            let some = claimed.more || !claimed.tasks.is_empty();
+            for (delivery, permits) in claimed.tasks {
                 self.check_state(&delivery, &states, caller);
                 self.call_log().record_delivery(&delivery);
                 running.insert(delivery.lease.clone(), delivery.task.clone());
-                worker.start(delivery);
+                worker.start(delivery, permits);
             }
             if running.is_empty() && !some {
                 // Until now, a row may have waited for a running task.
@@ -162,6 +165,7 @@ impl TestApp {
     }
 
     fn worker(&self, caller: Caller) -> ManualWorker {
+        self.client.use_on_runtime(RuntimeUser::Test);
         let registry = self.registry(caller);
         // No other program can run the tasks of a test. Functions may wait for each other on any machine.
         let config = WorkerConfig::new().unknown_task_timeout(Duration::ZERO).threads(usize::MAX);
@@ -188,15 +192,9 @@ impl TestApp {
     }
 
     /// Claims the ready tasks of all queues.
-    async fn claimed(&self, worker: &ManualWorker, caller: Caller) -> ClaimReply {
-        let mut all = ClaimReply::default();
-        for queue in ok(self.client.queues().await, caller) {
-            let claimed = ok(worker.claim(&queue).await, caller);
-            all.more |= claimed.more;
-            all.next_due = all.next_due.into_iter().chain(claimed.next_due).min();
-            all.deliveries.extend(claimed.deliveries);
-        }
-        all
+    async fn claimed(&self, worker: &ManualWorker, caller: Caller) -> Claimed {
+        let queues = ok(self.client.queues().await, caller);
+        ok(worker.claim(&queues).await, caller)
     }
 
     /// Adds the tasks that ended without an attempt to the report: expired ones, and ones whose last attempt lost its

@@ -8,19 +8,15 @@ use std::pin::Pin;
 use tokio::runtime::{Builder, Runtime};
 
 use super::TestApp;
-use crate::client::Client;
 
-/// Runs one test on its own runtime. All threads of the runtime use the test's store, so that spawned code cannot reach
-/// another one.
+/// Runs one test on its own runtime. Everything that it spawns there uses the test's store.
 ///
 /// # Panics
 /// Panics when the test panics.
 pub fn run(several_threads: bool, test: impl for<'a> FnOnce(&'a TestApp) -> Pin<Box<dyn Future<Output = ()> + 'a>>) {
     let app = TestApp::new();
-    let runtime = runtime(several_threads, app.client.clone());
-    let before = Client::replace_thread_client(Some(app.client.clone()));
+    let runtime = runtime(several_threads);
     let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(app.scope(test(&app)))));
-    Client::replace_thread_client(before);
     // A plain function that hangs must not delay the result of the test.
     runtime.shutdown_background();
     if let Err(panic) = ended {
@@ -29,11 +25,9 @@ pub fn run(several_threads: bool, test: impl for<'a> FnOnce(&'a TestApp) -> Pin<
 }
 
 #[allow(clippy::panic, reason = "a test fails by panicking")]
-fn runtime(several_threads: bool, client: Client) -> Runtime {
+fn runtime(several_threads: bool) -> Runtime {
     let mut builder = if several_threads { Builder::new_multi_thread() } else { Builder::new_current_thread() };
-    let builder = builder.enable_all().worker_threads(2).on_thread_start(move || {
-        Client::replace_thread_client(Some(client.clone()));
-    });
+    let builder = builder.enable_all().worker_threads(2);
     builder.build().unwrap_or_else(|error| panic!("a runtime for the test could not be started: {error}"))
 }
 

@@ -48,7 +48,7 @@ pub use enqueued::EnqueuedCall;
 pub use harness::{TestReturn, run};
 pub use report::{AttemptReport, DrainReport};
 
-use crate::client::{Client, ClientScope};
+use crate::client::{Client, RuntimeUser};
 use crate::context::Context;
 use crate::internal::clock::{Clock, ManualClock};
 use crate::internal::lock;
@@ -308,8 +308,15 @@ impl TestApp {
     }
 
     /// Runs a future in which everything that is enqueued goes to this app's store, see [`Client::scope`].
-    pub fn scope<F: Future>(&self, future: F) -> ClientScope<F> {
-        self.client.scope(future)
+    ///
+    /// Futures that it spawns on the same runtime use this store too. If several apps share a runtime, their calls fail
+    /// instead, unless they name a client.
+    pub fn scope<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
+        let client = self.client.clone();
+        async move {
+            client.use_on_runtime(RuntimeUser::Test);
+            client.into_scope(future).await
+        }
     }
 
     fn app(&self) -> MutexGuard<'_, App> {

@@ -22,7 +22,7 @@ use super::leases::renewal;
 use super::state::WorkerState;
 use super::state::capacity::Capacity;
 use super::subscriptions::{self, Subscriptions};
-use crate::client::Client;
+use crate::client::{Client, RuntimeUser};
 use crate::context::shared_state::States;
 use crate::handler::panics;
 use crate::internal::lock;
@@ -108,8 +108,8 @@ impl Worker {
 
     /// Starts the worker in the background on the current Tokio runtime.
     ///
-    /// If the store is unreachable, the worker still starts and keeps retrying: see [`RunningWorker::readiness`]. The
-    /// worker's client becomes the [process-wide default](Client::make_current), unless there already is one.
+    /// If the store is unreachable, the worker still starts and keeps retrying: see [`RunningWorker::readiness`].
+    /// Calls that name no client now use the worker's store. If the process has several stores, see [`Client::current`].
     ///
     /// # Errors
     /// Returns [`WorkerError::Store`] if the store returns a permanent error, for example because its configuration
@@ -125,8 +125,8 @@ impl Worker {
             );
         }
         panics::install_hook();
-        // Tasks that a handler spawns do not inherit its client. They must use the same store.
-        self.client.make_current();
+        // Futures that a handler spawns leave its scope, and must not use another store.
+        self.client.use_on_runtime(RuntimeUser::Worker);
         let worker = WorkerState::new(self.client, self.registry, self.states, self.config)?;
         tracing::info!(worker = %worker.id, store = worker.store().address(), tasks = worker.registry.names(MAX_LOGGED_NAMES),
             queues = worker.config.queue_list(), concurrency = worker.config.concurrency,

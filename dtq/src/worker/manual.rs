@@ -18,13 +18,13 @@ use super::config::WorkerConfig;
 use super::declared_schedules::DeclaredSchedules;
 use super::leases::reports;
 use super::state::WorkerState;
-use super::state::capacity::Capacity;
+use super::state::capacity::{Capacity, Permits};
 use crate::client::Client;
 use crate::context::shared_state::States;
 use crate::internal::lock;
 use crate::internal::simulation::in_process;
 use crate::registry::Registry;
-use crate::store::{BATCH, Claim, ClaimKind, ClaimReply, Result, SettleOutcome, Settlement, Store};
+use crate::store::{BATCH, Claim, ClaimKind, Result, SettleOutcome, Settlement, Store};
 use crate::types::{Delivery, QueueName, ScheduleSpec, Timestamp, WorkerId};
 
 /// A worker that the caller drives step by step.
@@ -32,10 +32,22 @@ pub(crate) struct ManualWorker {
     executor: Executor,
     finished: mpsc::UnboundedReceiver<Finished>,
     capacity: Capacity,
+    resumptions: Capacity,
     /// The queues whose limits this worker has declared.
     declared: Mutex<HashSet<QueueName>>,
     /// Sends the reports of attempts to the store.
     _reporter: AbortOnDropHandle<()>,
+}
+
+/// The result of claims.
+#[derive(Default)]
+pub(crate) struct Claimed {
+    /// Each task keeps its permits, so that later claims cannot give its slot away.
+    pub(crate) tasks: Vec<(Delivery, Permits)>,
+    /// True if more tasks may be ready.
+    pub(crate) more: bool,
+    /// The time until the next task is due.
+    pub(crate) next_due: Option<Duration>,
 }
 
 impl ManualWorker {
@@ -53,6 +65,7 @@ impl ManualWorker {
             executor,
             finished,
             capacity,
+            resumptions: Capacity::for_resumptions(),
             declared: Mutex::default(),
             _reporter: AbortOnDropHandle::new(reporter),
         })
@@ -62,40 +75,51 @@ impl ManualWorker {
         &self.executor.worker
     }
 
-    /// Claims ready tasks and resumptions of one queue, up to the free capacity. Starts none of them.
-    pub(crate) async fn claim(&self, queue: &QueueName) -> Result<ClaimReply> {
+    /// Claims ready tasks and resumptions, up to the free capacity. Starts none of them.
+    pub(crate) async fn claim(&self, queues: &[QueueName]) -> Result<Claimed> {
         let worker = self.worker();
-        let max = self.capacity.free().min(BATCH);
-        if max == 0 {
-            // There may be more tasks than the worker has slots for.
-            return Ok(ClaimReply { more: true, ..ClaimReply::default() });
+        let mut claimed = Claimed::default();
+        for queue in queues {
+            if lock(&self.declared).insert(queue.clone()) {
+                Queue::new(queue.clone(), 1, &worker.registry).declare_limits(worker.store()).await?;
+            }
+            self.claim_from(queue, ClaimKind::Tasks, &self.capacity, &mut claimed).await?;
+            self.claim_from(queue, ClaimKind::Resumptions, &self.resumptions, &mut claimed).await?;
         }
-        if lock(&self.declared).insert(queue.clone()) {
-            Queue::new(queue.clone(), 1, &worker.registry).declare_limits(worker.store()).await?;
-        }
+        Ok(claimed)
+    }
+
+    async fn claim_from(
+        &self,
+        queue: &QueueName,
+        kind: ClaimKind,
+        capacity: &Capacity,
+        all: &mut Claimed,
+    ) -> Result<()> {
+        let worker = self.worker();
+        let Some(mut permits) = capacity.try_acquire(BATCH) else {
+            all.more = true;
+            return Ok(());
+        };
         let claim = Claim {
+            kind,
             // Each claim looks for lost tasks, because a test does not wait for the next one.
             reclaim_until: Some(Timestamp::MAX),
             sweep: true,
             unknown: worker.unknown_tasks.names(),
             accepts_suspect: true,
-            ..claim_request(&worker.config, &worker.id, queue, max)
+            ..claim_request(&worker.config, &worker.id, queue, permits.count())
         };
-        let mut claimed = worker.store().claim(claim.clone()).await?;
-
-        let max = max - claimed.deliveries.len();
-        let resumed = worker.store().claim(Claim { kind: ClaimKind::Resumptions, max, ..claim }).await?;
-        claimed.deliveries.extend(resumed.deliveries);
-        claimed.more |= resumed.more;
-        Ok(claimed)
+        let reply = worker.store().claim(claim).await?;
+        all.more |= reply.more;
+        all.next_due = all.next_due.into_iter().chain(reply.next_due).min();
+        all.tasks.extend(reply.deliveries.into_iter().zip(std::iter::from_fn(|| permits.split(false))));
+        Ok(())
     }
 
     /// Starts a claimed task.
-    pub(crate) fn start(&self, delivery: Delivery) {
-        // A claim never exceeds the free capacity.
-        if let Some(permits) = self.capacity.try_acquire(1) {
-            self.executor.start(delivery, permits);
-        }
+    pub(crate) fn start(&self, delivery: Delivery, permits: Permits) {
+        self.executor.start(delivery, permits);
     }
 
     /// Waits up to `longest` for a finished attempt, and settles all that have finished.

@@ -25,4 +25,4 @@ pub use health::readiness::Readiness;
 pub use health::subscriber_stats::SubscriberStats;
 pub use lifecycle::{RunningWorker, ShutdownReport, Worker};
 #[cfg(feature = "sqlite")]
-pub(crate) use manual::{ManualWorker, run_due_schedules};
+pub(crate) use manual::{Claimed, ManualWorker, run_due_schedules};

@@ -64,6 +64,7 @@ const OWNED: &[(&str, &str)] = &[
 /// The parts of the library that never run on simulated time, or that manage real threads.
 const REAL_TIME: &[&str] = &[
     "cli/",
+    "client/defaults.rs",
     "internal/signals.rs",
     "store/redis/",
     "store/sqlite/engine/connection.rs",

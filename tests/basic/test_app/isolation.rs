@@ -35,6 +35,27 @@ async fn also_on_several_threads(t: &TestApp) {
     enqueue_everywhere(t).await;
 }
 
+#[tokio::test]
+async fn also_in_a_scope_on_the_runtime_of_another_macro() {
+    let t = TestApp::new();
+    t.scope(enqueue_everywhere(&t)).await;
+}
+
+#[tokio::test]
+async fn a_spawned_call_fails_if_two_apps_share_the_runtime() {
+    let [first, second] = [TestApp::new(), TestApp::new()];
+    first.scope(async {}).await;
+    let spawned = second.scope(async { spawn(async { shout::enqueue("a".into()).await }).await }).await;
+    let error = spawned.unwrap().unwrap_err().to_string();
+    assert!(error.contains("several stores"), "{error}");
+}
+
+#[dtq::test]
+async fn a_thread_outside_of_the_runtime_reaches_no_store(_: &TestApp) {
+    let error = std::thread::spawn(Client::current).join().unwrap().unwrap_err().to_string();
+    assert!(error.contains("this process runs tests") && error.contains(".on(&client)"), "{error}");
+}
+
 /// Blocks its thread, which fails on a single-threaded runtime.
 #[dtq::task(name = "testing_in_place")]
 async fn in_place() -> u8 {

@@ -24,6 +24,33 @@ async fn a_drain_runs_what_is_ready_and_what_that_enqueues(t: &TestApp) {
 }
 
 #[dtq::test]
+async fn a_drain_runs_more_tasks_of_several_queues_than_it_has_slots(t: &TestApp) {
+    for (queue, count) in [("first", 33), ("second", 32), ("third", 70)] {
+        shout::enqueue_many(vec![String::new(); count]).queue(queue).await.unwrap();
+    }
+    t.drain().await.assert_all_succeeded().assert_ran::<shout>(135);
+}
+
+#[dtq::task(name = "testing_naps")]
+async fn naps(flow: &Flow) {
+    flow.sleep(Duration::from_secs(60)).await;
+}
+
+#[dtq::task(name = "testing_joins")]
+async fn joins(workflow: TaskId) -> Result<(), TaskError> {
+    Ok(Client::current()?.handle(workflow).result(Duration::from_secs(30)).await?)
+}
+
+#[dtq::test]
+async fn a_workflow_resumes_while_all_slots_are_taken(t: &TestApp) {
+    let workflow = naps::enqueue().await.unwrap();
+    let _ = t.drain().await;
+    joins::enqueue_many(vec![workflow.id().clone(); 64]).await.unwrap();
+    t.advance("1m").await;
+    t.drain().await.assert_all_succeeded().assert_ran::<joins>(64);
+}
+
+#[dtq::test]
 async fn a_report_holds_every_attempt(t: &TestApp) {
     with_rates(t);
     let handle = charge::enqueue(1, 13).await.unwrap();

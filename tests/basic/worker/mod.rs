@@ -39,4 +39,5 @@ mod stop;
 mod suspects;
 mod threads;
 mod timeout;
+mod two_stores;
 mod waiting;

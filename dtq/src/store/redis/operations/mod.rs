@@ -62,6 +62,10 @@ impl Store for RedisStore {
         self.router.url().address.as_str()
     }
 
+    fn location(&self) -> String {
+        format!("{} with the prefix {}", self.address(), self.router.options().prefix)
+    }
+
     async fn probe(&self) -> Result<Vec<StoreWarning>> {
         probe::probe(self).await
     }

@@ -64,6 +64,11 @@ impl Store for SqliteStore {
         &self.inner.name
     }
 
+    fn location(&self) -> String {
+        let is_file = self.inner.reader.is_some();
+        if is_file { self.address().to_owned() } else { format!("memory at {:p}", self.inner) }
+    }
+
     async fn probe(&self) -> Result<Vec<StoreWarning>> {
         self.check_settings().await
     }

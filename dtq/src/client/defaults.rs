@@ -1,0 +1,193 @@
+//! The client of a call that names none and runs outside of any scope.
+//!
+//! A future that a handler or a test spawns leaves its scope, but stays on its Tokio runtime. So each runtime remembers the
+//! clients of its workers and tests. A call for which several stores are possible fails, because a guess could run a task in
+//! the wrong store.
+
+use std::sync::Mutex;
+
+use tokio::runtime::{Handle, Id};
+
+use super::Client;
+use crate::internal::lock;
+use crate::store::{StoreError, connect};
+
+static DEFAULTS: Mutex<Defaults> = Mutex::new(Defaults::NONE);
+
+/// What runs on a runtime with a client of its own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RuntimeUser {
+    Worker,
+    #[cfg_attr(not(feature = "sqlite"), allow(dead_code))]
+    Test,
+}
+
+struct Defaults {
+    /// The client of `make_current`, or the one that the first call has created from the settings.
+    process: Option<Candidates>,
+    /// True if `process` is the client of `make_current`.
+    is_chosen: bool,
+    /// The clients of all workers that were started. A worker that has stopped still counts, because the futures that its
+    /// handlers spawned may outlive it.
+    workers: Option<Candidates>,
+    runtimes: Vec<Runtime>,
+    /// True once a `TestApp` was created.
+    has_tests: bool,
+}
+
+struct Runtime {
+    id: Id,
+    clients: Candidates,
+    has_test: bool,
+}
+
+/// The first of several clients, and whether the others use the same store.
+struct Candidates {
+    first: Client,
+    location: String,
+    other_location: Option<String>,
+}
+
+impl Candidates {
+    fn of(client: &Client) -> Self {
+        Self { first: client.clone(), location: client.store().location(), other_location: None }
+    }
+
+    fn add(&mut self, client: &Client) {
+        let location = client.store().location();
+        if location != self.location {
+            self.other_location = Some(location);
+        }
+    }
+
+    fn only(&self) -> Result<&Client, StoreError> {
+        self.other_location.as_ref().map_or(Ok(&self.first), |other| Err(ambiguous(&self.location, other)))
+    }
+}
+
+fn ambiguous(one: &str, other: &str) -> StoreError {
+    StoreError::NoCurrentClient(format!("this process uses several stores ({one} and {other})"))
+}
+
+impl Defaults {
+    const NONE: Self = Self { process: None, is_chosen: false, workers: None, runtimes: Vec::new(), has_tests: false };
+
+    /// Returns the client of the workers or the test on a runtime, if there are any.
+    fn of_runtime(&self, id: Option<Id>) -> Result<Option<&Client>, StoreError> {
+        let Some(runtime) = self.runtimes.iter().find(|runtime| Some(runtime.id) == id) else { return Ok(None) };
+        let client = runtime.clients.only()?;
+        match self.process.as_ref().filter(|_| !runtime.has_test) {
+            None => Ok(Some(client)),
+            Some(process) if process.location == runtime.clients.location => Ok(Some(&process.first)),
+            // The caller may be the application, or a future that a handler has spawned.
+            Some(process) => Err(ambiguous(&process.location, &runtime.clients.location)),
+        }
+    }
+
+    /// Returns the client for a call on any other runtime; `None` if it has to be created.
+    fn of_process(&self) -> Result<Option<&Client>, StoreError> {
+        if self.has_tests && !self.is_chosen {
+            let reason = "this process runs tests, and the call is outside of the runtime of a `TestApp`";
+            return Err(StoreError::NoCurrentClient(reason.to_owned()));
+        }
+        self.process.as_ref().or(self.workers.as_ref()).map(Candidates::only).transpose()
+    }
+}
+
+fn current_runtime() -> Option<Id> {
+    Handle::try_current().ok().map(|runtime| runtime.id())
+}
+
+/// `enqueues`: the caller enqueues a task. If this creates a store, the program may not be in the folder of its workers.
+pub(super) fn get(enqueues: bool) -> Result<Client, StoreError> {
+    // Locked while the client is created, so that concurrent first uses share one client. This does no network I/O.
+    let mut defaults = lock(&DEFAULTS);
+    if let Some(client) = defaults.of_runtime(current_runtime())? {
+        return Ok(client.clone());
+    }
+    if let Some(client) = defaults.of_process()? {
+        return Ok(client.clone());
+    }
+
+    let client = connect_as_configured(enqueues)?;
+    defaults.process = Some(Candidates::of(&client));
+    Ok(client)
+}
+
+fn connect_as_configured(enqueues: bool) -> Result<Client, StoreError> {
+    let url = connect::configured_url()?;
+    let is_new = enqueues && connect::missing_file(&url).is_some();
+    let client = Client::connect(&url)?;
+    let store = client.store().address();
+    if is_new {
+        tracing::warn!(
+            store,
+            "created a new store; workers that use a different file will not see its tasks, so set the same {} for \
+             all programs",
+            connect::URL_VARIABLE
+        );
+    } else {
+        tracing::info!(store, "store opened");
+    }
+    Ok(client)
+}
+
+/// Returns the client whose settings apply to a call in a database transaction, unless it would have to be created. The relay
+/// chooses the store for such a call, so workers on other runtimes do not make it ambiguous.
+pub(super) fn for_encoding() -> Result<Option<Client>, StoreError> {
+    let defaults = lock(&DEFAULTS);
+    let of_process = defaults.process.as_ref().or(defaults.workers.as_ref()).map(|candidates| &candidates.first);
+    Ok(defaults.of_runtime(current_runtime())?.or(of_process).cloned())
+}
+
+/// Sets the client of the process. Returns false if it has one.
+pub(super) fn choose(client: &Client) -> bool {
+    let mut defaults = lock(&DEFAULTS);
+    let is_free = defaults.process.is_none();
+    if is_free {
+        defaults.process = Some(Candidates::of(client));
+        defaults.is_chosen = true;
+    }
+    is_free
+}
+
+/// From now on, a call reaches a real store only if the program has chosen that store.
+#[cfg(feature = "sqlite")]
+pub(super) fn expect_tests() {
+    lock(&DEFAULTS).has_tests = true;
+}
+
+/// Records that a worker or a test uses a client on the current runtime, until that runtime shuts down.
+pub(super) fn use_on_runtime(client: &Client, user: RuntimeUser) {
+    let Ok(handle) = Handle::try_current() else { return };
+    let has_test = user == RuntimeUser::Test;
+    let mut defaults = lock(&DEFAULTS);
+    if !has_test {
+        defaults.workers.get_or_insert_with(|| Candidates::of(client)).add(client);
+    }
+    if let Some(runtime) = defaults.runtimes.iter_mut().find(|runtime| runtime.id == handle.id()) {
+        runtime.clients.add(client);
+        runtime.has_test |= has_test;
+        return;
+    }
+    defaults.runtimes.push(Runtime { id: handle.id(), clients: Candidates::of(client), has_test });
+    // A runtime that is shutting down drops the task at once, which needs the lock.
+    drop(defaults);
+
+    let forget = ForgetRuntime(handle.id());
+    handle.spawn(async move {
+        let _forget = forget;
+        std::future::pending::<()>().await;
+    });
+}
+
+/// Removes a runtime when it drops its tasks.
+struct ForgetRuntime(Id);
+
+impl Drop for ForgetRuntime {
+    fn drop(&mut self) {
+        let removed: Vec<_> = lock(&DEFAULTS).runtimes.extract_if(.., |runtime| runtime.id == self.0).collect();
+        // Closing a store can take a while, so it happens without the lock.
+        drop(removed);
+    }
+}
