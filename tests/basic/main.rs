@@ -10,5 +10,6 @@ mod pages;
 mod recurrence;
 mod simulation;
 mod sqlite_file;
+mod values;
 mod worker;
 mod workflows;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::key_arguments::KnownTask;
 use crate::client::Client;
+use crate::internal::canonical;
 use crate::types::stored_secrets::{self, REDACTED};
 
 type Arguments<'a> = BTreeMap<String, &'a RawValue>;
@@ -62,6 +62,6 @@ fn encode(arguments: &Arguments<'_>) -> Bytes {
 
 /// Returns true if an edited value is the stored one, as the front ends show it.
 fn is_shown_as(stored: &RawValue, edited: &RawValue) -> bool {
-    let shown = |json: &RawValue| serde_json::from_slice::<Value>(&stored_secrets::redact(json.get().as_bytes())).ok();
+    let shown = |json: &RawValue| canonical::text(&stored_secrets::redact(json.get().as_bytes()));
     shown(stored) == shown(edited)
 }

@@ -1,21 +1,32 @@
 //! The arguments from which a task builds its keys and its group. A requeue must not change them, because the stored task
 //! keeps its keys and its group.
 
-use serde_json::Value;
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
 
 use super::enqueue_by_name::stored_definition;
 use crate::admin::RequeueError;
 use crate::client::Client;
+use crate::internal::canonical;
 use crate::registry::linked;
 use crate::registry::signature::Signature;
 use crate::store::StoreError;
 use crate::task::definition_json::DefinitionView;
 use crate::types::Record;
 
+/// The canonical text of each argument.
+type Arguments = BTreeMap<String, Vec<u8>>;
+
+fn arguments(payload: &[u8]) -> Arguments {
+    let values: BTreeMap<String, &RawValue> = serde_json::from_slice(payload).unwrap_or_default();
+    values.into_iter().map(|(name, value)| (name, canonical::text(value.get().as_bytes()))).collect()
+}
+
 impl DefinitionView {
     /// Returns the first argument in a template whose value differs.
-    fn changed_argument<'t>(&self, template: &'t str, old: &Value, new: &Value) -> Option<&'t str> {
-        let differs = |argument: &&str| match (old.get(argument), new.get(argument)) {
+    fn changed_argument<'t>(&self, template: &'t str, old: &Arguments, new: &Arguments) -> Option<&'t str> {
+        let differs = |argument: &&str| match (old.get(*argument), new.get(*argument)) {
             // The argument may be stored under any of the aliases.
             (None, None) => self.argument_aliases.iter().any(|alias| old.get(alias) != new.get(alias)),
             (old, new) => old != new,
@@ -62,8 +73,8 @@ impl KnownTask {
 pub(super) fn check_unchanged(known: &KnownTask, task: &Record, payload: &[u8]) -> Result<(), RequeueError> {
     let KnownTask { signature, definition: Some(templates) } = known else { return Ok(()) };
 
-    let old = serde_json::from_slice(&task.payload).unwrap_or_default();
-    let new = serde_json::from_slice(payload).unwrap_or_default();
+    let old = arguments(&task.payload);
+    let new = arguments(payload);
     let parts = [
         ("idempotency key", &templates.idempotency_key),
         ("unique key", &templates.unique),

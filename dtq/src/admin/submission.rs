@@ -12,8 +12,8 @@ use super::overview::read_each;
 use super::views::EnqueuedView;
 use crate::client::validation::RESERVED_KEY_PREFIX;
 use crate::client::{Client, EnqueueError, Handle};
+use crate::internal::canonical::payload_hash;
 use crate::store::StoreError;
-use crate::types::stored_secrets;
 use crate::types::{Idempotency, NewTask, OnConflict, Record, TaskId, WorkerInfo};
 
 /// How long a token is remembered after the end of its task.
@@ -104,9 +104,7 @@ impl Submission {
         let NewTask { payload, idempotency, unique, .. } = &self.task;
         let on_conflict = unique.as_ref().map(|unique| unique.on_conflict);
         let may_be_replaced = matches!(on_conflict, Some(OnConflict::Replace | OnConflict::Debounce { .. }));
-        // Spaces, secrets and the order of the arguments do not matter.
-        let value = |json: &[u8]| serde_json::from_slice::<Value>(&stored_secrets::redact(json)).ok();
-        let is_same_call = may_be_replaced || value(&earlier.payload) == value(payload);
+        let is_same_call = may_be_replaced || payload_hash(&earlier.payload) == payload_hash(payload);
         !is_same_call && earlier.idempotency_key.as_ref() == idempotency.as_ref().map(|idempotency| &idempotency.key)
     }
 

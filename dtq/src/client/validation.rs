@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use super::EnqueueError;
+use crate::internal::codec;
 use crate::store::BATCH;
 use crate::types::{Delay, MAX_KEY_LEN, NewTask, OnConflict, OnDeadLetter, Timestamp, Unique, Until, check_task_name};
-
-/// The maximum nesting of arrays and objects within an argument. A worker cannot decode more.
-const MAX_DEPTH: usize = 127;
 
 /// The start of the keys that identify who has submitted a task over HTTP. A key that is built from untrusted arguments
 /// must not give a submitter access to the task, so no caller may choose such a key.
@@ -159,27 +157,10 @@ pub(crate) fn check_order_overrides(task: &NewTask, queue: &str, priority: u8) -
     Err(EnqueueError::Invalid { task: task.task.clone(), option, rule })
 }
 
-/// Returns true when an argument in this JSON object is nested deeper than [`MAX_DEPTH`].
-pub(crate) fn is_too_deep(json: &[u8]) -> bool {
-    // Fast path: most payloads have fewer arrays and objects than that in total.
-    if json.iter().filter(|byte| matches!(byte, b'[' | b'{')).count() <= MAX_DEPTH {
-        return false;
-    }
-    let mut depth = 0_usize;
-    let mut in_text = false;
-    let mut escaped = false;
-    json.iter().any(|byte| {
-        match byte {
-            _ if escaped => escaped = false,
-            b'\\' => escaped = true,
-            b'"' => in_text = !in_text,
-            b'[' | b'{' if !in_text => depth += 1,
-            b']' | b'}' if !in_text => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        // The object that holds the arguments adds one level.
-        depth > MAX_DEPTH + 1
-    })
+/// Returns true when an argument in this JSON object is nested too deeply to be decoded.
+pub(crate) fn is_too_deep(payload: &[u8]) -> bool {
+    // The object that holds the arguments adds one level.
+    codec::is_deeper_than(payload, codec::MAX_DEPTH + 1)
 }
 
 fn check_key(task: &str, option: &'static str, key: &str) -> Result<(), EnqueueError> {

@@ -5,8 +5,12 @@ use std::cell::Cell;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::ser::Error as _;
 
-use super::finite_numbers;
+use super::lossy_values;
+
+/// The maximum nesting of arrays and objects within a value. `serde_json` writes more, but does not decode it.
+pub(crate) const MAX_DEPTH: usize = 127;
 
 thread_local! {
     static IS_DECODING_STORED: Cell<bool> = const { Cell::new(false) };
@@ -32,9 +36,9 @@ pub(crate) fn is_decoding_stored() -> bool {
     IS_DECODING_STORED.get()
 }
 
-/// Encodes a value.
+/// Encodes a value. Returns an error if it could not be decoded as the same value.
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, String> {
-    json_of(value).map(Bytes::from)
+    to_json(value).map(Bytes::from).map_err(|error| error.to_string())
 }
 
 /// Serializes one of dtq's own values. Cannot fail: they only contain text and numbers.
@@ -42,10 +46,37 @@ pub(crate) fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
-fn json_of<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, String> {
-    let json = serde_json::to_vec(value).map_err(|error| error.to_string())?;
-    finite_numbers::check(value, &json).map_err(|error| error.to_string())?;
+/// Like [`encode`], with the types of `serde_json`.
+pub(crate) fn to_json<T: Serialize + ?Sized>(value: &T) -> serde_json::Result<Vec<u8>> {
+    let json = serde_json::to_vec(value)?;
+    if is_deeper_than(&json, MAX_DEPTH) {
+        let message = format!("it is nested more than {MAX_DEPTH} levels deep, and could not be decoded");
+        return Err(serde_json::Error::custom(message));
+    }
+    lossy_values::check(value, &json)?;
     Ok(json)
+}
+
+/// Returns true if arrays and objects are nested more than `limit` levels deep.
+pub(crate) fn is_deeper_than(json: &[u8], limit: usize) -> bool {
+    // Fast path: most values have fewer arrays and objects than that in total.
+    if json.iter().filter(|byte| matches!(byte, b'[' | b'{')).count() <= limit {
+        return false;
+    }
+    let mut depth = 0_usize;
+    let mut in_text = false;
+    let mut escaped = false;
+    json.iter().any(|byte| {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' => escaped = true,
+            b'"' => in_text = !in_text,
+            b'[' | b'{' if !in_text => depth += 1,
+            b']' | b'}' if !in_text => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        depth > limit
+    })
 }
 
 /// Decodes a value.
@@ -55,7 +86,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
 
 /// Encodes a result. JSON `null` gives `None`, so that it takes no space in a store.
 pub(crate) fn encode_result<T: Serialize>(value: &T) -> Result<Option<Bytes>, String> {
-    Ok(Some(json_of(value)?).filter(|json| json != b"null").map(Bytes::from))
+    Ok(Some(encode(value)?).filter(|json| json != "null"))
 }
 
 /// Decodes a result. `None` is decoded as JSON `null`.

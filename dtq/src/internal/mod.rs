@@ -1,16 +1,17 @@
 //! Helpers that do not depend on clients or workers.
 
 pub(crate) mod backoff;
+pub(crate) mod canonical;
 pub mod clock;
 pub(crate) mod codec;
 #[cfg(feature = "cli")]
 pub(crate) mod config_file;
 pub(crate) mod counts;
 pub(crate) mod failpoint;
-pub(crate) mod finite_numbers;
 pub(crate) mod ids;
 #[cfg(feature = "web")]
 pub(crate) mod labels;
+pub(crate) mod lossy_values;
 #[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod phrases;
 pub(crate) mod signals;

@@ -1,4 +1,4 @@
-//! The stored form of a schedule's definition: JSON without the payload.
+//! The stored form of a schedule's definition: JSON with only a hash of the payload.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::internal::canonical;
 use crate::types::{
     FailureHandler, Metadata, MissedRunPolicy, OverlapPolicy, Priority, ScheduleId, ScheduleSpec, StoredPolicy, Timing,
     check_task_name, millis,
@@ -17,6 +18,9 @@ use crate::types::{
 #[derive(Serialize, Deserialize)]
 struct Text {
     task: String,
+    /// The stores compare this instead of the payload, whose text can differ for equal arguments.
+    #[serde(default)]
+    payload_hash: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     cron: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -44,6 +48,7 @@ pub(super) fn write(spec: &ScheduleSpec) -> String {
     };
     let text = Text {
         task: spec.task.clone(),
+        payload_hash: format!("{:016x}", canonical::text_hash(&spec.payload)),
         cron,
         zone,
         every_ms,

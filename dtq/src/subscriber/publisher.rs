@@ -27,6 +27,7 @@ use serde::Serialize;
 pub use crate::store::messages::{Body, Destination, OutgoingMessage, PublishReceipt};
 
 use crate::client::Client;
+use crate::internal::codec;
 use crate::store::connect;
 use crate::store::messages::Broker;
 use crate::store::{BATCH, StoreError};
@@ -137,9 +138,9 @@ impl OutgoingMessage {
     /// Creates a message with a JSON payload.
     ///
     /// # Errors
-    /// Returns an error if the value cannot be encoded as JSON.
+    /// Returns an error if the value cannot be encoded as JSON, or would be decoded as another value, such as NaN.
     pub fn json<T: Serialize + ?Sized>(to: Destination, payload: &T) -> Result<Self, serde_json::Error> {
-        serde_json::to_vec(payload).map(|bytes| Self::bytes(to, bytes))
+        codec::to_json(payload).map(|bytes| Self::bytes(to, bytes))
     }
 
     /// Creates a stream entry with these fields.

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize, forward_to_deserialize_any};
 use serde_json::Error;
 use serde_json::value::RawValue;
 
-use crate::internal::finite_numbers;
+use crate::internal::{canonical, lossy_values};
 
 /// An argument that can be encoded into a payload and decoded from it.
 #[diagnostic::on_unimplemented(
@@ -54,7 +54,7 @@ impl<T: Serialize + DeserializeOwned> Argument for T {
         to.begin(name)?;
         let begin = to.json.len();
         serde_json::to_writer(Bounded { json: &mut to.json, end: to.end }, self)?;
-        finite_numbers::check(self, &to.json[begin..])
+        lossy_values::check(self, &to.json[begin..])
             .map_err(|error| Error::custom(format!("argument `{name}`: {error}")))
     }
 
@@ -195,12 +195,15 @@ impl<'a> Payload<'a> {
         Ok(payload)
     }
 
-    /// Returns the text of an object without the field that has one of these names. The order of the others does not matter.
+    /// Returns a text of an object without the field that has one of these names. Equal values have the same text.
     pub(crate) fn without(json: &[u8], names: &[&str]) -> String {
         let mut fields = Payload::parse(json).map(|payload| payload.0).unwrap_or_default();
         fields.retain(|(name, _)| !names.contains(&&*name.0));
         fields.sort_by(|(one, _), (other, _)| one.0.cmp(&other.0));
-        fields.into_iter().map(|(name, value)| format!("{}:{value}\n", name.0)).collect()
+        let line = |(name, value): Field<'_>| {
+            format!("{}:{}\n", name.0, String::from_utf8_lossy(&canonical::text(value.get().as_bytes())))
+        };
+        fields.into_iter().map(line).collect()
     }
 
     /// Removes the field that has one of these names.
@@ -320,6 +323,8 @@ mod tests {
     fn the_other_arguments_are_compared_in_any_order() {
         let text = |json: &str| Payload::without(json.as_bytes(), &["document", "text"]);
         assert_eq!(text(r#"{"tenant":7,"document":"a","to":"x"}"#), text(r#"{"to":"x","tenant":7,"text":"b"}"#));
+        assert_eq!(text(r#"{"tags":{"a":1,"b":2}}"#), text(r#"{"tags": {"b": 2, "a": 1}}"#));
+        assert_ne!(text(r#"{"tags":{"a":null}}"#), text(r#"{"tags":{}}"#));
         assert_ne!(text(r#"{"tenant":7}"#), text(r#"{"tenant":8}"#));
     }
 

@@ -6,9 +6,9 @@ use std::panic::Location;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::internal::canonical::Fingerprint;
 use crate::internal::counts;
 use crate::task::definition::TaskDef;
 use crate::types::{NewTask, Timestamp, stored_secrets};
@@ -101,15 +101,14 @@ impl fmt::Display for Command {
 
 impl Invocation {
     pub(super) fn new(def: &TaskDef, tasks: &[NewTask], parts: Option<u32>) -> Self {
-        let mut args = BTreeMap::new();
+        let mut args: BTreeMap<String, Fingerprint> = BTreeMap::new();
         for task in tasks {
             let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&task.payload).unwrap_or_default();
             for (name, value) in fields.into_iter().filter(|(name, _)| !def.secret_arguments.contains(&name.as_str())) {
-                let value = stored_secrets::mask(value.get().as_bytes());
-                args.entry(name).or_insert(Fingerprint::EMPTY).add_json(&String::from_utf8_lossy(&value));
+                args.entry(name).or_default().add(&stored_secrets::mask(value.get().as_bytes()));
             }
         }
-        let args = args.into_iter().map(|(name, Fingerprint(hash))| (name, hash)).collect();
+        let args = args.into_iter().map(|(name, fingerprint)| (name, fingerprint.finish())).collect();
         let aliases = def.aliases.iter().map(ToString::to_string).collect();
         Self { task: def.name.to_owned(), aliases, name: None, args, parts }
     }
@@ -179,47 +178,6 @@ impl Timer {
 
     pub(super) fn length(&self) -> Length {
         self.delay.map_or(Length::Until(self.due), Length::Millis)
-    }
-}
-
-/// A hash of canonical JSON: keys are sorted, and fields that are `null` are left out. The function is FNV-1a, because stored
-/// hashes must not change with the standard library.
-struct Fingerprint(u64);
-
-impl Fingerprint {
-    const EMPTY: Self = Self(0xcbf2_9ce4_8422_2325);
-
-    fn add_json(&mut self, json: &str) {
-        let is_scalar = !json.starts_with(['{', '[']);
-        match serde_json::from_str(json) {
-            Ok(value) if !is_scalar => self.add_value(&value),
-            _ => self.add(json),
-        }
-    }
-
-    fn add_value(&mut self, value: &Value) {
-        match value {
-            Value::Object(fields) => {
-                self.add("{");
-                for (key, value) in fields.iter().filter(|(_, value)| !value.is_null()).collect::<BTreeMap<_, _>>() {
-                    self.add(key);
-                    self.add_value(value);
-                }
-                self.add("}");
-            }
-            Value::Array(items) => {
-                self.add("[");
-                items.iter().for_each(|item| self.add_value(item));
-                self.add("]");
-            }
-            scalar => self.add(&scalar.to_string()),
-        }
-    }
-
-    fn add(&mut self, text: &str) {
-        for byte in text.bytes().chain([0]) {
-            self.0 = (self.0 ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        }
     }
 }
 

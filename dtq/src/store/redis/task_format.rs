@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 
 use super::lease_token::Token;
 use super::reply;
+use crate::internal::canonical;
 pub(crate) use crate::internal::codec::json;
 use crate::types::{
     Attempt, Delay, Delivery, ErrorKind, Failure, FailureHandler, Idempotency, Metadata, NewTask, OnConflict,
@@ -46,6 +47,11 @@ pub(crate) fn task_id(queue: &QueueName, place: &str) -> Option<TaskId> {
     let mut parts = place.splitn(3, '-');
     let priority = Priority::new(parts.next()?.parse().ok()?).ok()?;
     Some(TaskId::new(queue.clone(), priority, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+}
+
+/// Returns the hash by which the server compares calls with the same key, so that it need not parse their arguments.
+pub(crate) fn payload_hash(payload: &[u8]) -> String {
+    format!("{:016x}", canonical::payload_hash(payload))
 }
 
 /// Splits the head of a task into its name and its options, which may be empty. See `lua/ready.lua`.
@@ -102,6 +108,9 @@ pub(crate) struct Options {
     unique_until: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     unique_period: Option<u64>,
+    /// Only for a task with a key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload_hash: Option<String>,
     /// Only for a task with a key or an order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     aliases: Vec<String>,
@@ -206,6 +215,7 @@ impl Options {
                 dead_letter: _,
                 idempotency_key: _,
                 key_retention: _,
+                payload_hash: _,
                 aliases: _,
                 group: _,
                 on_failure: _,
@@ -233,6 +243,7 @@ impl Options {
     fn of_task(task: &NewTask) -> Self {
         let options = Self::of_policy(&task.policy).with_keys(task.idempotency.as_ref(), task.unique.as_ref());
         Self {
+            payload_hash: task.has_keys().then(|| payload_hash(&task.payload)),
             aliases: if task.uses_aliases() { task.aliases.clone() } else { Vec::new() },
             group: task.group.clone(),
             step: task.step.as_ref().map(Step::of),

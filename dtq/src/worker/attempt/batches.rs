@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::internal::lock;
+use crate::internal::{canonical, lock};
 use crate::secret::KeyRing;
 use crate::task::arguments::Payload;
 use crate::task::definition::BatchOptions;
@@ -33,7 +33,8 @@ type Key = (String, u32, Vec<u8>);
 /// Returns the arguments that are not collected. Equal secrets have different ciphertexts, so they are decrypted.
 fn shared_arguments(payload: &[u8], options: &BatchOptions, key_ring: &KeyRing) -> Vec<u8> {
     let decrypt = |stored: &str| {
-        key_ring.open(stored).ok().and_then(|json| String::from_utf8(json).ok()).unwrap_or(stored.to_owned())
+        let json = key_ring.open(stored).ok().map(|json| canonical::text(&json));
+        json.and_then(|json| String::from_utf8(json).ok()).unwrap_or(stored.to_owned())
     };
     stored_secrets::replace(Payload::without(payload, options.each).as_bytes(), decrypt).into_owned()
 }

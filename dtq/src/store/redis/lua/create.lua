@@ -39,7 +39,7 @@ local function merge(q, holder, options, changes)
   if changes.replaces then
     ready.record_size(q, changes.payload)
     holder.payload, holder.new_payload, holder.options.group = changes.payload, changes.payload, options.group
-    holder.options.meta = options.meta
+    holder.options.meta, holder.options.payload_hash = options.meta, options.payload_hash
   end
 
   if not is_queued then
@@ -61,15 +61,15 @@ local function merge(q, holder, options, changes)
 end
 
 -- Returns the reply for an existing task. `word` is changed if that task has another payload.
-local function existing(word, holder, payload, id)
-  local is_other = holder and not tasks.has_payload(holder, payload)
+local function existing(word, holder, payload, options, id)
+  local is_other = holder and not tasks.has_payload(holder, payload, options)
   return word .. (is_other and '_other ' or ' ') .. id
 end
 
 -- Applies the conflict rule of a new task whose unique key is held, and returns the reply.
 local function resolve(q, name, payload, options, how, holder, id)
   local rule = how.on_conflict
-  if not rule then return existing('existing', holder or tasks.find(q, id), payload, id) end
+  if not rule then return existing('existing', holder or tasks.find(q, id), payload, options, id) end
   -- A workflow that has begun is like a running task.
   local is_waiting = holder and holder.status ~= 'running' and not reports.has(holder, 'f')
   if rule == 'error' or not is_waiting then return 'unique ' .. id end
@@ -85,14 +85,14 @@ local function resolve(q, name, payload, options, how, holder, id)
   changes.time, changes.delay = time and time > q.now and time or nil, how.delay
   merge(q, holder, options, changes)
   keys.merge(q, id, name, options)
-  return existing('existing', holder, payload, id)
+  return existing('existing', holder, payload, options, id)
 end
 
 -- Returns the reply if another task has a key of the new task; nil otherwise.
 local function conflict(q, name, payload, options, how)
   if options.idempotency_key then
     local task = keys.owner(q, name, options)
-    if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, task.id) end
+    if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id) end
   end
   if options.unique_key then
     local holder, id = keys.holder(q, name, options)

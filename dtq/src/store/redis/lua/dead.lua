@@ -25,9 +25,10 @@ function dead.delete(q, task)
   keys.finish(q, task, task.status, 0)
 end
 
--- Runs a finished task again. It keeps its id, and its attempts begin at 1. `changes` may have `payload`, its new arguments;
--- `step`, the step that it performs; and `restart`, if it discards its checkpoint or history. Returns `done`, `unique <id>` if
--- another task holds its unique key, `steps` if it has steps that have not ended, or `pruned` if its payload is gone.
+-- Runs a finished task again. It keeps its id, and its attempts begin at 1. `changes` may have `payload`, its new arguments,
+-- with their `payload_hash`; `step`, the step that it performs; and `restart`, if it discards its checkpoint or history. Returns
+-- `done`, `unique <id>` if another task holds its unique key, `steps` if it has steps that have not ended, or `pruned` if its
+-- payload is gone.
 function dead.requeue(q, task, changes)
   local options = task.options
   if tasks.is_pruned(task) then return 'pruned' end
@@ -42,6 +43,7 @@ function dead.requeue(q, task, changes)
   options.was_step = options.step or options.was_step
   task.record.cancel, options.ttl_from, options.step = nil, nil, changes.step
   task.attempt, task.payload = 1, changes.payload or task.payload
+  if changes.payload then tasks.set_payload_hash(task, changes.payload_hash) end
   tasks.delete_finished(q, task)
   dead.unlist(q, task)
   reports.keep(q, task)

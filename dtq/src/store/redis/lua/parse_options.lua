@@ -52,7 +52,7 @@ local CHECKS = {
   enqueued = is_millis, ttl_from = is_millis, requeued = is_requeued,
   group = is_text, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
   idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
-  unique_key = is_text, unique_until = is_text, unique_period = is_millis,
+  unique_key = is_text, unique_until = is_text, unique_period = is_millis, payload_hash = is_text,
 }
 
 function are_options(options)

@@ -75,7 +75,7 @@ end
 
 local function prune_record(q, task)
   if has_key(task) then
-    task.payload = tasks.pruned_payload(task.payload)
+    task.payload = tasks.pruned_payload(task)
     tasks.rewrite_finished(q, task)
   else
     tasks.delete_finished(q, task)

@@ -34,6 +34,12 @@ function schedules.write(q, name, schedule)
   schedule.definition = definition
 end
 
+-- Returns whether a schedule has this definition. The first line has a hash of the payload that follows it.
+function schedules.is_defined_as(schedule, skips_overlaps, definition)
+  return schedule.skips_overlaps == skips_overlaps
+    and string.match(schedule.definition, '^[^\n]*') == string.match(definition, '^[^\n]*')
+end
+
 function schedules.remove(q, name)
   redis.call('HDEL', q.root .. 'schedules', name)
   due.remove(q, '@' .. name)

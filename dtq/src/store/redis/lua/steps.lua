@@ -45,7 +45,7 @@ end
 -- Returns whether a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
 local function accepts_arguments(task, call)
   local old, new = task.options, call.options
-  return tasks.has_payload(task, call.payload)
+  return tasks.has_payload(task, call.payload, new)
     or old.group == new.group and old.idempotency_key == new.idempotency_key and old.unique_key == new.unique_key
 end
 
@@ -59,7 +59,8 @@ local function continue_previous(q, call, step, name, id)
   local has_continued = redis.call('HEXISTS', (workflows.keys(to, id)), 'continued') == 1
   if not has_continued and not accepts_arguments(task, call) then return end
 
-  local reply = dead.requeue(to, task, { payload = not has_continued and call.payload or nil, step = step })
+  local payload = not has_continued and call.payload or nil
+  local reply = dead.requeue(to, task, { payload = payload, payload_hash = call.options.payload_hash, step = step })
   if reply == 'done' then return own(to, id) end
   if reply == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
   return refuse(to, step, string.match(reply, '%S+$'), 'holds its unique key')

@@ -12,6 +12,7 @@
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
 --                   merged         `ttl`, `ttl_from`, `retention` and `meta`, which replace these options of the entry
+--                   payload_hash   with a payload: replaces this option of the entry
 --                   cancel         reason of a cancellation request
 --                   interrupted    the request came during this attempt of a workflow, so a retry has no delay
 --                   permit         see limits/permits.lua
@@ -43,6 +44,7 @@
 --   meta                                   the metadata: an object of strings
 --   step, was_step                         see workflows.lua; `was_step`: its step before it was requeued
 --   idempotency_key, unique_key, ..        see keys.lua
+--   payload_hash                           of a task with a key: equal arguments have the same one, see canonical.rs
 
 local parse_options = require('parse_options')
 local queue = require('queue')
@@ -128,6 +130,7 @@ end
 function tasks.update_merged(q, task)
   local options = task.options
   task.record.merged = { ttl = options.ttl, ttl_from = options.ttl_from, retention = options.retention, meta = options.meta }
+  task.record.payload_hash = task.new_payload and options.payload_hash
   tasks.update(q, task)
 end
 
@@ -157,18 +160,12 @@ function tasks.attach(task, text)
     options.ttl, options.ttl_from, options.retention = merged.ttl, merged.ttl_from, merged.retention
     options.meta = merged.meta
   end
+  if options and task.record.payload_hash then tasks.set_payload_hash(task, task.record.payload_hash) end
 end
 
--- Returns a payload without its secrets, for comparisons. See `redact` in stored_secrets.rs.
-local function masked(payload)
-  if not string.find(payload, '"$secret":"', 1, true) then return payload end
-  local without_objects = string.gsub(payload, '{"%$secret":"[^"\\]*"}', '"[redacted]"')
-  return (string.gsub(without_objects, '([{,]"%$secret":)"[^"\\]*"', '%1"[redacted]"'))
-end
-
--- Returns what replaces a payload that is pruned (see retained.lua): a JSON string with its hash.
-function tasks.pruned_payload(payload)
-  return '"pruned:' .. redis.sha1hex(masked(payload)) .. '"'
+-- Returns what replaces the payload of a task when it is pruned (see retained.lua): a JSON string with its hash.
+function tasks.pruned_payload(task)
+  return '"pruned:' .. (task.options.payload_hash or redis.sha1hex(task.payload)) .. '"'
 end
 
 -- Returns whether the payload of a task was pruned.
@@ -176,10 +173,14 @@ function tasks.is_pruned(task)
   return task.status == 'succeeded' and string.find(task.payload, '^"pruned:%x+"$') ~= nil
 end
 
--- Returns whether a task has this payload, or had it before it was pruned. Secrets are not compared.
-function tasks.has_payload(task, payload)
-  if tasks.is_pruned(task) then return task.payload == tasks.pruned_payload(payload) end
-  return task.payload == payload or masked(task.payload) == masked(payload)
+-- Returns whether a task has the arguments of a call, or had them before it was pruned. `options`: those of the call.
+function tasks.has_payload(task, payload, options)
+  return task.payload == payload or options.payload_hash ~= nil and options.payload_hash == task.options.payload_hash
+end
+
+-- Replaces the hash of a task's payload, if it has one.
+function tasks.set_payload_hash(task, hash)
+  task.options.payload_hash = task.options.payload_hash and hash
 end
 
 -- Returns whether a worker can decode a task name. Valid names are ASCII, and have no braces.

@@ -32,7 +32,7 @@ async fn step(store: &RedisStore, step: &ActionRequest) -> Result<Vec<ActionOutc
             let mut call = begin(store, &LIBRARY.requeue, step);
             call.arg(statuses)
                 .arg(discarded)
-                .arg(u8::from(payload.is_some()))
+                .arg(payload.as_deref().map(task_format::payload_hash).unwrap_or_default())
                 .arg(payload.as_deref().unwrap_or_default())
                 .arg(u8::from(*restart));
             call.arg(if *cancel { format!("={}", cancellation_reason(step)) } else { String::new() });

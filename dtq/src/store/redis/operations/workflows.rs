@@ -90,7 +90,8 @@ pub(super) async fn advance(store: &RedisStore, advance: AdvanceRequest) -> Resu
 }
 
 fn write_replacement(call: &mut Cmd, Replacement { kept, payload }: &Replacement) {
-    call.arg("replace").arg(payload.as_ref().map(|payload| [b"=", &payload[..]].concat()).unwrap_or_default());
+    let with_hash = |payload: &[u8]| [task_format::payload_hash(payload).as_bytes(), b" ", payload].concat();
+    call.arg("replace").arg(payload.as_deref().map(with_hash).unwrap_or_default());
     for (at, entry) in kept {
         call.arg(format!("{} {}", at.as_millis(), json(entry)));
     }

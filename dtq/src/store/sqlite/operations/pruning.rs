@@ -1,17 +1,15 @@
 //! `prune`: deletes the records of succeeded tasks before their retention ends. The row of each queue has their total size,
 //! and a key that no such record precedes. A scan starts there, because many records that may not be pruned can come first.
 
-use std::hash::Hasher;
 use std::time::Duration;
 
-use fnv::FnvHasher;
 use rusqlite::{OptionalExtension, Row, params};
 
+use crate::internal::canonical::payload_hash;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{Head, Keyed, TaskFlags, sql_limit, status_code};
 use crate::store::{PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD};
-use crate::types::stored_secrets;
 use crate::types::{AuditAction, Status};
 
 /// The number of tasks and of bytes after which a call stops.
@@ -69,11 +67,9 @@ impl Prunable {
     }
 }
 
-/// Returns what replaces a payload that is pruned: a JSON string with its 64-bit FNV-1a hash.
+/// Returns what replaces a payload that is pruned: a JSON string with its hash. Equal arguments have the same one.
 pub(super) fn pruned_payload(payload: &[u8]) -> Vec<u8> {
-    let mut hash = FnvHasher::default();
-    hash.write(&stored_secrets::redact(payload));
-    format!("{PRUNED}{:016x}\"", hash.finish()).into_bytes()
+    format!("{PRUNED}{:016x}\"", payload_hash(payload)).into_bytes()
 }
 
 pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest) -> JobResult<PruneReport> {

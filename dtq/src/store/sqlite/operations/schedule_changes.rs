@@ -35,7 +35,7 @@ fn declare_one(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, stamp: i64) -> JobRe
     }
 
     let text = schedule_text::write(spec);
-    let other = stored.spec != text || stored.payload != spec.payload;
+    let other = stored.spec != text;
     if !is_new && other && stamp <= stored.stamp && stored.declared(now) {
         return Ok(DeclareOutcome::Outdated);
     }
@@ -128,7 +128,7 @@ fn add(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, request: &ScheduleRequest) -
 
 /// Returns true if a client created the schedule with the same definition.
 fn has_same_spec(stored: &StoredSchedule, spec: &ScheduleSpec) -> bool {
-    !stored.in_code && stored.spec == schedule_text::write(spec) && stored.payload == spec.payload
+    !stored.in_code && stored.spec == schedule_text::write(spec)
 }
 
 fn is_full(txn: &QueueTxn<'_>) -> JobResult<bool> {

@@ -10,7 +10,7 @@ use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::lease_token::Token;
 use crate::store::sqlite::task_format::{Head, Keyed, LocalId, TaskFlags, head, millis, status_code};
-use crate::types::{Attempt, EventKind, Failure, Lease, Policy, Status, TaskId, Timestamp, stored_secrets};
+use crate::types::{Attempt, EventKind, Failure, Lease, Policy, Status, TaskId, Timestamp};
 
 /// How a task ends.
 pub(super) struct TaskEnd<'a> {
@@ -195,15 +195,14 @@ impl QueueTxn<'_> {
         self.queue.count_transition(Some(head.status), to);
     }
 
-    /// Returns true if the task has a different payload, or had one before it was pruned. Secrets are not compared.
+    /// Returns true if the task has other arguments, or had them before it was pruned. They are compared by their hash.
     pub(super) fn differs(&self, id: LocalId, payload: &[u8]) -> JobResult<bool> {
         let sql = "SELECT payload FROM tasks WHERE seq = ?1 AND payload <> ?2";
         let other: Option<Vec<u8>> =
             self.prepare(sql)?.query_row(params![id.seq, payload], |row| row.get(0)).optional()?;
-        let differs = |other: Vec<u8>| {
-            stored_secrets::redact(&other) != stored_secrets::redact(payload) && other != pruned_payload(payload)
-        };
-        Ok(other.is_some_and(differs))
+        let Some(other) = other else { return Ok(false) };
+        let hashed = pruned_payload(payload);
+        Ok(other != hashed && pruned_payload(&other) != hashed)
     }
 
     /// Changes the due time of a waiting task. A ready task becomes delayed again.

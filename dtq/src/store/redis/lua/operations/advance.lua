@@ -3,7 +3,8 @@
 -- ARGV   1 bound of the event stream, 2 stream entry of the attempt, 3 task id, 4 worker, 5 position and 6 fingerprint of
 --        the cursor, 7 number of earlier writes, 8 number of handled signals, 9 the new entry of the history
 --        10 `append`, then for each task: queue, priority, name, payload, options and how it is enqueued (see enqueue.lua)
---          or `replace`, then `=` and the new payload or empty, then the entries to keep, each after its time
+--          or `replace`, then the hash of the new payload, a space and that payload, or empty, then
+--          the entries to keep, each after its time
 -- Reply  1, or 0 if nothing changed
 
 local queue = require('queue')
@@ -40,7 +41,7 @@ local function replace(q, task, ARGV)
   if ARGV[11] == '' then return end
 
   redis.call('HSET', counters, 'continued', 1)
-  task.new_payload = string.sub(ARGV[11], 2)
+  task.record.payload_hash, task.new_payload = string.match(ARGV[11], '^(%x+) (.*)$')
   tasks.update(q, task)
 end
 

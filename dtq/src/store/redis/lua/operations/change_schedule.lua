@@ -10,7 +10,7 @@ local schedules = require('schedules')
 local actions = {}
 
 local function is_same(schedule, skips_overlaps, definition)
-  return schedule.origin == 'client' and schedule.definition == definition and schedule.skips_overlaps == skips_overlaps
+  return schedule.origin == 'client' and schedules.is_defined_as(schedule, skips_overlaps, definition)
 end
 
 function actions.add_schedule(q, name, schedule, in_code, skips_overlaps, definition)

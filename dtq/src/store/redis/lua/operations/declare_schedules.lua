@@ -12,7 +12,7 @@ local function declare(q, stamp, name, skips_overlaps, definition)
   local schedule = schedules.read(q, name)
   if not schedule and schedules.is_full(q) then return 'full' end
   if schedule and schedule.origin ~= 'code' then return 'taken' end
-  local differs = schedule and (schedule.definition ~= definition or schedule.skips_overlaps ~= skips_overlaps)
+  local differs = schedule and not schedules.is_defined_as(schedule, skips_overlaps, definition)
   if differs and stamp <= schedule.stamp and q.now < schedule.declared_until then return 'outdated' end
   local answer = schedule and 'current' or 'new'
   if not schedule then

@@ -1,15 +1,15 @@
-//! Detects numbers that JSON cannot represent. `serde_json` writes NaN and the infinities as `null` without an error.
-//! The reader then fails, or reads an optional value as `None`.
+//! Detects values that `serde_json` writes as `null` without an error, and that a reader would get back as other values:
+//! NaN, the infinities, and `Some` of a value that is `null` itself, such as `Some(None)`.
 
 use std::fmt::{self, Display};
 
 use serde::ser::{self, Error as _, Serialize};
 
-/// Checks that `value`, which was encoded as `json`, contains no such number. The check is cheap when the JSON contains
+/// Checks that `value`, which was encoded as `json`, contains no such value. The check is cheap when the JSON contains
 /// no `null`.
 ///
 /// # Errors
-/// Returns an error when the value contains such a number.
+/// Returns an error when the value contains such a value.
 pub(crate) fn check<T: Serialize + ?Sized>(value: &T, json: &[u8]) -> Result<(), serde_json::Error> {
     // Searching a `str` is faster than searching bytes. JSON that is not valid UTF-8 comes from another serializer, so
     // the value is checked.
@@ -20,15 +20,20 @@ pub(crate) fn check<T: Serialize + ?Sized>(value: &T, json: &[u8]) -> Result<(),
         Err(Stop::NotFinite(number)) => {
             Err(serde_json::Error::custom(format!("{number} cannot be represented in JSON")))
         }
+        Err(Stop::SomeNull) => Err(serde_json::Error::custom(SOME_NULL)),
         // `serde_json` would have reported any other error before.
         _ => Ok(()),
     }
 }
 
+const SOME_NULL: &str = "`Some` of a value that is written as `null`, such as `Some(None)` or `Some(())`, would be decoded \
+     as `None`: use an enum, or give the field a `serialize_with` function that writes the `null` itself";
+
 /// Why a check stopped early.
 #[derive(Debug)]
 enum Stop {
     NotFinite(f64),
+    SomeNull,
     Other,
 }
 
@@ -46,16 +51,23 @@ impl ser::Error for Stop {
     }
 }
 
-/// A serializer that writes nothing and checks every number.
+/// A serializer that writes nothing and checks every value.
 struct Walk;
 
-type Seen = Result<(), Stop>;
+/// How a value is written.
+#[derive(PartialEq, Eq)]
+enum Written {
+    Null,
+    Other,
+}
 
-/// Functions for values that are no numbers, or are always finite.
+type Seen = Result<Written, Stop>;
+
+/// Functions for simple values that JSON always represents.
 macro_rules! passes {
-    ($($name:ident($($type:ty),*)),+) => {
+    ($written:expr; $($name:ident($($type:ty),*)),+) => {
         $(fn $name(self, $(_: $type),*) -> Seen {
-            Ok(())
+            Ok($written)
         })+
     };
 }
@@ -70,7 +82,7 @@ macro_rules! enters {
 }
 
 impl ser::Serializer for Walk {
-    type Ok = ();
+    type Ok = Written;
     type Error = Stop;
     type SerializeSeq = Self;
     type SerializeTuple = Self;
@@ -80,7 +92,10 @@ impl ser::Serializer for Walk {
     type SerializeStruct = Self;
     type SerializeStructVariant = Self;
 
+    passes!(Written::Null; serialize_none(), serialize_unit(), serialize_unit_struct(&'static str));
+
     passes!(
+        Written::Other;
         serialize_bool(bool),
         serialize_i8(i8),
         serialize_i16(i16),
@@ -95,9 +110,6 @@ impl ser::Serializer for Walk {
         serialize_char(char),
         serialize_str(&str),
         serialize_bytes(&[u8]),
-        serialize_none(),
-        serialize_unit(),
-        serialize_unit_struct(&'static str),
         serialize_unit_variant(&'static str, u32, &'static str)
     );
 
@@ -116,11 +128,11 @@ impl ser::Serializer for Walk {
     }
 
     fn serialize_f64(self, number: f64) -> Seen {
-        if number.is_finite() { Ok(()) } else { Err(Stop::NotFinite(number)) }
+        if number.is_finite() { Ok(Written::Other) } else { Err(Stop::NotFinite(number)) }
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Seen {
-        value.serialize(self)
+        if value.serialize(self)? == Written::Null { Err(Stop::SomeNull) } else { Ok(Written::Other) }
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Seen {
@@ -134,22 +146,22 @@ impl ser::Serializer for Walk {
         _: &'static str,
         value: &T,
     ) -> Seen {
-        value.serialize(self)
+        value.serialize(self).map(|_| Written::Other)
     }
 }
 
 macro_rules! walks {
     ($($trait:ident $method:ident($($key:ty)?)),+) => {
         $(impl ser::$trait for Walk {
-            type Ok = ();
+            type Ok = Written;
             type Error = Stop;
 
-            fn $method<T: Serialize + ?Sized>(&mut self, $(_: $key,)? value: &T) -> Seen {
-                value.serialize(Walk)
+            fn $method<T: Serialize + ?Sized>(&mut self, $(_: $key,)? value: &T) -> Result<(), Stop> {
+                value.serialize(Walk).map(drop)
             }
 
             fn end(self) -> Seen {
-                Ok(())
+                Ok(Written::Other)
             }
         })+
     };
@@ -162,19 +174,19 @@ walks!(
 );
 
 impl ser::SerializeMap for Walk {
-    type Ok = ();
+    type Ok = Written;
     type Error = Stop;
 
-    fn serialize_key<T: Serialize + ?Sized>(&mut self, _: &T) -> Seen {
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, _: &T) -> Result<(), Stop> {
         Ok(())
     }
 
-    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Seen {
-        value.serialize(Walk)
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Stop> {
+        value.serialize(Walk).map(drop)
     }
 
     fn end(self) -> Seen {
-        Ok(())
+        Ok(Written::Other)
     }
 }
 
@@ -202,7 +214,14 @@ mod tests {
     }
 
     #[test]
+    fn a_some_that_would_become_none_is_found() {
+        let errors = [checked(Some(None::<u8>)), checked([Some(())]), checked(Some(Box::new(serde_json::Value::Null)))];
+        assert_eq!(errors, [(); 3].map(|()| Err(SOME_NULL.to_owned())));
+    }
+
+    #[test]
     fn nothing_else_is() {
+        assert_eq!(checked((Some(Some(1)), Some([()]), Some(Ok::<(), u8>(())), Some("null"))), Ok(()));
         assert_eq!(checked((f64::MAX, -0.0, 1e-320, f32::MIN)), Ok(()));
         assert_eq!(checked((None::<f64>, (), "null", vec![Some(1.5), None])), Ok(()));
     }
