@@ -19,6 +19,7 @@ pub(crate) fn text(json: &[u8]) -> Vec<u8> {
 }
 
 /// Returns a hash of the canonical [`text`].
+#[cfg_attr(not(any(feature = "sqlite", feature = "redis")), allow(dead_code))]
 pub(crate) fn text_hash(json: &[u8]) -> u64 {
     let mut hash = FnvHasher::default();
     hash.write(&text(json));
@@ -26,6 +27,7 @@ pub(crate) fn text_hash(json: &[u8]) -> u64 {
 }
 
 /// Returns the hash by which calls with the same key are compared. It ignores secrets, and what a [`Fingerprint`] ignores.
+#[cfg_attr(not(any(feature = "sqlite", feature = "redis")), allow(dead_code))]
 pub(crate) fn payload_hash(payload: &[u8]) -> u64 {
     let mut fingerprint = Fingerprint::default();
     fingerprint.add(&stored_secrets::redact(payload));

@@ -67,10 +67,8 @@ async fn a_requeue_replaces_the_values_that_are_compared(w: &World) {
 }
 
 #[dtq::task(idempotency_key = "{name}")]
-async fn counts_rounds(flow: &Flow, name: String, round: u8) {
-    if round == 0 {
-        flow.continue_as_new(counts_rounds::enqueue(name, 1)).await
-    }
+async fn counts_rounds(flow: &Flow, name: String, round: u8) -> u8 {
+    if round == 0 { flow.continue_as_new(counts_rounds::enqueue(name, 1)).await } else { round }
 }
 
 async fn continue_as_new_replaces_the_values_that_are_compared(w: &World) {
