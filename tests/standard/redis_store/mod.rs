@@ -11,6 +11,7 @@ mod idle_workers;
 mod keys;
 mod large_payloads;
 mod limits;
+mod listing;
 mod lost_history;
 mod notifications;
 mod order;

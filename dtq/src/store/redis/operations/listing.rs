@@ -47,10 +47,12 @@ fn is_cursor(status: Status, cursor: &str) -> bool {
     match status {
         Status::Queued | Status::Running => numbers(cursor, 3),
         Status::DeadLettered => numbers(cursor, 2),
-        // A due time or the end of a retention, followed by a task or another member of `due`.
-        _ => cursor.split_once(' ').is_some_and(|(time, member)| {
-            is_number(time) && (numbers(member, 3) || member.starts_with(['@', '~']) && has_index(status))
-        }),
+        // A score and any member of `due`. Some servers write a score with an exponent.
+        _ if has_index(status) => cursor
+            .split_once(' ')
+            .is_some_and(|(time, member)| time.parse().is_ok_and(f64::is_finite) && !member.is_empty()),
+        // The end of a retention, and a task.
+        _ => cursor.split_once(' ').is_some_and(|(time, task)| is_number(time) && numbers(task, 3)),
     }
 }
 

@@ -85,6 +85,15 @@ local function list_streams(q, listing, cursor)
   return true
 end
 
+-- Returns whether a member comes before another one with the same score. The `<` operator would use the server's locale.
+local function precedes(member, other)
+  for i = 1, #other do
+    local byte, other_byte = string.byte(member, i) or -1, string.byte(other, i)
+    if byte ~= other_byte then return byte < other_byte end
+  end
+  return false
+end
+
 -- Returns the number of members of `due` before a position. `after`: includes the member at the position.
 local function rank(q, time, member, after)
   local low = redis.call('ZCOUNT', q.root .. 'due', '-inf', '(' .. time)
@@ -92,13 +101,13 @@ local function rank(q, time, member, after)
   while low < high do
     local middle = math.floor((low + high) / 2)
     local found = redis.call('ZRANGE', q.root .. 'due', middle, middle)[1]
-    if found < member or after and found == member then low = middle + 1 else high = middle end
+    if precedes(found, member) or after and found == member then low = middle + 1 else high = middle end
   end
   return low
 end
 
 local function list_due(q, listing, cursor)
-  local time, member = string.match(cursor, '^(%S+) (%S+)$')
+  local time, member = string.match(cursor, '^(%S+) (.+)$')
   local total, at, bytes = redis.call('ZCARD', q.root .. 'due'), 0, 0
   if listing.is_newest then at = total - 1 end
   if time then at = listing.is_newest and rank(q, time, member, false) - 1 or rank(q, time, member, true) end
