@@ -113,6 +113,8 @@ models() {
     run_tests extended exhaustive::
     step "more random operations on each store"
     DTQ_TEST_CASES=250 run_tests standard follows_the_model
+    step "more damaged data"
+    DTQ_TEST_CASES=50 run_tests standard damaged_data::
     step "more seeds on simulated time"
     DTQ_TEST_CASES=20 run_tests basic ::simulated::
     step "more random values on each store"

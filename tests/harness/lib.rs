@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a harness fails by panicking")]
 
 mod checks;
+mod damage;
 #[cfg(feature = "database")]
 mod database;
 mod ends;
@@ -32,6 +33,7 @@ mod worker_fixture;
 mod world;
 
 pub use checks::*;
+pub use damage::Damage;
 #[cfg(feature = "database")]
 pub use database::{AppDatabase, RecordingPool, Statement, connect_pool};
 pub use eventually::{TIMEOUT, drains, eventually, lasting, promptly};

@@ -181,6 +181,11 @@ impl World {
         }
     }
 
+    /// Returns true if the store is on Redis.
+    pub fn is_redis(&self) -> bool {
+        matches!(self.home, Home::Redis(_))
+    }
+
     /// The Redis server of the default queue.
     ///
     /// # Panics

@@ -4,6 +4,7 @@
 mod advance;
 mod cli;
 mod crash_windows;
+mod damaged_data;
 mod dashboard;
 mod dependencies;
 mod examples;
@@ -13,6 +14,7 @@ mod outage;
 mod previous_version;
 mod program;
 mod redis_store;
+mod runtimes;
 mod sample_workflows;
 mod settlement;
 mod web;

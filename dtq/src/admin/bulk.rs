@@ -25,7 +25,10 @@ pub(crate) enum Action {
     RunNow,
     Requeue,
     Discard,
+    /// Deletes dead letters.
     Purge,
+    /// Cancels tasks and deletes their records.
+    PurgeBacklog,
 }
 
 impl Action {
@@ -37,14 +40,21 @@ impl Action {
             Self::Requeue => "requeue",
             Self::Discard => "discard",
             Self::Purge => "purge",
+            Self::PurgeBacklog => "purge-backlog",
         }
+    }
+
+    const fn cancels(self) -> bool {
+        matches!(self, Self::Cancel | Self::PurgeBacklog)
     }
 
     /// Returns the statuses to which the action applies, in the order in which it reads them. Workflows come before
     /// their steps, and a task that changes its status meanwhile usually moves to one that is read later.
     pub(crate) const fn statuses(self) -> &'static [Status] {
         match self {
-            Self::Cancel => &[Status::Waiting, Status::Retrying, Status::Delayed, Status::Queued, Status::Running],
+            Self::Cancel | Self::PurgeBacklog => {
+                &[Status::Waiting, Status::Retrying, Status::Delayed, Status::Queued, Status::Running]
+            }
             Self::RunNow => &[Status::Retrying, Status::Delayed],
             Self::Requeue => &[Status::DeadLettered, Status::Failed, Status::Cancelled, Status::Expired],
             Self::Discard | Self::Purge => &[Status::DeadLettered],
@@ -61,6 +71,7 @@ impl Action {
             }
             Self::Discard => TaskAction::Discard,
             Self::Purge => TaskAction::Purge,
+            Self::PurgeBacklog => TaskAction::PurgeBacklog { statuses: Vec::new() },
         }
     }
 
@@ -72,7 +83,7 @@ impl Action {
             Self::RunNow => "queued",
             Self::Requeue => "requeued",
             Self::Discard => "discarded",
-            Self::Purge => "purged",
+            Self::Purge | Self::PurgeBacklog => "purged",
         }
     }
 
@@ -102,7 +113,7 @@ impl Action {
 
     #[cfg(feature = "web")]
     pub(crate) fn from_name(name: &str) -> Option<Self> {
-        [Self::Cancel, Self::RunNow, Self::Requeue, Self::Discard, Self::Purge]
+        [Self::Cancel, Self::RunNow, Self::Requeue, Self::Discard, Self::Purge, Self::PurgeBacklog]
             .into_iter()
             .find(|action| action.name() == name)
     }
@@ -228,7 +239,7 @@ impl BulkAction {
         tasks.filter.status = statuses.collect();
 
         // Workers take the oldest tasks, so a cancellation starts with the newest. The other actions keep the order.
-        tasks.order = if action == Action::Cancel { ListOrder::NewestFirst } else { ListOrder::Any };
+        tasks.order = if action.cancels() { ListOrder::NewestFirst } else { ListOrder::Any };
         let as_of = match as_of {
             Some(as_of) => as_of,
             None => store_time(&tasks).await?,
@@ -276,7 +287,7 @@ impl BulkAction {
 
     /// Returns true if workers can move a task from a status that is read later to one that was already read.
     fn needs_repeating(&self) -> bool {
-        self.action == Action::Cancel && self.tasks.filter.status.len() > 1
+        self.action.cancels() && self.tasks.filter.status.len() > 1
     }
 
     async fn scan(&self) -> Result<Scan<'_>, StoreError> {
@@ -344,6 +355,9 @@ impl BulkAction {
         match self.action {
             Action::Cancel if selected.contains(&listed) => {
                 TaskAction::Cancel { statuses: selected.clone(), force: false }
+            }
+            Action::PurgeBacklog if selected.contains(&listed) => {
+                TaskAction::PurgeBacklog { statuses: selected.clone() }
             }
             Action::Requeue if listed == Status::DeadLettered => {
                 TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false, cancel: false }
@@ -473,7 +487,7 @@ impl Snapshot {
     fn new(filter: &TaskFilter, action: Action, as_of: Timestamp) -> Self {
         let conditions = TaskFilter { status: Vec::new(), ..filter.clone() };
         let has_backlog = Status::BACKLOG.iter().all(|status| filter.status.contains(status));
-        Self { conditions, follows_tasks: action == Action::Cancel && has_backlog, action, as_of }
+        Self { conditions, follows_tasks: action.cancels() && has_backlog, action, as_of }
     }
 
     fn contains(&self, task: &TaskSummary, now: Timestamp) -> bool {
@@ -481,7 +495,7 @@ impl Snapshot {
         let is_later = |time: Timestamp| self.as_of < time && time <= now.plus(Self::MARGIN);
         let is_new = is_later(task.enqueued_at) || task.requeued_at.is_some_and(is_later);
         let has_moved_on = !self.follows_tasks && task.status_since.is_some_and(is_later);
-        let is_done = task.cancel_requested && self.action == Action::Cancel;
+        let is_done = task.cancel_requested && self.action.cancels();
 
         self.conditions.matches(task, self.as_of) && !(is_new || has_moved_on || is_done)
     }

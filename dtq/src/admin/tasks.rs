@@ -250,6 +250,19 @@ impl Tasks {
         self.apply(Action::Cancel, reason.into()).await
     }
 
+    /// Cancels the tasks like [`Tasks::cancel`], and deletes them, which frees their space and their keys. Without a status,
+    /// the selection is the [backlog](Tasks::backlog).
+    ///
+    /// Running tasks and workflows that have started end later, and keep their records.
+    ///
+    /// # Errors
+    /// Returns [`BulkError::InvalidStatus`] if the action does not apply to the selection, or [`BulkError::Store`] if
+    /// the store fails. Batches that finished before the error stay applied.
+    pub async fn purge_backlog(&self, reason: impl Into<String>) -> Result<BulkReport, BulkError> {
+        let tasks = if self.filter.status.is_empty() { self.clone().backlog() } else { self.clone() };
+        tasks.apply(Action::PurgeBacklog, reason.into()).await
+    }
+
     /// Queues delayed and retrying tasks now, as [`Client::run_now`] does. Without a status, the selection is both.
     ///
     /// # Errors

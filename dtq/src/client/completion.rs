@@ -1,9 +1,11 @@
-//! Waits for tasks to finish. One reader of the event log serves all waiters of a client.
+//! Waits for tasks to finish. One reader of the event log serves all waiters of a client on one Tokio runtime. A reader on
+//! another runtime would not do, because that runtime may idle or end.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use tokio::runtime::{self, Handle};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio::time::error::Elapsed;
@@ -35,9 +37,11 @@ struct Notice {
 type Waiters = HashMap<TaskId, watch::Sender<Notice>>;
 
 pub(super) struct CompletionWatcher {
-    shared: Arc<WatcherState>,
+    store: Arc<dyn Store>,
+    by_runtime: Mutex<HashMap<runtime::Id, Weak<WatcherState>>>,
 }
 
+/// The state of one runtime, which its waiters and its reader own.
 struct WatcherState {
     store: Arc<dyn Store>,
     state: Mutex<State>,
@@ -48,6 +52,8 @@ struct WatcherState {
 #[derive(Default)]
 struct State {
     waiters: Waiters,
+    /// The queues that the reader is reading. Interrupting it for another one closes its connection.
+    queues: Vec<QueueName>,
     /// The number of the running reader; 0 when there is none.
     reader: u64,
     readers_started: u64,
@@ -55,24 +61,43 @@ struct State {
 
 impl CompletionWatcher {
     pub(super) fn new(store: Arc<dyn Store>) -> Self {
-        Self { shared: Arc::new(WatcherState { store, state: Mutex::default(), queue_added: Notify::new() }) }
+        Self { store, by_runtime: Mutex::default() }
+    }
+
+    fn of_this_runtime(&self) -> Arc<WatcherState> {
+        let runtime = Handle::current().id();
+        let mut states = lock(&self.by_runtime);
+        if let Some(shared) = states.get(&runtime).and_then(Weak::upgrade) {
+            return shared;
+        }
+        let store = self.store.clone();
+        let shared = Arc::new(WatcherState { store, state: Mutex::default(), queue_added: Notify::new() });
+        states.retain(|_, other| other.strong_count() > 0);
+        states.insert(runtime, Arc::downgrade(&shared));
+        shared
     }
 
     /// Subscribes to the end of a task. Must be called within a tokio runtime.
     pub(super) fn subscribe(&self, id: &TaskId) -> Waiter {
-        let mut state = lock(&self.shared.state);
-        let is_new_queue = !state.waiters.keys().any(|known| known.queue() == id.queue());
+        let shared = self.of_this_runtime();
+        let mut state = lock(&shared.state);
+        let is_new_queue = !state.queues.contains(id.queue());
         let sender = state.waiters.entry(id.clone()).or_insert_with(|| watch::channel(Notice::default()).0);
         let receiver = sender.subscribe();
         if state.reader == 0 {
             state.readers_started += 1;
             state.reader = state.readers_started;
-            let guard = ReaderGuard { shared: self.shared.clone(), number: state.reader };
+            let guard = ReaderGuard { shared: shared.clone(), number: state.reader };
+            // A runtime that is shutting down drops the task at once, and the guard then takes the lock.
+            drop(state);
             tokio::spawn(in_process(async move { read(&guard.shared).await }));
-        } else if is_new_queue {
-            self.shared.queue_added.notify_one();
+        } else {
+            drop(state);
+            if is_new_queue {
+                shared.queue_added.notify_one();
+            }
         }
-        Waiter { receiver, id: id.clone(), shared: Arc::downgrade(&self.shared), own_checks: 0 }
+        Waiter { receiver, id: id.clone(), shared, own_checks: 0 }
     }
 }
 
@@ -86,6 +111,7 @@ impl WatcherState {
         if queues.is_empty() {
             state.reader = 0;
         }
+        state.queues.clone_from(&queues);
         queues
     }
 
@@ -175,7 +201,7 @@ fn terminal_status(kind: EventKind) -> Option<Status> {
 pub(super) struct Waiter {
     receiver: watch::Receiver<Notice>,
     id: TaskId,
-    shared: Weak<WatcherState>,
+    shared: Arc<WatcherState>,
     /// How often the waiter checked the record without an event.
     own_checks: u32,
 }
@@ -211,8 +237,7 @@ impl Waiter {
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        let Some(shared) = self.shared.upgrade() else { return };
-        let mut state = lock(&shared.state);
+        let mut state = lock(&self.shared.state);
         // This receiver is still counted: a count of one means that there is no other waiter.
         if state.waiters.get(&self.id).is_some_and(|sender| sender.receiver_count() <= 1) {
             state.waiters.remove(&self.id);

@@ -132,8 +132,8 @@ impl<T> Handle<T> {
 impl<T: DeserializeOwned> Handle<T> {
     /// Waits up to `timeout` for the task to finish, and returns its result.
     ///
-    /// The wait covers all retries, and continues through an outage of the store. All waiters of a client share one
-    /// reader of the store's event log, so waiting for many tasks at once is cheap.
+    /// The wait covers all retries, and continues through an outage of the store. All waiters of a client on one
+    /// Tokio runtime share a reader of the store's event log, so waiting for many tasks at once is cheap.
     ///
     /// # Errors
     /// - [`ResultError::NotSucceeded`] if the task failed permanently, was cancelled or expired.

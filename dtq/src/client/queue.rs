@@ -117,14 +117,14 @@ impl Queue {
         self.client.store().set_limits(request).await
     }
 
-    /// Deletes the records of succeeded tasks, with their payloads and results, until about `keep` bytes of them
+    /// Deletes the records of finished tasks, with their payloads and results, until about `keep` bytes of them
     /// remain.
     ///
     /// The records that expire soonest are deleted first. Workers also prune automatically: see
     /// [`WorkerConfig::retention_size`](crate::WorkerConfig::retention_size).
     ///
     /// A task that has an idempotency key or a unique key loses only its payload, so that duplicate calls still find
-    /// it. Tasks that were requeued, and tasks with any other status, are not affected.
+    /// it. Dead letters, tasks that were requeued, and child workflows that did not succeed are not affected.
     ///
     /// ```
     /// # async fn example(client: &dtq::Client) -> Result<(), Box<dyn std::error::Error>> {

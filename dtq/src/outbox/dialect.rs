@@ -44,7 +44,8 @@ pub(super) struct Statements {
     pub(super) postpone: &'static str,
     /// Takes a list of tokens. Deletes these rows, and returns their tokens.
     pub(super) delete: &'static str,
-    /// Takes any value. Returns `[waiting, age of the oldest waiting row, failing, error of the newest failing row]`.
+    /// Takes any value. Returns `[waiting, age of the oldest waiting row, failing, error of the newest failing row]`, in
+    /// hexadecimal like [`Statements::read_due`].
     pub(super) count: &'static str,
     /// Takes any value. Returns rows if statements are waiting for a lock on the outbox or the inbox. Needs no lock
     /// itself.
@@ -91,8 +92,10 @@ const POSTGRES: Statements = Statements {
         WHERE token = ANY (ARRAY(SELECT token FROM dtq_outbox
             WHERE token = ANY (ARRAY(SELECT jsonb_array_elements_text($1::text::jsonb)::uuid)) FOR UPDATE SKIP LOCKED))
         RETURNING token::text",
-    count: "SELECT json_build_array(waiting, least(greatest(extract(epoch FROM now()) - extract(epoch FROM oldest), 0), 1e10),
-            failing, CASE WHEN failing > 0 THEN (SELECT error FROM dtq_outbox WHERE seq = newest LIMIT 1) END)::text
+    count: "SELECT encode(convert_to(
+            json_build_array(waiting, least(greatest(extract(epoch FROM now()) - extract(epoch FROM oldest), 0), 1e10),
+                failing, CASE WHEN failing > 0 THEN (SELECT error FROM dtq_outbox WHERE seq = newest LIMIT 1) END)::text,
+            CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT count(*) FILTER (WHERE due_at = '-infinity') AS waiting,
                 min(created_at) FILTER (WHERE due_at = '-infinity') AS oldest,
                 count(error) AS failing, max(seq) FILTER (WHERE error IS NOT NULL) AS newest
@@ -144,8 +147,8 @@ const SQLITE: Statements = Statements {
     ),
     delete: "DELETE FROM dtq_outbox WHERE token IN (SELECT value FROM json_each(?1)) RETURNING token",
     count: with_now!(
-        "SELECT json_array(waiting, min(max(coalesce(" NOW "- oldest, 0), 0), 1e10),
-            failing, (SELECT error FROM dtq_outbox WHERE seq = newest))
+        "SELECT hex(json_array(waiting, min(max(coalesce(" NOW "- oldest, 0), 0), 1e10),
+            failing, (SELECT error FROM dtq_outbox WHERE seq = newest)))
         FROM (SELECT count(*) FILTER (WHERE due_at = 0) AS waiting, min(created_at) FILTER (WHERE due_at = 0) AS oldest,
                 count(error) AS failing, max(seq) FILTER (WHERE error IS NOT NULL) AS newest
             FROM dtq_outbox)

@@ -3,7 +3,7 @@
 CREATE TABLE IF NOT EXISTS dtq_outbox (
     seq        INTEGER PRIMARY KEY,
     token      TEXT NOT NULL UNIQUE DEFAULT (lower(hex(randomblob(16))))
-               CHECK (length(token) = 32 AND token NOT GLOB '*[^0-9a-f]*'),
+               CHECK (length(token) = 32 AND length(CAST(token AS BLOB)) = 32 AND token NOT GLOB '*[^0-9a-f]*'),
     created_at REAL NOT NULL DEFAULT ((julianday('now') - 2440587.5) * 86400),
     due_at     REAL NOT NULL DEFAULT 0,    -- when a relay sends the row next
     error      TEXT,                       -- why the row could not be applied

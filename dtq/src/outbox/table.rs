@@ -167,7 +167,9 @@ impl Outbox {
 
     pub(super) async fn count(&self) -> Result<Backlog, DatabaseError> {
         let line = self.query(|sql| sql.count, "null".into()).await?.concat();
-        let (waiting, oldest, failing, last_error) = serde_json::from_str(&line).map_err(unexpected)?;
+        let line = from_hex(&line).ok_or_else(|| unexpected("the counts are not hexadecimal"))?;
+        let (waiting, oldest, failing, last_error) =
+            serde_json::from_str(&String::from_utf8_lossy(&line)).map_err(unexpected)?;
         Ok(Backlog { waiting, oldest: seconds(oldest), failing, last_error })
     }
 

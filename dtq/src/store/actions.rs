@@ -71,6 +71,11 @@ pub enum TaskAction {
         /// True if a workflow ends without compensation.
         force: bool,
     },
+    /// Cancels unfinished tasks like [`TaskAction::Cancel`]. Those that end at once are deleted, as with a retention of zero.
+    PurgeBacklog {
+        /// Applies only to tasks with one of these statuses; empty for all unfinished tasks.
+        statuses: Vec<Status>,
+    },
 }
 
 impl TaskAction {
@@ -82,6 +87,7 @@ impl TaskAction {
             Self::Discard => AuditAction::Discard,
             Self::Purge => AuditAction::PurgeDeadLetters,
             Self::Cancel { .. } => AuditAction::Cancel,
+            Self::PurgeBacklog { .. } => AuditAction::PurgeBacklog,
         }
     }
 }
@@ -126,8 +132,10 @@ pub enum ActionOutcome {
     KeyConflict(TaskId),
     /// The workflow was not requeued: some of its steps have not ended.
     HasSteps,
-    /// The succeeded task was not requeued: its payload was [pruned](crate::client::Queue::prune).
+    /// The task was not requeued: its payload was [pruned](crate::client::Queue::prune).
     Pruned,
+    /// The task was not requeued: its name and its arguments were lost with a damaged record.
+    Damaged,
     /// No record of the task: it never existed, was purged, or its retention is over.
     NotFound,
 }
@@ -158,6 +166,9 @@ impl fmt::Display for ActionOutcome {
                 f.write_str("not requeued: some of its steps have not finished; try again when they have")
             }
             Self::Pruned => f.write_str("not requeued: its arguments were pruned; enqueue a new task with another key"),
+            Self::Damaged => {
+                f.write_str("not requeued: its record was damaged; enqueue a new task, and purge this one")
+            }
             Self::NotFound => f.write_str("task not found: it never existed, or its retention period has ended"),
         }
     }

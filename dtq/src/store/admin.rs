@@ -84,12 +84,13 @@ pub trait AdminStore: Send + Sync {
     /// Returns the limits of a queue and whether it is paused.
     async fn limits(&self, queue: &QueueName) -> Result<QueueLimits>;
 
-    /// Deletes records of succeeded tasks while they use more than [`PruneRequest::keep`] bytes, starting with those
+    /// Deletes records of finished tasks while they use more than [`PruneRequest::keep`] bytes, starting with those
     /// that expire soonest. One call deletes about a thousand at most. No event.
     ///
     /// Duplicate calls need the record of a task with an idempotency key or a unique key. So only its payload counts,
-    /// if that is larger than [`SMALL_PAYLOAD`], and it is replaced with a JSON string: `pruned:` and its hash. Tasks
-    /// that were requeued are not pruned, because a workflow may need them.
+    /// if that is larger than [`SMALL_PAYLOAD`], and it is replaced with a JSON string: `pruned:` and its hash. Dead
+    /// letters are not pruned. Neither are tasks that were requeued, nor child workflows that did not succeed, because a
+    /// workflow may need them.
     async fn prune(&self, request: PruneRequest) -> Result<PruneReport>;
 
     /// Returns the default for [`WorkerConfig::retention_size`](crate::WorkerConfig::retention_size) in a queue. It

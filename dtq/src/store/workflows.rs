@@ -110,6 +110,15 @@ pub enum HistoryEntry {
     },
 }
 
+impl HistoryEntry {
+    /// Parses a stored entry. A damaged one is returned as an entry of a worker that no worker can read. It then blocks its
+    /// workflow, whose forced cancellation is still found.
+    #[cfg(any(feature = "redis", feature = "sqlite"))]
+    pub(super) fn read(text: &str) -> Self {
+        serde_json::from_str(text).unwrap_or_else(|_| Self::Worker(RawValue::NULL.to_owned()))
+    }
+}
+
 /// How a task of a step ended.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StepEnd {

@@ -42,7 +42,9 @@ pub enum AuditAction {
     Discard,
     /// Dead letters were deleted.
     PurgeDeadLetters,
-    /// Records of succeeded tasks were deleted.
+    /// Tasks of the backlog were cancelled and deleted.
+    PurgeBacklog,
+    /// Records of finished tasks were deleted.
     Prune,
     /// A queue was paused.
     Pause,
@@ -67,12 +69,13 @@ pub enum AuditAction {
 }
 
 impl AuditAction {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::Cancel,
         Self::Requeue,
         Self::RunNow,
         Self::Discard,
         Self::PurgeDeadLetters,
+        Self::PurgeBacklog,
         Self::Prune,
         Self::Pause,
         Self::Resume,
@@ -93,6 +96,7 @@ impl AuditAction {
             Self::RunNow => "run_now",
             Self::Discard => "discard",
             Self::PurgeDeadLetters => "purge_dead_letters",
+            Self::PurgeBacklog => "purge_backlog",
             Self::Prune => "prune",
             Self::Pause => "pause",
             Self::Resume => "resume",

@@ -77,7 +77,7 @@ pub struct WorkerConfig {
     /// How long a loop of the worker may be stuck before the worker is stalled; 2 min by default. See
     /// [`Liveness`](crate::Liveness).
     pub stall_timeout: Duration,
-    /// The approximate number of bytes that the records of succeeded tasks may use in each queue. Beyond that, the
+    /// The approximate number of bytes that the records of finished tasks may use in each queue. Beyond that, the
     /// worker [prunes](crate::Queue::prune) the records that would expire soonest.
     ///
     /// The default (`None`) is 512 MiB. On a Redis server with `maxmemory`, it is a tenth of that memory, or a

@@ -1,4 +1,4 @@
-//! Keeps the records of succeeded tasks within [`WorkerConfig::retention_size`](super::WorkerConfig::retention_size).
+//! Keeps the records of finished tasks within [`WorkerConfig::retention_size`](super::WorkerConfig::retention_size).
 //!
 //! A worker prunes a queue each time it has added some records to it. So the cost grows with the work, and not with the
 //! number of workers.
@@ -41,11 +41,15 @@ impl Pruner {
 
     /// Counts the records that settlements of one queue have added.
     pub(crate) fn count(&self, settlements: &[Settlement]) {
-        let size = |Settlement { delivery, transition }: &Settlement| match transition {
-            Transition::Succeeded { result } if !delivery.policy.retention.is_zero() => {
-                (delivery.payload.len() + result.as_ref().map_or(0, Bytes::len)) as u64 + RECORD_OVERHEAD
-            }
-            _ => 0,
+        let size = |Settlement { delivery, transition }: &Settlement| {
+            let result = match transition {
+                _ if delivery.policy.retention.is_zero() => return 0,
+                Transition::Succeeded { result } => result.as_ref().map_or(0, Bytes::len),
+                Transition::Failed { .. } if !delivery.policy.dead_letter => 0,
+                Transition::Cancelled { .. } => 0,
+                _ => return 0,
+            };
+            (delivery.payload.len() + result) as u64 + RECORD_OVERHEAD
         };
         if let Some(first) = settlements.first() {
             self.add(first.delivery.lease.task_id.queue(), settlements.iter().map(size).sum());

@@ -222,7 +222,9 @@ impl Journal {
     pub(super) fn new(history: History) -> Result<Self, Stop> {
         let mut journal = Self::default();
         journal.read(history, |_| true).map_err(|error| {
-            Stop::Blocked(format!("its history cannot be read; a newer version of dtq may have written it: {error}"))
+            Stop::Blocked(format!(
+                "its history cannot be read; it is damaged, or a newer version of dtq wrote it: {error}"
+            ))
         })?;
         Ok(journal)
     }

@@ -1,4 +1,4 @@
-//! Records of succeeded tasks that are deleted before their retention ends.
+//! Records of finished tasks that are deleted before their retention ends.
 
 use std::time::Duration;
 
@@ -52,13 +52,32 @@ async fn records_go_in_the_order_in_which_their_retention_ends(w: &World) {
     assert_eq!(entries, [(AuditAction::Prune, 2, "ann")]);
 }
 
-async fn tasks_with_another_status_stay(w: &World) {
+async fn dead_letters_and_unfinished_tasks_stay(w: &World) {
     for status in Status::ALL {
         let name = format!("q-{status}");
         let id = w.create_as(status, task("a").queue(&name)).await.id;
-        Client::with_store(w.store()).queue(name).prune(0, "").await.unwrap();
-        assert_eq!(w.get(&id).await.is_some(), status != Status::Succeeded, "{status}");
+        let pruned = Client::with_store(w.store()).queue(name).prune(0, "").await.unwrap();
+        let stays = !status.is_terminal() || status == Status::DeadLettered;
+        assert_eq!((w.get(&id).await.is_some(), pruned.freed_bytes == 0), (stays, stays), "{status}");
     }
+}
+
+async fn records_of_all_statuses_share_one_order(w: &World) {
+    let oldest = w.create_as(Status::Cancelled, large()).await.id;
+    w.advance(MINUTE);
+    let older = succeeded(w, large()).await;
+    let newest = w.create_as(Status::Failed, large()).await.id;
+    assert_eq!(prune(w, 5 * SIZE / 2).await.tasks, 1);
+    assert_eq!(are_kept(w, [&oldest, &older, &newest]).await, [false, true, true]);
+    assert_eq!(prune(w, 3 * SIZE / 2).await.tasks, 1);
+    assert_eq!(are_kept(w, [&older, &newest]).await, [false, true]);
+}
+
+async fn a_cancelled_task_without_its_payload_is_not_requeued(w: &World) {
+    let id = w.create_as(Status::Cancelled, large().key("k")).await.id;
+    assert_eq!(prune(w, 0).await.tasks, 1);
+    assert_eq!(w.enqueue_again(large().key("k")).await, existing(&id));
+    assert_eq!(w.client().requeue([id]).send("").await.unwrap(), [ActionOutcome::Pruned]);
 }
 
 async fn a_task_with_a_key_loses_only_its_payload_and_still_deduplicates(w: &World) {
@@ -137,7 +156,9 @@ async fn records_below_the_minimum_age_stay_and_block_no_older_one(w: &World) {
 
 on_both_stores! {
     records_go_in_the_order_in_which_their_retention_ends,
-    tasks_with_another_status_stay,
+    dead_letters_and_unfinished_tasks_stay,
+    records_of_all_statuses_share_one_order,
+    a_cancelled_task_without_its_payload_is_not_requeued,
     a_task_with_a_key_loses_only_its_payload_and_still_deduplicates,
     a_task_that_succeeded_and_failed_after_a_requeue_stays_a_dead_letter,
     expired_records_do_not_count,

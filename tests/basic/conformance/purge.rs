@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtq::store::RenewOutcome;
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
-use dtq::types::{ErrorKind, QueueStats, Status, TaskId};
+use dtq::types::{AuditAction, ErrorKind, QueueStats, Status, TaskId};
 use dtq_tests::{DEFAULT, RETENTION, World, applied, claim_request, on_both_stores, promptly, task, with};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -115,7 +115,23 @@ async fn nothing_kept_leaves_nothing(w: &World) {
     assert!(w.drain(claim_request(5)).await.is_empty());
 }
 
+async fn a_purge_deletes_the_records_and_frees_the_keys(w: &World) {
+    let succeeded = w.create_as(Status::Succeeded, task("a")).await.id;
+    let [ready, delayed, retrying, running] = some_of_each(w).await;
+    let keyed = w.enqueue(task("a").key("k")).await;
+    assert_eq!(applied(&w.tasks().purge_backlog("a mistake").await.unwrap()), (4, 0));
+    for id in [&ready, &delayed, &retrying, &keyed] {
+        assert_eq!((w.get(id).await, w.events_of(id).await.pop()), (None, Some(EventKind::Cancelled)));
+    }
+    assert_eq!((w.status(&succeeded).await, w.status(&running).await), (Status::Succeeded, Status::Running));
+    w.enqueue(task("a").key("k")).await;
+
+    let audit = w.client().queue(DEFAULT).audit(None, 1).await.unwrap().remove(0);
+    assert_eq!((audit.action, audit.actor.reason.as_str()), (AuditAction::PurgeBacklog, "a mistake"));
+}
+
 on_both_stores! {
+    a_purge_deletes_the_records_and_frees_the_keys,
     waiting_tasks_are_cancelled_and_running_ones_continue,
     the_first_reason_stands,
     it_ends_while_more_is_enqueued,

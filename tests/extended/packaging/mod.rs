@@ -1,5 +1,6 @@
 //! Crates as users write them (`fixtures/`), built by Cargo with only their own dependencies.
 
+mod actix;
 mod drivers;
 mod sqlite_versions;
 

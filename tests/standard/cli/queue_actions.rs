@@ -49,16 +49,16 @@ async fn a_queue_is_purged_after_a_question(w: &World) {
     let other = w.enqueue(task("report").queue("high")).await;
     let running = w.create_as(Status::Running, task("charge").queue("busy")).await.id;
     let arguments = ["queue", "purge", "high", "--task", "charge"];
-    assert_eq!(fixture.stdout(&[&arguments[..], &["--dry-run"]].concat()), "3 would be cancelled\n");
+    assert_eq!(fixture.stdout(&[&arguments[..], &["--dry-run"]].concat()), "3 would be purged\n");
     let ended = fixture.dtq(&arguments);
     assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{ended:?}");
     assert!(
-        ended.err.starts_with(
-            "dtq: 3 tasks will be cancelled (queue:high status:waiting,retrying,delayed,queued task:charge)"
-        ),
+        ended
+            .err
+            .starts_with("dtq: 3 tasks will be purged (queue:high status:waiting,retrying,delayed,queued task:charge)"),
         "{ended:?}"
     );
-    assert_eq!(fixture.stdout(&[&arguments[..], &["--yes"]].concat()), "3 cancelled\n");
+    assert_eq!(fixture.stdout(&[&arguments[..], &["--yes"]].concat()), "3 purged\n");
     assert_eq!(w.status(&other).await, Status::Queued);
     let report = fixture.json(&["queue", "purge", "busy", "--include-running", "--yes"]).remove(0);
     assert_eq!((&report["done"], &report["requested"]), (&0.into(), &1.into()));
@@ -143,7 +143,7 @@ async fn prune_deletes_the_records_of_succeeded_tasks_after_a_confirmation(w: &W
     let fixture = ProgramFixture::new(w);
     let id = w.create_as(Status::Succeeded, task("a")).await.id;
     let unconfirmed = fixture.dtq(&["queue", "prune"]);
-    assert!(unconfirmed.code == Some(2) && unconfirmed.err.contains("succeeded tasks in default"), "{unconfirmed:?}");
+    assert!(unconfirmed.code == Some(2) && unconfirmed.err.contains("finished tasks in default"), "{unconfirmed:?}");
     assert!(fixture.dtq(&["queue", "prune", "--keep", "much"]).err.contains("such as 100MiB"));
     assert_eq!(fixture.json(&["queue", "prune", "default", "--keep", "1MB", "--yes"])[0]["pruned"], 0);
     assert!(fixture.stdout(&["queue", "prune", "--dry-run"]).ends_with(" B can be pruned\n"));

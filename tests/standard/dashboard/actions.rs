@@ -23,9 +23,9 @@ async fn a_queue_is_paused_limited_and_purged(w: &World) {
     w.advance(MINUTE);
     w.enqueue(task("later")).await;
     page.press("Purge default", &[("confirm", "other")]).await.shows("nothing was changed");
-    assert_eq!(page.press("Purge default", &[("confirm", "default")]).await.headline(), "1,001 cancelled.");
+    assert_eq!(page.press("Purge default", &[("confirm", "default")]).await.headline(), "1,001 purged.");
     assert_eq!((w.stats().await.queued, w.stats().await.running), (1, 1));
-    open(w, "/activity").await.shows("cancelled 1,001 tasks in default");
+    open(w, "/activity").await.shows("purged 1,001 tasks in default");
 }
 
 async fn a_row_of_failures_requeues_only_what_it_showed(w: &World) {
@@ -122,7 +122,7 @@ async fn tasks_that_became_ready_later_are_cancelled_only_if_the_page_included_t
     w.claim(0).await;
     assert_eq!(w.stats().await.queued, 5);
     assert_eq!(ready.press("Cancel all", &[]).await.headline(), "1 cancelled.");
-    assert_eq!(waiting.press("Purge default", &[]).await.headline(), "3 cancelled.");
+    assert_eq!(waiting.press("Purge default", &[]).await.headline(), "3 purged.");
 }
 
 on_both_stores!(

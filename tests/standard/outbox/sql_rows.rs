@@ -6,7 +6,10 @@ use std::time::Duration;
 use dtq::outbox::{Dialect, Relay};
 use dtq::types::Status;
 use dtq::{App, Worker};
-use dtq_tests::{DEFAULT, TIMEOUT, WorkerFixture, World, eventually, on_both_stores, unknown_id};
+use dtq_tests::{
+    DEFAULT, Damage, TIMEOUT, WorkerFixture, World, cases, eventually, first_seed, on_both_stores, unknown_id,
+};
+use fastrand::Rng;
 use serde_json::{Value, json};
 
 use crate::fixture::Fixture;
@@ -161,6 +164,88 @@ async fn each_invalid_row_gets_its_reason_and_blocks_no_other(w: &World) {
     }
 }
 
+/// Returns SQL for a damaged value of a column in the rows that match a condition.
+async fn damaged_value(f: &Fixture<'_>, column: &str, rows: &str, damage: Damage, rng: &mut Rng) -> String {
+    let values: &[&str] = match (column, f.db.dialect) {
+        ("token", Dialect::Postgres) => &["gen_random_uuid()"],
+        ("token", _) => &["lower(hex(randomblob(16)))"],
+        ("seq", Dialect::Postgres) => &["DEFAULT"],
+        ("seq", _) => &["-seq"],
+        ("created_at" | "due_at", Dialect::Postgres) => {
+            &["'infinity'", "'-infinity'", "'4000-01-01 BC'", "'99999-01-01'"]
+        }
+        ("created_at" | "due_at", _) => &["9e999", "-9e999", "-1", "1e300"],
+        _ => &[],
+    };
+    if let Some(value) = rng.choice(values) {
+        return (*value).to_owned();
+    }
+
+    let text =
+        f.db.texts(&format!("SELECT coalesce({column}, 'an error') FROM dtq_outbox WHERE {rows}")).await.concat();
+    let mut bytes = damage_inside(text.as_bytes(), damage, rng);
+    if f.db.dialect == Dialect::Postgres {
+        // Postgres rejects text that is not UTF-8.
+        bytes = String::from_utf8_lossy(&bytes).into_owned().into_bytes();
+    }
+    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    f.db.choose("convert_from(decode('HEX', 'hex'), 'UTF8')", "CAST(x'HEX' AS TEXT)").replace("HEX", &hex)
+}
+
+/// Damages a text, or one of the JSON objects that are nested in it.
+fn damage_inside(text: &[u8], damage: Damage, rng: &mut Rng) -> Vec<u8> {
+    let object: serde_json::Map<_, _> = serde_json::from_slice(text).unwrap_or_default();
+    let nested: Vec<_> = object.values().filter(|value| value.is_object()).collect();
+    let Some(inner) = rng.choice(nested).filter(|_| rng.u8(..4) > 0).map(Value::to_string) else {
+        return damage.apply(text, &[], rng);
+    };
+    let outer = Value::from(object).to_string();
+    let (before, after) = outer.split_once(&inner).unwrap();
+    [before.as_bytes(), &damage_inside(inner.as_bytes(), damage, rng), after.as_bytes()].concat()
+}
+
+/// `DTQ_TEST_SEED` and `DTQ_TEST_CASES` select the cases.
+async fn a_damaged_row_spoils_only_itself(w: &World) {
+    const COLUMNS: [&str; 9] = ["token", "seq", "created_at", "due_at", "error", "queue", "task", "options", "payload"];
+    const NEWEST: &str = "seq = (SELECT max(seq) FROM dtq_outbox)";
+    let f = Fixture::new(w).await;
+    let mut intact = Vec::new();
+    for seed in (first_seed()..).take(cases(Damage::ALL.len() as u64) as usize) {
+        let rng = &mut Rng::with_seed(seed);
+        for column in COLUMNS {
+            let number = intact.len() as u32;
+            if rng.bool() {
+                f.commit(numbered::enqueue(1, number).idempotency_key(number.to_string()).meta("a", "b")).await;
+            } else {
+                let payload = json!({"producer": 1, "number": number}).to_string();
+                f.db.insert_row("stored", "numbered", &payload, r#"{"ttl": "1d", "meta": {"a": "b"}}"#).await;
+            }
+            let value = damaged_value(&f, column, NEWEST, Damage::of_seed(seed), rng).await;
+            eprintln!("DTQ_TEST_SEED={seed}: {column} = {value}");
+            f.db.execute(&format!("UPDATE dtq_outbox SET {column} = {value} WHERE {NEWEST}")).await;
+            f.commit(numbered::enqueue(0, number)).await;
+            intact.push(format!(r#"{{"producer":0,"number":{number}}}"#).into_bytes());
+        }
+    }
+    // No statement of a relay could find a row with this token.
+    let with_nul = "UPDATE dtq_outbox SET token = token || char(0) || 'x'";
+    assert!(sqlx::query(with_nul).execute(&f.db.pool).await.is_err());
+
+    // The relay reports the error of the newest failing row, and never replaces this one.
+    f.db.insert_row("stored", "numbered", "{}", "{}").await;
+    let error = damaged_value(&f, "error", NEWEST, Damage::InvalidUtf8, &mut Rng::with_seed(0)).await;
+    let never = f.db.choose("'infinity'", "9e999");
+    f.db.execute(&format!("UPDATE dtq_outbox SET error = {error}, due_at = {never} WHERE {NEWEST}")).await;
+
+    // Afterwards, each row that is due was either applied or has an error.
+    let is_counted =
+        eventually("the relay counts its rows", || async { w.store().relays().await.unwrap().pop()?.backlog });
+    f.relay_until(async { tokio::join!(f.db.relayed(), is_counted) }).await;
+
+    let payloads: Vec<_> = f.records::<numbered>().await.into_iter().map(|record| record.payload.to_vec()).collect();
+    assert_eq!(payloads.into_iter().filter(|payload| intact.contains(payload)).collect::<Vec<_>>(), intact);
+}
+
 async fn a_new_row_precedes_any_number_of_invalid_ones_and_a_corrected_row_runs(w: &World) {
     let f = Fixture::new(w).await;
     let row = r#"('stored', 'misspelled', '{"producer": 0, "number": 2}')"#;
@@ -218,5 +303,6 @@ on_both_stores! {
     failing_rows_keep_their_order,
     the_error_of_a_row_is_redacted,
     each_invalid_row_gets_its_reason_and_blocks_no_other,
+    a_damaged_row_spoils_only_itself,
     a_new_row_precedes_any_number_of_invalid_ones_and_a_corrected_row_runs,
 }

@@ -64,3 +64,19 @@ async fn each_call_handles_few_tasks_when_they_are_large() {
     in_many_calls(w, "cancel", w.act(all(&ids), TaskAction::Cancel { statuses: Vec::new(), force: false })).await;
     assert_listed(w, Status::Cancelled).await;
 }
+
+#[tokio::test]
+async fn a_purge_frees_the_memory_of_a_full_server() {
+    let w = World::redis().await;
+    w.enqueue(task("a")).await;
+    let used = || w.server().info("used_memory").unwrap().parse::<u64>().unwrap();
+    let (empty, room) = (used(), 8 << 20);
+    w.server().command::<()>(&["CONFIG", "SET", "maxmemory", &(empty + room).to_string()]);
+    let batch = || vec![task("a").payload("7".repeat(2000)).build(); 64];
+    while w.store().enqueue(batch()).await.is_ok() {}
+    assert!(used() > empty + room / 2);
+
+    w.tasks().purge_backlog("the server is full").await.unwrap();
+    assert!(used() < empty + room / 4, "{} bytes are left", used() - empty);
+    w.enqueue_new(batch()).await;
+}

@@ -1,7 +1,7 @@
 //! Server settings that users should know of, and passwords that must not be shown.
 
 use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq::store::{EnqueueOutcome, Store, StoreError, TaskStore};
+use dtq::store::{AdminStore, EnqueueOutcome, Store, StoreError, TaskStore};
 use dtq_tests::{RedisServer, claim_request, promptly, task, worker_rights};
 
 fn store(url: &str) -> RedisStore {
@@ -128,4 +128,14 @@ async fn raw_keys_a_missing_password_is_never_the_fault_of_a_long_call() {
     let error = store.enqueue(vec![task("a").build(); 3]).await.unwrap_err();
     assert!(matches!(error, StoreError::Unusable { .. }), "{error:?}");
     assert!(error.to_string().contains("it requires a password"), "{error}");
+}
+
+#[tokio::test]
+async fn raw_keys_a_server_without_info_is_warned_of() {
+    let server = RedisServer::start_with(&["--rename-command", "INFO", "hidden-info"]);
+    let store = store(&server.url());
+    let warnings = store.probe().await.unwrap();
+    assert!(warnings.iter().any(|warning| warning.message.contains("settings are unknown")), "{warnings:?}");
+    store.describe().await.unwrap();
+    store.default_retention_size(&Default::default()).await.unwrap();
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::types::subscriber::{StartPosition, SubscriptionForm};
-use dtq_tests::RedisServer;
+use dtq_tests::{CapturedLog, RedisServer};
 
 use super::fixture::{claiming, reading, reliable, stream, with};
 use super::{GROUP, KEY, SubscriberFixture};
@@ -168,4 +168,38 @@ async fn reliable_list_value_of_a_lost_answer_is_acked_without_waiting_for_recov
     fixture.handled("ack 9 lost #1").await;
     fixture.answers(&["KEYS", "{orders}:processing:*"], Vec::<String>::new()).await;
     assert!(worker.stop().await.drained);
+}
+
+#[tokio::test]
+async fn a_deleted_stream_is_not_reported_as_a_failover() {
+    let log = CapturedLog::start();
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(stream()).await;
+    dtq_tests::eventually("the stream is deleted during a read", || async {
+        let is_reading = |info: String| info.contains("blocked_clients:1").then_some(());
+        is_reading(fixture.server.command(&["INFO", "clients"]))?;
+        let mut flush = redis::pipe();
+        flush.atomic().cmd("INFO").arg("clients").cmd("FLUSHALL").ignore();
+        let (info,) = flush.query(&mut fixture.server.connection().unwrap()).unwrap();
+        is_reading(info)
+    })
+    .await;
+    works(&fixture, "afterwards").await;
+    worker.stop().await;
+    assert!(!log.lines("has been recreated").is_empty());
+    assert_eq!(log.lines("its role"), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_group_that_is_created_at_the_second_try_is_not_reported_as_recreated() {
+    let log = CapturedLog::start();
+    let fixture = SubscriberFixture::new();
+    fixture.server.command::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    let recover = async {
+        dtq_tests::eventually("the first try fails", || async { log.lines("NOREPLICAS").pop() }).await;
+        fixture.server.command::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    };
+    let (worker, ()) = tokio::join!(fixture.worker(stream()), recover);
+    worker.stop().await;
+    assert_eq!(log.lines("recreated"), [""; 0]);
 }

@@ -31,6 +31,7 @@ pub(crate) enum OutcomeName {
     KeyConflict,
     HasSteps,
     Pruned,
+    Damaged,
     NotFound,
 }
 
@@ -45,6 +46,7 @@ impl ActionView {
             ActionOutcome::KeyConflict(_) => OutcomeName::KeyConflict,
             ActionOutcome::HasSteps => OutcomeName::HasSteps,
             ActionOutcome::Pruned => OutcomeName::Pruned,
+            ActionOutcome::Damaged => OutcomeName::Damaged,
             ActionOutcome::NotFound => OutcomeName::NotFound,
         };
         Self { id: id.clone(), outcome: name, message: action.describe(outcome) }

@@ -245,9 +245,10 @@ impl AuditEntryView {
     /// Returns the view without the filter of a bulk action, which can quote payloads.
     #[cfg(feature = "web")]
     pub(crate) fn redacted(entry: &AuditEntry) -> Self {
-        use crate::types::AuditAction::{Cancel, Discard, Other, PurgeDeadLetters, Requeue, RunNow};
+        use crate::types::AuditAction::{Cancel, Discard, Other, PurgeBacklog, PurgeDeadLetters, Requeue, RunNow};
 
-        let may_have_filter = matches!(entry.action, Cancel | Requeue | RunNow | Discard | PurgeDeadLetters | Other);
+        let may_have_filter =
+            matches!(entry.action, Cancel | Requeue | RunNow | Discard | PurgeDeadLetters | PurgeBacklog | Other);
         let is_task_id = entry.target.parse().is_ok_and(|id: TaskId| *id.queue() == entry.queue);
         let target = if may_have_filter && !is_task_id { "tasks".to_owned() } else { entry.target.clone() };
         Self { target, ..Self::new(entry) }

@@ -340,7 +340,7 @@ async fn check_arguments(session: &Session, ids: &[TaskId], arguments: &str) -> 
     Ok(())
 }
 
-/// The queue whose backlog to cancel.
+/// The queue whose backlog to delete.
 #[derive(Debug, Clone, Args)]
 pub(in crate::cli) struct PurgeQueue {
     /// The queue
@@ -367,7 +367,7 @@ impl PurgeQueue {
             task: self.task.clone(),
             ..TaskFilter::default()
         };
-        self.options.apply_to_matching(session, Action::Cancel, filter).await
+        self.options.apply_to_matching(session, Action::PurgeBacklog, filter).await
     }
 }
 

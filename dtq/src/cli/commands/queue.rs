@@ -23,9 +23,9 @@ pub(in crate::cli) enum QueueCommand {
     Pause(pause::Pause),
     /// Resume paused queues
     Resume(pause::Pause),
-    /// Cancel the backlog of a queue (all unfinished tasks that are not running), after a confirmation
+    /// Delete the backlog of a queue (all unfinished tasks that are not running), after a confirmation
     Purge(super::actions::PurgeQueue),
-    /// Delete the records of succeeded tasks to free space, after a confirmation
+    /// Delete the records of finished tasks, except dead letters, to free space, after a confirmation
     Prune(prune::Prune),
     /// Show or change the limits of a queue
     Limits(limits::Limits),

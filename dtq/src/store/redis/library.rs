@@ -27,9 +27,9 @@ macro_rules! modules {
 
 /// The modules that operations use, each with its code, in the order of their dependencies.
 const MODULES: &[(&str, &str)] = modules![
-    "parse_options",
     "trim_before",
     "queue",
+    "parse",
     "ready",
     "reports",
     "tasks",

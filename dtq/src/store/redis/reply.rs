@@ -43,7 +43,8 @@ pub(crate) fn text(value: Value) -> Option<String> {
 
 /// Returns a string that another program may have written. Bytes that are not UTF-8 are replaced.
 pub(crate) fn lossy_text(value: Value) -> Option<String> {
-    Some(String::from_utf8_lossy(&bytes(value)?).into_owned())
+    let Value::BulkString(bytes) = value else { return None };
+    Some(String::from_utf8(bytes).unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()))
 }
 
 /// Returns a stream entry: its id and its fields in order.

@@ -531,7 +531,7 @@ pub(crate) fn record(id: &TaskId, values: &mut impl Iterator<Item = Value>) -> O
     let parts = Parts {
         status: status(&reply::text(values.next()?)?)?,
         name: reply::lossy_text(values.next()?)?,
-        options: Options::read(&reply::bytes(values.next()?)?)?,
+        options: Options::read(reply::lossy_text(values.next()?)?.as_bytes())?,
         known: serde_json::from_str(&reply::lossy_text(values.next()?)?).ok()?,
     };
     let payload = reply::bytes(values.next()?)?;

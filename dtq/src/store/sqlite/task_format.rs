@@ -1,4 +1,7 @@
 //! Rows of the table `tasks`, and conversions to and from them.
+//!
+//! The tables reject values of the wrong type, but another program can still store text that is not UTF-8, or a number that is
+//! out of range. Such a value is read as the nearest valid one, so that it does not fail a call for the other tasks.
 
 use std::time::Duration;
 
@@ -59,7 +62,7 @@ impl LocalId {
     pub(crate) fn read(row: &Row<'_>, first: usize) -> rusqlite::Result<Self> {
         Ok(Self {
             seq: row.get(first)?,
-            priority: priority_of(row.get(first + 1)?, first + 1)?,
+            priority: priority_at(row, first + 1)?,
             enqueued_at: Timestamp::from_millis(row.get(first + 2)?),
         })
     }
@@ -263,6 +266,8 @@ pub(crate) struct Body {
     pub(crate) payload: Bytes,
     pub(crate) group: Option<String>,
     pub(crate) metadata: Metadata,
+    /// The part that is damaged, if any. Such a task does not start.
+    pub(crate) damaged: Option<&'static str>,
 }
 
 impl Head {
@@ -276,12 +281,12 @@ impl Head {
             key: row.get(2)?,
             token: row.get(3)?,
             settled: row.get(4)?,
-            attempt: row.get(5)?,
-            priority: priority_of(row.get(6)?, 6)?,
+            attempt: count_at(row, 5)?.max(1),
+            priority: priority_at(row, 6)?,
             started_at: Timestamp::from_millis(row.get(7)?),
             enqueued_at: Timestamp::from_millis(row.get(8)?),
             policy: read_policy(row, flags)?,
-            cancel_reason: row.get(14)?,
+            cancel_reason: optional_text_at(row, 14)?,
             worker: row.get(15)?,
             keyed: Keyed::read(row.get(16)?),
             flags,
@@ -355,7 +360,7 @@ impl Head {
 fn read_policy(row: &Row<'_>, flags: TaskFlags) -> rusqlite::Result<Policy> {
     Ok(Policy {
         // Only a worker ends a workflow that has started. The caller of a declared task did not know that it is one.
-        max_attempts: if flags.is_started_workflow() { u32::MAX } else { row.get(9)? },
+        max_attempts: if flags.is_started_workflow() { u32::MAX } else { count_at(row, 9)? },
         timeout: row.get::<_, Option<i64>>(10)?.map(duration),
         retention: duration(row.get(11)?),
         dead_letter: row.get(12)?,
@@ -367,14 +372,30 @@ impl Body {
     /// Reads the columns after [`head!`].
     pub(crate) fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
         let payload = Bytes::copy_from_slice(row.get_ref(HEAD + 1)?.as_blob()?);
-        Ok(Self { name: row.get(HEAD)?, payload, group: row.get(HEAD + 2)?, metadata: metadata_at(row, HEAD + 3)? })
+        let metadata = valid_metadata_at(row, HEAD + 3)?;
+        let parts = [
+            ("name", is_invalid_text(row, HEAD)?),
+            ("group", is_invalid_text(row, HEAD + 2)?),
+            ("metadata", metadata.is_none()),
+        ];
+        Ok(Self {
+            name: text_at(row, HEAD)?,
+            payload,
+            group: optional_text_at(row, HEAD + 2)?,
+            metadata: metadata.unwrap_or_default(),
+            damaged: parts.into_iter().find_map(|(part, is_damaged)| is_damaged.then_some(part)),
+        })
     }
 }
 
-/// Reads the column `meta`.
+/// Reads the column `meta`. Damaged metadata is empty.
 pub(crate) fn metadata_at(row: &Row<'_>, column: usize) -> rusqlite::Result<Metadata> {
-    let text = row.get_ref(column)?.as_str_or_null()?;
-    Ok(text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default())
+    Ok(valid_metadata_at(row, column)?.unwrap_or_default())
+}
+
+fn valid_metadata_at(row: &Row<'_>, column: usize) -> rusqlite::Result<Option<Metadata>> {
+    let text = row.get_ref(column)?.as_bytes_or_null()?;
+    Ok(text.map_or_else(|| Some(Metadata::default()), |text| serde_json::from_slice(text).ok()))
 }
 
 /// A grant of one task to one worker.
@@ -470,8 +491,29 @@ pub(crate) fn status_of(code: i64, column: usize) -> rusqlite::Result<Status> {
     known.ok_or_else(|| unknown(column, "a status", code))
 }
 
-pub(crate) fn priority_of(level: u8, column: usize) -> rusqlite::Result<Priority> {
-    Priority::new(level).map_err(|_| unknown(column, "a priority", level.into()))
+fn priority_at(row: &Row<'_>, column: usize) -> rusqlite::Result<Priority> {
+    let level = u8::try_from(count_at(row, column)?).ok();
+    Ok(level.and_then(|level| Priority::new(level).ok()).unwrap_or(Priority::HIGHEST))
+}
+
+/// Reads a number, and limits it to the range of its type.
+pub(crate) fn count_at(row: &Row<'_>, column: usize) -> rusqlite::Result<u32> {
+    Ok(u32::try_from(row.get::<_, i64>(column)?.max(0)).unwrap_or(u32::MAX))
+}
+
+/// Reads a text. Bytes that are not UTF-8 are replaced.
+pub(crate) fn text_at(row: &Row<'_>, column: usize) -> rusqlite::Result<String> {
+    Ok(String::from_utf8_lossy(row.get_ref(column)?.as_bytes()?).into_owned())
+}
+
+/// Like [`text_at`], for a column that may be NULL.
+pub(crate) fn optional_text_at(row: &Row<'_>, column: usize) -> rusqlite::Result<Option<String>> {
+    Ok(row.get_ref(column)?.as_bytes_or_null()?.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
+}
+
+/// Returns true if a column has text that is not UTF-8.
+pub(crate) fn is_invalid_text(row: &Row<'_>, column: usize) -> rusqlite::Result<bool> {
+    Ok(row.get_ref(column)?.as_bytes_or_null()?.is_some_and(|bytes| str::from_utf8(bytes).is_err()))
 }
 
 fn unknown(column: usize, what: &str, code: i64) -> rusqlite::Error {

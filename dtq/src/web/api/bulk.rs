@@ -161,7 +161,7 @@ pub(super) async fn purge(
     on_dead_letters(&site, &access, Action::Purge, body.into_request()?).await
 }
 
-/// Cancels the backlog of a queue.
+/// Cancels the backlog of a queue, and deletes its records.
 #[utoipa::path(
     post,
     path = "/queues/{queue}/purge",
@@ -183,7 +183,7 @@ pub(super) async fn purge_queue(
         task: name.task,
         ..TaskFilter::default()
     };
-    apply(&site, &access, Action::Cancel, filter, part).await
+    apply(&site, &access, Action::PurgeBacklog, filter, part).await
 }
 
 async fn on_tasks(site: &Site, access: &Access, action: Action, request: BulkRequest) -> HandlerResult {

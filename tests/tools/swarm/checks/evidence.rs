@@ -27,8 +27,8 @@ pub(super) struct Evidence {
     /// The attempts for each key, in the order in which the store delivered them.
     pub(super) attempts: BTreeMap<String, Vec<Attempt>>,
     pub(super) windows: Vec<Window>,
-    /// The tasks whose records pruning can delete: an attempt has succeeded, and they have no idempotency key.
-    prunable: HashSet<TaskId>,
+    /// The status of each task whose record pruning can delete: it has finished, and has no idempotency key.
+    prunable: HashMap<TaskId, Status>,
 }
 
 /// The final state of the store. A failover or a power failure undoes whole transitions with their events, so this state
@@ -112,7 +112,15 @@ impl Evidence {
             attempts.sort_by_key(|attempt| (if plan.may_roll_back() { 0 } else { attempt.number }, attempt.began));
         }
         let succeeded = attempts.values().flatten().filter(|attempt| attempt.ended(End::Succeeded));
-        let mut prunable: HashSet<_> = succeeded.map(|attempt| attempt.task.clone()).collect();
+        let mut prunable: HashMap<_, _> = succeeded.map(|attempt| (attempt.task.clone(), Status::Succeeded)).collect();
+        for Change { task, kind, .. } in &store.changes {
+            match kind {
+                EventKind::Failed => prunable.insert(task.clone(), Status::Failed),
+                EventKind::Cancelled => prunable.insert(task.clone(), Status::Cancelled),
+                EventKind::Expired => prunable.insert(task.clone(), Status::Expired),
+                _ => None,
+            };
+        }
         for task in accepted.iter().filter(|task| matches!(task.promise, Promise::Task(design) if design.is_keyed)) {
             prunable.remove(&task.id);
         }
@@ -162,14 +170,14 @@ impl Evidence {
         serde_json::from_slice(self.record(id)?.result.as_deref()?).ok()
     }
 
-    /// Returns true if the operator may have deleted the records or the payloads of succeeded tasks.
+    /// Returns true if the operator may have deleted the records or the payloads of finished tasks.
     pub(super) fn may_be_pruned(&self) -> bool {
         self.plan.has(Feature::OperatorActions)
     }
 
     /// Returns the status of a task, or `None` if the store has lost it.
     pub(super) fn status(&self, id: &TaskId) -> Option<Status> {
-        let pruned = (self.may_be_pruned() && self.prunable.contains(id)).then_some(Status::Succeeded);
+        let pruned = self.prunable.get(id).copied().filter(|_| self.may_be_pruned());
         self.record(id).map(|record| record.status).or(pruned)
     }
 

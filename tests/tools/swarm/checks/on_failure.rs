@@ -41,7 +41,10 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
 
     // A rollback can undo a failure whose handler has run. In a soak test, a failed task can expire before its handler.
     let is_expired = |receipt: &Receipt| evidence.plan.soak.is_some() && !guarded.contains(&receipt.failed);
-    for receipt in receipts.into_values().flatten().filter(|receipt| !is_expired(receipt)) {
+    let is_pruned = |receipt: &Receipt| {
+        evidence.status(&receipt.failed) == Some(Status::Failed) && evidence.record(&receipt.failed).is_none()
+    };
+    for receipt in receipts.into_values().flatten().filter(|receipt| !is_expired(receipt) && !is_pruned(receipt)) {
         let is_undone = evidence.plan.may_roll_back() && evidence.record(&receipt.handler).is_none();
         ensure!(is_undone, "a task that has not failed has an `on_failure` task: {receipt:?}");
     }

@@ -11,7 +11,7 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
     for (task, _) in evidence.tasks().filter(|(_, design)| design.has_on_failure()) {
         let Some(record) = evidence.record(&task.id) else { continue };
         let payload = String::from_utf8_lossy(&record.payload);
-        if !(evidence.may_be_pruned() && record.status == Status::Succeeded && !payload.contains(&task.key)) {
+        if !(evidence.may_be_pruned() && record.status != Status::DeadLettered && !payload.contains(&task.key)) {
             let is_encrypted = payload.contains(&format!(r#""$secret":"{KEY_ID}:"#)) && !payload.contains("password");
             ensure!(is_encrypted, "the secret of {} is not encrypted: {payload}", task.id);
             examined += 1;

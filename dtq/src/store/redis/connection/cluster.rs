@@ -4,11 +4,12 @@
 //! replies ASK to each Lua call, because its only declared key is the root of the queue, which is never stored. The new
 //! node would run the call on a part of the queue. So the queue has an outage until the move ends.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::stream::FuturesUnordered;
+use tokio::runtime;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::address::{Address, Host};
@@ -181,8 +182,8 @@ impl Cluster {
 pub(crate) struct Node {
     pub(crate) host: Host,
     connections: Arc<Connections>,
-    /// Runs while the node is silent.
-    pinging: Mutex<Option<AbortOnDropHandle<()>>>,
+    /// The tasks that run while the node is silent. Each runtime has its own, because an idle one would miss the reply.
+    pinging: Mutex<HashMap<runtime::Id, AbortOnDropHandle<()>>>,
 }
 
 impl Node {
@@ -193,16 +194,23 @@ impl Node {
         operation: &'static str,
         call: impl FnOnce(Arc<Connections>) -> F,
     ) -> Result<T> {
-        if lock(&self.pinging).as_ref().is_some_and(|task| !task.is_finished()) {
+        if self.is_silent() {
             return Err(self.no_reply(operation));
         }
         let began = Instant::now();
         let reply = call(self.connections.clone()).await;
         if is_no_reply(&reply, began) {
-            let task = self.connections.runtime().spawn(ping_while_silent(self.connections.clone()));
-            *lock(&self.pinging) = Some(AbortOnDropHandle::new(task));
+            let runtime = self.connections.runtime();
+            let task = runtime.spawn(ping_while_silent(self.connections.clone()));
+            lock(&self.pinging).insert(runtime.id(), AbortOnDropHandle::new(task));
         }
         reply
+    }
+
+    fn is_silent(&self) -> bool {
+        let mut pinging = lock(&self.pinging);
+        pinging.retain(|_, task| !task.is_finished());
+        !pinging.is_empty() && pinging.contains_key(&self.connections.runtime().id())
     }
 
     fn no_reply(&self, operation: &'static str) -> StoreError {

@@ -10,15 +10,15 @@ use crate::store::StoreError;
 
 const IS_REPLICA: &str = "; this is a replica: point the URL at the primary, or wait for the failover to end";
 const OUT_OF_MEMORY: &str =
-    "; it is out of memory: let workers drain the queues, run `queue prune`, or raise maxmemory";
+    "; it is out of memory: let workers drain the queues, run `queue prune` or `queue purge`, or raise maxmemory";
 
-/// Temporary errors of a server, with their remedies.
+/// Temporary errors of a server, with their remedies. A remedy must be true for every cause of its error.
 const REFUSALS: [(&str, &str); 13] = [
     ("LOADING", "; it is loading its data set from disk; wait for it to finish"),
     ("READONLY", IS_REPLICA),
     ("MISCONF", "; it cannot save to disk: free disk space there and check its log"),
     ("OOM", OUT_OF_MEMORY),
-    ("BUSY", "; another client's script is blocking it: stop the script with SCRIPT KILL"),
+    ("BUSY", "; a long script or function is blocking it: wait, or stop it with SCRIPT KILL or FUNCTION KILL"),
     ("CLUSTERDOWN", "; the cluster does not serve this slot: check CLUSTER INFO and cluster-require-full-coverage"),
     ("TRYAGAIN", "; the slot is being migrated; wait for the migration to finish"),
     ("ASK", "; this queue's slot is being migrated: if the migration does not finish, run redis-cli --cluster fix"),
@@ -26,7 +26,8 @@ const REFUSALS: [(&str, &str); 13] = [
     (UNCONFIRMED, "; check the replicas with INFO replication, or lower the replicas option in the URL"),
     ("NOREPLICAS", "; too few replicas are connected: start them, or lower min-replicas-to-write"),
     ("MASTERDOWN", "; this replica lost its primary: point the URL at the primary"),
-    ("UNBLOCKED", "; the server changed its role"),
+    // The server states the cause: a failover, a deleted stream, or CLIENT UNBLOCK.
+    ("UNBLOCKED", ""),
 ];
 
 /// Permanent errors of a server, with their remedies.
@@ -87,7 +88,11 @@ pub(crate) fn without_password(address: &Address, error: RedisError) -> RedisErr
 
 /// Returns true if the server is a replica now.
 pub(crate) fn is_demoted(error: &RedisError) -> bool {
-    matches!(error.code(), Some("READONLY" | "UNBLOCKED"))
+    match error.code() {
+        Some("READONLY") => true,
+        Some("UNBLOCKED") => error.detail().is_some_and(|detail| detail.contains("instance state changed")),
+        _ => false,
+    }
 }
 
 /// Returns true if a node replied that another node has the slot.
@@ -178,8 +183,8 @@ fn refused_command(operation: &'static str, store: String, detail: String) -> St
     }
     if detail.contains("unknown command") {
         let detail = format!(
-            "it does not support a required command; dtq needs Redis 6.2 (7.0 for sharded channels) or Valkey, and \
-             redis+sentinel:// for a sentinel ({detail})"
+            "it does not support a required command, or has renamed it; dtq needs Redis 6.2 (7.0 for sharded channels) \
+             or Valkey, and redis+sentinel:// for a sentinel ({detail})"
         );
         return StoreError::Unusable { store, detail };
     }
@@ -236,6 +241,15 @@ mod tests {
             assert!(error.is_transient(), "{error}");
             assert!(matches!(&error, StoreError::Refused { remedy, .. } if remedy.starts_with("; ")), "{error:?}");
         }
+    }
+
+    #[test]
+    fn only_a_failover_counts_as_a_demotion() {
+        let demoted = |reply: &[u8]| is_demoted(&redis::parse_redis_value(reply).unwrap().extract_error().unwrap_err());
+        assert!(demoted(
+            b"-UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)\r\n"
+        ));
+        assert!(!demoted(b"-UNBLOCKED the stream key no longer exists\r\n"));
     }
 
     #[test]

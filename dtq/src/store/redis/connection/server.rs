@@ -1,4 +1,7 @@
-//! Connections to a server: one that all callers share, and others for commands that block.
+//! Connections to a server: one that all callers on a runtime share, and others for commands that block.
+//!
+//! A connection works only while its Tokio runtime runs, and closes when that ends. So no runtime uses the connection of
+//! another one, which may be idle or blocked.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -25,9 +28,6 @@ use crate::store::redis::library::{Function, LIBRARY};
 use crate::store::redis::options::RedisOptions;
 use crate::store::redis::script::Script;
 use crate::store::{Result, StoreError};
-
-/// The number of runtimes whose connections are kept. Only test programs use more than one.
-const RUNTIMES: usize = 8;
 
 /// What the connections to all servers of a store have in common.
 #[derive(Clone)]
@@ -89,7 +89,7 @@ type Dial = BoxFuture<'static, RedisResult<(Connection, u64)>>;
 
 #[derive(Default)]
 struct SharedConnection {
-    /// The connections by runtime. A connection stops working when its runtime ends or is blocked.
+    /// The connections by runtime.
     connections: HashMap<runtime::Id, (Connection, u64)>,
     /// The attempts in progress by runtime, so that a blocked runtime does not delay others.
     dials: HashMap<runtime::Id, WeakShared<Dial>>,
@@ -104,10 +104,8 @@ impl SharedConnection {
     }
 
     fn insert(&mut self, runtime: runtime::Id, connection: Connection) -> (Connection, u64) {
-        if self.connections.len() >= RUNTIMES {
-            // Most of these runtimes have ended. A runtime that is still running connects again.
-            self.connections.clear();
-        }
+        // This removes the connections of runtimes that have ended.
+        self.connections.retain(|_, (connection, _)| connection.is_open());
         self.opened += 1;
         self.connections.insert(runtime, (connection.clone(), self.opened));
         (connection, self.opened)
@@ -342,13 +340,8 @@ impl Connections {
         block: Duration,
     ) -> Result<Value> {
         let runtime = self.runtime().id();
-        let idle = lock(&self.idle_blocking).pop();
-        let mut connection = match idle {
-            Some((driver, connection))
-                if driver == runtime && connection.is_alive(self.options().response_timeout).await =>
-            {
-                connection
-            }
+        let mut connection = match self.take_idle_blocking(runtime) {
+            Some(connection) if connection.is_alive(self.options().response_timeout).await => connection,
             _ => self.blocking(operation).await?,
         };
 
@@ -356,6 +349,13 @@ impl Connections {
         connection.driver().record_reply();
         lock(&self.idle_blocking).push((runtime, connection));
         Ok(answer)
+    }
+
+    fn take_idle_blocking(&self, runtime: runtime::Id) -> Option<Connection> {
+        let mut idle = lock(&self.idle_blocking);
+        idle.retain(|(_, connection)| connection.is_open());
+        let position = idle.iter().rposition(|(driver, _)| *driver == runtime)?;
+        Some(idle.remove(position).1)
     }
 
     fn dial(&self, purpose: Purpose) -> BoxFuture<'static, RedisResult<Connection>> {

@@ -12,7 +12,7 @@ local actions = {}
 -- Returns the reply for one task.
 local function apply_to(task, finished, act)
   if not task then return 'not_found' end
-  if task.ended and finished ~= '' and tonumber(finished) ~= task.ended then return 'changed' end
+  if task.ended and not task.defect and finished ~= '' and tonumber(finished) ~= task.ended then return 'changed' end
   return act(task)
 end
 

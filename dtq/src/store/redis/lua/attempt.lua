@@ -18,6 +18,7 @@ local attempt = { MAX_ATTEMPTS = 5 }
 
 -- Finishes a task that has no entry any more, or whose entry the caller removes.
 function attempt.finish(q, task, status, result)
+  if task.record.damaged then reports.recover(q, task) end
   local retention, size = tasks.write_finished(q, task, status, result)
   retained.add(q, task, status, retention, size)
   transfers.cancel_orphans(q, task)
@@ -81,6 +82,11 @@ function attempt.close(q, task, outcome, delay, kind, text)
   if reason and not is_workflow or outcome == 'cancelled' then
     attempt.cancel(q, task, reason or text)
     return 'cancelled'
+  end
+  if task.record.damaged then
+    if kind ~= '' then tasks.add_failure(q, task, kind, text) end
+    tasks.add_failure(q, task, 'undecodable', task.defect)
+    return attempt.fail(q, task)
   end
   if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
   if outcome == 'release' then

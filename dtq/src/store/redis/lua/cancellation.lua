@@ -48,11 +48,12 @@ local function request_of_workflow(q, task, reason, force)
   return 'requested'
 end
 
--- Cancels an unfinished task. `force`: a workflow ends without compensation. Returns `done`, `requested` or
--- `requested_before`.
-function cancellation.apply(q, task, reason, force)
+-- Cancels an unfinished task. `force`: a workflow ends without compensation. `is_purge`: a task that ends at once
+-- is deleted. Returns `done`, `requested` or `requested_before`.
+function cancellation.apply(q, task, reason, force, is_purge)
   if tasks.is_started_workflow(task) then return request_of_workflow(q, task, reason, force) end
-  if task.status == 'running' then return request_of_running(q, task, reason) end
+  -- If a damaged record has lost the entry, the claim or the settlement that finds it applies the request.
+  if task.status == 'running' or task.status == 'queued' and not task.entry then return request_of_running(q, task, reason) end
 
   if task.status == 'queued' then
     withdraw(q, task)
@@ -60,6 +61,7 @@ function cancellation.apply(q, task, reason, force)
     due.remove(q, task.id)
     queue.count(q, task.status, -1)
   end
+  if is_purge then task.options.retention = 0 end
   attempt.cancel(q, task, reason)
   return 'done'
 end

@@ -8,6 +8,7 @@
 
 local due = require('due')
 local limits = require('limits')
+local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
 local schedules = require('schedules')
@@ -39,26 +40,24 @@ local function restart_leases(q, priorities)
   end
 end
 
--- Makes a worker compute the next run of each active schedule again. The new revision rejects a run that was computed
--- before the step.
-local function restart_schedules(q)
-  for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do
-    local schedule = schedules.read(q, name)
-    schedule.revision = schedule.revision + 1
-    schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + schedules.DECLARATION_TTL)
-    -- A suspended schedule gets its next run when a worker declares it again.
-    if schedule.left and schedule.next and schedule.next > q.now then schedule.next, schedule.since = nil, q.now end
-    schedules.write(q, name, schedule)
-    if not schedule.left then redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, '@' .. name) end
-  end
+-- Makes a worker compute the next run of a schedule again. The new revision rejects a run that was computed before the step.
+local function restart_schedule(q, name)
+  local schedule = schedules.read(q, name)
+  if not schedule then return end
+  schedule.revision = schedule.revision + 1
+  schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + schedules.DECLARATION_TTL)
+  -- A suspended schedule gets its next run when a worker declares it again.
+  if schedule.left and schedule.next and schedule.next > q.now then schedule.next, schedule.since = nil, q.now end
+  schedules.write(q, name, schedule)
+  if not schedule.left then redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, '@' .. name) end
 end
 
 -- Restarts the delay of a member of `due` if it is a task. Returns the size of its record.
 local function restart_delay(q, id)
   local text = tasks.text(q, id)
   if not text then return 0 end
-  local record, payload = queue.decode(text)
-  if record.delay and record.due > q.now + record.delay then
+  local record, payload = parse.record(text)
+  if record and record.status and record.delay and record.due > q.now + record.delay then
     record.due = q.now + record.delay
     tasks.write(q, id, record, payload)
     redis.call('ZADD', q.root .. 'due', record.due, id)
@@ -88,7 +87,7 @@ function clock_steps.recover(q, priorities, cursor)
     workers.restart_timeouts(q)
     restart_leases(q, priorities)
     limits.restart_waits(q)
-    restart_schedules(q)
+    for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do restart_schedule(q, name) end
     cursor = '0'
   end
   queue.record_time(q)

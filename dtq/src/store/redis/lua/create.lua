@@ -71,7 +71,7 @@ local function resolve(q, name, payload, options, how, holder, id)
   local rule = how.on_conflict
   if not rule then return existing('existing', holder or tasks.find(q, id), payload, options, id) end
   -- A workflow that has begun is like a running task.
-  local is_waiting = holder and holder.status ~= 'running' and not reports.has(holder, 'f')
+  local is_waiting = holder and holder.status ~= 'running' and not holder.defect and not reports.has(holder, 'f')
   if rule == 'error' or not is_waiting then return 'unique ' .. id end
   -- A workflow must get the result of exactly the call that it made.
   local is_awaited = holder.options.step or holder.options.was_step or reports.has(holder, 'w')
@@ -121,7 +121,7 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
   if answer then return answer end
   local time = due_time(q, how)
   local id
-  if options.ordered then order.drop_lost(q, name, options) end
+  if options.ordered then order.continue(q, name, options) end
   if options.ordered and not order.is_first(q, nil, name, options) then
     local task = reserve(q, priority, name, payload, options)
     id = task.id

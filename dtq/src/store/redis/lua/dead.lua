@@ -14,7 +14,11 @@ local dead = {}
 
 -- Removes a dead letter from the list.
 function dead.unlist(q, task)
-  if task.record.dead then redis.call('XDEL', q.root .. 'dead', task.record.dead) end
+  if not task.record.dead then return end
+  -- A damaged record must not remove another dead letter.
+  local entry = redis.call('XRANGE', q.root .. 'dead', task.record.dead, task.record.dead)[1]
+  local id = entry and entry[2][2] == task.id and entry[1] or tasks.find_dead_entry(q, task.id)
+  if id then redis.call('XDEL', q.root .. 'dead', id) end
   task.record.dead = nil
 end
 
@@ -27,10 +31,11 @@ end
 
 -- Runs a finished task again. It keeps its id, and its attempts begin at 1. `changes` may have `payload`, its new arguments,
 -- with their `payload_hash`; `step`, the step that it performs; and `restart`, if it discards its checkpoint or history. Returns
--- `done`, `unique <id>` if another task holds its unique key, `steps` if it has steps that have not ended, or `pruned` if its
--- payload is gone.
+-- `done`, `unique <id>` if another task holds its unique key, `steps` if it has steps that have not ended, or `pruned` or
+-- `damaged` if its payload is gone.
 function dead.requeue(q, task, changes)
   local options = task.options
+  if task.name == tasks.UNKNOWN_NAME then return 'damaged' end
   if tasks.is_pruned(task) then return 'pruned' end
   if workflows.has_steps(q, task) then return 'steps' end
   if options.unique_key then

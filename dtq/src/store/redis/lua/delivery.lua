@@ -6,6 +6,7 @@ local due = require('due')
 local eligible = require('limits/eligible')
 local keys = require('keys')
 local limits = require('limits')
+local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
@@ -44,14 +45,16 @@ local function deliver_task(claim, task, fields, has_changed)
   deliver(claim, task.entry, task.name, head, task.payload)
 end
 
--- Removes an entry that must not run: a duplicate, an invalid one, or one past its time to live. Returns false for all others.
+-- Removes an entry that must not run: a duplicate, one with a defect, or one past its time to live. Returns false for all others.
 local function drop_if_unusable(q, task)
-  local is_duplicate = task.options.id and task.record.entry ~= task.entry
+  local is_duplicate = tasks.check_duplicate(q, task)
   if not is_duplicate and not task.defect and not tasks.is_expired(q, task) then return false end
 
   ready.remove(q, task.entry)
   if is_duplicate then
     queue.event(q, 'duplicate_absorbed', task.id, task.attempt)
+  elseif task.defect and task.record.cancel then
+    attempt.cancel(q, task, task.record.cancel)
   elseif task.defect then
     tasks.add_failure(q, task, 'undecodable', task.defect)
     attempt.fail(q, task)
@@ -201,7 +204,7 @@ local function start_new(q, claim, priorities)
     if not needs_no_permit or fields[3] then return try_start(q, claim, entry, fields) end
     if fields[1] ~= head then
       head, name = fields[1], tasks.split_head(fields[1])
-      name = tasks.is_name(name) and name
+      name = parse.is_name(name) and name
     end
     if not name or claim.unknown[name] then return try_start(q, claim, entry, fields) end
     queue.event(q, 'started', entry, 1)

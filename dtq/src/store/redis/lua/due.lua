@@ -40,6 +40,12 @@ function due.set(q, member, time)
   q.due[#q.due + 1] = member
 end
 
+-- Makes a task with a damaged record due now, if it is in `due`. The next claim makes it a dead letter.
+function due.hasten(q, id)
+  redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, id)
+  due.refresh(q)
+end
+
 -- Sets the time of a started workflow in `timers`. Notifies a worker if the workflow is due or has the first time.
 function due.set_timer(q, task, time)
   if time >= due.NEVER then return end

@@ -76,7 +76,7 @@ end
 
 -- Releases the permits of an attempt that ends, and notifies a worker if that may let another task start.
 function limits.release(q, task)
-  local lane = task.record.permit
+  local lane = task.record.permit or task.record.damaged and config.lane_of(q, task)
   if not lane then return end
   if lane ~= '' then
     local name, group = config.parse_lane(lane)

@@ -5,7 +5,6 @@
 --                          stays in it.
 --   held_groups            sorted set: these dead letters, by the time of their failure
 --   holders                hash, by id: the `name`, `group` and `aliases` of each, because its record expires
---   order_checked          how many waiting tasks `drop_some_lost` has checked in its current pass
 --
 -- The `ordered` option is `release` or `hold`. A task is in the group of its name and of each of its aliases, so that the order
 -- holds while it is renamed. It starts when it is the first in all of them. `!<id>` in `due` ends the hold of a dead letter
@@ -13,11 +12,10 @@
 
 local due = require('due')
 local queue = require('queue')
-local ready = require('ready')
 local tasks = require('tasks')
 
-local MAX_CHECKED = 32
-local POSITION_RETENTION = 600000
+-- How many lost tasks one call removes from the front of a group.
+local MAX_LOST = 8
 
 local order = {}
 
@@ -59,61 +57,65 @@ function order.wait(q, task)
   queue.count(q, 'waiting', 1)
 end
 
--- Makes a waiting task ready if no other precedes it. A task whose time to live has ended is left to the next promotion, so that
--- one call does not expire a whole group.
-local function start_if_first(q, id)
-  local task = tasks.find_unfinished(q, id)
-  if not task or task.status ~= 'waiting' or tasks.is_started_workflow(task) or task.record.due <= q.now then return end
-  if not order.is_first(q, id, task.name, task.options) then return end
+-- Returns whether the record of a task names a group.
+local function is_member(q, task, group_key)
+  for _, own in ipairs(task.options.ordered and keys_of(q, task.name, task.options) or {}) do
+    if own == group_key then return true end
+  end
+  return false
+end
 
-  redis.call('ZREM', q.root .. 'due', id)
+-- Makes the first task of a group ready if it is waiting and no other precedes it. A task whose time to live has ended is left
+-- to the next promotion, so that one call does not expire a whole group. `name` and `options`: those of a task of the group.
+local function start_if_first(q, task, group_key, name, options)
+  if not task.record.due or math.min(task.record.due, tasks.deadline(task) or math.huge) <= q.now then return end
+  if not is_member(q, task, group_key) then
+    -- Its dead letter must hold or release this group.
+    tasks.set_damaged(task)
+    task.name, task.options = name, { group = options.group, ordered = options.ordered, aliases = options.aliases }
+  elseif task.status ~= 'waiting' or tasks.is_started_workflow(task) then
+    return
+  elseif not order.is_first(q, task.id, task.name, task.options) then
+    return
+  end
+
+  redis.call('ZREM', q.root .. 'due', task.id)
   due.refresh(q)
   due.promote_task(q, task)
   q.has_new_tasks = true
 end
 
+local function hold(q, id, name, options)
+  local holder = { name = name, group = options.group, aliases = options.aliases }
+  redis.call('HSET', q.root .. 'holders', id, cjson.encode(holder))
+  redis.call('ZADD', q.root .. 'held_groups', q.now, id)
+  redis.call('ZADD', q.root .. 'due', q.now + tasks.DEAD_LETTER_RETENTION, '!' .. id)
+  due.refresh(q)
+end
+
+-- Continues one group. Its first task may have ended without leaving it, because its record was damaged or its entry deleted.
+local function continue_group(q, group_key, name, options)
+  for _ = 1, MAX_LOST do
+    local first = first_of(group_key)
+    if not first then return end
+    local task = tasks.find_unfinished(q, first)
+    if task then return start_if_first(q, task, group_key, name, options) end
+    if redis.call('HEXISTS', q.root .. 'holders', first) == 1 then return end
+
+    local finished = options.ordered == 'hold' and tasks.find_finished(q, first)
+    if finished and finished.record.dead then return hold(q, first, name, options) end
+    redis.call('ZREM', group_key, first)
+  end
+end
+
+-- Starts the first task in each group of a task, if it may start.
+function order.continue(q, name, options)
+  for _, group_key in ipairs(keys_of(q, name, options)) do continue_group(q, group_key, name, options) end
+end
+
 local function leave(q, id, name, options)
-  local keys = keys_of(q, name, options)
-  for _, group_key in ipairs(keys) do redis.call('ZREM', group_key, id) end
-  for _, group_key in ipairs(keys) do
-    local first = first_of(group_key)
-    if first then start_if_first(q, first) end
-  end
-end
-
--- Removes the first task from each group of a task if it no longer exists: somebody has deleted or damaged its entry.
-function order.drop_lost(q, name, options)
-  for _, group_key in ipairs(keys_of(q, name, options)) do
-    local first = first_of(group_key)
-    if first and not tasks.find_unfinished(q, first) and redis.call('HEXISTS', q.root .. 'holders', first) == 0 then
-      redis.call('ZREM', group_key, first)
-      local second = first_of(group_key)
-      if second then start_if_first(q, second) end
-    end
-  end
-end
-
--- Calls `drop_lost` for some waiting tasks. The next call continues after them. Tasks with a time to live are left out, because
--- they do not wait forever.
-function order.drop_some_lost(q)
-  local count = redis.call('ZCOUNT', q.root .. 'due', due.NEVER, '+inf')
-  if count == 0 then return end
-
-  local checked = tonumber(redis.call('GET', q.root .. 'order_checked') or 0)
-  if checked >= count then checked = 0 end
-  -- These tasks are the last members of `due`, so their ranks are negative.
-  local first = checked - count
-  local bytes = 0
-  for _, id in ipairs(redis.call('ZRANGE', q.root .. 'due', first, math.min(first + MAX_CHECKED - 1, -1))) do
-    local task = tasks.find_unfinished(q, id)
-    if task and task.options.ordered then
-      order.drop_lost(q, task.name, task.options)
-      bytes = bytes + #task.payload
-    end
-    checked = checked + 1
-    if bytes >= ready.BYTES then break end
-  end
-  redis.call('SET', q.root .. 'order_checked', checked, 'PX', POSITION_RETENTION)
+  for _, group_key in ipairs(keys_of(q, name, options)) do redis.call('ZREM', group_key, id) end
+  order.continue(q, name, options)
 end
 
 -- Ends the hold of a dead letter, which keeps its position. Returns its holder entry, or nil if it held no group.
@@ -131,18 +133,13 @@ end
 function order.finish(q, task, status)
   local options = task.options
   if status ~= 'dead_lettered' or options.ordered ~= 'hold' then return leave(q, task.id, task.name, options) end
-
-  local holder = { name = task.name, group = options.group, aliases = options.aliases }
-  redis.call('HSET', q.root .. 'holders', task.id, cjson.encode(holder))
-  redis.call('ZADD', q.root .. 'held_groups', q.now, task.id)
-  redis.call('ZADD', q.root .. 'due', q.now + tasks.DEAD_LETTER_RETENTION, '!' .. task.id)
-  due.refresh(q)
+  hold(q, task.id, task.name, options)
 end
 
 -- Releases the group that a dead letter holds, if there is one.
 function order.release(q, id)
   local holder = end_hold(q, id)
-  if holder then leave(q, id, holder.name, holder) end
+  if holder then leave(q, id, holder.name, { group = holder.group, ordered = 'hold', aliases = holder.aliases }) end
 end
 
 -- Returns a requeued task to its group: to the front if it held the group, else to the end. Returns whether it may start.

@@ -16,6 +16,9 @@
 -- BATCH: how many tasks a call promotes, reclaims or skips at most. MAX_TTL: the longest time to live of a key in ms.
 local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000, MAX_TTL = 1e13 }
 
+-- The statuses of the tasks in `due`. Each has a counter.
+queue.WITH_DUE_TIME = { delayed = true, retrying = true, waiting = true }
+
 -- Lua's `unpack` fails at about 8,000 values. Lists that are not bounded by BATCH go through `queue.in_parts`.
 local MAX_UNPACK = 4096
 
@@ -161,10 +164,22 @@ local function write_events(q)
   queue.in_parts(events, function(...) redis.call('XADD', q.root .. 'events', 'MAXLEN', '~', q.max_events, '*', ...) end)
 end
 
-local function write_counters(q)
-  for name, by in pairs(q.counters) do
-    if by ~= 0 then redis.call('HINCRBY', q.root .. 'counters', name, queue.integer(by)) end
+-- Corrects a negative counter at the expense of the others. The status of a damaged record is only a guess, see tasks.lua.
+local function rebalance(key, negative)
+  for other in pairs(queue.WITH_DUE_TIME) do
+    local own, others = unpack(redis.call('HMGET', key, negative, other))
+    local moved = math.min(-own, tonumber(others) or 0)
+    if moved > 0 then redis.call('HSET', key, negative, own + moved, other, others - moved) end
   end
+end
+
+local function write_counters(q)
+  local key = q.root .. 'counters'
+  local negative
+  for name, by in pairs(q.counters) do
+    if by ~= 0 and redis.call('HINCRBY', key, name, queue.integer(by)) < 0 and queue.WITH_DUE_TIME[name] then negative = name end
+  end
+  if negative then rebalance(key, negative) end
 end
 
 local function delete_ended(q)

@@ -1,9 +1,11 @@
 -- reclaim.lua: reclaims tasks of workers that are gone, and removes old data.
 --
---   sweep     when a claim checks for lost attempts next
---   cleanup   when a claim removes old dead letters and the names of old workers next
+--   sweep           when a claim checks for lost attempts next
+--   cleanup         when a claim removes old dead letters and the names of old workers next
+--   order_checked   how many waiting tasks `check_some_waiting` has checked in its current pass
 
 local attempt = require('attempt')
+local due = require('due')
 local limits = require('limits')
 local order = require('order')
 local queue = require('queue')
@@ -12,6 +14,10 @@ local retained = require('retained')
 local tasks = require('tasks')
 local trim_before = require('trim_before')
 local workers = require('workers')
+local workflows = require('workflows')
+
+local MAX_CHECKED = 32
+local POSITION_RETENTION = 600000
 
 local DELETED = 'payload missing: the entry of the task was deleted from its stream'
 
@@ -29,7 +35,7 @@ local function close(q, entry, worker, reason, idle, lost)
     ready.remove(q, entry)
     tasks.add_failure(q, task, 'undecodable', DELETED)
     status, reason = attempt.fail(q, task), DELETED
-  elseif task.options.id and task.record.entry ~= entry then
+  elseif tasks.check_duplicate(q, task) then
     ready.remove(q, entry)
     queue.event(q, 'duplicate_absorbed', task.id, task.attempt)
   else
@@ -61,11 +67,36 @@ local function sweep_stream(q, priority, lease, timed_out, budget, lost)
   end
 end
 
+-- Checks whether some tasks wait in vain: their record is damaged, or the task that they wait for is gone. The next call
+-- continues after them. Tasks with a due time are left out, because they do not wait forever.
+local function check_some_waiting(q)
+  local count = redis.call('ZCOUNT', q.root .. 'due', due.NEVER, '+inf')
+  if count == 0 then return end
+
+  local checked = tonumber(redis.call('GET', q.root .. 'order_checked') or 0)
+  if checked >= count then checked = 0 end
+  -- These tasks are the last members of `due`, so their ranks are negative.
+  local first = checked - count
+  local bytes = 0
+  for _, id in ipairs(redis.call('ZRANGE', q.root .. 'due', first, math.min(first + MAX_CHECKED - 1, -1))) do
+    local task = tasks.find_unfinished(q, id)
+    if task then
+      if task.defect then due.hasten(q, id) end
+      if task.options.ordered then order.continue(q, task.name, task.options) end
+      if tasks.is_started_workflow(task) then workflows.end_lost_steps(q, id) end
+      bytes = bytes + #task.payload
+    end
+    checked = checked + 1
+    if bytes >= ready.BYTES then break end
+  end
+  redis.call('SET', q.root .. 'order_checked', checked, 'PX', POSITION_RETENTION)
+end
+
 -- Removes old dead letters, the sizes of expired records, and the names of workers that own nothing and have been gone for
--- long. Their names are never used again. Also continues ordered groups whose first task was deleted from its stream.
+-- long. Their names are never used again.
 local function clean_up(q, priorities, consumer)
   trim_before(q.root .. 'dead', (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
-  order.drop_some_lost(q)
+  check_some_waiting(q)
   local _, has_more = retained.remove_expired(q)
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority

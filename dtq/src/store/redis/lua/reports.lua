@@ -15,6 +15,14 @@ function reports.has(task, letter)
   return task.record.reports ~= nil and string.find(task.record.reports, letter, 1, true) ~= nil
 end
 
+-- Finds the letters of a task whose record is damaged.
+function reports.recover(q, task)
+  local function letter_if(letter, name) return redis.call('EXISTS', q.root .. name .. task.id) == 1 and letter or '' end
+  local has_started = redis.call('HEXISTS', q.root .. 'flow:' .. task.id, 'writes') == 1
+  task.record.reports = letter_if('p', 'reports:') .. letter_if('l', 'log:') .. letter_if('f', 'flow:')
+    .. letter_if('w', 'waiters:') .. (has_started and 'h' or '')
+end
+
 local function each(q, task, command, ...)
   if not task.record.reports then return end
   redis.call(command, q.root .. 'reports:' .. task.id, ...)

@@ -1,4 +1,4 @@
--- retained.lua: the records of succeeded tasks that may be pruned before their retention ends. Pruning deletes a record.
+-- retained.lua: the records of finished tasks that may be pruned before their retention ends. Pruning deletes a record.
 -- If the task has a key, it deletes only the payload, because duplicate calls need the rest.
 --
 --   retained   sorted set, by the end of the retention (ms): for each call that wrote such records, their size in bytes,
@@ -22,9 +22,12 @@ local retained = {}
 
 local function has_key(task) return task.options.idempotency_key or task.options.unique_key end
 
--- A workflow may need the record of a task that was requeued.
+-- A workflow may need the record of a task that was requeued, and that of a child workflow that did not succeed.
 local function is_prunable(task, status)
-  return status == 'succeeded' and not task.options.requeued and (not has_key(task) or #task.payload > SMALL_PAYLOAD)
+  local options = task.options
+  if status == 'dead_lettered' or options.requeued then return false end
+  if status ~= 'succeeded' and options.step and tasks.is_started_workflow(task) then return false end
+  return not has_key(task) or #task.payload > SMALL_PAYLOAD
 end
 
 local function write(q)

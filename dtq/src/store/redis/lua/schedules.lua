@@ -14,16 +14,17 @@
 -- The set `due` contains the time at which a worker checks a schedule: its next run, or the end of its retention.
 
 local due = require('due')
-local queue = require('queue')
+local parse = require('parse')
 
 local schedules = { MAX = 1000, DECLARATION_TTL = 60000, UNDECLARED_RETENTION = 30 * 86400000, VISIBILITY_TIMEOUT = 2000 }
 
--- Returns a schedule, and its text; nil if there is none of this name.
+-- Returns a schedule, and its text; nil if there is none of this name. Returns nil and the text if it is damaged, so
+-- that a declaration or an addition replaces it.
 function schedules.read(q, name)
   local text = redis.call('HGET', q.root .. 'schedules', name)
   if not text then return nil end
-  local schedule, definition = queue.decode(text)
-  schedule.definition = definition
+  local schedule, definition = parse.schedule(text)
+  if schedule then schedule.definition = definition end
   return schedule, text
 end
 
@@ -69,14 +70,15 @@ function schedules.restart(q, name, schedule)
   schedules.set_next_check(q, name, not schedule.paused and q.now or nil)
 end
 
--- Checks a schedule that is due. Adds its name and text to `found` if a worker must compute its next run.
+-- Checks a schedule that is due. Adds its name and text to `found` if a worker must compute its next run. The text of a
+-- damaged one is empty, and the worker logs it.
 function schedules.claim(q, name, found)
   local schedule, text = schedules.read(q, name)
-  if not schedule or schedule.paused and not schedule.left then
+  if not text or schedule and schedule.paused and not schedule.left then
     redis.call('ZREM', q.root .. 'due', '@' .. name)
-  elseif schedule.origin == 'client' or q.now < schedule.declared_until then
+  elseif not schedule or schedule.origin == 'client' or q.now < schedule.declared_until then
     found[#found + 1] = name
-    found[#found + 1] = text
+    found[#found + 1] = schedule and text or ''
     -- Hidden from other workers in the meantime.
     redis.call('ZADD', q.root .. 'due', q.now + schedules.VISIBILITY_TIMEOUT, '@' .. name)
   elseif not schedule.left then

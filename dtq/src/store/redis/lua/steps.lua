@@ -62,6 +62,7 @@ local function continue_previous(q, call, step, name, id)
   local payload = not has_continued and call.payload or nil
   local reply = dead.requeue(to, task, { payload = payload, payload_hash = call.options.payload_hash, step = step })
   if reply == 'done' then return own(to, id) end
+  if reply == 'pruned' or reply == 'damaged' then return end
   if reply == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
   return refuse(to, step, string.match(reply, '%S+$'), 'holds its unique key')
 end

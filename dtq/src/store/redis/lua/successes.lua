@@ -18,11 +18,11 @@ local workers = require('workers')
 local successes = {}
 
 -- Releases the permits of a task and deletes the record that it had while it ran. Returns false, and changes nothing, if the task
--- has reports: they and their workflows need the general path.
+-- has reports or a damaged record: these and workflows need the general path.
 local function close_record(q, id, text)
   local task = { id = id, entry = id }
   tasks.attach(task, text)
-  if task.record.reports then return false end
+  if task.record.reports or task.defect then return false end
   limits.release(q, task)
   tasks.delete_record(q, task)
   return true

@@ -18,6 +18,7 @@
 --                   permit         see limits/permits.lua
 --                   suspended      what a workflow waits for, see workflows.lua
 --                   started        when the attempt began, if its lease was renewed
+--                   damaged        the record replaces one that could not be parsed
 --   done:<time>   hash: a record for each task that was enqueued in this tenth of a second and is finished. It
 --                 expires with the last of them. After the payload follows the result: the last `result` bytes.
 --   done:<id>     string: the same for a task with another retention than an hour
@@ -45,13 +46,21 @@
 --   step, was_step                         see workflows.lua; `was_step`: its step before it was requeued
 --   idempotency_key, unique_key, ..        see keys.lua
 --   payload_hash                           of a task with a key: equal arguments have the same one, see canonical.rs
+--
+-- A task with a damaged record has a `defect`, like one with an invalid entry. It does not start again: the claim or the
+-- settlement that finds it makes it a dead letter.
 
-local parse_options = require('parse_options')
+local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
 
 local tasks = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20 }
+
+-- The name of a task whose name was lost with its record. It is not a valid name.
+tasks.UNKNOWN_NAME = '(unknown)'
+
+local DAMAGED = 'its stored record is damaged; another program may have overwritten it'
 
 -- As `TaskSummary::PAYLOAD_PREVIEW`.
 local PAYLOAD_PREVIEW = 160
@@ -113,6 +122,18 @@ function tasks.text(q, id)
   return redis.call('HGET', q.root .. 'tasks', id)
 end
 
+-- Returns the record of an unfinished task from its text, and its payload if it has one. The record is empty without a text.
+local function decode_record(text)
+  if not text then return {} end
+  local record, payload = parse.record(text)
+  return record or { damaged = true }, payload
+end
+
+-- Marks a task whose record cannot be trusted.
+function tasks.set_damaged(task)
+  task.record.damaged, task.defect = true, DAMAGED
+end
+
 -- Writes the record of an unfinished task.
 function tasks.write(q, id, record, payload)
   local text = cjson.encode(record)
@@ -134,26 +155,21 @@ function tasks.update_merged(q, task)
   tasks.update(q, task)
 end
 
--- Records when a running attempt began. Until the first renewal, the lease contains that time.
+-- Records when a running attempt began. Until the first renewal, the lease contains that time. Returns the reason of a requested
+-- cancellation.
 function tasks.record_start(q, id, entry, text, started)
-  local record = {}
-  local payload
-  if text then record, payload = queue.decode(text) end
-  if record.started then return end
-  record.entry, record.started = entry, started
-  tasks.write(q, id, record, payload)
+  local record, payload = decode_record(text)
+  if not record.started then
+    record.entry, record.started = entry, started
+    tasks.write(q, id, record, payload)
+  end
+  return record.cancel
 end
 
--- Returns the reason of a requested cancellation from the text of a record.
-function tasks.cancellation(text)
-  return text and queue.decode(text).cancel
-end
-
--- Adds the record to a task that was read from an entry, or of which only the id is known.
-function tasks.attach(task, text)
-  if not text then return end
-  task.record, task.new_payload = queue.decode(text)
-  task.has_record, task.payload = true, task.new_payload or task.payload
+local function attach_record(task, record, payload)
+  task.record, task.new_payload = record, payload
+  task.has_record, task.payload = true, payload or task.payload
+  if record.damaged then tasks.set_damaged(task) end
   local merged = task.record.merged
   local options = task.options
   if merged and options then
@@ -163,6 +179,11 @@ function tasks.attach(task, text)
   if options and task.record.payload_hash then tasks.set_payload_hash(task, task.record.payload_hash) end
 end
 
+-- Adds the record to a task that was read from an entry, or of which only the id is known.
+function tasks.attach(task, text)
+  if text then attach_record(task, decode_record(text)) end
+end
+
 -- Returns what replaces the payload of a task when it is pruned (see retained.lua): a JSON string with its hash.
 function tasks.pruned_payload(task)
   return '"pruned:' .. (task.options.payload_hash or redis.sha1hex(task.payload)) .. '"'
@@ -170,22 +191,19 @@ end
 
 -- Returns whether the payload of a task was pruned.
 function tasks.is_pruned(task)
-  return task.status == 'succeeded' and string.find(task.payload, '^"pruned:%x+"$') ~= nil
+  return task.ended and task.status ~= 'dead_lettered' and string.find(task.payload, '^"pruned:%x+"$') ~= nil
 end
 
--- Returns whether a task has the arguments of a call, or had them before it was pruned. `options`: those of the call.
+-- Returns whether a task has the arguments of a call, or had them before it was pruned. `options`: those of the call. A damaged
+-- record may have had any arguments.
 function tasks.has_payload(task, payload, options)
+  if task.record.damaged then return true end
   return task.payload == payload or options.payload_hash ~= nil and options.payload_hash == task.options.payload_hash
 end
 
 -- Replaces the hash of a task's payload, if it has one.
 function tasks.set_payload_hash(task, hash)
   task.options.payload_hash = task.options.payload_hash and hash
-end
-
--- Returns whether a worker can decode a task name. Valid names are ASCII, and have no braces.
-function tasks.is_name(name)
-  return not string.find(name, '[{\128-\255]')
 end
 
 -- Returns the head of a task (see ready.lua). `text`: its options as JSON, or nil or empty.
@@ -204,9 +222,9 @@ end
 function tasks.open(entry, fields)
   local name, text = fields[1], fields[4]
   if not text then name, text = tasks.split_head(name) end
-  local options = not text and {} or parse_options(text)
+  local options = not text and {} or parse.options(text)
   local defect = not options and 'invalid options: ' .. text
-    or not tasks.is_name(name) and 'invalid task name: it has a brace or is not ASCII'
+    or not parse.is_name(name) and 'invalid task name: it has a brace or is not ASCII'
   options = options or {}
   return {
     id = options.id or entry, entry = entry, attempt = options.attempt or 1, name = name, payload = fields[2],
@@ -221,25 +239,51 @@ function tasks.load(q, entry, fields)
   return task
 end
 
--- Returns an unfinished task; nil if the task is unknown or finished.
+-- Returns a replacement for the damaged record of a task in `due`, or nil if the task is not there. The status is a guess.
+local function replace_delayed(q, id, text)
+  local time = redis.call('ZSCORE', q.root .. 'due', id)
+  if not time then return nil end
+  local status = string.match(text, '"status":"(%l+)"')
+  status = queue.WITH_DUE_TIME[status or ''] and status or 'delayed'
+  return { damaged = true, status = status, name = tasks.UNKNOWN_NAME, options = {}, due = tonumber(time) }
+end
+
+-- Returns an unfinished task; nil if the task is unknown or finished. A queued task whose record is damaged may have no
+-- `entry`.
 function tasks.find_unfinished(q, id)
   local text = tasks.text(q, id)
-  local record = {}
-  local payload
-  if text then record, payload = queue.decode(text) end
+  local record, payload = decode_record(text)
+  local is_misplaced = record.damaged and not record.status and not record.entry
+  local replacement = is_misplaced and replace_delayed(q, id, text)
+  if replacement then record, payload = replacement, text end
   if record.status then
     return {
       id = id, status = record.status, attempt = record.options.attempt or 1, name = record.name, payload = payload,
-      options = record.options, record = record, has_record = true,
+      options = record.options, record = record, has_record = true, defect = record.damaged and DAMAGED,
     }
   end
+
   local entry = record.entry or id
   local fields = string.find(entry, '^%d+%-%d+%-%d+$') and ready.read(q, entry)
   local task = fields and tasks.open(entry, fields)
-  if not task or task.id ~= id then return nil end
-  tasks.attach(task, text)
-  task.status = ready.holder(q, entry) and 'running' or 'queued'
+  if task and task.id == id then
+    task.status = ready.holder(q, entry) and 'running' or 'queued'
+  elseif is_misplaced then
+    task = { id = id, status = 'queued', attempt = 1, name = tasks.UNKNOWN_NAME, payload = '', options = {} }
+  else
+    return nil
+  end
+  if text then attach_record(task, record, payload) end
   return task
+end
+
+-- Returns whether an entry repeats a task that is elsewhere or has finished. If the record names a place where the task is not,
+-- this marks it as damaged instead.
+function tasks.check_duplicate(q, task)
+  if not task.options.id or task.record.entry == task.entry or task.record.damaged then return false end
+  if not task.record.entry or tasks.find_unfinished(q, task.id) then return true end
+  tasks.set_damaged(task)
+  return false
 end
 
 -- Returns the key of the records of the tasks that were enqueued at about the same time.
@@ -255,9 +299,7 @@ local function retention_of(status, options, record)
   return is_kept and tasks.DEAD_LETTER_RETENTION or options.retention or tasks.RETENTION
 end
 
--- Returns a finished task from its record.
-function tasks.decode_finished(id, text)
-  local record, body = queue.decode(text)
+local function finished_task(id, record, body)
   local options = record.options or {}
   if not record.status then record.status, record.from = 'succeeded', record.from or id end
   local payload_size = #body - (record.result or 0)
@@ -268,16 +310,47 @@ function tasks.decode_finished(id, text)
   }
 end
 
--- Like `decode_finished`, but returns nil if the retention of the task is over.
+-- Returns a finished task from the record that a worker has just encoded.
+function tasks.decode_finished(id, text)
+  return finished_task(id, queue.decode(text))
+end
+
+-- Returns a finished task from its stored record. Returns nil if its retention is over, and nil and true if the record is
+-- damaged.
 function tasks.open_finished(q, id, text)
-  local task = tasks.decode_finished(id, text)
+  local record, body = parse.finished(text)
+  if not record then return nil, true end
+  local task = finished_task(id, record, body)
   return task.ended + retention_of(task.status, task.options, task.record) > q.now and task or nil
 end
 
--- Returns a finished task; nil if the task is unknown or unfinished.
+-- Searches the dead letters since a task was enqueued, and returns the id of its entry. Only a damaged record needs this.
+function tasks.find_dead_entry(q, id)
+  local from = string.format('%.0f', ready.time(id))
+  repeat
+    local page = redis.call('XRANGE', q.root .. 'dead', from, '+', 'COUNT', queue.BATCH)
+    for _, entry in ipairs(page) do
+      if entry[2][2] == id then return entry[1] end
+      from = '(' .. entry[1]
+    end
+  until #page < queue.BATCH
+end
+
+-- Returns a finished task; nil if the task is unknown or unfinished. If its record is damaged, it counts as a dead letter if it
+-- is in their list, and else as failed.
 function tasks.find_finished(q, id)
-  local text = redis.call('HGET', finished_key(q, id), id) or redis.call('GET', q.root .. 'done:' .. id)
-  return text and tasks.open_finished(q, id, text)
+  local hashed = redis.call('HGET', finished_key(q, id), id)
+  local text = hashed or redis.call('GET', q.root .. 'done:' .. id)
+  if not text then return nil end
+  local task, is_damaged = tasks.open_finished(q, id, text)
+  if not is_damaged then return task end
+
+  local dead = not hashed and tasks.find_dead_entry(q, id) or nil
+  task = finished_task(id, { status = dead and 'dead_lettered' or 'failed', name = tasks.UNKNOWN_NAME, ended = q.now }, text)
+  task.record.dead = dead
+  tasks.set_damaged(task)
+  tasks.add_failure(q, task, 'undecodable', task.defect)
+  return task
 end
 
 -- Returns a task, with its status; nil if the task is unknown.
@@ -343,6 +416,7 @@ function tasks.make_ready(q, task, priority, time)
   local entry = tasks.add_entry(q, priority, task.name, task.payload, options, cjson.encode(options))
   tasks.write(q, task.id, {
     entry = entry, from = task.from, failures = record.failures, reports = record.reports, cancel = record.cancel,
+    damaged = record.damaged,
   })
   if priority >= ready.RESUMED then queue.notify_resumptions(q) else queue.notify(q) end
   return entry

@@ -25,6 +25,9 @@ local transfers = require('transfers')
 -- As `MAX_UNREAD_SIGNALS` and `MAX_WAITING_STEPS` in workflows.rs.
 local workflows = { MAX_UNREAD_SIGNALS = 1000, MAX_WAITERS = 10000 }
 
+-- How many steps `end_lost_steps` checks. A lost one is among them once the others have ended.
+local CHECKED_STEPS = 4
+
 -- Returns the keys of a workflow's counters and of its history.
 function workflows.keys(q, id)
   return q.root .. 'flow:' .. id, q.root .. 'history:' .. id
@@ -38,7 +41,7 @@ end
 -- Writes the changed record of a task in any status.
 local function update(q, task)
   if task.ended then return tasks.rewrite_finished(q, task) end
-  if task.entry then tasks.update(q, task) else tasks.write(q, task.id, task.record, task.payload) end
+  if task.record.status then tasks.write(q, task.id, task.record, task.payload) else tasks.update(q, task) end
 end
 
 -- Adds a letter to the record of a task, see reports.lua.
@@ -63,8 +66,9 @@ function workflows.append(q, id, entry, resumes)
   if not resumes then return end
 
   redis.call('HINCRBY', counters, 'wakes', 1)
-  local record, payload = queue.decode(tasks.text(q, id) or '{}')
-  if record.suspended then workflows.resume(q, { id = id, record = record, payload = payload }) end
+  local task = { id = id, record = {} }
+  tasks.attach(task, tasks.text(q, id))
+  if task.record.suspended then workflows.resume(q, task) elseif task.defect then due.hasten(q, id) end
 end
 
 -- Returns whether a workflow has unfinished steps.
@@ -88,6 +92,12 @@ end
 -- Returns the key and the field of a link.
 local function field(q, step)
   return q.root .. 'steps:' .. step[2], step[4] and step[3] .. '/' .. step[4] or step[3]
+end
+
+-- Returns the step of a workflow that has this field in `steps:<id>`.
+function workflows.step_at(q, id, name)
+  local number, part = string.match(name, '^(%d+)/?(%d*)$')
+  return { queue.name(q), id, tonumber(number), tonumber(part) }
 end
 
 -- Returns the link of an unfinished step, or false. Here and below, `q` is the queue of the workflow.
@@ -129,6 +139,23 @@ function workflows.end_step(q, step, entry)
   workflows.append(q, step[2], entry, is_last)
   if open and is_last then redis.call('HDEL', counters, open) elseif open then redis.call('HINCRBY', counters, open, -1) end
   redis.call('HDEL', field(q, step))
+end
+
+-- Ends some steps of a workflow whose tasks are gone without having told it, because a record was damaged or an entry deleted.
+function workflows.end_lost_steps(q, id)
+  local links = redis.call('HSCAN', q.root .. 'steps:' .. id, 0, 'COUNT', CHECKED_STEPS)[2]
+  for i = 1, math.min(#links, 2 * CHECKED_STEPS), 2 do
+    local link = cjson.decode(links[i + 1])
+    -- A call cannot read the queue of a transfer.
+    local other = not link.transfer and workflows.queue(q, link.queue)
+    if other and not tasks.find_unfinished(other, link.id) then
+      local step = workflows.step_at(q, id, links[i])
+      local task = tasks.find_finished(other, link.id)
+      local status = task and task.status or 'failed'
+      local value = task and workflows.value_of(task, status, task.result) or '"its task is no longer in the store"'
+      workflows.end_step(q, step, workflows.step_entry(step, link, status, value))
+    end
+  end
 end
 
 -- Lets a step wait for an unfinished task of the queue `q`. Returns false if too many steps do.

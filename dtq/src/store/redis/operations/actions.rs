@@ -22,7 +22,10 @@ pub(super) async fn act(store: &RedisStore, request: &ActionRequest) -> Result<V
 async fn step(store: &RedisStore, step: &ActionRequest) -> Result<Vec<ActionOutcome>> {
     let operation = step.action.audited_as().as_str();
     let (function, call) = match &step.action {
-        TaskAction::Cancel { statuses, force } => (&LIBRARY.cancel, cancel_call(store, step, statuses, *force)),
+        TaskAction::Cancel { statuses, force } => {
+            (&LIBRARY.cancel, cancel_call(store, step, statuses, if *force { "force" } else { "" }))
+        }
+        TaskAction::PurgeBacklog { statuses } => (&LIBRARY.cancel, cancel_call(store, step, statuses, "purge")),
         TaskAction::Requeue { from, payload, restart, cancel } => {
             let (statuses, discarded) = match from {
                 RequeueFrom::DeadLetters => ("dead_lettered ", 0),
@@ -78,10 +81,11 @@ fn cancellation_reason(step: &ActionRequest) -> String {
     Failure::new(ErrorKind::Cancelled, step.actor.reason.as_str()).message
 }
 
-fn cancel_call(store: &RedisStore, step: &ActionRequest, statuses: &[Status], force: bool) -> Cmd {
+/// `mode`: see `lua/operations/cancel.lua`.
+fn cancel_call(store: &RedisStore, step: &ActionRequest, statuses: &[Status], mode: &str) -> Cmd {
     let reason = cancellation_reason(step);
     let mut call = begin(store, &LIBRARY.cancel, step);
-    call.arg(reason).arg(statuses.iter().map(|status| format!("{status} ")).collect::<String>()).arg(u8::from(force));
+    call.arg(reason).arg(statuses.iter().map(|status| format!("{status} ")).collect::<String>()).arg(mode);
     with_targets(call, step)
 }
 
@@ -96,6 +100,7 @@ fn outcome(queue: &QueueName, answer: &str) -> Option<ActionOutcome> {
         "changed" => ActionOutcome::Changed,
         "discarded" => ActionOutcome::Discarded,
         "pruned" => ActionOutcome::Pruned,
+        "damaged" => ActionOutcome::Damaged,
         "steps" => ActionOutcome::HasSteps,
         status => ActionOutcome::InvalidStatus(task_format::status(status)?),
     })

@@ -151,7 +151,7 @@ fn lost(queue: &QueueName, values: Vec<Value>) -> Option<Vec<LostAttempt>> {
 }
 
 fn delivery(claim: &Claim, now: Timestamp, entry: &str, head: Value, payload: Value) -> Option<Delivery> {
-    let mut head = reply::text(head)?;
+    let mut head = reply::lossy_text(head)?;
     let (name, text) = task_format::split_head(&head);
     let payload = reply::bytes(payload)?;
     let options = Options::read(text.as_bytes())?;

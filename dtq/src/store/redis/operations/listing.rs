@@ -86,11 +86,21 @@ impl Rows {
         let next = reply::text(values.next()?)?;
         let mut rows = Vec::new();
         while let (Some(id), Some(position), Some(summary)) = (values.next(), values.next(), values.next()) {
-            let id = task_format::task_id(&query.queue, &reply::text(id)?)?;
+            // Another program may have added a dead letter or a record without an id.
+            let Some(id) = reply::text(id).and_then(|id| task_format::task_id(&query.queue, &id)) else { continue };
             rows.push(Row { id, position: reply::text(position)?, summary: reply::bytes(summary)? });
         }
         Some(Self { now, next, rows })
     }
+}
+
+/// Parses a summary, and logs the task if that fails.
+fn read_summary(id: &TaskId, text: &[u8]) -> Option<(TaskSummary, Duration)> {
+    let summary = task_format::summary(id, text);
+    if summary.is_none() {
+        tracing::warn!(task_id = %id, "task left out of a listing: its record is damaged");
+    }
+    summary
 }
 
 /// Lists tasks that are in a sorted key. The first call reads as many tasks as the page needs, and each further call doubles
@@ -110,9 +120,7 @@ async fn read_index(store: &RedisStore, query: &TaskQuery) -> Result<ListedTasks
 
         let mut rows = rows.into_iter();
         while let Some(Row { id, position, summary }) = rows.next() {
-            let Some((task, _)) = task_format::summary(&id, &summary) else {
-                return Err(store.router.corrupt(OPERATION, format!("the record of {id} cannot be read")));
-            };
+            let Some((task, _)) = read_summary(&id, &summary) else { continue };
             if (query.predicate)(&task, now) {
                 page.tasks.push(task);
             }
@@ -223,7 +231,7 @@ async fn read_key(
         let rows = Rows::read(store, query, &LIBRARY.list_finished, &call).await?;
         *now = rows.now;
         for Row { id, summary, .. } in rows.rows {
-            let Some((task, retention)) = task_format::summary(&id, &summary) else { continue };
+            let Some((task, retention)) = read_summary(&id, &summary) else { continue };
             let expires_at = task.finished_at.unwrap_or_default().plus(retention).as_millis();
             found.push((SortKey { expires_at, id }, task));
         }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use redis::Value;
+
 use super::inspect;
 use crate::store::redis::RedisStore;
 use crate::store::redis::connection::address::Host;
@@ -59,11 +61,21 @@ pub(super) async fn probe(store: &RedisStore) -> Result<Vec<StoreWarning>> {
     }
 }
 
-/// Returns a server with its reply to INFO. The reply is empty if the user has no permission, which dtq does not need.
+/// Returns a server with its reply to INFO.
 async fn info(operation: &'static str, server: Arc<Connections>) -> Result<(Arc<Connections>, String)> {
-    match server.run(operation, &redis::cmd("INFO")).await {
-        Err(StoreError::Unusable { detail, .. }) if detail.contains("NOPERM") => Ok((server, String::new())),
-        answer => Ok((server, reply::text(answer?).unwrap_or_default())),
+    let text = info_text(server.run(operation, &redis::cmd("INFO")).await)?;
+    Ok((server, text))
+}
+
+/// Returns the text of a reply to INFO. dtq does not need the command, so the text is empty if the user has no permission for
+/// it, or if it was renamed or disabled.
+pub(super) fn info_text(answer: Result<Value>) -> Result<String> {
+    match answer {
+        Err(StoreError::Unusable { detail, .. }) if detail.contains("NOPERM") || detail.contains("unknown command") => {
+            Ok(String::new())
+        }
+        Err(StoreError::Rejected { .. }) => Ok(String::new()),
+        answer => Ok(reply::text(answer?).unwrap_or_default()),
     }
 }
 
@@ -137,7 +149,7 @@ fn fullness(info: &str) -> (u64, u64) {
 
 fn check_settings(url: &Url, server: &Connections, info: &str) -> Result<Vec<StoreWarning>> {
     if info.is_empty() {
-        let unknown = "the server's settings are unknown, because the user is not allowed to run INFO: allow it, or \
+        let unknown = "the server's settings are unknown, because INFO is disabled or denied to the user: allow it, or \
              make sure that the version is 6.2 or later, that maxmemory-policy is noeviction, and that AOF is on";
         return Ok(vec![StoreWarning::new(unknown.to_owned())]);
     }

@@ -1,10 +1,10 @@
-//! Prunes the records of succeeded tasks.
+//! Prunes the records of finished tasks.
 
 use super::probe;
 use crate::store::redis::RedisStore;
 use crate::store::redis::library::LIBRARY;
-use crate::store::redis::{reply, task_format};
-use crate::store::{DEFAULT_RETENTION_SIZE, PruneReport, PruneRequest, Result, StoreError};
+use crate::store::redis::task_format;
+use crate::store::{DEFAULT_RETENTION_SIZE, PruneReport, PruneRequest, Result};
 use crate::types::QueueName;
 
 const OPERATION: &str = "prune";
@@ -23,12 +23,8 @@ pub(super) async fn prune(store: &RedisStore, request: &PruneRequest) -> Result<
 
 /// Derives the size from the memory of the queue's server.
 pub(super) async fn default_retention_size(store: &RedisStore, queue: &QueueName) -> Result<u64> {
-    let info = match store.router.run_at(OPERATION, &store.keys.root(queue), redis::cmd("INFO").arg("memory")).await {
-        // The user may not run INFO. Any other cause also fails the next call.
-        Err(StoreError::Unusable { .. }) => String::new(),
-        answer => reply::text(answer?).unwrap_or_default(),
-    };
-    let (used, limit) = probe::memory(&info);
+    let answer = store.router.run_at(OPERATION, &store.keys.root(queue), redis::cmd("INFO").arg("memory")).await;
+    let (used, limit) = probe::memory(&probe::info_text(answer)?);
     Ok(match limit {
         0 => DEFAULT_RETENTION_SIZE,
         // Unfinished tasks and the records of other queues need the rest.

@@ -167,8 +167,8 @@ fn held_groups(queue: &QueueName, values: Vec<Value>) -> Option<(u64, Vec<HeldGr
         groups.push(HeldGroup {
             dead_letter: task_format::task_id(queue, &reply::text(id)?)?,
             since: Timestamp::from_millis(reply::int(&values.next()?)?),
-            task: reply::text(values.next()?)?,
-            group: reply::text(values.next()?)?,
+            task: reply::lossy_text(values.next()?)?,
+            group: reply::lossy_text(values.next()?)?,
             waiting: u64::try_from(reply::int(&values.next()?)?).ok()?,
         });
     }
@@ -181,7 +181,7 @@ fn groups(values: Vec<Value>) -> Option<Vec<QueuedGroup>> {
     while let Some(group) = values.next() {
         let queued = u64::try_from(reply::int(&values.next()?)?).ok()?;
         let held_until = Some(reply::int(&values.next()?)?).filter(|time| *time > 0).map(Timestamp::from_millis);
-        groups.push(QueuedGroup { group: reply::text(group)?, queued, rate_limited_until: held_until });
+        groups.push(QueuedGroup { group: reply::lossy_text(group)?, queued, rate_limited_until: held_until });
     }
     Some(groups)
 }

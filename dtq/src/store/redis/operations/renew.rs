@@ -24,7 +24,9 @@ pub(super) async fn renew(store: &RedisStore, renewal: &Renewal) -> Result<Vec<R
             call.arg(token.entry).arg(token.task).arg(token.started.as_millis());
         }
         let answer = store.router.call(OPERATION, &LIBRARY.renew, &call).await?;
-        let renewed = reply::texts(answer).filter(|answers| answers.len() == items.len());
+        // The reason of a cancellation comes from a stored record.
+        let renewed = reply::list(answer).and_then(|answers| answers.into_iter().map(reply::lossy_text).collect());
+        let renewed = renewed.filter(|answers: &Vec<_>| answers.len() == items.len());
         let renewed = renewed.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
         for (index, answer) in items.into_iter().zip(renewed) {
             answers[index] = match answer.strip_prefix("cancel ") {

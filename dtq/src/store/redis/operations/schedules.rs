@@ -132,11 +132,11 @@ pub(super) fn due_schedules(queue: &QueueName, now: Timestamp, due: Value) -> Ve
 fn read_all(queue: &QueueName, now: Timestamp, mut values: impl Iterator<Item = Value>) -> Option<Vec<Schedule>> {
     let mut schedules = Vec::new();
     while let (Some(name), Some(text)) = (values.next(), values.next()) {
-        let name = reply::text(name)?;
+        let name = reply::lossy_text(name)?;
         let text = reply::bytes(text)?;
         match ScheduleId::new(queue.clone(), &name).ok().and_then(|id| read(id, now, &text)) {
             Some(schedule) => schedules.push(schedule),
-            None => tracing::error!(%queue, name, "schedule ignored: this version cannot read it"),
+            None => tracing::error!(%queue, name, "schedule ignored: it is damaged, or a newer version wrote it"),
         }
     }
     Some(schedules)

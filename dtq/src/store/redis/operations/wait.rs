@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::select_all;
 use redis::{Cmd, Value};
-use tokio::runtime::Handle;
+use tokio::runtime::{self, Handle};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
@@ -61,7 +61,10 @@ pub(crate) struct Waiters {
 /// Until when this handle ignores the notification for unknown tasks, by queue.
 type Ignored = Mutex<HashMap<QueueName, Instant>>;
 
-type Watchers = Arc<Mutex<HashMap<(ClaimKind, Vec<QueueName>), Watched>>>;
+/// Each runtime has its own watchers, because another one may be idle.
+type WatcherKey = (runtime::Id, ClaimKind, Vec<QueueName>);
+
+type Watchers = Arc<Mutex<HashMap<WatcherKey, Watched>>>;
 
 enum Registration {
     /// Notifications that arrived since the last call.
@@ -113,8 +116,12 @@ impl Waiters {
         // The runtime of such a task has ended.
         all.retain(|_, watched| !watched.task.is_finished());
 
+        let runtime = self.router.runtime().id();
         let watcher_of = |queues: &[QueueName]| {
-            all.entry((kind, queues.to_vec())).or_insert_with(|| self.start(kind, queues)).watcher.clone()
+            all.entry((runtime, kind, queues.to_vec()))
+                .or_insert_with_key(|key| self.start(key.clone()))
+                .watcher
+                .clone()
         };
         let size = if self.router.is_cluster() { 1 } else { MAX_QUEUES };
         let watchers: Vec<_> = queues.chunks(size).map(watcher_of).collect();
@@ -126,12 +133,12 @@ impl Waiters {
         Registration::Waiting(watchers.into_iter().map(|watcher| (watcher.clone(), watcher.add_waiter())).collect())
     }
 
-    fn start(&self, kind: ClaimKind, queues: &[QueueName]) -> Watched {
-        let watcher = Arc::new(Watcher::new(&self.keys, kind, queues, self.ignored.clone()));
+    fn start(&self, key: WatcherKey) -> Watched {
+        let (_, kind, queues) = &key;
+        let watcher = Arc::new(Watcher::new(&self.keys, *kind, queues, self.ignored.clone()));
         let router = self.router.clone();
         let watchers = self.watchers.clone();
         let shared = watcher.clone();
-        let key = (kind, queues.to_vec());
         let task = self.router.runtime().spawn(async move {
             loop {
                 shared.watch(&router).await;

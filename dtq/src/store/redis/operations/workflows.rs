@@ -59,8 +59,10 @@ fn read_page(answer: Value) -> Option<(History, bool)> {
 
 fn read_entry(value: Value) -> Option<(Timestamp, HistoryEntry)> {
     let text = reply::lossy_text(value)?;
-    let (at, entry) = text.split_once(' ')?;
-    Some((Timestamp::from_millis(at.parse().ok()?), serde_json::from_str(entry).ok()?))
+    // Without its time, an entry is damaged.
+    let parts = text.split_once(' ').and_then(|(at, entry)| Some((at.parse().ok()?, entry)));
+    let (at, entry) = parts.unwrap_or_default();
+    Some((Timestamp::from_millis(at), HistoryEntry::read(entry)))
 }
 
 pub(super) async fn advance(store: &RedisStore, advance: AdvanceRequest) -> Result<bool> {

@@ -108,6 +108,12 @@ impl TaskLimits {
         self.names.iter().filter(|state| self.is_eligible(state)).filter_map(|state| state.candidate).min()
     }
 
+    /// Returns the name under which the task in a row is the next parked one to start.
+    pub(crate) fn name_of_candidate(&self, row: i64) -> Option<&str> {
+        let has_it = |state: &&NameState| state.candidate.is_some_and(|candidate| candidate.row == row);
+        self.names.iter().find(has_it).map(|state| state.name.as_str())
+    }
+
     /// Returns the earliest time at which a parked task may start, among those that wait only for a time.
     pub(crate) fn next_start(&self) -> Option<Timestamp> {
         self.names.iter().filter(|state| state.candidate.is_some()).filter_map(|state| self.next_start_of(state)).min()

@@ -10,7 +10,7 @@ use rusqlite::params;
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::limit_format::read_groups;
-use crate::store::sqlite::task_format::{Head, millis};
+use crate::store::sqlite::task_format::{Head, millis, optional_text_at, text_at};
 use crate::types::GroupLimits;
 
 impl QueueTxn<'_> {
@@ -19,7 +19,7 @@ impl QueueTxn<'_> {
     pub(crate) fn hold(&mut self, head: &Head, delay: Duration) -> JobResult<()> {
         let sql = "SELECT name, grp, (SELECT groups FROM limits WHERE queue = tasks.queue AND name = tasks.name)
                    FROM tasks WHERE seq = ?1";
-        let read = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
+        let read = |row: &rusqlite::Row<'_>| Ok((text_at(row, 0)?, optional_text_at(row, 1)?, row.get(2)?));
         let (name, group, groups): (String, Option<String>, Option<String>) =
             self.prepare(sql)?.query_row([head.seq], read)?;
         let (Some(group), Some(GroupLimits { rate, .. })) = (group, groups.as_deref().and_then(read_groups)) else {

@@ -5,14 +5,10 @@
 
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
-use crate::store::BATCH;
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
-use crate::store::sqlite::task_format::{Head, PARKED, SEQUENCE_MASK, status_code};
+use crate::store::sqlite::task_format::{CANCELLED, Head, PARKED, SEQUENCE_MASK, status_code};
 use crate::types::{Status, Timestamp};
-
-/// How many ready tasks a claim parks at most in a queue with groups.
-const MAX_READ_AHEAD: i64 = 8 * BATCH as i64;
 
 /// The condition for a task that has a group, in a statement whose first parameter is the queue.
 const HAS_GROUP: &str = "grp IS NOT NULL AND name IN (SELECT name FROM limits WHERE queue = ?1 AND groups IS NOT NULL)";
@@ -53,7 +49,8 @@ impl QueueTxn<'_> {
 
     /// Removes the parking of a task that starts, ends or is delayed.
     pub(crate) fn unpark(&mut self, head: &Head) -> JobResult<()> {
-        if !head.is_parked() {
+        // Suspects and resumptions have the keys of parked tasks, but are in no lane.
+        if !head.is_parked() || head.flags.is_suspect() || head.key >= CANCELLED {
             return Ok(());
         }
         // It was parked by its name alone if the name had no groups then.
@@ -62,26 +59,21 @@ impl QueueTxn<'_> {
                         UNION ALL SELECT name || ' ' || grp FROM tasks WHERE seq = ?2 AND grp IS NOT NULL)
                    RETURNING lane";
         let place = [self.queue.id, head.seq, head.key & !PARKED];
-        let lane: Option<String> = self.prepare(sql)?.query_row(place, |row| row.get(0)).optional()?;
+        let mut lane: Option<String> = self.prepare(sql)?.query_row(place, |row| row.get(0)).optional()?;
+        if lane.is_none() {
+            // Its name or its group is damaged, so this reads all lanes.
+            let sql = "DELETE FROM parked WHERE queue = ?1 AND task = ?2 RETURNING lane";
+            lane = self.prepare(sql)?.query_row([self.queue.id, head.seq], |row| row.get(0)).optional()?;
+        }
         match lane.as_deref().and_then(|lane| lane.split_once(' ')) {
             Some((name, group)) => self.leave_group(name, group),
             None => Ok(()),
         }
     }
 
-    /// Parks all ready tasks, so that the round-robin knows every group. Returns false if there are more than one call
-    /// may park.
-    pub(crate) fn park_ready(&mut self) -> JobResult<bool> {
-        let queue = self.queue.id;
-        let status = status_code(Status::Queued);
-        let sql = "SELECT count(*), max(key) FROM
-                   (SELECT key FROM tasks WHERE queue = ?1 AND status = ?2 AND key < ?3 ORDER BY key LIMIT ?4)";
-        let read = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?));
-        let params = params![queue, status, PARKED, MAX_READ_AHEAD];
-        let (count, last): (i64, Option<i64>) = self.prepare(sql)?.query_row(params, read)?;
-        let Some(last) = last else { return Ok(true) };
-
-        let tasks = [queue, status, last];
+    /// Parks the ready tasks up to a key, so that the round-robin knows their groups.
+    pub(crate) fn park_up_to(&mut self, last: i64) -> JobResult<()> {
+        let tasks = [self.queue.id, status_code(Status::Queued), last];
         let new_groups = format!(
             "INSERT INTO round_robin (queue, name, grp, parked, sequence)
              SELECT queue, name, grp, count(*), min(key & {SEQUENCE_MASK}) FROM tasks
@@ -105,8 +97,7 @@ impl QueueTxn<'_> {
 
         let keys = format!("UPDATE tasks SET key = key | {PARKED} WHERE queue = ?1 AND status = ?2 AND key <= ?3");
         self.prepare(&keys)?.execute(tasks)?;
-
-        Ok(count < MAX_READ_AHEAD)
+        Ok(())
     }
 
     /// Moves the parked tasks of a name to their groups, which it had not before.

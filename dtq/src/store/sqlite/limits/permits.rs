@@ -7,7 +7,7 @@ use rusqlite::Connection;
 
 use super::lane;
 use crate::store::sqlite::errors::JobResult;
-use crate::store::sqlite::task_format::{TaskFlags, status_code};
+use crate::store::sqlite::task_format::{TaskFlags, optional_text_at, status_code, text_at};
 use crate::types::Status;
 
 /// The number of running tasks in each lane of a queue. A task with a group also counts for its name.
@@ -23,8 +23,8 @@ impl Permits {
 
         let mut permits = Self::default();
         while let Some(row) = rows.next()? {
-            let name: String = row.get(0)?;
-            let group: Option<String> = row.get(1)?;
+            let name = text_at(row, 0)?;
+            let group = optional_text_at(row, 1)?;
             permits.acquire(&name, group.as_deref(), row.get::<_, i64>(2)?.unsigned_abs());
         }
         Ok(permits)

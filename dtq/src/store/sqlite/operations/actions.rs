@@ -1,5 +1,7 @@
 //! `act`: manual actions on many tasks in one transition.
 
+use std::time::Duration;
+
 use rusqlite::params;
 
 use super::cancellations;
@@ -27,15 +29,20 @@ pub(super) fn act(txn: &mut Txn<'_>, request: &ActionRequest, targets: &[Target]
 }
 
 fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobResult<Reply> {
-    let Some(head) = txn.find_task(&target.id)? else {
+    let Some(mut head) = txn.find_task(&target.id)? else {
         return Ok((ActionOutcome::NotFound, false));
     };
     match &request.action {
-        TaskAction::Cancel { statuses, force } => {
-            if head.status.is_terminal() || !(statuses.is_empty() || statuses.contains(&head.status)) {
-                return Ok((ActionOutcome::InvalidStatus(head.status), false));
-            }
-            return cancel(txn, head, &request.actor.reason, *force);
+        TaskAction::Cancel { statuses, .. } | TaskAction::PurgeBacklog { statuses }
+            if head.status.is_terminal() || !(statuses.is_empty() || statuses.contains(&head.status)) =>
+        {
+            return Ok((ActionOutcome::InvalidStatus(head.status), false));
+        }
+        TaskAction::Cancel { force, .. } => return cancel(txn, head, &request.actor.reason, *force),
+        TaskAction::PurgeBacklog { .. } => {
+            // The row keeps its retention, which applies if the task ends later.
+            head.policy.retention = Duration::ZERO;
+            return cancel(txn, head, &request.actor.reason, false);
         }
         TaskAction::RunNow => return run_now(txn, &head),
         action => {
@@ -137,7 +144,7 @@ fn finished_at(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Timestamp> {
 
 /// Returns a finished task to the end of its priority level. The record of its attempts is kept.
 pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]>, restart: bool) -> JobResult<()> {
-    txn.uncount_record(head.seq)?;
+    txn.uncount_record(head.seq, status_code(head.status))?;
     let sequence = txn.queue.next_sequence();
     let key = if head.flags.is_started_workflow() { RESUMED | sequence } else { place(head.priority, sequence) };
     let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, attempt = 1, requeues = requeues + 1,

@@ -79,9 +79,7 @@ impl QueueTxn<'_> {
             })?
             .collect::<rusqlite::Result<Vec<(i64, Keyed, TaskFlags)>>>()?;
         for &(seq, keyed, flags) in &rows {
-            if code == status_code(Status::Succeeded) {
-                self.uncount_record(seq)?;
-            }
+            self.uncount_record(seq, code)?;
             self.delete(seq, true, keyed, flags)?;
             if code == status_code(Status::DeadLettered) {
                 self.queue.dead_letter_removed();

@@ -1,6 +1,6 @@
 //! The deliveries of one claim, and the queries that select tasks for it.
 
-use rusqlite::Params;
+use rusqlite::{Params, Row};
 
 use super::transitions::TaskEnd;
 use super::workers;
@@ -8,10 +8,13 @@ use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::limits::eligible::TaskLimits;
 use crate::store::sqlite::task_format::{
-    Body, Grant, Head, OPEN, PARKED, delivery, head_and_body, millis, sql_limit, status_code,
+    Body, Grant, Head, OPEN, PARKED, delivery, head_and_body, is_invalid_text, millis, sql_limit, status_code,
 };
 use crate::store::{BATCH, Claim, LostAttempt};
 use crate::types::{Delivery, EventKind, Status, Timestamp};
+
+/// How many ready tasks a claim parks at most in a queue with groups.
+const MAX_READ_AHEAD: usize = 8 * BATCH;
 
 /// The deliveries collected for one claim.
 pub(super) struct Deliveries<'a> {
@@ -79,19 +82,20 @@ impl<'a> Deliveries<'a> {
         true
     }
 
-    /// Claims ready tasks until the claim is full. Expires up to [`BATCH`] tasks on the way.
+    /// Claims ready tasks until the claim is full. Ends up to [`BATCH`] expired or damaged tasks on the way.
     pub(super) fn take_ready(&mut self, txn: &mut QueueTxn<'_>) -> JobResult<()> {
-        let mut expiring = BATCH;
+        let mut ending = BATCH;
         loop {
             // One more than fits, to find out whether more tasks are ready.
             let wanted = self.free_slots() + 1;
             let ready = first_by_status(txn, Status::Queued, PARKED - 1, wanted)?;
-            let expired_before = expiring;
+            let ending_before = ending;
             for (head, body) in ready {
-                if head.expired(txn.now) && expiring > 0 {
-                    expiring -= 1;
-                    txn.finish(&head, &TaskEnd::by_store(&head, Status::Expired, None))?;
-                } else if self.free_slots() == 0 || head.expired(txn.now) {
+                let end = TaskEnd::before_start(&head, &body, txn.now);
+                if let Some(end) = end.as_ref().filter(|_| ending > 0) {
+                    ending -= 1;
+                    txn.finish(&head, end)?;
+                } else if self.free_slots() == 0 || end.is_some() {
                     self.more = true;
                     return Ok(());
                 } else if self.lacks_thread(&body.name) {
@@ -100,8 +104,8 @@ impl<'a> Deliveries<'a> {
                     self.grant(txn, &head, body)?;
                 }
             }
-            // A task that expires can make the next one of its ordered group ready.
-            if expiring == expired_before {
+            // A task that ends can make the next one of its ordered group ready.
+            if ending == ending_before {
                 return Ok(());
             }
         }
@@ -110,7 +114,7 @@ impl<'a> Deliveries<'a> {
     /// Claims ready tasks in order until the claim is full, within the limits of their names and groups. Parks or expires up
     /// to [`BATCH`] tasks on the way.
     pub(super) fn take_within_limits(&mut self, txn: &mut QueueTxn<'_>) -> JobResult<()> {
-        if txn.update_rotation()? && self.free_slots() > 0 && !txn.park_ready()? {
+        if txn.update_rotation()? && self.free_slots() > 0 && !park_ready(txn)? {
             self.more = true;
             return Ok(());
         }
@@ -138,18 +142,22 @@ impl<'a> Deliveries<'a> {
         if txn.queue.by_name && limits.are_unused() { txn.end_limits() } else { Ok(()) }
     }
 
-    /// Starts, expires or parks a task. Returns true if it started.
+    /// Starts, ends or parks a task. Returns true if it started.
     fn try_start(
         &mut self,
         txn: &mut QueueTxn<'_>,
         limits: &mut TaskLimits,
         head: &Head,
-        body: Body,
+        mut body: Body,
     ) -> JobResult<bool> {
-        let name = body.name.clone();
+        let name = limits.name_of_candidate(head.seq).unwrap_or(&body.name).to_owned();
+        if name != body.name {
+            // It was parked under another name.
+            body.damaged = Some("name");
+        }
         let mut has_started = false;
-        if head.expired(txn.now) {
-            txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None))?;
+        if let Some(end) = TaskEnd::before_start(head, &body, txn.now) {
+            txn.finish(head, &end)?;
         } else if self.claim.unknown.contains(&name) || self.lacks_thread(&name) {
             limits.add_skipped(&name);
             txn.park(head, &name)?;
@@ -204,14 +212,42 @@ impl<'a> Deliveries<'a> {
     }
 }
 
+/// Parks the ready tasks. Returns false if there are more than one call may park.
+///
+/// A task whose name or group is not UTF-8 fails instead, because no claim could read its lane.
+fn park_ready(txn: &mut QueueTxn<'_>) -> JobResult<bool> {
+    let sql =
+        "SELECT seq, key, name, grp FROM tasks WHERE queue = ?1 AND status = ?2 AND key < ?3 ORDER BY key LIMIT ?4";
+    let read = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?, is_invalid_text(row, 2)? || is_invalid_text(row, 3)?));
+    let params = [txn.queue.id, status_code(Status::Queued), PARKED, sql_limit(MAX_READ_AHEAD)];
+    let ready: Vec<(i64, i64, bool)> = txn.prepare(sql)?.query_map(params, read)?.collect::<rusqlite::Result<_>>()?;
+    let Some(&(_, last_key, _)) = ready.last() else { return Ok(true) };
+
+    let damaged: Vec<_> = ready.iter().filter(|(_, _, is_damaged)| *is_damaged).take(BATCH).collect();
+    if damaged.is_empty() {
+        txn.park_up_to(last_key)?;
+        return Ok(ready.len() < MAX_READ_AHEAD);
+    }
+    for &(seq, ..) in damaged {
+        if let Some((head, body)) = task_in_row(txn, seq)?
+            && let Some(end) = TaskEnd::of_damaged(&head, &body)
+        {
+            txn.finish(&head, &end)?;
+        }
+    }
+    Ok(false)
+}
+
+fn task_in_row(txn: &QueueTxn<'_>, seq: i64) -> JobResult<Option<(Head, Body)>> {
+    Ok(tasks(txn, concat!("SELECT ", head_and_body!(), " FROM tasks WHERE seq = ?1"), [seq])?.pop())
+}
+
 /// Returns the first ready task, or an eligible parked one that comes before it.
 fn next_task(txn: &QueueTxn<'_>, limits: &TaskLimits) -> JobResult<Option<(Head, Body)>> {
     let ready = first_by_status(txn, Status::Queued, PARKED - 1, 1)?.pop();
     let first_key = ready.as_ref().map_or(i64::MAX, |(head, _)| head.key);
     let Some(parked) = limits.first_eligible().filter(|parked| parked.place < first_key) else { return Ok(ready) };
-
-    let sql = concat!("SELECT ", head_and_body!(), " FROM tasks WHERE seq = ?1");
-    Ok(tasks(txn, sql, [parked.row])?.pop())
+    task_in_row(txn, parked.row)
 }
 
 /// Returns the first tasks with a status, up to a key.
@@ -232,6 +268,6 @@ pub(super) fn first_by_status(
 
 /// Runs a query that selects the columns of [`head_and_body!`].
 pub(super) fn tasks(txn: &QueueTxn<'_>, sql: &str, params: impl Params) -> JobResult<Vec<(Head, Body)>> {
-    let read = |row: &rusqlite::Row<'_>| Ok((Head::read(row)?, Body::read(row)?));
+    let read = |row: &Row<'_>| Ok((Head::read(row)?, Body::read(row)?));
     Ok(txn.prepare(sql)?.query_map(params, read)?.collect::<rusqlite::Result<_>>()?)
 }

@@ -7,9 +7,9 @@ use rusqlite::{Row, params};
 use super::task_keys::Kind;
 use crate::internal::codec::json;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
-use crate::store::sqlite::errors::{JobError, JobResult};
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{
-    Head, Keyed, LocalId, OPEN, TaskFlags, metadata_at, millis, place, status_code,
+    Head, Keyed, LocalId, OPEN, TaskFlags, metadata_at, millis, optional_text_at, place, status_code,
 };
 use crate::store::{EnqueueOutcome, QueueFull, Refusal};
 use crate::types::{Delay, EventKind, Failure, FailureHandler, NewTask, OnConflict, Status, TaskId, Timestamp};
@@ -200,13 +200,16 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
 
 /// Enqueues the task that handles the permanent failure of another one.
 pub(super) fn insert_failure_handler(txn: &mut QueueTxn<'_>, failed: &Head, failure: &Failure) -> JobResult<()> {
-    let read = |row: &Row<'_>| Ok((row.get::<_, String>(0)?, row.get::<_, Vec<u8>>(1)?, metadata_at(row, 2)?));
+    let read = |row: &Row<'_>| Ok((optional_text_at(row, 0)?, row.get::<_, Vec<u8>>(1)?, metadata_at(row, 2)?));
     let sql = "SELECT on_failure, payload, meta FROM tasks WHERE seq = ?1";
     let (handler, payload, metadata) = txn.prepare(sql)?.query_row([failed.seq], read)?;
-    let handler: FailureHandler =
-        serde_json::from_str(&handler).map_err(|error| JobError::Data(format!("on_failure: {error}")))?;
+    let id = failed.id().in_queue(&txn.queue.name);
+    let Some(handler) = handler.and_then(|text| serde_json::from_str::<FailureHandler>(&text).ok()) else {
+        tracing::error!(task_id = %id, "on_failure task not enqueued: its stored form is damaged");
+        return Ok(());
+    };
 
-    let task = handler.task_for(&failed.id().in_queue(&txn.queue.name), &payload, failure);
+    let task = handler.task_for(&id, &payload, failure);
     insert(txn, &NewTask { metadata, ..task }).map(drop)
 }
 

@@ -15,7 +15,8 @@ use crate::store::sqlite::engine::queue_row::read_counts;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{
-    Body, HEAD_AND_BODY, Head, LocalId, SEQUENCE_MASK, head, head_and_body, queue_name, status_code,
+    Body, HEAD_AND_BODY, Head, LocalId, SEQUENCE_MASK, count_at, head, head_and_body, optional_text_at, queue_name,
+    status_code, text_at,
 };
 use crate::types::{
     Attempt, ErrorKind, Failure, QueueName, QueueStats, Record, RequeueInfo, Status, TaskId, Timestamp, WorkerId,
@@ -63,8 +64,8 @@ impl RecordColumns {
         Ok(Self {
             finished_at: Timestamp::from_millis(row.get(HEAD_AND_BODY)?),
             result,
-            requeues: row.get(HEAD_AND_BODY + 2)?,
-            earlier: row.get(HEAD_AND_BODY + 3)?,
+            requeues: count_at(row, HEAD_AND_BODY + 2)?,
+            earlier: count_at(row, HEAD_AND_BODY + 3)?,
             discarded_at: row.get::<_, Option<i64>>(HEAD_AND_BODY + 4)?.map(Timestamp::from_millis),
         })
     }
@@ -111,10 +112,10 @@ fn attempts(view: &View<'_>, seq: i64) -> JobResult<Vec<Attempt>> {
     let sql = "SELECT number, started_at, ended_at, kind, message, worker FROM attempts WHERE task = ?1 ORDER BY n";
     let read = |row: &Row<'_>| {
         Ok(Attempt {
-            number: row.get(0)?,
+            number: count_at(row, 0)?,
             started_at: Timestamp::from_millis(row.get(1)?),
             ended_at: Timestamp::from_millis(row.get(2)?),
-            worker: row.get::<_, Option<String>>(5)?.map(WorkerId::named),
+            worker: optional_text_at(row, 5)?.map(WorkerId::named),
             failure: read_failure(row, 3)?,
         })
     };
@@ -122,8 +123,7 @@ fn attempts(view: &View<'_>, seq: i64) -> JobResult<Vec<Attempt>> {
 }
 
 pub(super) fn read_failure(row: &Row<'_>, first: usize) -> rusqlite::Result<Failure> {
-    let kind: String = row.get(first)?;
-    Ok(Failure { kind: ErrorKind::from_name(&kind), message: row.get(first + 1)? })
+    Ok(Failure { kind: ErrorKind::from_name(&text_at(row, first)?), message: text_at(row, first + 1)? })
 }
 
 /// Returns the counts of a queue. Each transition updates them, so this reads one row.

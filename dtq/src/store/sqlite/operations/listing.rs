@@ -6,7 +6,9 @@ use super::inspect::read_failure;
 use super::{task_keys, workflows};
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::errors::{JobError, JobResult};
-use crate::store::sqlite::task_format::{HEAD, Head, PARKED, head, metadata_at, status_code};
+use crate::store::sqlite::task_format::{
+    HEAD, Head, PARKED, count_at, head, metadata_at, optional_text_at, status_code, text_at,
+};
 use crate::store::{ListOrder, ListedTasks, MAX_SCAN, TaskQuery};
 use crate::types::{Failure, Status, TaskSummary, Timestamp};
 
@@ -116,7 +118,7 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Job
     let (idempotency_key, unique_key) = task_keys::of_task(view, &head)?;
     Ok(TaskSummary {
         id: head.id().in_queue(&query.queue),
-        task: row.get(HEAD)?,
+        task: text_at(row, HEAD)?,
         status: head.status,
         attempt: head.attempt,
         max_attempts: head.policy.max_attempts,
@@ -130,12 +132,12 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Job
         metadata: metadata_at(row, HEAD + 4)?,
         idempotency_key,
         unique_key,
-        group: row.get(HEAD + 5)?,
+        group: optional_text_at(row, HEAD + 5)?,
         due_at: head.due_at(),
         waits_for: workflows::waits_for(view, &head)?,
         finished_at,
         last_failure: last_failure(view, head.seq)?,
-        requeues: row.get(HEAD + 2)?,
+        requeues: count_at(row, HEAD + 2)?,
         requeued_at: head.was_requeued().then_some(head.requeued_at),
         is_step: head.flags.is_step(),
         cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),

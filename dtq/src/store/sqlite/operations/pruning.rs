@@ -1,4 +1,4 @@
-//! `prune`: deletes the records of succeeded tasks before their retention ends. The row of each queue has their total size,
+//! `prune`: deletes the records of finished tasks before their retention ends. The row of each queue has their total size,
 //! and a key that no such record precedes. A scan starts there, because many records that may not be pruned can come first.
 
 use std::time::Duration;
@@ -19,16 +19,30 @@ const MAX_BYTES: u64 = 4 << 20;
 /// The start of a payload that was pruned.
 const PRUNED: &str = "\"pruned:";
 
-/// Selects the records that may be pruned, as [`Prunable::read`] expects them. `?1` is the code of `succeeded`, and `?2` is
-/// [`SMALL_PAYLOAD`].
+/// The codes of the statuses whose records may be pruned.
+const STATUSES: [i64; 4] = [
+    status_code(Status::Succeeded),
+    status_code(Status::Failed),
+    status_code(Status::Cancelled),
+    status_code(Status::Expired),
+];
+
+/// Selects the records that may be pruned, as [`Prunable::read`] expects them. `?1` is one of [`STATUSES`], `?2` is
+/// [`SMALL_PAYLOAD`], and `?3` is the result of [`needed_flags`].
 macro_rules! select_prunable {
     ($rest:literal) => {
         concat!(
             "SELECT seq, key, keyed, flags, length(payload), ifnull(length(result), 0) FROM tasks
-             WHERE status = ?1 AND requeues = 0 AND (keyed = 0 OR length(payload) > ?2) AND ",
+             WHERE status = ?1 AND requeues = 0 AND (keyed = 0 OR length(payload) > ?2) AND flags & ?3 IS NOT ?3 AND ",
             $rest
         )
     };
+}
+
+/// Returns the flags of a task with this status whose record a workflow may need: a child workflow that did not succeed.
+fn needed_flags(status: i64) -> i64 {
+    // No task has all bits.
+    if status == status_code(Status::Succeeded) { -1 } else { TaskFlags::STEP | TaskFlags::STARTED }
 }
 
 /// Returns the bytes that pruning a record frees, from the lengths of its payload and its result.
@@ -104,44 +118,71 @@ pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest) -> JobResult<PruneR
 /// Returns up to `count` records that are at least `min_age` old, starting with those that expire soonest.
 fn next_records(txn: &QueueTxn<'_>, min_age: Duration, count: usize) -> JobResult<Vec<Prunable>> {
     let sql = select_prunable!(
-        "queue = ?3 AND key >= ?4 AND NOT (finished_at > ?5 AND finished_at <= ?6) ORDER BY key LIMIT ?7"
+        "queue = ?4 AND key >= ?5 AND NOT (finished_at > ?6 AND finished_at <= ?7) ORDER BY key LIMIT ?8"
     );
     let queue = txn.queue.id;
     let from = txn.queue.prune_from();
     let new_after = txn.now.minus(min_age).as_millis();
     let now = txn.now.as_millis();
-    let params = params![status_code(Status::Succeeded), SMALL_PAYLOAD, queue, from, new_after, now, sql_limit(count)];
-    Ok(txn.prepare(sql)?.query_map(params, Prunable::read)?.collect::<rusqlite::Result<_>>()?)
+
+    // The index has the records of each status in order.
+    let mut select = txn.prepare(sql)?;
+    let mut records = Vec::new();
+    for status in STATUSES {
+        let params =
+            params![status, SMALL_PAYLOAD, needed_flags(status), queue, from, new_after, now, sql_limit(count)];
+        records.extend(select.query_map(params, Prunable::read)?.collect::<rusqlite::Result<Vec<_>>>()?);
+    }
+    records.sort_by_key(|record| record.key);
+    records.truncate(count);
+    Ok(records)
 }
 
 impl QueueTxn<'_> {
     /// Counts the record of a task that has just succeeded, if `select_prunable!` would select it. `key` is the end of its
-    /// retention.
-    pub(super) fn count_record(&mut self, head: &Head, payload_len: usize, result_len: usize, key: i64) {
+    /// retention. Unlike [`Self::count_record`], this needs no query.
+    pub(super) fn count_success(&mut self, head: &Head, payload_len: usize, result_len: usize, key: i64) {
         let payload_len = payload_len as u64;
         if head.was_requeued() || head.keyed != Keyed::No && payload_len <= u64::from(SMALL_PAYLOAD) {
             return;
         }
-        self.queue.set_retained(self.queue.retained() + freed_bytes(head.keyed, payload_len, result_len as u64));
-        self.queue.set_prune_from(self.queue.prune_from().min(key));
+        self.count_bytes(freed_bytes(head.keyed, payload_len, result_len as u64), key);
     }
 
-    /// Stops counting the record of a succeeded task that is about to be deleted or requeued.
-    pub(super) fn uncount_record(&mut self, seq: i64) -> JobResult<()> {
-        let size = self.prunable_size(seq)?;
-        self.queue.set_retained(self.queue.retained().saturating_sub(size));
+    /// Counts the record of a task that has just finished. `status` is its code, and `key` the end of its retention.
+    pub(super) fn count_record(&mut self, seq: i64, status: i64, key: i64) -> JobResult<()> {
+        if let Some(size) = self.prunable_size(seq, status)? {
+            self.count_bytes(size, key);
+        }
         Ok(())
     }
 
-    fn prunable_size(&self, seq: i64) -> JobResult<u64> {
-        let params = params![status_code(Status::Succeeded), SMALL_PAYLOAD, seq];
-        let record = self.prepare(select_prunable!("seq = ?3"))?.query_row(params, Prunable::read).optional()?;
-        Ok(record.map_or(0, |record| record.size))
+    fn count_bytes(&mut self, size: u64, key: i64) {
+        self.queue.set_retained(self.queue.retained() + size);
+        self.queue.set_prune_from(self.queue.prune_from().min(key));
+    }
+
+    /// Stops counting the record of a finished task that is about to be deleted or requeued. `status` is its code.
+    pub(super) fn uncount_record(&mut self, seq: i64, status: i64) -> JobResult<()> {
+        if let Some(size) = self.prunable_size(seq, status)? {
+            self.queue.set_retained(self.queue.retained().saturating_sub(size));
+        }
+        Ok(())
+    }
+
+    fn prunable_size(&self, seq: i64, status: i64) -> JobResult<Option<u64>> {
+        if !STATUSES.contains(&status) {
+            return Ok(None);
+        }
+        let params = params![status, SMALL_PAYLOAD, needed_flags(status), seq];
+        let record = self.prepare(select_prunable!("seq = ?4"))?.query_row(params, Prunable::read).optional()?;
+        Ok(record.map(|record| record.size))
     }
 
     /// Returns true if the payload of a task was pruned.
     pub(super) fn is_pruned(&self, seq: i64) -> JobResult<bool> {
-        let sql = "SELECT 1 FROM tasks WHERE seq = ?1 AND status = ?2 AND substr(payload, 1, length(?3)) = ?3";
-        Ok(self.prepare(sql)?.exists(params![seq, status_code(Status::Succeeded), PRUNED.as_bytes()])?)
+        let sql = "SELECT status FROM tasks WHERE seq = ?1 AND substr(payload, 1, length(?2)) = ?2";
+        let status = self.prepare(sql)?.query_row(params![seq, PRUNED.as_bytes()], |row| row.get(0)).optional()?;
+        Ok(status.is_some_and(|status| STATUSES.contains(&status)))
     }
 }

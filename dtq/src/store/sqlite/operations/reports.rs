@@ -7,7 +7,7 @@ use crate::store::Report;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::JobResult;
-use crate::store::sqlite::task_format::{Head, TaskFlags};
+use crate::store::sqlite::task_format::{Head, TaskFlags, text_at};
 use crate::types::{Fraction, LogLine, Progress, Timestamp};
 
 /// The reported data in the record of a task.
@@ -112,7 +112,7 @@ pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<Reports> {
                 None => None,
                 Some(done) => Some(Progress {
                     done: Fraction::from_millionths(done),
-                    message: row.get(1)?,
+                    message: text_at(row, 1)?,
                     attempt: row.get(2)?,
                     at: Timestamp::from_millis(row.get(3)?),
                 }),
@@ -125,7 +125,7 @@ pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<Reports> {
     if head.flags.has_log() {
         let sql = "SELECT at, attempt, text FROM log WHERE task = ?1 ORDER BY n";
         let read = |row: &rusqlite::Row<'_>| {
-            Ok(LogLine { at: Timestamp::from_millis(row.get(0)?), attempt: row.get(1)?, text: row.get(2)? })
+            Ok(LogLine { at: Timestamp::from_millis(row.get(0)?), attempt: row.get(1)?, text: text_at(row, 2)? })
         };
         let mut lines = view.conn.prepare_cached(sql)?;
         reports.log = lines.query_map([head.seq], read)?.collect::<rusqlite::Result<_>>()?;

@@ -8,6 +8,7 @@ use rusqlite::{Connection, OptionalExtension, params};
 use super::claim::promote_task;
 use super::deliveries::{Deliveries, tasks};
 use super::redelivery;
+use super::transitions::TaskEnd;
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{
@@ -78,7 +79,9 @@ fn start(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> 
     let ready =
         tasks(txn, sql, [txn.queue.id, status_code(Status::Queued), CANCELLED, last_key(txn.queue.paused), count])?;
     for (head, body) in ready {
-        if claimed.claim.unknown.contains(&body.name) {
+        if let Some(end) = TaskEnd::of_damaged(&head, &body) {
+            txn.finish(&head, &end)?;
+        } else if claimed.claim.unknown.contains(&body.name) {
             let key = place(head.priority, txn.queue.next_sequence());
             txn.make_ready_at(&head, key, head.attempt, head.settled, head.started_at)?;
         } else {

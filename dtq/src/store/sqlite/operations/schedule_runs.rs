@@ -3,7 +3,7 @@
 use super::enqueue;
 use super::schedules::StoredSchedule;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
-use crate::store::sqlite::errors::{JobError, JobResult};
+use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::millis;
 use crate::store::{
     BATCH, DueSchedule, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleRun, UNDECLARED_RETENTION, schedule_text,
@@ -27,14 +27,8 @@ pub(super) fn due(txn: &mut QueueTxn<'_>, queue: &QueueName) -> JobResult<Vec<Du
             stored.undeclared_at = Some(now);
             stored.check_at = Some(now.saturating_add(millis(UNDECLARED_RETENTION)));
         } else {
-            match stored.schedule(queue, txn.now) {
-                Ok(schedule) => due_schedules.push(DueSchedule { schedule, now: txn.now }),
-                // A newer version wrote it. Its workers run the schedule, and this claim continues without it.
-                Err(JobError::Data(problem)) => {
-                    tracing::error!(%queue, problem, "schedule ignored: this version cannot read it");
-                }
-                Err(fault) => return Err(fault),
-            }
+            due_schedules
+                .extend(stored.schedule(queue, txn.now).map(|schedule| DueSchedule { schedule, now: txn.now }));
             stored.check_at = Some(now.saturating_add(millis(SCHEDULE_VISIBILITY_TIMEOUT)));
         }
         txn.save_schedule(&stored)?;

@@ -5,7 +5,8 @@ use rusqlite::{Connection, OptionalExtension, Row, params};
 
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::QueueTxn;
-use crate::store::sqlite::errors::{JobError, JobResult};
+use crate::store::sqlite::errors::JobResult;
+use crate::store::sqlite::task_format::{optional_text_at, text_at};
 use crate::store::{Schedules, schedule_text};
 use crate::types::{QueueName, Schedule, ScheduleId, ScheduleOrigin, TaskId, Timestamp};
 
@@ -63,11 +64,11 @@ impl StoredSchedule {
     }
 
     fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
-        let last_task: Option<String> = row.get(14)?;
+        let last_task = optional_text_at(row, 14)?;
         Ok(Self {
             seq: Some(row.get(0)?),
-            name: row.get(1)?,
-            spec: row.get(2)?,
+            name: text_at(row, 1)?,
+            spec: text_at(row, 2)?,
             payload: Bytes::copy_from_slice(row.get_ref(3)?.as_blob()?),
             in_code: row.get(4)?,
             revision: row.get(5)?,
@@ -98,13 +99,15 @@ impl StoredSchedule {
         self.check_at = (!self.paused).then_some(self.since);
     }
 
-    /// Returns the schedule, or an error if this version does not support its stored form.
-    pub(super) fn schedule(&self, queue: &QueueName, now: Timestamp) -> JobResult<Schedule> {
+    /// Returns the schedule. Logs it and returns `None` if its stored form cannot be read.
+    pub(super) fn schedule(&self, queue: &QueueName, now: Timestamp) -> Option<Schedule> {
         let id = ScheduleId::new(queue.clone(), &self.name).ok();
-        let spec = id.and_then(|id| schedule_text::read(id, &self.spec, self.payload.clone()));
-        let spec = spec.ok_or_else(|| JobError::Data(format!("the schedule {:?} cannot be read", self.name)))?;
+        let Some(spec) = id.and_then(|id| schedule_text::read(id, &self.spec, self.payload.clone())) else {
+            tracing::error!(%queue, name = self.name, "schedule ignored: it is damaged, or a newer version wrote it");
+            return None;
+        };
         let number = |number| u64::try_from(number).unwrap_or(0);
-        Ok(Schedule {
+        Some(Schedule {
             spec,
             origin: if self.in_code { ScheduleOrigin::Code } else { ScheduleOrigin::Client },
             revision: number(self.revision),
@@ -191,10 +194,8 @@ impl QueueTxn<'_> {
 
 /// Returns the schedules of a queue.
 pub(super) fn list(view: &View<'_>, queue: &QueueName) -> JobResult<Schedules> {
-    let schedules = stored_schedules(view.conn, queue)?
-        .iter()
-        .map(|stored| stored.schedule(queue, view.now))
-        .collect::<JobResult<_>>()?;
+    let schedules =
+        stored_schedules(view.conn, queue)?.iter().filter_map(|stored| stored.schedule(queue, view.now)).collect();
     Ok(Schedules { now: view.now, schedules })
 }
 

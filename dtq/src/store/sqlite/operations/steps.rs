@@ -9,7 +9,7 @@ use super::{actions, enqueue};
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::{JobError, JobResult};
-use crate::store::sqlite::task_format::{Head, LocalId, TaskFlags, queue_name};
+use crate::store::sqlite::task_format::{Head, LocalId, TaskFlags, optional_text_at, queue_name, text_at};
 use crate::store::{EnqueueOutcome, HistoryEntry, MAX_WAITING_STEPS, Refusal, StepEnd};
 use crate::types::{Lease, NewTask, Status, TaskId, WorkflowStep};
 
@@ -116,7 +116,7 @@ pub(super) fn parent(conn: &Connection, head: &Head) -> JobResult<Option<(TaskId
         return Ok(None);
     }
     let mut select = conn.prepare_cached("SELECT workflow, number FROM parents WHERE task = ?1")?;
-    let found = select.query_row([head.seq], |row| Ok((row.get::<_, String>(0)?, row.get(1)?))).optional()?;
+    let found = select.query_row([head.seq], |row| Ok((text_at(row, 0)?, row.get(1)?))).optional()?;
     Ok(found.and_then(|(workflow, number)| Some((workflow.parse().ok()?, number))))
 }
 
@@ -142,7 +142,10 @@ impl QueueTxn<'_> {
         let payload = (!head.flags.has_continued()).then_some(&call.payload[..]);
         if !has_failed(head) {
             self.share(step, head)?;
-        } else if !head.flags.is_started_workflow() || payload.is_some() && !self.accepts_arguments(head, call)? {
+        } else if !head.flags.is_started_workflow()
+            || self.is_pruned(head.seq)?
+            || payload.is_some() && !self.accepts_arguments(head, call)?
+        {
             return Ok(false);
         } else if self.has_steps(head.seq)? {
             self.refuse(step, head.id(), "has steps that have not ended")?;
@@ -227,7 +230,7 @@ impl QueueTxn<'_> {
             let sql = "SELECT result, (SELECT message FROM attempts WHERE task = seq ORDER BY n DESC LIMIT 1)
                        FROM tasks WHERE seq = ?1";
             let (result, message): (Option<Vec<u8>>, Option<String>) =
-                self.prepare(sql)?.query_row([head.seq], |row| Ok((row.get(0)?, row.get(1)?)))?;
+                self.prepare(sql)?.query_row([head.seq], |row| Ok((row.get(0)?, optional_text_at(row, 1)?)))?;
             let value = end_value(head.status, result.as_deref(), message.as_deref())?;
             return self.end_step(&link, head.id(), head.status, value);
         }
@@ -265,7 +268,7 @@ impl QueueTxn<'_> {
             Some(failure) => Some(failure.message.clone()),
             None if end.status == Status::Expired => {
                 let last = "SELECT message FROM attempts WHERE task = ?1 ORDER BY n DESC LIMIT 1";
-                self.prepare(last)?.query_row([head.seq], |row| row.get(0)).optional()?
+                self.prepare(last)?.query_row([head.seq], |row| text_at(row, 0)).optional()?
             }
             None => None,
         };

@@ -7,6 +7,7 @@ use std::time::Duration;
 use rusqlite::Connection;
 
 use super::deliveries::Deliveries;
+use super::transitions::TaskEnd;
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::limits::eligible::TaskLimits;
@@ -45,8 +46,12 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
 
     let mut limits = TaskLimits::load(txn.conn, txn.now, txn.queue.id, &claimed.claim.unknown)?;
     let Some((head, body)) = first_permitted(txn, &limits, claimed)? else { return Ok(true) };
-    limits.count_start(txn, &body.name, body.group.as_deref())?;
-    claimed.grant(txn, &head, body)?;
+    if let Some(end) = TaskEnd::of_damaged(&head, &body) {
+        txn.finish(&head, &end)?;
+    } else {
+        limits.count_start(txn, &body.name, body.group.as_deref())?;
+        claimed.grant(txn, &head, body)?;
+    }
 
     let has_more = any_waiting(txn.conn, txn.queue.id)?;
     if has_more {

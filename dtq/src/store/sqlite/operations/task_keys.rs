@@ -8,7 +8,7 @@ use rusqlite::{OptionalExtension, Row, params};
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
-use crate::store::sqlite::task_format::{Head, Keyed, LocalId, millis};
+use crate::store::sqlite::task_format::{Head, Keyed, LocalId, millis, text_at};
 use crate::types::{Idempotency, NewTask, QueueName, Status, TaskId, Timestamp, Unique, Until};
 
 /// The expiry of a key that does not expire.
@@ -183,7 +183,7 @@ impl QueueTxn<'_> {
             return Ok(None);
         }
         let mut select = self.prepare("SELECT key FROM keys WHERE task = ?1 AND kind = ?2 ORDER BY seq")?;
-        for key in select.query_map([head.seq, Kind::Unique as i64], |row| row.get::<_, String>(0))? {
+        for key in select.query_map([head.seq, Kind::Unique as i64], |row| text_at(row, 0))? {
             if let Some(other) = self.other_holder(head, Kind::Unique, &key?)? {
                 return Ok(Some(other));
             }
@@ -205,7 +205,7 @@ impl QueueTxn<'_> {
         }
         let own = "SELECT seq, kind, key, CASE WHEN until = ?2 THEN ?3 + time_ms ELSE ?4 END FROM keys
                    WHERE task = ?1 AND until <> ?5";
-        let read = |row: &Row<'_>| Ok((row.get(0)?, Kind::read(row.get(1)?), row.get(2)?, row.get(3)?));
+        let read = |row: &Row<'_>| Ok((row.get(0)?, Kind::read(row.get(1)?), text_at(row, 2)?, row.get(3)?));
         let params = params![head.seq, UNTIL_PERIOD_ENDS, self.now.as_millis(), NEVER, MERGED];
         let own: Vec<(i64, Kind, String, i64)> =
             self.prepare(own)?.query_map(params, read)?.collect::<rusqlite::Result<_>>()?;
@@ -282,7 +282,7 @@ pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<(Option<String>
     let mut rows = select.query([head.seq, MERGED])?;
     let mut keys = (None, None);
     while let Some(row) = rows.next()? {
-        let key = row.get::<_, String>(1)?.split_once('/').map(|(_, key)| key.to_owned());
+        let key = text_at(row, 1)?.split_once('/').map(|(_, key)| key.to_owned());
         if row.get::<_, i64>(0)? == Kind::Idempotency as i64 {
             keys.0 = key;
         } else {

@@ -9,8 +9,8 @@ use super::{enqueue, workers};
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::lease_token::Token;
-use crate::store::sqlite::task_format::{Head, Keyed, LocalId, TaskFlags, head, millis, status_code};
-use crate::types::{Attempt, EventKind, Failure, Lease, Policy, Status, TaskId, Timestamp};
+use crate::store::sqlite::task_format::{Body, Head, Keyed, LocalId, OPEN, TaskFlags, head, millis, status_code};
+use crate::types::{Attempt, ErrorKind, EventKind, Failure, Lease, Policy, Status, TaskId, Timestamp};
 
 /// How a task ends.
 pub(super) struct TaskEnd<'a> {
@@ -37,6 +37,17 @@ impl TaskEnd<'_> {
         let is_compensation = head.flags.is_step() && head.flags.is_started_workflow() && head.cancel_reason.is_some();
         let status = if head.policy.dead_letter || is_compensation { Status::DeadLettered } else { Status::Failed };
         Self { status, failure: Some(failure), result: None, payload_len: 0, settled }
+    }
+
+    /// Returns the permanent failure of a task if its row is damaged.
+    pub(super) fn of_damaged(head: &Head, body: &Body) -> Option<Self> {
+        let message = format!("its stored {} is damaged; another program may have overwritten it", body.damaged?);
+        Some(Self::failed(head, Failure::new(ErrorKind::Undecodable, message), OPEN))
+    }
+
+    /// Returns how a ready task ends if it must not start: its time to live has ended, or its row is damaged.
+    pub(super) fn before_start(head: &Head, body: &Body, now: Timestamp) -> Option<Self> {
+        if head.expired(now) { Some(Self::by_store(head, Status::Expired, None)) } else { Self::of_damaged(head, body) }
     }
 
     fn event(&self) -> EventKind {
@@ -258,11 +269,11 @@ impl QueueTxn<'_> {
                 self.prepare(sql)?.execute(params![head.seq, status, delete_at, end.settled, now, result])?;
             }
         }
-        if end.status == Status::Succeeded {
-            self.count_record(head, end.payload_len, end.result.map_or(0, <[u8]>::len), delete_at);
-            workers::keep_until(self.conn, self.now, head.worker, delete_at)?;
+        if end.status != Status::Succeeded {
+            return self.count_record(head.seq, status, delete_at);
         }
-        Ok(())
+        self.count_success(head, end.payload_len, end.result.map_or(0, <[u8]>::len), delete_at);
+        workers::keep_until(self.conn, self.now, head.worker, delete_at)
     }
 
     fn remove(&mut self, head: &Head) -> JobResult<()> {

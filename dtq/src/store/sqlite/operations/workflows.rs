@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use rusqlite::types::Type;
 use rusqlite::{Connection, OptionalExtension, Row, params};
 use serde_json::value::RawValue;
 
@@ -12,7 +11,7 @@ use super::transitions::BacklogState;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::{JobError, JobResult};
-use crate::store::sqlite::task_format::{Head, LocalId, TaskFlags, queue_name, sql_limit};
+use crate::store::sqlite::task_format::{Head, LocalId, TaskFlags, optional_text_at, queue_name, sql_limit, text_at};
 use crate::store::{
     AdvanceRequest, History, HistoryCursor, HistoryEntry, MAX_UNREAD_SIGNALS, Replacement, SignalOutcome, Suspension,
 };
@@ -65,11 +64,7 @@ pub(super) fn history(view: &View<'_>, workflow: &TaskId, after: &HistoryCursor)
 }
 
 fn entries_from(conn: &Connection, workflow: i64, start: usize) -> JobResult<Vec<(Timestamp, HistoryEntry)>> {
-    let read = |row: &Row<'_>| {
-        let entry = serde_json::from_str(row.get_ref(1)?.as_str()?);
-        let entry = entry.map_err(|error| rusqlite::Error::FromSqlConversionFailure(1, Type::Text, Box::new(error)))?;
-        Ok((Timestamp::from_millis(row.get(0)?), entry))
-    };
+    let read = |row: &Row<'_>| Ok((Timestamp::from_millis(row.get(0)?), HistoryEntry::read(&text_at(row, 1)?)));
     let mut select = conn.prepare_cached("SELECT at, entry FROM history WHERE task = ?1 AND n >= ?2 ORDER BY n")?;
     Ok(select.query_map([workflow, sql_limit(start)], read)?.collect::<rusqlite::Result<_>>()?)
 }
@@ -83,7 +78,7 @@ pub(super) fn waits_for(view: &View<'_>, head: &Head) -> JobResult<Option<String
         return Ok(None);
     }
     let sql = "SELECT waits FROM workflows WHERE task = ?1";
-    Ok(view.conn.prepare_cached(sql)?.query_row([head.seq], |row| row.get(0)).optional()?.flatten())
+    Ok(view.conn.prepare_cached(sql)?.query_row([head.seq], |row| optional_text_at(row, 0)).optional()?.flatten())
 }
 
 /// Adds a worker's entry to a history, and enqueues tasks.

@@ -84,7 +84,7 @@ pub(super) fn describe(entry: &AuditEntry) -> String {
         AuditAction::Requeue => on_tasks("requeued"),
         AuditAction::RunNow => format!("ran {} in {queue} early", count(entry.tasks, "task")),
         AuditAction::Discard => on_tasks("discarded"),
-        AuditAction::PurgeDeadLetters => on_tasks("purged"),
+        AuditAction::PurgeDeadLetters | AuditAction::PurgeBacklog => on_tasks("purged"),
         AuditAction::Prune => on_tasks("pruned the records of"),
         AuditAction::Pause => format!("paused {queue}"),
         AuditAction::Resume => format!("resumed {queue}"),

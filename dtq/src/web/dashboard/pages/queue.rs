@@ -96,9 +96,9 @@ fn limits_form(visit: &Visit, queue: &QueueState) -> Markup {
 fn purge_form(visit: &Visit, queue: &QueueState) -> Markup {
     let name = queue.name.as_str();
     let tasks = count(queue.stats.backlog(), "task");
-    let effect = format!("Cancels the backlog of {tasks}, as of {}. Running tasks continue.", time_of_day(visit.now()));
+    let effect = format!("Deletes the backlog of {tasks}, as of {}. Running tasks continue.", time_of_day(visit.now()));
     let form = Form::bulk(visit, &format!("queue:{name} status:backlog"), queue.stats.backlog(), name);
-    form.ask("Purge", &effect, &[("cancel", &format!("Purge {name}"))])
+    form.ask("Purge", &effect, &[("purge-backlog", &format!("Purge {name}"))])
 }
 
 /// One chart of the queue with its numbers.

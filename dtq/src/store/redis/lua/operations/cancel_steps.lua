@@ -7,6 +7,7 @@
 local queue = require('queue')
 local steps = require('steps')
 local workers = require('workers')
+local workflows = require('workflows')
 
 -- Returns the next cursor, and the fields and links of some steps that include the wanted ones. A few steps with one task each
 -- are read directly, so that cancelling them does not cost more in a wide workflow.
@@ -42,9 +43,8 @@ return function(KEYS, ARGV)
 
   local cursor, links = read_links(q, id, ARGV[3], numbers)
   for i = 1, #links, 2 do
-    local number, part = string.match(links[i], '^(%d+)/?(%d*)$')
-    local step = { queue.name(q), id, tonumber(number), tonumber(part) }
-    if wanted.all or wanted[number] then steps.cancel(q, step, cjson.decode(links[i + 1]), cancel) end
+    local step = workflows.step_at(q, id, links[i])
+    if wanted.all or wanted[tostring(step[3])] then steps.cancel(q, step, cjson.decode(links[i + 1]), cancel) end
   end
   queue.close(q)
 

@@ -56,10 +56,11 @@ return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
   local action = ARGV[1]
   local name = ARGV[2]
-  local schedule = schedules.read(q, name)
+  local schedule, text = schedules.read(q, name)
   -- A schedule that no worker declares any more can be replaced, but keeps its pause.
   local in_code = schedule and schedule.origin == 'code' and q.now < schedule.declared_until
-  if not schedule and action ~= 'add_schedule' then return 'not_found' end
+  local needs_no_schedule = action == 'add_schedule' or action == 'remove_schedule' and text
+  if not schedule and not needs_no_schedule then return 'not_found' end
   local refusal = actions[action](q, name, schedule, in_code, ARGV[6] == '1', ARGV[7])
   if refusal == 'unchanged' then return 'done' end
   if refusal then return refusal end

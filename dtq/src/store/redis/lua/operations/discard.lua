@@ -19,8 +19,8 @@ return function(KEYS, ARGV)
     if refusal then return refusal end
 
     dead.unlist(q, task)
-    if task.options.ordered then order.release(q, task.id) end
-    if is_deleted then
+    order.release(q, task.id)
+    if is_deleted or task.defect then
       dead.delete(q, task)
     else
       task.record.discarded = q.now

@@ -1,7 +1,8 @@
 -- get.lua: returns everything about a task.
 -- KEYS   1 root
 -- ARGV   1 task id
--- Reply  nil if the task is unknown, else: status, name, options and record (JSON, see tasks.lua), payload, result or
+-- Reply  nil if the task is unknown; `damaged` if it has finished with an unknown status;
+--        else: status, name, options and record (JSON, see tasks.lua), payload, result or
 --        nil, fields of its reports or nil, lines of its log or nil (see reports.lua)
 
 local queue = require('queue')
@@ -26,6 +27,7 @@ return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
   local task = tasks.find(q, ARGV[1])
   if not task then return false end
+  if task.defect and task.status == 'failed' then return 'damaged' end
   if task.status == 'running' then
     local consumer, leased_at = read_lease(q, task.entry)
     task.record.started, task.record.worker = task.record.started or leased_at, workers.parse(consumer)

@@ -137,8 +137,9 @@ local function list_dead(q, listing, cursor)
   return each_entry(q.root .. 'dead', low, high, listing.is_newest, function(entry, fields)
     if listing.left == 0 then return nil end
     listing.left, listing.reached = listing.left - 1, entry
-    listing.add(fields[2], fields[4])
-    return #fields[4]
+    local summary = fields[4] or '' -- Another program may have added the entry.
+    listing.add(fields[2], summary)
+    return #summary
   end)
 end
 

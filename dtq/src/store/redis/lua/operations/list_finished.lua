@@ -1,7 +1,8 @@
 -- list_finished.lua: lists finished tasks of one key.
 -- KEYS   1 root
 -- ARGV   1 status, 2 key (`done:..`, see tasks.lua), 3 cursor of HSCAN
--- Reply  time of the store, next cursor, then for each task: id, empty, summary (see ../tasks.lua)
+-- Reply  time of the store, next cursor, then for each task: id, empty, summary (see ../tasks.lua), which is empty if the
+--        record is damaged
 
 local queue = require('queue')
 local ready = require('ready')
@@ -12,12 +13,12 @@ return function(KEYS, ARGV)
   local reply, bytes = { q.now, '0' }, 0
 
   local function add(id, text)
-    local task = tasks.open_finished(q, id, text)
+    local task, is_damaged = tasks.open_finished(q, id, text)
     bytes = bytes + #text
-    if not task or task.status ~= status then return end
+    if not is_damaged and not (task and task.status == status) then return end
     reply[#reply + 1] = id
     reply[#reply + 1] = ''
-    reply[#reply + 1] = tasks.summary(task)
+    reply[#reply + 1] = task and tasks.summary(task) or ''
   end
 
   local id = string.match(key, ':done:(%d%-%d+%-%d+)$')

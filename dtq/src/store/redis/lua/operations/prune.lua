@@ -1,4 +1,4 @@
--- prune.lua: prunes records of succeeded tasks, see ../retained.lua.
+-- prune.lua: prunes records of finished tasks, see ../retained.lua.
 -- KEYS   1 root
 -- ARGV   1 bytes to keep, 2 minimum age in ms; for a manual action also 3 target, 4 actor and 5 reason for the audit log
 -- Reply  number of pruned records, their size in bytes, size of the records that are left

@@ -34,8 +34,7 @@ return function(KEYS, ARGV)
     local entry, id, started = unpack(ARGV, 3 * n - 1, 3 * n + 1)
     local stream, position = ready.locate(q, entry)
     if held[stream .. position] then
-      local reason = tasks.cancellation(text)
-      tasks.record_start(q, id, entry, text, tonumber(started))
+      local reason = tasks.record_start(q, id, entry, text, tonumber(started))
       reply[n] = reason and 'cancel ' .. reason or 'held'
     else
       reply[n] = 'lost'

@@ -18,7 +18,7 @@ return function(KEYS, ARGV)
 
   local function run_now(task)
     if task.status == 'waiting' and task.options.ordered then
-      order.drop_lost(q, task.name, task.options)
+      order.continue(q, task.name, task.options)
       if tasks.find_unfinished(q, task.id).status ~= 'waiting' then return 'done' end
     end
     if task.status ~= 'delayed' and task.status ~= 'retrying' then return task.status end

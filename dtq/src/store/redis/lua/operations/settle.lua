@@ -47,14 +47,15 @@ local function ended_before(q, settlement)
   return 'stale'
 end
 
--- Ends an attempt whose lease is current. Returns the status of its task if a cancellation request may have changed it.
+-- Ends an attempt whose lease is current. Returns the status of its task if a cancellation request or a defect may have
+-- changed it.
 local function close(q, settlement, fields, record)
   local task = tasks.open(settlement.entry, fields)
   tasks.attach(task, record)
   task.started, task.worker = settlement.started, settlement.worker
-  local is_requested = task.record.cancel and settlement.outcome ~= 'succeeded'
+  local may_differ = (task.record.cancel or task.defect) and settlement.outcome ~= 'succeeded'
   local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
-  return is_requested and status
+  return may_differ and status
 end
 
 -- Sets `is_held` of each settlement. The first `sorted` settlements are ordered by entry, so consecutive ones with the same

@@ -1,5 +1,7 @@
 //! Creates a consumer group, and creates it again if it was deleted.
 
+use std::sync::atomic::Ordering;
+
 use redis::Value;
 
 use super::StreamConsumer;
@@ -15,21 +17,24 @@ impl StreamConsumer {
     /// Creates the group, and the stream if it is missing. An existing group is not changed.
     pub(super) async fn make_group(&self) -> Result<()> {
         let def = &self.shared.def;
-        let (again, from) = self.origin().await?;
+        let has_existed = self.shared.has_existed.load(Ordering::Acquire);
+        let from = self.origin().await?;
         let mut create = redis::cmd("XGROUP");
         create.arg("CREATE").arg(def.source).arg(def.group).arg(&from).arg("MKSTREAM");
         match self.connections.run(OPERATION, &create).await {
-            Err(StoreError::Rejected { detail, .. }) if detail.contains("BUSYGROUP") => Ok(()),
+            Err(StoreError::Rejected { detail, .. }) if detail.contains("BUSYGROUP") => {}
             // A server without free memory rejects the command even if the group exists, and must still be drained.
-            Err(StoreError::Refused { .. }) if self.has_group().await => Ok(()),
-            Ok(_) if again => {
+            Err(StoreError::Refused { .. }) if self.has_group().await => {}
+            Err(error) => return Err(error),
+            Ok(_) if has_existed => {
                 let stream = def.source;
                 let group = def.group;
                 tracing::warn!(stream, group, from, "consumer group was missing and has been recreated");
-                Ok(())
             }
-            made => made.map(drop),
+            Ok(_) => {}
         }
+        self.shared.has_existed.store(true, Ordering::Release);
+        Ok(())
     }
 
     async fn has_group(&self) -> bool {
@@ -37,9 +42,9 @@ impl StreamConsumer {
         self.connections.run(OPERATION, redis::cmd("XPENDING").arg(def.source).arg(def.group)).await.is_ok()
     }
 
-    /// Returns whether the group was created before, and where it starts. A group that is created again starts at its
-    /// first position, so that it skips no entries that were added since.
-    async fn origin(&self) -> Result<(bool, String)> {
+    /// Returns where the group starts. A group that is created again starts at its first position, so that it skips no
+    /// entries that were added since.
+    async fn origin(&self) -> Result<String> {
         let def = &self.shared.def;
         let known = lock(&self.shared.origin).clone();
         let first = known.is_none();
@@ -53,7 +58,7 @@ impl StreamConsumer {
         // The ids of a stream that was deleted and created again may start at a lower value.
         let behind =
             !first && origin != BEGINNING && self.latest().await?.is_none_or(|latest| id(&latest) < id(&origin));
-        Ok((!first, if behind { BEGINNING.to_owned() } else { origin }))
+        Ok(if behind { BEGINNING.to_owned() } else { origin })
     }
 
     /// Returns the last id of the stream, or `None` if the stream does not exist.
@@ -84,7 +89,7 @@ fn id(text: &str) -> (u64, u64) {
 pub(super) fn is_missing(error: &StoreError) -> bool {
     match error {
         StoreError::Rejected { detail, .. } | StoreError::Refused { detail, .. } => {
-            detail.contains("NOGROUP") || detail.starts_with("UNBLOCKED")
+            detail.contains("NOGROUP") || detail.starts_with("UNBLOCKED") && detail.contains("no longer exists")
         }
         _ => false,
     }

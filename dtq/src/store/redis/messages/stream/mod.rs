@@ -55,6 +55,8 @@ struct StreamState {
     reader: tokio::sync::Mutex<Reader>,
     /// The position from which a deleted group is created again.
     origin: Mutex<Option<String>>,
+    /// True once this consumer has created or found the group.
+    has_existed: AtomicBool,
     /// True after a failed read. Its reply may have been lost, so entries may be pending that this consumer never
     /// received.
     reply_lost: AtomicBool,
@@ -75,6 +77,7 @@ impl StreamConsumer {
             partly_applied: Mutex::default(),
             reader: Default::default(),
             origin: Mutex::default(),
+            has_existed: AtomicBool::new(false),
             reply_lost: AtomicBool::new(false),
             claims: AtomicU8::new(0),
             cursor: Mutex::new(fetch::FIRST.to_owned()),
