@@ -19,14 +19,17 @@ pub(super) fn merge_secrets(
     stored: &[u8],
     edited: &Bytes,
 ) -> Result<Bytes, String> {
-    let Ok(arguments) = serde_json::from_slice::<Arguments<'_>>(edited) else { return Ok(edited.clone()) };
+    let Ok(arguments) = serde_json::from_slice::<Arguments<'_>>(edited) else {
+        return stored_secrets::reject(edited).map(|()| edited.clone());
+    };
     let mut secret: Arguments<'_> = serde_json::from_slice(stored).unwrap_or_default();
     secret.retain(|_, value| stored_secrets::any(value.get().as_bytes()));
 
     let is_kept =
         |(name, value): &(String, &RawValue)| secret.get(name).is_some_and(|stored| is_shown_as(stored, value));
     let (kept, others): (Arguments<'_>, Arguments<'_>) = arguments.into_iter().partition(is_kept);
-    let changed = encode(&others);
+    // The text that is checked must be the text that is stored.
+    let changed = if kept.is_empty() { edited.clone() } else { encode(&others) };
     stored_secrets::reject(&changed)?;
     for (name, value) in others.iter().filter(|(name, _)| secret.contains_key(*name)) {
         if value.get().contains(REDACTED) {

@@ -12,7 +12,7 @@ use crate::registry::signature::Signature;
 use crate::registry::{Keys, Registry};
 use crate::store::StoreError;
 use crate::task::definition_json::DefinitionView;
-use crate::types::{Delay, Metadata, NewTask, Policy, Priority, QueueName, stored_secrets};
+use crate::types::{Delay, Metadata, NewTask, Policy, Priority, QueueName, finite_attempts, stored_secrets};
 
 /// The arguments in messages about a task whose arguments are unknown.
 pub(crate) const EXAMPLE: &str = r#"{"order": 17}"#;
@@ -79,14 +79,16 @@ impl Definition {
 
     /// Checks the arguments: their names if the task is known, and their types if the program has it.
     pub(crate) fn check_payload(&self, payload: &[u8]) -> Result<(), PayloadError> {
-        stored_secrets::reject(payload).map_err(PayloadError::Undecodable)?;
         match self {
-            Self::Own(task) => payload_check::check(task, payload),
+            Self::Own(task) => payload_check::check_names(payload, task.def.arguments, task.def.argument_aliases),
             Self::Stored(stored) => {
                 payload_check::check_names(payload, &as_strs(&stored.arguments), &as_strs(&stored.argument_aliases))
             }
             Self::Unknown => payload_check::object(payload, EXAMPLE).map(drop),
-        }
+        }?;
+        // This precedes the check of the types, which would decode a stored secret.
+        stored_secrets::reject(payload).map_err(PayloadError::Undecodable)?;
+        if let Self::Own(task) = self { payload_check::check_types(task, payload) } else { Ok(()) }
     }
 
     /// Returns whether the task is a workflow, if that is known. A declaration does not say it.
@@ -116,7 +118,8 @@ impl Definition {
             Self::Unknown => (Priority::default().level(), Policy::DEFAULT),
         };
         let is_workflow = self.is_workflow() == Some(true);
-        let max_attempts = if is_workflow { u32::MAX } else { call.max_attempts.unwrap_or(policy.max_attempts) };
+        let max_attempts =
+            if is_workflow { u32::MAX } else { call.max_attempts.map_or(policy.max_attempts, finite_attempts) };
         let policy = Policy { max_attempts, ttl: call.ttl.or(policy.ttl), ..policy };
         let payload = self.protect_secrets(client, call.payload.into());
         let payload = payload.map_err(|detail| EnqueueError::Unencodable { task: call.task.clone(), detail })?;

@@ -176,7 +176,7 @@ macro_rules! option_methods {
         ///
         /// This has no effect on a workflow.
         pub fn max_attempts(mut self, attempts: u32) -> Self {
-            self.options.policy.max_attempts = attempts;
+            self.options.policy.max_attempts = crate::types::finite_attempts(attempts);
             self
         }
 

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde::ser::Error as _;
 
+use super::decode_errors::without_values;
 use super::lossy_values;
 
 /// The maximum nesting of arrays and objects within a value. `serde_json` writes more, but does not decode it.
@@ -79,9 +80,9 @@ pub(crate) fn is_deeper_than(json: &[u8], limit: usize) -> bool {
     })
 }
 
-/// Decodes a value.
+/// Decodes a value. The error does not quote it.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    decoding_stored(|| serde_json::from_slice(bytes)).map_err(|error| error.to_string())
+    decoding_stored(|| serde_json::from_slice(bytes)).map_err(|error| without_values(&error.to_string()))
 }
 
 /// Encodes a result. JSON `null` gives `None`, so that it takes no space in a store.

@@ -7,6 +7,7 @@ pub(crate) mod codec;
 #[cfg(feature = "cli")]
 pub(crate) mod config_file;
 pub(crate) mod counts;
+pub(crate) mod decode_errors;
 pub(crate) mod failpoint;
 pub(crate) mod ids;
 #[cfg(feature = "web")]

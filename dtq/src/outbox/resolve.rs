@@ -10,6 +10,7 @@ use super::row_format::{CallOptions, Options, Resolved, SignalOptions, check_con
 use super::table::Content;
 use crate::admin::enqueue_by_name::{Definition, NamedCall};
 use crate::client::{Client, EnqueueError};
+use crate::internal::decode_errors::without_values;
 use crate::internal::suggest;
 use crate::internal::times::{duration, rfc3339};
 use crate::registry::{PayloadError, Registry};
@@ -187,11 +188,7 @@ fn check_queue(call: &NamedCall, confirmed: Option<&str>, definition: &Definitio
 /// Removes the value that a decoder has quoted. It may contain a secret, and the error is logged and reported to the store.
 fn without_value(error: PayloadError) -> PayloadError {
     match error {
-        PayloadError::Type { name, detail } => {
-            let expected =
-                detail.rsplit_once(", expected ").map(|(_, expected)| format!("invalid value, expected {expected}"));
-            PayloadError::Type { name, detail: expected.unwrap_or(detail) }
-        }
+        PayloadError::Type { name, detail } => PayloadError::Type { name, detail: without_values(&detail) },
         other => other,
     }
 }

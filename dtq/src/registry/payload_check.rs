@@ -77,6 +77,11 @@ pub(crate) fn check_edited(task: &Signature, stored: &[u8], edited: &[u8]) -> Re
 /// Checks the names and types of encoded arguments.
 pub(crate) fn check(task: &Signature, payload: &[u8]) -> Result<(), PayloadError> {
     check_names(payload, task.def.arguments, task.def.argument_aliases)?;
+    check_types(task, payload)
+}
+
+/// Checks the types of encoded arguments. The error may quote a value, so it is only for the caller who has sent them.
+pub(crate) fn check_types(task: &Signature, payload: &[u8]) -> Result<(), PayloadError> {
     // Decodes the arguments like a worker, whose error names the argument.
     let Err(error) = (task.keys)(payload) else { return Ok(()) };
     let quoted = |prefix: &str| error.strip_prefix(prefix)?.split_once('`');

@@ -12,7 +12,8 @@ use crate::task::keys::{self, Keys};
 #[derive(Debug, Clone, Copy)]
 pub struct Signature {
     pub(crate) def: TaskDef,
-    /// Decodes a payload like an attempt, and returns the keys of the call, built by the task's options.
+    /// Decodes a payload like an attempt, and returns the keys of the call, built by the task's options. The error may
+    /// quote a value.
     pub(crate) keys: fn(&[u8]) -> Result<Keys, String>,
     /// Decodes a payload and encodes it again, which gives plain values of secrets their stored form.
     pub(crate) reencode: fn(&[u8]) -> Result<Bytes, String>,

@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::message::Message;
 use crate::internal::codec;
+use crate::internal::decode_errors::without_values;
 
 /// A type that a subscriber can take as the payload: [`Json`], [`Fields`], `String`, `Bytes` or `Vec<u8>`.
 #[diagnostic::on_unimplemented(
@@ -68,7 +69,7 @@ impl<T: DeserializeOwned> FromJson for T {
 
 impl<T: FromJson> FromMessage for Json<T> {
     fn from_message(message: &Message) -> Result<Self, String> {
-        T::from_json(bytes(message)?).map(Self).map_err(|error| error.to_string())
+        T::from_json(bytes(message)?).map(Self).map_err(|error| without_values(&error.to_string()))
     }
 }
 

@@ -1,5 +1,9 @@
 //! The key template of `ordered_by`. Messages with the same key are handled one after the other.
 
+use std::collections::BTreeMap;
+
+use serde_json::value::RawValue;
+
 use crate::types::Incoming;
 
 /// A template such as `{customer}` or `{shop.id}/{customer}`. Fields are searched in the JSON payload, then
@@ -25,20 +29,20 @@ impl OrderKey {
     /// # Errors
     /// Returns an error that names the missing field.
     pub(crate) fn of(&self, message: &Incoming) -> Result<String, String> {
-        let json: Option<serde_json::Value> =
-            message.payload.as_ref().and_then(|payload| serde_json::from_slice(payload).ok());
+        let json: Option<&RawValue> = message.payload.as_ref().and_then(|payload| serde_json::from_slice(payload).ok());
         // Text and names alternate.
         let pieces = self.0.split(['{', '}']).enumerate().map(|(n, piece)| match n % 2 {
             0 => Ok(piece.to_owned()),
-            _ => field(piece, json.as_ref(), message)
-                .ok_or_else(|| format!("ordered_by: the message has no field {piece:?}")),
+            _ => field(piece, json, message).ok_or_else(|| format!("ordered_by: the message has no field {piece:?}")),
         });
         pieces.collect()
     }
 }
 
-fn field(name: &str, json: Option<&serde_json::Value>, message: &Incoming) -> Option<String> {
-    let inside = json.and_then(|json| name.split('.').try_fold(json, |value, step| value.get(step)));
+fn field(name: &str, json: Option<&RawValue>, message: &Incoming) -> Option<String> {
+    // Only the field is parsed, because a handler may ignore other parts that no `Value` can hold, such as a huge number.
+    let inside = json.and_then(|json| name.split('.').try_fold(json, child));
+    let inside = inside.and_then(|json| serde_json::from_str::<serde_json::Value>(json.get()).ok());
     let from_json = inside.map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
     from_json
         .or_else(|| {
@@ -46,6 +50,10 @@ fn field(name: &str, json: Option<&serde_json::Value>, message: &Incoming) -> Op
             String::from_utf8(value.to_vec()).ok()
         })
         .or_else(|| message.header_text(name).map(str::to_owned))
+}
+
+fn child<'a>(object: &'a RawValue, name: &str) -> Option<&'a RawValue> {
+    serde_json::from_str::<BTreeMap<String, &RawValue>>(object.get()).ok()?.remove(name)
 }
 
 #[cfg(test)]
@@ -63,6 +71,7 @@ mod tests {
     fn fields_come_from_the_payload_the_entry_or_the_headers() {
         assert_eq!(key("{customer}", r#"{"customer":"c7"}"#).unwrap(), "c7");
         assert_eq!(key("{customer.id}/x", r#"{"customer":{"id":17}}"#).unwrap(), "17/x");
+        assert_eq!(key("{tenant}", r#"{"pad":1e999,"tenant":"globex"}"#).unwrap(), "globex");
         assert_eq!(key("{tenant}-{region}", "no json").unwrap(), "acme-eu");
         assert!(key("{customer}", "{}").unwrap_err().contains("customer"));
     }

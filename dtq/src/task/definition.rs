@@ -8,10 +8,11 @@ use bytes::Bytes;
 
 use super::arguments::{Fields, Payload};
 use crate::internal::codec;
+use crate::internal::decode_errors::without_values;
 use crate::schedule::{Recurrence, RecurrenceError};
 use crate::types::{
     Backoff, FailureHandler, Idempotency, MissedRunPolicy, OnDeadLetter, OverlapPolicy, Policy, Priority, QueueName,
-    Rate, Unique,
+    Rate, Unique, finite_attempts,
 };
 
 /// The definition and arguments of a task. [`#[dtq::task]`](macro@crate::task) implements this trait.
@@ -84,11 +85,15 @@ pub trait Task: Sized + 'static {
     ///
     /// # Errors
     /// Returns an error when the payload is not a JSON object, or when an argument cannot be decoded. The error names
-    /// the argument.
+    /// the argument, but does not quote its value.
     fn from_payload(payload: &[u8]) -> Result<Self, String> {
-        let read = codec::decoding_stored(|| Self::read(&mut Payload::parse(payload)?));
-        read.map_err(|error| error.to_string())
+        decode_verbosely(payload).map_err(|error| without_values(&error))
     }
+}
+
+/// Decodes the arguments of a task. The error may quote a value.
+pub(super) fn decode_verbosely<T: Task>(payload: &[u8]) -> Result<T, String> {
+    codec::decoding_stored(|| T::read(&mut Payload::parse(payload)?)).map_err(|error| error.to_string())
 }
 
 /// A task that a [workflow](crate::Flow) can await as a step. `#[dtq::task]` implements it unless the task has
@@ -284,7 +289,7 @@ impl TaskDef {
     pub const fn policy(&self) -> Policy {
         Policy {
             // Only what its function returns ends a workflow.
-            max_attempts: if self.workflow { u32::MAX } else { self.max_attempts },
+            max_attempts: if self.workflow { u32::MAX } else { finite_attempts(self.max_attempts) },
             timeout: self.timeout,
             retention: self.retention,
             dead_letter: self.dead_letter,

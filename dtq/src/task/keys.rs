@@ -36,9 +36,9 @@ pub fn key(template: &str, arguments: &[&dyn Display]) -> String {
     key
 }
 
-/// Returns the keys of a stored call.
+/// Returns the keys of a stored call. The error may quote a value.
 pub(crate) fn of_payload<T: Task>(payload: &[u8]) -> Result<Keys, String> {
-    let call = T::from_payload(payload)?;
+    let call = super::definition::decode_verbosely::<T>(payload)?;
     Ok((call.idempotency(), call.unique(), call.group()))
 }
 

@@ -44,6 +44,11 @@ pub(crate) fn attempt_limit(max_attempts: u32) -> Option<u32> {
     (max_attempts != u32::MAX).then_some(max_attempts)
 }
 
+/// Returns the `max_attempts` of a task that is not a workflow. The highest value is reserved, because it marks workflows.
+pub(crate) const fn finite_attempts(max_attempts: u32) -> u32 {
+    if max_attempts == u32::MAX { u32::MAX - 1 } else { max_attempts }
+}
+
 impl Default for Policy {
     fn default() -> Self {
         Self::DEFAULT

@@ -5,14 +5,19 @@
 //! the enclosing object if the secret is flattened, or is the content of an internally tagged enum.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::fmt;
 
-use serde_json::Value;
+use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 
 /// The only field of a stored secret.
 pub(crate) const FIELD: &str = "$secret";
 
 /// What is shown instead of a secret.
 pub(crate) const REDACTED: &str = "[redacted]";
+
+/// `serde_json::Value` parses the string in a field with this name as JSON, so that string could hide a secret.
+const RAW_VALUE_FIELD: &str = "$serde_json::private::RawValue";
 
 const OPENING: &[u8] = br#""$secret":""#;
 
@@ -32,13 +37,71 @@ pub(crate) fn any(json: &[u8]) -> bool {
 }
 
 /// Returns an error if JSON from outside has the field of a stored secret. It could name any key, or skip the encryption.
+///
+/// JSON that a decoder might read differently is an error too: text that cannot be parsed in full, and duplicate fields.
 pub(crate) fn reject(json: &[u8]) -> Result<(), String> {
-    // Parsing removes whitespace and needless escapes.
-    let normalized = serde_json::from_slice::<Value>(json).map(|value| value.to_string());
-    if any(normalized.as_ref().map_or(json, String::as_bytes)) {
-        return Err(format!("the field name `{FIELD}` is reserved: give the plain value of a secret"));
+    serde_json::from_slice(json).map(|Plain| ()).map_err(|error| error.to_string())
+}
+
+/// Any JSON value whose objects have neither reserved nor duplicate fields.
+struct Plain;
+
+impl<'de> Deserialize<'de> for Plain {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Self)
     }
-    Ok(())
+}
+
+impl<'de> Visitor<'de> for Plain {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self, A::Error> {
+        let mut names = BTreeSet::new();
+        while let Some(name) = fields.next_key::<String>()? {
+            if name == FIELD || name == RAW_VALUE_FIELD {
+                let message = format!("the field name `{name}` is reserved: give the plain value of a secret");
+                return Err(de::Error::custom(message));
+            }
+            if !names.insert(name) {
+                return Err(de::Error::custom("an object has the same field twice"));
+            }
+            fields.next_value::<Self>()?;
+        }
+        Ok(self)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
+        while items.next_element::<Self>()?.is_some() {}
+        Ok(self)
+    }
+
+    fn visit_unit<E>(self) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_bool<E>(self, _: bool) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_i64<E>(self, _: i64) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_u64<E>(self, _: u64) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_str<E>(self, _: &str) -> Result<Self, E> {
+        Ok(self)
+    }
 }
 
 /// Replaces each secret with the JSON that `replacement` returns for the text in its field. The last secret may be truncated.
@@ -113,8 +176,17 @@ mod tests {
     #[test]
     fn the_stored_form_is_rejected_in_any_spelling() {
         assert!(reject(br#"[{ "\u0024secret" : "k:AA" }]"#).is_err());
-        assert!(reject(br#"{"a":1e999,"b":{"$secret":"k:AA"}}"#).is_err());
-        assert_eq!(reject(br#"{"a":"$secret"}"#), Ok(()));
+        assert!(reject(br#"{"a":{ "$secret":"k:AA"},"a":1}"#).is_err());
+        assert!(reject(br#"{"$serde_json::private::RawValue":"{\"$secret\":\"k:AA\"}"}"#).is_err());
+        assert_eq!(reject(br#"{"a":"$secret","b":[{"a":-1},{"a":0.5},null,true,1]}"#), Ok(()));
+    }
+
+    #[test]
+    fn json_that_cannot_be_checked_is_rejected() {
+        let deep = "[".repeat(200) + &"]".repeat(200);
+        for json in ["1e999", r#""\ud800""#, r#"{"a":1,"\u0061":2}"#, "{", "1 2", &deep] {
+            assert!(reject(json.as_bytes()).is_err(), "{json}");
+        }
     }
 
     #[test]

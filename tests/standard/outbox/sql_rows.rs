@@ -290,7 +290,7 @@ async fn the_error_of_a_row_is_redacted(w: &World) {
     f.db.relayed().await;
     let errors = f.db.errors().await;
     assert!(errors[0].contains("unknown argument `[hidden]`"), "{errors:?}");
-    assert!(errors[1].ends_with("the argument `number`: invalid value, expected u64"), "{errors:?}");
+    assert!(errors[1].ends_with("the argument `number`: invalid type: string, expected u64"), "{errors:?}");
     worker.stop().await;
 }
 

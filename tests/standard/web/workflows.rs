@@ -56,6 +56,27 @@ async fn each_refused_signal_has_its_status(w: &World) {
     assert_eq!(api.expect(409, &signal("approved"), json!("ben")).await["task_status"], "dead_lettered");
 }
 
+async fn no_spelling_of_a_stored_secret_is_accepted(w: &World) {
+    let api = Api::new(w).await;
+    let id = started_order(w, 100).await.id().clone();
+    let dead_letter = w.enqueue(task("x").payload("{}")).await;
+    w.fail(&w.claim_one().await).await;
+    let deep = "[".repeat(200) + &"]".repeat(200);
+    for value in [
+        r#"{"token":{"$secret":"k:AAAA"}}"#,
+        r#"{"pad":1e999,"token":{ "$secret":"k:AAAA"}}"#,
+        r#"{"pad":"\ud800","token":{ "$secret":"k:AAAA"}}"#,
+        &format!(r#"{{"pad":{deep},"token":{{ "$secret":"k:AAAA"}}}}"#),
+        r#"{"token":{"$secret":"k:AAAA"},"token":1}"#,
+        r#"{"token":{"$serde_json::private::RawValue":"{\"$secret\":\"k:AAAA\"}"}}"#,
+    ] {
+        let response = api.send(&format!("POST /tasks/{id}/signals/approved"), &OPERATOR, value).await;
+        assert_eq!(response.status, 422, "{value}: {response:?}");
+        let requeue = api.client.requeue([dead_letter.clone()]).arguments(value.to_owned());
+        assert!(requeue.send("").await.is_err(), "{value}");
+    }
+}
+
 async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
     let api = Api::new(w).await;
     let id = started_order(w, 7).await.id().clone();
@@ -71,6 +92,7 @@ async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
 }
 
 on_both_stores!(
+    no_spelling_of_a_stored_secret_is_accepted,
     the_record_has_the_history_and_a_step_has_its_parent,
     only_operators_get_keys_and_the_values_in_a_history,
     each_refused_signal_has_its_status,

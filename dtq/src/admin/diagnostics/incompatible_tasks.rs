@@ -9,6 +9,7 @@ use crate::admin::views::IncompatibleTasksView;
 use crate::admin::workflows::is_workflow;
 use crate::client::Client;
 use crate::handler;
+use crate::internal::decode_errors::without_values;
 use crate::registry::Registry;
 use crate::registry::signature::Signature;
 use crate::store::StoreError;
@@ -88,7 +89,7 @@ async fn incompatibility(
         && let Some(record) = client.get(&task.id).await?
         && let Err(error) = client.with_secrets(|| (registration.keys)(&record.payload))
     {
-        return Ok(Some(handler::undecodable_message(&error)));
+        return Ok(Some(handler::undecodable_message(&without_values(&error))));
     }
 
     if !is_workflow(task.max_attempts) && !registration.def.workflow {

@@ -1,11 +1,13 @@
 //! The fields of a request. An error points to the invalid field, and an unknown field gets a suggestion.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt::Display;
+use std::fmt::{self, Display};
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, Visitor};
+use serde::de::{
+    self, Deserialize, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, Visitor,
+};
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::internal::suggest;
@@ -34,8 +36,21 @@ pub(super) struct Fields {
 impl Fields {
     /// Parses an object. `None` has no fields.
     pub(super) fn from_json(json: Option<&RawValue>) -> Result<Self, HttpError> {
-        let values = serde_json::from_str(json.map_or("{}", RawValue::get));
-        Ok(Self { values: values.map_err(|_| HttpError::invalid("send a JSON object"))?, known: Vec::new() })
+        let entries = serde_json::from_str(json.map_or("{}", RawValue::get));
+        let Entries(entries) = entries.map_err(|_| HttpError::invalid("send a JSON object"))?;
+        Self::from_entries(entries)
+    }
+
+    /// A repeated field is an error, because a proxy that checks requests might read the other value.
+    fn from_entries(entries: Vec<(String, Box<RawValue>)>) -> Result<Self, HttpError> {
+        let mut values = BTreeMap::new();
+        for (name, json) in entries {
+            if values.contains_key(&name) {
+                return Err(invalid(&name, "send it only once"));
+            }
+            values.insert(name, json);
+        }
+        Ok(Self { values, known: Vec::new() })
     }
 
     /// Parses all fields.
@@ -84,14 +99,35 @@ impl<S: Send + Sync> FromRequestParts<S> for Fields {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
         let QueryParams(pairs) = QueryParams::<Vec<(String, String)>>::from_request_parts(parts, state).await?;
-        let mut values = BTreeMap::new();
-        for (name, text) in pairs {
-            let json = to_raw_value(&text).map_err(|error| invalid(&name, error))?;
-            if values.insert(name.clone(), json).is_some() {
-                return Err(invalid(&name, "send it only once"));
-            }
+        let entry = |(name, text): (String, String)| match to_raw_value(&text) {
+            Ok(json) => Ok((name, json)),
+            Err(error) => Err(invalid(&name, error)),
+        };
+        Self::from_entries(pairs.into_iter().map(entry).collect::<Result<_, _>>()?)
+    }
+}
+
+/// All fields of a JSON object, including repeated ones.
+struct Entries(Vec<(String, Box<RawValue>)>);
+
+impl<'de> Deserialize<'de> for Entries {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self(Vec::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Entries {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut fields: A) -> Result<Self, A::Error> {
+        while let Some(entry) = fields.next_entry()? {
+            self.0.push(entry);
         }
-        Ok(Self { values, known: Vec::new() })
+        Ok(self)
     }
 }
 
