@@ -69,6 +69,12 @@ fn computes() -> Result<(), TaskError> {
     Err("no result".into())
 }
 
+#[dtq::task(max_attempts = 1)]
+async fn repeats(text: String) {
+    tracing::info!(shown = %text, "repeating {text}");
+    assert!(text.is_empty(), "{text}");
+}
+
 #[dtq::main]
 async fn main(app: &mut App) -> Result<Flush, TaskError> {
     tracing::info!("set-up begins");

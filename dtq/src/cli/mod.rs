@@ -7,6 +7,7 @@ mod error;
 mod filter;
 #[cfg(feature = "simulation")]
 mod in_process;
+mod log_escaping;
 mod output;
 mod progress;
 mod ready_file;
@@ -56,6 +57,7 @@ pub fn main(
     connect: Connect,
     set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
 ) -> ExitCode {
+    log_escaping::escape_panics();
     finish(program, run_program(program, version, connect, Box::new(set_up)))
 }
 

@@ -13,6 +13,7 @@ use tracing_log::{AsLog, LogTracer};
 use tracing_subscriber::EnvFilter;
 
 use super::args::{StoreArgs, WorkerArgs};
+use super::log_escaping::{EscapedFields, EscapedJson};
 use crate::internal::config_file::ConfigFile;
 use crate::store::connect::DEFAULT_URL;
 use crate::store::connect::named_config_file;
@@ -202,7 +203,7 @@ pub(super) fn logging(json: bool) -> Dispatch {
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     // Colours are only used on a terminal.
     let builder = builder.with_ansi(std::io::stderr().is_terminal());
-    if json { builder.json().into() } else { builder.into() }
+    if json { builder.json().with_writer(|| EscapedJson).into() } else { builder.fmt_fields(EscapedFields).into() }
 }
 
 /// Makes `logging` the global subscriber, and sends it the records of the `log` crate. A subscriber or a logger that the program

@@ -84,8 +84,10 @@ impl Metadata {
     }
 
     /// Returns the field for a log line, which is left out if there are no pairs.
-    pub(crate) fn log_field(&self) -> Option<tracing::field::DisplayValue<&Self>> {
-        (!self.is_empty()).then(|| tracing::field::display(self))
+    ///
+    /// It is a string because log formatters quote strings. Otherwise each pair would look like a field of the line.
+    pub(crate) fn log_field(&self) -> Option<String> {
+        (!self.is_empty()).then(|| self.to_string())
     }
 
     /// Returns the rule that the pairs break, if any.
@@ -119,12 +121,17 @@ impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for Metadata {
     }
 }
 
-/// Formats the pairs as `key=value`, separated by spaces.
+/// Formats the pairs as `key=value`, separated by spaces. A value is quoted and escaped if it could be mistaken for
+/// more than one pair.
 impl fmt::Display for Metadata {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, (key, value)) in self.iter().enumerate() {
             let separator = if index == 0 { "" } else { " " };
-            write!(f, "{separator}{key}={value}")?;
+            if value.contains(|char: char| char.is_whitespace() || char.is_control() || char == '"') {
+                write!(f, "{separator}{key}={value:?}")?;
+            } else {
+                write!(f, "{separator}{key}={value}")?;
+            }
         }
         Ok(())
     }
@@ -160,6 +167,12 @@ mod tests {
         emptied.retain(|_, _| false);
         assert_eq!(emptied, Metadata::new());
         assert_eq!(serde_json::from_str::<Metadata>("{}").unwrap(), Metadata::new());
+    }
+
+    #[test]
+    fn a_value_cannot_imitate_another_pair() {
+        let metadata = Metadata::from_iter([("a", "x tenant=\"7\""), ("b", "c=d")]);
+        assert_eq!(metadata.to_string(), r#"a="x tenant=\"7\"" b=c=d"#);
     }
 
     #[test]

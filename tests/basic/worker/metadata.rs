@@ -105,7 +105,7 @@ async fn each_log_line_about_an_attempt_has_it(w: &World) {
     lasting(TIMEOUT).await;
 
     let lines = log.lines(&handle.id().to_string());
-    assert!(lines.iter().all(|line| line.contains("meta=request=r1")), "{lines:#?}");
+    assert!(lines.iter().all(|line| line.contains(r#"meta="request=r1""#)), "{lines:#?}");
     for event in ["attempt lost", "started", "the handler's own line", "attempt failed", "task failed"] {
         assert!(lines.iter().any(|line| line.contains(event)), "{event}: {lines:#?}");
     }

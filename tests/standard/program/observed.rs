@@ -41,3 +41,24 @@ async fn a_client_without_a_worker_reports_its_store() {
     let line = program.lines("created a new store").remove(0);
     assert!(line.contains("dtq.db"), "{line}");
 }
+
+#[tokio::test]
+async fn text_from_a_task_cannot_forge_log_lines_or_fields() {
+    for format in ["text", "json"] {
+        let dir = dtq_tests::temp_dir();
+        let client = dtq::Client::connect(&format!("sqlite:{}/dtq.db", dir.path().display())).unwrap();
+        let payload = serde_json::json!({ "text": "a\nFORGED \u{1b}[2J\u{9b}2J\u{202e}" }).to_string();
+        let mut task = dtq_tests::task("repeats").payload(payload).max_attempts(1).build();
+        task.metadata = [("a", r#"x error="forged""#), ("kind", "forged")].into_iter().collect();
+        client.enqueue_raw(vec![task]).await.unwrap();
+        let mut command = Program::command_of(PROGRAM, &["--log-format", format]);
+        let program = Program::start_in(dir, &mut command);
+        // The program enqueues a failing task of its own.
+        program.logs("task failed", 2).await;
+
+        let log = program.log();
+        assert!(log.contains("repeating a\\nFORGED") && program.lines("thread '").len() == 1, "{log}");
+        assert!(!log.contains("\nFORGED") && !log.contains(['\u{1b}', '\u{9b}', '\u{202e}']), "{log}");
+        assert!(log.contains(r#""a=\"x error=\\\"forged\\\"\" kind=forged""#), "{log}");
+    }
+}

@@ -19,6 +19,24 @@ pub(in crate::cli) fn escape(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
+/// Like [`escape`], for text that is JSON. The result has the same value.
+pub(in crate::cli) fn escape_json(json: &str) -> Cow<'_, str> {
+    // JSON has the other control characters only as whitespace between values.
+    let needs_escape = |char: char| char >= ' ' && is_invisible(char);
+    if !json.chars().any(needs_escape) {
+        return Cow::Borrowed(json);
+    }
+    let mut escaped = String::with_capacity(json.len() + 16);
+    for char in json.chars() {
+        if needs_escape(char) {
+            escaped.extend(char.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
+        } else {
+            escaped.push(char);
+        }
+    }
+    Cow::Owned(escaped)
+}
+
 /// Returns true for characters that a terminal does not show as a letter: control characters, direction marks, line and
 /// paragraph separators, and characters without width.
 fn is_invisible(char: char) -> bool {
@@ -45,6 +63,14 @@ mod tests {
         ] {
             assert_eq!(escape(text), shown);
         }
+    }
+
+    #[test]
+    fn escaped_json_has_the_same_value() {
+        let text = "é\u{1b}\u{9b}2J\u{202e}\u{e0041}";
+        let json = serde_json::to_string(text).unwrap();
+        assert_eq!(escape_json(&json), r#""é\u001b\u009b2J\u202e\udb40\udc41""#);
+        assert_eq!(serde_json::from_str::<String>(&escape_json(&json)).unwrap(), text);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::error::{CliError, CliResult};
 
 pub(super) use crate::internal::times::{ago, instant, relative, span};
-pub(super) use escape::escape;
+pub(super) use escape::{escape, escape_json};
 pub(super) use table::{Cell, Style, Table, name_column, number_column, text_column};
 
 /// Standard output. Each write is flushed at once, because a program may read the output while it is written.
@@ -71,7 +71,7 @@ impl Output {
     /// Prints one JSON object on one line.
     pub(super) fn json(&mut self, value: &impl Serialize) -> CliResult {
         let text = serde_json::to_string(value).map_err(CliError::failure)?;
-        self.write(&(text + "\n"))
+        self.write(&format!("{}\n", escape_json(&text)))
     }
 
     /// Prints text unchanged.
