@@ -23,6 +23,7 @@ mod listing;
 pub mod messages;
 mod outbox;
 mod schedules;
+mod sessions;
 mod tasks;
 mod telemetry;
 mod workers;
@@ -62,6 +63,7 @@ pub use schedules::{
     ScheduleAction, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
     UNDECLARED_RETENTION,
 };
+pub use sessions::{MAX_SESSIONS, SessionId, SessionStore};
 pub use tasks::{
     BeginOnceRequest, CancellationQuery, Cancellations, Claim, ClaimKind, ClaimReply, EndOnceRequest, EnqueueOutcome,
     FunctionLimit, LostAttempt, ONCE_IN_PROGRESS_TTL, OnceState, QueueFull, Refusal, RenewOutcome, Renewal, Report,
@@ -82,7 +84,15 @@ pub const BATCH: usize = 128;
 /// The place where tasks live.
 #[async_trait]
 pub trait Store:
-    TaskStore + WorkflowStore + ScheduleStore + OutboxStore + WorkerStore + AdminStore + TelemetryStore + 'static
+    TaskStore
+    + WorkflowStore
+    + ScheduleStore
+    + OutboxStore
+    + WorkerStore
+    + AdminStore
+    + SessionStore
+    + TelemetryStore
+    + 'static
 {
     /// Returns the store's address as errors show it, without the password.
     fn address(&self) -> &str;

@@ -68,6 +68,7 @@ mod schedule_runs;
 mod schedules;
 mod secrets;
 mod series;
+mod sessions;
 mod settle;
 mod skipped;
 mod snooze;

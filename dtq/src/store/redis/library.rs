@@ -72,7 +72,7 @@ const MODULES: &[(&str, &str)] = modules![
 const NEED_MEMORY: [&str; 5] = ["enqueue", "relay", "run_schedule", "declare_schedules", "change_schedule"];
 
 /// Operations that only read. They stay available on a server that rejects writes, such as a replica.
-const READ_ONLY: [&str; 15] = [
+const READ_ONLY: [&str; 16] = [
     "next_work",
     "may_start",
     "get",
@@ -88,6 +88,7 @@ const READ_ONLY: [&str; 15] = [
     "schedules",
     "oldest_ready",
     "series",
+    "has_session",
 ];
 
 macro_rules! operations {
@@ -126,6 +127,7 @@ operations! {
     declare_schedules change_schedule run_schedule schedules
     relay release_receipts report_relay relays
     oldest_ready add_to_series series try_lock_sampling exchange list_queue
+    start_session has_session end_session
 }
 
 /// The library of this version.

@@ -360,6 +360,14 @@ CREATE TABLE definitions (
     json TEXT NOT NULL
 ) STRICT;
 
+-- The login sessions of the dashboard. Each login deletes the expired ones.
+CREATE TABLE sessions (
+    owner TEXT NOT NULL, -- identifies the API key
+    hash TEXT NOT NULL, -- of the session's token
+    expires_at INTEGER NOT NULL,
+    PRIMARY KEY (owner, hash)
+) STRICT, WITHOUT ROWID;
+
 -- One row: the time of a recent write. A claim that finds it in the future restarts the waits: see clock_steps.rs.
 CREATE TABLE clock (at INTEGER NOT NULL) STRICT;
 INSERT INTO clock VALUES (0);

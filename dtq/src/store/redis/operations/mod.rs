@@ -20,6 +20,7 @@ mod renew;
 mod reports;
 mod schedules;
 mod series;
+mod sessions;
 mod settle;
 pub(super) mod transfers;
 pub(super) mod wait;
@@ -40,9 +41,9 @@ use crate::store::{
     EventQuery, Heartbeat, HeartbeatScope, History, HistoryCursor, LimitsDeclaration, LimitsRequest, ListedTasks,
     Measurement, OnceState, OutboxRow, OutboxStore, PauseRequest, PruneReport, PruneRequest, RelayOutcome,
     RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest,
-    ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store,
-    StoreInfo, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore,
-    WorkflowStore,
+    ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement,
+    SignalOutcome, SignalRequest, Store, StoreInfo, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore,
+    WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
 };
 use crate::types::{
     AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, RelayInfo,
@@ -287,6 +288,21 @@ impl AdminStore for RedisStore {
 
     async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {
         audit::audit(self, &query).await
+    }
+}
+
+#[async_trait]
+impl SessionStore for RedisStore {
+    async fn start_session(&self, session: &SessionId, ttl: Duration) -> Result<()> {
+        sessions::start(self, session, ttl).await
+    }
+
+    async fn has_session(&self, session: &SessionId) -> Result<bool> {
+        sessions::exists(self, session).await
+    }
+
+    async fn end_session(&self, session: &SessionId) -> Result<()> {
+        sessions::end(self, session).await
     }
 }
 

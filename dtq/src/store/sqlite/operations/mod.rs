@@ -28,6 +28,7 @@ mod schedule_changes;
 mod schedule_runs;
 mod schedules;
 mod series;
+mod sessions;
 mod settle;
 mod steps;
 mod suspects;
@@ -50,8 +51,9 @@ use crate::store::{
     Heartbeat, History, HistoryCursor, LimitsDeclaration, LimitsRequest, ListedTasks, Measurement, OnceState,
     OutboxRow, OutboxStore, PauseRequest, PruneReport, PruneRequest, RelayOutcome, RenewOutcome, Renewal, Report,
     Result, RunOutcome, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
-    SeriesQuery, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo, StoreWarning, StoredPoints,
-    TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
+    SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo,
+    StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore,
+    WorkflowStore,
 };
 use crate::types::{
     AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, RelayInfo,
@@ -294,6 +296,24 @@ impl AdminStore for SqliteStore {
 
     async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {
         self.read("audit", move |view| audit::list(view, &query)).await
+    }
+}
+
+#[async_trait]
+impl SessionStore for SqliteStore {
+    async fn start_session(&self, session: &SessionId, ttl: Duration) -> Result<()> {
+        let session = session.clone();
+        self.write("start_session", move |txn| sessions::start(txn, &session, ttl)).await
+    }
+
+    async fn has_session(&self, session: &SessionId) -> Result<bool> {
+        let session = session.clone();
+        self.read("has_session", move |view| sessions::exists(view, &session)).await
+    }
+
+    async fn end_session(&self, session: &SessionId) -> Result<()> {
+        let session = session.clone();
+        self.write("end_session", move |txn| sessions::end(txn, &session)).await
     }
 }
 
