@@ -115,6 +115,8 @@ models() {
     DTQ_TEST_CASES=250 run_tests standard follows_the_model
     step "more damaged data"
     DTQ_TEST_CASES=50 run_tests standard damaged_data::
+    step "more hostile HTTP bodies"
+    DTQ_TEST_CASES=30 run_tests standard web::fuzz
     step "more seeds on simulated time"
     DTQ_TEST_CASES=20 run_tests basic ::simulated::
     step "more random values on each store"

@@ -193,6 +193,10 @@ pub(super) struct KeyArgs {
     /// Restrict a submit key to this task name; can be repeated [default: all tasks]
     #[arg(long = "task", value_name = "NAME")]
     pub(super) tasks: Vec<String>,
+
+    /// Restrict a submit key to tasks in this group; a final * matches any text; can be repeated [default: all groups]
+    #[arg(long = "group", value_name = "GROUP")]
+    pub(super) groups: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]

@@ -110,8 +110,7 @@ pub(super) fn create_key(args: &KeyArgs) -> CliResult {
             args.name
         )));
     }
-    let tasks: Vec<_> = args.tasks.iter().map(String::as_str).collect();
-    let access = Access::parse(&args.name, &args.role, &tasks).map_err(CliError::usage)?;
+    let access = Access::parse(&args.name, &args.role, &args.tasks, &args.groups).map_err(CliError::usage)?;
     let (key, secret) = Key::create(access);
     Output::standard().line(&secret)?;
     note(&format!(

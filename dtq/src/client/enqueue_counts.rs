@@ -29,8 +29,8 @@ impl Counters {
     pub(super) fn of(tasks: &[NewTask]) -> Self {
         let State { labels, counters } = &mut *lock(&COUNTS);
         let counter = |task: &NewTask| {
-            let queue = labels.queue(task.queue.as_str());
-            let task = labels.task(&task.task);
+            let queue = labels.queues.value(task.queue.as_str());
+            let task = labels.tasks.value(&task.task);
             let known = counters.get(queue).and_then(|tasks| tasks.get(task)).cloned();
             known.unwrap_or_else(|| counters.entry(queue.into()).or_default().entry(task.into()).or_default().clone())
         };
@@ -44,6 +44,13 @@ impl Counters {
             counter.fetch_add(matches!(reply, EnqueueOutcome::New(_)).into(), Ordering::Relaxed);
         }
     }
+}
+
+/// Reserves label values for a task of this program and its queue.
+pub(crate) fn reserve(queue: &str, task: &str) {
+    let labels = &mut lock(&COUNTS).labels;
+    labels.queues.reserve(queue);
+    labels.tasks.reserve(task);
 }
 
 /// Returns the queue, the task name and the value of each counter.

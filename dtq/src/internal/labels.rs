@@ -2,28 +2,61 @@
 
 use std::collections::BTreeSet;
 
-/// The names that have a label value of their own. All later names share the value `other`.
-#[derive(Debug, Default)]
+/// The values of each label.
+#[derive(Debug)]
 pub(crate) struct Labels {
-    queues: BTreeSet<String>,
-    tasks: BTreeSet<String>,
-    schedules: BTreeSet<String>,
+    pub(crate) queues: Names,
+    pub(crate) tasks: Names,
+    pub(crate) schedules: Names,
 }
 
-impl Labels {
-    pub(crate) fn queue<'a>(&mut self, name: &'a str) -> &'a str {
-        value(&mut self.queues, 200, name)
-    }
-
-    pub(crate) fn task<'a>(&mut self, name: &'a str) -> &'a str {
-        value(&mut self.tasks, 500, name)
-    }
-
-    pub(crate) fn schedule<'a>(&mut self, id: &'a str) -> &'a str {
-        value(&mut self.schedules, 500, id)
+impl Default for Labels {
+    fn default() -> Self {
+        Self { queues: Names::new(200), tasks: Names::new(500), schedules: Names::new(500) }
     }
 }
 
-fn value<'a>(known: &mut BTreeSet<String>, max: usize, name: &'a str) -> &'a str {
-    if known.contains(name) || known.len() < max && known.insert(name.to_owned()) { name } else { "other" }
+/// The names that have a label value of their own. All later names share the value `other`.
+///
+/// Callers of the HTTP API can invent names. The names that workers use are therefore reserved, and the others never take
+/// their place. No name loses its value, so there are at most `2 * max` values.
+#[derive(Debug)]
+pub(crate) struct Names {
+    max: usize,
+    reserved: BTreeSet<String>,
+    others: BTreeSet<String>,
+}
+
+impl Names {
+    const fn new(max: usize) -> Self {
+        Self { max, reserved: BTreeSet::new(), others: BTreeSet::new() }
+    }
+
+    /// Gives a name a value of its own, unless too many are reserved.
+    pub(crate) fn reserve(&mut self, name: &str) {
+        if self.reserved.len() < self.max && !self.reserved.contains(name) {
+            self.others.remove(name);
+            self.reserved.insert(name.to_owned());
+        }
+    }
+
+    /// Returns the label value of a name.
+    pub(crate) fn value<'a>(&mut self, name: &'a str) -> &'a str {
+        let is_known = self.reserved.contains(name) || self.others.contains(name);
+        let has_space = self.reserved.len() + self.others.len() < self.max;
+        if is_known || has_space && self.others.insert(name.to_owned()) { name } else { "other" }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reserved_name_has_a_value_even_if_it_comes_last() {
+        let mut names = Names::new(2);
+        assert_eq!(["a", "b", "c"].map(|name| names.value(name)), ["a", "b", "other"]);
+        ["x", "y", "z"].into_iter().for_each(|name| names.reserve(name));
+        assert_eq!(["a", "c", "x", "y", "z"].map(|name| names.value(name)), ["a", "other", "x", "y", "other"]);
+    }
 }

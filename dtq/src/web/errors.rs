@@ -166,7 +166,7 @@ impl HttpError {
     }
 
     pub(super) fn unauthorized() -> Self {
-        Self::new(StatusCode::UNAUTHORIZED, "log in, or send an API key with the header `Authorization: Bearer KEY`")
+        Self::new(StatusCode::UNAUTHORIZED, "send an API key with the header `Authorization: Bearer KEY`")
     }
 
     pub(super) fn forbidden(detail: impl Into<String>) -> Self {
@@ -203,25 +203,25 @@ impl From<StoreError> for HttpError {
             error @ StoreError::ClockBehind(_) => Self::unavailable(error.to_string()),
             StoreError::Name(error) => Self::invalid(error.to_string()),
             error @ StoreError::Refused { .. } => {
-                tracing::warn!(%error, "request failed: the store refused it");
+                tracing::warn!(error = error.to_string(), "request failed: the store refused it");
                 Self::unavailable(
                     "the store is temporarily rejecting requests: it may be full, locked or read-only; run `dtq \
                      doctor` to see why",
                 )
             }
             StoreError::PartiallyApplied(error) if matches!(*error, StoreError::Refused { .. }) => {
-                tracing::warn!(%error, "request failed, but may have been applied");
+                tracing::warn!(error = error.to_string(), "request failed, but may have been applied");
                 Self::unavailable(
                     "the store may have applied the request, but did not confirm it; see the server log for details",
                 )
             }
             error if error.is_transient() => {
-                tracing::warn!(%error, "request failed: the store did not respond");
+                tracing::warn!(error = error.to_string(), "request failed: the store did not respond");
                 Self::unavailable("the store is not responding; retry later, and see the server log for details")
             }
             StoreError::Rejected { detail, .. } => Self::invalid(detail),
             error => {
-                tracing::error!(%error, "request failed");
+                tracing::error!(error = error.to_string(), "request failed");
                 Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error; see the server log for details")
             }
         }

@@ -31,6 +31,8 @@
 
 pub(crate) mod access;
 mod api;
+#[cfg(feature = "cli")]
+mod connections;
 mod cross_site;
 mod dashboard;
 mod errors;
@@ -40,6 +42,7 @@ mod permits;
 mod probes;
 #[cfg(feature = "cli")]
 pub(crate) mod server;
+mod sessions;
 mod snapshot;
 
 use std::fmt;
@@ -57,7 +60,7 @@ use tokio::sync::Mutex;
 
 use crate::admin::enqueue_by_name::Definition;
 use crate::admin::overview::Overview;
-use crate::client::Client;
+use crate::client::{Client, enqueue_counts};
 use crate::internal::labels::Labels;
 use crate::registry::Registry;
 use crate::registry::payload_check;
@@ -153,6 +156,10 @@ impl Site {
     }
 
     pub(crate) fn with(client: Client, authenticator: Authenticator, ready: ReadinessSource) -> Self {
+        let linked = Registry::with_linked([]).ok();
+        for task in linked.iter().flat_map(Registry::iter) {
+            enqueue_counts::reserve(task.def.queue, task.def.name);
+        }
         Self {
             client,
             authenticator,
@@ -161,7 +168,7 @@ impl Site {
             wait_permits: Permits::for_waits(),
             search_permits: Permits::for_searches(),
             shutdown: std::future::pending().boxed().shared(),
-            linked: Registry::with_linked([]).ok(),
+            linked,
             scan_lock: Mutex::default(),
             overviews: Cache::default(),
             snapshots: Cache::default(),

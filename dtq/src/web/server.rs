@@ -8,22 +8,22 @@ use std::time::Duration;
 use std::{io, thread};
 
 use axum::Router;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Builder;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::access::Authenticator;
+use super::connections::{Connections, Slot};
 use super::errors::HttpError;
 use super::{ReadinessSource, Site, TIMEOUT};
 use crate::client::Client;
-
-/// The maximum number of connections. Others wait.
-const MAX_CONNECTIONS: usize = 512;
 
 /// How long a client may take to send the headers of a request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -88,11 +88,10 @@ impl Drop for Server {
 
 /// Accepts connections until the server stops.
 async fn run(listener: &TcpListener, router: Router, stopping: &CancellationToken) {
-    let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let connections = Connections::default();
     let open = TaskTracker::new();
     let accepted = async {
         loop {
-            let Ok(permit) = connections.clone().acquire_owned().await else { return };
             let stream = match listener.accept().await {
                 Ok((stream, _)) => stream,
                 Err(error) => {
@@ -101,11 +100,14 @@ async fn run(listener: &TcpListener, router: Router, stopping: &CancellationToke
                     continue;
                 }
             };
+            let slot = Arc::new(connections.admit().await);
             let router = router.clone();
             let stopping = stopping.clone();
             open.spawn(async move {
-                serve(stream, router, &stopping).await;
-                drop(permit);
+                tokio::select! {
+                    () = serve(stream, router, &slot, &stopping) => {}
+                    () = slot.evicted() => tracing::debug!("HTTP connection closed: the server has too many"),
+                }
             });
         }
     };
@@ -116,10 +118,15 @@ async fn run(listener: &TcpListener, router: Router, stopping: &CancellationToke
 
 /// Answers the requests of one connection. Errors concern this client alone: it closed the connection, or it does not speak
 /// HTTP.
-async fn serve(stream: TcpStream, router: Router, stopping: &CancellationToken) {
+async fn serve(stream: TcpStream, router: Router, slot: &Arc<Slot>, stopping: &CancellationToken) {
+    let router = TowerToHyperService::new(router);
+    let service = service_fn(|mut request: Request<Incoming>| {
+        request.extensions_mut().insert(slot.clone());
+        router.call(request)
+    });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router)));
+    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
         _ = &mut connection => return,
         () = stopping.cancelled() => {}

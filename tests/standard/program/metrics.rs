@@ -85,6 +85,19 @@ async fn a_sum_over_processes_counts_nothing_twice(w: &World) {
     assert_eq!(names(include_str!("../../../docs/operations/metrics.md")), declared);
 }
 
+async fn invented_queues_do_not_displace_those_that_workers_serve(w: &World) {
+    w.create_as(Status::Succeeded, task("a")).await;
+    w.enqueue_new((0..210).map(|n| task("a").queue(&format!("a{n:03}")).build()).collect()).await;
+    let address = http::serve(w.client()).await;
+    assert_eq!(sum(&scrape(&address, "/metrics/fleet").await, r#"dtq_queue_finished_total{queue="default""#), 1);
+
+    // This queue appears when all label values are taken.
+    w.heartbeat(with!(dtq_tests::info("w2"), queues = vec![queue("new")]), MINUTE * 10).await;
+    w.enqueue(task("a").queue("new")).await;
+    let shown = || async { scrape(&address, "/metrics/fleet").await.contains(r#"{queue="new"}"#).then_some(()) };
+    eventually("the new queue has its own label", shown).await;
+}
+
 async fn the_metrics_of_the_store_name_200_queues(w: &World) {
     let client = Client::with_store(w.store());
     w.create_as(Status::DeadLettered, task("a")).await;
@@ -131,6 +144,14 @@ async fn a_process_reports_its_messages_and_a_store_that_is_down() {
 async fn only_new_tasks_count_as_enqueued() {
     let program = Program::start(&mut Program::command(&LISTEN));
     let address = program.http_address().await;
+    // Invented names must not take the label values of the program's own tasks.
+    let invented: Vec<_> =
+        (0..510).map(|n| json!({ "task": format!("t{n}"), "queue": format!("q{}", n % 210) })).collect();
+    let batch = json!({ "tasks": invented }).to_string();
+    assert_eq!(
+        http::send(&address, "POST /api/v1/tasks/batch", &["Content-Type: application/json"], &batch).await.status,
+        202
+    );
     for key in ["a", "a", "b"] {
         let headers = ["Content-Type: application/json", &format!("Idempotency-Key: {key}")];
         http::send(&address, "POST /api/v1/tasks", &headers, r#"{"task": "quick", "payload": {"n": 1}}"#).await;
@@ -185,6 +206,7 @@ async fn a_series_is_returned_for_each_span(w: &World) {
 
 on_both_stores! {
     a_sum_over_processes_counts_nothing_twice,
+    invented_queues_do_not_displace_those_that_workers_serve,
     the_metrics_of_the_store_name_200_queues,
     wanted_slots_follow_the_backlog_and_the_limits,
     a_series_is_returned_for_each_span,

@@ -1,6 +1,122 @@
 //! The HTTP API of a worker program, and of the command `serve`.
 
-use dtq_tests::{Program, eventually, http, run, temp_dir};
+use std::time::Duration;
+
+use dtq_tests::{Program, ProgramFixture, World, eventually, http, on_both_stores, promptly, run, temp_dir};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+
+/// Creates an API key, and returns its secret and its entry for the settings.
+fn create_key(arguments: &[&str]) -> (String, String) {
+    let created = run(Program::command(&["key"]).args(arguments));
+    (created.out.trim().to_owned(), created.err.split("DTQ_KEYS=").nth(1).unwrap().trim().to_owned())
+}
+
+/// Returns the header with which a browser answers a response that sets a cookie.
+fn cookie_of(response: &http::Response) -> String {
+    let cookie = response.head.split("set-cookie: ").nth(1).unwrap().split(';').next().unwrap();
+    format!("Cookie: other=1; {cookie}")
+}
+
+#[tokio::test]
+async fn slow_clients_lock_out_neither_probes_nor_visitors() {
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.current.map(|current| current.max(4096)), ..files }).unwrap();
+    let (secret, keys) = create_key(&["ann", "--role", "operate"]);
+    let program = Program::start(Program::command(&["--listen", "127.0.0.1:0"]).env("DTQ_KEYS", keys));
+    let address = program.http_address().await;
+    let key = format!("Authorization: Bearer {secret}");
+    let mut events = http::begin(&address, "GET /api/v1/events", &[&key, "Accept: text/event-stream"], "").await;
+    http::read_until(&mut events, "id: ").await;
+
+    let mut unfinished = Vec::new();
+    for _ in 0..520 {
+        let mut stream = TcpStream::connect(&address).await.unwrap();
+        stream.write_all(b"POST /login HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\nkey=").await.unwrap();
+        unfinished.push(stream);
+    }
+    assert_eq!(promptly("the probe", http::get(&address, "/livez", &[])).await.status, 200);
+
+    // The stream is the oldest connection, but it has a key.
+    let headers = [&key, "Content-Type: application/json"];
+    let enqueued =
+        http::send(&address, "POST /api/v1/tasks", &headers, r#"{"task": "quick", "payload": {"n": 1}}"#).await;
+    http::read_until(&mut events, enqueued.body["id"].as_str().unwrap()).await;
+}
+
+async fn all_servers_share_a_session_until_it_ends(w: &World) {
+    let (secret, keys) = create_key(&["ann", "--role", "read"]);
+    let url = ProgramFixture::new(w).url;
+    w.pause("default").await;
+    let serve = |keys: &str| {
+        Program::start(Program::command(&["--url", &url, "--listen", "127.0.0.1:0", "serve"]).env("DTQ_KEYS", keys))
+    };
+    let servers = [serve(&keys), serve(&keys), serve(&create_key(&["ann", "--role", "read"]).1)];
+    let [first, second, rotated] = &servers;
+    let status = async |server: &Program, path: &str, header: &str| {
+        http::get(&server.http_address().await, path, &[header]).await.status
+    };
+    let log_in = async || http::send(&first.http_address().await, "POST /login", &[], &format!("key={secret}")).await;
+
+    let response = log_in().await;
+    assert!(!response.head.contains(&secret[4..]), "{response:?}");
+    let (cookie, other_browser) = (cookie_of(&response), cookie_of(&log_in().await));
+    assert_eq!([status(first, "/workers", &cookie).await, status(second, "/workers", &cookie).await], [200, 200]);
+    assert_eq!(status(rotated, "/workers", &cookie).await, 303, "this server no longer has the key");
+
+    // A session is not a key, and a key is not a session.
+    let value = cookie.rsplit('=').next().unwrap();
+    assert_eq!(status(first, "/api/v1/status", &cookie).await, 401);
+    assert_eq!(status(first, "/api/v1/status", &format!("Authorization: Bearer {value}")).await, 401);
+    assert_eq!(status(first, "/workers", &format!("Cookie: dtq_session={secret}")).await, 303);
+    assert_eq!(status(first, "/workers", &format!("{cookie}0")).await, 303);
+
+    let logged_out = http::send(&second.http_address().await, "POST /logout", &[&cookie], "").await;
+    assert!(logged_out.status == 303 && logged_out.head.contains("dtq_session=;"), "{logged_out:?}");
+    assert_eq!([status(first, "/workers", &cookie).await, status(second, "/workers", &cookie).await], [303, 303]);
+    assert_eq!(status(first, "/workers", &other_browser).await, 200);
+}
+
+on_both_stores!(all_servers_share_a_session_until_it_ends);
+
+#[tokio::test]
+async fn a_session_works_on_a_full_store_expires_and_needs_the_store() {
+    let (secret, keys) = create_key(&["ann", "--role", "operate"]);
+    let mut server = dtq_tests::RedisServer::start();
+    let mut command = Program::command(&["--url", &server.url(), "--listen", "127.0.0.1:0", "serve"]);
+    let program = Program::start(command.env("DTQ_KEYS", keys));
+    let address = program.http_address().await;
+    let log_in = async || cookie_of(&http::send(&address, "POST /login", &[], &format!("key={secret}")).await);
+    let status = async |cookie: &str| http::get(&address, "/workers", &[cookie]).await.status;
+
+    let cookie = log_in().await;
+    server.advance(Duration::from_secs(11 * 3600));
+    assert_eq!(status(&cookie).await, 200);
+    server.advance(Duration::from_secs(3600));
+    assert_eq!(status(&cookie).await, 303);
+
+    server.command::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+    let cookie = log_in().await;
+    assert_eq!(status(&cookie).await, 200);
+
+    server.kill().unwrap();
+    assert_eq!(status(&cookie).await, 503);
+    let logged_out = http::send(&address, "POST /logout", &[&cookie], "").await;
+    assert!(logged_out.status == 503 && logged_out.head.contains("dtq_session=;"), "{logged_out:?}");
+}
+
+#[tokio::test]
+async fn a_key_from_the_command_line_is_restricted_to_its_groups() {
+    let (secret, keys) = create_key(&["shop", "--role", "submit", "--group", "shop, inc.", "--group", "shop/*"]);
+    let program = Program::start(Program::command(&["--listen", "127.0.0.1:0"]).env("DTQ_KEYS", keys));
+    let address = program.http_address().await;
+    let headers = [&format!("Authorization: Bearer {secret}"), "Content-Type: application/json"];
+    for (group, status) in [("shop, inc.", 202), ("shop/7", 202), ("shop", 403)] {
+        let request = serde_json::json!({ "task": "elsewhere", "group": group }).to_string();
+        assert_eq!(http::send(&address, "POST /api/v1/tasks", &headers, &request).await.status, status, "{group}");
+    }
+}
 
 #[tokio::test]
 async fn a_worker_answers_while_its_handlers_block_all_threads() {
@@ -68,7 +184,12 @@ async fn without_keys_only_names_of_this_machine_are_answered() {
     let program = Program::start(&mut Program::command(&["--listen", "127.0.0.1:0"]));
     let address = program.http_address().await;
     assert_eq!(http::get(&address, "/api/v1/tasks", &["Host: attacker.example"]).await.status, 421);
-    assert_eq!(http::get(&address, "/api/v1/tasks", &["X-Forwarded-For: 10.0.0.7"]).await.status, 421);
+    for name in ["X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-IP", "CF-Connecting-IP", "Via"] {
+        assert_eq!(http::get(&address, "/api/v1/tasks", &[&format!("{name}: 10.0.0.7")]).await.status, 421, "{name}");
+    }
+    let mut like_nginx = TcpStream::connect(&address).await.unwrap();
+    like_nginx.write_all(format!("GET /api/v1/tasks HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await.unwrap();
+    http::read_until(&mut like_nginx, "421 Misdirected").await;
     assert_eq!(http::get(&address, "/api/v1/tasks", &[&format!("Host: {address}")]).await.status, 200);
     assert_eq!(http::get(&address, "/livez", &["Host: 10.0.0.7"]).await.status, 200);
     let nothing = http::get(&address, "/nothing", &[]).await;
@@ -121,9 +242,7 @@ async fn a_restricted_key_finds_its_task_after_a_restart_and_a_rotation() {
 
 #[tokio::test]
 async fn a_link_leads_through_the_login_to_its_page() {
-    let created = run(&mut Program::command(&["key", "ann", "--role", "read"]));
-    let secret = created.out.trim();
-    let keys = created.err.split("DTQ_KEYS=").nth(1).unwrap().trim();
+    let (secret, keys) = create_key(&["ann", "--role", "read"]);
     let program =
         Program::start(Program::command(&["--listen", "127.0.0.1:0", "--label", "staging"]).env("DTQ_KEYS", keys));
     let address = program.http_address().await;
@@ -132,13 +251,13 @@ async fn a_link_leads_through_the_login_to_its_page() {
     assert_eq!(http::get(&address, "/dtq.css", &[]).await.status, 200);
     assert_eq!(http::send(&address, "POST /login", &[], "key=dtq_0").await.status, 403);
     for (origin, is_secure) in [("Origin: http://localhost", false), ("Origin: https://localhost", true)] {
-        let head = http::send(&address, "POST /login", &[origin], &format!("key={secret}&{back}")).await.head;
-        assert!(head.contains(&format!("set-cookie: dtq_key={secret}; httponly; samesite=lax")), "{head}");
+        let response = http::send(&address, "POST /login", &[origin], &format!("key={secret}&{back}")).await;
+        let head = &response.head;
+        assert!(head.contains("; httponly; samesite=lax; max-age=43200"), "{head}");
         assert!(head.contains("location: workers?span=8h") && head.contains("; secure") == is_secure, "{head}");
+        let page = http::get(&address, "/workers", &[&cookie_of(&response)]).await;
+        assert!(page.text.contains("<title>Workers · staging · dtq</title>"), "{page:?}");
     }
-    let page = http::get(&address, "/workers", &[&format!("Cookie: other=1; dtq_key={secret}")]).await;
-    assert!(page.text.contains("<title>Workers · staging · dtq</title>"), "{page:?}");
-    assert!(http::send(&address, "POST /logout", &[], "").await.head.contains("dtq_key=;"));
 }
 
 #[tokio::test]

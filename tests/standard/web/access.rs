@@ -231,6 +231,9 @@ async fn a_submitter_cannot_evade_the_limits_of_its_tasks(w: &World) {
         ("submit charges", json!({ "task": "charge" }), 202),
         ("submit charges", json!({ "task": "charge", "queue": "other" }), 403),
         ("submit charges", json!({ "task": "charge", "priority": 9 }), 403),
+        ("submit charges", json!({ "task": "charge", "max_attempts": u32::MAX }), 403),
+        ("submit charges", json!({ "task": "charge", "ttl": "300d" }), 403),
+        ("submit charges", json!({ "task": "charge", "at": "5000-01-01T00:00:00Z" }), 422),
         ("submit", json!({ "task": "web_number", "payload": { "number": 1 }, "group": "another tenant" }), 403),
     ] {
         let headers = [&format!("role: {role}"), "Content-Type: application/json"];
@@ -238,7 +241,47 @@ async fn a_submitter_cannot_evade_the_limits_of_its_tasks(w: &World) {
     }
 }
 
+async fn a_submitter_is_restricted_to_its_groups(w: &World) {
+    let api = Api::new(w).await;
+    let hook = |customer: u64| json!({ "task": "web_hook", "payload": { "customer": customer, "tokens": [] } });
+    for (request, body, pointer) in [
+        ("POST /tasks", hook(70), "/group"),
+        ("POST /tasks", json!({ "task": "x", "group": "8" }), "/group"),
+        ("POST /tasks", json!({ "task": "x" }), "/group"),
+        ("POST /tasks", json!({ "task": "x", "group": "7", "max_attempts": 9 }), "/max_attempts"),
+        ("POST /tasks/batch", json!({ "tasks": [hook(7), hook(8)] }), "/tasks/1/group"),
+    ] {
+        let refused = api.send_as("submit for 7", request, &body).await;
+        assert_eq!((refused.status, &refused.body["errors"][0]["pointer"]), (403, &json!(pointer)), "{body}");
+    }
+    assert_eq!(api.client.queues().await.unwrap(), []);
+    api.submit("submit for 7", &hook(7)).await;
+}
+
+#[dtq::task]
+async fn web_count(flow: &Flow) -> u32 {
+    flow.signal(Signal::new("count")).await
+}
+
+async fn no_visitor_finds_a_value_in_a_decode_error(w: &World) {
+    let api = Api::new(w).await;
+    let workflow = api.submit(SHOP, &json!({ "task": "web_count" })).await;
+    for value in [json!("t0ps3cret"), json!(7)] {
+        api.expect(202, &format!("POST /tasks/{workflow}/signals/count"), value).await;
+    }
+    let undecodable = w.enqueue(task("web_number").payload(r#"{"number":"t0ps3cret"}"#)).await;
+    crate::sample_workflows::run_until(w, &workflow, "succeeded").await;
+    crate::sample_workflows::run_until(w, &undecodable, "dead_lettered").await;
+
+    for (visitor, id) in [(SHOP, workflow), ("read", undecodable)] {
+        let text = api.send_as(visitor, &format!("GET /tasks/{id}"), &Value::Null).await.text;
+        assert!(text.contains("invalid type: string, expected u") && !text.contains("t0ps3cret"), "{text}");
+    }
+}
+
 on_both_stores!(
+    a_submitter_is_restricted_to_its_groups,
+    no_visitor_finds_a_value_in_a_decode_error,
     a_submitter_sees_only_its_own_tasks,
     a_submitter_does_not_learn_the_names_of_workers,
     no_name_or_key_leads_into_the_namespace_of_another_submitter,

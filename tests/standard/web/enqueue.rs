@@ -172,11 +172,21 @@ async fn an_invalid_request_stores_nothing(w: &World) {
         ("delay", json!("10"), "/delay", "no unit"),
         ("delay", json!("400d"), "/delay", "366d"),
         ("delay", json!("18446744073709551615s 999999999ns 1ns"), "/delay", "too long"),
+        ("at", json!("5000-01-01T00:00:00Z"), "/at", "366d"),
         ("dealy", json!("1s"), "/dealy", "did you mean `delay`?"),
         ("unique", json!(""), "/unique", "empty"),
         ("token", json!(""), "/token", "random"),
     ] {
         api.refuses(POST, with(number(1), field, value), pointer, words).await;
+    }
+    let late = json!({ "tasks": [number(1), with(number(1), "at", "5000-01-01T00:00:00Z")] });
+    api.refuses("POST /tasks/batch", late, "/tasks/1/at", "366d").await;
+    for twice in [
+        r#"{"task":"x","task":"y"}"#,
+        r#"{"task":"x","payload":{"a":{ "$secret":"k:AA"},"a":1}}"#,
+        r#"{"task":"x","payload":{"a":1,"a":2}}"#,
+    ] {
+        assert_eq!(api.send(POST, &OPERATOR, twice).await.status, 422, "{twice}");
     }
     let malformed = api.send(POST, &OPERATOR, "{\n  task").await;
     assert_eq!((malformed.status, &malformed.body["line"], &malformed.body["column"]), (400, &json!(2), &json!(3)));
@@ -186,6 +196,21 @@ async fn an_invalid_request_stores_nothing(w: &World) {
     let body = api.send(POST, &OPERATOR, &" ".repeat(65_637)).await;
     assert_eq!((body.status, &body.body["size"], &body.body["limit"]), (413, &json!(65_637), &json!(65_636)));
     assert_eq!(api.client.queues().await.unwrap(), []);
+}
+
+async fn the_highest_number_of_attempts_does_not_make_a_task_look_like_a_workflow(w: &World) {
+    let api = Api::new(w).await;
+    api.expect(202, POST, with(number(0), "max_attempts", u32::MAX)).await;
+    web_number::enqueue(0).max_attempts(u32::MAX).on(&api.client).await.unwrap();
+    for _ in 0..4 {
+        w.advance(Duration::from_secs(3601));
+        for delivery in w.claim(2).await {
+            w.retry(&delivery, Duration::from_secs(3600)).await;
+        }
+    }
+    assert_eq!(w.stats().await.retries, 8);
+    let findings = api.get("/doctor").await.to_string();
+    assert!(!findings.contains("cannot continue"), "{findings}");
 }
 
 async fn a_full_queue_says_when_to_try_again(w: &World) {
@@ -266,6 +291,7 @@ async fn a_repeated_batch_takes_no_round_trip_for_each_task() {
 }
 
 on_both_stores! {
+    the_highest_number_of_attempts_does_not_make_a_task_look_like_a_workflow,
     a_task_has_the_options_of_its_definition_or_of_the_request,
     a_declaration_gives_the_group_the_order_the_failure_handler_and_the_secrets,
     an_idempotency_key_has_one_task,

@@ -5,6 +5,7 @@ mod actions;
 mod bulk;
 mod enqueue;
 mod events;
+mod fuzz;
 mod routes;
 mod workflows;
 
@@ -33,6 +34,7 @@ async fn application(client: &Client) -> String {
         "submit" => Some(Access::new("shop", Role::Submit)),
         "operate" => Some(Access::new("ann", Role::Operate)),
         "submit charges" => Some(Access::submit_only("shop", ["charge"])),
+        "submit for 7" => Some(Access::new("shop", Role::Submit).in_groups(["7"])),
         other => other.split_once(" as ").and_then(|(role, name)| Some(Access::new(name, role.parse().ok()?))),
     };
     let site = Site::new(client.clone(), role).router();

@@ -22,9 +22,9 @@ use crate::admin::enqueue_by_name::{Definition, NamedCall};
 use crate::admin::overview::read_each;
 use crate::admin::submission::{Submission, submit};
 use crate::admin::views::EnqueuedView;
-use crate::internal::times::{duration, rfc3339};
+use crate::internal::times::{duration, rfc3339, span};
 use crate::registry::Keys;
-use crate::types::{Delay, Idempotency, Unique};
+use crate::types::{Delay, Idempotency, Timestamp, Unique};
 use crate::web::errors::{HttpError, Problem};
 use crate::web::extract::{HandlerResult, SiteState};
 use crate::web::{Access, Role, Site};
@@ -116,7 +116,7 @@ enum BatchItem {
     responses(
         (status = 200, body = EnqueuedView, description = "The task already exists."),
         (status = 202, body = EnqueuedView, description = "The task was stored."),
-        (status = 403, description = "The API key is restricted to other task names."),
+        (status = 403, description = "The API key is restricted to other task names or groups, or may not set an option."),
         (status = 409, description = "Another task holds the idempotency key or unique key. The `id` field \
                                       identifies it."),
         (status = 413, description = "The payload or the body is too large."),
@@ -141,6 +141,8 @@ pub(super) async fn one(
     }
 
     let reply = async {
+        let now = if has_start_time(&call) { Some(site.client.store().now().await?) } else { None };
+        check_start(&site, &call, now)?;
         let submission = submission(&site, &access, &site.definition(&call.task).await?, (call, keys), &token)?;
         let result = submit(&site.client, &[submission]).await?.pop();
         let task = result.ok_or_else(|| HttpError::unavailable("the store returned no reply for the task"))??;
@@ -229,6 +231,12 @@ async fn check_batch(
         calls.push(parse(json).map_err(at_task(index))?);
     }
 
+    let needs_clock = calls.iter().any(|(call, _)| has_start_time(call));
+    let now = if needs_clock { Some(site.client.store().now().await?) } else { None };
+    for (index, (call, _)) in calls.iter().enumerate() {
+        check_start(site, call, now).map_err(at_task(index))?;
+    }
+
     let names = Vec::from_iter(calls.iter().map(|(call, _)| call.task.clone()).collect::<BTreeSet<_>>());
     let found = read_each(&names, |name| site.definition(name)).await;
     let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -238,6 +246,21 @@ async fn check_batch(
         submission(site, access, &definitions[&call.0.task], call, &format!("{token}/{index}")).map_err(at_task(index))
     });
     submissions.collect()
+}
+
+fn has_start_time(call: &NamedCall) -> bool {
+    matches!(call.delay, Delay::At(_))
+}
+
+/// Applies the limit of a delay to `at`. `now` is the store's time, which is read only for calls that have a start time.
+fn check_start(site: &Site, call: &NamedCall, now: Option<Timestamp>) -> Result<(), HttpError> {
+    let limit = site.client.limits().max_delay;
+    match (&call.delay, now) {
+        (Delay::At(at), Some(now)) if at.since(now) > limit => {
+            Err(invalid("at", format!("it is more than {} from now (ClientLimits::max_delay)", span(limit))))
+        }
+        _ => Ok(()),
+    }
 }
 
 impl TokenField {
@@ -268,10 +291,15 @@ impl TaskRequest {
             return Err(HttpError::forbidden(format!("this API key may not enqueue the task {}", call.task)).at("task"));
         }
 
-        if access.is_restricted() && (call.queue.is_some() || call.priority.is_some()) {
-            return Err(HttpError::forbidden(
-                "this API key is restricted to certain task names, so it may not set `queue` or `priority`",
-            ));
+        let overrides = [
+            ("queue", call.queue.is_some()),
+            ("priority", call.priority.is_some()),
+            ("max_attempts", call.max_attempts.is_some()),
+            ("ttl", call.ttl.is_some()),
+        ];
+        if let Some((option, _)) = overrides.into_iter().find(|(_, is_set)| *is_set && access.is_restricted()) {
+            let detail = format!("this API key is restricted, so it may not override the task's `{option}`");
+            return Err(HttpError::forbidden(detail).at(option));
         }
 
         let EnqueueFields { delay, at, idempotency_key, unique } = self.options;
@@ -302,5 +330,12 @@ fn submission(
         );
     }
     let task = definition.with_keys(&site.client, calls::new_task(site, definition, call)?, keys)?;
+    if !access.permits_group(task.group.as_deref()) {
+        let detail = match &task.group {
+            Some(group) => format!("this API key may not enqueue tasks in the group {group:?}"),
+            None => "this API key is restricted to certain groups, but the task has no group".to_owned(),
+        };
+        return Err(HttpError::forbidden(detail).at("group"));
+    }
     Ok(Submission::new(&site.client, definition, task, token, access.namespace().as_ref())?)
 }

@@ -1,4 +1,4 @@
-//! The login page, which stores a key in a cookie.
+//! The login page, which exchanges a key for a session.
 
 use std::sync::Arc;
 
@@ -12,14 +12,15 @@ use maud::html;
 use super::fields::Fields;
 use super::layout::Page;
 use super::parts::{Severity, sentence};
-use crate::web::access::KEY_COOKIE;
+use crate::web::errors::HttpError;
+use crate::web::sessions::{LIFETIME, SESSION_COOKIE};
 use crate::web::{Role, Site};
 
 /// With `Lax`, a link in an alert opens the page. Without `Path`, the cookie belongs to the prefix of the dashboard.
 const ATTRIBUTES: &str = "HttpOnly; SameSite=Lax";
 
-/// How long a login lasts, in seconds: 30 days.
-const LIFETIME: u32 = 30 * 86_400;
+/// The maximum size of the login form in bytes. It is small because anyone can send one.
+pub(super) const MAX_FORM: usize = 64 * 1024;
 
 pub(super) async fn show(State(site): State<Arc<Site>>, RawQuery(query): RawQuery) -> Response {
     let fields = Fields::read(query.unwrap_or_default().as_bytes());
@@ -32,19 +33,36 @@ pub(super) async fn show(State(site): State<Arc<Site>>, RawQuery(query): RawQuer
 
 pub(super) async fn log_in(State(site): State<Arc<Site>>, headers: HeaderMap, form: Bytes) -> Response {
     let fields = Fields::read(&form);
-    let key = fields.text("key");
-    if site.authenticator.access_of_key(key).is_none_or(|access| access.require(Role::READERS).is_err()) {
+    let Some(key) = site.authenticator.key(fields.text("key")).filter(|key| key.access.require(Role::READERS).is_ok())
+    else {
         let page = page(&site, Severity::Bad, "This key is unknown, or may only enqueue tasks.", &fields);
         return Page { status: StatusCode::FORBIDDEN, ..page }.render(&site, None).into_response();
-    }
+    };
+    let session = match site.start_session(key).await {
+        Ok(session) => session,
+        Err(error) => {
+            let page = Page::from_store_error(&error, key.access.role());
+            return Page { is_live: false, ..page }.render(&site, None).into_response();
+        }
+    };
+
     let is_https = headers.get(ORIGIN).is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
-    let cookie =
-        format!("{KEY_COOKIE}={key}; {ATTRIBUTES}; Max-Age={LIFETIME}{}", if is_https { "; Secure" } else { "" });
+    let secure = if is_https { "; Secure" } else { "" };
+    let cookie = format!("{SESSION_COOKIE}={session}; {ATTRIBUTES}; Max-Age={}{secure}", LIFETIME.as_secs());
     ([(SET_COOKIE, cookie)], Redirect::to(&fields.back())).into_response()
 }
 
-pub(super) async fn log_out() -> impl IntoResponse {
-    ([(SET_COOKIE, format!("{KEY_COOKIE}=; {ATTRIBUTES}; Max-Age=0"))], Redirect::to("login"))
+/// Ends the session. The browser loses its cookie even if the store fails, because the visitor may be about to leave it.
+pub(super) async fn log_out(State(site): State<Arc<Site>>, headers: HeaderMap) -> Response {
+    let cleared = [(SET_COOKIE, format!("{SESSION_COOKIE}=; {ATTRIBUTES}; Max-Age=0"))];
+    let Err(error) = site.end_session(&headers).await else { return (cleared, Redirect::to("login")).into_response() };
+
+    tracing::warn!(error = error.to_string(), "dashboard session could not be ended; it stays valid until it expires");
+    let error = HttpError::unavailable(
+        "this browser is logged out, but the store did not confirm the end of the session, so a copy of its cookie may \
+         stay valid until it expires; to end it sooner, replace the API key",
+    );
+    (cleared, Page { is_live: false, ..error.into() }.render(&site, None)).into_response()
 }
 
 fn page(site: &Site, severity: Severity, headline: &str, fields: &Fields) -> Page {

@@ -21,7 +21,7 @@ mod visit;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::OriginalUri;
+use axum::extract::{DefaultBodyLimit, OriginalUri};
 use axum::http::{HeaderName, StatusCode, header};
 use axum::middleware::map_response;
 use axum::response::{Html, IntoResponse, Redirect, Response};
@@ -72,7 +72,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/download", get(async |visit: Visit| or_error_page(&visit, pages::task::download(&visit).await)))
         .route("/act", form(actions::apply))
         .route("/bulk", form(bulk::apply))
-        .route("/login", get(login::show).post(login::log_in))
+        .route("/login", get(login::show).post(login::log_in).layer(DefaultBodyLimit::max(login::MAX_FORM)))
         .route("/logout", post(login::log_out))
         .route("/dtq.css", asset("text/css", include_str!("assets/dtq.css")))
         .route("/dtq.js", asset("text/javascript", include_str!("assets/dtq.js")))

@@ -41,13 +41,16 @@ impl FromRequest<Arc<Site>> for Visit {
         let is_form = request.method == Method::POST;
         let mut fields = Fields::read(request.uri.query().unwrap_or_default().as_bytes());
         let mut here = link(request.uri.path().trim_start_matches('/'), fields.iter());
-        let access = site.authenticator.authenticate(&request).map_err(|error| {
-            if site.authenticator.has_keys() {
-                Redirect::to(&link("login", [("back", here.as_str())])).into_response()
-            } else {
-                refuse(error)
+        let access = match site.authenticator.authenticate(&request) {
+            Ok(access) => access,
+            Err(_) if site.authenticator.has_keys() => {
+                // The visitor is still unknown, and so may not see the details of an error.
+                let unchecked = |error| Page::from_store_error(&error, Role::Read).render(site, None).into_response();
+                let to_login = || Redirect::to(&link("login", [("back", here.as_str())])).into_response();
+                site.session_access(&request).await.map_err(unchecked)?.ok_or_else(to_login)?
             }
-        })?;
+            Err(error) => return Err(refuse(error)),
+        };
         access.require(if is_form { &[Role::Operate] } else { Role::READERS }).map_err(refuse)?;
         if is_form {
             let form = axum::body::to_bytes(body, MAX_FORM).await;

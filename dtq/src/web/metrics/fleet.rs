@@ -49,15 +49,28 @@ async fn read(site: &Site) -> Result<Metrics, StoreError> {
     metrics
         .gauge("dtq_queues_unreadable", "Queues that cannot be read. Their metrics are missing.")
         .value(&[], overview.missing().count());
+    reserve_served_queues(overview, labels);
     let mut groups = BTreeMap::<_, Group<'_>>::new();
     for (queue, desired) in overview.queues.iter().zip(desired) {
-        let group = groups.entry(labels.queue(queue.name.as_str())).or_default();
+        let group = groups.entry(labels.queues.value(queue.name.as_str())).or_default();
         group.queues.push(queue);
         group.desired_slots += desired;
     }
     queues(&mut metrics, &groups);
     schedules(&mut metrics, overview, labels);
     Ok(metrics)
+}
+
+/// Reserves label values for the queues of live workers, and then for those that have had a worker. Alerts need a queue's
+/// metrics most when its workers are gone.
+fn reserve_served_queues(overview: &Overview, labels: &mut Labels) {
+    let has_run_tasks = |queue: &&QueueState| {
+        let outcomes = [Status::Succeeded, Status::Failed, Status::DeadLettered];
+        queue.stats.retries > 0 || outcomes.into_iter().any(|status| queue.stats.of(status) > 0)
+    };
+    let live = overview.workers.iter().flat_map(|worker| &worker.queues);
+    let earlier = overview.queues.iter().filter(has_run_tasks).map(|queue| &queue.name);
+    live.chain(earlier).for_each(|queue| labels.queues.reserve(queue.as_str()));
 }
 
 fn outbox(metrics: &mut Metrics, overview: &Overview) {
@@ -127,7 +140,7 @@ fn schedules(metrics: &mut Metrics, overview: &Overview, labels: &mut Labels) {
     for queue in &overview.queues {
         for info in &queue.schedules {
             let next = info.next.filter(|_| queue.limits.paused.is_none());
-            let late = latest.entry(labels.schedule(&info.schedule.spec.id.to_string()).to_owned()).or_default();
+            let late = latest.entry(labels.schedules.value(&info.schedule.spec.id.to_string()).to_owned()).or_default();
             *late = next.map(|next| overview.now().since(next)).unwrap_or_default().max(*late);
         }
     }

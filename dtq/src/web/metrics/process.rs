@@ -9,6 +9,7 @@ use super::text::Metrics;
 use crate::client::enqueue_counts;
 use crate::internal::labels::Labels;
 use crate::internal::lock;
+use crate::registry::Registry;
 use crate::store::call_counts;
 use crate::types::{AttemptCounts, Histogram};
 use crate::web::ReadinessSource;
@@ -28,7 +29,7 @@ pub(in crate::web) async fn get(State(site): SiteState) -> Response {
             .value(&[], u8::from(worker.readiness.is_ready()));
         metrics.gauge("dtq_worker_slots", "How many tasks the worker can run at once.").value(&[], worker.concurrency);
         metrics.gauge("dtq_worker_busy_slots", "How many slots are in use.").value(&[], worker.slots.taken());
-        attempts(&mut metrics, &worker.counts.all(), &mut lock(&site.labels));
+        attempts(&mut metrics, &worker.counts.all(), &worker.registry, &mut lock(&site.labels));
         messages(&mut metrics, worker);
     }
     metrics.into_response()
@@ -50,13 +51,17 @@ fn calls(metrics: &mut Metrics) {
     }
 }
 
-fn attempts(metrics: &mut Metrics, counts: &ByTask, labels: &mut Labels) {
+fn attempts(metrics: &mut Metrics, counts: &ByTask, registry: &Registry, labels: &mut Labels) {
     let mut by_task = BTreeMap::<_, AttemptCounts>::new();
     let mut waits = BTreeMap::<_, Histogram>::new();
     for (queue, tasks) in counts {
-        let queue = labels.queue(queue.as_str());
+        labels.queues.reserve(queue.as_str());
+        let queue = labels.queues.value(queue.as_str());
         for (task, counts) in tasks {
-            by_task.entry((queue, labels.task(task))).or_default().add(counts);
+            if registry.get(task).is_some() {
+                labels.tasks.reserve(task);
+            }
+            by_task.entry((queue, labels.tasks.value(task))).or_default().add(counts);
             waits.entry(queue).or_default().add(&counts.waits);
         }
     }
