@@ -196,6 +196,7 @@ pub(super) struct KeyArgs {
 
     /// Restrict a submit key to tasks in this group; a final * matches any text; can be repeated [default: all groups]
     #[arg(long = "group", value_name = "GROUP")]
+    #[cfg_attr(not(feature = "web"), allow(dead_code, reason = "only the HTTP API has keys"))]
     pub(super) groups: Vec<String>,
 }
 
