@@ -186,7 +186,14 @@ impl World {
         let Some(first) = targets.first() else { return Vec::new() };
         let queue = first.id.queue().clone();
         let description = format!("{} targets", targets.len());
-        let request = ActionRequest { queue, targets, action, description, actor: Actor::new("tests", "by hand") };
+        let request = ActionRequest {
+            queue,
+            targets,
+            action,
+            description,
+            actor: Actor::new("tests", "by hand"),
+            dry_run: false,
+        };
         self.store().act(request).await.expect("act")
     }
 

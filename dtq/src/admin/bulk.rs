@@ -147,7 +147,7 @@ pub struct KeyConflict {
 }
 
 impl BulkReport {
-    fn add(&mut self, id: TaskId, outcome: ActionOutcome) {
+    pub(super) fn add(&mut self, id: TaskId, outcome: ActionOutcome) {
         match outcome {
             ActionOutcome::Done => self.done += 1,
             ActionOutcome::Requested => self.requested += 1,
@@ -325,10 +325,7 @@ impl BulkAction {
         reason: &str,
         report: &mut BulkReport,
     ) -> Result<usize, StoreError> {
-        if self.action == Action::Requeue {
-            // A step that runs by itself would make its requeued workflow fail again.
-            report.skipped_steps += tasks.extract_if(.., |task| task.is_step).count() as u64;
-        }
+        report.skipped_steps += self.remove_steps(&mut tasks);
         let Some(first) = tasks.first() else { return Ok(0) };
         let client = &self.tasks.client;
         let request = ActionRequest {
@@ -337,6 +334,7 @@ impl BulkAction {
             action: self.store_action(first.status),
             description: TaskFilter { queue: Vec::new(), ..self.tasks.filter.clone() }.to_string(),
             actor: client.actor(reason),
+            dry_run: false,
         };
 
         let outcomes = client.store().act(request).await?;
@@ -346,6 +344,12 @@ impl BulkAction {
             report.add(task.id, outcome);
         }
         Ok(changed)
+    }
+
+    /// Removes the steps that the action leaves out, and returns their number.
+    fn remove_steps(&self, tasks: &mut Vec<TaskSummary>) -> u64 {
+        // A step that runs by itself would make its requeued workflow fail again.
+        tasks.extract_if(.., |task| task.is_step && self.action == Action::Requeue).count() as u64
     }
 
     /// Returns the store's action for tasks that were listed with a status. The store skips those that have left the
@@ -420,6 +424,8 @@ pub(crate) struct Preview {
     pub counts: std::collections::BTreeMap<crate::types::QueueName, u64>,
     /// Their last errors.
     pub errors: super::ErrorGroups,
+    /// The matching tasks that it would leave out.
+    pub skipped: BulkReport,
 }
 
 #[cfg(feature = "cli")]
@@ -429,13 +435,21 @@ impl BulkAction {
         let mut counts = std::collections::BTreeMap::new();
         let mut errors = super::error_groups::Grouper::default();
         let mut scan = self.scan().await?;
-        while let Some(tasks) = self.next_page(&mut scan).await? {
+        let mut skipped = BulkReport::default();
+        let mut dry_run = super::dry_run::DryRun::default();
+        while let Some(mut tasks) = self.next_page(&mut scan).await? {
+            skipped.skipped_steps += self.remove_steps(&mut tasks);
+            // The other actions apply to every task that has the status.
+            if let (Action::Requeue | Action::RunNow, Some(first)) = (self.action, tasks.first()) {
+                tasks =
+                    dry_run.filter(&self.tasks.client, &self.store_action(first.status), tasks, &mut skipped).await?;
+            }
             for task in tasks {
                 *counts.entry(task.id.queue().clone()).or_default() += 1;
                 errors.add(task);
             }
         }
-        Ok(Preview { counts, errors: errors.finish() })
+        Ok(Preview { counts, errors: errors.finish(), skipped })
     }
 
     /// Returns the selection, with the statuses that the action implies.

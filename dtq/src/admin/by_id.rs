@@ -235,6 +235,7 @@ impl Client {
                     format!("{} tasks by id", indexes.len())
                 },
                 actor: self.actor(reason),
+                dry_run: false,
             };
             for (&index, outcome) in indexes.iter().zip(self.store().act(request).await?) {
                 outcomes[index] = outcome;

@@ -22,6 +22,8 @@ pub(crate) mod bulk;
 mod by_id;
 #[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod diagnostics;
+#[cfg(feature = "cli")]
+mod dry_run;
 mod edited_arguments;
 pub(crate) mod enqueue_by_name;
 mod error_groups;

@@ -207,6 +207,7 @@ impl<'a> Scan<'a> {
             order: if status.is_terminal() { self.finished_order } else { self.tasks.order },
             after: self.within.clone(),
             limit,
+            max_scan: self.tasks.max_scan,
         };
         let listed = store.list(query).await?;
         let is_behind = self.earliest_time.is_some_and(|time| listed.now.plus(MAX_CLOCK_SKEW) < time);

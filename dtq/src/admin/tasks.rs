@@ -8,7 +8,7 @@ use super::filter::TaskFilter;
 use super::scan::{Progress, Scan, TaskPage};
 use crate::client::{Client, Queue};
 use crate::internal::times::TimeBound;
-use crate::store::{ListOrder, StoreError};
+use crate::store::{ListOrder, MAX_SCAN, StoreError};
 use crate::types::{ErrorKind, NameError, QueueName, Status, TaskSummary};
 
 /// The tasks that match a [`TaskFilter`]. Start with [`Client::tasks`], [`Queue::tasks`] or [`Queue::dead_letters`].
@@ -40,6 +40,8 @@ pub struct Tasks {
     /// An invalid queue name, which the first call to the store reports.
     pub(super) invalid_queue: Option<NameError>,
     pub(super) progress: Arc<Progress>,
+    /// The number of tasks that one call to the store examines at most.
+    pub(super) max_scan: usize,
 }
 
 impl Client {
@@ -51,7 +53,17 @@ impl Client {
             order: ListOrder::OldestFirst,
             invalid_queue: None,
             progress: Arc::default(),
+            max_scan: MAX_SCAN,
         }
+    }
+}
+
+#[cfg(feature = "simulation")]
+impl Tasks {
+    /// Lets each call to the store examine fewer tasks, so that a short listing is interrupted as often as a long one.
+    #[doc(hidden)]
+    pub fn max_scan(self, max_scan: usize) -> Self {
+        Self { max_scan, ..self }
     }
 }
 

@@ -21,7 +21,7 @@ use crate::worker::app::App;
 enum Command {
     Tasks(Tasks),
     #[command(flatten)]
-    Store(StoreCommand),
+    Store(Box<StoreCommand>),
 }
 
 /// Runs a command of a program with these tasks, and returns its standard output.

@@ -19,6 +19,8 @@ pub struct ActionRequest {
     pub description: String,
     /// Who acts, and why. An action without an actor is not in the audit log.
     pub actor: Actor,
+    /// True to change nothing. The outcome is [`ActionOutcome::Done`] for each task to which the action would apply by itself.
+    pub dry_run: bool,
 }
 
 /// A task to act on.
@@ -56,8 +58,8 @@ pub enum TaskAction {
         /// steps.
         cancel: bool,
     },
-    /// Promotes delayed and retrying tasks to `queued` now, as a claim does when they are due, with the same event. A
-    /// task whose time to live has ended expires instead.
+    /// Promotes delayed and retrying tasks to `queued` now, as a claim does when they are due, with the same event. It
+    /// does not apply to a task whose time to live has ended.
     RunNow,
     /// Removes dead letters from the list. Their records are marked as discarded and kept for the rest of their
     /// retention.

@@ -69,6 +69,7 @@ pub trait AdminStore: Send + Sync {
             targets: vec![id.into()],
             action: TaskAction::Cancel { statuses: Vec::new(), force: false },
             actor,
+            dry_run: false,
         };
         Ok(self.act(request).await?.first().map_or(CancelOutcome::NotFound, CancelOutcome::from))
     }

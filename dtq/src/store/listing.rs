@@ -25,12 +25,22 @@ pub struct TaskQuery {
     pub after: Option<String>,
     /// The maximum number of tasks, at least one.
     pub limit: usize,
+    /// The maximum number of tasks to examine, at least one. [`MAX_SCAN`] by default.
+    pub max_scan: usize,
 }
 
 impl TaskQuery {
     /// Returns a query for the first `limit` tasks.
     pub fn new(queue: QueueName, status: Status, limit: usize) -> Self {
-        Self { queue, status, predicate: Arc::new(|_, _| true), order: ListOrder::OldestFirst, after: None, limit }
+        Self {
+            queue,
+            status,
+            predicate: Arc::new(|_, _| true),
+            order: ListOrder::OldestFirst,
+            after: None,
+            limit,
+            max_scan: MAX_SCAN,
+        }
     }
 }
 

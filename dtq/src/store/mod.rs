@@ -72,8 +72,8 @@ pub use tasks::{
 pub use telemetry::{EventQuery, Measurement, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore};
 pub use workers::{DeclaredLimits, Heartbeat, HeartbeatScope, LimitsDeclaration, WorkerStore};
 pub use workflows::{
-    AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, MAX_UNREAD_SIGNALS, MAX_WAITING_STEPS,
-    Replacement, SignalOutcome, SignalRequest, StepEnd, Suspension, WorkflowStore,
+    AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, KeptStep, MAX_UNREAD_SIGNALS,
+    MAX_WAITING_STEPS, Replacement, SignalOutcome, SignalRequest, StepEnd, Suspension, WorkflowStore,
 };
 
 use crate::types::{QueueName, Timestamp};

@@ -1,12 +1,14 @@
 //! The history, steps and signals of workflows.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::errors::Result;
-use crate::types::{Lease, NewTask, Status, TaskId, Timestamp};
+use crate::types::{Lease, NewTask, QueueName, Status, TaskId, Timestamp};
 
 /// The maximum number of signals that a workflow may have left unread.
 pub const MAX_UNREAD_SIGNALS: u64 = 1000;
@@ -16,8 +18,9 @@ pub const MAX_WAITING_STEPS: u64 = 10_000;
 
 /// The operations that a workflow needs in addition to those of a task.
 ///
-/// A workflow has *started* with its first [`advance`](Self::advance). From then on it has no time to live and no limit of attempts, it is claimed as a
-/// [resumption](super::ClaimKind::Resumptions), and only a worker ends it.
+/// A workflow has *started* with its first [`advance`](Self::advance). From then on it has no time to live and no limit of
+/// attempts, and it is claimed as a [resumption](super::ClaimKind::Resumptions). Only a worker ends it, unless its cancellation is
+/// forced while it is not running and has no unfinished steps.
 #[async_trait]
 pub trait WorkflowStore: Send + Sync {
     /// Returns the entries of a workflow's history that follow a cursor. Returns all entries if the history no longer contains
@@ -46,6 +49,35 @@ pub trait WorkflowStore: Send + Sync {
 
     /// Adds a signal to the history of an unfinished workflow or a dead letter. Resumes the workflow if it is waiting.
     async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome>;
+
+    /// Returns up to [`BATCH`](super::BATCH) kept steps of a queue whose check is due, and schedules their next check.
+    async fn due_kept_steps(&self, queue: &QueueName) -> Result<Vec<KeptStep>>;
+
+    /// Deletes the records of steps that [`due_kept_steps`](Self::due_kept_steps) has returned, unless they have been requeued
+    /// since. No event.
+    async fn delete_kept_steps(&self, queue: &QueueName, steps: Vec<KeptStep>) -> Result<()>;
+}
+
+/// A finished step whose record is kept for as long as a dead letter, because a requeue of its workflow may need it: a child
+/// workflow that did not succeed, or a step that was requeued.
+///
+/// Its first check is due when its own retention ends. The time until the next one is the age of the record, within
+/// [`MIN_PAUSE`](Self::MIN_PAUSE) and [`MAX_PAUSE`](Self::MAX_PAUSE).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeptStep {
+    /// The task of the step.
+    pub id: TaskId,
+    /// When it finished.
+    pub finished_at: Timestamp,
+    /// Its workflow.
+    pub workflow: TaskId,
+}
+
+impl KeptStep {
+    /// The shortest time between two checks.
+    pub const MIN_PAUSE: Duration = Duration::from_secs(5);
+    /// The longest time between two checks.
+    pub const MAX_PAUSE: Duration = Duration::from_secs(3600);
 }
 
 /// A position in a history. The default is its beginning.

@@ -9,6 +9,7 @@ pub(crate) mod config;
 mod declared_schedules;
 pub(crate) mod errors;
 pub(crate) mod health;
+mod kept_steps;
 mod leases;
 pub(crate) mod lifecycle;
 #[cfg(feature = "sqlite")]

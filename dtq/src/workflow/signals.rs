@@ -203,7 +203,8 @@ impl Client {
     /// Cancels a task like [`Client::cancel`], but ends a [workflow](crate::Flow) without compensation.
     ///
     /// The workflow does not wait for its steps, and ends even if it is blocked or has begun to compensate. The same
-    /// applies to its child workflows.
+    /// applies to its child workflows. A workflow that is not running and has no unfinished steps ends at once, so this also
+    /// works if no worker has its function.
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
@@ -214,6 +215,7 @@ impl Client {
             action: TaskAction::Cancel { statuses: Vec::new(), force: true },
             description: id.to_string(),
             actor: self.actor(reason),
+            dry_run: false,
         };
         Ok(self.store().act(request).await?.first().map_or(CancelOutcome::NotFound, CancelOutcome::from))
     }

@@ -116,7 +116,7 @@ async fn of_concurrent_actions_one_wins_and_the_others_report_the_new_status(w: 
                 let actor = dtq::types::Actor::new("tests", "a race");
                 let targets = vec![id.clone().into()];
                 let description = id.to_string();
-                let request = dtq::store::ActionRequest { queue, targets, action, description, actor };
+                let request = dtq::store::ActionRequest { queue, targets, action, description, actor, dry_run: false };
                 store.act(request).await.expect("act").remove(0)
             }
         };

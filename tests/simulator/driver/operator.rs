@@ -173,7 +173,7 @@ impl Driver<'_> {
         // The command line needs the queues, and rejects those that were never used.
         let mut queues = self.client.queues().await?;
         let mut statuses = verb.statuses();
-        let mut tasks = self.client.tasks();
+        let mut tasks = self.client.tasks().max_scan(2);
         let mut flags = String::new();
         match selection {
             Selection::Everything => {}

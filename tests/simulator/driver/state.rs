@@ -75,7 +75,7 @@ impl Driver<'_> {
         let is_reversed = self.run.ledger().events % 2 == 1;
         let tasks = if is_reversed { tasks.newest_first() } else { tasks };
         let listed = tasks.list(ALL).await?;
-        let paged = pages_of_one(&tasks, listed.len()).await?;
+        let paged = pages_of_one(&tasks.max_scan(1), self.listing.len()).await?;
 
         let mut expected: Vec<_> = with_status(&self.listing, status).map(|task| &task.id).collect();
         let mut found: Vec<_> = paged.iter().map(|task| &task.id).collect();
@@ -113,11 +113,11 @@ fn with_status(listing: &[TaskSummary], status: Status) -> impl Iterator<Item = 
     listing.iter().filter(move |task| task.status == status)
 }
 
-/// Reads a listing with pages of one task. Stops after more pages than the `expected` tasks can fill.
-async fn pages_of_one(tasks: &Tasks, expected: usize) -> Checked<Vec<TaskSummary>> {
+/// Reads a listing with pages of one task. Stops after more pages than all `stored` tasks can fill.
+async fn pages_of_one(tasks: &Tasks, stored: usize) -> Checked<Vec<TaskSummary>> {
     let mut all = Vec::new();
     let mut after = None;
-    for _ in 0..expected + 10 {
+    for _ in 0..stored + 10 {
         let page =
             tasks.page(after.as_deref(), 1).await.map_err(|error| Violation::new(Promise::ListingsPage, error))?;
         all.extend(page.tasks);

@@ -46,7 +46,7 @@ const TASK_KEYS: &[&str] = &[
     "flow:",
     "steps:",
     "waiters:",
-    "kept:",
+    "kept_steps",
     "timers",
 ];
 

@@ -178,7 +178,11 @@ impl<'r> Store<'r> {
                     Action::Discard => TaskAction::Discard,
                     Action::Purge => TaskAction::Purge,
                 };
-                match store.act(ActionRequest { queue, targets, action, description: words, actor }).await?.remove(0) {
+                match store
+                    .act(ActionRequest { queue, targets, action, description: words, actor, dry_run: false })
+                    .await?
+                    .remove(0)
+                {
                     ActionOutcome::KeyConflict(holder) => Answer::KeyConflict(self.number(&holder)),
                     outcome => Answer::ActionOutcome(outcome),
                 }

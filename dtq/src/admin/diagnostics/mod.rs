@@ -186,7 +186,10 @@ impl Finding {
             }
             Kind::Expiring | Kind::Behind => "start more workers, or raise the queue's limits".into(),
             Kind::Paused => format!("{program} queue resume {queue}"),
-            Kind::Stopped => format!("{program} queue limits {queue} --concurrency N"),
+            Kind::Stopped => match &self.task {
+                Some(task) => format!("{program} queue limits {queue} --task-concurrency {task}=declared"),
+                None => format!("{program} queue limits {queue} --concurrency N"),
+            },
             Kind::Failed => {
                 let since = self.incident.as_ref().map(Incident::dead_letters_since).unwrap_or_default();
                 let own = format!("{program} dlq requeue --queue {queue} --finished-since {since}");
@@ -194,11 +197,10 @@ impl Finding {
                 let commands = [Some(own).filter(|_| dead_letters > 0), workflows.filter(|_| elsewhere)];
                 commands.into_iter().flatten().collect::<Vec<_>>().join("; ")
             }
-            Kind::UnknownTask => {
+            Kind::UnknownTask => format!(
                 "start a worker that has these task functions; if a task was renamed, add the old name to its \
-                 `aliases`"
-                    .into()
-            }
+                 `aliases`; to abandon a task, run `{program} cancel --force ID`"
+            ),
             Kind::StuckWorkflow => {
                 "fix the workflow's code; workers retry at least every ten minutes, and nothing is lost".into()
             }

@@ -46,6 +46,7 @@ pub(super) async fn find(
     let unknown_tasks: usize = queue.unknown.iter().map(|tasks| tasks.count).sum();
     let explains_backlog = |finding: &Finding| match finding.kind {
         Kind::Failed | Kind::FailingTask => false,
+        Kind::Stopped => finding.task.is_none(),
         Kind::UnknownTask => 2 * unknown_tasks >= overview.sample_size.min(queue.stats.queued as usize),
         _ => true,
     };
@@ -230,10 +231,16 @@ fn paused(queue: &QueueState, now: Timestamp) -> Option<Finding> {
 }
 
 fn stopped(queue: &QueueState) -> Option<Finding> {
-    (queue.limits.concurrency == Some(0) && queue.stats.queued > 0).then(|| {
+    if queue.limits.concurrency == Some(0) && queue.stats.queued > 0 {
         let headline = format!("The concurrency limit of {} is 0.", queue.name);
-        Finding::new(Kind::Stopped, headline, waiting(queue.stats.queued))
-    })
+        return Some(Finding::new(Kind::Stopped, headline, waiting(queue.stats.queued)));
+    }
+    let is_stopped = |limit: &&TaskLimit| {
+        limit.concurrency() == Limit::AtMost(0) && (limit.throttled > 0 || limit.queued_groups > 0)
+    };
+    let task = queue.limits.tasks.iter().find(is_stopped)?.task.clone();
+    let headline = format!("The concurrency limit of the task {task} is 0 in {}.", queue.name);
+    Some(Finding { task: Some(task), ..Finding::new(Kind::Stopped, headline, "None of its queued tasks can start.") })
 }
 
 fn unknown(queue: &QueueState, now: Timestamp) -> Option<Finding> {

@@ -48,7 +48,7 @@ struct ActionOptions {
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     reason: String,
 
-    /// Count the selected tasks without changing them
+    /// Count the tasks to which the action would apply, without changing them
     #[arg(long)]
     dry_run: bool,
 
@@ -93,11 +93,7 @@ impl Selection {
     ) -> CliResult {
         let options = &self.options;
         if options.dry_run {
-            let mut selected = 0;
-            for id in ids {
-                let record = session.client.get(id).await?;
-                selected += u64::from(record.is_some_and(|record| action.statuses().contains(&record.status)));
-            }
+            let selected = session.client.dry_run_on_ids(ids, request).await?;
             return options.print_dry_run(session, action, selected);
         }
 
@@ -128,8 +124,11 @@ impl ActionOptions {
             return self.print_dry_run(session, action, preview.counts.values().sum());
         }
         if preview.counts.is_empty() {
-            note("no matching tasks");
-            return if self.json { self.print_report(session, action, BulkReport::default()) } else { Ok(()) };
+            let has_matches = preview.skipped != BulkReport::default();
+            if !has_matches {
+                note("no matching tasks");
+            }
+            return if has_matches || self.json { self.print_report(session, action, preview.skipped) } else { Ok(()) };
         }
 
         self.confirmation.ask(&describe_preview(action, bulk.tasks().filter(), &preview))?;

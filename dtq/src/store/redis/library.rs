@@ -127,6 +127,7 @@ operations! {
     declare_schedules change_schedule run_schedule schedules
     relay release_receipts report_relay relays
     oldest_ready add_to_series series try_lock_sampling exchange list_queue
+    due_kept_steps delete_kept_steps
     start_session has_session end_session
 }
 

@@ -183,9 +183,12 @@ CREATE INDEX steps_of_task ON steps (task);
 -- The step that created a task. The row is deleted with the task.
 CREATE TABLE parents (
     task     INTEGER PRIMARY KEY, -- tasks.seq
+    queue    INTEGER NOT NULL,    -- queues.id of the task
     workflow TEXT    NOT NULL,    -- its id
-    number   INTEGER NOT NULL
+    number   INTEGER NOT NULL,
+    check_at INTEGER              -- of a kept step: see kept_steps.rs
 ) STRICT;
+CREATE INDEX parents_by_check ON parents (queue, check_at) WHERE check_at IS NOT NULL;
 
 -- Running tasks whose cancellation was requested, in the order of the requests.
 CREATE TABLE cancellations (

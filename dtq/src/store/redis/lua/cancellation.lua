@@ -29,6 +29,27 @@ local function withdraw(q, task)
   ready.remove(q, task.entry)
 end
 
+-- Removes a task that is not running from the backlog.
+local function leave_backlog(q, task)
+  if task.status == 'queued' then return withdraw(q, task) end
+  due.remove(q, task.id)
+  queue.count(q, task.status, -1)
+end
+
+local function cancel_entry(reason, force)
+  return cjson.encode({ cancel = { reason = reason, force = force } })
+end
+
+-- Ends a workflow that is not running and has no steps. This needs no worker, so the function need not exist any more.
+local function end_by_force(q, task, reason)
+  task.record.cancel = task.record.cancel or reason
+  workflows.append(q, task.id, cancel_entry(task.record.cancel, true), false)
+  redis.call('ZREM', q.root .. 'timers', task.id)
+  leave_backlog(q, task)
+  attempt.cancel(q, task, task.record.cancel)
+  return 'done'
+end
+
 -- A workflow learns of the request from its history. It cancels its steps, and may compensate.
 local function request_of_workflow(q, task, reason, force)
   local is_first = not task.record.cancel
@@ -44,23 +65,22 @@ local function request_of_workflow(q, task, reason, force)
   end
 
   if not is_first and not force then return 'requested_before' end
-  workflows.append(q, task.id, cjson.encode({ cancel = { reason = task.record.cancel, force = force } }), true)
+  workflows.append(q, task.id, cancel_entry(task.record.cancel, force), true)
   return 'requested'
 end
 
 -- Cancels an unfinished task. `force`: a workflow ends without compensation. `is_purge`: a task that ends at once
 -- is deleted. Returns `done`, `requested` or `requested_before`.
 function cancellation.apply(q, task, reason, force, is_purge)
-  if tasks.is_started_workflow(task) then return request_of_workflow(q, task, reason, force) end
   -- If a damaged record has lost the entry, the claim or the settlement that finds it applies the request.
-  if task.status == 'running' or task.status == 'queued' and not task.entry then return request_of_running(q, task, reason) end
-
-  if task.status == 'queued' then
-    withdraw(q, task)
-  else
-    due.remove(q, task.id)
-    queue.count(q, task.status, -1)
+  local must_wait = task.status == 'running' or task.status == 'queued' and not task.entry
+  if tasks.is_started_workflow(task) then
+    if force and not must_wait and not workflows.has_steps(q, task) then return end_by_force(q, task, reason) end
+    return request_of_workflow(q, task, reason, force)
   end
+  if must_wait then return request_of_running(q, task, reason) end
+
+  leave_backlog(q, task)
   if is_purge then task.options.retention = 0 end
   attempt.cancel(q, task, reason)
   return 'done'

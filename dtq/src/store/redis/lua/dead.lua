@@ -29,19 +29,23 @@ function dead.delete(q, task)
   keys.finish(q, task, task.status, 0)
 end
 
--- Runs a finished task again. It keeps its id, and its attempts begin at 1. `changes` may have `payload`, its new arguments,
--- with their `payload_hash`; `step`, the step that it performs; and `restart`, if it discards its checkpoint or history. Returns
--- `done`, `unique <id>` if another task holds its unique key, `steps` if it has steps that have not ended, or `pruned` or
--- `damaged` if its payload is gone.
-function dead.requeue(q, task, changes)
-  local options = task.options
+-- Returns why a finished task cannot run again, or nil: `unique <id>` if another task holds its unique key, `steps` if it has steps
+-- that have not ended, or `pruned` or `damaged` if its payload is gone.
+function dead.obstacle(q, task)
   if task.name == tasks.UNKNOWN_NAME then return 'damaged' end
   if tasks.is_pruned(task) then return 'pruned' end
   if workflows.has_steps(q, task) then return 'steps' end
-  if options.unique_key then
-    local _, other = keys.holder(q, task.name, options)
+  if task.options.unique_key then
+    local _, other = keys.holder(q, task.name, task.options)
     if other and other ~= task.id then return 'unique ' .. other end
   end
+end
+
+-- Runs a finished task again that has no obstacle. It keeps its id, and its attempts begin at 1. `changes` may have `payload`, its
+-- new arguments, with their `payload_hash`; `step`, the step that it performs; and `restart`, if it discards its checkpoint or
+-- history.
+function dead.requeue(q, task, changes)
+  local options = task.options
   local owner = options.idempotency_key and keys.owner(q, task.name, options)
   local times, attempts = unpack(options.requeued or { 0, 0 })
   options.requeued = { times + 1, attempts + task.attempt, q.now }
@@ -64,7 +68,6 @@ function dead.requeue(q, task, changes)
   end
   keys.take(q, task.id, task.name, options, owner and owner.id ~= task.id)
   queue.event(q, 'requeued', task.id, 1)
-  return 'done'
 end
 
 -- Returns why an action does not apply to a task, or nil if it applies. `statuses`: with a space after each.

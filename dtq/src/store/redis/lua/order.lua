@@ -93,6 +93,15 @@ local function hold(q, id, name, options)
   due.refresh(q)
 end
 
+-- Returns whether the first task in a group of a task has ended without leaving the group.
+function order.is_behind_lost(q, task)
+  for _, group_key in ipairs(keys_of(q, task.name, task.options)) do
+    local first = first_of(group_key)
+    if first and not tasks.find_unfinished(q, first) and redis.call('HEXISTS', q.root .. 'holders', first) == 0 then return true end
+  end
+  return false
+end
+
 -- Continues one group. Its first task may have ended without leaving it, because its record was damaged or its entry deleted.
 local function continue_group(q, group_key, name, options)
   for _ = 1, MAX_LOST do

@@ -24,9 +24,7 @@ local function has_key(task) return task.options.idempotency_key or task.options
 
 -- A workflow may need the record of a task that was requeued, and that of a child workflow that did not succeed.
 local function is_prunable(task, status)
-  local options = task.options
-  if status == 'dead_lettered' or options.requeued then return false end
-  if status ~= 'succeeded' and options.step and tasks.is_started_workflow(task) then return false end
+  if status == 'dead_lettered' or task.options.requeued or tasks.is_kept_step(task, status) then return false end
   return not has_key(task) or #task.payload > SMALL_PAYLOAD
 end
 

@@ -59,12 +59,14 @@ local function continue_previous(q, call, step, name, id)
   local has_continued = redis.call('HEXISTS', (workflows.keys(to, id)), 'continued') == 1
   if not has_continued and not accepts_arguments(task, call) then return end
 
+  local obstacle = dead.obstacle(to, task)
+  if obstacle == 'pruned' or obstacle == 'damaged' then return end
+  if obstacle == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
+  if obstacle then return refuse(to, step, string.match(obstacle, '%S+$'), 'holds its unique key') end
+
   local payload = not has_continued and call.payload or nil
-  local reply = dead.requeue(to, task, { payload = payload, payload_hash = call.options.payload_hash, step = step })
-  if reply == 'done' then return own(to, id) end
-  if reply == 'pruned' or reply == 'damaged' then return end
-  if reply == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
-  return refuse(to, step, string.match(reply, '%S+$'), 'holds its unique key')
+  dead.requeue(to, task, { payload = payload, payload_hash = call.options.payload_hash, step = step })
+  return own(to, id)
 end
 
 -- Returns whether a task gives up its keys to a step, see `WorkflowStep::first_after_requeue`.

@@ -291,12 +291,18 @@ local function finished_key(q, id)
   return q.root .. 'done:' .. string.sub(id, 3, string.find(id, '-', 3, true) - 3)
 end
 
--- Returns the retention of a task in ms. Steps that a requeue of their workflow may need are kept like dead letters: those that
--- were requeued themselves, and workflows that did not succeed.
-local function retention_of(status, options, record)
-  local is_needed = options.requeued or status ~= 'succeeded' and tasks.is_started_workflow({ record = record })
-  local is_kept = status == 'dead_lettered' or (options.step or options.was_step) and is_needed
-  return is_kept and tasks.DEAD_LETTER_RETENTION or options.retention or tasks.RETENTION
+-- Returns whether a task that has ended with a status is a kept step, see workflows.lua.
+function tasks.is_kept_step(task, status)
+  local options = task.options
+  if not (options.step or options.was_step) or status == 'dead_lettered' then return false end
+  return options.requeued ~= nil or status ~= 'succeeded' and tasks.is_started_workflow(task)
+end
+
+-- Returns for how many ms the record of a task is kept after it has ended with a status.
+local function retention_of(task, status)
+  if status == 'dead_lettered' then return tasks.DEAD_LETTER_RETENTION end
+  local own = task.options.retention or tasks.RETENTION
+  return tasks.is_kept_step(task, status) and math.max(own, tasks.DEAD_LETTER_RETENTION) or own
 end
 
 local function finished_task(id, record, body)
@@ -321,7 +327,7 @@ function tasks.open_finished(q, id, text)
   local record, body = parse.finished(text)
   if not record then return nil, true end
   local task = finished_task(id, record, body)
-  return task.ended + retention_of(task.status, task.options, task.record) > q.now and task or nil
+  return task.ended + retention_of(task, task.status) > q.now and task or nil
 end
 
 -- Searches the dead letters since a task was enqueued, and returns the id of its entry. Only a damaged record needs this.
@@ -475,7 +481,7 @@ end
 
 -- Writes the record of a task that finishes, and returns its retention in ms and its length.
 function tasks.write_finished(q, task, status, result)
-  local retention = retention_of(status, task.options, task.record)
+  local retention = retention_of(task, status)
   tasks.delete_record(q, task)
   if retention == 0 then return 0, 0 end
 

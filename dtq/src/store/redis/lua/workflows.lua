@@ -8,6 +8,8 @@
 --                   `orphans`, see transfers.lua
 --   steps:<id>      hash: a *link* for each unfinished task of a step, by `<number>` or `<number>/<position>`
 --   waiters:<id>    set: the steps that wait for this task although they did not create it
+--   kept_steps      sorted set: the finished steps that a requeue of their workflow may need, by the time of their next check.
+--                   See `KeptStep` in workflows.rs.
 --
 -- A link is a JSON object with the `queue` and the `id` of the task, and `shared` if the step only waits for it. On a cluster
 -- it may also have `transfer`, the id of the transfer that enqueues the task, and `cancel`, the arguments of its cancellation.
@@ -190,6 +192,9 @@ end
 
 -- Called when a task finishes. Ends the steps that wait for it.
 function workflows.task_ended(q, task, status, result)
+  if tasks.is_kept_step(task, status) then
+    redis.call('ZADD', q.root .. 'kept_steps', q.now + (task.options.retention or tasks.RETENTION), task.id)
+  end
   local has_waiters = reports.has(task, 'w')
   if not task.options.step and not has_waiters then return end
   local value = workflows.value_of(task, status, result)

@@ -55,13 +55,14 @@ async fn step(store: &RedisStore, step: &ActionRequest) -> Result<Vec<ActionOutc
         .ok_or_else(|| store.router.corrupt(operation, "an unexpected reply"))
 }
 
-/// Starts a call with the fields of the audit log.
+/// Starts a call with the arguments that all actions have.
 fn begin(store: &RedisStore, function: &Function, step: &ActionRequest) -> Cmd {
     let mut call = function.call(&store.keys.root(&step.queue));
     call.arg(store.router.options().event_log_size)
         .arg(&step.description)
         .arg(&step.actor.name)
-        .arg(&step.actor.reason);
+        .arg(&step.actor.reason)
+        .arg(u8::from(step.dry_run));
     call
 }
 

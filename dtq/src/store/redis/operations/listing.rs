@@ -11,7 +11,7 @@ use crate::store::redis::RedisStore;
 use crate::store::redis::library::{Function, LIBRARY};
 use crate::store::redis::reply;
 use crate::store::redis::task_format;
-use crate::store::{ListOrder, ListedTasks, MAX_SCAN, Result, StoreError, TaskQuery};
+use crate::store::{ListOrder, ListedTasks, Result, StoreError, TaskQuery};
 use crate::types::{QueueName, Status, TaskId, TaskSummary, Timestamp};
 
 const OPERATION: &str = "list";
@@ -109,8 +109,8 @@ async fn read_index(store: &RedisStore, query: &TaskQuery) -> Result<ListedTasks
     let order = if query.order == ListOrder::NewestFirst { "newest" } else { "" };
     let mut page = ListedTasks { tasks: Vec::new(), next: query.after.clone(), now: Timestamp::default() };
     let mut examined = 0;
-    while examined < MAX_SCAN {
-        let count = query.limit.max(examined).clamp(1, MAX_SCAN - examined);
+    while examined < query.max_scan {
+        let count = query.limit.max(examined).clamp(1, query.max_scan - examined);
         let mut call = LIBRARY.list.call(&store.keys.root(&query.queue));
         call.arg(query.status.as_str()).arg(page.next.as_deref().unwrap_or_default()).arg(count).arg(order);
         let Rows { now, next, rows } = Rows::read(store, query, &LIBRARY.list, &call).await?;

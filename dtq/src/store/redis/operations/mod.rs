@@ -38,8 +38,8 @@ use super::RedisStore;
 use crate::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BeginOnceRequest, CancelStepsRequest,
     CancellationQuery, Cancellations, Claim, ClaimReply, ClusterStore, DeclareReply, EndOnceRequest, EnqueueOutcome,
-    EventQuery, Heartbeat, HeartbeatScope, History, HistoryCursor, LimitsDeclaration, LimitsRequest, ListedTasks,
-    Measurement, OnceState, OutboxRow, OutboxStore, PauseRequest, PruneReport, PruneRequest, RelayOutcome,
+    EventQuery, Heartbeat, HeartbeatScope, History, HistoryCursor, KeptStep, LimitsDeclaration, LimitsRequest,
+    ListedTasks, Measurement, OnceState, OutboxRow, OutboxStore, PauseRequest, PruneReport, PruneRequest, RelayOutcome,
     RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest,
     ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement,
     SignalOutcome, SignalRequest, Store, StoreInfo, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore,
@@ -164,6 +164,14 @@ impl WorkflowStore for RedisStore {
 
     async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {
         workflows::unfinished_steps(self, workflow).await
+    }
+
+    async fn due_kept_steps(&self, queue: &QueueName) -> Result<Vec<KeptStep>> {
+        workflows::due_kept_steps(self, queue).await
+    }
+
+    async fn delete_kept_steps(&self, queue: &QueueName, steps: Vec<KeptStep>) -> Result<()> {
+        workflows::delete_kept_steps(self, queue, &steps).await
     }
 
     async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()> {

@@ -12,8 +12,8 @@ use crate::store::redis::library::LIBRARY;
 use crate::store::redis::reply;
 use crate::store::redis::task_format::{self, json};
 use crate::store::{
-    AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Replacement, Result, SignalOutcome,
-    SignalRequest,
+    AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, KeptStep, Replacement, Result,
+    SignalOutcome, SignalRequest,
 };
 use crate::types::{NewTask, QueueName, TaskId, Timestamp};
 
@@ -148,6 +148,33 @@ fn read_steps(answer: Value, steps: &mut BTreeSet<(u32, u32, TaskId)>) -> Option
         steps.insert((number.parse().ok()?, part.parse().ok()?, task));
     }
     Some(cursor)
+}
+
+pub(super) async fn due_kept_steps(store: &RedisStore, queue: &QueueName) -> Result<Vec<KeptStep>> {
+    const OPERATION: &str = "due_kept_steps";
+    let mut call = LIBRARY.due_kept_steps.call(&store.keys.root(queue));
+    call.arg(task_format::millis(KeptStep::MIN_PAUSE)).arg(task_format::millis(KeptStep::MAX_PAUSE));
+    let answer = store.router.call(OPERATION, &LIBRARY.due_kept_steps, &call).await?;
+    let rows: Vec<(String, i64, String, String)> =
+        redis::from_redis_value(answer).map_err(|_| store.router.corrupt(OPERATION, "an unexpected reply"))?;
+
+    let step = |(id, finished_at, workflow_queue, workflow): (String, i64, String, String)| {
+        Some(KeptStep {
+            id: task_format::task_id(queue, &id)?,
+            finished_at: Timestamp::from_millis(finished_at),
+            workflow: task_format::task_id(&QueueName::new(&workflow_queue).ok()?, &workflow)?,
+        })
+    };
+    // If the id of its workflow is damaged, a step is kept for the longest time.
+    Ok(rows.into_iter().filter_map(step).collect())
+}
+
+pub(super) async fn delete_kept_steps(store: &RedisStore, queue: &QueueName, steps: &[KeptStep]) -> Result<()> {
+    let mut call = LIBRARY.delete_kept_steps.call(&store.keys.root(queue));
+    for step in steps {
+        call.arg(task_format::place(&step.id)).arg(step.finished_at.as_millis());
+    }
+    store.router.call("delete_kept_steps", &LIBRARY.delete_kept_steps, &call).await.map(drop)
 }
 
 pub(super) async fn cancel_steps(store: &RedisStore, request: &CancelStepsRequest) -> Result<()> {

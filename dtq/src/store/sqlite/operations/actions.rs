@@ -5,6 +5,7 @@ use std::time::Duration;
 use rusqlite::params;
 
 use super::cancellations;
+use super::claim::promote_task;
 use super::transitions::TaskEnd;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::JobResult;
@@ -32,48 +33,32 @@ fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobR
     let Some(mut head) = txn.find_task(&target.id)? else {
         return Ok((ActionOutcome::NotFound, false));
     };
+    if let Some(refusal) = refusal(txn, &head, &request.action, target)? {
+        return Ok((refusal, false));
+    }
+    if request.dry_run {
+        return Ok((ActionOutcome::Done, false));
+    }
+
+    let reason = &request.actor.reason;
     match &request.action {
-        TaskAction::Cancel { statuses, .. } | TaskAction::PurgeBacklog { statuses }
-            if head.status.is_terminal() || !(statuses.is_empty() || statuses.contains(&head.status)) =>
-        {
-            return Ok((ActionOutcome::InvalidStatus(head.status), false));
-        }
-        TaskAction::Cancel { force, .. } => return cancel(txn, head, &request.actor.reason, *force),
+        TaskAction::Cancel { force, .. } => return cancel(txn, head, reason, *force),
         TaskAction::PurgeBacklog { .. } => {
             // The row keeps its retention, which applies if the task ends later.
             head.policy.retention = Duration::ZERO;
-            return cancel(txn, head, &request.actor.reason, false);
+            return cancel(txn, head, reason, false);
         }
-        TaskAction::RunNow => return run_now(txn, &head),
-        action => {
-            if let Some(refusal) = refusal(txn, &head, action, target)? {
-                return Ok((refusal, false));
-            }
-        }
-    }
-    match &request.action {
+        TaskAction::RunNow => _ = promote_task(txn, &head)?,
         TaskAction::Requeue { payload, restart, cancel: then_cancel, .. } => {
             requeue(txn, &head, payload.as_deref(), *restart)?;
             if *then_cancel && let Some(head) = txn.by_row(head.seq)? {
-                cancel(txn, head, &request.actor.reason, false)?;
+                cancel(txn, head, reason, false)?;
             }
         }
         TaskAction::Purge => purge(txn, &head)?,
-        _ => discard(txn, &head)?,
+        TaskAction::Discard => discard(txn, &head)?,
     }
     Ok((ActionOutcome::Done, true))
-}
-
-/// Promotes a delayed or retrying task before it is due.
-fn run_now(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<Reply> {
-    if !matches!(head.status, Status::Delayed | Status::Retrying) {
-        return Ok((ActionOutcome::InvalidStatus(head.status), false));
-    }
-    if super::claim::promote_task(txn, head)? {
-        Ok((ActionOutcome::Done, true))
-    } else {
-        Ok((ActionOutcome::InvalidStatus(Status::Expired), false))
-    }
 }
 
 /// Cancels an unfinished task, or requests the cancellation of a running task or a workflow. The record keeps the first reason.
@@ -93,6 +78,17 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
         return Ok((ActionOutcome::Requested, is_first));
     }
 
+    if force && head.status != Status::Running && !txn.has_steps(head.seq)? {
+        // This needs no worker, so it also ends a workflow whose function no longer exists.
+        txn.append(head.seq, &HistoryEntry::Cancel { reason: reason.clone(), force })?;
+        txn.set_timer(&head, None)?;
+        txn.finish(
+            &head,
+            &TaskEnd::by_store(&head, Status::Cancelled, Some(Failure::new(ErrorKind::Cancelled, reason))),
+        )?;
+        return Ok((ActionOutcome::Done, true));
+    }
+
     // A workflow learns of the request from its history. It cancels its steps, and may compensate.
     if head.status.has_due_time() {
         txn.resume(head.seq)?;
@@ -110,9 +106,27 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
 
 /// Returns why the action does not apply to this task, or `None` if it applies.
 fn refusal(txn: &QueueTxn<'_>, head: &Head, action: &TaskAction, target: &Target) -> JobResult<Option<ActionOutcome>> {
-    if !head.status.is_terminal() {
-        return Ok(Some(ActionOutcome::InvalidStatus(head.status)));
-    }
+    let applies = match action {
+        TaskAction::Cancel { statuses, .. } | TaskAction::PurgeBacklog { statuses } => {
+            !head.status.is_terminal() && (statuses.is_empty() || statuses.contains(&head.status))
+        }
+        TaskAction::RunNow if !matches!(head.status, Status::Delayed | Status::Retrying) => false,
+        // The next claim records the expiry.
+        TaskAction::RunNow => {
+            return Ok(head.expired(txn.now).then_some(ActionOutcome::InvalidStatus(Status::Expired)));
+        }
+        _ if head.status.is_terminal() => return refusal_of_finished(txn, head, action, target),
+        _ => false,
+    };
+    Ok((!applies).then_some(ActionOutcome::InvalidStatus(head.status)))
+}
+
+fn refusal_of_finished(
+    txn: &QueueTxn<'_>,
+    head: &Head,
+    action: &TaskAction,
+    target: &Target,
+) -> JobResult<Option<ActionOutcome>> {
     if let Some(seen) = target.finished_at
         && finished_at(txn, head)? != seen
     {
@@ -162,6 +176,9 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
         txn.prepare("UPDATE reports SET checkpoint = NULL WHERE task = ?1")?.execute([head.seq])?;
         txn.prepare("UPDATE tasks SET flags = flags & ~?2 WHERE seq = ?1")?
             .execute([head.seq, TaskFlags::CHECKPOINT])?;
+    }
+    if head.flags.is_step() {
+        txn.check_step_at(head.seq, None)?;
     }
     unlist(txn, head);
     txn.reassign_keys(head)?;

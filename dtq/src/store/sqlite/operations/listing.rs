@@ -9,7 +9,7 @@ use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::task_format::{
     HEAD, Head, PARKED, count_at, head, metadata_at, optional_text_at, status_code, text_at,
 };
-use crate::store::{ListOrder, ListedTasks, MAX_SCAN, TaskQuery};
+use crate::store::{ListOrder, ListedTasks, TaskQuery};
 use crate::types::{Failure, Status, TaskSummary, Timestamp};
 
 /// A payload of this size counts as another examined task, because SQLite reads all of it.
@@ -35,7 +35,7 @@ impl std::fmt::Display for Cursor {
     }
 }
 
-/// Reads tasks until the page is full or [`MAX_SCAN`] were examined.
+/// Reads tasks until the page is full or [`TaskQuery::max_scan`] were examined.
 pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks> {
     let newest = query.order == ListOrder::NewestFirst;
     let first = if newest { i64::MAX } else { i64::MIN };
@@ -51,13 +51,13 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
         ", name, finished_at, requeues, payload, meta, grp FROM tasks WHERE seq = ?1"
     ))?;
     // One more than the limit, to find out whether there are more.
-    let limit = i64::try_from(MAX_SCAN + 1).unwrap_or(i64::MAX);
+    let limit = i64::try_from(query.max_scan + 1).unwrap_or(i64::MAX);
     let mut rows = index.query(params![query.queue.as_str(), status_code(query.status), last.key, last.seq, limit])?;
 
     let mut page = ListedTasks { tasks: Vec::new(), next: None, now: view.now };
     let mut examined = 0;
     while let Some(row) = rows.next()? {
-        if examined >= MAX_SCAN || page.tasks.len() >= query.limit {
+        if examined >= query.max_scan || page.tasks.len() >= query.limit {
             page.next = Some(last.to_string());
             break;
         }

@@ -11,6 +11,7 @@ mod deliveries;
 pub(super) mod enqueue;
 mod events;
 mod inspect;
+mod kept_steps;
 mod listing;
 mod may_start;
 mod once;
@@ -48,7 +49,7 @@ use super::SqliteStore;
 use crate::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BATCH, BeginOnceRequest, CancelStepsRequest,
     CancellationQuery, Cancellations, Claim, ClaimReply, DeclareReply, EndOnceRequest, EnqueueOutcome, EventQuery,
-    Heartbeat, History, HistoryCursor, LimitsDeclaration, LimitsRequest, ListedTasks, Measurement, OnceState,
+    Heartbeat, History, HistoryCursor, KeptStep, LimitsDeclaration, LimitsRequest, ListedTasks, Measurement, OnceState,
     OutboxRow, OutboxStore, PauseRequest, PruneReport, PruneRequest, RelayOutcome, RenewOutcome, Renewal, Report,
     Result, RunOutcome, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
     SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo,
@@ -168,6 +169,16 @@ impl WorkflowStore for SqliteStore {
     async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {
         let workflow = workflow.clone();
         self.read("unfinished_steps", move |view| steps::unfinished(view, &workflow)).await
+    }
+
+    async fn due_kept_steps(&self, queue: &QueueName) -> Result<Vec<KeptStep>> {
+        let queue = queue.clone();
+        self.write("due_kept_steps", move |txn| kept_steps::due(txn, &queue)).await
+    }
+
+    async fn delete_kept_steps(&self, queue: &QueueName, steps: Vec<KeptStep>) -> Result<()> {
+        let queue = queue.clone();
+        self.write("delete_kept_steps", move |txn| kept_steps::delete(txn, &queue, &steps)).await
     }
 
     async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()> {

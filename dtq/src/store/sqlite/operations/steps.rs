@@ -212,8 +212,8 @@ impl QueueTxn<'_> {
 
     /// Stores that a step has created a task.
     fn own(&self, step: &WorkflowStep, task: i64) -> JobResult<()> {
-        let insert = "INSERT OR REPLACE INTO parents (task, workflow, number) VALUES (?1, ?2, ?3)";
-        self.prepare(insert)?.execute(params![task, step.workflow.to_string(), step.number])?;
+        let insert = "INSERT OR REPLACE INTO parents (task, queue, workflow, number) VALUES (?1, ?2, ?3, ?4)";
+        self.prepare(insert)?.execute(params![task, self.queue.id, step.workflow.to_string(), step.number])?;
         self.link(&Link::new(step, false), task, TaskFlags::STEP)
     }
 

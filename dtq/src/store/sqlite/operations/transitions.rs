@@ -5,7 +5,7 @@ use std::time::Duration;
 use rusqlite::{OptionalExtension, params};
 
 use super::pruning::pruned_payload;
-use super::{enqueue, workers};
+use super::{enqueue, kept_steps, workers};
 use crate::store::sqlite::engine::transaction::QueueTxn;
 use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::lease_token::Token;
@@ -184,7 +184,7 @@ impl QueueTxn<'_> {
         self.count_transition(head, end.status);
         self.queue.event(end.event(), head.attempt, head.id());
 
-        let delete_at = self.delete_at(head, end.status);
+        let delete_at = self.retain(head, end.status)?;
         if head.flags.is_ordered() {
             self.finish_in_order(head, end.status, delete_at)?;
         }
@@ -238,17 +238,18 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    fn delete_at(&mut self, head: &Head, status: Status) -> Option<i64> {
+    /// Returns when the record of a task that ends is deleted, or `None` if it has no retention.
+    fn retain(&mut self, head: &Head, status: Status) -> JobResult<Option<i64>> {
+        let longest = self.now.plus(Policy::DEAD_LETTER_RETENTION);
         if status == Status::DeadLettered {
-            return Some(self.queue.next_dead(self.now.plus(Policy::DEAD_LETTER_RETENTION).as_millis()));
+            return Ok(Some(self.queue.next_dead(longest.as_millis())));
         }
-        let is_needed = head.was_requeued() || status != Status::Succeeded && head.flags.is_started_workflow();
-        if head.flags.is_step() && is_needed {
-            // A requeue of its workflow may continue it, or use its result.
-            return Some(self.now.plus(Policy::DEAD_LETTER_RETENTION).as_millis());
+        let own = self.now.as_millis().saturating_add(millis(head.policy.retention));
+        if kept_steps::is_kept(head, status) {
+            self.check_step_at(head.seq, Some(Timestamp::from_millis(own)))?;
+            return Ok(Some(own.max(longest.as_millis())));
         }
-        let retention = head.policy.retention;
-        (!retention.is_zero()).then(|| self.now.as_millis().saturating_add(millis(retention)))
+        Ok((!head.policy.retention.is_zero()).then_some(own))
     }
 
     fn keep_finished(&mut self, head: &Head, end: &TaskEnd<'_>, delete_at: i64) -> JobResult<()> {
@@ -278,9 +279,12 @@ impl QueueTxn<'_> {
 
     fn remove(&mut self, head: &Head) -> JobResult<()> {
         // Only failed attempts are recorded. After one, the attempt number has increased or the task is retrying, unless a
-        // service refused a call.
-        let may_have_attempts =
-            head.attempt > 1 || head.status == Status::Retrying || head.was_requeued() || head.flags.was_refused();
+        // service refused a call, or a workflow has made progress since.
+        let may_have_attempts = head.attempt > 1
+            || head.status == Status::Retrying
+            || head.was_requeued()
+            || head.flags.was_refused()
+            || head.flags.is_started_workflow();
         self.delete(head.seq, may_have_attempts, head.keyed, head.flags)
     }
 

@@ -1,10 +1,9 @@
 -- cancel.lua: cancels tasks, see ../cancellation.lua.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, 5 reason for the records,
---        6 statuses that are meant, with a space after each (empty: all unfinished ones), 7 `force` if workflows end without
---        compensation, `purge` if the tasks that end at once are deleted, or empty, then the tasks (see ../actions.lua)
--- Reply  for each task, or for the first ones if the payloads are large: `done`, `requested`, `requested_before`,
---        `not_found`, or its status if nothing changed
+-- ARGV   1 to 5 see ../actions.lua, 6 reason for the records, 7 statuses that are meant, with a space after each (empty: all
+--        unfinished ones), 8 `force` if workflows end without compensation, `purge` if the tasks that end at once are deleted, or
+--        empty, then the tasks
+-- Reply  for each task: `done`, `requested`, `requested_before`, `not_found`, or its status if nothing changed
 
 local actions = require('actions')
 local cancellation = require('cancellation')
@@ -12,12 +11,16 @@ local queue = require('queue')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local statuses, is_purge = ARGV[6], ARGV[7] == 'purge'
+  local statuses, is_purge = ARGV[7], ARGV[8] == 'purge'
+  local action = { name = is_purge and 'purge_backlog' or 'cancel' }
 
-  local function cancel(task)
+  function action.refusal(task)
     if task.ended or statuses ~= '' and not string.find(statuses, task.status .. ' ', 1, true) then return task.status end
-    return cancellation.apply(q, task, ARGV[5], ARGV[7] == 'force', is_purge)
   end
 
-  return actions.apply(q, is_purge and 'purge_backlog' or 'cancel', ARGV, 8, cancel)
+  function action.apply(task)
+    return cancellation.apply(q, task, ARGV[6], ARGV[8] == 'force', is_purge)
+  end
+
+  return actions.apply(q, action, ARGV, 9)
 end

@@ -1,7 +1,6 @@
 -- discard.lua: removes dead letters from the list, or deletes them.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, 5 whether the records are
---        deleted, too (1 or 0), then the tasks (see ../actions.lua)
+-- ARGV   1 to 5 see ../actions.lua, 6 whether the records are deleted, too (1 or 0), then the tasks
 -- Reply  for each task, see requeue.lua
 
 local actions = require('actions')
@@ -12,12 +11,14 @@ local tasks = require('tasks')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local is_deleted = ARGV[5] == '1'
+  local is_deleted = ARGV[6] == '1'
+  local action = { name = is_deleted and 'purge_dead_letters' or 'discard' }
 
-  local function discard(task)
-    local refusal = dead.refusal(task, 'dead_lettered ', false)
-    if refusal then return refusal end
+  function action.refusal(task)
+    return dead.refusal(task, 'dead_lettered ', false)
+  end
 
+  function action.apply(task)
     dead.unlist(q, task)
     order.release(q, task.id)
     if is_deleted or task.defect then
@@ -29,5 +30,5 @@ return function(KEYS, ARGV)
     return 'done'
   end
 
-  return actions.apply(q, is_deleted and 'purge_dead_letters' or 'discard', ARGV, 6, discard)
+  return actions.apply(q, action, ARGV, 7)
 end

@@ -1,11 +1,9 @@
 -- run_now.lua: promotes delayed and retrying tasks before they are due.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, then the tasks (see ../actions.lua)
--- Reply  for each task, or for the first ones if the payloads are large: `done`, `not_found`, `expired` if its time to live
---        has ended, or its status if nothing changed
+-- ARGV   1 to 5 see ../actions.lua, then the tasks
+-- Reply  for each task: `done`, `not_found`, `expired` if its time to live has ended, or its status if nothing changed
 
 local actions = require('actions')
-local attempt = require('attempt')
 local due = require('due')
 local order = require('order')
 local queue = require('queue')
@@ -13,18 +11,23 @@ local tasks = require('tasks')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
+  local action = { name = 'run_now' }
 
-  local function expire(task) attempt.expire(q, task) end
-
-  local function run_now(task)
-    if task.status == 'waiting' and task.options.ordered then
-      order.continue(q, task.name, task.options)
-      if tasks.find_unfinished(q, task.id).status ~= 'waiting' then return 'done' end
-    end
+  function action.refusal(task)
+    if task.status == 'waiting' and task.options.ordered and order.is_behind_lost(q, task) then return nil end
     if task.status ~= 'delayed' and task.status ~= 'retrying' then return task.status end
-    due.remove(q, task.id)
-    return due.promote_task(q, task, expire) and 'done' or 'expired'
+    if (tasks.deadline(task) or math.huge) <= q.now then return 'expired' end -- The next claim records the expiry.
   end
 
-  return actions.apply(q, 'run_now', ARGV, 5, run_now)
+  function action.apply(task)
+    if task.status == 'waiting' then
+      order.continue(q, task.name, task.options)
+      return tasks.find_unfinished(q, task.id).status == 'waiting' and 'waiting' or 'done'
+    end
+    due.remove(q, task.id)
+    due.promote_task(q, task)
+    return 'done'
+  end
+
+  return actions.apply(q, action, ARGV, 6)
 end
