@@ -68,14 +68,8 @@ async fn run(leaving: &CancellationToken, subscription: &Subscription) {
 
 async fn round(subscription: &Subscription, inbox: &dyn Consumer, cleans_up: bool) -> Result<()> {
     let subscriber = subscription.def().name;
-    for id in inbox.renew().await? {
-        if subscription.in_progress.lost(&id) {
-            tracing::warn!(
-                subscriber,
-                id,
-                "lease lost: another consumer reclaimed the message; its handler is cancelled"
-            );
-        }
+    for id in subscription.in_progress.lost(inbox.renew().await?) {
+        tracing::warn!(subscriber, id, "lease lost: another consumer reclaimed the message; its handler is cancelled");
     }
     if cleans_up {
         let tidied = inbox.clean_up().await?;

@@ -26,10 +26,12 @@ impl InProgress {
         }
     }
 
-    /// Cancels the handler of a message that another consumer has reclaimed. Returns false if no handler is
-    /// running, or it was cancelled before.
-    pub(crate) fn lost(&self, id: &str) -> bool {
-        let token = lock(&self.tokens).get(id).cloned().filter(|token| !token.is_cancelled());
-        token.inspect(CancellationToken::cancel).is_some()
+    /// Cancels the handlers of messages that another consumer has reclaimed. Returns those that were not cancelled before.
+    pub(crate) fn lost(&self, mut ids: Vec<String>) -> Vec<String> {
+        // The lock keeps a cancelled handler from ending, which would start the next lost message with its key.
+        let tokens = lock(&self.tokens);
+        ids.retain(|id| tokens.get(id).is_some_and(|token| !token.is_cancelled()));
+        ids.iter().filter_map(|id| tokens.get(id)).for_each(CancellationToken::cancel);
+        ids
     }
 }
