@@ -10,6 +10,7 @@ use tokio::runtime::{Handle, Id};
 
 use super::Client;
 use crate::internal::lock;
+use crate::secret::KeyRing;
 use crate::store::{StoreError, connect};
 
 static DEFAULTS: Mutex<Defaults> = Mutex::new(Defaults::NONE);
@@ -42,22 +43,29 @@ struct Runtime {
 }
 
 /// The first of several clients, and whether the others use the same store.
+#[derive(Clone)]
 struct Candidates {
     first: Client,
     location: String,
     other_location: Option<String>,
+    /// True if any of them encrypts secrets.
+    has_keys: bool,
 }
 
 impl Candidates {
     fn of(client: &Client) -> Self {
-        Self { first: client.clone(), location: client.store().location(), other_location: None }
+        Self {
+            first: client.clone(),
+            location: client.store().location(),
+            other_location: None,
+            has_keys: client.encoder.key_ring.has_keys(),
+        }
     }
 
-    fn add(&mut self, client: &Client) {
-        let location = client.store().location();
-        if location != self.location {
-            self.other_location = Some(location);
-        }
+    fn merge(&mut self, more: Self) {
+        self.has_keys |= more.has_keys;
+        let other = if more.location == self.location { more.other_location } else { Some(more.location) };
+        self.other_location = other.or(self.other_location.take());
     }
 
     fn only(&self) -> Result<&Client, StoreError> {
@@ -85,12 +93,21 @@ impl Defaults {
     }
 
     /// Returns the client for a call on any other runtime; `None` if it has to be created.
-    fn of_process(&self) -> Result<Option<&Client>, StoreError> {
+    fn of_process(&self) -> Result<Option<Client>, StoreError> {
         if self.has_tests && !self.is_chosen {
-            let reason = "this process runs tests, and the call is outside of the runtime of a `TestApp`";
+            let reason = "it is not on the runtime of a `TestApp`, although this process runs tests";
             return Err(StoreError::NoCurrentClient(reason.to_owned()));
         }
-        self.process.as_ref().or(self.workers.as_ref()).map(Candidates::only).transpose()
+        self.process_candidates().map(|candidates| candidates.only().cloned()).transpose()
+    }
+
+    /// Returns the clients that a call on any other runtime could mean. Its caller may be a thread that a handler has spawned.
+    fn process_candidates(&self) -> Option<Candidates> {
+        let workers = self.workers.iter().filter(|_| !self.is_chosen);
+        self.process.iter().chain(workers).cloned().reduce(|mut all, more| {
+            all.merge(more);
+            all
+        })
     }
 }
 
@@ -106,7 +123,7 @@ pub(super) fn get(enqueues: bool) -> Result<Client, StoreError> {
         return Ok(client.clone());
     }
     if let Some(client) = defaults.of_process()? {
-        return Ok(client.clone());
+        return Ok(client);
     }
 
     let client = connect_as_configured(enqueues)?;
@@ -133,11 +150,18 @@ fn connect_as_configured(enqueues: bool) -> Result<Client, StoreError> {
 }
 
 /// Returns the client whose settings apply to a call in a database transaction, unless it would have to be created. The relay
-/// chooses the store for such a call, so workers on other runtimes do not make it ambiguous.
+/// chooses the store for such a call, so workers on other runtimes make it ambiguous only if it has a secret to encrypt.
 pub(super) fn for_encoding() -> Result<Option<Client>, StoreError> {
     let defaults = lock(&DEFAULTS);
-    let of_process = defaults.process.as_ref().or(defaults.workers.as_ref()).map(|candidates| &candidates.first);
-    Ok(defaults.of_runtime(current_runtime())?.or(of_process).cloned())
+    if let Some(client) = defaults.of_runtime(current_runtime())? {
+        return Ok(Some(client.clone()));
+    }
+    let Some(candidates) = defaults.process_candidates() else { return Ok(None) };
+    let mut client = candidates.first;
+    if candidates.has_keys && candidates.other_location.is_some() {
+        client.encoder.key_ring = KeyRing::ambiguous();
+    }
+    Ok(Some(client))
 }
 
 /// Sets the client of the process. Returns false if it has one.
@@ -163,10 +187,10 @@ pub(super) fn use_on_runtime(client: &Client, user: RuntimeUser) {
     let has_test = user == RuntimeUser::Test;
     let mut defaults = lock(&DEFAULTS);
     if !has_test {
-        defaults.workers.get_or_insert_with(|| Candidates::of(client)).add(client);
+        defaults.workers.get_or_insert_with(|| Candidates::of(client)).merge(Candidates::of(client));
     }
     if let Some(runtime) = defaults.runtimes.iter_mut().find(|runtime| runtime.id == handle.id()) {
-        runtime.clients.add(client);
+        runtime.clients.merge(Candidates::of(client));
         runtime.has_test |= has_test;
         return;
     }
@@ -189,5 +213,19 @@ impl Drop for ForgetRuntime {
         let removed: Vec<_> = lock(&DEFAULTS).runtimes.extract_if(.., |runtime| runtime.id == self.0).collect();
         // Closing a store can take a while, so it happens without the lock.
         drop(removed);
+    }
+}
+
+#[cfg(all(test, feature = "sqlite"))]
+mod tests {
+    use super::*;
+    use crate::internal::clock::Clock;
+
+    #[test]
+    fn only_a_chosen_client_takes_precedence_over_a_worker_with_another_store() {
+        let candidates = || Some(Candidates::of(&Client::with_store(connect::in_memory(Clock::default()).unwrap())));
+        let defaults = Defaults { process: candidates(), workers: candidates(), ..Defaults::NONE };
+        assert!(matches!(defaults.of_process(), Err(StoreError::NoCurrentClient(_))));
+        assert!(Defaults { is_chosen: true, ..defaults }.of_process().unwrap().is_some());
     }
 }

@@ -33,7 +33,7 @@ const MAX_ID_LEN: usize = 32;
 /// assert_eq!(format!("{key_ring:?}"), r#"KeyRing(["2027", "2026"])"#);
 /// # Ok::<(), dtq::KeyRingError>(())
 /// ```
-// `None` for a client without keys, which stores secrets unencrypted.
+// `None` for a client without keys, which stores secrets unencrypted. Only `KeyRing::ambiguous` has an empty list.
 #[derive(Clone)]
 pub struct KeyRing(Option<Arc<[Key]>>);
 
@@ -99,11 +99,21 @@ impl KeyRing {
         Self(None)
     }
 
+    /// Returns a key ring that refuses all secrets, for a call that could belong to several clients.
+    pub(crate) fn ambiguous() -> Self {
+        Self(Some(Arc::new([])))
+    }
+
     /// Reads the key ring from the environment. The error names the variable and the remedy.
     pub(crate) fn from_env() -> Result<Self, String> {
         let Some(text) = std::env::var_os(KEYS_VARIABLE) else { return Ok(Self::empty()) };
         // An empty value is an error, too. It is usually a variable that was not set, and must not turn encryption off.
         text.to_string_lossy().parse().map_err(|error| format!("{KEYS_VARIABLE} is invalid: {error}"))
+    }
+
+    /// Returns true if it encrypts secrets.
+    pub(crate) const fn has_keys(&self) -> bool {
+        self.0.is_some()
     }
 
     fn keys(&self) -> &[Key] {
@@ -116,10 +126,16 @@ impl KeyRing {
 
     /// Returns the stored text of a secret.
     pub(super) fn seal(&self, plaintext: &[u8]) -> Result<String, &'static str> {
-        Ok(match self.keys().first() {
-            Some(Key { id, cipher }) => format!("{id}:{}", BASE64_STANDARD.encode(cipher.encrypt(id, plaintext)?)),
-            None => format!(":{}", BASE64_STANDARD.encode(plaintext)),
-        })
+        match self.0.as_deref() {
+            None => Ok(format!(":{}", BASE64_STANDARD.encode(plaintext))),
+            Some([Key { id, cipher }, ..]) => {
+                Ok(format!("{id}:{}", BASE64_STANDARD.encode(cipher.encrypt(id, plaintext)?)))
+            }
+            Some([]) => {
+                Err("this process uses several stores, so a secret could get the wrong encryption key: name the \
+                             client with `.on(&client)`")
+            }
+        }
     }
 
     /// Returns the plaintext of a stored secret.

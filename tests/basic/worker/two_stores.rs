@@ -94,6 +94,29 @@ fn a_spawned_call_uses_the_store_of_its_runtime() {
     assert!(matches!(error, dtq::StoreError::NoCurrentClient(_)), "this thread has no runtime: {error}");
 }
 
+#[cfg(feature = "standard")]
+#[test]
+fn a_secret_in_a_transaction_never_gets_the_key_of_another_store() {
+    #[dtq::task]
+    async fn may_have_a_secret(_card: Option<Secret<u64>>) {}
+
+    let runtime = || Builder::new_current_thread().enable_all().build().unwrap();
+    for key in [1, 2] {
+        runtime().block_on(async {
+            let w = World::in_memory().await;
+            let client = w.client().with_key_ring(dtq::KeyRing::new("key", [key; 32]).unwrap());
+            WorkerFixture { client, ..WorkerFixture::new(&w) }.worker().await.stop().await;
+        });
+    }
+
+    let database = dtq_tests::SimulatedDatabase::default();
+    let commit = |card| runtime().block_on(may_have_a_secret::enqueue(card).in_transaction(&database));
+    commit(None).unwrap();
+    let error = commit(Some(Secret::new(4111))).unwrap_err();
+    assert!(error.to_string().contains("several stores"), "{error}");
+    assert_eq!(database.rows(), 1);
+}
+
 on_both_stores! {
     a_spawned_call_fails_if_two_stores_share_the_runtime,
     two_connections_to_one_store_are_not_ambiguous,

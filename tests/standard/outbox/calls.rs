@@ -233,7 +233,10 @@ async fn an_invalid_call_inserts_nothing_and_leaves_the_transaction_usable(w: &W
         (exclusive::enqueue().in_transaction(&mut tx).await, "cannot report a conflict after the commit"),
         (hello().on(&strict).in_transaction(&mut tx).await, "exceed the limit of 10 bytes"),
         (hello().meta("a b", "").in_transaction(&mut tx).await, "meta is invalid"),
-        (hook::enqueue(7, Secret::new(String::new())).delay(HOUR).in_transaction(&mut tx).await, "delay is invalid"),
+        (
+            hook::enqueue(7, Secret::new(String::new())).on(&f.client).delay(HOUR).in_transaction(&mut tx).await,
+            "delay is invalid",
+        ),
     ];
     for (result, words) in errors {
         let error = result.unwrap_err().to_string();

@@ -161,16 +161,18 @@ impl Form {
     fn shown(&self, info: &ConnectionInfo, encrypted: bool) -> String {
         let login = info.redis_settings();
         let user = if login.username().is_some() || login.password().is_some() { "***@" } else { "" };
-        let database = if login.db() == 0 { String::new() } else { format!("/{}", login.db()) };
+        let database = |prefix| if login.db() == 0 { String::new() } else { format!("{prefix}{}", login.db()) };
         let scheme = if encrypted { "rediss" } else { "redis" };
         let list = |hosts: &[Host]| hosts.iter().map(Host::to_string).collect::<Vec<_>>().join(",");
         match (self, info.addr()) {
-            (Self::Single, ConnectionAddr::Unix(path)) => format!("unix://{}{user}", path.display()),
-            (Self::Single, host) => format!("{scheme}://{user}{host}{database}"),
-            (Self::Sentinel { hosts, name }, _) => {
-                format!("{scheme}+sentinel://{user}{}/{name}{database}", list(hosts))
+            (Self::Single, ConnectionAddr::Unix(path)) => {
+                format!("unix://{user}{}{}", path.display(), database("?db="))
             }
-            (Self::Cluster { hosts }, _) => format!("{scheme}+cluster://{user}{}{database}", list(hosts)),
+            (Self::Single, host) => format!("{scheme}://{user}{host}{}", database("/")),
+            (Self::Sentinel { hosts, name }, _) => {
+                format!("{scheme}+sentinel://{user}{}/{name}{}", list(hosts), database("/"))
+            }
+            (Self::Cluster { hosts }, _) => format!("{scheme}+cluster://{user}{}{}", list(hosts), database("/")),
         }
     }
 
@@ -239,6 +241,7 @@ mod tests {
         assert_eq!(shown("redis://bob:hunter2@localhost"), "redis://***@localhost:6379");
         assert_eq!(shown("redis://:hunter2@localhost"), "redis://***@localhost:6379");
         assert!(!shown("unix:///tmp/a.sock?pass=hunter2").contains("hunter2"));
+        assert_eq!(shown("unix:///tmp/a.sock?db=2"), "unix:///tmp/a.sock?db=2");
         assert!(shown("redis+unix:///tmp/a.sock").contains("/tmp/a.sock"));
         let address = Url::read("redis://:hunter2@localhost").unwrap().address;
         assert_eq!(address.scrub("bad hunter2"), "bad ***");
