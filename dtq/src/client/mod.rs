@@ -250,8 +250,10 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`StoreError::NoCurrentClient`] instead of guessing: if these workers use different stores, or if a worker
-    /// on this runtime uses another store than the process-wide client. In a process that has created a `TestApp`, only
-    /// `make_current` provides a client after the second rule, so that a test cannot reach a real store by accident.
+    /// uses a different store from the process-wide client. After `make_current`, only the workers on this runtime count.
+    /// Once a process has created a `TestApp`, a call
+    /// outside of any scope, worker or test fails unless `make_current` has set a client, so that a test cannot reach a real
+    /// store by accident.
     ///
     /// Returns the errors of [`Client::connect`] if the client has to be created, and [`StoreError::Unusable`] if
     /// `dtq.toml` is needed but cannot be read.
@@ -353,14 +355,20 @@ impl Client {
         self.inner.store.get(id).await
     }
 
-    /// Returns the record of a task when it is finished, or after `wait`.
+    /// Returns the record of a task when it is finished, or after `wait`. If the task ends without success and is deleted at once,
+    /// as in a purge, returns its earlier record with the final status.
     #[cfg(any(feature = "cli", feature = "web"))]
-    pub(crate) async fn get_after(&self, id: &TaskId, wait: Duration) -> Result<Option<Record>, StoreError> {
-        if !wait.is_zero() {
-            // The result is not used: the record shows how the task ended.
-            let _ = self.handle::<serde_json::Value>(id.clone()).result(wait).await;
+    pub(crate) async fn get_after(&self, earlier: Record, wait: Duration) -> Result<Option<Record>, StoreError> {
+        if wait.is_zero() || earlier.status.is_terminal() {
+            return Ok(Some(earlier));
         }
-        self.get(id).await
+        let ended = self.handle::<serde_json::Value>(earlier.id.clone()).result(wait).await;
+        Ok(match (self.get(&earlier.id).await?, ended) {
+            (None, Err(ResultError::NotSucceeded { status, .. })) => {
+                Some(Record { status, due_at: None, waits_for: None, ..earlier })
+            }
+            (record, _) => record,
+        })
     }
 
     /// Cancels a task, or requests its cancellation if it is running.

@@ -34,10 +34,9 @@ const SYNTAX_ERRORS: [&str; 23] = [
 ];
 
 /// The starts of messages that name only types, their fields and encryption keys: those of serde, then those of `Secret`.
-const SAFE_STARTS: [&str; 8] = [
+const SAFE_STARTS: [&str; 7] = [
     "missing field `",
     "duplicate field `",
-    "invalid length ",
     "data did not match any variant of untagged enum ",
     "the value of a secret is not a valid `",
     "a secret needs the encryption key \"",
@@ -52,9 +51,15 @@ const KINDS: [&str; 9] =
 /// Returns the message of a decode error without the value. It keeps the argument's name, the kind of value that was
 /// found, what was expected, and the position. Applying it twice changes nothing.
 pub(crate) fn without_values(message: &str) -> String {
-    if let Some((name, rest)) = message.strip_prefix("argument `").and_then(|rest| rest.split_once("`: ")) {
-        return format!("argument `{name}`: {}", without_values(rest));
+    fn after_name(text: &str) -> &str {
+        text.strip_prefix("argument `").and_then(|rest| rest.split_once("`: ")).map_or(text, |(_, rest)| rest)
     }
+    // A `FailedTask` is an argument that has arguments, so there can be two names.
+    let cause = after_name(after_name(message));
+    format!("{}{}", &message[..message.len() - cause.len()], cause_without_values(cause))
+}
+
+fn cause_without_values(message: &str) -> String {
     let (text, position) = split_position(message);
     if SYNTAX_ERRORS.contains(&text) || SAFE_STARTS.iter().any(|start| text.starts_with(start)) {
         return message.to_owned();
@@ -71,6 +76,10 @@ fn mismatch(text: &str) -> Option<String> {
         _ => (text, String::new()),
     };
 
+    if found.strip_prefix("invalid length ").is_some_and(|length| length.parse::<u32>().is_ok()) && !expected.is_empty()
+    {
+        return Some(text.to_owned());
+    }
     let problems = ["invalid type", "invalid value", "unknown variant", "unknown field"];
     let problem = problems.into_iter().find(|problem| found.starts_with(problem))?;
     let value = found[problem.len()..].strip_prefix(": ").unwrap_or_default();
@@ -126,6 +135,12 @@ mod tests {
     }
 
     #[test]
+    fn a_value_that_looks_like_many_arguments_is_cut() {
+        let name = "argument `a`: ";
+        assert_eq!(without_values(&name.repeat(100_000)), name.repeat(2) + WITHHELD);
+    }
+
+    #[test]
     fn a_message_keeps_everything_but_the_value() {
         for (message, expected) in [
             (error_of::<u8>(r#""4111, expected 4111 at line 4111""#), "invalid type: string, expected u8"),
@@ -135,6 +150,7 @@ mod tests {
             (error_of::<Choice>(r#"{"Yes":{"4111, expected 4111":1}}"#), "unknown field"),
             (error_of::<BTreeMap<bool, u8>>(r#"{"4111":1}"#), "invalid type: string, expected a boolean"),
             (error_of::<Email>(r#""4111""#), WITHHELD),
+            (error_of::<Email>(r#""invalid length of 4111""#), WITHHELD),
             (error_of::<(u8, u8)>("[1]"), "invalid length 1, expected a tuple of size 2"),
             (error_of::<f64>("1e999"), "number out of range"),
             (error_of::<Vec<u8>>("[1"), "EOF while parsing a list"),

@@ -130,6 +130,10 @@ impl Access {
         self.tasks.as_ref().is_none_or(|tasks| tasks.iter().any(|name| name == task))
     }
 
+    pub(super) const fn is_restricted_to_groups(&self) -> bool {
+        self.groups.is_some()
+    }
+
     /// Returns true if the visitor may enqueue a task in this group, or without one.
     pub(super) fn permits_group(&self, group: Option<&str>) -> bool {
         let Some(permitted) = &self.groups else { return true };

@@ -15,18 +15,15 @@ use crate::internal::lock;
 /// The maximum number of open connections.
 const MAX_OPEN: usize = 512;
 
-/// The maximum number of protected connections.
-const MAX_PROTECTED: usize = 384;
-
 /// How long a new connection keeps its slot in any case. This is enough for a probe, and limits the rate of evictions.
 const MIN_AGE: Duration = Duration::from_millis(100);
 
 /// The open connections of a server.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(super) struct Connections(Arc<Mutex<State>>);
 
-#[derive(Default)]
 struct State {
+    slots: usize,
     /// By number, and so oldest first.
     open: BTreeMap<u64, Entry>,
     next_number: u64,
@@ -45,7 +42,21 @@ pub(super) struct Slot {
     evicted: CancellationToken,
 }
 
+/// Returns the number of files that the process may open, if that is limited.
+pub(super) fn file_limit() -> Option<usize> {
+    #[cfg(unix)]
+    return rustix::process::getrlimit(rustix::process::Resource::Nofile).current?.try_into().ok();
+    #[cfg(not(unix))]
+    None
+}
+
 impl Connections {
+    /// Leaves half of the process's files to its store and its tasks.
+    pub(super) fn new(file_limit: Option<usize>) -> Self {
+        let slots = file_limit.map_or(MAX_OPEN, |files| MAX_OPEN.min(files / 2));
+        Self(Arc::new(Mutex::new(State { slots, open: BTreeMap::new(), next_number: 0 })))
+    }
+
     /// Returns a slot for a new connection. If none is free, evicts another connection.
     pub(super) async fn admit(&self) -> Slot {
         loop {
@@ -60,7 +71,7 @@ impl Connections {
     fn try_admit(&self) -> Result<Slot, Instant> {
         let now = Instant::now();
         let state = &mut *lock(&self.0);
-        if state.open.len() >= MAX_OPEN
+        if state.open.len() >= state.slots
             && let Some((&number, oldest)) = state.open.iter().find(|(_, entry)| !entry.is_protected)
         {
             if now < oldest.opened_at + MIN_AGE {
@@ -79,12 +90,12 @@ impl Connections {
 }
 
 impl Slot {
-    /// Protects the connection from eviction, unless too many are protected.
+    /// Protects the connection from eviction, unless three quarters of the slots are protected.
     pub(super) fn protect(&self) {
-        let open = &mut lock(&self.connections.0).open;
+        let State { slots, open, .. } = &mut *lock(&self.connections.0);
         let protected = open.values().filter(|entry| entry.is_protected).count();
         if let Some(entry) = open.get_mut(&self.number) {
-            entry.is_protected |= protected < MAX_PROTECTED;
+            entry.is_protected |= protected < *slots * 3 / 4;
         }
     }
 
@@ -105,8 +116,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn connections_take_at_most_half_of_the_files() {
+        let connections = Connections::new(Some(4));
+        let slots = [connections.admit().await, connections.admit().await, connections.admit().await];
+        assert_eq!(slots.each_ref().map(|slot| slot.evicted.is_cancelled()), [true, false, false]);
+    }
+
+    #[tokio::test]
     async fn authenticated_visitors_cannot_keep_all_slots() {
-        let connections = Connections::default();
+        let connections = Connections::new(None);
         let mut slots = Vec::new();
         for _ in 0..MAX_OPEN + 2 {
             let slot = connections.admit().await;

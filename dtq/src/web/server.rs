@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::access::Authenticator;
-use super::connections::{Connections, Slot};
+use super::connections::{Connections, Slot, file_limit};
 use super::errors::HttpError;
 use super::{ReadinessSource, Site, TIMEOUT};
 use crate::client::Client;
@@ -88,7 +88,7 @@ impl Drop for Server {
 
 /// Accepts connections until the server stops.
 async fn run(listener: &TcpListener, router: Router, stopping: &CancellationToken) {
-    let connections = Connections::default();
+    let connections = Connections::new(file_limit());
     let open = TaskTracker::new();
     let accepted = async {
         loop {

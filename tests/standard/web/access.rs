@@ -247,7 +247,8 @@ async fn a_submitter_is_restricted_to_its_groups(w: &World) {
     for (request, body, pointer) in [
         ("POST /tasks", hook(70), "/group"),
         ("POST /tasks", json!({ "task": "x", "group": "8" }), "/group"),
-        ("POST /tasks", json!({ "task": "x" }), "/group"),
+        ("POST /tasks", json!({ "task": "x", "group": "7" }), "/group"),
+        ("POST /tasks", json!({ "task": "web_count" }), "/group"),
         ("POST /tasks", json!({ "task": "x", "group": "7", "max_attempts": 9 }), "/max_attempts"),
         ("POST /tasks/batch", json!({ "tasks": [hook(7), hook(8)] }), "/tasks/1/group"),
     ] {

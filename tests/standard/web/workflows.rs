@@ -82,9 +82,8 @@ async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
     let id = started_order(w, 7).await.id().clone();
     let first_step = async || api.get(&format!("/tasks/{id}")).await["history"]["events"][0]["task_id"].take();
     let before = first_step().await;
-    let reply = api.expect(202, &format!("POST /tasks/{id}/cancel"), json!({ "force": true })).await;
-    assert_eq!(reply["outcome"], "requested");
-    run_until(w, &id, "cancelled").await;
+    let reply = api.expect(200, &format!("POST /tasks/{id}/cancel"), json!({ "force": true })).await;
+    assert_eq!(reply["outcome"], "cancelled", "it has no unfinished steps, so it needs no worker");
 
     api.expect(200, &format!("POST /tasks/{id}/requeue"), json!({ "restart": true })).await;
     run_until(w, &id, "approved").await;

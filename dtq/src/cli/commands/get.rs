@@ -69,7 +69,11 @@ impl Get {
 
         let mut all_succeeded = true;
         for (index, id) in ids.iter().enumerate() {
-            let Some(record) = session.client.get_after(id, self.wait.unwrap_or_default()).await? else {
+            let found = match session.client.get(id).await? {
+                Some(record) => session.client.get_after(record, self.wait.unwrap_or_default()).await?,
+                None => None,
+            };
+            let Some(record) = found else {
                 note(&format!("{id} not found: it never existed, or its retention period has ended"));
                 all_succeeded = false;
                 continue;

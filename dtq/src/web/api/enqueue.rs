@@ -323,6 +323,11 @@ fn submission(
     (call, keys): (NamedCall, Keys),
     token: &str,
 ) -> Result<Submission, HttpError> {
+    if access.is_restricted_to_groups() && !matches!(definition, Definition::Own(_)) {
+        let detail = "this API key is restricted to certain groups, but this server cannot build the group from the arguments: \
+                      send the request to a program that defines the task";
+        return Err(HttpError::forbidden(detail).at("group"));
+    }
     // A submitter could otherwise use up the limits of another tenant.
     if access.role() == Role::Submit && keys.2.is_some() && matches!(definition, Definition::Own(_)) {
         return Err(

@@ -54,7 +54,7 @@ async fn find(site: &Site, access: &Access, path: &TaskPath, wait: Option<&Strin
     }
 
     let _permit = site.wait_permits.try_acquire(access)?;
-    site.client.get_after(&id, wait).await?.ok_or_else(HttpError::task_not_found)
+    site.client.get_after(record, wait).await?.ok_or_else(HttpError::task_not_found)
 }
 
 /// Returns a task's record. With `wait`, first waits for the task to finish.
