@@ -101,7 +101,7 @@ async fn a_database_of_another_program_is_refused_and_left_alone() {
 async fn a_file_of_another_version_is_refused() {
     let w = World::sqlite().await;
     w.enqueue(task("a")).await;
-    for version in ["0", "2"] {
+    for version in ["0", "1000"] {
         Connection::open(w.file()).unwrap().execute_batch(&format!("PRAGMA user_version = {version}")).unwrap();
         let error = refusal(&w.file());
         assert!(matches!(error, StoreError::Unusable { .. }), "{error:?}");

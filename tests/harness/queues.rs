@@ -53,7 +53,7 @@ impl World {
     }
 
     /// Cancels the backlog of the default queue. Returns their number.
-    pub async fn purge(&self) -> u64 {
+    pub async fn cancel_backlog(&self) -> u64 {
         self.tasks().backlog().cancel("not needed").await.expect("cancel").done
     }
 }

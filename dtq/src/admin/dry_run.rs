@@ -1,20 +1,35 @@
 //! Counts the tasks to which an action would apply. The store decides, with the checks that it makes before the action.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use super::BulkReport;
+use super::unavailable::{FLEET, Unavailable};
 use crate::client::Client;
 use crate::store::{ActionOutcome, ActionRequest, StoreError, Target, TaskAction};
+use crate::task::definition_json::DefinitionView;
 use crate::types::{Actor, QueueName, TaskId, TaskSummary};
 
 /// A dry run of one action, over any number of calls.
-#[derive(Default)]
 pub(super) struct DryRun {
-    /// The unique keys that requeued tasks would hold by now, each with its queue and task name.
-    taken_keys: BTreeSet<(QueueName, String, String)>,
+    is_requeue: bool,
+    /// The requeued tasks that would hold a unique key by now, by queue, task name and key.
+    holders: BTreeMap<(QueueName, String, String), TaskId>,
+    /// The name of the task that each alias stands for. A task shares its keys with its aliases.
+    names: BTreeMap<String, String>,
 }
 
 impl DryRun {
+    pub(super) async fn new(client: &Client, is_requeue: bool) -> Result<Self, StoreError> {
+        let definitions = if is_requeue { client.store().definitions(None).await } else { Ok(BTreeMap::new()) };
+        // On a cluster, a requeue must work while the node with the definitions is down.
+        let definitions = Unavailable::default().skip(client, FLEET, definitions)?.unwrap_or_default();
+        let mut names = BTreeMap::new();
+        for definition in definitions.values().filter_map(|text| serde_json::from_str::<DefinitionView>(text).ok()) {
+            names.extend(definition.aliases.into_iter().map(|alias| (alias, definition.name.clone())));
+        }
+        Ok(Self { is_requeue, holders: BTreeMap::new(), names })
+    }
+
     /// Returns those tasks to which the action would apply, and adds the others to `skipped`. All are in one queue.
     pub(super) async fn filter(
         &mut self,
@@ -27,41 +42,51 @@ impl DryRun {
         let outcomes = outcomes(client, action, targets.collect()).await?;
         let mut applicable = Vec::new();
         for (task, outcome) in tasks.into_iter().zip(outcomes) {
-            if !outcome.is_applied() {
-                skipped.add(task.id, outcome);
-            } else if self.take_key(action, &task.id, &task.task, task.unique_key.as_deref()) {
-                applicable.push(task);
-            } else {
-                skipped.skipped += 1;
+            match self.after_earlier_tasks(outcome, &task.id, &task.task, task.unique_key.as_deref()) {
+                ActionOutcome::Done => applicable.push(task),
+                refusal => skipped.add(task.id, refusal),
             }
         }
         Ok(applicable)
     }
 
-    /// Returns false if the action would have given the unique key of a task to an earlier one.
-    fn take_key(&mut self, action: &TaskAction, id: &TaskId, name: &str, key: Option<&str>) -> bool {
-        match (action, key) {
-            (TaskAction::Requeue { .. }, Some(key)) => {
-                self.taken_keys.insert((id.queue().clone(), name.to_owned(), key.to_owned()))
-            }
-            _ => true,
-        }
+    /// Takes the outcome that a task would have alone. Returns a conflict instead if an earlier task would have taken its unique key.
+    fn after_earlier_tasks(
+        &mut self,
+        alone: ActionOutcome,
+        id: &TaskId,
+        name: &str,
+        key: Option<&str>,
+    ) -> ActionOutcome {
+        let Some(key) = key.filter(|_| self.is_requeue && alone == ActionOutcome::Done) else { return alone };
+        let name = self.names.get(name).map_or(name, String::as_str);
+        let holder =
+            self.holders.entry((id.queue().clone(), name.to_owned(), key.to_owned())).or_insert_with(|| id.clone());
+        if holder == id { alone } else { ActionOutcome::KeyConflict(holder.clone()) }
     }
 }
 
 impl Client {
-    /// Returns the number of these tasks to which an action would apply.
-    pub(crate) async fn dry_run_on_ids(&self, ids: &[TaskId], action: &TaskAction) -> Result<u64, StoreError> {
-        let mut dry_run = DryRun::default();
-        let mut count = 0;
-        for id in BTreeSet::from_iter(ids) {
-            if outcomes(self, action, vec![id.clone().into()]).await? == [ActionOutcome::Done]
+    /// Returns the outcome that an action would have for each of these tasks.
+    pub(crate) async fn dry_run_on_ids(
+        &self,
+        ids: &[TaskId],
+        action: &TaskAction,
+    ) -> Result<BTreeMap<TaskId, ActionOutcome>, StoreError> {
+        let mut dry_run = DryRun::new(self, matches!(action, TaskAction::Requeue { .. })).await?;
+        let mut all = BTreeMap::new();
+        for id in ids {
+            let mut outcome =
+                outcomes(self, action, vec![id.clone().into()]).await?.pop().unwrap_or(ActionOutcome::NotFound);
+            if dry_run.is_requeue
+                && outcome == ActionOutcome::Done
                 && let Some(task) = self.get(id).await?
             {
-                count += u64::from(dry_run.take_key(action, id, &task.task, task.unique_key.as_deref()));
+                outcome = dry_run.after_earlier_tasks(outcome, id, &task.task, task.unique_key.as_deref());
             }
+            all.insert(id.clone(), outcome);
         }
-        Ok(count)
+        Ok(all)
     }
 }
 

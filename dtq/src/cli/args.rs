@@ -115,7 +115,7 @@ pub(super) struct WorkerArgs {
     #[arg(long, value_name = "DURATION")]
     pub(super) stall_timeout: Option<String>,
 
-    /// How much space the records of succeeded tasks may use in each queue, such as 100MiB [env: DTQ_RETENTION_SIZE]
+    /// How much space the records of finished tasks may use in each queue, such as 100MiB [env: DTQ_RETENTION_SIZE]
     /// [default: 512MiB, or a tenth of Redis's maxmemory]
     #[arg(long, value_name = "SIZE")]
     pub(super) retention_size: Option<String>,

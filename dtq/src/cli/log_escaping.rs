@@ -42,10 +42,7 @@ pub(super) fn escape_panics() {
 }
 
 fn print_panic(info: &PanicHookInfo<'_>) {
-    let payload = info.payload();
-    let message =
-        payload.downcast_ref::<&str>().copied().or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-    let message = escape(message.unwrap_or("the panic payload is not a string"));
+    let message = escape(crate::handler::panics::message(info.payload()));
     let thread = std::thread::current();
     let location = info.location().map(|location| format!(" at {location}")).unwrap_or_default();
     let mut text = format!("thread '{}' panicked{location}: {message}\n", thread.name().unwrap_or("<unnamed>"));

@@ -65,12 +65,14 @@ pub(crate) fn catch_sync(function: impl FnOnce() -> AttemptOutcome) -> AttemptOu
     catch_unwind(AssertUnwindSafe(function)).unwrap_or_else(panicked)
 }
 
+/// Returns the message of a panic.
+pub(crate) fn message(payload: &(dyn Any + Send)) -> &str {
+    let formatted = || payload.downcast_ref::<String>().map(String::as_str);
+    payload.downcast_ref::<&str>().copied().or_else(formatted).unwrap_or("the panic payload is not a string")
+}
+
 fn panicked(payload: Box<dyn Any + Send>) -> AttemptOutcome {
-    let message = payload
-        .downcast_ref::<&str>()
-        .map(ToString::to_string)
-        .or_else(|| payload.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "the panic payload is not a string".into());
+    let message = message(&*payload).to_owned();
     // Dropping the payload runs user code, which may panic again outside of `catch_unwind`. The payload is therefore
     // leaked.
     std::mem::forget(payload);

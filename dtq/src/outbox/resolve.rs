@@ -78,8 +78,9 @@ impl<'a> Resolver<'a> {
                 self.enqueue(task, age)
             }
             Options::Signal(options) => {
+                let action = signal(queue, self.workflow(options).await?, name, &payload)?;
                 stored_secrets::reject(payload.as_bytes()).map_err(invalid)?;
-                signal(queue, self.workflow(options).await?, name, &payload)
+                Ok(action)
             }
         }
     }

@@ -11,7 +11,7 @@ use super::listing::{ListedTasks, TaskQuery};
 use super::{MAX_SCAN, StoreError, TaskStore, Transition};
 use crate::types::{Actor, AuditEntry, LimitChanges, QueueLimits, QueueName, Status, TaskId};
 
-/// The default size of the records of succeeded tasks in one queue, in bytes.
+/// The default size of the records of finished tasks in one queue, in bytes.
 pub const DEFAULT_RETENTION_SIZE: u64 = 512 << 20;
 
 /// The approximate size of a record without its payload and its result, in bytes.

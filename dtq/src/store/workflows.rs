@@ -59,7 +59,7 @@ pub trait WorkflowStore: Send + Sync {
 }
 
 /// A finished step whose record is kept for as long as a dead letter, because a requeue of its workflow may need it: a child
-/// workflow that did not succeed, or a step that was requeued.
+/// workflow that did not succeed, or a step that succeeded after a requeue.
 ///
 /// Its first check is due when its own retention ends. The time until the next one is the age of the record, within
 /// [`MIN_PAUSE`](Self::MIN_PAUSE) and [`MAX_PAUSE`](Self::MAX_PAUSE).
@@ -71,6 +71,8 @@ pub struct KeptStep {
     pub finished_at: Timestamp,
     /// Its workflow.
     pub workflow: TaskId,
+    /// Its number in the workflow.
+    pub number: u32,
 }
 
 impl KeptStep {

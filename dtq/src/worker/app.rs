@@ -147,7 +147,7 @@ impl App {
     /// Registers a function under a definition that the simulator has generated.
     #[cfg(feature = "simulation")]
     #[doc(hidden)]
-    pub fn register_as<T: Implementation>(&mut self, def: &crate::TaskDef) -> &mut Self {
+    pub fn register_as<T: Implementation>(&mut self, def: &crate::task::definition::TaskDef) -> &mut Self {
         self.explicit.push(Registration { def: *def, ..Registration::of::<T>() });
         self
     }

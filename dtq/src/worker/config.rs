@@ -232,7 +232,7 @@ impl WorkerConfig {
         self
     }
 
-    /// Sets the [space for records of succeeded tasks](#structfield.retention_size) in each queue, in bytes. The
+    /// Sets the [space for records of finished tasks](#structfield.retention_size) in each queue, in bytes. The
     /// default is 512 MiB, or a tenth of Redis's `maxmemory` if that is set.
     pub fn retention_size(mut self, bytes: u64) -> Self {
         self.retention_size = Some(bytes);

@@ -1,24 +1,29 @@
 //! Deletes the [kept steps](KeptStep) that no workflow needs any more.
 //!
 //! A step and its workflow can be on different nodes of a cluster, so a worker compares them instead of the store. That needs no
-//! transaction: once a workflow has succeeded or is gone, it never needs its earlier steps again.
+//! transaction: once a workflow has succeeded, has started over or is gone, it never needs its earlier steps again.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::store::{KeptStep, Result, Store};
-use crate::types::{QueueName, Status};
+use futures_util::future::join_all;
+
+use crate::store::{HistoryCursor, KeptStep, Result, Store};
+use crate::types::{QueueName, Status, TaskId};
+use crate::workflow;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Checks the kept steps of some queues at intervals. Never returns.
+/// Checks the kept steps of some queues at intervals. The outage of one queue does not delay the others. Never returns.
 pub(super) async fn keep_checking(store: &dyn Store, queues: &[QueueName]) {
+    join_all(queues.iter().map(|queue| keep_checking_queue(store, queue))).await;
+}
+
+async fn keep_checking_queue(store: &dyn Store, queue: &QueueName) {
     loop {
-        for queue in queues {
-            // The heartbeat reports an outage.
-            if let Err(error) = check(store, queue).await {
-                tracing::debug!(%queue, %error, "the records of finished steps could not be checked; retrying");
-            }
+        // The heartbeat reports an outage.
+        if let Err(error) = check(store, queue).await {
+            tracing::debug!(%queue, %error, "the records of finished steps could not be checked; retrying");
         }
         tokio::time::sleep(INTERVAL).await;
     }
@@ -32,12 +37,23 @@ async fn check(store: &dyn Store, queue: &QueueName) -> Result<()> {
         }
         let workflows: BTreeSet<_> = steps.iter().map(|step| step.workflow.clone()).collect();
         for id in workflows {
-            if store.get(&id).await?.is_some_and(|workflow| workflow.status != Status::Succeeded) {
-                steps.retain(|step| step.workflow != id);
-            }
+            let first_needed = match first_needed_step(store, &id).await {
+                Err(error) if error.is_transient() => return Err(error),
+                // A damaged workflow keeps all of its steps.
+                found => found.unwrap_or(Some(0)),
+            };
+            steps.retain(|step| step.workflow != id || first_needed.is_none_or(|first| step.number < first));
         }
         if !steps.is_empty() {
             store.delete_kept_steps(queue, steps).await?;
         }
     }
+}
+
+/// Returns the number of the first step that a requeue of a workflow could continue, or `None` if it needs none of its steps.
+async fn first_needed_step(store: &dyn Store, id: &TaskId) -> Result<Option<u32>> {
+    if store.get(id).await?.is_none_or(|workflow| workflow.status == Status::Succeeded) {
+        return Ok(None);
+    }
+    Ok(Some(workflow::first_number(&store.history(id, &HistoryCursor::default()).await?)))
 }

@@ -32,6 +32,15 @@ pub(super) enum Entry {
     Reopen(Reopening),
 }
 
+/// Returns the number of the first command in a history. Lower numbers belong to the histories that it has replaced.
+pub(crate) fn first_number(history: &History) -> Number {
+    let first = history.entries.iter().find_map(|(_, entry)| match entry {
+        HistoryEntry::Worker(entry) => Some(serde_json::from_str(entry.get())),
+        _ => None,
+    });
+    if let Some(Ok(Entry::Begin { next_number, .. })) = first { next_number } else { 0 }
+}
+
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Progress {

@@ -49,6 +49,7 @@ pub use export::HistoryExport;
 pub use futures::FlowFuture;
 use futures::{Issued, Read, Shared};
 pub use history::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
+pub(crate) use journal::first_number;
 pub use signals::{Signal, SignalCall};
 
 /// The handle through which a workflow runs steps, sleeps and receives signals.

@@ -15,7 +15,7 @@ async fn a_purge_takes_those_that_wait(w: &World) {
             let row = w.enqueue_many(ROW, || task("a").retention(retention)).await;
             let held = w.claim(AT).await;
             let before = records(w, &row[..AT]).await;
-            assert_eq!(w.purge().await, 4);
+            assert_eq!(w.cancel_backlog().await, 4);
             if stops {
                 w.tasks().cancel("not needed").await.expect("cancel");
                 for delivery in &held {

@@ -265,7 +265,7 @@ async fn an_invalid_queue_name_selects_nothing(w: &World) {
 
 async fn many_cancelled_tasks_are_requeued(w: &World) {
     w.enqueue_many(1500, || task("a").retention(Duration::from_secs(7200))).await;
-    assert_eq!(w.purge().await, 1500);
+    assert_eq!(w.cancel_backlog().await, 1500);
     let cancelled = w.tasks().status(Status::Cancelled);
     assert_eq!(cancelled.count().await.unwrap(), 1500);
     assert_eq!(cancelled.requeue("").await.unwrap().done, 1500);

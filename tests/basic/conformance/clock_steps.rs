@@ -236,7 +236,7 @@ async fn bulk_actions_reach_the_tasks_from_before_the_step(w: &World) {
     w.enqueue(task("a")).await;
     w.enqueue(task("a").delay(WAIT)).await;
     w.set_back(DAY);
-    assert_eq!(w.purge().await, 2);
+    assert_eq!(w.cancel_backlog().await, 2);
     assert_eq!(
         dtq::Client::with_store(w.store()).queue("default").dead_letters().requeue("repaired").await.unwrap().done,
         1

@@ -117,7 +117,7 @@ async fn schedules_and_what_they_fire_have_no_depth_limit(w: &World) {
 async fn a_purge_leaves_schedules_alone(w: &World) {
     let ids = [w.planned(every(60, NIGHTLY), MINUTE).await, w.planned(every(60, "default:other"), MINUTE * 3).await];
     w.enqueue_many(300, || task("a").delay(MINUTE * 2)).await;
-    assert_eq!(w.purge().await, 300);
+    assert_eq!(w.cancel_backlog().await, 300);
     for id in &ids {
         let schedule = w.schedule(id).await.expect("it stands");
         assert_eq!((schedule.enqueued, schedule.paused), (0, false));
@@ -132,13 +132,13 @@ async fn a_purge_leaves_schedules_alone(w: &World) {
 async fn a_purge_frees_keys_and_stops_what_runs(w: &World) {
     let both = || task("a").key("i").unique(Unique::new("u").on_conflict(OnConflict::Error));
     let delayed = w.enqueue(both().delay(MINUTE)).await;
-    assert_eq!(w.purge().await, 1);
+    assert_eq!(w.cancel_backlog().await, 1);
     let again = w.enqueue_again(both()).await;
     assert_eq!(again, existing(&delayed), "an idempotency key is remembered for its time");
     let fresh = || task("a").unique(Unique::new("u").on_conflict(OnConflict::Replace));
     let ready = w.enqueue(fresh()).await;
     w.enqueue_again(fresh().payload("\"new\"")).await;
-    assert_eq!(w.purge().await, 1);
+    assert_eq!(w.cancel_backlog().await, 1);
     assert_eq!((w.status(&ready).await, w.record(&ready).await.payload), (Status::Cancelled, "\"new\"".into()));
     let running = w.running(fresh().payload("\"old\"")).await;
     w.tasks().cancel("not needed").await.expect("cancel");

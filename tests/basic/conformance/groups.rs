@@ -186,7 +186,7 @@ async fn waiting_tasks_can_be_cancelled(w: &World) {
     w.succeed(&held[0]).await;
     let next = start(w, 10).await;
     assert_eq!((next.len(), &next[0].lease.task_id), (1, &a[2]));
-    assert_eq!(w.purge().await, 1);
+    assert_eq!(w.cancel_backlog().await, 1);
     w.succeed(&next[0]).await;
     w.succeed(&held[1]).await;
     assert!(start(w, 10).await.is_empty());

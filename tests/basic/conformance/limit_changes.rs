@@ -69,7 +69,7 @@ async fn start_one(w: &World) {
 
 /// Cancels the backlog, removes the limits, and waits until no earlier start counts.
 async fn reset(w: &World, scope: Scope) {
-    w.purge().await;
+    w.cancel_backlog().await;
     scope.set(w, None, None).await;
     w.declare_limits("a", DeclaredLimits::default()).await;
     w.advance(Duration::from_secs(7 * 24 * 3600));

@@ -109,6 +109,14 @@ async fn a_task_that_succeeded_and_failed_after_a_requeue_stays_a_dead_letter(w:
     assert_eq!((pruned.tasks, pruned.kept_bytes, w.status(&id).await), (0, 0, Status::DeadLettered));
 }
 
+async fn requeued_tasks_do_not_count(w: &World) {
+    let ids = [w.enqueue(large()).await, w.enqueue(large()).await, w.enqueue(large()).await];
+    w.cancel_backlog().await;
+    w.client().requeue(ids[1..].to_vec()).send("").await.unwrap();
+    let pruned = prune(w, 0).await;
+    assert_eq!((pruned.tasks, pruned.freed_bytes / SIZE, pruned.kept_bytes), (1, 1, 0));
+}
+
 async fn expired_records_do_not_count(w: &World) {
     let long = succeeded(w, large().retention(600 * MINUTE)).await;
     for _ in 0..3 {
@@ -162,6 +170,7 @@ on_both_stores! {
     a_task_with_a_key_loses_only_its_payload_and_still_deduplicates,
     a_task_that_succeeded_and_failed_after_a_requeue_stays_a_dead_letter,
     expired_records_do_not_count,
+    requeued_tasks_do_not_count,
     more_records_than_one_call_deletes_are_pruned,
     new_records_that_expire_sooner_still_go_first,
     records_below_the_minimum_age_stay_and_block_no_older_one,

@@ -25,7 +25,7 @@ async fn some_of_each(w: &World) -> [TaskId; 4] {
 async fn waiting_tasks_are_cancelled_and_running_ones_continue(w: &World) {
     let ids = some_of_each(w).await;
     assert_eq!((w.tasks().backlog().count().await.unwrap(), w.tasks().count().await.unwrap()), (3, 4));
-    assert_eq!(w.purge().await, 3);
+    assert_eq!(w.cancel_backlog().await, 3);
     for id in &ids[..3] {
         let record = w.record(id).await;
         assert_eq!(record.status, Status::Cancelled);
@@ -73,7 +73,7 @@ async fn it_ends_while_more_is_enqueued(w: &World) {
         }
     };
     let dropped = tokio::select! {
-        dropped = promptly("the purge", w.purge()) => dropped,
+        dropped = promptly("the purge", w.cancel_backlog()) => dropped,
         never = tick => never,
     };
     stop.store(true, Ordering::Relaxed);
@@ -91,7 +91,7 @@ async fn a_skipped_task_is_purged_too(w: &World) {
     w.enqueue_many(5, || task("a")).await;
     let held = w.claim(10).await;
     assert_eq!((held.len(), w.limits().await.tasks[0].throttled), (1, 4));
-    assert_eq!(w.purge().await, 4);
+    assert_eq!(w.cancel_backlog().await, 4);
     assert_eq!(w.limits().await.tasks[0].throttled, 0);
     w.succeed(&held[0]).await;
     assert!(w.claim(10).await.is_empty());
@@ -102,15 +102,15 @@ async fn a_skipped_task_is_purged_too(w: &World) {
 async fn a_paused_queue_can_be_purged(w: &World) {
     w.enqueue_many(3, || task("a")).await;
     w.pause(DEFAULT).await;
-    assert_eq!(w.purge().await, 3);
+    assert_eq!(w.cancel_backlog().await, 3);
     w.resume(DEFAULT).await;
     assert!(w.claim(3).await.is_empty());
 }
 
 async fn nothing_kept_leaves_nothing(w: &World) {
-    assert_eq!(w.purge().await, 0, "of a queue that there never was");
+    assert_eq!(w.cancel_backlog().await, 0, "of a queue that there never was");
     let id = w.enqueue(task("a").retention(Duration::ZERO)).await;
-    assert_eq!(w.purge().await, 1);
+    assert_eq!(w.cancel_backlog().await, 1);
     assert!(w.get(&id).await.is_none());
     assert!(w.drain(claim_request(5)).await.is_empty());
 }
@@ -139,3 +139,17 @@ on_both_stores! {
     a_paused_queue_can_be_purged,
     nothing_kept_leaves_nothing,
 }
+
+async fn a_command_that_waits_for_a_purged_task_shows_it_as_cancelled(w: &World) {
+    let (client, id) = (w.client(), w.enqueue(task("a")).await.to_string());
+    let app = dtq::App::new();
+    let arguments = ["get", &id, "--wait", "20s", "--json"];
+    let purge = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        w.tasks().purge_backlog("").await.unwrap();
+    };
+    let (output, ()) = tokio::join!(dtq::run_command(&client, &app, &arguments), purge);
+    assert!(output.as_ref().is_ok_and(|json| json.contains(r#""status":"cancelled""#)), "{output:?}");
+}
+
+dtq_tests::on_simulated_time!(a_command_that_waits_for_a_purged_task_shows_it_as_cancelled);

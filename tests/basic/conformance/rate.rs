@@ -70,7 +70,7 @@ async fn waiting_tasks_keep_their_order_and_can_be_cancelled(w: &World) {
     let next = w.claim_one().await;
     assert_eq!(next.lease.task_id, ids[2]);
     w.succeed(&next).await;
-    assert_eq!(w.purge().await, 2);
+    assert_eq!(w.cancel_backlog().await, 2);
     w.advance(61 * MINUTE);
     assert!(w.claim(10).await.is_empty());
 }

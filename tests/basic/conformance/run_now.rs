@@ -49,7 +49,9 @@ async fn a_task_past_its_time_to_live_expires(w: &World) {
     w.advance(HOUR / 2);
     assert_eq!(w.act_on(&late, TaskAction::RunNow).await, ActionOutcome::InvalidStatus(Status::Expired));
     assert_eq!(w.act_on(&in_time, TaskAction::RunNow).await, ActionOutcome::Done);
-    assert_eq!((w.status(&late).await, w.status(&in_time).await), (Status::Expired, Status::Queued));
+    assert_eq!((w.status(&late).await, w.status(&in_time).await), (Status::Delayed, Status::Queued));
+    w.store().claim(dtq_tests::claim_request(2)).await.unwrap();
+    assert_eq!((w.status(&late).await, w.status(&in_time).await), (Status::Expired, Status::Running));
 }
 
 async fn pauses_and_limits_still_apply(w: &World) {

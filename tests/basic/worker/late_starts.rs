@@ -113,7 +113,7 @@ async fn functions_without_a_thread_can_be_purged_and_expire(w: &World) {
     function_without_a_rate::enqueue().on(&fixture.client).await.unwrap();
     function_with_a_batch::enqueue_many([1, 2]).on(&fixture.client).await.unwrap();
     run_async_task(&fixture, DEFAULT).await;
-    assert_eq!(w.purge().await, 3);
+    assert_eq!(w.cancel_backlog().await, 3);
 
     let expiring = function_without_a_rate::enqueue().ttl(MINUTE).on(&fixture.client).await.unwrap();
     run_async_task(&fixture, DEFAULT).await;

@@ -3,9 +3,9 @@
 mod cancellation;
 mod deployments;
 mod keys;
-mod property;
 mod requeues;
 mod resumptions;
+mod retention;
 mod signals;
 mod steps;
 

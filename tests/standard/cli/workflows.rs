@@ -58,11 +58,16 @@ async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
     let first_step = || fixture.json(&["get", &id])[0]["history"]["events"][0]["task_id"].take();
     let before = first_step();
     let requested = fixture.stdout(&["cancel", &id, "--yes"]);
-    assert!(requested.contains("cancellation requested; a worker will stop the workflow's steps"), "{requested}");
+    assert!(requested.contains("cancellation requested; a worker will cancel the workflow's steps"), "{requested}");
     run_until(w, order.id(), "refunded").await;
     fixture.stdout(&["cancel", "--key", "order-7", "--force", "--yes"]);
     run_until(w, order.id(), "cancelled").await;
 
+    let skipped = fixture.dtq(&["run-now", &id, "--dry-run"]);
+    assert!(skipped.out.starts_with("0 would be") && skipped.err.contains(&id), "{skipped:?}");
+    for option in ["--cancel", "--restart", "--include-succeeded", "--arguments={}"] {
+        assert_eq!(fixture.dtq(&["requeue", &id, option, "--dry-run"]).code, Some(2), "{option}");
+    }
     fixture.stdout(&["requeue", &id, "--restart"]);
     run_until(w, order.id(), "approved").await;
     assert_ne!(first_step(), before);

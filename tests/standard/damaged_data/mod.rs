@@ -203,6 +203,14 @@ async fn a_damaged_schedule_spoils_only_itself(w: &World) {
     }
 }
 
+async fn a_declaration_repairs_the_arguments_of_its_schedule(w: &World) {
+    let specs = [every(60, "default:declared")];
+    w.declare(&specs, None).await;
+    overwrite::schedule_payload(w, &specs[0].id);
+    w.declare(&specs, None).await;
+    assert_eq!(w.schedule(&specs[0].id).await.unwrap().spec.payload, specs[0].payload);
+}
+
 #[dtq::task]
 async fn step_before_damage() -> u32 {
     7
@@ -260,5 +268,6 @@ on_both_stores! {
     an_unreadable_delayed_task_is_one_dead_letter,
     an_unreadable_task_holds_its_ordered_group,
     a_damaged_schedule_spoils_only_itself,
+    a_declaration_repairs_the_arguments_of_its_schedule,
     a_damaged_history_spoils_only_its_workflow,
 }

@@ -118,6 +118,17 @@ pub(super) fn schedule(w: &World, id: &ScheduleId, damage: Damage, rng: &mut Rng
     redis.hset::<_, _, _, ()>(&hash, id.name(), damage_line(&text, line, damage, &[], rng)).unwrap();
 }
 
+/// Appends a byte to the arguments of a schedule.
+pub(super) fn schedule_payload(w: &World, id: &ScheduleId) {
+    let Some(mut redis) = redis(w) else {
+        let sql = "UPDATE schedules SET payload = CAST(payload || '!' AS BLOB) WHERE name = ?1";
+        return assert_eq!(sqlite(w).execute(sql, [id.name()]).unwrap(), 1);
+    };
+    let hash = format!("{ROOT}schedules");
+    let text: String = redis.hget(&hash, id.name()).unwrap();
+    redis.hset::<_, _, _, ()>(&hash, id.name(), text + "!").unwrap();
+}
+
 /// Damages one of the first three entries of a history.
 pub(super) fn history(w: &World, id: &TaskId, damage: Damage, rng: &mut Rng) {
     let position = rng.isize(0..3);

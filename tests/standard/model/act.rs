@@ -23,10 +23,10 @@ impl Model {
         self.unlist(number);
         match action {
             Action::Requeue(_) => self.requeue(number),
-            Action::RunNow if !self.promote_task(number) => {
+            Action::RunNow if self.is_overdue(number) => {
                 return Answer::ActionOutcome(ActionOutcome::InvalidStatus(Status::Expired));
             }
-            Action::RunNow => {}
+            Action::RunNow => self.promote_task(number),
             Action::Discard => self.task(number).discarded = true,
             Action::Purge => self.tasks[number] = None,
         }

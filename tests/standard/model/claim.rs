@@ -57,14 +57,13 @@ impl Model {
         }
     }
 
-    /// Returns false if the task expires instead.
-    pub(super) fn promote_task(&mut self, number: usize) -> bool {
+    /// Makes a task ready, unless it expires.
+    pub(super) fn promote_task(&mut self, number: usize) {
         let task = self.task(number);
         let is_retry = task.status == Status::Retrying;
         task.settled_by = None;
         if self.is_overdue(number) {
-            self.finish(number, Status::Expired, None);
-            return false;
+            return self.finish(number, Status::Expired, None);
         }
 
         self.change(number, Status::Queued);
@@ -73,7 +72,6 @@ impl Model {
         task.attempt += u32::from(is_retry);
         task.suspended = false;
         self.event(number, if is_retry { EventKind::Retried } else { EventKind::Queued });
-        true
     }
 
     /// Ends the lost tasks without attempts left, and returns the others.

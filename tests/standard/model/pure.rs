@@ -202,15 +202,22 @@ impl Model {
         let Some(task) = &mut self.tasks[number] else { return Cancelled::NotFound };
         match task.status {
             status if status.is_terminal() => return Cancelled::Finished(status),
-            _ if task.has_started() => self.cancel_workflow(number, force),
-            Status::Running => task.cancel_requested = true,
-            _ => {
-                task.settled_by = None;
-                self.finish(number, Status::Cancelled, Some(WITHDRAWN));
-                return Cancelled::Now;
+            status if task.has_started() => {
+                self.cancel_workflow(number, force);
+                if force && status != Status::Running && !self.has_steps(number) {
+                    return self.cancel_at_once(number);
+                }
             }
+            Status::Running => task.cancel_requested = true,
+            _ => return self.cancel_at_once(number),
         }
         Cancelled::Asked
+    }
+
+    fn cancel_at_once(&mut self, number: usize) -> Cancelled {
+        self.task(number).settled_by = None;
+        self.finish(number, Status::Cancelled, Some(WITHDRAWN));
+        Cancelled::Now
     }
 
     /// The task with this number, which must have a record.
@@ -277,7 +284,7 @@ impl Model {
         let now = self.now;
         let task = self.task(number);
         // A requeue of its workflow may need it.
-        let is_needed = task.lives.0 > 0 || status != Status::Succeeded && task.has_started();
+        let is_needed = if status == Status::Succeeded { task.lives.0 > 0 } else { task.has_started() };
         let is_kept = status == Status::DeadLettered || task.parent.is_some() && is_needed;
         let kept = if is_kept { DEAD_LETTER_RETENTION } else { task.new.retention };
         task.forgotten = now + kept;

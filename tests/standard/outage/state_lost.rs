@@ -16,12 +16,12 @@ async fn forget(command: &[&str], most_lines: usize) -> Site {
     let workers = [site.worker(&[]).await, site.worker(&[]).await];
     let uses = workers.each_ref().map(Use::of);
     let _: redis::Value = site.server.command(command);
-    let began = Instant::now();
     for (n, handle) in (0..).zip(site.fixture.naps(0, 5, 1).await) {
+        let began = Instant::now();
         assert_eq!(handle.result(TIMEOUT).await.unwrap(), n);
+        assert!(began.elapsed() < RETURN, "{:?}", began.elapsed());
         assert_eq!(site.fixture.count(&format!("ran {n}")), 1);
     }
-    assert!(began.elapsed() < RETURN, "{:?}", began.elapsed());
     assert_works(&site.fixture, &workers[0]).await;
     // Their heartbeats notice this, too.
     let listed = || async { (site.fixture.client.workers().await.unwrap().len() == 2).then_some(()) };

@@ -14,5 +14,5 @@ async fn a_listing_continues_after_more_held_groups_than_one_call_examines() {
     w.store().settle(w.drain(claim_request(BATCH)).await.into_iter().map(fail).collect()).await.unwrap();
 
     assert_eq!(w.tasks().status(Status::Waiting).list(2 * count).await.unwrap().len(), count);
-    assert_eq!(w.purge().await, count as u64);
+    assert_eq!(w.tasks().purge_backlog("").await.unwrap().done, count as u64);
 }

@@ -199,7 +199,7 @@ impl Finding {
             }
             Kind::UnknownTask => format!(
                 "start a worker that has these task functions; if a task was renamed, add the old name to its \
-                 `aliases`; to abandon a task, run `{program} cancel --force ID`"
+                 `aliases`; to abandon a task, run `{program} cancel --force ID` (for a workflow, cancel its steps first)"
             ),
             Kind::StuckWorkflow => {
                 "fix the workflow's code; workers retry at least every ten minutes, and nothing is lost".into()
@@ -216,7 +216,8 @@ impl Finding {
             Kind::LateSchedule => format!("start a worker with --queues {queue}: only workers run schedules"),
             Kind::Memory => {
                 format!(
-                    "run `{program} queue prune`, purge dead letters, shorten the `retention` of tasks, or raise maxmemory"
+                    "run `{program} queue prune`, purge dead letters, shorten the `retention` of tasks, or raise maxmemory; \
+                     `{program} queue purge` deletes a backlog that you do not need"
                 )
             }
             Kind::Settings => {

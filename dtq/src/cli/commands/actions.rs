@@ -93,7 +93,14 @@ impl Selection {
     ) -> CliResult {
         let options = &self.options;
         if options.dry_run {
-            let selected = session.client.dry_run_on_ids(ids, request).await?;
+            let mut selected = 0;
+            for (id, outcome) in session.client.dry_run_on_ids(ids, request).await? {
+                if outcome.is_applied() {
+                    selected += 1;
+                } else if !options.json {
+                    note(&format!("{id}: {}", ActionView::new(&id, action, &outcome).message));
+                }
+            }
             return options.print_dry_run(session, action, selected);
         }
 
@@ -120,6 +127,9 @@ impl ActionOptions {
         session.check_queues_exist(&filter.queue).await?;
         let bulk = BulkAction::begin(session.client_with_actor().tasks_matching(filter), action, None).await?;
         let preview = with_progress(bulk.tasks(), bulk.preview()).await?;
+        if let Some(name) = bulk.tasks().filter().task.as_ref().filter(|_| preview.counts.is_empty() && !self.json) {
+            session.warn_about_task(name).await?;
+        }
         if self.dry_run {
             return self.print_dry_run(session, action, preview.counts.values().sum());
         }
@@ -197,7 +207,7 @@ impl ActionOptions {
 /// Explains what a cancellation means for a workflow. Returns nothing for other tasks.
 async fn workflow_hint(session: &Session, id: &TaskId, outcome: &ActionOutcome) -> &'static str {
     let hint = match outcome {
-        ActionOutcome::Requested => "; a worker will stop the workflow's steps and then end it",
+        ActionOutcome::Requested => "; a worker will cancel the workflow's steps and end it",
         ActionOutcome::InvalidStatus(Status::DeadLettered) => {
             "; to let the workflow compensate, use `requeue --cancel`"
         }
@@ -283,7 +293,7 @@ pub(in crate::cli) struct Requeue {
 
     /// Cancel the tasks as they are requeued, so that a failed workflow compensates instead of retrying; requires ids
     /// or --key
-    #[arg(long, conflicts_with = "restart")]
+    #[arg(long, conflicts_with_all = ["restart", "dry_run"])]
     cancel: bool,
 
     #[command(flatten)]

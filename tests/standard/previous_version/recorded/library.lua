@@ -1,79 +1,6 @@
 #!lua name=dtq_previous
 local modules = {}
 local function require(name) return modules[name] end
-modules['parse_options'] = (function(...)
--- parse_options.lua: parses the options of a stream entry, which another program may have written. A value of the wrong
--- type would raise an error in the middle of a call, and harm the other tasks in it. tasks.lua describes the options.
-
-local function is_text(value) return type(value) == 'string' end
-
-local function is_flag(value) return type(value) == 'boolean' end
-
--- cjson encodes up to 14 digits exactly.
-local function is_millis(value) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < 1e14 end
-
-local function is_count(value) return is_millis(value) and value < 2 ^ 32 end
-
-local function is_id(value) return is_text(value) and string.find(value, '^%d%-%d%d%d+%-%d+$') end
-
-local function is_requeued(list)
-  return type(list) == 'table' and #list == 3 and is_count(list[1]) and is_count(list[2]) and is_millis(list[3])
-end
-
-local function is_step(list)
-  return type(list) == 'table' and is_text(list[1]) and is_id(list[2]) and is_count(list[3])
-    and (#list == 3 or #list == 4 and is_count(list[4]))
-end
-
-local function is_texts(list)
-  if type(list) ~= 'table' or not list[1] then return false end
-  for _, value in ipairs(list) do
-    if not is_text(value) then return false end
-  end
-  return true
-end
-
-local function is_metadata(pairs_by_key)
-  if type(pairs_by_key) ~= 'table' then return false end
-  for key, value in pairs(pairs_by_key) do
-    if not is_text(key) or not is_text(value) then return false end
-  end
-  return true
-end
-
-local function is_order(value) return value == 'release' or value == 'hold' end
-
-local are_options
-
-local function is_handler(handler)
-  return type(handler) == 'table' and is_text(handler.name) and is_text(handler.argument)
-    and is_count(handler.priority) and handler.priority <= 9 and (handler.options == nil or are_options(handler.options))
-end
-
-local CHECKS = {
-  id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
-  max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
-  enqueued = is_millis, ttl_from = is_millis, requeued = is_requeued,
-  group = is_text, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
-  idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
-  unique_key = is_text, unique_until = is_text, unique_period = is_millis,
-}
-
-function are_options(options)
-  if type(options) ~= 'table' or options[1] ~= nil or options.ordered and not options.group then return false end
-  for name, value in pairs(options) do
-    if CHECKS[name] and not CHECKS[name](value) then return false end
-  end
-  return true
-end
-
--- Returns the options as a table, or nil if they are invalid. Unknown options are kept, because a later version may
--- have written them.
-return function(text)
-  local is_json, options = pcall(cjson.decode, text)
-  return is_json and are_options(options) and options or nil
-end
-end)()
 modules['trim_before'] = (function(...)
 -- trim_before.lua: deletes the entries of a stream that are older than an id, and returns their number.
 --
@@ -107,6 +34,9 @@ modules['queue'] = (function(...)
 
 -- BATCH: how many tasks a call promotes, reclaims or skips at most. MAX_TTL: the longest time to live of a key in ms.
 local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000, MAX_TTL = 1e13 }
+
+-- The statuses of the tasks in `due`. Each has a counter.
+queue.WITH_DUE_TIME = { delayed = true, retrying = true, waiting = true }
 
 -- Lua's `unpack` fails at about 8,000 values. Lists that are not bounded by BATCH go through `queue.in_parts`.
 local MAX_UNPACK = 4096
@@ -253,10 +183,22 @@ local function write_events(q)
   queue.in_parts(events, function(...) redis.call('XADD', q.root .. 'events', 'MAXLEN', '~', q.max_events, '*', ...) end)
 end
 
-local function write_counters(q)
-  for name, by in pairs(q.counters) do
-    if by ~= 0 then redis.call('HINCRBY', q.root .. 'counters', name, queue.integer(by)) end
+-- Corrects a negative counter at the expense of the others. The status of a damaged record is only a guess, see tasks.lua.
+local function rebalance(key, negative)
+  for other in pairs(queue.WITH_DUE_TIME) do
+    local own, others = unpack(redis.call('HMGET', key, negative, other))
+    local moved = math.min(-own, tonumber(others) or 0)
+    if moved > 0 then redis.call('HSET', key, negative, own + moved, other, others - moved) end
   end
+end
+
+local function write_counters(q)
+  local key = q.root .. 'counters'
+  local negative
+  for name, by in pairs(q.counters) do
+    if by ~= 0 and redis.call('HINCRBY', key, name, queue.integer(by)) < 0 and queue.WITH_DUE_TIME[name] then negative = name end
+  end
+  if negative then rebalance(key, negative) end
 end
 
 local function delete_ended(q)
@@ -284,6 +226,178 @@ function queue.close(q)
 end
 
 return queue
+end)()
+modules['parse'] = (function(...)
+-- parse.lua: parses stored JSON, which another program may have written or damaged. A value of the wrong type would raise an
+-- error in the middle of a call, and harm the other tasks in it. Each function returns nil for an invalid text. Unknown fields
+-- are kept, because a later version may have written them.
+--
+-- tasks.lua describes options and records, and schedules.lua describes schedules.
+
+local queue = require('queue')
+
+local parse = {}
+
+local function is_text(value) return type(value) == 'string' end
+
+local function is_flag(value) return type(value) == 'boolean' end
+
+-- cjson encodes up to 14 digits exactly.
+local function is_millis(value) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < 1e14 end
+
+local function is_count(value) return is_millis(value) and value < 2 ^ 32 end
+
+local function is_period(value) return is_millis(value) and value > 0 end
+
+local function matches(value, pattern) return is_text(value) and string.find(value, pattern) ~= nil end
+
+-- Returns whether a value ends with the id of a stream entry, whose numbers have 64 bits.
+local function has_stream_id(value, prefix)
+  if not is_text(value) then return false end
+  local time, number = string.match(value, prefix .. '(%d+)%-(%d+)$')
+  return time ~= nil and #time < 20 and #number < 20
+end
+
+local function is_entry(value) return has_stream_id(value, '^%d%d?%-') end
+
+local function is_id(value) return has_stream_id(value, '^%d%-%d%d') end
+
+-- Returns whether a worker can decode a task name. Valid names are ASCII, and have no braces.
+function parse.is_name(name)
+  return is_text(name) and not string.find(name, '[{\128-\255]')
+end
+
+local function is_requeued(list)
+  return type(list) == 'table' and #list == 3 and is_count(list[1]) and is_count(list[2]) and is_millis(list[3])
+end
+
+local function is_step(list)
+  return type(list) == 'table' and matches(list[1], '^[%w_.-]+$') and is_id(list[2]) and is_count(list[3])
+    and (#list == 3 or #list == 4 and is_count(list[4]))
+end
+
+local function is_texts(list)
+  if type(list) ~= 'table' or not list[1] then return false end
+  for _, value in ipairs(list) do
+    if not is_text(value) then return false end
+  end
+  return true
+end
+
+local function is_metadata(pairs_by_key)
+  if type(pairs_by_key) ~= 'table' then return false end
+  for key, value in pairs(pairs_by_key) do
+    if not is_text(key) or not is_text(value) then return false end
+  end
+  return true
+end
+
+local function is_order(value) return value == 'release' or value == 'hold' end
+
+local are_options
+
+local function is_handler(handler)
+  return type(handler) == 'table' and parse.is_name(handler.name) and is_text(handler.argument)
+    and is_count(handler.priority) and handler.priority <= 9 and (handler.options == nil or are_options(handler.options))
+end
+
+local OPTIONS = {
+  id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
+  max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
+  enqueued = is_millis, ttl_from = is_millis, requeued = is_requeued,
+  group = is_text, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
+  idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
+  unique_key = is_text, unique_until = is_text, unique_period = is_period, payload_hash = is_text,
+}
+
+-- Returns whether a value is an object whose fields pass their checks.
+local function conforms(object, checks)
+  if type(object) ~= 'table' then return false end
+  for name, value in pairs(object) do
+    local check = checks[name]
+    if check and not check(value) or not check and not matches(name, '^[%w_]+$') then return false end
+  end
+  return true
+end
+
+function are_options(options)
+  return conforms(options, OPTIONS) and (options.group or not options.ordered)
+    and (options.key_retention or not options.idempotency_key)
+end
+
+-- Returns the options of an entry.
+function parse.options(text)
+  local is_json, options = pcall(cjson.decode, text)
+  return is_json and are_options(options) and options or nil
+end
+
+local function are_failures(list)
+  if type(list) ~= 'table' or not list[1] then return false end
+  for _, one in ipairs(list) do
+    local is_valid = type(one) == 'table' and #one <= 6 and is_count(one[1]) and is_millis(one[2]) and is_millis(one[3])
+      and is_text(one[4]) and is_text(one[5]) and (one[6] == nil or is_text(one[6]))
+    if not is_valid then return false end
+  end
+  return true
+end
+
+-- A lane is UTF-8. A damaged one would keep its permit forever.
+local function is_lane(value)
+  return is_text(value) and not string.find((string.gsub(value, '[\194-\244][\128-\191]+', '')), '[\128-\255]')
+end
+
+local RECORD = {
+  status = is_text, name = is_text, options = are_options, entry = is_entry, from = is_entry, merged = are_options,
+  since = is_millis, due = is_millis, delay = is_millis, started = is_millis, ended = is_millis, discarded = is_millis,
+  cancel = is_text, interrupted = is_flag, suspended = is_text, worker = is_text, result = is_count, damaged = is_flag,
+  permit = is_lane, failures = are_failures, payload_hash = is_text,
+  reports = function(value) return matches(value, '^%l*$') end,
+  dead = function(value) return has_stream_id(value, '^') end,
+}
+
+-- Returns the object in the first line of a text if it conforms, and the text after that line.
+local function decode(text, checks)
+  local is_json, object, rest = pcall(queue.decode, text)
+  if is_json and conforms(object, checks) then return object, rest end
+end
+
+-- Returns the record of an unfinished task, and its payload if it has one.
+function parse.record(text)
+  local record, payload = decode(text, RECORD)
+  if not record then return nil end
+  local is_complete = record.entry or record.damaged
+  if record.status then
+    is_complete = queue.WITH_DUE_TIME[record.status] and parse.is_name(record.name) and record.options and record.due and payload
+  end
+  if is_complete then return record, payload end
+end
+
+local FINISHED = { succeeded = true, failed = true, dead_lettered = true, cancelled = true, expired = true }
+
+-- Returns the record of a finished task, and the text with its payload and its result.
+function parse.finished(text)
+  local record, body = decode(text, RECORD)
+  if not record or not body or not record.name or not record.ended or (record.result or 0) > #body then return nil end
+  local was_listed = (record.dead or record.discarded) ~= nil
+  if record.status and not FINISHED[record.status] or was_listed ~= (record.status == 'dead_lettered') then return nil end
+  return record, body
+end
+
+local SCHEDULE = {
+  revision = is_millis, since = is_millis, next = is_millis, last = is_millis, runs = is_millis, skipped = is_millis,
+  stamp = is_millis, declared_until = is_millis, paused = is_flag, skips_overlaps = is_flag, left = is_flag, last_task = is_id,
+}
+
+-- Returns the state of a schedule, and its definition.
+function parse.schedule(text)
+  local state, definition = decode(text, SCHEDULE)
+  local is_complete = state and definition and state.revision and state.since and state.runs and state.skipped
+    and state.paused ~= nil and state.skips_overlaps ~= nil
+    and (state.origin == 'client' or state.origin == 'code' and state.stamp and state.declared_until)
+  if is_complete then return state, definition end
+end
+
+return parse
 end)()
 modules['ready'] = (function(...)
 -- ready.lua: the streams of ready and running tasks.
@@ -490,6 +604,14 @@ function reports.has(task, letter)
   return task.record.reports ~= nil and string.find(task.record.reports, letter, 1, true) ~= nil
 end
 
+-- Finds the letters of a task whose record is damaged.
+function reports.recover(q, task)
+  local function letter_if(letter, name) return redis.call('EXISTS', q.root .. name .. task.id) == 1 and letter or '' end
+  local has_started = redis.call('HEXISTS', q.root .. 'flow:' .. task.id, 'writes') == 1
+  task.record.reports = letter_if('p', 'reports:') .. letter_if('l', 'log:') .. letter_if('f', 'flow:')
+    .. letter_if('w', 'waiters:') .. (has_started and 'h' or '')
+end
+
 local function each(q, task, command, ...)
   if not task.record.reports then return end
   redis.call(command, q.root .. 'reports:' .. task.id, ...)
@@ -537,11 +659,13 @@ modules['tasks'] = (function(...)
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
 --                   merged         `ttl`, `ttl_from`, `retention` and `meta`, which replace these options of the entry
+--                   payload_hash   with a payload: replaces this option of the entry
 --                   cancel         reason of a cancellation request
 --                   interrupted    the request came during this attempt of a workflow, so a retry has no delay
 --                   permit         see limits/permits.lua
 --                   suspended      what a workflow waits for, see workflows.lua
 --                   started        when the attempt began, if its lease was renewed
+--                   damaged        the record replaces one that could not be parsed
 --   done:<time>   hash: a record for each task that was enqueued in this tenth of a second and is finished. It
 --                 expires with the last of them. After the payload follows the result: the last `result` bytes.
 --   done:<id>     string: the same for a task with another retention than an hour
@@ -568,13 +692,22 @@ modules['tasks'] = (function(...)
 --   meta                                   the metadata: an object of strings
 --   step, was_step                         see workflows.lua; `was_step`: its step before it was requeued
 --   idempotency_key, unique_key, ..        see keys.lua
+--   payload_hash                           of a task with a key: equal arguments have the same one, see canonical.rs
+--
+-- A task with a damaged record has a `defect`, like one with an invalid entry. It does not start again: the claim or the
+-- settlement that finds it makes it a dead letter.
 
-local parse_options = require('parse_options')
+local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
 
 local tasks = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20 }
+
+-- The name of a task whose name was lost with its record. It is not a valid name.
+tasks.UNKNOWN_NAME = '(unknown)'
+
+local DAMAGED = 'its stored record is damaged; another program may have overwritten it'
 
 -- As `TaskSummary::PAYLOAD_PREVIEW`.
 local PAYLOAD_PREVIEW = 160
@@ -636,6 +769,18 @@ function tasks.text(q, id)
   return redis.call('HGET', q.root .. 'tasks', id)
 end
 
+-- Returns the record of an unfinished task from its text, and its payload if it has one. The record is empty without a text.
+local function decode_record(text)
+  if not text then return {} end
+  local record, payload = parse.record(text)
+  return record or { damaged = true }, payload
+end
+
+-- Marks a task whose record cannot be trusted.
+function tasks.set_damaged(task)
+  task.record.damaged, task.defect = true, DAMAGED
+end
+
 -- Writes the record of an unfinished task.
 function tasks.write(q, id, record, payload)
   local text = cjson.encode(record)
@@ -653,63 +798,59 @@ end
 function tasks.update_merged(q, task)
   local options = task.options
   task.record.merged = { ttl = options.ttl, ttl_from = options.ttl_from, retention = options.retention, meta = options.meta }
+  task.record.payload_hash = task.new_payload and options.payload_hash
   tasks.update(q, task)
 end
 
--- Records when a running attempt began. Until the first renewal, the lease contains that time.
+-- Records when a running attempt began. Until the first renewal, the lease contains that time. Returns the reason of a requested
+-- cancellation.
 function tasks.record_start(q, id, entry, text, started)
-  local record = {}
-  local payload
-  if text then record, payload = queue.decode(text) end
-  if record.started then return end
-  record.entry, record.started = entry, started
-  tasks.write(q, id, record, payload)
+  local record, payload = decode_record(text)
+  if not record.started then
+    record.entry, record.started = entry, started
+    tasks.write(q, id, record, payload)
+  end
+  return record.cancel
 end
 
--- Returns the reason of a requested cancellation from the text of a record.
-function tasks.cancellation(text)
-  return text and queue.decode(text).cancel
-end
-
--- Adds the record to a task that was read from an entry, or of which only the id is known.
-function tasks.attach(task, text)
-  if not text then return end
-  task.record, task.new_payload = queue.decode(text)
-  task.has_record, task.payload = true, task.new_payload or task.payload
+local function attach_record(task, record, payload)
+  task.record, task.new_payload = record, payload
+  task.has_record, task.payload = true, payload or task.payload
+  if record.damaged then tasks.set_damaged(task) end
   local merged = task.record.merged
   local options = task.options
   if merged and options then
     options.ttl, options.ttl_from, options.retention = merged.ttl, merged.ttl_from, merged.retention
     options.meta = merged.meta
   end
+  if options and task.record.payload_hash then tasks.set_payload_hash(task, task.record.payload_hash) end
 end
 
--- Returns a payload without its secrets, for comparisons. See `redact` in stored_secrets.rs.
-local function masked(payload)
-  if not string.find(payload, '"$secret":"', 1, true) then return payload end
-  local without_objects = string.gsub(payload, '{"%$secret":"[^"\\]*"}', '"[redacted]"')
-  return (string.gsub(without_objects, '([{,]"%$secret":)"[^"\\]*"', '%1"[redacted]"'))
+-- Adds the record to a task that was read from an entry, or of which only the id is known.
+function tasks.attach(task, text)
+  if text then attach_record(task, decode_record(text)) end
 end
 
--- Returns what replaces a payload that is pruned (see retained.lua): a JSON string with its hash.
-function tasks.pruned_payload(payload)
-  return '"pruned:' .. redis.sha1hex(masked(payload)) .. '"'
+-- Returns what replaces the payload of a task when it is pruned (see retained.lua): a JSON string with its hash.
+function tasks.pruned_payload(task)
+  return '"pruned:' .. (task.options.payload_hash or redis.sha1hex(task.payload)) .. '"'
 end
 
 -- Returns whether the payload of a task was pruned.
 function tasks.is_pruned(task)
-  return task.status == 'succeeded' and string.find(task.payload, '^"pruned:%x+"$') ~= nil
+  return task.ended and task.status ~= 'dead_lettered' and string.find(task.payload, '^"pruned:%x+"$') ~= nil
 end
 
--- Returns whether a task has this payload, or had it before it was pruned. Secrets are not compared.
-function tasks.has_payload(task, payload)
-  if tasks.is_pruned(task) then return task.payload == tasks.pruned_payload(payload) end
-  return task.payload == payload or masked(task.payload) == masked(payload)
+-- Returns whether a task has the arguments of a call, or had them before it was pruned. `options`: those of the call. A damaged
+-- record may have had any arguments.
+function tasks.has_payload(task, payload, options)
+  if task.record.damaged then return true end
+  return task.payload == payload or options.payload_hash ~= nil and options.payload_hash == task.options.payload_hash
 end
 
--- Returns whether a worker can decode a task name. Valid names are ASCII, and have no braces.
-function tasks.is_name(name)
-  return not string.find(name, '[{\128-\255]')
+-- Replaces the hash of a task's payload, if it has one.
+function tasks.set_payload_hash(task, hash)
+  task.options.payload_hash = task.options.payload_hash and hash
 end
 
 -- Returns the head of a task (see ready.lua). `text`: its options as JSON, or nil or empty.
@@ -728,9 +869,9 @@ end
 function tasks.open(entry, fields)
   local name, text = fields[1], fields[4]
   if not text then name, text = tasks.split_head(name) end
-  local options = not text and {} or parse_options(text)
+  local options = not text and {} or parse.options(text)
   local defect = not options and 'invalid options: ' .. text
-    or not tasks.is_name(name) and 'invalid task name: it has a brace or is not ASCII'
+    or not parse.is_name(name) and 'invalid task name: it has a brace or is not ASCII'
   options = options or {}
   return {
     id = options.id or entry, entry = entry, attempt = options.attempt or 1, name = name, payload = fields[2],
@@ -745,25 +886,51 @@ function tasks.load(q, entry, fields)
   return task
 end
 
--- Returns an unfinished task; nil if the task is unknown or finished.
+-- Returns a replacement for the damaged record of a task in `due`, or nil if the task is not there. The status is a guess.
+local function replace_delayed(q, id, text)
+  local time = redis.call('ZSCORE', q.root .. 'due', id)
+  if not time then return nil end
+  local status = string.match(text, '"status":"(%l+)"')
+  status = queue.WITH_DUE_TIME[status or ''] and status or 'delayed'
+  return { damaged = true, status = status, name = tasks.UNKNOWN_NAME, options = {}, due = tonumber(time) }
+end
+
+-- Returns an unfinished task; nil if the task is unknown or finished. A queued task whose record is damaged may have no
+-- `entry`.
 function tasks.find_unfinished(q, id)
   local text = tasks.text(q, id)
-  local record = {}
-  local payload
-  if text then record, payload = queue.decode(text) end
+  local record, payload = decode_record(text)
+  local is_misplaced = record.damaged and not record.status and not record.entry
+  local replacement = is_misplaced and replace_delayed(q, id, text)
+  if replacement then record, payload = replacement, text end
   if record.status then
     return {
       id = id, status = record.status, attempt = record.options.attempt or 1, name = record.name, payload = payload,
-      options = record.options, record = record, has_record = true,
+      options = record.options, record = record, has_record = true, defect = record.damaged and DAMAGED,
     }
   end
+
   local entry = record.entry or id
   local fields = string.find(entry, '^%d+%-%d+%-%d+$') and ready.read(q, entry)
   local task = fields and tasks.open(entry, fields)
-  if not task or task.id ~= id then return nil end
-  tasks.attach(task, text)
-  task.status = ready.holder(q, entry) and 'running' or 'queued'
+  if task and task.id == id then
+    task.status = ready.holder(q, entry) and 'running' or 'queued'
+  elseif is_misplaced then
+    task = { id = id, status = 'queued', attempt = 1, name = tasks.UNKNOWN_NAME, payload = '', options = {} }
+  else
+    return nil
+  end
+  if text then attach_record(task, record, payload) end
   return task
+end
+
+-- Returns whether an entry repeats a task that is elsewhere or has finished. If the record names a place where the task is not,
+-- this marks it as damaged instead.
+function tasks.check_duplicate(q, task)
+  if not task.options.id or task.record.entry == task.entry or task.record.damaged then return false end
+  if not task.record.entry or tasks.find_unfinished(q, task.id) then return true end
+  tasks.set_damaged(task)
+  return false
 end
 
 -- Returns the key of the records of the tasks that were enqueued at about the same time.
@@ -771,17 +938,22 @@ local function finished_key(q, id)
   return q.root .. 'done:' .. string.sub(id, 3, string.find(id, '-', 3, true) - 3)
 end
 
--- Returns the retention of a task in ms. Steps that a requeue of their workflow may need are kept like dead letters: those that
--- were requeued themselves, and workflows that did not succeed.
-local function retention_of(status, options, record)
-  local is_needed = options.requeued or status ~= 'succeeded' and tasks.is_started_workflow({ record = record })
-  local is_kept = status == 'dead_lettered' or (options.step or options.was_step) and is_needed
-  return is_kept and tasks.DEAD_LETTER_RETENTION or options.retention or tasks.RETENTION
+-- Returns whether a task that has ended with a status is a kept step, see workflows.lua.
+function tasks.is_kept_step(task, status)
+  local options = task.options
+  if not (options.step or options.was_step) or status == 'dead_lettered' then return false end
+  if status == 'succeeded' then return options.requeued ~= nil end
+  return tasks.is_started_workflow(task)
 end
 
--- Returns a finished task from its record.
-function tasks.decode_finished(id, text)
-  local record, body = queue.decode(text)
+-- Returns for how many ms the record of a task is kept after it has ended with a status.
+local function retention_of(task, status)
+  if status == 'dead_lettered' then return tasks.DEAD_LETTER_RETENTION end
+  local own = task.options.retention or tasks.RETENTION
+  return tasks.is_kept_step(task, status) and math.max(own, tasks.DEAD_LETTER_RETENTION) or own
+end
+
+local function finished_task(id, record, body)
   local options = record.options or {}
   if not record.status then record.status, record.from = 'succeeded', record.from or id end
   local payload_size = #body - (record.result or 0)
@@ -792,16 +964,47 @@ function tasks.decode_finished(id, text)
   }
 end
 
--- Like `decode_finished`, but returns nil if the retention of the task is over.
-function tasks.open_finished(q, id, text)
-  local task = tasks.decode_finished(id, text)
-  return task.ended + retention_of(task.status, task.options, task.record) > q.now and task or nil
+-- Returns a finished task from the record that a worker has just encoded.
+function tasks.decode_finished(id, text)
+  return finished_task(id, queue.decode(text))
 end
 
--- Returns a finished task; nil if the task is unknown or unfinished.
+-- Returns a finished task from its stored record. Returns nil if its retention is over, and nil and true if the record is
+-- damaged.
+function tasks.open_finished(q, id, text)
+  local record, body = parse.finished(text)
+  if not record then return nil, true end
+  local task = finished_task(id, record, body)
+  return task.ended + retention_of(task, task.status) > q.now and task or nil
+end
+
+-- Searches the dead letters since a task was enqueued, and returns the id of its entry. Only a damaged record needs this.
+function tasks.find_dead_entry(q, id)
+  local from = string.format('%.0f', ready.time(id))
+  repeat
+    local page = redis.call('XRANGE', q.root .. 'dead', from, '+', 'COUNT', queue.BATCH)
+    for _, entry in ipairs(page) do
+      if entry[2][2] == id then return entry[1] end
+      from = '(' .. entry[1]
+    end
+  until #page < queue.BATCH
+end
+
+-- Returns a finished task; nil if the task is unknown or unfinished. If its record is damaged, it counts as a dead letter if it
+-- is in their list, and else as failed.
 function tasks.find_finished(q, id)
-  local text = redis.call('HGET', finished_key(q, id), id) or redis.call('GET', q.root .. 'done:' .. id)
-  return text and tasks.open_finished(q, id, text)
+  local hashed = redis.call('HGET', finished_key(q, id), id)
+  local text = hashed or redis.call('GET', q.root .. 'done:' .. id)
+  if not text then return nil end
+  local task, is_damaged = tasks.open_finished(q, id, text)
+  if not is_damaged then return task end
+
+  local dead = not hashed and tasks.find_dead_entry(q, id) or nil
+  task = finished_task(id, { status = dead and 'dead_lettered' or 'failed', name = tasks.UNKNOWN_NAME, ended = q.now }, text)
+  task.record.dead = dead
+  tasks.set_damaged(task)
+  tasks.add_failure(q, task, 'undecodable', task.defect)
+  return task
 end
 
 -- Returns a task, with its status; nil if the task is unknown.
@@ -867,6 +1070,7 @@ function tasks.make_ready(q, task, priority, time)
   local entry = tasks.add_entry(q, priority, task.name, task.payload, options, cjson.encode(options))
   tasks.write(q, task.id, {
     entry = entry, from = task.from, failures = record.failures, reports = record.reports, cancel = record.cancel,
+    damaged = record.damaged,
   })
   if priority >= ready.RESUMED then queue.notify_resumptions(q) else queue.notify(q) end
   return entry
@@ -925,7 +1129,7 @@ end
 
 -- Writes the record of a task that finishes, and returns its retention in ms and its length.
 function tasks.write_finished(q, task, status, result)
-  local retention = retention_of(status, task.options, task.record)
+  local retention = retention_of(task, status)
   tasks.delete_record(q, task)
   if retention == 0 then return 0, 0 end
 
@@ -964,7 +1168,7 @@ end
 return tasks
 end)()
 modules['retained'] = (function(...)
--- retained.lua: the records of succeeded tasks that may be pruned before their retention ends. Pruning deletes a record.
+-- retained.lua: the records of finished tasks that may be pruned before their retention ends. Pruning deletes a record.
 -- If the task has a key, it deletes only the payload, because duplicate calls need the rest.
 --
 --   retained   sorted set, by the end of the retention (ms): for each call that wrote such records, their size in bytes,
@@ -988,9 +1192,10 @@ local retained = {}
 
 local function has_key(task) return task.options.idempotency_key or task.options.unique_key end
 
--- A workflow may need the record of a task that was requeued.
+-- A workflow may need the record of a task that was requeued, and that of a child workflow that did not succeed.
 local function is_prunable(task, status)
-  return status == 'succeeded' and not task.options.requeued and (not has_key(task) or #task.payload > SMALL_PAYLOAD)
+  if status == 'dead_lettered' or task.options.requeued or tasks.is_kept_step(task, status) then return false end
+  return not has_key(task) or #task.payload > SMALL_PAYLOAD
 end
 
 local function write(q)
@@ -1031,6 +1236,22 @@ local function remove(q, member)
   return bytes
 end
 
+-- Called before a finished task is requeued. Only the size of a whole member is known, so its last task takes the remainder.
+function retained.remove(q, task)
+  if not is_prunable(task, task.status) then return end
+  local key, time = q.root .. 'retained', task.ended + (task.options.retention or tasks.RETENTION)
+  for _, member in ipairs(redis.call('ZRANGEBYSCORE', key, time, time)) do
+    local first, last = string.find(member .. ' ', ' ' .. task.id .. ' ', 1, true)
+    if first then
+      local bytes = math.max(0, remove(q, member) - #task.payload)
+      local others = string.match(string.sub(member, 1, first - 1) .. string.sub(member, last), '@%d+ .+')
+      if not others then return end
+      redis.call('ZADD', key, time, string.format('%d%s', bytes, others))
+      return queue.count(q, 'retained', bytes)
+    end
+  end
+end
+
 -- Removes some members whose records have expired by themselves. Returns their size in bytes, and whether more are left.
 function retained.remove_expired(q)
   local expired = redis.call('ZRANGEBYSCORE', q.root .. 'retained', '-inf', q.now, 'LIMIT', 0, MAX_TASKS)
@@ -1041,7 +1262,7 @@ end
 
 local function prune_record(q, task)
   if has_key(task) then
-    task.payload = tasks.pruned_payload(task.payload)
+    task.payload = tasks.pruned_payload(task)
     tasks.rewrite_finished(q, task)
   else
     tasks.delete_finished(q, task)
@@ -1311,6 +1532,12 @@ function due.set(q, member, time)
   q.due[#q.due + 1] = member
 end
 
+-- Makes a task with a damaged record due now, if it is in `due`. The next claim makes it a dead letter.
+function due.hasten(q, id)
+  redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, id)
+  due.refresh(q)
+end
+
 -- Sets the time of a started workflow in `timers`. Notifies a worker if the workflow is due or has the first time.
 function due.set_timer(q, task, time)
   if time >= due.NEVER then return end
@@ -1354,13 +1581,9 @@ function due.add(q, task, status, time, delay)
 end
 
 -- Makes a task ready, or calls `expire(task)` if its time to live has ended. The caller removes the task from `due`.
--- Returns whether it is ready.
 function due.promote_task(q, task, expire)
   queue.count(q, task.status, -1)
-  if (tasks.deadline(task) or math.huge) <= q.now then
-    expire(task)
-    return false
-  end
+  if (tasks.deadline(task) or math.huge) <= q.now then return expire(task) end
 
   local is_retry = task.status == 'retrying'
   if is_retry then task.attempt = task.attempt + 1 end
@@ -1369,7 +1592,6 @@ function due.promote_task(q, task, expire)
   if is_retry or is_workflow then task.from = task.record.from end
   tasks.make_ready(q, task, tasks.priority(task))
   queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
-  return true
 end
 
 -- Promotes due tasks, up to BATCH tasks and a number of bytes. Calls `expire(task)` for tasks whose time to live has
@@ -1528,7 +1750,6 @@ modules['order'] = (function(...)
 --                          stays in it.
 --   held_groups            sorted set: these dead letters, by the time of their failure
 --   holders                hash, by id: the `name`, `group` and `aliases` of each, because its record expires
---   order_checked          how many waiting tasks `drop_some_lost` has checked in its current pass
 --
 -- The `ordered` option is `release` or `hold`. A task is in the group of its name and of each of its aliases, so that the order
 -- holds while it is renamed. It starts when it is the first in all of them. `!<id>` in `due` ends the hold of a dead letter
@@ -1536,11 +1757,10 @@ modules['order'] = (function(...)
 
 local due = require('due')
 local queue = require('queue')
-local ready = require('ready')
 local tasks = require('tasks')
 
-local MAX_CHECKED = 32
-local POSITION_RETENTION = 600000
+-- How many lost tasks one call removes from the front of a group.
+local MAX_LOST = 8
 
 local order = {}
 
@@ -1582,61 +1802,78 @@ function order.wait(q, task)
   queue.count(q, 'waiting', 1)
 end
 
--- Makes a waiting task ready if no other precedes it. A task whose time to live has ended is left to the next promotion, so that
--- one call does not expire a whole group.
-local function start_if_first(q, id)
-  local task = tasks.find_unfinished(q, id)
-  if not task or task.status ~= 'waiting' or tasks.is_started_workflow(task) or task.record.due <= q.now then return end
-  if not order.is_first(q, id, task.name, task.options) then return end
+-- Returns whether the record of a task names a group.
+local function is_member(q, task, group_key)
+  for _, own in ipairs(task.options.ordered and keys_of(q, task.name, task.options) or {}) do
+    if own == group_key then return true end
+  end
+  return false
+end
 
-  redis.call('ZREM', q.root .. 'due', id)
+-- Makes the first task of a group ready if it is waiting and no other precedes it. A task whose time to live has ended is left
+-- to the next promotion, so that one call does not expire a whole group. `name` and `options`: those of a task of the group.
+local function start_if_first(q, task, group_key, name, options)
+  if not task.record.due or math.min(task.record.due, tasks.deadline(task) or math.huge) <= q.now then return end
+  if not is_member(q, task, group_key) then
+    -- Its dead letter must hold or release this group.
+    tasks.set_damaged(task)
+    task.name, task.options = name, { group = options.group, ordered = options.ordered, aliases = options.aliases }
+  elseif task.status ~= 'waiting' or tasks.is_started_workflow(task) then
+    return
+  elseif not order.is_first(q, task.id, task.name, task.options) then
+    return
+  end
+
+  redis.call('ZREM', q.root .. 'due', task.id)
   due.refresh(q)
   due.promote_task(q, task)
   q.has_new_tasks = true
 end
 
+local function hold(q, id, name, options)
+  local holder = { name = name, group = options.group, aliases = options.aliases }
+  redis.call('HSET', q.root .. 'holders', id, cjson.encode(holder))
+  redis.call('ZADD', q.root .. 'held_groups', q.now, id)
+  redis.call('ZADD', q.root .. 'due', q.now + tasks.DEAD_LETTER_RETENTION, '!' .. id)
+  due.refresh(q)
+end
+
+-- Returns whether a task waits only for tasks that have ended without leaving its groups.
+function order.is_behind_lost(q, task)
+  local has_lost = false
+  for _, group_key in ipairs(keys_of(q, task.name, task.options)) do
+    for _, id in ipairs(redis.call('ZRANGE', group_key, 0, MAX_LOST)) do
+      if id == task.id then break end
+      if tasks.find_unfinished(q, id) or redis.call('HEXISTS', q.root .. 'holders', id) == 1 then return false end
+      has_lost = true
+    end
+  end
+  return has_lost
+end
+
+-- Continues one group. Its first task may have ended without leaving it, because its record was damaged or its entry deleted.
+local function continue_group(q, group_key, name, options)
+  for _ = 1, MAX_LOST do
+    local first = first_of(group_key)
+    if not first then return end
+    local task = tasks.find_unfinished(q, first)
+    if task then return start_if_first(q, task, group_key, name, options) end
+    if redis.call('HEXISTS', q.root .. 'holders', first) == 1 then return end
+
+    local finished = options.ordered == 'hold' and tasks.find_finished(q, first)
+    if finished and finished.record.dead then return hold(q, first, name, options) end
+    redis.call('ZREM', group_key, first)
+  end
+end
+
+-- Starts the first task in each group of a task, if it may start.
+function order.continue(q, name, options)
+  for _, group_key in ipairs(keys_of(q, name, options)) do continue_group(q, group_key, name, options) end
+end
+
 local function leave(q, id, name, options)
-  local keys = keys_of(q, name, options)
-  for _, group_key in ipairs(keys) do redis.call('ZREM', group_key, id) end
-  for _, group_key in ipairs(keys) do
-    local first = first_of(group_key)
-    if first then start_if_first(q, first) end
-  end
-end
-
--- Removes the first task from each group of a task if it no longer exists: somebody has deleted or damaged its entry.
-function order.drop_lost(q, name, options)
-  for _, group_key in ipairs(keys_of(q, name, options)) do
-    local first = first_of(group_key)
-    if first and not tasks.find_unfinished(q, first) and redis.call('HEXISTS', q.root .. 'holders', first) == 0 then
-      redis.call('ZREM', group_key, first)
-      local second = first_of(group_key)
-      if second then start_if_first(q, second) end
-    end
-  end
-end
-
--- Calls `drop_lost` for some waiting tasks. The next call continues after them. Tasks with a time to live are left out, because
--- they do not wait forever.
-function order.drop_some_lost(q)
-  local count = redis.call('ZCOUNT', q.root .. 'due', due.NEVER, '+inf')
-  if count == 0 then return end
-
-  local checked = tonumber(redis.call('GET', q.root .. 'order_checked') or 0)
-  if checked >= count then checked = 0 end
-  -- These tasks are the last members of `due`, so their ranks are negative.
-  local first = checked - count
-  local bytes = 0
-  for _, id in ipairs(redis.call('ZRANGE', q.root .. 'due', first, math.min(first + MAX_CHECKED - 1, -1))) do
-    local task = tasks.find_unfinished(q, id)
-    if task and task.options.ordered then
-      order.drop_lost(q, task.name, task.options)
-      bytes = bytes + #task.payload
-    end
-    checked = checked + 1
-    if bytes >= ready.BYTES then break end
-  end
-  redis.call('SET', q.root .. 'order_checked', checked, 'PX', POSITION_RETENTION)
+  for _, group_key in ipairs(keys_of(q, name, options)) do redis.call('ZREM', group_key, id) end
+  order.continue(q, name, options)
 end
 
 -- Ends the hold of a dead letter, which keeps its position. Returns its holder entry, or nil if it held no group.
@@ -1654,18 +1891,13 @@ end
 function order.finish(q, task, status)
   local options = task.options
   if status ~= 'dead_lettered' or options.ordered ~= 'hold' then return leave(q, task.id, task.name, options) end
-
-  local holder = { name = task.name, group = options.group, aliases = options.aliases }
-  redis.call('HSET', q.root .. 'holders', task.id, cjson.encode(holder))
-  redis.call('ZADD', q.root .. 'held_groups', q.now, task.id)
-  redis.call('ZADD', q.root .. 'due', q.now + tasks.DEAD_LETTER_RETENTION, '!' .. task.id)
-  due.refresh(q)
+  hold(q, task.id, task.name, options)
 end
 
 -- Releases the group that a dead letter holds, if there is one.
 function order.release(q, id)
   local holder = end_hold(q, id)
-  if holder then leave(q, id, holder.name, holder) end
+  if holder then leave(q, id, holder.name, { group = holder.group, ordered = 'hold', aliases = holder.aliases }) end
 end
 
 -- Returns a requeued task to its group: to the front if it held the group, else to the end. Returns whether it may start.
@@ -2719,7 +2951,7 @@ end
 
 -- Releases the permits of an attempt that ends, and notifies a worker if that may let another task start.
 function limits.release(q, task)
-  local lane = task.record.permit
+  local lane = task.record.permit or task.record.damaged and config.lane_of(q, task)
   if not lane then return end
   if lane ~= '' then
     local name, group = config.parse_lane(lane)
@@ -2854,7 +3086,7 @@ local function merge(q, holder, options, changes)
   if changes.replaces then
     ready.record_size(q, changes.payload)
     holder.payload, holder.new_payload, holder.options.group = changes.payload, changes.payload, options.group
-    holder.options.meta = options.meta
+    holder.options.meta, holder.options.payload_hash = options.meta, options.payload_hash
   end
 
   if not is_queued then
@@ -2876,17 +3108,17 @@ local function merge(q, holder, options, changes)
 end
 
 -- Returns the reply for an existing task. `word` is changed if that task has another payload.
-local function existing(word, holder, payload, id)
-  local is_other = holder and not tasks.has_payload(holder, payload)
+local function existing(word, holder, payload, options, id)
+  local is_other = holder and not tasks.has_payload(holder, payload, options)
   return word .. (is_other and '_other ' or ' ') .. id
 end
 
 -- Applies the conflict rule of a new task whose unique key is held, and returns the reply.
 local function resolve(q, name, payload, options, how, holder, id)
   local rule = how.on_conflict
-  if not rule then return existing('existing', holder or tasks.find(q, id), payload, id) end
+  if not rule then return existing('existing', holder or tasks.find(q, id), payload, options, id) end
   -- A workflow that has begun is like a running task.
-  local is_waiting = holder and holder.status ~= 'running' and not reports.has(holder, 'f')
+  local is_waiting = holder and holder.status ~= 'running' and not holder.defect and not reports.has(holder, 'f')
   if rule == 'error' or not is_waiting then return 'unique ' .. id end
   -- A workflow must get the result of exactly the call that it made.
   local is_awaited = holder.options.step or holder.options.was_step or reports.has(holder, 'w')
@@ -2900,14 +3132,14 @@ local function resolve(q, name, payload, options, how, holder, id)
   changes.time, changes.delay = time and time > q.now and time or nil, how.delay
   merge(q, holder, options, changes)
   keys.merge(q, id, name, options)
-  return existing('existing', holder, payload, id)
+  return existing('existing', holder, payload, options, id)
 end
 
 -- Returns the reply if another task has a key of the new task; nil otherwise.
 local function conflict(q, name, payload, options, how)
   if options.idempotency_key then
     local task = keys.owner(q, name, options)
-    if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, task.id) end
+    if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id) end
   end
   if options.unique_key then
     local holder, id = keys.holder(q, name, options)
@@ -2936,7 +3168,7 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
   if answer then return answer end
   local time = due_time(q, how)
   local id
-  if options.ordered then order.drop_lost(q, name, options) end
+  if options.ordered then order.continue(q, name, options) end
   if options.ordered and not order.is_first(q, nil, name, options) then
     local task = reserve(q, priority, name, payload, options)
     id = task.id
@@ -3133,6 +3365,8 @@ modules['workflows'] = (function(...)
 --                   `orphans`, see transfers.lua
 --   steps:<id>      hash: a *link* for each unfinished task of a step, by `<number>` or `<number>/<position>`
 --   waiters:<id>    set: the steps that wait for this task although they did not create it
+--   kept_steps      sorted set: the finished steps that a requeue of their workflow may need, by the time of their next check.
+--                   See `KeptStep` in workflows.rs.
 --
 -- A link is a JSON object with the `queue` and the `id` of the task, and `shared` if the step only waits for it. On a cluster
 -- it may also have `transfer`, the id of the transfer that enqueues the task, and `cancel`, the arguments of its cancellation.
@@ -3150,6 +3384,9 @@ local transfers = require('transfers')
 -- As `MAX_UNREAD_SIGNALS` and `MAX_WAITING_STEPS` in workflows.rs.
 local workflows = { MAX_UNREAD_SIGNALS = 1000, MAX_WAITERS = 10000 }
 
+-- How many steps `end_lost_steps` checks. A lost one is among them once the others have ended.
+local CHECKED_STEPS = 4
+
 -- Returns the keys of a workflow's counters and of its history.
 function workflows.keys(q, id)
   return q.root .. 'flow:' .. id, q.root .. 'history:' .. id
@@ -3163,7 +3400,7 @@ end
 -- Writes the changed record of a task in any status.
 local function update(q, task)
   if task.ended then return tasks.rewrite_finished(q, task) end
-  if task.entry then tasks.update(q, task) else tasks.write(q, task.id, task.record, task.payload) end
+  if task.record.status then tasks.write(q, task.id, task.record, task.payload) else tasks.update(q, task) end
 end
 
 -- Adds a letter to the record of a task, see reports.lua.
@@ -3188,8 +3425,9 @@ function workflows.append(q, id, entry, resumes)
   if not resumes then return end
 
   redis.call('HINCRBY', counters, 'wakes', 1)
-  local record, payload = queue.decode(tasks.text(q, id) or '{}')
-  if record.suspended then workflows.resume(q, { id = id, record = record, payload = payload }) end
+  local task = { id = id, record = {} }
+  tasks.attach(task, tasks.text(q, id))
+  if task.record.suspended then workflows.resume(q, task) elseif task.defect then due.hasten(q, id) end
 end
 
 -- Returns whether a workflow has unfinished steps.
@@ -3213,6 +3451,12 @@ end
 -- Returns the key and the field of a link.
 local function field(q, step)
   return q.root .. 'steps:' .. step[2], step[4] and step[3] .. '/' .. step[4] or step[3]
+end
+
+-- Returns the step of a workflow that has this field in `steps:<id>`.
+function workflows.step_at(q, id, name)
+  local number, part = string.match(name, '^(%d+)/?(%d*)$')
+  return { queue.name(q), id, tonumber(number), tonumber(part) }
 end
 
 -- Returns the link of an unfinished step, or false. Here and below, `q` is the queue of the workflow.
@@ -3256,6 +3500,23 @@ function workflows.end_step(q, step, entry)
   redis.call('HDEL', field(q, step))
 end
 
+-- Ends some steps of a workflow whose tasks are gone without having told it, because a record was damaged or an entry deleted.
+function workflows.end_lost_steps(q, id)
+  local links = redis.call('HSCAN', q.root .. 'steps:' .. id, 0, 'COUNT', CHECKED_STEPS)[2]
+  for i = 1, math.min(#links, 2 * CHECKED_STEPS), 2 do
+    local link = cjson.decode(links[i + 1])
+    -- A call cannot read the queue of a transfer.
+    local other = not link.transfer and workflows.queue(q, link.queue)
+    if other and not tasks.find_unfinished(other, link.id) then
+      local step = workflows.step_at(q, id, links[i])
+      local task = tasks.find_finished(other, link.id)
+      local status = task and task.status or 'failed'
+      local value = task and workflows.value_of(task, status, task.result) or '"its task is no longer in the store"'
+      workflows.end_step(q, step, workflows.step_entry(step, link, status, value))
+    end
+  end
+end
+
 -- Lets a step wait for an unfinished task of the queue `q`. Returns false if too many steps do.
 function workflows.add_waiter(q, task, step)
   local waiters = q.root .. 'waiters:' .. task.id
@@ -3288,6 +3549,9 @@ end
 
 -- Called when a task finishes. Ends the steps that wait for it.
 function workflows.task_ended(q, task, status, result)
+  if tasks.is_kept_step(task, status) then
+    redis.call('ZADD', q.root .. 'kept_steps', q.now + (task.options.retention or tasks.RETENTION), task.id)
+  end
   local has_waiters = reports.has(task, 'w')
   if not task.options.step and not has_waiters then return end
   local value = workflows.value_of(task, status, result)
@@ -3352,6 +3616,7 @@ local attempt = { MAX_ATTEMPTS = 5 }
 
 -- Finishes a task that has no entry any more, or whose entry the caller removes.
 function attempt.finish(q, task, status, result)
+  if task.record.damaged then reports.recover(q, task) end
   local retention, size = tasks.write_finished(q, task, status, result)
   retained.add(q, task, status, retention, size)
   transfers.cancel_orphans(q, task)
@@ -3415,6 +3680,11 @@ function attempt.close(q, task, outcome, delay, kind, text)
   if reason and not is_workflow or outcome == 'cancelled' then
     attempt.cancel(q, task, reason or text)
     return 'cancelled'
+  end
+  if task.record.damaged then
+    if kind ~= '' then tasks.add_failure(q, task, kind, text) end
+    tasks.add_failure(q, task, 'undecodable', task.defect)
+    return attempt.fail(q, task)
   end
   if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
   if outcome == 'release' then
@@ -3482,11 +3752,11 @@ local workers = require('workers')
 local successes = {}
 
 -- Releases the permits of a task and deletes the record that it had while it ran. Returns false, and changes nothing, if the task
--- has reports: they and their workflows need the general path.
+-- has reports or a damaged record: these and workflows need the general path.
 local function close_record(q, id, text)
   local task = { id = id, entry = id }
   tasks.attach(task, text)
-  if task.record.reports then return false end
+  if task.record.reports or task.defect then return false end
   limits.release(q, task)
   tasks.delete_record(q, task)
   return true
@@ -3577,6 +3847,27 @@ local function withdraw(q, task)
   ready.remove(q, task.entry)
 end
 
+-- Removes a task that is not running from the backlog.
+local function leave_backlog(q, task)
+  if task.status == 'queued' then return withdraw(q, task) end
+  due.remove(q, task.id)
+  queue.count(q, task.status, -1)
+end
+
+local function cancel_entry(reason, force)
+  return cjson.encode({ cancel = { reason = reason, force = force } })
+end
+
+-- Ends a workflow that is not running and has no steps. This needs no worker, so the function need not exist any more.
+local function end_by_force(q, task, reason)
+  task.record.cancel = task.record.cancel or reason
+  workflows.append(q, task.id, cancel_entry(task.record.cancel, true), false)
+  redis.call('ZREM', q.root .. 'timers', task.id)
+  leave_backlog(q, task)
+  attempt.cancel(q, task, task.record.cancel)
+  return 'done'
+end
+
 -- A workflow learns of the request from its history. It cancels its steps, and may compensate.
 local function request_of_workflow(q, task, reason, force)
   local is_first = not task.record.cancel
@@ -3592,22 +3883,23 @@ local function request_of_workflow(q, task, reason, force)
   end
 
   if not is_first and not force then return 'requested_before' end
-  workflows.append(q, task.id, cjson.encode({ cancel = { reason = task.record.cancel, force = force } }), true)
+  workflows.append(q, task.id, cancel_entry(task.record.cancel, force), true)
   return 'requested'
 end
 
--- Cancels an unfinished task. `force`: a workflow ends without compensation. Returns `done`, `requested` or
--- `requested_before`.
-function cancellation.apply(q, task, reason, force)
-  if tasks.is_started_workflow(task) then return request_of_workflow(q, task, reason, force) end
-  if task.status == 'running' then return request_of_running(q, task, reason) end
-
-  if task.status == 'queued' then
-    withdraw(q, task)
-  else
-    due.remove(q, task.id)
-    queue.count(q, task.status, -1)
+-- Cancels an unfinished task. `force`: a workflow ends without compensation. `is_purge`: a task that ends at once
+-- is deleted. Returns `done`, `requested` or `requested_before`.
+function cancellation.apply(q, task, reason, force, is_purge)
+  -- If a damaged record has lost the entry, the claim or the settlement that finds it applies the request.
+  local must_wait = task.status == 'running' or task.status == 'queued' and not task.entry
+  if tasks.is_started_workflow(task) then
+    if force and not must_wait and not workflows.has_steps(q, task) then return end_by_force(q, task, reason) end
+    return request_of_workflow(q, task, reason, force)
   end
+  if must_wait then return request_of_running(q, task, reason) end
+
+  leave_backlog(q, task)
+  if is_purge then task.options.retention = 0 end
   attempt.cancel(q, task, reason)
   return 'done'
 end
@@ -3623,6 +3915,7 @@ local due = require('due')
 local eligible = require('limits/eligible')
 local keys = require('keys')
 local limits = require('limits')
+local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
@@ -3661,14 +3954,16 @@ local function deliver_task(claim, task, fields, has_changed)
   deliver(claim, task.entry, task.name, head, task.payload)
 end
 
--- Removes an entry that must not run: a duplicate, an invalid one, or one past its time to live. Returns false for all others.
+-- Removes an entry that must not run: a duplicate, one with a defect, or one past its time to live. Returns false for all others.
 local function drop_if_unusable(q, task)
-  local is_duplicate = task.options.id and task.record.entry ~= task.entry
+  local is_duplicate = tasks.check_duplicate(q, task)
   if not is_duplicate and not task.defect and not tasks.is_expired(q, task) then return false end
 
   ready.remove(q, task.entry)
   if is_duplicate then
     queue.event(q, 'duplicate_absorbed', task.id, task.attempt)
+  elseif task.defect and task.record.cancel then
+    attempt.cancel(q, task, task.record.cancel)
   elseif task.defect then
     tasks.add_failure(q, task, 'undecodable', task.defect)
     attempt.fail(q, task)
@@ -3818,7 +4113,7 @@ local function start_new(q, claim, priorities)
     if not needs_no_permit or fields[3] then return try_start(q, claim, entry, fields) end
     if fields[1] ~= head then
       head, name = fields[1], tasks.split_head(fields[1])
-      name = tasks.is_name(name) and name
+      name = parse.is_name(name) and name
     end
     if not name or claim.unknown[name] then return try_start(q, claim, entry, fields) end
     queue.event(q, 'started', entry, 1)
@@ -3943,6 +4238,7 @@ modules['resumptions'] = (function(...)
 -- resumptions.lua: the claim of started workflows. They have their own streams (see ready.lua), due times (`timers` in due.lua)
 -- and notification (`resume` in queue.lua), so that they never wait behind other tasks. operations/claim.lua describes `claim`.
 
+local attempt = require('attempt')
 local config = require('limits/config')
 local delivery = require('delivery')
 local due = require('due')
@@ -3966,7 +4262,7 @@ local function promote(q, latest)
       redis.call('ZADD', timers, time, id) -- The clock was set back.
     else
       due.remove(q, id)
-      due.promote_task(q, task)
+      due.promote_task(q, task, function() attempt.expire(q, task) end)
       bytes = bytes + #task.payload
       if bytes >= ready.BYTES then break end
     end
@@ -3996,10 +4292,12 @@ end)()
 modules['reclaim'] = (function(...)
 -- reclaim.lua: reclaims tasks of workers that are gone, and removes old data.
 --
---   sweep     when a claim checks for lost attempts next
---   cleanup   when a claim removes old dead letters and the names of old workers next
+--   sweep           when a claim checks for lost attempts next
+--   cleanup         when a claim removes old dead letters and the names of old workers next
+--   order_checked   how many waiting tasks `check_some_waiting` has checked in its current pass
 
 local attempt = require('attempt')
+local due = require('due')
 local limits = require('limits')
 local order = require('order')
 local queue = require('queue')
@@ -4008,6 +4306,10 @@ local retained = require('retained')
 local tasks = require('tasks')
 local trim_before = require('trim_before')
 local workers = require('workers')
+local workflows = require('workflows')
+
+local MAX_CHECKED = 32
+local POSITION_RETENTION = 600000
 
 local DELETED = 'payload missing: the entry of the task was deleted from its stream'
 
@@ -4025,7 +4327,7 @@ local function close(q, entry, worker, reason, idle, lost)
     ready.remove(q, entry)
     tasks.add_failure(q, task, 'undecodable', DELETED)
     status, reason = attempt.fail(q, task), DELETED
-  elseif task.options.id and task.record.entry ~= entry then
+  elseif tasks.check_duplicate(q, task) then
     ready.remove(q, entry)
     queue.event(q, 'duplicate_absorbed', task.id, task.attempt)
   else
@@ -4057,11 +4359,36 @@ local function sweep_stream(q, priority, lease, timed_out, budget, lost)
   end
 end
 
+-- Checks a batch of waiting tasks for stuck ones: their record is damaged, or the task that they wait for is gone. The next call
+-- continues after them. Tasks with a due time are left out, because they do not wait forever.
+local function check_some_waiting(q)
+  local count = redis.call('ZCOUNT', q.root .. 'due', due.NEVER, '+inf')
+  if count == 0 then return end
+
+  local checked = tonumber(redis.call('GET', q.root .. 'order_checked') or 0)
+  if checked >= count then checked = 0 end
+  -- These tasks are the last members of `due`, so their ranks are negative.
+  local first = checked - count
+  local bytes = 0
+  for _, id in ipairs(redis.call('ZRANGE', q.root .. 'due', first, math.min(first + MAX_CHECKED - 1, -1))) do
+    local task = tasks.find_unfinished(q, id)
+    if task then
+      if task.defect then due.hasten(q, id) end
+      if task.options.ordered then order.continue(q, task.name, task.options) end
+      if tasks.is_started_workflow(task) then workflows.end_lost_steps(q, id) end
+      bytes = bytes + #task.payload
+    end
+    checked = checked + 1
+    if bytes >= ready.BYTES then break end
+  end
+  redis.call('SET', q.root .. 'order_checked', checked, 'PX', POSITION_RETENTION)
+end
+
 -- Removes old dead letters, the sizes of expired records, and the names of workers that own nothing and have been gone for
--- long. Their names are never used again. Also continues ordered groups whose first task was deleted from its stream.
+-- long. Their names are never used again.
 local function clean_up(q, priorities, consumer)
   trim_before(q.root .. 'dead', (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
-  order.drop_some_lost(q)
+  check_some_waiting(q)
   local _, has_more = retained.remove_expired(q)
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
@@ -4112,16 +4439,17 @@ modules['schedules'] = (function(...)
 -- The set `due` contains the time at which a worker checks a schedule: its next run, or the end of its retention.
 
 local due = require('due')
-local queue = require('queue')
+local parse = require('parse')
 
 local schedules = { MAX = 1000, DECLARATION_TTL = 60000, UNDECLARED_RETENTION = 30 * 86400000, VISIBILITY_TIMEOUT = 2000 }
 
--- Returns a schedule, and its text; nil if there is none of this name.
+-- Returns a schedule, and its text; nil if there is none of this name. Returns nil and the text if it is damaged, so
+-- that a declaration or an addition replaces it.
 function schedules.read(q, name)
   local text = redis.call('HGET', q.root .. 'schedules', name)
   if not text then return nil end
-  local schedule, definition = queue.decode(text)
-  schedule.definition = definition
+  local schedule, definition = parse.schedule(text)
+  if schedule then schedule.definition = definition end
   return schedule, text
 end
 
@@ -4130,6 +4458,12 @@ function schedules.write(q, name, schedule)
   schedule.definition = nil
   redis.call('HSET', q.root .. 'schedules', name, cjson.encode(schedule) .. '\n' .. definition)
   schedule.definition = definition
+end
+
+-- Returns whether a schedule has this definition. The first line has a hash of the payload that follows it.
+function schedules.is_defined_as(schedule, skips_overlaps, definition)
+  return schedule.skips_overlaps == skips_overlaps
+    and string.match(schedule.definition, '^[^\n]*') == string.match(definition, '^[^\n]*')
 end
 
 function schedules.remove(q, name)
@@ -4161,14 +4495,15 @@ function schedules.restart(q, name, schedule)
   schedules.set_next_check(q, name, not schedule.paused and q.now or nil)
 end
 
--- Checks a schedule that is due. Adds its name and text to `found` if a worker must compute its next run.
+-- Checks a schedule that is due. Adds its name and text to `found` if a worker must compute its next run. The text of a
+-- damaged one is empty, and the worker logs it.
 function schedules.claim(q, name, found)
   local schedule, text = schedules.read(q, name)
-  if not schedule or schedule.paused and not schedule.left then
+  if not text or schedule and schedule.paused and not schedule.left then
     redis.call('ZREM', q.root .. 'due', '@' .. name)
-  elseif schedule.origin == 'client' or q.now < schedule.declared_until then
+  elseif not schedule or schedule.origin == 'client' or q.now < schedule.declared_until then
     found[#found + 1] = name
-    found[#found + 1] = text
+    found[#found + 1] = schedule and text or ''
     -- Hidden from other workers in the meantime.
     redis.call('ZADD', q.root .. 'due', q.now + schedules.VISIBILITY_TIMEOUT, '@' .. name)
   elseif not schedule.left then
@@ -4194,6 +4529,7 @@ modules['clock_steps'] = (function(...)
 
 local due = require('due')
 local limits = require('limits')
+local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
 local schedules = require('schedules')
@@ -4225,26 +4561,24 @@ local function restart_leases(q, priorities)
   end
 end
 
--- Makes a worker compute the next run of each active schedule again. The new revision rejects a run that was computed
--- before the step.
-local function restart_schedules(q)
-  for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do
-    local schedule = schedules.read(q, name)
-    schedule.revision = schedule.revision + 1
-    schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + schedules.DECLARATION_TTL)
-    -- A suspended schedule gets its next run when a worker declares it again.
-    if schedule.left and schedule.next and schedule.next > q.now then schedule.next, schedule.since = nil, q.now end
-    schedules.write(q, name, schedule)
-    if not schedule.left then redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, '@' .. name) end
-  end
+-- Makes a worker compute the next run of a schedule again. The new revision rejects a run that was computed before the step.
+local function restart_schedule(q, name)
+  local schedule = schedules.read(q, name)
+  if not schedule then return end
+  schedule.revision = schedule.revision + 1
+  schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + schedules.DECLARATION_TTL)
+  -- A suspended schedule gets its next run when a worker declares it again.
+  if schedule.left and schedule.next and schedule.next > q.now then schedule.next, schedule.since = nil, q.now end
+  schedules.write(q, name, schedule)
+  if not schedule.left then redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, '@' .. name) end
 end
 
 -- Restarts the delay of a member of `due` if it is a task. Returns the size of its record.
 local function restart_delay(q, id)
   local text = tasks.text(q, id)
   if not text then return 0 end
-  local record, payload = queue.decode(text)
-  if record.delay and record.due > q.now + record.delay then
+  local record, payload = parse.record(text)
+  if record and record.status and record.delay and record.due > q.now + record.delay then
     record.due = q.now + record.delay
     tasks.write(q, id, record, payload)
     redis.call('ZADD', q.root .. 'due', record.due, id)
@@ -4274,7 +4608,7 @@ function clock_steps.recover(q, priorities, cursor)
     workers.restart_timeouts(q)
     restart_leases(q, priorities)
     limits.restart_waits(q)
-    restart_schedules(q)
+    for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do restart_schedule(q, name) end
     cursor = '0'
   end
   queue.record_time(q)
@@ -4320,7 +4654,8 @@ modules['actions'] = (function(...)
 -- actions.lua: the loop that all manual actions on tasks share.
 --
 -- The ARGV of each action begins with 1 the bound of the event stream, and 2 the target, 3 the actor and 4 the reason for
--- the audit log. It ends with a pair for each task: its id, and the time at which the caller saw it finish, or empty.
+-- the audit log, and 5 whether this is a dry run (1 or 0). It ends with a pair for each task: its id, and the time at which
+-- the caller saw it finish, or empty.
 
 local queue = require('queue')
 local ready = require('ready')
@@ -4328,29 +4663,31 @@ local tasks = require('tasks')
 
 local actions = {}
 
--- Returns the reply for one task.
-local function apply_to(task, finished, act)
+-- Returns why an action does not apply to a task, or nil if it applies.
+local function refusal_of(action, task, finished)
   if not task then return 'not_found' end
-  if task.ended and finished ~= '' and tonumber(finished) ~= task.ended then return 'changed' end
-  return act(task)
+  if task.ended and not task.defect and finished ~= '' and tonumber(finished) ~= task.ended then return 'changed' end
+  return action.refusal(task)
 end
 
--- Calls `act(task)` for the tasks from `ARGV[first]` on, writes the audit log, and returns the replies of `act`. A task has
--- changed if its reply is `done` or `requested`. Returns fewer replies than tasks if the payloads are large.
-function actions.apply(q, name, ARGV, first, act)
+-- Applies an action to the tasks from `ARGV[first]` on, writes the audit log, and returns a reply for each task, or for the first
+-- ones if the payloads are large. An action has a `name`, `refusal(task)`, which changes nothing, and `apply(task)`. Both return a
+-- reply. A task has changed if its reply is `done` or `requested`.
+function actions.apply(q, action, ARGV, first)
+  local is_dry_run = ARGV[5] == '1'
   local reply = {}
   local changed = 0
   local bytes = 0
   for i = first, #ARGV, 2 do
     local task = tasks.find(q, ARGV[i])
-    local outcome = apply_to(task, ARGV[i + 1], act)
+    local outcome = refusal_of(action, task, ARGV[i + 1]) or is_dry_run and 'done' or action.apply(task)
     if outcome == 'done' or outcome == 'requested' then changed = changed + 1 end
     reply[#reply + 1] = outcome
     bytes = bytes + (task and #task.payload or 0)
     if bytes >= ready.BYTES then break end
   end
 
-  if changed > 0 and ARGV[3] ~= '' then queue.audit(q, name, ARGV[2], changed, { ARGV[3], ARGV[4] }) end
+  if changed > 0 and ARGV[3] ~= '' and not is_dry_run then queue.audit(q, action.name, ARGV[2], changed, { ARGV[3], ARGV[4] }) end
   queue.close(q)
   return reply
 end
@@ -4367,6 +4704,7 @@ local keys = require('keys')
 local order = require('order')
 local queue = require('queue')
 local reports = require('reports')
+local retained = require('retained')
 local tasks = require('tasks')
 local workflows = require('workflows')
 
@@ -4374,7 +4712,11 @@ local dead = {}
 
 -- Removes a dead letter from the list.
 function dead.unlist(q, task)
-  if task.record.dead then redis.call('XDEL', q.root .. 'dead', task.record.dead) end
+  if not task.record.dead then return end
+  -- A damaged record must not remove another dead letter.
+  local entry = redis.call('XRANGE', q.root .. 'dead', task.record.dead, task.record.dead)[1]
+  local id = entry and entry[2][2] == task.id and entry[1] or tasks.find_dead_entry(q, task.id)
+  if id then redis.call('XDEL', q.root .. 'dead', id) end
   task.record.dead = nil
 end
 
@@ -4385,23 +4727,32 @@ function dead.delete(q, task)
   keys.finish(q, task, task.status, 0)
 end
 
--- Runs a finished task again. It keeps its id, and its attempts begin at 1. `changes` may have `payload`, its new arguments;
--- `step`, the step that it performs; and `restart`, if it discards its checkpoint or history. Returns `done`, `unique <id>` if
--- another task holds its unique key, `steps` if it has steps that have not ended, or `pruned` if its payload is gone.
-function dead.requeue(q, task, changes)
-  local options = task.options
+-- Returns why a finished task cannot run again, or nil: `unique <id>` if another task holds its unique key, `steps` if it has steps
+-- that have not ended, or `pruned` or `damaged` if its payload is gone.
+function dead.obstacle(q, task)
+  if task.name == tasks.UNKNOWN_NAME then return 'damaged' end
   if tasks.is_pruned(task) then return 'pruned' end
   if workflows.has_steps(q, task) then return 'steps' end
-  if options.unique_key then
-    local _, other = keys.holder(q, task.name, options)
+  if task.options.unique_key then
+    local _, other = keys.holder(q, task.name, task.options)
     if other and other ~= task.id then return 'unique ' .. other end
   end
+end
+
+-- Requeues a finished task. The caller has checked `dead.obstacle`. The task keeps its id, and its attempts begin at 1. `changes`
+-- may have `payload`, its new arguments, with their `payload_hash`; `step`, the step that it performs; and `restart`, if it discards
+-- its checkpoint or history.
+function dead.requeue(q, task, changes)
+  retained.remove(q, task)
+  if tasks.is_kept_step(task, task.status) then redis.call('ZREM', q.root .. 'kept_steps', task.id) end
+  local options = task.options
   local owner = options.idempotency_key and keys.owner(q, task.name, options)
   local times, attempts = unpack(options.requeued or { 0, 0 })
   options.requeued = { times + 1, attempts + task.attempt, q.now }
   options.was_step = options.step or options.was_step
   task.record.cancel, options.ttl_from, options.step = nil, nil, changes.step
   task.attempt, task.payload = 1, changes.payload or task.payload
+  if changes.payload then tasks.set_payload_hash(task, changes.payload_hash) end
   tasks.delete_finished(q, task)
   dead.unlist(q, task)
   reports.keep(q, task)
@@ -4417,7 +4768,6 @@ function dead.requeue(q, task, changes)
   end
   keys.take(q, task.id, task.name, options, owner and owner.id ~= task.id)
   queue.event(q, 'requeued', task.id, 1)
-  return 'done'
 end
 
 -- Returns why an action does not apply to a task, or nil if it applies. `statuses`: with a space after each.
@@ -4476,7 +4826,7 @@ end
 -- Returns whether a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
 local function accepts_arguments(task, call)
   local old, new = task.options, call.options
-  return tasks.has_payload(task, call.payload)
+  return tasks.has_payload(task, call.payload, new)
     or old.group == new.group and old.idempotency_key == new.idempotency_key and old.unique_key == new.unique_key
 end
 
@@ -4490,10 +4840,14 @@ local function continue_previous(q, call, step, name, id)
   local has_continued = redis.call('HEXISTS', (workflows.keys(to, id)), 'continued') == 1
   if not has_continued and not accepts_arguments(task, call) then return end
 
-  local reply = dead.requeue(to, task, { payload = not has_continued and call.payload or nil, step = step })
-  if reply == 'done' then return own(to, id) end
-  if reply == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
-  return refuse(to, step, string.match(reply, '%S+$'), 'holds its unique key')
+  local obstacle = dead.obstacle(to, task)
+  if obstacle == 'pruned' or obstacle == 'damaged' then return end
+  if obstacle == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
+  if obstacle then return refuse(to, step, string.match(obstacle, '%S+$'), 'holds its unique key') end
+
+  local payload = not has_continued and call.payload or nil
+  dead.requeue(to, task, { payload = payload, payload_hash = call.options.payload_hash, step = step })
+  return own(to, id)
 end
 
 -- Returns whether a task gives up its keys to a step, see `WorkflowStep::first_after_requeue`.
@@ -5167,14 +5521,15 @@ local function ended_before(q, settlement)
   return 'stale'
 end
 
--- Ends an attempt whose lease is current. Returns the status of its task if a cancellation request may have changed it.
+-- Ends an attempt whose lease is current. Returns the status of its task if a cancellation request or a defect may have
+-- changed it.
 local function close(q, settlement, fields, record)
   local task = tasks.open(settlement.entry, fields)
   tasks.attach(task, record)
   task.started, task.worker = settlement.started, settlement.worker
-  local is_requested = task.record.cancel and settlement.outcome ~= 'succeeded'
+  local may_differ = (task.record.cancel or task.defect) and settlement.outcome ~= 'succeeded'
   local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
-  return is_requested and status
+  return may_differ and status
 end
 
 -- Sets `is_held` of each settlement. The first `sorted` settlements are ordered by entry, so consecutive ones with the same
@@ -5314,8 +5669,7 @@ return function(KEYS, ARGV)
     local entry, id, started = unpack(ARGV, 3 * n - 1, 3 * n + 1)
     local stream, position = ready.locate(q, entry)
     if held[stream .. position] then
-      local reason = tasks.cancellation(text)
-      tasks.record_start(q, id, entry, text, tonumber(started))
+      local reason = tasks.record_start(q, id, entry, text, tonumber(started))
       reply[n] = reason and 'cancel ' .. reason or 'held'
     else
       reply[n] = 'lost'
@@ -5388,11 +5742,10 @@ end)()
 modules['operations/cancel'] = (function(...)
 -- cancel.lua: cancels tasks, see ../cancellation.lua.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, 5 reason for the records,
---        6 statuses that are meant, with a space after each (empty: all unfinished ones), 7 whether workflows end without
---        compensation (1 or 0), then the tasks (see ../actions.lua)
--- Reply  for each task, or for the first ones if the payloads are large: `done`, `requested`, `requested_before`,
---        `not_found`, or its status if nothing changed
+-- ARGV   1 to 5 see ../actions.lua, 6 reason for the records, 7 statuses that are meant, with a space after each (empty: all
+--        unfinished ones), 8 `force` if workflows end without compensation, `purge` if the tasks that end at once are deleted, or
+--        empty, then the tasks
+-- Reply  for each task: `done`, `requested`, `requested_before`, `not_found`, or its status if nothing changed
 
 local actions = require('actions')
 local cancellation = require('cancellation')
@@ -5400,23 +5753,26 @@ local queue = require('queue')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local statuses = ARGV[6]
+  local statuses, is_purge = ARGV[7], ARGV[8] == 'purge'
+  local action = { name = is_purge and 'purge_backlog' or 'cancel' }
 
-  local function cancel(task)
+  function action.refusal(task)
     if task.ended or statuses ~= '' and not string.find(statuses, task.status .. ' ', 1, true) then return task.status end
-    return cancellation.apply(q, task, ARGV[5], ARGV[7] == '1')
   end
 
-  return actions.apply(q, 'cancel', ARGV, 8, cancel)
+  function action.apply(task)
+    return cancellation.apply(q, task, ARGV[6], ARGV[8] == 'force', is_purge)
+  end
+
+  return actions.apply(q, action, ARGV, 9)
 end
 end)()
 modules['operations/requeue'] = (function(...)
 -- requeue.lua: runs finished tasks again. They keep their ids, and their attempts begin at 1.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, 5 statuses that are allowed,
---        with a space after each, 6 whether discarded dead letters are allowed (1 or 0), 7 whether 8 replaces the
---        arguments (1 or 0), 9 whether workflows discard their history (1 or 0), 10 `=` and a reason to cancel the tasks
---        at once, or empty, then the tasks (see ../actions.lua)
+-- ARGV   1 to 5 see ../actions.lua, 6 statuses that are allowed, with a space after each, 7 whether discarded dead letters are
+--        allowed (1 or 0), 8 the hash of the new arguments in 9, or empty, 10 whether workflows discard their history (1 or 0),
+--        11 `=` and a reason to cancel the tasks at once, or empty, then the tasks
 -- Reply  for each task: `done`, `not_found`, `changed` (it finished again meanwhile), `discarded`, its status if that
 --        is not allowed, or why it cannot run again (see ../dead.lua)
 
@@ -5428,28 +5784,29 @@ local tasks = require('tasks')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local changes = { payload = ARGV[7] == '1' and ARGV[8] or nil, restart = ARGV[9] == '1' }
+  local changes = { payload_hash = ARGV[8], payload = ARGV[8] ~= '' and ARGV[9] or nil, restart = ARGV[10] == '1' }
+  local action = { name = 'requeue' }
 
-  local function requeue(task)
-    local reply = dead.refusal(task, ARGV[5], ARGV[6] == '1') or dead.requeue(q, task, changes)
-    if reply == 'done' and ARGV[10] ~= '' then
-      cancellation.apply(q, tasks.find_unfinished(q, task.id), string.sub(ARGV[10], 2), false)
-    end
-    return reply
+  function action.refusal(task)
+    return dead.refusal(task, ARGV[6], ARGV[7] == '1') or dead.obstacle(q, task)
   end
 
-  return actions.apply(q, 'requeue', ARGV, 11, requeue)
+  function action.apply(task)
+    dead.requeue(q, task, changes)
+    if ARGV[11] ~= '' then cancellation.apply(q, tasks.find_unfinished(q, task.id), string.sub(ARGV[11], 2), false) end
+    return 'done'
+  end
+
+  return actions.apply(q, action, ARGV, 12)
 end
 end)()
 modules['operations/run_now'] = (function(...)
 -- run_now.lua: promotes delayed and retrying tasks before they are due.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, then the tasks (see ../actions.lua)
--- Reply  for each task, or for the first ones if the payloads are large: `done`, `not_found`, `expired` if its time to live
---        has ended, or its status if nothing changed
+-- ARGV   1 to 5 see ../actions.lua, then the tasks
+-- Reply  for each task: `done`, `not_found`, `expired` if its time to live has ended, or its status if nothing changed
 
 local actions = require('actions')
-local attempt = require('attempt')
 local due = require('due')
 local order = require('order')
 local queue = require('queue')
@@ -5457,27 +5814,31 @@ local tasks = require('tasks')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
+  local action = { name = 'run_now' }
 
-  local function expire(task) attempt.expire(q, task) end
-
-  local function run_now(task)
-    if task.status == 'waiting' and task.options.ordered then
-      order.drop_lost(q, task.name, task.options)
-      if tasks.find_unfinished(q, task.id).status ~= 'waiting' then return 'done' end
-    end
+  function action.refusal(task)
+    if task.status == 'waiting' and task.options.ordered and order.is_behind_lost(q, task) then return nil end
     if task.status ~= 'delayed' and task.status ~= 'retrying' then return task.status end
-    due.remove(q, task.id)
-    return due.promote_task(q, task, expire) and 'done' or 'expired'
+    if (tasks.deadline(task) or math.huge) <= q.now then return 'expired' end -- The next claim records the expiry.
   end
 
-  return actions.apply(q, 'run_now', ARGV, 5, run_now)
+  function action.apply(task)
+    if task.status == 'waiting' then
+      order.continue(q, task.name, task.options)
+      return tasks.find_unfinished(q, task.id).status == 'waiting' and 'waiting' or 'done'
+    end
+    due.remove(q, task.id)
+    due.promote_task(q, task)
+    return 'done'
+  end
+
+  return actions.apply(q, action, ARGV, 6)
 end
 end)()
 modules['operations/discard'] = (function(...)
 -- discard.lua: removes dead letters from the list, or deletes them.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 target, 3 actor and 4 reason for the audit log, 5 whether the records are
---        deleted, too (1 or 0), then the tasks (see ../actions.lua)
+-- ARGV   1 to 5 see ../actions.lua, 6 whether the records are deleted, too (1 or 0), then the tasks
 -- Reply  for each task, see requeue.lua
 
 local actions = require('actions')
@@ -5488,15 +5849,17 @@ local tasks = require('tasks')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
-  local is_deleted = ARGV[5] == '1'
+  local is_deleted = ARGV[6] == '1'
+  local action = { name = is_deleted and 'purge_dead_letters' or 'discard' }
 
-  local function discard(task)
-    local refusal = dead.refusal(task, 'dead_lettered ', false)
-    if refusal then return refusal end
+  function action.refusal(task)
+    return dead.refusal(task, 'dead_lettered ', false)
+  end
 
+  function action.apply(task)
     dead.unlist(q, task)
-    if task.options.ordered then order.release(q, task.id) end
-    if is_deleted then
+    order.release(q, task.id)
+    if is_deleted or task.defect then
       dead.delete(q, task)
     else
       task.record.discarded = q.now
@@ -5505,11 +5868,11 @@ return function(KEYS, ARGV)
     return 'done'
   end
 
-  return actions.apply(q, is_deleted and 'purge_dead_letters' or 'discard', ARGV, 6, discard)
+  return actions.apply(q, action, ARGV, 7)
 end
 end)()
 modules['operations/prune'] = (function(...)
--- prune.lua: prunes records of succeeded tasks, see ../retained.lua.
+-- prune.lua: prunes records of finished tasks, see ../retained.lua.
 -- KEYS   1 root
 -- ARGV   1 bytes to keep, 2 minimum age in ms; for a manual action also 3 target, 4 actor and 5 reason for the audit log
 -- Reply  number of pruned records, their size in bytes, size of the records that are left
@@ -5529,7 +5892,8 @@ modules['operations/get'] = (function(...)
 -- get.lua: returns everything about a task.
 -- KEYS   1 root
 -- ARGV   1 task id
--- Reply  nil if the task is unknown, else: status, name, options and record (JSON, see tasks.lua), payload, result or
+-- Reply  nil if the task is unknown; `damaged` if it has finished with an unknown status;
+--        else: status, name, options and record (JSON, see tasks.lua), payload, result or
 --        nil, fields of its reports or nil, lines of its log or nil (see reports.lua)
 
 local queue = require('queue')
@@ -5554,6 +5918,7 @@ return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
   local task = tasks.find(q, ARGV[1])
   if not task then return false end
+  if task.defect and task.status == 'failed' then return 'damaged' end
   if task.status == 'running' then
     local consumer, leased_at = read_lease(q, task.entry)
     task.record.started, task.record.worker = task.record.started or leased_at, workers.parse(consumer)
@@ -5692,6 +6057,15 @@ local function list_streams(q, listing, cursor)
   return true
 end
 
+-- Returns whether a member comes before another one with the same score. The `<` operator would use the server's locale.
+local function precedes(member, other)
+  for i = 1, #other do
+    local byte, other_byte = string.byte(member, i) or -1, string.byte(other, i)
+    if byte ~= other_byte then return byte < other_byte end
+  end
+  return false
+end
+
 -- Returns the number of members of `due` before a position. `after`: includes the member at the position.
 local function rank(q, time, member, after)
   local low = redis.call('ZCOUNT', q.root .. 'due', '-inf', '(' .. time)
@@ -5699,13 +6073,13 @@ local function rank(q, time, member, after)
   while low < high do
     local middle = math.floor((low + high) / 2)
     local found = redis.call('ZRANGE', q.root .. 'due', middle, middle)[1]
-    if found < member or after and found == member then low = middle + 1 else high = middle end
+    if precedes(found, member) or after and found == member then low = middle + 1 else high = middle end
   end
   return low
 end
 
 local function list_due(q, listing, cursor)
-  local time, member = string.match(cursor, '^(%S+) (%S+)$')
+  local time, member = string.match(cursor, '^(%S+) (.+)$')
   local total, at, bytes = redis.call('ZCARD', q.root .. 'due'), 0, 0
   if listing.is_newest then at = total - 1 end
   if time then at = listing.is_newest and rank(q, time, member, false) - 1 or rank(q, time, member, true) end
@@ -5735,8 +6109,9 @@ local function list_dead(q, listing, cursor)
   return each_entry(q.root .. 'dead', low, high, listing.is_newest, function(entry, fields)
     if listing.left == 0 then return nil end
     listing.left, listing.reached = listing.left - 1, entry
-    listing.add(fields[2], fields[4])
-    return #fields[4]
+    local summary = fields[4] or '' -- Another program may have added the entry.
+    listing.add(fields[2], summary)
+    return #summary
   end)
 end
 
@@ -5760,7 +6135,8 @@ modules['operations/list_finished'] = (function(...)
 -- list_finished.lua: lists finished tasks of one key.
 -- KEYS   1 root
 -- ARGV   1 status, 2 key (`done:..`, see tasks.lua), 3 cursor of HSCAN
--- Reply  time of the store, next cursor, then for each task: id, empty, summary (see ../tasks.lua)
+-- Reply  time of the store, next cursor, then for each task: id, empty, summary (see ../tasks.lua), which is empty if the
+--        record is damaged
 
 local queue = require('queue')
 local ready = require('ready')
@@ -5771,12 +6147,12 @@ return function(KEYS, ARGV)
   local reply, bytes = { q.now, '0' }, 0
 
   local function add(id, text)
-    local task = tasks.open_finished(q, id, text)
+    local task, is_damaged = tasks.open_finished(q, id, text)
     bytes = bytes + #text
-    if not task or task.status ~= status then return end
+    if not is_damaged and not (task and task.status == status) then return end
     reply[#reply + 1] = id
     reply[#reply + 1] = ''
-    reply[#reply + 1] = tasks.summary(task)
+    reply[#reply + 1] = task and tasks.summary(task) or ''
   end
 
   local id = string.match(key, ':done:(%d%-%d+%-%d+)$')
@@ -5847,7 +6223,8 @@ modules['operations/advance'] = (function(...)
 -- ARGV   1 bound of the event stream, 2 stream entry of the attempt, 3 task id, 4 worker, 5 position and 6 fingerprint of
 --        the cursor, 7 number of earlier writes, 8 number of handled signals, 9 the new entry of the history
 --        10 `append`, then for each task: queue, priority, name, payload, options and how it is enqueued (see enqueue.lua)
---          or `replace`, then `=` and the new payload or empty, then the entries to keep, each after its time
+--          or `replace`, then the hash of the new payload, a space and that payload, or empty, then
+--          the entries to keep, each after its time
 -- Reply  1, or 0 if nothing changed
 
 local queue = require('queue')
@@ -5884,7 +6261,7 @@ local function replace(q, task, ARGV)
   if ARGV[11] == '' then return end
 
   redis.call('HSET', counters, 'continued', 1)
-  task.new_payload = string.sub(ARGV[11], 2)
+  task.record.payload_hash, task.new_payload = string.match(ARGV[11], '^(%x+) (.*)$')
   tasks.update(q, task)
 end
 
@@ -5982,6 +6359,7 @@ modules['operations/cancel_steps'] = (function(...)
 local queue = require('queue')
 local steps = require('steps')
 local workers = require('workers')
+local workflows = require('workflows')
 
 -- Returns the next cursor, and the fields and links of some steps that include the wanted ones. A few steps with one task each
 -- are read directly, so that cancelling them does not cost more in a wide workflow.
@@ -6017,9 +6395,8 @@ return function(KEYS, ARGV)
 
   local cursor, links = read_links(q, id, ARGV[3], numbers)
   for i = 1, #links, 2 do
-    local number, part = string.match(links[i], '^(%d+)/?(%d*)$')
-    local step = { queue.name(q), id, tonumber(number), tonumber(part) }
-    if wanted.all or wanted[number] then steps.cancel(q, step, cjson.decode(links[i + 1]), cancel) end
+    local step = workflows.step_at(q, id, links[i])
+    if wanted.all or wanted[tostring(step[3])] then steps.cancel(q, step, cjson.decode(links[i + 1]), cancel) end
   end
   queue.close(q)
 
@@ -6347,18 +6724,18 @@ local function declare(q, stamp, name, skips_overlaps, definition)
   local schedule = schedules.read(q, name)
   if not schedule and schedules.is_full(q) then return 'full' end
   if schedule and schedule.origin ~= 'code' then return 'taken' end
-  local differs = schedule and (schedule.definition ~= definition or schedule.skips_overlaps ~= skips_overlaps)
+  local differs = schedule and not schedules.is_defined_as(schedule, skips_overlaps, definition)
   if differs and stamp <= schedule.stamp and q.now < schedule.declared_until then return 'outdated' end
   local answer = schedule and 'current' or 'new'
   if not schedule then
     schedule = schedules.new(q, 'code', skips_overlaps, definition)
     schedules.restart(q, name, schedule)
   elseif differs then
-    schedule.skips_overlaps, schedule.definition = skips_overlaps, definition
     schedules.restart(q, name, schedule)
   elseif schedule.left then
     schedules.set_next_check(q, name, not schedule.paused and (schedule.next or q.now) or nil) -- Runs since then were missed.
   end
+  schedule.skips_overlaps, schedule.definition = skips_overlaps, definition -- This also repairs a damaged payload.
   schedule.left = nil
   schedule.stamp = math.max(schedule.stamp or 0, stamp)
   schedule.declared_until = math.max(schedule.declared_until or 0, q.now + schedules.DECLARATION_TTL)
@@ -6389,7 +6766,7 @@ local schedules = require('schedules')
 local actions = {}
 
 local function is_same(schedule, skips_overlaps, definition)
-  return schedule.origin == 'client' and schedule.definition == definition and schedule.skips_overlaps == skips_overlaps
+  return schedule.origin == 'client' and schedules.is_defined_as(schedule, skips_overlaps, definition)
 end
 
 function actions.add_schedule(q, name, schedule, in_code, skips_overlaps, definition)
@@ -6435,10 +6812,11 @@ return function(KEYS, ARGV)
   local q = queue.open(KEYS[1])
   local action = ARGV[1]
   local name = ARGV[2]
-  local schedule = schedules.read(q, name)
+  local schedule, text = schedules.read(q, name)
   -- A schedule that no worker declares any more can be replaced, but keeps its pause.
   local in_code = schedule and schedule.origin == 'code' and q.now < schedule.declared_until
-  if not schedule and action ~= 'add_schedule' then return 'not_found' end
+  local needs_no_schedule = action == 'add_schedule' or action == 'remove_schedule' and text
+  if not schedule and not needs_no_schedule then return 'not_found' end
   local refusal = actions[action](q, name, schedule, in_code, ARGV[6] == '1', ARGV[7])
   if refusal == 'unchanged' then return 'done' end
   if refusal then return refusal end
@@ -6927,6 +7305,98 @@ return function(KEYS, ARGV)
   return redis.call('SADD', KEYS[1] .. 'queues', ARGV[1])
 end
 end)()
+modules['operations/due_kept_steps'] = (function(...)
+-- due_kept_steps.lua: returns the kept steps whose check is due, and schedules their next one. See ../workflows.lua.
+-- KEYS   1 root
+-- ARGV   1 shortest and 2 longest time until the next check, in ms
+-- Reply  for each step: its id, the time at which it finished, the queue and the id of its workflow, and its number
+
+local queue = require('queue')
+local ready = require('ready')
+local tasks = require('tasks')
+
+return function(KEYS, ARGV)
+  local q = queue.open(KEYS[1])
+  local key = q.root .. 'kept_steps'
+  local reply, bytes = {}, 0
+  for _, id in ipairs(redis.call('ZRANGEBYSCORE', key, '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
+    local task = tasks.find_finished(q, id)
+    if task and tasks.is_kept_step(task, task.status) then
+      local step = task.options.step or task.options.was_step
+      redis.call('ZADD', key, q.now + math.min(math.max(q.now - task.ended, tonumber(ARGV[1])), tonumber(ARGV[2])), id)
+      reply[#reply + 1] = { id, task.ended, step[1], step[2], step[3] }
+      bytes = bytes + #task.payload
+    else
+      redis.call('ZREM', key, id)
+    end
+    if bytes >= ready.BYTES then break end
+  end
+  return reply
+end
+end)()
+modules['operations/delete_kept_steps'] = (function(...)
+-- delete_kept_steps.lua: deletes kept steps, unless they have been requeued meanwhile. See ../workflows.lua.
+-- KEYS   1 root
+-- ARGV   for each step: its id, and the time at which it finished
+
+local dead = require('dead')
+local queue = require('queue')
+local tasks = require('tasks')
+
+return function(KEYS, ARGV)
+  local q = queue.open(KEYS[1])
+  for i = 1, #ARGV, 2 do
+    local task = tasks.find_finished(q, ARGV[i])
+    if task and task.ended == tonumber(ARGV[i + 1]) and tasks.is_kept_step(task, task.status) then
+      dead.delete(q, task)
+      redis.call('ZREM', q.root .. 'kept_steps', task.id)
+    end
+  end
+  queue.close(q)
+end
+end)()
+modules['operations/start_session'] = (function(...)
+-- start_session.lua: stores a login session of the dashboard, and deletes its owner's expired and surplus ones.
+-- KEYS   1 root, `dtq:{@fleet}:`
+-- ARGV   1 owner, 2 hash of the token, 3 time to live in ms, 4 maximum number of the owner's sessions
+--
+--   sessions:<owner>   sorted set: hashes by the time at which they expire. It expires with the last one.
+
+local queue = require('queue')
+
+return function(KEYS, ARGV)
+  local q, owner, hash, ttl, max = queue.open(KEYS[1]), unpack(ARGV)
+  local key = q.root .. 'sessions:' .. owner
+  redis.call('ZREMRANGEBYSCORE', key, '-inf', q.now_text)
+  redis.call('ZREM', key, hash) -- an earlier copy of this call
+  redis.call('ZREMRANGEBYRANK', key, 0, '-' .. max)
+  redis.call('ZADD', key, string.format('%d', q.now + ttl), hash)
+  if redis.call('PTTL', key) < tonumber(ttl) then redis.call('PEXPIRE', key, ttl) end
+end
+end)()
+modules['operations/has_session'] = (function(...)
+-- has_session.lua: checks a login session of the dashboard (see start_session.lua).
+-- KEYS   1 root, `dtq:{@fleet}:`
+-- ARGV   1 owner, 2 hash of the token
+-- Reply  1 if the session exists and has not expired, else 0
+
+local queue = require('queue')
+
+return function(KEYS, ARGV)
+  local q = queue.open(KEYS[1])
+  local expires_at = redis.call('ZSCORE', q.root .. 'sessions:' .. ARGV[1], ARGV[2])
+  return expires_at and tonumber(expires_at) > q.now and 1 or 0
+end
+end)()
+modules['operations/end_session'] = (function(...)
+-- end_session.lua: deletes a login session of the dashboard (see start_session.lua).
+-- KEYS   1 root, `dtq:{@fleet}:`
+-- ARGV   1 owner, 2 hash of the token
+
+return function(KEYS, ARGV)
+  redis.call('ZREM', KEYS[1] .. 'sessions:' .. ARGV[1], ARGV[2])
+end
+end)()
 redis.register_function{ function_name = 'dtq_previous_enqueue', callback = modules['operations/enqueue'], flags = {  } }
 redis.register_function{ function_name = 'dtq_previous_claim', callback = modules['operations/claim'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_next_work', callback = modules['operations/next_work'], flags = { 'no-writes', 'allow-oom' } }
@@ -6972,3 +7442,8 @@ redis.register_function{ function_name = 'dtq_previous_series', callback = modul
 redis.register_function{ function_name = 'dtq_previous_try_lock_sampling', callback = modules['operations/try_lock_sampling'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_exchange', callback = modules['operations/exchange'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_list_queue', callback = modules['operations/list_queue'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_due_kept_steps', callback = modules['operations/due_kept_steps'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_delete_kept_steps', callback = modules['operations/delete_kept_steps'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_start_session', callback = modules['operations/start_session'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_has_session', callback = modules['operations/has_session'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_end_session', callback = modules['operations/end_session'], flags = { 'allow-oom' } }

@@ -7,6 +7,7 @@ local keys = require('keys')
 local order = require('order')
 local queue = require('queue')
 local reports = require('reports')
+local retained = require('retained')
 local tasks = require('tasks')
 local workflows = require('workflows')
 
@@ -41,10 +42,12 @@ function dead.obstacle(q, task)
   end
 end
 
--- Runs a finished task again that has no obstacle. It keeps its id, and its attempts begin at 1. `changes` may have `payload`, its
--- new arguments, with their `payload_hash`; `step`, the step that it performs; and `restart`, if it discards its checkpoint or
--- history.
+-- Requeues a finished task. The caller has checked `dead.obstacle`. The task keeps its id, and its attempts begin at 1. `changes`
+-- may have `payload`, its new arguments, with their `payload_hash`; `step`, the step that it performs; and `restart`, if it discards
+-- its checkpoint or history.
 function dead.requeue(q, task, changes)
+  retained.remove(q, task)
+  if tasks.is_kept_step(task, task.status) then redis.call('ZREM', q.root .. 'kept_steps', task.id) end
   local options = task.options
   local owner = options.idempotency_key and keys.owner(q, task.name, options)
   local times, attempts = unpack(options.requeued or { 0, 0 })

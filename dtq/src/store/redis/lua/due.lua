@@ -89,13 +89,9 @@ function due.add(q, task, status, time, delay)
 end
 
 -- Makes a task ready, or calls `expire(task)` if its time to live has ended. The caller removes the task from `due`.
--- Returns whether it is ready.
 function due.promote_task(q, task, expire)
   queue.count(q, task.status, -1)
-  if (tasks.deadline(task) or math.huge) <= q.now then
-    expire(task)
-    return false
-  end
+  if (tasks.deadline(task) or math.huge) <= q.now then return expire(task) end
 
   local is_retry = task.status == 'retrying'
   if is_retry then task.attempt = task.attempt + 1 end
@@ -104,7 +100,6 @@ function due.promote_task(q, task, expire)
   if is_retry or is_workflow then task.from = task.record.from end
   tasks.make_ready(q, task, tasks.priority(task))
   queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
-  return true
 end
 
 -- Promotes due tasks, up to BATCH tasks and a number of bytes. Calls `expire(task)` for tasks whose time to live has

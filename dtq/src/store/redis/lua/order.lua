@@ -93,13 +93,17 @@ local function hold(q, id, name, options)
   due.refresh(q)
 end
 
--- Returns whether the first task in a group of a task has ended without leaving the group.
+-- Returns whether a task waits only for tasks that have ended without leaving its groups.
 function order.is_behind_lost(q, task)
+  local has_lost = false
   for _, group_key in ipairs(keys_of(q, task.name, task.options)) do
-    local first = first_of(group_key)
-    if first and not tasks.find_unfinished(q, first) and redis.call('HEXISTS', q.root .. 'holders', first) == 0 then return true end
+    for _, id in ipairs(redis.call('ZRANGE', group_key, 0, MAX_LOST)) do
+      if id == task.id then break end
+      if tasks.find_unfinished(q, id) or redis.call('HEXISTS', q.root .. 'holders', id) == 1 then return false end
+      has_lost = true
+    end
   end
-  return false
+  return has_lost
 end
 
 -- Continues one group. Its first task may have ended without leaving it, because its record was damaged or its entry deleted.

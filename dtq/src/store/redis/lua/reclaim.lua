@@ -67,7 +67,7 @@ local function sweep_stream(q, priority, lease, timed_out, budget, lost)
   end
 end
 
--- Checks whether some tasks wait in vain: their record is damaged, or the task that they wait for is gone. The next call
+-- Checks a batch of waiting tasks for stuck ones: their record is damaged, or the task that they wait for is gone. The next call
 -- continues after them. Tasks with a due time are left out, because they do not wait forever.
 local function check_some_waiting(q)
   local count = redis.call('ZCOUNT', q.root .. 'due', due.NEVER, '+inf')

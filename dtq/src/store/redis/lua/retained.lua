@@ -66,6 +66,22 @@ local function remove(q, member)
   return bytes
 end
 
+-- Called before a finished task is requeued. Only the size of a whole member is known, so its last task takes the remainder.
+function retained.remove(q, task)
+  if not is_prunable(task, task.status) then return end
+  local key, time = q.root .. 'retained', task.ended + (task.options.retention or tasks.RETENTION)
+  for _, member in ipairs(redis.call('ZRANGEBYSCORE', key, time, time)) do
+    local first, last = string.find(member .. ' ', ' ' .. task.id .. ' ', 1, true)
+    if first then
+      local bytes = math.max(0, remove(q, member) - #task.payload)
+      local others = string.match(string.sub(member, 1, first - 1) .. string.sub(member, last), '@%d+ .+')
+      if not others then return end
+      redis.call('ZADD', key, time, string.format('%d%s', bytes, others))
+      return queue.count(q, 'retained', bytes)
+    end
+  end
+end
+
 -- Removes some members whose records have expired by themselves. Returns their size in bytes, and whether more are left.
 function retained.remove_expired(q)
   local expired = redis.call('ZRANGEBYSCORE', q.root .. 'retained', '-inf', q.now, 'LIMIT', 0, MAX_TASKS)

@@ -295,7 +295,8 @@ end
 function tasks.is_kept_step(task, status)
   local options = task.options
   if not (options.step or options.was_step) or status == 'dead_lettered' then return false end
-  return options.requeued ~= nil or status ~= 'succeeded' and tasks.is_started_workflow(task)
+  if status == 'succeeded' then return options.requeued ~= nil end
+  return tasks.is_started_workflow(task)
 end
 
 -- Returns for how many ms the record of a task is kept after it has ended with a status.

@@ -155,17 +155,18 @@ pub(super) async fn due_kept_steps(store: &RedisStore, queue: &QueueName) -> Res
     let mut call = LIBRARY.due_kept_steps.call(&store.keys.root(queue));
     call.arg(task_format::millis(KeptStep::MIN_PAUSE)).arg(task_format::millis(KeptStep::MAX_PAUSE));
     let answer = store.router.call(OPERATION, &LIBRARY.due_kept_steps, &call).await?;
-    let rows: Vec<(String, i64, String, String)> =
+    let rows: Vec<(String, i64, String, String, u32)> =
         redis::from_redis_value(answer).map_err(|_| store.router.corrupt(OPERATION, "an unexpected reply"))?;
 
-    let step = |(id, finished_at, workflow_queue, workflow): (String, i64, String, String)| {
+    let step = |(id, finished_at, workflow_queue, workflow, number): (String, i64, String, String, u32)| {
         Some(KeptStep {
             id: task_format::task_id(queue, &id)?,
             finished_at: Timestamp::from_millis(finished_at),
             workflow: task_format::task_id(&QueueName::new(&workflow_queue).ok()?, &workflow)?,
+            number,
         })
     };
-    // If the id of its workflow is damaged, a step is kept for the longest time.
+    // If the id of its workflow is damaged, the step is kept for the full 30 days.
     Ok(rows.into_iter().filter_map(step).collect())
 }
 

@@ -54,8 +54,8 @@ pub(super) fn next_start(conn: &Connection, queue: i64, name: &str, group: &str)
 }
 
 impl QueueTxn<'_> {
-    /// Lets groups start tasks again when their waiting time is over. Deletes groups without parked tasks whose earlier starts
-    /// no longer count. Returns false if no task of the queue has groups.
+    /// Lets groups start tasks again when their waiting time is over, and deletes idle ones. Returns false if no task of the
+    /// queue has groups.
     pub(crate) fn update_rotation(&self) -> JobResult<bool> {
         let sql = "SELECT 1 FROM limits WHERE queue = ?1 AND groups IS NOT NULL";
         if !self.queue.by_name || !self.prepare(sql)?.exists([self.queue.id])? {
@@ -64,9 +64,15 @@ impl QueueTxn<'_> {
         let now = self.now.as_millis();
         let sql = "UPDATE round_robin SET next_start = 0 WHERE queue = ?1 AND next_start > 0 AND next_start <= ?2";
         self.prepare(sql)?.execute([self.queue.id, now])?;
-        let sql = "DELETE FROM round_robin WHERE queue = ?1 AND parked = 0 AND tat <= ?2";
-        self.prepare(sql)?.execute([self.queue.id, now.saturating_mul(1000)])?;
+        self.delete_idle_groups()?;
         Ok(true)
+    }
+
+    /// Deletes the groups without parked tasks whose earlier starts no longer count.
+    pub(crate) fn delete_idle_groups(&self) -> JobResult<()> {
+        let sql = "DELETE FROM round_robin WHERE queue = ?1 AND parked = 0 AND tat <= ?2";
+        self.prepare(sql)?.execute([self.queue.id, self.now.as_millis().saturating_mul(1000)])?;
+        Ok(())
     }
 
     /// Computes again when the groups of a name may start a task, because their rate changed or the clock was set back.

@@ -48,7 +48,7 @@ fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobR
             head.policy.retention = Duration::ZERO;
             return cancel(txn, head, reason, false);
         }
-        TaskAction::RunNow => _ = promote_task(txn, &head)?,
+        TaskAction::RunNow => promote_task(txn, &head)?,
         TaskAction::Requeue { payload, restart, cancel: then_cancel, .. } => {
             requeue(txn, &head, payload.as_deref(), *restart)?;
             if *then_cancel && let Some(head) = txn.by_row(head.seq)? {
@@ -82,6 +82,7 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
         // This needs no worker, so it also ends a workflow whose function no longer exists.
         txn.append(head.seq, &HistoryEntry::Cancel { reason: reason.clone(), force })?;
         txn.set_timer(&head, None)?;
+        txn.clear_flags(head.seq, TaskFlags::SUSPENDED)?;
         txn.finish(
             &head,
             &TaskEnd::by_store(&head, Status::Cancelled, Some(Failure::new(ErrorKind::Cancelled, reason))),
@@ -174,8 +175,7 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     let restart = restart || head.status == Status::Succeeded;
     if head.flags.has_checkpoint() && (restart || payload.is_some()) {
         txn.prepare("UPDATE reports SET checkpoint = NULL WHERE task = ?1")?.execute([head.seq])?;
-        txn.prepare("UPDATE tasks SET flags = flags & ~?2 WHERE seq = ?1")?
-            .execute([head.seq, TaskFlags::CHECKPOINT])?;
+        txn.clear_flags(head.seq, TaskFlags::CHECKPOINT)?;
     }
     if head.flags.is_step() {
         txn.check_step_at(head.seq, None)?;

@@ -103,18 +103,17 @@ fn promote(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     Ok(())
 }
 
-/// Makes a task ready, or lets it expire if its time to live has ended. Returns true if it is ready.
-pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<bool> {
+/// Makes a task ready, or lets it expire if its time to live has ended.
+pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     if head.expired(txn.now) {
-        txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None))?;
-        return Ok(false);
+        return txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None));
     }
 
     let is_retry = head.status == Status::Retrying;
     let attempt = if is_retry { head.attempt.saturating_add(1) } else { head.attempt };
     txn.make_ready(head, attempt, head.settled, txn.now)?;
     txn.queue.event(if is_retry { EventKind::Retried } else { EventKind::Queued }, attempt, head.id());
-    Ok(true)
+    Ok(())
 }
 
 fn due(txn: &QueueTxn<'_>) -> JobResult<Vec<Head>> {

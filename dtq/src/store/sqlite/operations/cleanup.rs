@@ -39,6 +39,8 @@ impl QueueTxn<'_> {
         budget -= once::delete_expired(self, budget)?;
         budget -= outbox::delete_expired(self, budget)?;
         budget -= self.sweep_keys(budget)?;
+        // Claims do this too, but only while a task of the queue has groups.
+        self.delete_idle_groups()?;
         let has_backlog = budget == 0 || self.shrink()?;
         let pause = if has_backlog { BACKLOG_INTERVAL } else { INTERVAL };
         self.sweeps.next_cleanup.insert(self.queue.id, self.now.plus(pause));

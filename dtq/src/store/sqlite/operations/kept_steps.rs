@@ -11,18 +11,25 @@ use crate::types::{QueueName, Status, Timestamp};
 /// Returns the steps whose check is due, and schedules their next one.
 pub(super) fn due(txn: &mut Txn<'_>, queue: &QueueName) -> JobResult<Vec<KeptStep>> {
     let Some(txn) = txn.queue(queue)? else { return Ok(Vec::new()) };
-    let sql = "SELECT seq, priority, enqueued_at, finished_at, workflow FROM parents JOIN tasks ON seq = task
+    let sql = "SELECT seq, priority, enqueued_at, finished_at, workflow, number FROM parents JOIN tasks ON seq = task
                WHERE parents.queue = ?1 AND check_at <= ?2 ORDER BY check_at LIMIT ?3";
-    let read = |row: &Row<'_>| Ok((LocalId::read(row, 0)?, Timestamp::from_millis(row.get(3)?), text_at(row, 4)?));
+    let read = |row: &Row<'_>| {
+        Ok((LocalId::read(row, 0)?, Timestamp::from_millis(row.get(3)?), text_at(row, 4)?, row.get(5)?))
+    };
     let mut select = txn.prepare(sql)?;
     let rows = select.query_map([txn.queue.id, txn.now.as_millis(), sql_limit(BATCH)], read)?;
 
     let mut steps = Vec::new();
-    for (id, finished_at, workflow) in rows.collect::<rusqlite::Result<Vec<_>>>()? {
+    for (id, finished_at, workflow, number) in rows.collect::<rusqlite::Result<Vec<_>>>()? {
         let pause = txn.now.since(finished_at).clamp(KeptStep::MIN_PAUSE, KeptStep::MAX_PAUSE);
         txn.check_step_at(id.seq, Some(txn.now.plus(pause)))?;
-        // If its parent is damaged, a step is kept for the longest time.
-        steps.extend(workflow.parse().map(|workflow| KeptStep { id: id.in_queue(queue), finished_at, workflow }));
+        // If its parent is damaged, the step is kept for the full 30 days.
+        steps.extend(workflow.parse().map(|workflow| KeptStep {
+            id: id.in_queue(queue),
+            finished_at,
+            workflow,
+            number,
+        }));
     }
     Ok(steps)
 }
@@ -45,7 +52,8 @@ pub(super) fn delete(txn: &mut Txn<'_>, queue: &QueueName, steps: &[KeptStep]) -
 
 /// Returns true if a task that ends with this status becomes a kept step. A dead letter is kept anyway.
 pub(super) fn is_kept(head: &Head, status: Status) -> bool {
-    head.flags.is_step() && (head.was_requeued() || status != Status::Succeeded && head.flags.is_started_workflow())
+    head.flags.is_step()
+        && if status == Status::Succeeded { head.was_requeued() } else { head.flags.is_started_workflow() }
 }
 
 impl QueueTxn<'_> {

@@ -39,9 +39,10 @@ fn declare_one(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, stamp: i64) -> JobRe
     if !is_new && other && stamp <= stored.stamp && stored.declared(now) {
         return Ok(DeclareOutcome::Outdated);
     }
+    // The text has only a hash of the payload, so this also repairs a damaged one.
+    stored.payload = spec.payload.clone();
     if other {
         stored.spec = text;
-        stored.payload = spec.payload.clone();
         stored.restart(now);
     } else if stored.undeclared_at.is_some() {
         // Runs since then were missed, as if no worker had been running.

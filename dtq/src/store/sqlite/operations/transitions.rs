@@ -117,6 +117,12 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
+    /// Clears bits of [`TaskFlags`].
+    pub(super) fn clear_flags(&self, seq: i64, bit: i64) -> JobResult<()> {
+        self.prepare("UPDATE tasks SET flags = flags & ~?2 WHERE seq = ?1")?.execute([seq, bit])?;
+        Ok(())
+    }
+
     /// Makes a task ready, with a key that determines its position.
     pub(super) fn make_ready_at(
         &mut self,

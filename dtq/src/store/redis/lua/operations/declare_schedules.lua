@@ -19,11 +19,11 @@ local function declare(q, stamp, name, skips_overlaps, definition)
     schedule = schedules.new(q, 'code', skips_overlaps, definition)
     schedules.restart(q, name, schedule)
   elseif differs then
-    schedule.skips_overlaps, schedule.definition = skips_overlaps, definition
     schedules.restart(q, name, schedule)
   elseif schedule.left then
     schedules.set_next_check(q, name, not schedule.paused and (schedule.next or q.now) or nil) -- Runs since then were missed.
   end
+  schedule.skips_overlaps, schedule.definition = skips_overlaps, definition -- This also repairs a damaged payload.
   schedule.left = nil
   schedule.stamp = math.max(schedule.stamp or 0, stamp)
   schedule.declared_until = math.max(schedule.declared_until or 0, q.now + schedules.DECLARATION_TTL)

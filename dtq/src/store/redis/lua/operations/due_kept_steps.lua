@@ -1,7 +1,7 @@
 -- due_kept_steps.lua: returns the kept steps whose check is due, and schedules their next one. See ../workflows.lua.
 -- KEYS   1 root
 -- ARGV   1 shortest and 2 longest time until the next check, in ms
--- Reply  for each step: its id, the time at which it finished, and the queue and the id of its workflow
+-- Reply  for each step: its id, the time at which it finished, the queue and the id of its workflow, and its number
 
 local queue = require('queue')
 local ready = require('ready')
@@ -16,7 +16,7 @@ return function(KEYS, ARGV)
     if task and tasks.is_kept_step(task, task.status) then
       local step = task.options.step or task.options.was_step
       redis.call('ZADD', key, q.now + math.min(math.max(q.now - task.ended, tonumber(ARGV[1])), tonumber(ARGV[2])), id)
-      reply[#reply + 1] = { id, task.ended, step[1], step[2] }
+      reply[#reply + 1] = { id, task.ended, step[1], step[2], step[3] }
       bytes = bytes + #task.payload
     else
       redis.call('ZREM', key, id)
