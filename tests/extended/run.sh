@@ -4,7 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common.sh
 
-PARTS=(lints docs features packaging tools costs models swarm topologies postgres servers oldest-rust oldest-dependencies windows)
+PARTS=(lints docs features packaging tools costs models simulator swarm topologies postgres servers oldest-rust oldest-dependencies windows)
 installed="$PWD/target/test-tools"
 valkey="$installed/valkey-9.1/bin/valkey-server"
 
@@ -115,12 +115,20 @@ models() {
     DTQ_TEST_CASES=250 run_tests standard follows_the_model
     step "more damaged data"
     DTQ_TEST_CASES=50 run_tests standard damaged_data::
+    DTQ_TEST_CASES=50 run_tests outbox a_damaged_row_spoils_only_itself
     step "more hostile HTTP bodies"
     DTQ_TEST_CASES=30 run_tests standard web::fuzz
     step "more seeds on simulated time"
     DTQ_TEST_CASES=20 run_tests basic ::simulated::
     step "more random values on each store"
     DTQ_TEST_CASES=1000 run_tests basic ::random_values_
+}
+
+simulator() {
+    step "generated scenarios on simulated time"
+    DTQ_TEST_CASES=5000 cargo simulate --locked --quiet generated -- --nocapture
+    step "generated scenarios on Redis"
+    DTQ_TEST_CASES=60 cargo simulate --locked --quiet on_redis -- --ignored --nocapture
 }
 
 swarm() {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 
+use crate::platform::LONG_WAIT;
 use crate::scenario::vocabulary::*;
 use crate::scenario::{
     Action, Behaviour, CallOption, Change, Command, FunctionId, Limit, Operation, Queue, Selection, Setting, Slot,
@@ -26,7 +27,7 @@ macro_rules! one_of {
 
 /// Returns the scenario of a seed.
 pub(crate) fn scenario(seed: u64) -> Scenario {
-    let scenario = Scenario { seed, functions: Vec::new(), changes: Vec::new(), script: Vec::new() };
+    let scenario = Scenario { seed, ..Scenario::new([], []) };
     let mut generator = Generator { rng: Rng::with_seed(seed), left_out: BTreeMap::new(), scenario };
     generator.add_functions();
     generator.add_changes();
@@ -51,6 +52,11 @@ impl Generator {
         let mut ticket = self.rng.u32(..weights.clone().sum::<u32>());
         let mut is_drawn = |weight| ticket.checked_sub(weight).map(|rest| ticket = rest).is_none();
         weights.into_iter().position(&mut is_drawn).unwrap()
+    }
+
+    /// Returns the weight of an alternative that makes a run much longer.
+    fn rarely(&mut self) -> u32 {
+        u32::from(self.rng.u8(..4) == 0)
     }
 
     fn pick<T: Copy>(&mut self, values: &[T]) -> T {
@@ -143,7 +149,7 @@ impl Generator {
     }
 
     fn schedule(&mut self) -> Schedule {
-        let missed = self.pick(&[SkipMissed, RunOnce, RunAll]);
+        let missed = self.pick(&[SkipAll, RunOnce, RunAll]);
         // Making up for every run of a short interval after a long pause would create thousands of tasks.
         let every =
             if missed == RunAll { self.pick(&[Some(HOUR), None]) } else { self.pick(&[Some(5), Some(HOUR), None]) };
@@ -157,6 +163,7 @@ impl Generator {
                 3 => Key(this.pick(&[1, 2])),
                 2 => Group(this.pick(&[1, 2])),
                 1 => OwnArguments,
+                1 => Padded,
                 2 => Many(this.pick(&[0, 2, 3])),
                 2 => Delay(this.pick(&[1, 10, HOUR])),
                 1 => At(this.pick(&[1, 10])),
@@ -168,8 +175,7 @@ impl Generator {
     }
 
     fn behaviour(&mut self) -> Behaviour {
-        // It takes a simulated minute for such a task to become a dead letter.
-        let rarely = u32::from(self.rng.u8(..4) == 0);
+        let rarely = self.rarely();
         one_of!(self, "behaviour":
             8 => Work(self.pick(&[20, 500, 3000])),
             1 => Hang(self.pick(&[3, 35])),
@@ -177,9 +183,13 @@ impl Generator {
             1 => Guarded,
             3 => FailOnce,
             1 => FailAlways,
-            8 => FailPermanently,
+            6 => FailPermanently,
+            6 => FailPermanentlyOnce,
+            1 => GuardedFailOnce,
+            1 => ReturnTooMuch,
             1 => PanicOnce,
             1 => SnoozeOnce,
+            1 => RetryLaterOnce,
             1 => RateLimitedOnce,
             1 => CrashOnce,
             rarely => CrashAlways,
@@ -193,6 +203,7 @@ impl Generator {
 
     fn command(&mut self, depth: u32) -> Command {
         let nests = u32::from(depth > 0);
+        let rarely = self.rarely();
         one_of!(self, "command":
             12 => self.step(),
             6 => Detach(self.call()),
@@ -200,8 +211,10 @@ impl Generator {
             2 => Receive(self.pick(&[0, 1])),
             1 => Fail,
             1 => NextRound,
+            rarely => Panic,
             2 * nests => Join(self.commands(depth - 1), self.commands(depth - 1)),
             3 * nests => Race(self.commands(depth - 1), self.commands(depth - 1)),
+            2 * nests => UnbiasedRace(self.commands(depth - 1), self.commands(depth - 1)),
             3 * nests => Repeat(2, self.commands(depth - 1)),
             3 * nests => Try(self.commands(depth - 1), self.commands(depth - 1)),
             2 * nests => Compensated(self.commands(depth - 1), self.commands(depth - 1)),
@@ -260,12 +273,42 @@ impl Generator {
         }
         script.extend(self.several(1..=3, |this| Enqueue(this.call())));
         for _ in 0..self.rng.u8(4..=16) {
-            script.push(self.action());
+            script.extend(self.episode());
             if self.rng.u8(..5) < 2 {
                 script.push(Wait(self.pick(&[1, 3, 8, 30, 30, 200, 1200, 1200, 4000])));
             }
         }
         self.scenario.script = script;
+    }
+
+    /// Returns one action, or several that need each other to have an effect and would rarely meet by chance.
+    fn episode(&mut self) -> Vec<Action> {
+        let call = self.call();
+        // The first function is the most likely to be a workflow.
+        let top = Call(0, call.1.clone());
+        let wait = Wait(self.pick(&[30, 200, 1200]));
+        let target = Fitting(self.rng.usize(..3));
+        one_of!(self, "episode":
+            30 => vec![self.action()],
+            2 => vec![Enqueue(top.clone()), wait.clone(), Enqueue(top), wait, Operate(One(Cancel, target))],
+            2 => vec![Enqueue(top), wait.clone(), Operate(self.requeue(target)), wait],
+            1 => vec![Enqueue(top), wait.clone(), Operate(One(Cancel, target)), wait, Operate(self.requeue(target))],
+            1 => vec![Enqueue(top), Wait(self.rng.u64(..20)), self.start(0, V2), wait],
+            1 => {
+                let add = Operate(AddSchedule(call, self.schedule()));
+                vec![add, wait.clone(), Operate(PauseSchedule(0)), Pause(90), Operate(ResumeSchedule(0)), wait]
+            },
+        )
+    }
+
+    fn requeue(&mut self, target: Target) -> Operation {
+        one_of!(self, "requeue":
+            3 => One(Requeue, target),
+            2 => Restart(target),
+            1 => RequeueAndCancel(target),
+            1 => RequeueSucceeded(target),
+            2 => Correct(target),
+        )
     }
 
     fn start(&mut self, slot: Slot, version: Version) -> Action {
@@ -277,6 +320,7 @@ impl Generator {
                 1 => OnlyQueue(this.queue()),
                 1 => NoRelay,
                 1 => PruneEarly,
+                1 => FailUnknownTasks,
             )
         };
         Start(slot, version, self.several(0..=2, setting))
@@ -288,9 +332,11 @@ impl Generator {
             24 => Enqueue(self.call()),
             8 => Commit(self.several(1..=3, Self::call)),
             4 => Send { workflow: self.target(), signal: self.pick(&[0, 1]), through_outbox: self.rng.u8(..3) == 0 },
+            2 => SendByKey { through_outbox: self.rng.bool() },
+            2 => SendMistyped(self.target()),
             16 => Operate(self.operation()),
             16 => Operate(self.task_operation()),
-            1 => Wait(12_000),
+            1 => Wait(LONG_WAIT.as_secs() * 1000),
             4 => Pause(self.pick(&[90, 2 * HOUR, 25 * HOUR])),
             1 => SetClockBack(self.pick(&[2, 60])),
             4 => self.start(slot, V1),
@@ -302,6 +348,7 @@ impl Generator {
             3 => Heal,
             5 => LoseReply(slot, self.pick(&[
                 Claim, Claim, Settle, Settle, Renew, Advance, Advance, CancelSteps, ReadHistory, Relay, Report, Once, RunSchedule,
+                MayStart,
             ])),
             1 => LoseProducerReply,
         )
@@ -317,14 +364,12 @@ impl Generator {
     }
 
     fn task_operation(&mut self) -> Operation {
+        let target = self.target();
         one_of!(self, "task operation":
-            10 => One(self.verb(), self.target()),
+            10 => One(self.verb(), target),
             5 => Bulk(self.verb(), self.selection()),
-            1 => ForceCancel(self.target()),
-            2 => Restart(self.target()),
-            1 => RequeueAndCancel(self.target()),
-            1 => RequeueSucceeded(self.target()),
-            2 => Correct(self.target()),
+            1 => ForceCancel(target),
+            7 => self.requeue(target),
         )
     }
 
@@ -335,7 +380,8 @@ impl Generator {
             3 => PauseQueue(self.queue()),
             2 => ResumeQueue(self.queue()),
             5 => SetLimit(self.queue(), self.limit()),
-            1 => Prune(self.queue()),
+            2 => Prune(self.queue()),
+            2 => PurgeQueue(self.queue()),
             2 => AddSchedule(self.call(), self.schedule()),
             1 => ChangeSchedule(self.call(), self.schedule()),
             1 => PauseSchedule(number),

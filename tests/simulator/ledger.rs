@@ -25,6 +25,7 @@ pub(crate) struct Ledger {
     pub(crate) events: usize,
     /// The commands that workflows have reached.
     pub(crate) reached: BTreeSet<Label>,
+    pub(crate) has_reached_unbiased_race: bool,
     /// The results that workflows have received: the label of the step, and its task.
     pub(crate) results: BTreeSet<(Label, StepResult)>,
     /// The attempts that failed because their worker has the wrong code.
@@ -80,6 +81,8 @@ pub(crate) enum Reply {
 pub(crate) struct TaskEntry {
     /// The call that created it, if that is known. A task without retention can come and go unseen.
     pub(crate) label: Option<Label>,
+    /// True if its record or one of its attempts was seen.
+    pub(crate) was_seen: bool,
     /// When it was first seen with that label.
     pub(crate) identified: Option<Tick>,
     /// If a workflow created it: the number of calls that the workflow had made before.
@@ -91,6 +94,12 @@ pub(crate) struct TaskEntry {
     pub(crate) operations: Vec<Tick>,
     /// True if an operator cancelled it.
     pub(crate) is_cancelled_on_purpose: bool,
+    /// When an operator cancelled it by force, unless it was running then.
+    pub(crate) forced: Option<Tick>,
+    /// True if it is a workflow that has received its cancellation.
+    pub(crate) has_compensated: bool,
+    /// True if an operator made it run again from its beginning.
+    pub(crate) was_restarted: bool,
     /// The `on_failure` tasks that ran for it.
     pub(crate) failure_handlers: BTreeSet<TaskId>,
 }
@@ -164,6 +173,17 @@ impl Ledger {
     /// Returns the tasks that a call is known to have created.
     pub(crate) fn tasks_of<'a>(&'a self, label: &'a str) -> impl Iterator<Item = (&'a TaskId, &'a TaskEntry)> {
         self.tasks.iter().filter(move |(_, task)| task.label.as_deref() == Some(label))
+    }
+
+    /// Returns true if a call belongs to a workflow that was requeued, and may therefore have been made again.
+    pub(crate) fn may_repeat(&self, call: &CallEntry) -> bool {
+        self.repetitions(call) > 0
+    }
+
+    /// Returns how often a call may have been made again: once for each requeue of its workflow.
+    pub(crate) fn repetitions(&self, call: &CallEntry) -> usize {
+        let events = call.origin.workflow().into_iter().flat_map(|workflow| &self.tasks[workflow].events);
+        events.filter(|event| event.kind == EventKind::Requeued).count()
     }
 
     /// Returns a tick by which a call had certainly reached the store.

@@ -9,6 +9,7 @@ mod ledger;
 mod platform;
 mod program;
 mod promises;
+mod regressions;
 mod scenario;
 mod search;
 mod shrink;

@@ -1,19 +1,35 @@
 //! A scenario: a small application in two versions, and a script of what happens to it.
 //!
 //! The `Debug` output of these types is Rust code, so the names of all variants are unique. Durations are in seconds unless
-//! their name says otherwise. Each default is an absent option, so that removing an element of a list simplifies a scenario.
+//! their comment says otherwise. Each default is an absent option, so that removing an element of a list simplifies a scenario.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Everything that a printed scenario names.
+/// Everything that a printed scenario names, and shorthands for writing one by hand.
 pub(crate) mod vocabulary {
     pub(crate) use super::{
         Action::*, Behaviour::*, Call, CallOption::*, Change::*, Command::*, Conflict::*, Function, Kind::*, Limit::*,
         Missed::*, Operation::*, Queue::*, Scenario, Schedule, Selection::*, Setting::*, StoreCall::*, Target::*,
         TaskOption::*, Until::*, Verb::*, Version::*,
     };
+    use super::{Command, FunctionId, TaskOption};
+
+    /// Returns an async function that makes no calls.
+    pub(crate) fn task(id: FunctionId, options: impl Into<Vec<TaskOption>>) -> Function {
+        Function { id, options: options.into(), kind: Async(Vec::new()) }
+    }
+
+    /// Returns a workflow without options.
+    pub(crate) fn workflow(id: FunctionId, commands: impl Into<Vec<Command>>) -> Function {
+        Function { id, options: Vec::new(), kind: Workflow(commands.into()) }
+    }
+
+    /// Returns a call without options.
+    pub(crate) const fn call(id: FunctionId) -> Call {
+        Call(id, Vec::new())
+    }
 }
 
 /// Derives what each part of a scenario needs: it is printed, and the shrinker edits it as JSON.
@@ -97,7 +113,7 @@ parts! {
     }
 
     #[derive(Copy)]
-    pub(crate) enum Missed { SkipMissed, RunOnce, RunAll }
+    pub(crate) enum Missed { SkipAll, RunOnce, RunAll }
 
     #[derive(Copy, PartialOrd, Ord)]
     pub(crate) enum Version { V1, V2 }
@@ -125,6 +141,8 @@ parts! {
         Does(Behaviour),
         /// Gives the call arguments that no other call has, even if its key is the same.
         OwnArguments,
+        /// Makes the arguments large enough to be pruned from a task that has a key.
+        Padded,
         /// Uses `enqueue_many` with this number of calls.
         Many(u8),
         Delay(u64),
@@ -147,11 +165,18 @@ parts! {
         CheckpointOnce,
         /// Has a side effect inside `ctx.once`, under the key of the call.
         Guarded,
+        /// The same, but the side effect fails the first time.
+        GuardedFailOnce,
         FailOnce,
         FailAlways,
         FailPermanently,
+        /// Succeeds after a requeue.
+        FailPermanentlyOnce,
+        /// Returns a result that exceeds the limit.
+        ReturnTooMuch,
         PanicOnce,
         SnoozeOnce,
+        RetryLaterOnce,
         RateLimitedOnce,
         CrashOnce,
         CrashAlways,
@@ -167,6 +192,8 @@ parts! {
         Receive(u8),
         Join(Vec<Command>, Vec<Command>),
         Race(Vec<Command>, Vec<Command>),
+        /// A race that polls its branches in random order, like `select!` without `biased`.
+        UnbiasedRace(Vec<Command>, Vec<Command>),
         Repeat(u8, Vec<Command>),
         /// Runs the second list if the first fails.
         Try(Vec<Command>, Vec<Command>),
@@ -177,6 +204,8 @@ parts! {
         /// Only in version 2, without a patch.
         Unguarded(Vec<Command>),
         Fail,
+        /// Blocks the workflow forever.
+        Panic,
         /// Continues as new in the first round, and does nothing in the second.
         NextRound,
     }
@@ -187,6 +216,10 @@ parts! {
         /// A producer commits calls to the outbox.
         Commit(Vec<Call>),
         Send { workflow: Target, signal: u8, through_outbox: bool },
+        /// Sends the first signal to the task of function 0 that has the default key.
+        SendByKey { through_outbox: bool },
+        /// Sends the first signal with a value of the wrong type.
+        SendMistyped(Target),
         Operate(Operation),
         /// Lets this many milliseconds pass.
         Wait(u64),
@@ -209,10 +242,12 @@ parts! {
     }
 
     #[derive(Copy)]
-    pub(crate) enum Setting { Slots(usize), NoCache, Weighted, OnlyQueue(Queue), NoRelay, PruneEarly }
+    pub(crate) enum Setting { Slots(usize), NoCache, Weighted, OnlyQueue(Queue), NoRelay, PruneEarly, FailUnknownTasks }
 
     #[derive(Copy)]
-    pub(crate) enum StoreCall { Claim, Settle, Renew, Advance, CancelSteps, ReadHistory, Relay, Report, Once, RunSchedule }
+    pub(crate) enum StoreCall {
+        Claim, Settle, Renew, Advance, CancelSteps, ReadHistory, Relay, Report, Once, RunSchedule, MayStart,
+    }
 
     /// Selects a task when the action is performed. The numbers wrap around.
     #[derive(Copy)]
@@ -236,6 +271,7 @@ parts! {
         ResumeQueue(Queue),
         SetLimit(Queue, Limit),
         Prune(Queue),
+        PurgeQueue(Queue),
         AddSchedule(Call, Schedule),
         ChangeSchedule(Call, Schedule),
         PauseSchedule(usize),
@@ -363,25 +399,39 @@ impl Function {
 
     /// Returns all commands of a workflow, including the nested ones.
     fn commands(&self) -> Vec<&Command> {
-        let Kind::Workflow(body) = &self.kind else { return Vec::new() };
-        let mut all: Vec<_> = body.iter().collect();
-        let mut next = 0;
-        while let Some(command) = all.get(next) {
-            match *command {
-                Command::Join(one, other)
-                | Command::Race(one, other)
-                | Command::Try(one, other)
-                | Command::Compensated(one, other) => all.extend(one.iter().chain(other)),
-                Command::Repeat(_, body) | Command::Patched(body) | Command::Unguarded(body) => all.extend(body),
-                _ => {}
-            }
-            next += 1;
-        }
-        all
+        if let Kind::Workflow(body) = &self.kind { flatten(body) } else { Vec::new() }
     }
 }
 
+/// Returns these commands and those nested in them.
+fn flatten(commands: &[Command]) -> Vec<&Command> {
+    let mut all = Vec::from_iter(commands);
+    for command in commands {
+        match command {
+            Command::Join(one, other)
+            | Command::Race(one, other)
+            | Command::UnbiasedRace(one, other)
+            | Command::Try(one, other)
+            | Command::Compensated(one, other) => all.extend([flatten(one), flatten(other)].concat()),
+            Command::Repeat(_, body) | Command::Patched(body) | Command::Unguarded(body) => all.extend(flatten(body)),
+            _ => {}
+        }
+    }
+    all
+}
+
 impl Scenario {
+    /// Returns a scenario whose two versions are the same.
+    pub(crate) fn new(functions: impl Into<Vec<Function>>, script: impl Into<Vec<Action>>) -> Self {
+        Self { seed: 0, functions: functions.into(), changes: Vec::new(), script: script.into() }
+    }
+
+    /// Adds a change to version 2.
+    pub(crate) fn with(mut self, change: Change) -> Self {
+        self.changes.push(change);
+        self
+    }
+
     /// Returns the functions of a version.
     pub(crate) fn functions_of(&self, version: Version) -> Vec<Function> {
         let mut functions = self.functions.clone();
@@ -403,14 +453,40 @@ impl Scenario {
 
     /// Returns true if the book says that version 2 can replay all histories of version 1.
     pub(crate) fn is_safe_change(&self) -> bool {
-        let is_safe = |change: &Change| {
-            !matches!(
-                change,
-                Change::Rename { with_alias: false, .. } | Change::Add(_) | Change::Remove(_) | Change::AddArgument(_)
-            )
+        let is_safe = |change: &Change| match change {
+            Change::Rename { with_alias, .. } => *with_alias,
+            Change::Add(_) | Change::Remove(_) | Change::AddArgument(_) => false,
+            // A recorded call may have a delay, which an ordered task refuses.
+            Change::NewOptions(_, options) => {
+                !options.iter().any(|option| matches!(option, TaskOption::Ordered { .. }))
+            }
+            Change::RenameFailureHandlers | Change::DoubleTimers => true,
         };
         let mut commands = self.functions.iter().flat_map(Function::commands);
         self.changes.iter().all(is_safe) && !commands.any(|command| matches!(command, Command::Unguarded(_)))
+    }
+
+    /// Returns true if the polling order can decide a race: its branches have commands that a replay may confuse, or one of them
+    /// can end without waiting.
+    pub(crate) fn has_ambiguous_race(&self) -> bool {
+        let functions = [Version::V1, Version::V2].map(|version| self.functions_of(version)).concat();
+        let has_key = |id| functions.iter().any(|function| function.id == id && function.has_key());
+        let is_empty = |call: &Call| find!(call.1, CallOption::Many(count) => count) == Some(0);
+        let look_alike = |one: &Command, other: &Command| match (one, other) {
+            (Command::Sleep(_), Command::Sleep(_)) | (Command::Compensated(..), Command::Compensated(..)) => true,
+            (Command::Receive(one), Command::Receive(other)) => one == other,
+            (Command::Step(one), Command::Step(other)) => one.0 == other.0 && (has_key(one.0) || is_empty(one)),
+            _ => false,
+        };
+        let begins_by_waiting = |branch: &[Command]| match branch.first() {
+            Some(Command::Step(call)) => functions.iter().filter(|function| function.id == call.0).count() == 2,
+            first => matches!(first, Some(Command::Sleep(_) | Command::Receive(_))),
+        };
+        self.functions.iter().flat_map(Function::commands).any(|command| {
+            let Command::UnbiasedRace(one, other) = command else { return false };
+            !(begins_by_waiting(one) && begins_by_waiting(other))
+                || flatten(one).iter().any(|one| flatten(other).iter().any(|other| look_alike(one, other)))
+        })
     }
 
     /// Returns true if both versions would compile, and follow the book's rule for patches.

@@ -1,20 +1,43 @@
 //! Runs the scenarios of many seeds, and reports each broken promise with a short scenario.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::expected::is_expected;
 use crate::generate;
+use crate::platform::{redis, simulated};
 use crate::program::Run;
-use crate::promises::{Promise, Violation};
+use crate::promises::Promise;
 use crate::scenario::Scenario;
 use crate::shrink::shrink;
 
+/// How long a scenario is shrunk at most. Only runs in real time need that long.
+const SHRINK_TIME: Duration = Duration::from_secs(60);
+
+/// The number of seeds that the summary names for each promise.
+const NAMED_SEEDS: usize = 8;
+
 /// Runs a scenario on one of the platforms.
 pub(crate) type Runner = fn(&Scenario) -> Arc<Run>;
+
+/// Runs a scenario on simulated time, and in the standard tier also on Redis.
+///
+/// # Panics
+/// If any promise is broken.
+pub(crate) fn check(scenario: &Scenario) {
+    let check_on = |platform: &str, runner: Runner| {
+        let run = runner(scenario);
+        eprintln!("on {platform}:\n{}\n", trace(&run));
+        let violations = &run.ledger().violations;
+        assert!(violations.is_empty(), "on {platform}: {violations:?}");
+    };
+    check_on("simulated time", simulated::run);
+    if cfg!(feature = "standard") {
+        check_on("Redis", redis::run);
+    }
+}
 
 /// Runs the scenarios of some seeds.
 ///
@@ -25,70 +48,58 @@ pub(crate) fn search(runner: Runner, seeds: Range<u64>, threads: usize) {
     let began = Instant::now();
     let broken = broken_promises(runner, seeds.clone(), threads);
     println!("seeds {seeds:?} in {:.1?}", began.elapsed());
-    for (promise, seeds) in &broken {
-        let note = if is_expected(*promise) { "expected" } else { "UNEXPECTED" };
-        println!("{promise:?} ({note}): {} seeds, first {:?}", seeds.len(), &seeds[..seeds.len().min(8)]);
-    }
 
-    let unexpected = broken.iter().filter(|(promise, _)| !is_expected(**promise));
-    let reports: String = unexpected.map(|(promise, seeds)| report(runner, *promise, seeds[0])).collect();
+    let mut reports = String::new();
+    for (promise, mut runs) in broken {
+        if is_expected(promise) {
+            let seeds = Vec::from_iter(runs.keys().take(NAMED_SEEDS));
+            println!("{promise:?} (expected): {} seeds, first {seeds:?}", runs.len());
+            continue;
+        }
+        println!("{promise:?} (UNEXPECTED): {} seeds", runs.len());
+        for (seed, run) in runs.iter().take(NAMED_SEEDS) {
+            println!("  {seed}: {}", run.ledger().violation_of(promise).unwrap());
+        }
+        reports += &report(runner, promise, runs.pop_first().unwrap().1);
+    }
     assert!(reports.is_empty(), "{reports}");
 }
 
-/// Returns the seeds that break each promise, in order.
-fn broken_promises(runner: Runner, seeds: Range<u64>, threads: usize) -> BTreeMap<Promise, Vec<u64>> {
+/// Returns the runs that break each promise, by seed.
+fn broken_promises(runner: Runner, seeds: Range<u64>, threads: usize) -> BTreeMap<Promise, BTreeMap<u64, Arc<Run>>> {
     let seeds = Mutex::new(seeds);
     let next_seed = || seeds.lock().unwrap().next();
-    let broken = Mutex::new(BTreeMap::<_, Vec<_>>::new());
+    let broken = Mutex::new(BTreeMap::<_, BTreeMap<_, _>>::new());
     let work = || {
         while let Some(seed) = next_seed() {
             let run = std::panic::catch_unwind(|| runner(&generate::scenario(seed)));
             let run = run.unwrap_or_else(|_| panic!("the simulator panicked with DTQ_TEST_SEED={seed}"));
             for violation in &run.ledger().violations {
-                broken.lock().unwrap().entry(violation.promise).or_default().push(seed);
+                broken.lock().unwrap().entry(violation.promise).or_default().insert(seed, run.clone());
             }
         }
     };
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
-
-    let mut broken = broken.into_inner().unwrap();
-    for seeds in broken.values_mut() {
-        seeds.sort_unstable();
-        seeds.dedup();
-    }
-    broken
+    broken.into_inner().unwrap()
 }
 
-/// Shrinks the scenario of a seed, and describes it.
-fn report(runner: Runner, promise: Promise, seed: u64) -> String {
-    // In real time, another run of the same scenario may not fail, so the latest failing one is kept.
-    let latest = Mutex::new(None);
-    let fails = |scenario: &Scenario| {
-        let run = runner(scenario);
-        let fails = violation_of(&run, promise).is_some();
-        if fails {
-            *latest.lock().unwrap() = Some(run);
-        }
-        fails
-    };
-    let scenario = generate::scenario(seed);
-    let scenario = if fails(&scenario) { shrink(&scenario, fails) } else { scenario };
+/// Shrinks the scenario of a failed run, and describes it.
+fn report(runner: Runner, promise: Promise, mut failed: Arc<Run>) -> String {
+    let began = Instant::now();
+    // In real time, another run of the same scenario may not fail, so the latest failed one is kept.
+    let scenario = shrink(&failed.scenario.clone(), |scenario| {
+        let run = (began.elapsed() < SHRINK_TIME).then(|| runner(scenario));
+        run.filter(|run| run.ledger().violation_of(promise).is_some()).map(|run| failed = run).is_some()
+    });
 
-    let mut report = format!("\nDTQ_TEST_SEED={seed} breaks {promise:?}");
-    match latest.into_inner().unwrap() {
-        Some(run) => writeln!(report, ": {}\n\n{}", violation_of(&run, promise).unwrap().detail, trace(&run)).unwrap(),
-        None => report += ", but not when it is run again\n",
-    }
+    let (seed, detail) = (scenario.seed, failed.ledger().violation_of(promise).unwrap());
     let scenario = scenario.to_string().replace('\n', "\n    ");
-    report + &format!("\n#[test]\nfn seed_{seed}() {{\n    check(&{scenario});\n}}\n")
-}
-
-pub(crate) fn violation_of(run: &Run, promise: Promise) -> Option<Violation> {
-    run.ledger().violations.iter().find(|violation| violation.promise == promise).cloned()
+    let test = format!("#[test]\nfn seed_{seed}() {{\n    check(&{scenario});\n}}");
+    format!("\nDTQ_TEST_SEED={seed} DTQ_TEST_CASES=1 breaks {promise:?}: {detail}\n\n{}\n\n{test}\n", trace(&failed))
 }
 
 /// Returns what happened in a run. A long trace is cut in the middle.
-pub(crate) fn trace(run: &Run) -> String {
+fn trace(run: &Run) -> String {
     const HALF: usize = 60;
     let ledger = run.ledger();
     let mut lines: Vec<_> = ledger.trace.iter().map(String::as_str).filter(|line| !line.is_empty()).collect();

@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::scenario::Scenario;
 
 /// Returns a scenario that still fails, and from which nothing more can be removed.
-pub(crate) fn shrink(scenario: &Scenario, fails: impl Fn(&Scenario) -> bool) -> Scenario {
+pub(crate) fn shrink(scenario: &Scenario, mut fails: impl FnMut(&Scenario) -> bool) -> Scenario {
     let mut best = scenario.clone();
     loop {
         let before = best.clone();

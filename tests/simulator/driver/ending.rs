@@ -4,13 +4,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dtq::types::event::EventKind;
+use dtq::store::KeptStep;
 use dtq::types::{Status, TaskId, TaskSummary};
 use tokio::time::Instant;
 
 use super::Driver;
 use crate::ledger::Tick;
-use crate::promises::{Checked, Promise, Violation};
+use crate::platform::LONG_WAIT;
+use crate::program::ON_PURPOSE;
+use crate::promises::{self, Checked, Promise, Violation};
 use crate::scenario::{Limit, Operation, Queue, Selection, Verb};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -18,14 +20,20 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Longer than every delay, timer, retention and key in a scenario.
 const LONG: Duration = Duration::from_secs(3 * 3600);
 
+/// Longer than tasks are kept, apart from dead letters. The task of a paused schedule is kept for a week.
+const RETENTION: Duration = Duration::from_secs(8 * 24 * 3600);
+
 /// Longer than dead letters and the receipts of the outbox are kept.
 const VERY_LONG: Duration = Duration::from_secs(91 * 24 * 3600);
 
-/// The number of rounds without progress after which a running task is stuck. It takes 35 seconds at most, and so does its lease.
+/// The number of rounds without progress after which a task is stuck.
 const MAX_IDLE_ROUNDS: u32 = 30;
 
+/// The number of rounds in which a running task ends or is reclaimed, unless its queue is paused.
+const RUNNING_ROUNDS: u32 = 6;
+
 /// What `tasks --check` saw before the last worker started.
-struct Check {
+pub(super) struct Check {
     has_passed: bool,
     at: Tick,
     tasks: BTreeSet<TaskId>,
@@ -54,11 +62,18 @@ impl Driver<'_> {
         self.inspect().await.map(drop)
     }
 
-    async fn check_deployment(&self) -> Checked<Check> {
+    /// Runs `tasks --check`, which also replays what cached executions have recorded.
+    pub(super) async fn check_deployment(&self) -> Checked<Check> {
         let queues: String = self.client.queues().await?.iter().map(|queue| format!(" --queue {queue}")).collect();
         let found = self.command(&format!("tasks --check{queues}")).await?;
         let mut ledger = self.run.ledger();
         let at = ledger.note(format!("tasks --check: {found:?}"));
+        for reason in found.iter().filter_map(|tasks| tasks["reason"].as_str()) {
+            let is_blocked = reason.contains("would be blocked") && !reason.contains(ON_PURPOSE);
+            if is_blocked && promises::can_replay_all(self.run, &ledger, self.version) {
+                ledger.report(Promise::SafeCodeIsNeverBlocked, format!("tasks --check: {reason}"));
+            }
+        }
         Ok(Check { has_passed: found.is_empty(), at, tasks: ledger.tasks.keys().cloned().collect() })
     }
 
@@ -69,12 +84,20 @@ impl Driver<'_> {
         loop {
             let progress = (self.run.ledger().progress(), self.database.rows());
             self.pause_schedules().await?;
-            self.run_worker(if idle_rounds == 0 { SECOND / 4 } else { 3 * SECOND }).await;
+            let time = match idle_rounds {
+                0 => SECOND / 4,
+                3.. if self.has_running_tasks() => LONG_WAIT,
+                _ => 3 * SECOND,
+            };
+            self.run_worker(time).await;
             self.inspect().await?;
             self.compare_with(check);
 
             let unfinished: Vec<_> = self.listing.iter().filter(|task| !task.status.is_terminal()).cloned().collect();
-            if unfinished.is_empty() && self.database.rows() == self.rows_without_workflow() {
+            if unfinished.is_empty()
+                && self.database.rows() == self.rows_without_workflow()
+                && self.has_declared_schedules().await?
+            {
                 return self.pause_schedules().await;
             }
             if progress != (self.run.ledger().progress(), self.database.rows()) {
@@ -87,14 +110,21 @@ impl Driver<'_> {
                 let stuck: Vec<_> = tasks.chain(self.database.errors()).collect();
                 return Err(Violation::new(Promise::DoctorNamesWhatIsStuck, stuck.join("; ")));
             }
-            if unfinished.iter().all(|task| task.status != Status::Running) {
-                self.send_awaited_signals(&unfinished).await?;
-                if idle_rounds >= 2 && self.follow_doctor(&unfinished).await? {
-                    continue;
+            if self.has_running_tasks() {
+                if idle_rounds > RUNNING_ROUNDS {
+                    self.follow_doctor(&unfinished).await?;
                 }
+                continue;
+            }
+            self.send_awaited_signals(&unfinished).await?;
+            if idle_rounds < 2 || !self.follow_doctor(&unfinished).await? {
                 self.platform.skip(LONG).await;
             }
         }
+    }
+
+    fn has_running_tasks(&self) -> bool {
+        self.listing.iter().any(|task| task.status == Status::Running)
     }
 
     /// Lets time pass with one worker of the latest version, which is restarted if a task has crashed it.
@@ -103,6 +133,16 @@ impl Driver<'_> {
             self.fleet.start(0, self.version, &[]).await;
         }
         self.wait(time).await;
+    }
+
+    /// Returns true if the store has the schedules of the latest version, so that they can be paused.
+    async fn has_declared_schedules(&self) -> Checked<bool> {
+        let stored: Vec<_> =
+            self.client.schedules().list().await?.into_iter().map(|info| info.schedule.spec.id).collect();
+        let mut scheduled =
+            self.run.program(self.version).tasks.iter().filter(|task| task.function.schedule().is_some());
+        Ok(scheduled
+            .all(|task| stored.iter().any(|id| id.name() == task.def.name && id.queue().as_str() == task.def.queue)))
     }
 
     async fn pause_schedules(&self) -> Checked {
@@ -154,12 +194,12 @@ impl Driver<'_> {
         }
     }
 
-    /// Removes the first obstacle that `doctor` names. Returns false if it names none.
+    /// Removes the obstacles that `doctor` names. Returns false if it names none.
     async fn follow_doctor(&mut self, unfinished: &[TaskSummary]) -> Checked<bool> {
+        let mut has_followed = false;
         for finding in self.command("doctor").await?.iter().filter(|finding| finding["level"] == "problem") {
             let message = finding["message"].as_str().unwrap_or_default();
             let remedy = finding["remedy"].as_str().unwrap_or_default();
-            self.run.ledger().note(format!("doctor: {message} -> {remedy}"));
             let says = |words: &str| remedy.split([' ', '`']).collect::<Vec<_>>().join(" ").contains(words);
             let queue = Queue::ALL.into_iter().find(|queue| says(&format!(" {}", queue.name())));
             let named =
@@ -178,18 +218,20 @@ impl Driver<'_> {
                 (Some(queue), _) if says("queue limits") => {
                     self.operate(&Operation::SetLimit(queue, Limit::NoLimits)).await?;
                 }
-                _ => {
-                    // Nobody will deploy the missing function, so the operator gives up on its tasks.
-                    let is_named =
-                        |task: &&TaskSummary| message.contains(&format!("No worker can run the task {}.", task.task));
-                    let Some(task) = unfinished.iter().find(is_named) else { continue };
-                    self.mark(&task.id, true);
-                    self.client.force_cancel(&task.id, remedy).await?;
+                // Nobody will deploy the missing functions, so the operator gives up on their tasks.
+                _ if says("to abandon a task") => {
+                    let is_named = |task: &&TaskSummary| message.split([' ', '.', ',']).any(|word| word == task.task);
+                    for task in unfinished.iter().filter(is_named) {
+                        self.mark(&task.id, true);
+                        self.client.force_cancel(&task.id, remedy).await?;
+                    }
                 }
+                _ => continue,
             }
-            return Ok(true);
+            self.run.ledger().note(format!("followed doctor: {message} -> {remedy}"));
+            has_followed = true;
         }
-        Ok(false)
+        Ok(has_followed)
     }
 
     /// Records that the operator is about to change a task.
@@ -200,21 +242,31 @@ impl Driver<'_> {
         ledger.task(id).is_cancelled_on_purpose |= cancels;
     }
 
-    async fn pass_retentions(&mut self) -> Checked {
-        self.operate(&Operation::Bulk(Verb::Purge, Selection::Everything)).await?;
-        // Discarded dead letters are not listed.
-        let ledger = self.run.ledger();
-        let dead_letters = ledger.tasks.iter().filter(|(_, task)| task.first(EventKind::DeadLettered).is_some());
-        let dead_letters: Vec<_> = dead_letters.map(|(id, _)| id.clone()).collect();
-        drop(ledger);
-        for id in dead_letters {
-            self.client.purge_dead_letter(&id, "the scenario has ended").await?;
+    /// Returns a listed task, unless all are steps whose workflow still exists. A discarded dead letter is not listed, but it can be
+    /// requeued.
+    async fn first_unneeded(&self) -> Checked<Option<&TaskSummary>> {
+        for task in &self.listing {
+            match self.client.get(&task.id).await?.and_then(|record| record.parent) {
+                Some(workflow) if self.client.get(&workflow).await?.is_some() => {}
+                _ => return Ok(Some(task)),
+            }
         }
+        Ok(None)
+    }
 
-        self.run_worker(SECOND / 4).await;
-        self.platform.skip(LONG).await;
+    async fn pass_retentions(&mut self) -> Checked {
+        self.platform.skip(RETENTION).await;
         self.inspect().await?;
-        if let Some(TaskSummary { id, task, status, .. }) = self.listing.first() {
+        self.operate(&Operation::Bulk(Verb::Purge, Selection::Everything)).await?;
+        // A worker deletes the kept steps of a workflow once that is gone, which takes a round for each level of nesting.
+        let mut patience = Patience::new(self, 5);
+        while self.first_unneeded().await?.is_some() && !patience.is_over() {
+            self.fleet.kill(0);
+            self.run_worker(if patience.rounds > 0 { SECOND / 4 } else { LONG_WAIT }).await;
+            self.platform.skip(KeptStep::MAX_PAUSE).await;
+            self.inspect().await?;
+        }
+        if let Some(TaskSummary { id, task, status, .. }) = self.first_unneeded().await? {
             self.report(
                 Promise::RetentionsEnd,
                 format!("{id} ({task}, {status}) is kept for longer than its retention"),

@@ -1,12 +1,13 @@
 //! The worker processes of a run.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dtq_tests::{SimulatedDatabase, queue};
 use tokio_util::sync::CancellationToken;
 
 use crate::platform::{Platform, Process, WorkerProgram};
-use crate::program::Run;
+use crate::program::{MAX_RESULT, Run};
 use crate::scenario::{Queue, Setting, Slot, Version};
 
 pub(super) struct Fleet<'a> {
@@ -49,7 +50,14 @@ impl<'a> Fleet<'a> {
             app.outbox(self.database.clone());
         }
         let [low, high] = Queue::ALL.map(|name| queue(name.name()));
-        let mut config = self.platform.config().version(format!("{version:?}")).queues([high.clone(), low.clone()]);
+        let mut config = self
+            .platform
+            .config()
+            .max_result(MAX_RESULT)
+            .version(format!("{version:?}"))
+            .queues([high.clone(), low.clone()]);
+        // Otherwise a stuck task would end by itself while the simulator skips time.
+        config = config.unknown_task_timeout(Duration::from_secs(365 * 24 * 3600));
         for setting in settings {
             config = match *setting {
                 Setting::Slots(slots) => config.concurrency(slots),
@@ -57,6 +65,7 @@ impl<'a> Fleet<'a> {
                 Setting::Weighted => config.weighted_queues([(high.clone(), 3), (low.clone(), 1)]),
                 Setting::OnlyQueue(name) => config.queues([queue(name.name())]),
                 Setting::PruneEarly => config.retention_size(1),
+                Setting::FailUnknownTasks => config.unknown_task_timeout(Duration::from_secs(1)),
                 Setting::NoRelay => config,
             };
         }

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use dtq::types::event::EventCursor;
 use dtq::types::{TaskId, TaskSummary};
-use dtq::{Client, SignalError};
+use dtq::{Client, SignalCall, SignalError};
 use dtq_tests::SimulatedDatabase;
 use futures_util::FutureExt;
+use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
 use crate::platform::Platform;
@@ -38,6 +39,7 @@ pub(crate) async fn drive(platform: &dyn Platform, database: &SimulatedDatabase,
         Ok(()) => promises::check_at_end(run),
         Err(violation) => run.ledger().violations.push(violation),
     }
+    promises::attribute_to_races(run);
 }
 
 struct Driver<'a> {
@@ -82,10 +84,19 @@ impl Driver<'_> {
                 }
             }
             &Action::Send { workflow, signal, through_outbox } => {
-                let is_workflow =
-                    |id: &TaskId| self.run.ledger().call_of(id).is_some_and(|call| call.function.is_workflow());
-                if let Some(id) = self.select(workflow, |task| is_workflow(&task.id)).filter(is_workflow) {
+                if let Some(id) = self.select_workflow(workflow) {
                     self.send_signal(&id, signal, through_outbox).await?;
+                }
+            }
+            &Action::SendByKey { through_outbox } => {
+                if let Some(workflow) = self.run.first_workflow_by_key(self.version) {
+                    let value = self.run.ledger().note("signal 0 by key".to_owned());
+                    self.send(workflow.on(self.client).signal(program::signal(0), value), through_outbox).await?;
+                }
+            }
+            Action::SendMistyped(workflow) => {
+                if let Some(id) = self.select_workflow(*workflow) {
+                    self.send(self.client.signal(&id, program::signal(0), "not a number"), false).await?;
                 }
             }
             Action::Operate(operation) => self.operate(operation).await?,
@@ -101,11 +112,11 @@ impl Driver<'_> {
             Action::Kill(slot) => self.fleet.kill(*slot),
             Action::Freeze(slot) => self.fleet.freeze(*slot),
             Action::Disconnect { slot, refuses } => {
-                self.fleet.processes(*slot).for_each(|process| process.disconnect(*refuses))
+                self.fleet.processes(*slot).for_each(|process| process.disconnect(*refuses));
             }
             Action::Heal => self.fleet.heal(),
             Action::LoseReply(slot, call) => {
-                self.fleet.processes(*slot).for_each(|process| process.lose_reply(operation(*call)))
+                self.fleet.processes(*slot).for_each(|process| process.lose_reply(operation(*call)));
             }
             Action::LoseProducerReply => producer.lose_reply("enqueue"),
         }
@@ -124,14 +135,25 @@ impl Driver<'_> {
             }
             Target::Any(number) => (self.run.ledger().tasks.keys().cloned().collect(), number),
         };
+        if ids.is_empty() {
+            self.run.ledger().note("no task fits".to_owned());
+        }
         ids.sort();
         ids.get(number % ids.len().max(1)).cloned()
+    }
+
+    fn select_workflow(&self, target: Target) -> Option<TaskId> {
+        let is_workflow = |id: &TaskId| self.run.ledger().call_of(id).is_some_and(|call| call.function.is_workflow());
+        self.select(target, |task| is_workflow(&task.id)).filter(is_workflow)
     }
 
     /// Sends a signal with a value that no other signal has.
     async fn send_signal(&self, workflow: &TaskId, signal: u8, through_outbox: bool) -> Checked {
         let value = self.run.ledger().note(format!("signal {signal} to {workflow}"));
-        let call = self.client.signal(workflow, program::signal(signal), value);
+        self.send(self.client.signal(workflow, program::signal(signal), value), through_outbox).await
+    }
+
+    async fn send(&self, call: SignalCall<impl Serialize + Unpin + Send>, through_outbox: bool) -> Checked {
         match if through_outbox { call.in_transaction(self.database).await } else { call.await } {
             Ok(()) | Err(SignalError::Finished { .. } | SignalError::NotFound { .. }) => Ok(()),
             Err(error) => Err(Violation::new(Promise::CommandsWork, error)),
@@ -164,6 +186,7 @@ const fn operation(call: StoreCall) -> &'static str {
         StoreCall::ReadHistory => "history",
         StoreCall::Relay => "relay",
         StoreCall::Report => "report",
+        StoreCall::MayStart => "may_start",
         StoreCall::Once => "begin_once",
         StoreCall::RunSchedule => "run_schedule",
     }

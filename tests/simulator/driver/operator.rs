@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use dtq::admin::{BulkError, Requeue, RequeueError};
+use dtq::admin::{BulkError, BulkReport, Requeue, RequeueError};
 use dtq::types::limits::{LimitChanges, Rate};
-use dtq::types::schedule::ScheduleId;
+use dtq::types::schedule::{ScheduleId, ScheduleSpec};
 use dtq::types::{Status, TaskId, TaskSummary};
 use dtq::{CancelOutcome, NewSchedule, Recurrence, ScheduleError};
 
@@ -55,17 +55,18 @@ impl Verb {
 impl Driver<'_> {
     /// Performs an operation, and compares its effect with what the operator was told.
     pub(super) async fn operate(&mut self, operation: &Operation) -> Checked {
-        let before = self.listing.clone();
+        let (before, schedules) = (self.listing.clone(), self.schedule_states().await?);
         let now = self.run.ledger().note(String::new());
         let answer = self.answer(operation).await?;
         self.has_set_limits |= matches!(operation, Operation::SetLimit(..));
-        let has_changed = self.inspect().await?;
+        let has_changed = self.inspect().await? || self.schedule_states().await? != schedules;
 
         let cancels = matches!(
             operation,
             Operation::One(Verb::Cancel, _)
                 | Operation::Bulk(Verb::Cancel, _)
                 | Operation::ForceCancel(_)
+                | Operation::PurgeQueue(_)
                 | Operation::RequeueAndCancel(_)
         );
         let mut may_have_expired = false;
@@ -75,6 +76,7 @@ impl Driver<'_> {
             let mut ledger = self.run.ledger();
             let entry = ledger.task(&task.id);
             entry.operations.push(now);
+            entry.was_restarted |= matches!(operation, Operation::Restart(_) | Operation::RequeueSucceeded(_));
             entry.is_cancelled_on_purpose |=
                 cancels && after.is_none_or(|after| after.cancel_requested || after.status == Status::Cancelled);
         }
@@ -85,7 +87,7 @@ impl Driver<'_> {
         if answer.changed == Some(0) && has_changed {
             self.report(
                 Promise::RefusedActionChangesNothing,
-                format!("{operation:?} was refused, but the tasks changed"),
+                format!("{operation:?} was refused, but tasks or schedules changed"),
             );
         }
         if answer.announced.is_some() && answer.announced != answer.changed {
@@ -102,6 +104,10 @@ impl Driver<'_> {
             Operation::Bulk(verb, selection) => return self.apply_to_all(*verb, *selection).await,
             Operation::ForceCancel(target) => {
                 let Some(id) = self.select_for(Verb::Cancel, *target) else { return Ok(Answer::default()) };
+                if self.listing.iter().any(|task| task.id == id && Status::BACKLOG.contains(&task.status)) {
+                    let now = self.run.ledger().note(String::new());
+                    self.run.ledger().task(&id).forced = Some(now);
+                }
                 return Ok(Answer::of(is_applied(self.client.force_cancel(&id, REASON).await?)));
             }
             Operation::Restart(target) => return requeue(self.requeue_of(*target).map(Requeue::restart)).await,
@@ -116,6 +122,7 @@ impl Driver<'_> {
             Operation::ResumeQueue(name) => drop(queue(name).resume(REASON).await?),
             Operation::SetLimit(name, limit) => queue(name).set_limits(self.limit_changes(*limit), REASON).await?,
             Operation::Prune(name) => drop(queue(name).prune(0, REASON).await?),
+            Operation::PurgeQueue(name) => return self.purge_queue(name.name()).await,
 
             Operation::AddSchedule(call, schedule) => {
                 if let Some(new) = self.new_schedule(call, *schedule).await? {
@@ -151,14 +158,14 @@ impl Driver<'_> {
         self.select(target, |task: &TaskSummary| verb.statuses().contains(&task.status))
     }
 
-    async fn dry_run(&self, verb: Verb, selection: &str) -> Checked<Option<u64>> {
-        let output = self.command(&format!("{} {selection} --dry-run", verb.command())).await?;
+    async fn dry_run(&self, command: &str, selection: &str) -> Checked<Option<u64>> {
+        let output = self.command(&format!("{command} {selection} --dry-run")).await?;
         Ok(output[0]["selected"].as_u64())
     }
 
     async fn apply_to_one(&self, verb: Verb, target: Target) -> Checked<Answer> {
         let Some(id) = self.select_for(verb, target) else { return Ok(Answer::default()) };
-        let announced = self.dry_run(verb, &id.to_string()).await?;
+        let announced = self.dry_run(verb.command(), &id.to_string()).await?;
         let answer = match verb {
             Verb::Cancel => Answer::of(is_applied(self.client.cancel(&id, REASON).await?)),
             Verb::RunNow => Answer::of(self.client.run_now(&id, REASON).await?.is_applied()),
@@ -200,7 +207,7 @@ impl Driver<'_> {
             flags += &format!(" --status {status}");
         }
 
-        let announced = self.dry_run(verb, &flags).await?;
+        let announced = self.dry_run(verb.command(), &flags).await?;
         let report = match verb {
             Verb::Cancel => tasks.cancel(REASON).await,
             Verb::RunNow => tasks.run_now(REASON).await,
@@ -208,12 +215,15 @@ impl Driver<'_> {
             Verb::Discard => tasks.discard(REASON).await,
             Verb::Purge => tasks.purge(REASON).await,
         };
-        let report = match report {
-            // The remedy is to wait, and the action is not applied to anything.
-            Err(BulkError::Store(dtq::StoreError::ClockBehind(_))) => return Ok(Answer::of(false)),
-            report => report.map_err(|error| Violation::new(Promise::CommandsWork, error))?,
-        };
-        Ok(Answer { changed: Some(report.done + report.requested), announced })
+        bulk_answer(report, announced)
+    }
+
+    async fn purge_queue(&self, name: &str) -> Checked<Answer> {
+        if self.client.queues().await?.iter().all(|queue| queue.as_str() != name) {
+            return Ok(Answer::default());
+        }
+        let announced = self.dry_run("queue purge", name).await?;
+        bulk_answer(self.client.queue(name).tasks().purge_backlog(REASON).await, announced)
     }
 
     fn requeue_of(&self, target: Target) -> Option<Requeue> {
@@ -268,6 +278,12 @@ impl Driver<'_> {
         Ok(new.map(|new| new.missed(missed).overlap(overlap)))
     }
 
+    /// Returns the definition of each schedule, and whether it is paused.
+    async fn schedule_states(&self) -> Checked<Vec<(ScheduleSpec, bool)>> {
+        let all = self.client.schedules().list().await?;
+        Ok(all.into_iter().map(|info| (info.schedule.spec, info.schedule.paused)).collect())
+    }
+
     async fn schedule(&self, number: usize) -> Checked<Option<ScheduleId>> {
         let all = self.client.schedules().list().await?;
         Ok(all.get(number % all.len().max(1)).map(|info| info.schedule.spec.id.clone()))
@@ -280,6 +296,10 @@ impl Driver<'_> {
         for queue in self.client.queues().await? {
             self.command(&format!("queue limits {queue}")).await?;
         }
+        self.check_deployment().await?;
+        for task in self.listing.iter().filter(|task| !task.status.is_terminal() || !self.platform.is_real_time()) {
+            self.command(&format!("get {}", task.id)).await?;
+        }
         if let Some(id) = self.select(target, |_| true) {
             self.client.history(&id).await?;
             self.client.export_history(&id).await?;
@@ -288,6 +308,15 @@ impl Driver<'_> {
             let _ = self.client.handle::<String>(id).result(Duration::ZERO).await;
         }
         Ok(())
+    }
+}
+
+fn bulk_answer(report: Result<BulkReport, BulkError>, announced: Option<u64>) -> Checked<Answer> {
+    match report {
+        Ok(report) => Ok(Answer { changed: Some(report.done + report.requested), announced }),
+        // The remedy is to wait, and the action is not applied to anything.
+        Err(BulkError::Store(dtq::StoreError::ClockBehind(_))) => Ok(Answer::of(false)),
+        Err(error) => Err(Violation::new(Promise::CommandsWork, error)),
     }
 }
 

@@ -35,7 +35,9 @@ impl Driver<'_> {
             }
         }
         self.check_counts().await?;
-        promises::check_listing(self.run, &self.listing, self.has_set_limits);
+        if !self.is_outdated().await? {
+            promises::check_listing(self.run, &self.listing, self.has_set_limits);
+        }
         Ok(true)
     }
 
@@ -81,14 +83,18 @@ impl Driver<'_> {
         let mut found: Vec<_> = paged.iter().map(|task| &task.id).collect();
         expected.sort();
         found.sort();
-        if paged != listed || found != expected {
-            let has_expired = self.platform.is_real_time() && self.list_all().await? != self.listing;
-            if !has_expired {
-                let detail = format!("the {status} tasks are {expected:?}, but the pages have {found:?}");
-                self.report(Promise::ListingsPage, detail);
-            }
+        if (paged != listed || found != expected) && !self.is_outdated().await? {
+            self.report(
+                Promise::ListingsPage,
+                format!("the {status} tasks are {expected:?}, but the pages have {found:?}"),
+            );
         }
         Ok(())
+    }
+
+    /// Returns true if the tasks have changed during an inspection. In real time, records expire even while workers are frozen.
+    async fn is_outdated(&self) -> Checked<bool> {
+        Ok(self.platform.is_real_time() && self.list_all().await? != self.listing)
     }
 
     async fn check_counts(&self) -> Checked {
@@ -97,9 +103,9 @@ impl Driver<'_> {
             let counts = Status::UNFINISHED.map(|status| (status, stats.of(status)));
             for (status, count) in counts.into_iter().chain([(Status::DeadLettered, stats.dead_letters)]) {
                 let listed = with_status(&self.listing, status).filter(|task| task.id.queue().as_str() == name).count();
-                if listed as u64 != count {
+                if listed as u64 != count && !self.is_outdated().await? {
                     self.report(
-                        Promise::CountsMatchListings,
+                        Promise::ListingsAreConsistent,
                         format!("{name} counts {count} {status} tasks, and lists {listed}"),
                     );
                 }

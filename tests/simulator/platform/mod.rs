@@ -9,6 +9,9 @@ use dtq::{App, Client, StoreError, Worker, WorkerConfig};
 use futures_util::future::LocalBoxFuture;
 use tokio_util::sync::CancellationToken;
 
+/// A wait during which the tasks of a dead worker are reclaimed.
+pub(crate) const LONG_WAIT: Duration = Duration::from_secs(12);
+
 /// A store, its clock, and processes that use it.
 pub(crate) trait Platform {
     /// Returns the client of the operator. Its calls never fail, and on simulated time they take no time.
@@ -68,9 +71,10 @@ pub(crate) struct WorkerProgram {
 }
 
 impl WorkerProgram {
-    async fn main(self, client: Client) {
-        // A worker that cannot reach the store does not start.
+    /// Cancels `started` once the worker has started.
+    async fn main(self, client: Client, started: CancellationToken) {
         if let Ok(worker) = Worker::new(client, self.app, self.config).unwrap().start().await {
+            started.cancel();
             self.stop.cancelled().await;
             worker.stop().await;
         }

@@ -15,7 +15,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::sync::CancellationToken;
 
-use super::{Platform, Process, WorkerProgram};
+use super::{LONG_WAIT, Platform, Process, WorkerProgram};
 use crate::driver;
 use crate::program::Run;
 use crate::scenario::Scenario;
@@ -23,32 +23,16 @@ use crate::scenario::Scenario;
 /// How much faster than in the scenario the timeouts of workers and the work of tasks are.
 const SPEED: u32 = 100;
 
-/// The longest real time for which the workers run during a wait.
+/// The longest real time for which the workers run during a short wait.
 const MAX_WAIT: Duration = Duration::from_millis(60);
 
-/// The beginnings of the keys that belong to single tasks, keys or groups. See docs/internals/redis-keys.md.
-const TASK_KEYS: &[&str] = &[
-    "tasks",
-    "reports:",
-    "log:",
-    "done:",
-    "idempotency:",
-    "unique:",
-    "once:",
-    "permits:",
-    "parked:",
-    "groups:",
-    "round_robin:",
-    "order:",
-    "held_groups",
-    "holders",
-    "history:",
-    "flow:",
-    "steps:",
-    "waiters:",
-    "kept_steps",
-    "timers",
-];
+/// The real time of a [`LONG_WAIT`]. A worker reclaims tasks after two seconds without a step of the clock.
+const STEADY_TIME: Duration = Duration::from_secs(3);
+
+/// The keys that describe a queue, its workers and its schedules, and its logs. See docs/internals/redis-keys.md. `retained` is
+/// emptied by the search for lost tasks, for which each run would have to wait several seconds.
+const LASTING_KEYS: &str = "alerted audit backlog cleanup clock counted counters events keyed large limits next others owners \
+                            priorities relayed resume retained schedules series sweep timeouts wake watch";
 
 /// Runs a scenario. The timing differs from run to run.
 pub(crate) fn run(scenario: &Scenario) -> Arc<Run> {
@@ -95,7 +79,7 @@ impl Platform for Redis {
     fn config(&self) -> WorkerConfig {
         let default = WorkerConfig::new();
         let mut config = WorkerConfig::new()
-            .heartbeat(Duration::from_millis(100))
+            .heartbeat(Duration::from_millis(500))
             .drain_timeout(default.drain_timeout / SPEED)
             .cancel_grace(default.cancel_grace / SPEED)
             .outbox_poll(Duration::from_millis(10));
@@ -109,11 +93,13 @@ impl Platform for Redis {
             let mut process = RedisProcess::connect(&self.server).await;
             let (runtime, exit, client) = (runtime(), worker.exit.clone(), process.client.clone());
             let handle = runtime.handle().clone();
-            let exiting = exit.clone();
+            let (exiting, started) = (exit.clone(), exit.child_token());
+            let main = worker.main(client, started.clone());
             let thread = std::thread::spawn(move || {
-                runtime.block_on(exiting.run_until_cancelled(worker.main(client)));
+                runtime.block_on(exiting.run_until_cancelled(main));
                 runtime.shutdown_background();
             });
+            started.cancelled().await;
             process.worker = Some(WorkerThread { runtime: handle, exit, thread });
             Box::new(process) as Box<dyn Process>
         }
@@ -126,6 +112,9 @@ impl Platform for Redis {
 
     fn wait(&self, time: Duration) -> LocalBoxFuture<'_, ()> {
         async move {
+            if time >= LONG_WAIT {
+                return tokio::time::sleep(STEADY_TIME).await;
+            }
             let real = time.min(MAX_WAIT);
             tokio::time::sleep(real / 2).await;
             self.skip(time - real).await;
@@ -149,12 +138,17 @@ impl Platform for Redis {
     fn task_data(&self) -> LocalBoxFuture<'_, Result<Vec<String>, StoreError>> {
         let mut keys = self.server.keys();
         keys.retain(|key| {
-            let Some((_, name)) = key.split_once("}:") else { return false };
+            let Some((_, name)) = key.split_once("}:").filter(|(scope, _)| !scope.ends_with("@fleet")) else {
+                return false;
+            };
             let is_stream_of_tasks = name.strip_prefix('p').is_some_and(|priority| priority.parse::<u8>().is_ok());
             if is_stream_of_tasks || name == "dead" {
                 self.server.command::<u64>(&["XLEN", key]) > 0
+            } else if name == "due" {
+                let members: Vec<String> = self.server.command(&["ZRANGE", key, "0", "-1"]);
+                members.iter().any(|member| !member.starts_with('@'))
             } else {
-                TASK_KEYS.iter().any(|start| name.starts_with(start))
+                !LASTING_KEYS.split(' ').any(|lasting| name.split(':').next() == Some(lasting))
             }
         });
         std::future::ready(Ok(keys)).boxed_local()

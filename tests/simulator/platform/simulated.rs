@@ -11,6 +11,7 @@ use dtq::{Client, SqliteOptions, StoreError, WorkerConfig};
 use dtq_tests::{SimulatedDatabase, SimulatedProcess};
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
+use tokio_util::sync::CancellationToken;
 
 use super::{Platform, Process, WorkerProgram};
 use crate::driver;
@@ -85,7 +86,7 @@ impl Platform for Simulated {
             exit.cancelled().await;
             exiting.kill();
         });
-        tokio::spawn(simulation::Process::run(&process, worker.main(process.client.clone())));
+        tokio::spawn(simulation::Process::run(&process, worker.main(process.client.clone(), CancellationToken::new())));
         std::future::ready(Box::new(process) as Box<dyn Process>).boxed_local()
     }
 

@@ -26,6 +26,7 @@ pub(crate) struct Input {
     pub(crate) behaviour: Option<Behaviour>,
     /// Set in the second round of a workflow: the detached calls of the first.
     pub(super) earlier_calls: Option<Vec<Label>>,
+    pub(super) padding: String,
 }
 
 impl Input {
@@ -43,6 +44,7 @@ pub(crate) fn identify(
     payload: &[u8],
     metadata: &Metadata,
 ) -> Option<Label> {
+    ledger.task(id).was_seen = true;
     // An `on_failure` task inherits the metadata of another task.
     function_named(name)?;
     let label = asynchronous::from_payload(payload).ok()?.input.label(metadata)?;
@@ -194,6 +196,7 @@ impl Prepared<'_> {
             function: Some(function.id),
             behaviour: find!(self.options, CallOption::Does(behaviour) => behaviour),
             earlier_calls: None,
+            padding: if self.options.contains(&CallOption::Padded) { " ".repeat(1000) } else { String::new() },
         };
         asynchronous {
             key: self.key(),

@@ -10,12 +10,18 @@ use tokio_util::sync::CancellationToken;
 use super::{Arc, Input, Run, function_named, identify};
 use crate::ledger::{Mismatch, Reply};
 use crate::promises::Promise;
-use crate::scenario::{Behaviour, Kind, Version};
+use crate::scenario::{Behaviour, Function, Kind, Version};
 
 type Returned = Result<String, TaskError>;
 
 /// A function that returns a `Result` cannot drop its task, so the middleware does that if it sees this error.
 const DROP: &str = "drop this task";
+
+/// The message of a panic that the scenario asks for.
+pub(crate) const ON_PURPOSE: &str = "on purpose";
+
+/// The size limit of a result, in bytes.
+pub(crate) const MAX_RESULT: usize = 8192;
 
 /// The worker process in which a function runs.
 #[derive(Clone)]
@@ -121,10 +127,14 @@ impl Process {
                     return Err("interrupted".into());
                 }
             }
-            Some(Behaviour::Guarded) => {
+            Some(behaviour @ (Behaviour::Guarded | Behaviour::GuardedFailOnce)) => {
                 let side_effect = || async {
                     sleep(200).await;
-                    Ok::<_, TaskError>(key)
+                    if behaviour == Behaviour::GuardedFailOnce && is_first_run {
+                        Err(TaskError::new("failed"))
+                    } else {
+                        Ok(key)
+                    }
                 };
                 let stored = ctx.once(key.to_string(), Duration::from_secs(600), side_effect).await?;
                 if stored != key {
@@ -143,10 +153,14 @@ impl Process {
         let delay = Duration::from_secs(2);
         match (behaviour, is_first_run) {
             (Some(Behaviour::FailOnce), true) | (Some(Behaviour::FailAlways), _) => Err("failed".into()),
-            (Some(Behaviour::FailPermanently), _) => Err(TaskError::permanent("failed permanently")),
+            (Some(Behaviour::ReturnTooMuch), _) => Ok(result + &" ".repeat(MAX_RESULT)),
+            (Some(Behaviour::FailPermanently), _) | (Some(Behaviour::FailPermanentlyOnce), true) => {
+                Err(TaskError::permanent("failed permanently"))
+            }
             // Unlike `panic!`, this prints nothing.
-            (Some(Behaviour::PanicOnce), true) => std::panic::resume_unwind(Box::new("on purpose")),
+            (Some(Behaviour::PanicOnce), true) => std::panic::resume_unwind(Box::new(ON_PURPOSE)),
             (Some(Behaviour::SnoozeOnce), true) => Err(TaskError::snooze(delay)),
+            (Some(Behaviour::RetryLaterOnce), true) => Err(TaskError::retry_after(delay, "not yet")),
             (Some(Behaviour::RateLimitedOnce), true) => Err(TaskError::rate_limited(delay, "too many requests")),
             (Some(Behaviour::CrashOnce), true) | (Some(Behaviour::CrashAlways), _) => {
                 self.exit.cancel();
@@ -172,14 +186,14 @@ impl Process {
         let id = ctx.task_id();
         let label = identify(&mut self.run.ledger(), id, ctx.task(), next.arguments(), ctx.metadata());
         let is_workflow =
-            function_named(ctx.task()).is_some_and(|id| self.run.versions_of(id).any(|f| f.is_workflow()));
+            function_named(ctx.task()).is_some_and(|id| self.run.versions_of(id).any(Function::is_workflow));
         if let (true, Some(label)) = (is_workflow, label) {
             self.run.ledger().run(&label);
         }
 
         let outcome = drop_if_asked(next.run().await);
         let mut ledger = self.run.ledger();
-        let at = ledger.note(format!("{id} on {:?}: {outcome:?}", self.version));
+        let at = ledger.note(format!("{id} on {:?}: {:.300}", self.version, format!("{outcome:?}").as_str()));
         // A workflow lists its detached calls in its result or its error. They are stored before its attempt ends.
         let report = match &outcome {
             AttemptOutcome::Succeeded(Some(result)) => serde_json::from_slice(result).unwrap_or_default(),
@@ -192,11 +206,13 @@ impl Process {
         if report.contains("the requeue did not repeat any step") || report.contains("the requeue cannot continue") {
             ledger.report(Promise::RefusedRequeueOfWorkflowChangesNothing, format!("{id} failed again: {report}"));
         }
-        if let AttemptOutcome::Retry { failure, .. } | AttemptOutcome::Failed(failure) = &outcome {
+        if let AttemptOutcome::Retry { failure, .. } | AttemptOutcome::Failed(failure) = &outcome
+            && !failure.message.contains(ON_PURPOSE)
+        {
             let (kind, message) = (failure.kind, failure.message.clone());
             if matches!(kind, ErrorKind::Blocked | ErrorKind::Undecodable) {
                 ledger.mismatches.push(Mismatch { at, task: id.clone(), version: self.version, kind, message });
-            } else if kind == ErrorKind::Panic && !message.contains("on purpose") {
+            } else if kind == ErrorKind::Panic {
                 ledger.report(Promise::NothingPanics, format!("{id}: {message}"));
             }
         }

@@ -18,6 +18,7 @@ use dtq::{App, Task, TaskDef};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use calls::{Input, Prepared, identify};
+pub(crate) use functions::{MAX_RESULT, ON_PURPOSE};
 pub(crate) use workflow::signal;
 
 use crate::ledger::Ledger;
@@ -76,7 +77,11 @@ impl Run {
     }
 
     fn new(scenario: &Scenario, speed: u32) -> Arc<Self> {
-        assert!(scenario.is_valid(), "the application of this scenario would not compile:\n{scenario}");
+        assert!(
+            scenario.is_valid(),
+            "the application of this scenario would not compile, see `Scenario::is_valid`:\n{scenario}"
+        );
+        assert!(scenario.functions.iter().all(|function| usize::from(function.id) < NAMES.len()), "ids end at 3");
         let programs = [Version::V1, Version::V2].map(|version| Program::new(scenario, version, speed));
         Arc::new(Self { scenario: scenario.clone(), programs, speed, ledger: Mutex::default() })
     }
@@ -222,7 +227,7 @@ fn definition(function: &Function, failure_handler: &'static TaskDef, speed: u32
 
 pub(crate) const fn policies(schedule: Schedule) -> (MissedRunPolicy, OverlapPolicy) {
     let missed = match schedule.missed {
-        Missed::SkipMissed => MissedRunPolicy::Skip,
+        Missed::SkipAll => MissedRunPolicy::Skip,
         Missed::RunOnce => MissedRunPolicy::Once,
         Missed::RunAll => MissedRunPolicy::All,
     };

@@ -1,15 +1,16 @@
 //! The workflow function, which interprets the commands of a scenario.
 
 use std::sync::{Arc, Mutex};
+use std::task::Poll;
 use std::time::Duration;
 
-use dtq::StepError;
 use dtq::prelude::*;
 use dtq::types::Status;
+use dtq::{KeyLookup, StepError};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
-use super::functions::asynchronous;
+use super::functions::{ON_PURPOSE, asynchronous};
 use super::{Definition, Input, Prepared, Run};
 use crate::ledger::{Label, Origin, StepResult};
 use crate::scenario::{Call, CallOption, Change, Command, Kind, Version};
@@ -17,7 +18,7 @@ use crate::scenario::{Call, CallOption, Change, Command, Kind, Version};
 /// The metadata of a call has room for this many decisions.
 const MAX_DECISIONS: usize = 8;
 
-pub(crate) fn signal(number: u8) -> Signal<usize> {
+pub(crate) fn signal<T>(number: u8) -> Signal<T> {
     Signal::dynamic(format!("s{number}"))
 }
 
@@ -39,6 +40,19 @@ pub(super) async fn second_version(
     #[arg(default)] input: Input,
 ) -> Result<String, TaskError> {
     interpret(flow, Version::V2, (key, group), input).await
+}
+
+/// Has the names of function 0, because a lookup by key takes them from a type. It is never registered.
+#[dtq::task(name = "f0", aliases = ["g0"])]
+pub(crate) async fn first_function(_flow: &Flow) {}
+
+impl Run {
+    /// Returns a lookup of function 0 by the default key, if that is a workflow with an idempotency key.
+    pub(crate) fn first_workflow_by_key(&self, version: Version) -> Option<KeyLookup<first_function>> {
+        let function = &self.program(version).task(0)?.function;
+        (function.is_workflow() && function.has_idempotency_key())
+            .then(|| KeyLookup::new("0").queue(function.queue().name()))
+    }
 }
 
 /// Returns the id of the workflow and the labels of its detached calls, as its result or as its error.
@@ -118,22 +132,31 @@ impl Interpreter<'_> {
                 let is_doubled =
                     self.version == Version::V2 && self.run.scenario.changes.contains(&Change::DoubleTimers);
                 let time = Duration::from_secs(if is_doubled { 2 * seconds } else { *seconds });
-                on_line!(line, flow.sleep(time), flow.sleep(time), flow.sleep_until(flow.now().plus(time))).await;
+                on_line!(line, flow.sleep(time), flow.sleep(time).named(path), flow.sleep_until(flow.now().plus(time)))
+                    .await;
             }
             Command::Receive(number) => {
-                let value = flow.signal(signal(*number)).await;
+                let value: usize = flow.signal(signal(*number)).await;
                 self.decide(path, &format!("signal{value}"));
             }
             Command::Join(one, other) => {
                 let (one, other) = futures_util::future::join(branch(one, "a"), branch(other, "b")).await;
                 one.and(other)?;
             }
-            Command::Race(one, other) => {
-                let (winner, ended) = tokio::select! {
-                    biased;
-                    ended = branch(one, "a") => ("a", ended),
-                    ended = branch(other, "b") => ("b", ended),
-                };
+            Command::Race(one, other) | Command::UnbiasedRace(one, other) => {
+                let is_unbiased = matches!(command, Command::UnbiasedRace(..));
+                self.run.ledger().has_reached_unbiased_race |= is_unbiased;
+                let mut branches = [("a", branch(one, "a")), ("b", branch(other, "b"))];
+                // The seed does not control the random numbers of `select!`.
+                let (winner, ended) = std::future::poll_fn(move |cx| {
+                    if is_unbiased {
+                        fastrand::shuffle(&mut branches);
+                    }
+                    let mut polls =
+                        branches.iter_mut().map(|(name, branch)| branch.poll_unpin(cx).map(|ended| (*name, ended)));
+                    polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+                })
+                .await;
                 self.decide(path, winner);
                 ended?;
             }
@@ -152,12 +175,19 @@ impl Interpreter<'_> {
             Command::Compensated(commands, compensation) => tokio::select! {
                 biased;
                 ended = branch(commands, "a") => ended?,
-                () = flow.cancelled() => branch(compensation, "b").await?,
+                () = flow.cancelled() => {
+                    self.run.ledger().task(flow.id()).has_compensated = true;
+                    branch(compensation, "b").await?;
+                }
             },
             Command::Patched(_) | Command::Unguarded(_) if self.version == Version::V1 => {}
             Command::Patched(_) if !flow.patched(path) => {}
             Command::Patched(commands) | Command::Unguarded(commands) => branch(commands, "").await?,
-            Command::Fail => return Err(Failed),
+            Command::Fail => {
+                flow.log("failing");
+                return Err(Failed);
+            }
+            Command::Panic => std::panic::resume_unwind(Box::new(ON_PURPOSE)),
             Command::NextRound if self.input.earlier_calls.is_some() => {}
             Command::NextRound => {
                 let earlier_calls = Some(self.state.lock().unwrap().detached.clone());

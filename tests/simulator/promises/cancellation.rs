@@ -25,12 +25,19 @@ pub(super) fn check(_: &Run, ledger: &Ledger) -> Vec<Violation> {
         }
     }
 
+    for (id, task) in &ledger.tasks {
+        let end = task.forced.and_then(|forced| task.ends().find(|end| end.seen > forced));
+        if let Some(end) = end.filter(|end| end.kind != EventKind::Cancelled) {
+            report(Promise::ForcedCancellationsEndTheirTask, format!("{id} ended with {:?}", end.kind));
+        }
+    }
+
     for (label, result) in &ledger.results {
         let StepResult::Cancelled(id) = result else { continue };
         let call = &ledger.calls[label];
-        // After a requeue, a workflow may learn of steps that were cancelled with it.
-        let was_requeued = call.origin.workflow().is_some_and(|workflow| ledger.tasks[workflow].was_requeued());
-        if !is_deliberate(id) && !was_requeued {
+        // While it compensates, or after a requeue, a workflow may learn of steps that were cancelled with it.
+        let has_compensated = call.origin.workflow().is_some_and(|workflow| ledger.tasks[workflow].has_compensated);
+        if !is_deliberate(id) && !ledger.may_repeat(call) && !has_compensated {
             let is_own = ledger.tasks.get(id).is_some_and(|task| task.label.as_ref() == Some(label));
             let is_shared = !is_own && (call.function.has_key() || call.is_ambiguous);
             let promise =

@@ -3,23 +3,23 @@
 use dtq::types::event::EventKind;
 
 use super::{Promise, Violation};
-use crate::ledger::{CallEntry, Ledger, Origin, Reply, TaskEntry};
+use crate::ledger::{CallEntry, Event, Ledger, Origin, Reply, TaskEntry};
 use crate::program::Run;
-use crate::scenario::{Conflict, TaskOption, Until};
+use crate::scenario::{Conflict, Function, TaskOption, Until};
 
 pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut report = |promise, detail| violations.push(Violation { promise, detail });
 
-    // A task without retention can end before anybody has seen its label. Each of them accounts for one call.
     let is_anonymous = |task: &&TaskEntry| task.label.is_none() && task.unsuccessful_ends().next().is_some();
-    let anonymous = ledger.tasks.values().filter(is_anonymous).count();
-    let mut unaccounted = anonymous;
+    let anonymous = ledger.tasks.values().filter(is_anonymous);
+    // A task without retention can end before anybody has seen it. Each of them accounts for one call, and for its duplicates.
+    let unseen = anonymous.clone().filter(|task| !task.was_seen).count();
+    let mut unaccounted = unseen;
 
     for (label, call) in &ledger.calls {
         let tasks: Vec<_> = ledger.tasks_of(label).map(|(id, _)| id).collect();
-        let may_repeat = call.origin.workflow().is_some_and(|workflow| ledger.tasks[workflow].was_requeued());
-        if tasks.len() > 1 && !may_repeat {
+        if tasks.len() > 1 + ledger.repetitions(call) {
             report(Promise::CallsCreateOneTask, format!("{label} created {tasks:?}"));
         }
         match &call.reply {
@@ -28,7 +28,7 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
             }
             None | Some((_, Reply::Refused)) => {}
             Some(_) if has_fate(run, ledger, label, call) => {}
-            Some(_) if anonymous > 0 && call.function.has_key() => {}
+            Some(_) if unseen > 0 && call.function.has_key() => {}
             Some(_) if unaccounted > 0 && tasks.is_empty() => unaccounted -= 1,
             Some(_) if matches!(call.origin, Origin::Detached(_)) && call.function.merges_calls() => {
                 report(Promise::DetachedMergesHaveAFate, format!("{label} vanished"));
@@ -39,7 +39,7 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
 
     for (id, task) in &ledger.tasks {
         let last = task.events.iter().rfind(|event| event.kind != EventKind::DuplicateAbsorbed);
-        if !last.is_some_and(|event| event.is_end()) {
+        if !last.is_some_and(Event::is_end) {
             report(Promise::TasksEnd, format!("the last event of {id} is {last:?}"));
         }
 
@@ -48,7 +48,7 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
             run.versions_of(call.function.id).all(|function| function.options.contains(&TaskOption::OnFailure))
         });
         // An `on_failure` task has no label, so one that was cancelled is anonymous.
-        let at_least = if handles_failures { failures.saturating_sub(anonymous) } else { 0 };
+        let at_least = if handles_failures { failures.saturating_sub(anonymous.clone().count()) } else { 0 };
         if !(at_least..=failures).contains(&task.failure_handlers.len()) {
             report(
                 Promise::FailuresAreHandledOnce,
@@ -64,7 +64,7 @@ fn has_fate(run: &Run, ledger: &Ledger, label: &str, call: &CallEntry) -> bool {
     if !call.runs.is_empty() || ledger.tasks_of(label).any(|(_, task)| task.unsuccessful_ends().next().is_some()) {
         return true;
     }
-    if !run.versions_of(call.function.id).any(|function| function.has_key()) {
+    if !run.versions_of(call.function.id).any(Function::has_key) {
         return false;
     }
 
@@ -72,14 +72,19 @@ fn has_fate(run: &Run, ledger: &Ledger, label: &str, call: &CallEntry) -> bool {
     let mut others = ledger.calls.iter().filter(|(_, other)| has_same_key(other));
     let tasks = ledger.tasks.iter().filter(|(id, _)| ledger.call_of(id).is_some_and(has_same_key));
     let mut later_ends = tasks.clone().flat_map(|(_, task)| task.ends()).filter(|end| end.seen > call.began);
+    let has_period =
+        run.versions_of(call.function.id).any(|function| matches!(function.unique(), Some((Until::Period(_), _))));
     match call.function.unique() {
-        // These keys outlive their task.
+        // These keys outlive their task. The holder may have got its period from the other version.
         _ if call.function.has_idempotency_key() || call.is_ambiguous => tasks.count() > 0,
-        Some((Until::Period(_), Conflict::Skip | Conflict::Reject)) => tasks.count() > 0,
+        Some((_, Conflict::Skip | Conflict::Reject)) if has_period => tasks.count() > 0,
         Some((_, Conflict::Skip | Conflict::Reject)) | None => later_ends.next().is_some(),
         // The holder must run after the call. If the call replaced its arguments, it must not run with older ones.
         Some((_, conflict @ (Conflict::Replace | Conflict::Reschedule))) => {
-            let is_older = |other: &str| ledger.stored_by(other).is_some_and(|stored| stored < call.began);
+            let is_older = |other: &str| {
+                ledger.stored_by(other).is_some_and(|stored| stored < call.began)
+                    && !ledger.may_repeat(&ledger.calls[other])
+            };
             later_ends.any(|end| end.kind != EventKind::Succeeded)
                 || others.any(|(label, other)| {
                     other.runs.iter().any(|&at| at > call.began)

@@ -6,7 +6,7 @@ use dtq::types::event::EventKind;
 use dtq::types::{Status, TaskSummary};
 
 use super::{Promise, Violation};
-use crate::ledger::{CallEntry, Ledger, Origin};
+use crate::ledger::{CallEntry, Event, Ledger, Origin};
 use crate::program::Run;
 use crate::scenario::{TaskOption, Until, find};
 
@@ -22,6 +22,10 @@ pub(crate) fn check_listing(run: &Run, listing: &[TaskSummary], has_set_limits: 
     }
     for task in listing.iter().filter(|task| task.attempt > task.max_attempts) {
         violations.push(Violation::new(Promise::LimitsHold, format!("{} is in attempt {}", task.id, task.attempt)));
+    }
+    for task in listing.iter().filter(|task| task.waits_for.is_some() && task.status != Status::Waiting) {
+        violations
+            .push(Violation::new(Promise::ListingsAreConsistent, format!("{} is {}, but waits", task.id, task.status)));
     }
     ledger.violations.extend(violations);
 }
@@ -40,27 +44,44 @@ fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> 
         task.unique_key.clone().filter(|_| is_held)
     };
 
+    // A requeued task leaves its idempotency key to a newer one.
+    let held_idempotency_key =
+        |(task, _): Unfinished<'_>| task.idempotency_key.clone().filter(|_| !ledger.tasks[&task.id].was_requeued());
+    let awaited_key = |(task, call): Unfinished<'_>| {
+        let is_until_started = matches!(call.function.unique(), Some((Until::Started, _)));
+        task.unique_key
+            .clone()
+            .filter(|_| is_until_started && task.status != Status::Running && !call.function.is_workflow())
+    };
+
     let mut violations = Vec::new();
     for (index, &one) in tasks.iter().enumerate() {
-        for &other in &tasks[..index] {
-            let has_same_scope = one.0.id.queue() == other.0.id.queue()
-                && (one.0.task == other.0.task
-                    || [one, other].iter().any(|(task, call)| call.names[1..].contains(&task.task.as_str())));
-            let has_same_key = one.0.idempotency_key.is_some() && one.0.idempotency_key == other.0.idempotency_key
-                || held_unique_key(one).is_some_and(|key| held_unique_key(other) == Some(key));
-            if has_same_scope && has_same_key {
-                let detail = format!("{} and {} have the same key", one.0.id, other.0.id);
-                violations.push(Violation::new(Promise::KeysHaveOneHolder, detail));
-            }
+        for &other in tasks[..index].iter().filter(|other| have_same_scope(one, **other)) {
+            let share = |key: &dyn Fn(Unfinished<'_>) -> Option<String>| key(one).is_some() && key(one) == key(other);
+            let promise = if share(&held_idempotency_key) || share(&held_unique_key) {
+                Promise::KeysHaveOneHolder
+            } else if share(&awaited_key) {
+                Promise::OneTaskWaitsForEachKey
+            } else {
+                continue;
+            };
+            violations.push(Violation::new(promise, format!("{} and {} have the same key", one.0.id, other.0.id)));
         }
     }
     violations
 }
 
+/// Returns true if two tasks are in one queue, and share a name or an alias.
+fn have_same_scope(one: Unfinished<'_>, other: Unfinished<'_>) -> bool {
+    let knows = |call: &CallEntry, task: &TaskSummary| !call.is_ambiguous && call.names.contains(&task.task.as_str());
+    one.0.id.queue() == other.0.id.queue()
+        && (one.0.task == other.0.task || knows(one.1, other.0) || knows(other.1, one.0))
+}
+
 fn steps(ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> {
     let is_left_behind = |(task, call): &&Unfinished<'_>| {
         let Origin::Step(workflow) = &call.origin else { return false };
-        let workflow_has_ended = ledger.tasks[workflow].events.last().is_some_and(|event| event.is_end());
+        let workflow_has_ended = ledger.tasks[workflow].events.last().is_some_and(Event::is_end);
         workflow_has_ended && !task.cancel_requested && !ledger.tasks[&task.id].was_requeued()
     };
     let report = |(task, _): &Unfinished<'_>| {

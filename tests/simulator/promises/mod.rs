@@ -10,11 +10,12 @@ mod workflows;
 use std::fmt;
 
 pub(crate) use listing::check_listing;
+pub(crate) use workflows::{attribute_to_races, can_replay_all};
 
 use crate::ledger::Ledger;
 use crate::program::Run;
 
-/// A promise that a run can break. Some are special cases of others, so that an expected failure hides nothing else.
+/// A promise that a run can break. Some are special cases of others, so that an expected failure hides as little as possible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Promise {
     /// An accepted call ran, was merged into a task that ran, or ended for a recorded reason.
@@ -34,12 +35,16 @@ pub(crate) enum Promise {
 
     /// The tasks of an ordered group run one at a time, in the order of the calls.
     OrderedWorkRunsInOrder,
-    /// The same for calls that one workflow makes.
+    /// The same for calls that one workflow issues together.
     WorkflowCallsRunInOrder,
     /// Nothing starts in a group while a dead letter holds it.
     DeadLettersHoldTheirGroup,
     /// No two unfinished tasks hold the same key.
     KeysHaveOneHolder,
+    /// For a key that is held until its task starts, at most one task waits.
+    OneTaskWaitsForEachKey,
+    /// If calls replace each other, older arguments never run after newer ones.
+    NewestArgumentsRunLast,
     /// No more tasks run at once than a limit permits, and none gets more attempts.
     LimitsHold,
 
@@ -47,6 +52,8 @@ pub(crate) enum Promise {
     CancellationsHaveACause,
     /// A caller that waits for the holder of its key does not fail because another caller no longer needs that task.
     SharedTasksOutliveOneCaller,
+    /// A forced cancellation ends a task that is not running.
+    ForcedCancellationsEndTheirTask,
     /// A workflow leaves no step behind that has yet to start.
     StepsEndWithTheirWorkflow,
 
@@ -54,6 +61,10 @@ pub(crate) enum Promise {
     DecisionsAreFinal,
     /// Code that is unchanged, or changed as the book permits, blocks no workflow.
     SafeCodeIsNeverBlocked,
+    /// Every replay gives a step that has succeeded the same result, also after a requeue.
+    SucceededStepsKeepTheirResult,
+    /// The same three, whichever branch of a race is polled first.
+    PollingOrderDecidesNothing,
 
     /// A refused action changes nothing and triggers nothing.
     RefusedActionChangesNothing,
@@ -63,8 +74,8 @@ pub(crate) enum Promise {
     DryRunCountsWhatTheActionDoes,
     /// Each listing pages to its end with pages of one, and shows each task once.
     ListingsPage,
-    /// The counts of a queue agree with its listings.
-    CountsMatchListings,
+    /// The counts of a queue agree with its listings, and the details of a task agree with its status.
+    ListingsAreConsistent,
     /// No command fails on a healthy store.
     CommandsWork,
 
@@ -109,6 +120,11 @@ impl From<dtq::StoreError> for Violation {
 }
 
 impl Ledger {
+    /// Returns the details of the first violation of a promise.
+    pub(crate) fn violation_of(&self, promise: Promise) -> Option<String> {
+        self.violations.iter().find(|violation| violation.promise == promise).map(|violation| violation.detail.clone())
+    }
+
     /// Records a violation. The run continues.
     pub(crate) fn report(&mut self, promise: Promise, detail: String) {
         self.violations.push(Violation { promise, detail });
@@ -118,7 +134,7 @@ impl Ledger {
 /// Checks the promises that concern a whole run, once all its tasks have ended.
 pub(crate) fn check_at_end(run: &Run) {
     let mut ledger = run.ledger();
-    let checks = [fates::check, order::check, cancellation::check, workflows::check];
+    let checks = [fates::check, order::check, order::check_replacements, cancellation::check, workflows::check];
     let violations: Vec<_> = checks.into_iter().flat_map(|check| check(run, &ledger)).collect();
     ledger.violations.extend(violations);
 }

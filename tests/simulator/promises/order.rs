@@ -5,6 +5,7 @@ use dtq::types::event::EventKind;
 use super::{Promise, Violation};
 use crate::ledger::{CallEntry, Ledger, Origin, TaskEntry};
 use crate::program::Run;
+use crate::scenario::{Conflict, Function, Until};
 
 /// A task of an ordered group.
 struct Member<'a> {
@@ -17,9 +18,8 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
     let mut members = Vec::new();
     for (label, call) in &ledger.calls {
         // The other version may replace the arguments of a task, and with them its group.
-        let keeps_group = !run.versions_of(call.function.id).any(|function| function.merges_calls());
-        let may_repeat = call.origin.workflow().is_some_and(|workflow| ledger.tasks[workflow].was_requeued());
-        if call.function.ordered().is_some() && keeps_group && !may_repeat && !call.is_ambiguous {
+        let keeps_group = !run.versions_of(call.function.id).any(Function::merges_calls);
+        if call.function.ordered().is_some() && keeps_group && !ledger.may_repeat(call) && !call.is_ambiguous {
             members.extend(ledger.tasks_of(label).map(|(_, task)| Member { label, call, task }));
         }
     }
@@ -32,11 +32,9 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
             let (Some(end), Some(start)) = (earlier.task.ends().next(), later.task.first(EventKind::Started)) else {
                 continue;
             };
-            let is_same_workflow =
-                earlier.call.origin.workflow().is_some_and(|one| later.call.origin.workflow() == Some(one));
             let holds = earlier.call.function.ordered() == Some(true) && end.kind == EventKind::DeadLettered;
 
-            let promise = match (start.number < end.number, is_same_workflow) {
+            let promise = match (start.number < end.number, are_swapped_in_one_turn(ledger, earlier, later)) {
                 (true, true) => Promise::WorkflowCallsRunInOrder,
                 (true, false) => Promise::OrderedWorkRunsInOrder,
                 (false, _) if holds && earlier.task.operations.iter().all(|&at| at > start.seen) => {
@@ -48,6 +46,37 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
         }
     }
     violations
+}
+
+/// Checks the order of calls that replace each other. An operator may run older arguments again on purpose.
+pub(super) fn check_replacements(_: &Run, ledger: &Ledger) -> Vec<Violation> {
+    let replaces = |call: &CallEntry| call.function.unique() == Some((Until::Started, Conflict::Replace));
+    let calls = ledger.calls.iter().filter(|(_, call)| replaces(call) && !call.function.is_workflow());
+    let mut violations = Vec::new();
+    for (label, older) in calls.clone().filter(|_| !ledger.tasks.values().any(TaskEntry::was_requeued)) {
+        let is_newer = |call: &CallEntry| {
+            (&call.names, call.queue, call.key) == (&older.names, older.queue, older.key)
+                && ledger.stored_by(label).is_some_and(|stored| stored < call.began)
+        };
+        let ran_earlier = |call: &CallEntry| call.runs.first().is_some_and(|first| older.runs.last() > Some(first));
+        if let Some((newer, _)) = calls.clone().find(|(_, call)| is_newer(call) && ran_earlier(call)) {
+            violations.push(Violation::new(Promise::NewestArgumentsRunLast, format!("{label} ran after {newer}")));
+        }
+    }
+    violations
+}
+
+/// Returns true if one workflow may have issued two separate calls together, and their tasks did not overlap.
+fn are_swapped_in_one_turn(ledger: &Ledger, earlier: &Member<'_>, later: &Member<'_>) -> bool {
+    let overlap = earlier
+        .task
+        .first(EventKind::Started)
+        .zip(later.task.ends().next())
+        .is_some_and(|(start, end)| start.number < end.number);
+    earlier.call.origin.workflow().is_some_and(|workflow| later.call.origin.workflow() == Some(workflow))
+        && earlier.call.began != later.call.began
+        && ledger.stored_by(earlier.label).is_none_or(|stored| stored > later.call.began)
+        && !overlap
 }
 
 fn is_same_group(one: &CallEntry, other: &CallEntry) -> bool {

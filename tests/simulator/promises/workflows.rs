@@ -5,12 +5,16 @@ use std::collections::BTreeMap;
 use dtq::types::ErrorKind;
 
 use super::{Promise, Violation};
-use crate::ledger::{Ledger, StepResult};
+use crate::ledger::{Ledger, Origin, StepResult};
 use crate::program::Run;
 use crate::scenario::Version;
 
 pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
-    [results(ledger), decisions(run, ledger), blocked(run, ledger)].concat()
+    let mut violations = blocked(run, ledger);
+    if ledger.started_versions.len() == 1 || run.scenario.is_safe_change() {
+        violations.extend([results(ledger), repeated_steps(ledger), decisions(ledger)].concat());
+    }
+    violations
 }
 
 fn results(ledger: &Ledger) -> Vec<Violation> {
@@ -23,7 +27,7 @@ fn results(ledger: &Ledger) -> Vec<Violation> {
         let is_equal = ledger.calls.get(performer).is_some_and(|other| {
             other.function.id == call.function.id && other.key == call.key && !call.has_own_arguments
         });
-        if performer != label && !is_equal && !call.is_ambiguous && ledger.started_versions.len() == 1 {
+        if performer != label && !is_equal && !call.is_ambiguous {
             violations.push(Violation::new(
                 Promise::ResultsBelongToTheirCall,
                 format!("{label} got the result of {performer}"),
@@ -33,17 +37,19 @@ fn results(ledger: &Ledger) -> Vec<Violation> {
     violations
 }
 
-fn decisions(run: &Run, ledger: &Ledger) -> Vec<Violation> {
+fn decisions(ledger: &Ledger) -> Vec<Violation> {
     let mut violations = Vec::new();
-    if ledger.started_versions.len() > 1 && !run.scenario.is_safe_change() {
-        return violations;
-    }
     let mut branches = BTreeMap::new();
     let mut receivers = BTreeMap::new();
     for (id, task) in &ledger.tasks {
         let Some(workflow) = ledger.call_of(id).and_then(|call| call.origin.workflow()) else { continue };
-        // A requeue reopens decisions.
-        for (command, branch) in task.decisions.iter().filter(|_| !ledger.tasks[workflow].was_requeued()) {
+        // A requeue may reopen a decision, unless the workflow has received the result of a step that followed it.
+        let has_result = task
+            .label
+            .clone()
+            .is_some_and(|label| ledger.results.contains(&(label, StepResult::Value(id.to_string()))));
+        let is_final = !ledger.tasks[workflow].was_requeued() || has_result && !ledger.tasks[workflow].was_restarted;
+        for (command, branch) in task.decisions.iter().filter(|_| is_final) {
             if *branches.entry((workflow, command)).or_insert(branch) != branch {
                 violations.push(Violation::new(
                     Promise::DecisionsAreFinal,
@@ -59,12 +65,49 @@ fn decisions(run: &Run, ledger: &Ledger) -> Vec<Violation> {
     violations
 }
 
+/// A requeue repeats only what has not succeeded, unless it is a restart.
+fn repeated_steps(ledger: &Ledger) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    for (label, call) in &ledger.calls {
+        let Origin::Step(workflow) = &call.origin else { continue };
+        let is_success = |(step, result): &&(_, _)| step == label && matches!(result, StepResult::Value(_));
+        let successes: Vec<_> = ledger.results.iter().filter(is_success).collect();
+        if successes.len() > 1 && !ledger.tasks[workflow].was_restarted {
+            violations.push(Violation::new(Promise::SucceededStepsKeepTheirResult, format!("{successes:?}")));
+        }
+    }
+    violations
+}
+
+/// Returns true if the book says that a version can replay every history so far. Old code may be blocked by that of new code.
+pub(crate) fn can_replay_all(run: &Run, ledger: &Ledger, version: Version) -> bool {
+    ledger.started_versions.iter().all(|started| *started == version)
+        || version == Version::V2 && run.scenario.is_safe_change()
+}
+
+/// Reports the faults of a replay under their own promise if the polling order of a race may have caused them.
+pub(crate) fn attribute_to_races(run: &Run) {
+    use Promise::*;
+    let mut ledger = run.ledger();
+    if !ledger.has_reached_unbiased_race || !run.scenario.has_ambiguous_race() {
+        return;
+    }
+    let blocked = ledger.mismatches.iter().filter(|found| found.kind == ErrorKind::Blocked);
+    let blocked: Vec<_> = blocked.map(|found| found.message.clone()).collect();
+    for Violation { promise, detail } in &mut ledger.violations {
+        let is_blocked = *promise == SafeCodeIsNeverBlocked
+            || *promise == CheckedDeploymentRuns && blocked.iter().any(|message| detail.ends_with(message));
+        if is_blocked || matches!(promise, DecisionsAreFinal | SucceededStepsKeepTheirResult) {
+            *promise = PollingOrderDecidesNothing;
+        }
+    }
+}
+
 fn blocked(run: &Run, ledger: &Ledger) -> Vec<Violation> {
-    // Old code may be blocked by the history of new code.
-    let can_replay_all =
-        |version| ledger.started_versions.len() == 1 || version == Version::V2 && run.scenario.is_safe_change();
-    let blocked =
-        ledger.mismatches.iter().filter(|found| found.kind == ErrorKind::Blocked && can_replay_all(found.version));
+    let blocked = ledger
+        .mismatches
+        .iter()
+        .filter(|found| found.kind == ErrorKind::Blocked && can_replay_all(run, ledger, found.version));
     blocked
         .map(|found| Violation::new(Promise::SafeCodeIsNeverBlocked, format!("{}: {}", found.task, found.message)))
         .collect()
