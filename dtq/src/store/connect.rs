@@ -46,7 +46,7 @@ fn url_from_file() -> Result<Option<String>, StoreError> {
         .map_err(|error| unusable("the URL in the settings file", &error))
 }
 
-/// Without the feature `cli`, the program cannot read the file. It must not use a different store from its workers.
+/// Without the `cli` feature, the program cannot read the file. It must not use a different store from its workers.
 #[cfg(not(feature = "cli"))]
 fn url_from_file() -> Result<Option<String>, StoreError> {
     if named_config_file().is_some() || Path::new("dtq.toml").exists() {

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dtq::store::KeptStep;
+use dtq::types::event::EventKind;
 use dtq::types::{Status, TaskId, TaskSummary};
 use tokio::time::Instant;
 
 use super::Driver;
-use crate::ledger::Tick;
+use crate::ledger::{Event, Tick};
 use crate::platform::LONG_WAIT;
 use crate::program::ON_PURPOSE;
 use crate::promises::{self, Checked, Promise, Violation};
@@ -185,7 +186,9 @@ impl Driver<'_> {
         let stuck: Vec<_> =
             unknown.chain(mismatches.map(|found| (found.task.clone(), found.message.clone()))).collect();
         for (id, reason) in stuck {
-            let promise = if check.tasks.contains(&id) {
+            // A row of the outbox may have replaced the arguments that were checked.
+            let is_merge = |event: &Event| event.kind == EventKind::DuplicateAbsorbed && event.seen > check.at;
+            let promise = if check.tasks.contains(&id) && !ledger.task(&id).events.iter().any(is_merge) {
                 Promise::CheckedDeploymentRuns
             } else {
                 Promise::CheckCoversFutureTasks

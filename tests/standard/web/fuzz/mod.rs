@@ -144,7 +144,7 @@ impl<'w> Scene<'w> {
         scene
     }
 
-    /// Creates a new delayed task and a new dead letter, because an action changes them for good. No request limits their
+    /// Creates a new delayed task and a new dead letter, because an action changes them permanently. No request limits their
     /// queue.
     async fn replace_targets(&mut self) {
         let echo = || task("fuzz_echo").queue("targets").payload(r#"{"number":0,"text":"a","any":null}"#);

@@ -18,8 +18,8 @@ local function refusal_of(action, task, finished)
 end
 
 -- Applies an action to the tasks from `ARGV[first]` on, writes the audit log, and returns a reply for each task, or for the first
--- ones if the payloads are large. An action has a `name`, `refusal(task)`, which changes nothing, and `apply(task)`. Both return a
--- reply. A task has changed if its reply is `done` or `requested`.
+-- ones if the payloads are large. An action has a `name`, `refusal(task)`, which changes nothing, and `apply(task)`. Both
+-- return a reply. A task has changed if its reply is `done` or `requested`.
 function actions.apply(q, action, ARGV, first)
   local is_dry_run = ARGV[5] == '1'
   local reply = {}

@@ -30,8 +30,8 @@ function dead.delete(q, task)
   keys.finish(q, task, task.status, 0)
 end
 
--- Returns why a finished task cannot run again, or nil: `unique <id>` if another task holds its unique key, `steps` if it has steps
--- that have not ended, or `pruned` or `damaged` if its payload is gone.
+-- Returns why a finished task cannot run again, or nil: `unique <id>` if another task holds its unique key, `steps` if it has
+-- steps that have not ended, or `pruned` or `damaged` if its payload is gone.
 function dead.obstacle(q, task)
   if task.name == tasks.UNKNOWN_NAME then return 'damaged' end
   if tasks.is_pruned(task) then return 'pruned' end
@@ -43,8 +43,8 @@ function dead.obstacle(q, task)
 end
 
 -- Requeues a finished task. The caller has checked `dead.obstacle`. The task keeps its id, and its attempts begin at 1. `changes`
--- may have `payload`, its new arguments, with their `payload_hash`; `step`, the step that it performs; and `restart`, if it discards
--- its checkpoint or history.
+-- may have `payload`, its new arguments, with their `payload_hash`; `step`, the step that it performs; and `restart`, if it
+-- discards its checkpoint or history.
 function dead.requeue(q, task, changes)
   retained.remove(q, task)
   if tasks.is_kept_step(task, task.status) then redis.call('ZREM', q.root .. 'kept_steps', task.id) end

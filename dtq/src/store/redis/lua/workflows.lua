@@ -143,7 +143,7 @@ function workflows.end_step(q, step, entry)
   redis.call('HDEL', field(q, step))
 end
 
--- Ends some steps of a workflow whose tasks are gone without having told it, because a record was damaged or an entry deleted.
+-- Ends some steps of a workflow whose tasks are gone without notifying it, because a record was damaged or an entry deleted.
 function workflows.end_lost_steps(q, id)
   local links = redis.call('HSCAN', q.root .. 'steps:' .. id, 0, 'COUNT', CHECKED_STEPS)[2]
   for i = 1, math.min(#links, 2 * CHECKED_STEPS), 2 do
