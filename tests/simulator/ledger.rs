@@ -83,6 +83,8 @@ pub(crate) struct TaskEntry {
     pub(crate) label: Option<Label>,
     /// True if its record or one of its attempts was seen.
     pub(crate) was_seen: bool,
+    /// True if a later call has replaced its arguments through the outbox.
+    pub(crate) has_relayed_arguments: bool,
     /// When it was first seen with that label.
     pub(crate) identified: Option<Tick>,
     /// If a workflow created it: the number of calls that the workflow had made before.

@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dtq::store::KeptStep;
-use dtq::types::event::EventKind;
 use dtq::types::{Status, TaskId, TaskSummary};
 use tokio::time::Instant;
 
 use super::Driver;
-use crate::ledger::{Event, Tick};
+use crate::ledger::Tick;
 use crate::platform::LONG_WAIT;
 use crate::program::ON_PURPOSE;
 use crate::promises::{self, Checked, Promise, Violation};
@@ -187,8 +186,7 @@ impl Driver<'_> {
             unknown.chain(mismatches.map(|found| (found.task.clone(), found.message.clone()))).collect();
         for (id, reason) in stuck {
             // A row of the outbox may have replaced the arguments that were checked.
-            let is_merge = |event: &Event| event.kind == EventKind::DuplicateAbsorbed && event.seen > check.at;
-            let promise = if check.tasks.contains(&id) && !ledger.task(&id).events.iter().any(is_merge) {
+            let promise = if check.tasks.contains(&id) && !ledger.task(&id).has_relayed_arguments {
                 Promise::CheckedDeploymentRuns
             } else {
                 Promise::CheckCoversFutureTasks
