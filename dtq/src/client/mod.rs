@@ -251,9 +251,8 @@ impl Client {
     /// # Errors
     /// Returns [`StoreError::NoCurrentClient`] instead of guessing: if these workers use different stores, or if a worker
     /// uses a different store from the process-wide client. After `make_current`, only the workers on this runtime count.
-    /// Once a process has created a `TestApp`, a call
-    /// outside of any scope, worker or test fails unless `make_current` has set a client, so that a test cannot reach a real
-    /// store by accident.
+    /// Once a process has created a `TestApp`, a call outside of any scope, worker or test fails unless `make_current` has
+    /// set a client, so that a test cannot reach a real store by accident.
     ///
     /// Returns the errors of [`Client::connect`] if the client has to be created, and [`StoreError::Unusable`] if
     /// `dtq.toml` is needed but cannot be read.

@@ -2,11 +2,12 @@
 
 use dtq::EventQuery;
 use dtq::admin::Tasks;
-use dtq::types::{Status, TaskSummary};
+use dtq::types::event::EventKind;
+use dtq::types::{Status, TaskId, TaskSummary};
 use dtq_tests::queue;
 
 use super::Driver;
-use crate::ledger::Event;
+use crate::ledger::{Event, TaskEntry};
 use crate::program;
 use crate::promises::{self, Checked, Promise, Violation};
 use crate::scenario::Queue;
@@ -103,7 +104,8 @@ impl Driver<'_> {
             let counts = Status::UNFINISHED.map(|status| (status, stats.of(status)));
             for (status, count) in counts.into_iter().chain([(Status::DeadLettered, stats.dead_letters)]) {
                 let listed = with_status(&self.listing, status).filter(|task| task.id.queue().as_str() == name).count();
-                if listed as u64 != count && !self.is_outdated().await? {
+                let unswept = if status == Status::DeadLettered { self.expired_dead_letters(name) } else { 0 };
+                if !(listed as u64..=(listed + unswept) as u64).contains(&count) && !self.is_outdated().await? {
                     self.report(
                         Promise::ListingsAreConsistent,
                         format!("{name} counts {count} {status} tasks, and lists {listed}"),
@@ -112,6 +114,17 @@ impl Driver<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns how many dead letters have left the list by themselves. A queue counts them until a worker deletes them.
+    fn expired_dead_letters(&self, queue: &str) -> usize {
+        let ledger = self.run.ledger();
+        let is_unlisted = |id: &TaskId| id.queue().as_str() == queue && self.listing.iter().all(|task| task.id != *id);
+        let is_untouched_dead_letter = |task: &TaskEntry| {
+            let end = task.ends().last().filter(|end| end.kind == EventKind::DeadLettered);
+            end.is_some_and(|end| task.operations.iter().all(|&at| at < end.seen))
+        };
+        ledger.tasks.iter().filter(|(id, task)| is_unlisted(id) && is_untouched_dead_letter(task)).count()
     }
 }
 
