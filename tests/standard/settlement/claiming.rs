@@ -188,6 +188,13 @@ async fn claiming_releases_unfinished_entries_at_a_stop_uncounted() {
     fixture.append("wait");
     fixture.handled("wait #1").await;
     assert!(!worker.stop().await.drained);
+
+    // A renewal has its own connection, so it can arrive after the release.
+    let pending: Vec<(String, String, u64, u64)> = fixture.server.command(&["XPENDING", KEY, GROUP, "-", "+", "1"]);
+    let (id, consumer, ..) = &pending[0];
+    let renew = include_str!("../../../dtq/src/store/redis/messages/lua/renew.lua");
+    fixture.server.command::<()>(&["EVAL", renew, "1", KEY, GROUP, consumer, id]);
+
     let next = fixture.worker(claiming(LONG)).await;
     fixture.handled_times("wait #1", 2).await;
     fixture.probe.open(1);

@@ -99,12 +99,11 @@ impl StreamConsumer {
     }
 
     /// Returns the command that makes an entry of a claiming subscription available again, without counting this
-    /// delivery.
+    /// delivery. Its delivery time is set to 1970, which also tells a late renewal to leave it alone.
     fn release(&self, message: &Incoming, id: &str) -> Step {
         let StreamState { def, consumer, .. } = &*self.shared;
-        let idle = millis(def.min_idle.unwrap_or_default()).to_string();
         let count = message.deliveries.saturating_sub(1).to_string();
-        let words = [def.group, consumer, "0", id, "IDLE", &idle, "RETRYCOUNT", &count, "JUSTID"];
+        let words = [def.group, consumer, "0", id, "TIME", "1", "RETRYCOUNT", &count, "JUSTID"];
         Step::new("XCLAIM", def.source, words.map(|word| Bytes::from(word.to_owned())))
     }
 
