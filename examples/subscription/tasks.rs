@@ -43,7 +43,7 @@ pub(crate) async fn subscription(flow: &Flow, user: u64, month: u32, plan: Plan)
         Ok::<_, TaskError>(next_plan(flow, plan, paid_until).await)
     };
 
-    tokio::select! {
+    dtq::select! {
         plan = paid_month => flow.continue_as_new(subscription::enqueue(user, month + 1, plan?)).await,
         () = flow.cancelled() => {
             let cents = plan.cents() * paid_until.since(flow.now()).as_secs() / MONTH.as_secs();
@@ -55,7 +55,7 @@ pub(crate) async fn subscription(flow: &Flow, user: u64, month: u32, plan: Plan)
 /// Waits for the end of the month, and returns the plan that the user chose most recently.
 pub(crate) async fn next_plan(flow: &Flow, mut plan: Plan, paid_until: Timestamp) -> Plan {
     loop {
-        tokio::select! {
+        dtq::select! {
             chosen = flow.signal(CHANGE_PLAN) => plan = chosen,
             () = flow.sleep_until(paid_until) => return plan,
         }

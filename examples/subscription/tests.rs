@@ -13,7 +13,7 @@ use crate::tasks::{CHANGE_PLAN, MONTH, Plan, charge, next_plan, refund, send_inv
 async fn first_version(flow: &Flow, user: u64, month: u32, plan: Plan) -> Result<(), TaskError> {
     let receipt = flow.run(charge::enqueue(user, month, plan.cents())).await?;
     let paid_until = flow.now().plus(MONTH);
-    tokio::select! {
+    dtq::select! {
         plan = next_plan(flow, plan, paid_until) => flow.continue_as_new(subscription::enqueue(user, month + 1, plan)).await,
         () = flow.cancelled() => {
             let cents = plan.cents() * paid_until.since(flow.now()).as_secs() / MONTH.as_secs();

@@ -29,7 +29,7 @@ pub(crate) async fn fulfill(flow: &Flow, order: u64, cents: u64) -> Result<Strin
         parcel
     };
     // A cancellation stops every open step, even the refund above, so the `select!` covers everything after the payment.
-    tokio::select! {
+    dtq::select! {
         parcel = deliver_or_refund => parcel,
         () = flow.cancelled() => {
             flow.run(refund::enqueue(receipt.clone())).await?;
@@ -41,7 +41,7 @@ pub(crate) async fn fulfill(flow: &Flow, order: u64, cents: u64) -> Result<Strin
 /// Ships a paid order. A workflow may call plain `async` functions like this one, if they are deterministic too.
 async fn deliver(flow: &Flow, order: u64, cents: u64, receipt: &str) -> Result<String, TaskError> {
     if cents > LARGE {
-        tokio::select! {
+        dtq::select! {
             approval = flow.signal(APPROVED) => flow.log(format!("approved by {}", approval.by)),
             () = flow.sleep(3 * DAY) => return Err(TaskError::permanent("no approval within three days")),
         }

@@ -15,6 +15,7 @@ pub(crate) fn first_advance(lease: &Lease, tasks: Vec<NewTask>) -> AdvanceReques
         read: HistoryCursor::default(),
         writes: 0,
         handled_signals: 0,
+        has_unreadable_signals: false,
         entry: json("{}"),
         tasks,
         replace: None,

@@ -18,7 +18,7 @@ pub(crate) async fn sample_charge(order: u32) -> Result<String, TaskError> {
 pub(crate) async fn sample_order(flow: &Flow, order: u32) -> Result<String, TaskError> {
     flow.run(sample_charge::enqueue(order)).await?;
     let deadline = flow.sleep(Duration::from_secs(86_400));
-    tokio::select! {
+    dtq::select! {
         approver = flow.signal(APPROVED) => Ok(approver),
         () = deadline => Err("not approved".into()),
         () = flow.cancelled() => Ok(flow.signal(Signal::new("refunded")).await),
@@ -32,12 +32,36 @@ pub(crate) async fn started_order(w: &World, order: u32) -> Handle<String> {
     handle
 }
 
+/// Starts a `sample_order`, and sends it a signal that it cannot decode.
+pub(crate) async fn order_with_unreadable_signal(w: &World) -> TaskId {
+    let order = started_order(w, 7).await;
+    order.signal(Signal::new("approved"), 17).await.unwrap();
+    run_until(w, order.id(), "approved").await;
+    order.id().clone()
+}
+
+#[dtq::task]
+async fn sample_refund() {}
+
+#[dtq::task]
+async fn sample_saga(flow: &Flow) -> Result<String, TaskError> {
+    Ok(flow.run(sample_charge::enqueue(100)).await.inspect_err(|_| flow.enqueue(sample_refund::enqueue()))?)
+}
+
+/// Returns a dead letter that has enqueued `sample_refund` after its failure.
+pub(crate) async fn refunded_order(w: &World) -> TaskId {
+    let id = sample_saga::enqueue().on(&w.client()).await.unwrap().id().clone();
+    run_until(w, &id, "dead_lettered").await;
+    id
+}
+
 /// Runs a worker until a workflow has this status, or waits for the signal with this name.
 pub(crate) async fn run_until(w: &World, id: &TaskId, goal: &str) {
     let worker = WorkerFixture::new(w).worker().await;
     eventually(goal, || async {
         let record = w.get(id).await?;
-        (record.status.as_str() == goal || record.waits_for?.contains(goal)).then_some(())
+        let is_waiting = record.status == dtq::Status::Waiting;
+        (record.status.as_str() == goal || is_waiting && record.waits_for?.contains(goal)).then_some(())
     })
     .await;
     worker.stop().await;

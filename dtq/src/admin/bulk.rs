@@ -29,6 +29,9 @@ pub(crate) enum Action {
     Purge,
     /// Cancels tasks and deletes their records.
     PurgeBacklog,
+    /// Drops the unreadable signals of workflows.
+    #[cfg_attr(not(any(feature = "cli", feature = "web")), allow(dead_code))]
+    DropSignals,
 }
 
 impl Action {
@@ -41,6 +44,7 @@ impl Action {
             Self::Discard => "discard",
             Self::Purge => "purge",
             Self::PurgeBacklog => "purge-backlog",
+            Self::DropSignals => "drop-signals",
         }
     }
 
@@ -52,7 +56,7 @@ impl Action {
     /// their steps, and a task that changes its status meanwhile usually moves to one that is read later.
     pub(crate) const fn statuses(self) -> &'static [Status] {
         match self {
-            Self::Cancel | Self::PurgeBacklog => {
+            Self::Cancel | Self::PurgeBacklog | Self::DropSignals => {
                 &[Status::Waiting, Status::Retrying, Status::Delayed, Status::Queued, Status::Running]
             }
             Self::RunNow => &[Status::Retrying, Status::Delayed],
@@ -69,6 +73,7 @@ impl Action {
             Self::Requeue => {
                 TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false }
             }
+            Self::DropSignals => TaskAction::DropSignals,
             Self::Discard => TaskAction::Discard,
             Self::Purge => TaskAction::Purge,
             Self::PurgeBacklog => TaskAction::PurgeBacklog { statuses: Vec::new() },
@@ -84,6 +89,7 @@ impl Action {
             Self::Requeue => "requeued",
             Self::Discard => "discarded",
             Self::Purge | Self::PurgeBacklog => "purged",
+            Self::DropSignals => "cleared of unreadable signals",
         }
     }
 
@@ -113,7 +119,7 @@ impl Action {
 
     #[cfg(feature = "web")]
     pub(crate) fn from_name(name: &str) -> Option<Self> {
-        [Self::Cancel, Self::RunNow, Self::Requeue, Self::Discard, Self::Purge, Self::PurgeBacklog]
+        [Self::Cancel, Self::RunNow, Self::Requeue, Self::Discard, Self::Purge, Self::PurgeBacklog, Self::DropSignals]
             .into_iter()
             .find(|action| action.name() == name)
     }
@@ -134,6 +140,18 @@ pub struct BulkReport {
     pub skipped_steps: u64,
     /// The tasks that were not requeued because another task holds their unique key.
     pub key_conflicts: Vec<KeyConflict>,
+    /// The workflows that were not requeued because they have unconfirmed effects, or could not continue.
+    pub refused_workflows: Vec<RefusedWorkflow>,
+}
+
+/// A workflow that was not requeued.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RefusedWorkflow {
+    /// The workflow.
+    pub id: TaskId,
+    /// [`ActionOutcome::Unconfirmed`] or [`ActionOutcome::CannotContinue`].
+    pub outcome: ActionOutcome,
 }
 
 /// A task that was not requeued because another task holds its unique key.
@@ -147,11 +165,14 @@ pub struct KeyConflict {
 }
 
 impl BulkReport {
-    pub(super) fn add(&mut self, id: TaskId, outcome: ActionOutcome) {
+    pub(crate) fn add(&mut self, id: TaskId, outcome: ActionOutcome) {
         match outcome {
             ActionOutcome::Done => self.done += 1,
             ActionOutcome::Requested => self.requested += 1,
             ActionOutcome::KeyConflict(holder) => self.key_conflicts.push(KeyConflict { id, holder }),
+            ActionOutcome::Unconfirmed(_) | ActionOutcome::CannotContinue(_) => {
+                self.refused_workflows.push(RefusedWorkflow { id, outcome });
+            }
             _ => self.skipped += 1,
         }
     }
@@ -173,6 +194,9 @@ impl BulkReport {
         }
         if !self.key_conflicts.is_empty() {
             parts.push(format!("{} skipped (unique key in use)", self.key_conflicts.len()));
+        }
+        if !self.refused_workflows.is_empty() {
+            parts.push(format!("{} refused", count(self.refused_workflows.len() as u64, "workflow")));
         }
         parts.join(", ")
     }
@@ -337,7 +361,7 @@ impl BulkAction {
             dry_run: false,
         };
 
-        let outcomes = client.store().act(request).await?;
+        let outcomes = self.tasks.guard.act(client, request, &tasks).await?;
         let changed = outcomes.iter().filter(|outcome| outcome.is_applied()).count();
         self.tasks.progress.changed.fetch_add(changed as u64, Ordering::Relaxed);
         for (task, outcome) in tasks.into_iter().zip(outcomes) {
@@ -440,9 +464,17 @@ impl BulkAction {
         while let Some(mut tasks) = self.next_page(&mut scan).await? {
             skipped.skipped_steps += self.remove_steps(&mut tasks);
             // The other actions apply to every task that has the status.
-            if let (Action::Requeue | Action::RunNow, Some(first)) = (self.action, tasks.first()) {
-                tasks =
-                    dry_run.filter(&self.tasks.client, &self.store_action(first.status), tasks, &mut skipped).await?;
+            if let (Action::Requeue | Action::RunNow | Action::DropSignals, Some(first)) = (self.action, tasks.first())
+            {
+                tasks = dry_run
+                    .filter(
+                        &self.tasks.client,
+                        &self.store_action(first.status),
+                        &self.tasks.guard,
+                        tasks,
+                        &mut skipped,
+                    )
+                    .await?;
             }
             for task in tasks {
                 *counts.entry(task.id.queue().clone()).or_default() += 1;

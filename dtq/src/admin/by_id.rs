@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::de::IgnoredAny;
 
 use super::key_arguments;
+use super::requeue_guard::RequeueGuard;
 use crate::admin::edited_arguments;
 use crate::client::Client;
 use crate::client::validation::{TOO_DEEP, is_too_deep};
@@ -67,6 +68,7 @@ pub struct Requeue {
     payload: Option<Bytes>,
     restart: bool,
     cancel: bool,
+    pub(crate) guard: RequeueGuard,
 }
 
 impl Requeue {
@@ -89,7 +91,8 @@ impl Requeue {
     /// Makes the tasks start from the beginning. An ordinary task loses its [checkpoint](crate::Context::checkpoint).
     ///
     /// A [workflow](crate::Flow) discards its history, so that all steps run again. Unread signals are kept. A step
-    /// with an idempotency key does not run again while a succeeded task holds that key.
+    /// with an idempotency key does not run again while a succeeded task holds that key, which you must
+    /// [confirm](Requeue::confirm).
     pub fn restart(mut self) -> Self {
         self.restart = true;
         self
@@ -97,9 +100,24 @@ impl Requeue {
 
     /// Cancels the tasks as they are requeued. A failed [workflow](crate::Flow) then
     /// [compensates](crate::Flow::cancelled) as if it had been cancelled before the failure, and no failed step runs
-    /// again.
+    /// again. Its failed child workflows compensate first.
     pub fn cancel(mut self) -> Self {
         self.cancel = true;
+        self
+    }
+
+    /// Confirms [effects](crate::types::Effect) that may make the requeue of a [workflow](crate::Flow) or a step unsafe, each as
+    /// `ran:TASK`, `skip:TASK` or `unknown:TASK`. If there is any other, the outcome is [`ActionOutcome::Unconfirmed`], which lists
+    /// them all, and nothing changes.
+    ///
+    /// ```
+    /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {
+    /// // An alert does no harm. A workflow that has also sent a refund stays a dead letter.
+    /// let outcomes = client.requeue([id]).confirm(["ran:alert"]).send("the carrier is back").await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn confirm(mut self, effects: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.guard.confirmed.extend(effects.into_iter().map(Into::into));
         self
     }
 
@@ -124,7 +142,7 @@ impl Requeue {
             let ids = &self.ids[outcomes.len()..][..same.len()];
             let payload = same[0].clone();
             let action = TaskAction::Requeue { from: self.from, payload, restart: self.restart, cancel: self.cancel };
-            outcomes.extend(self.client.act_on_ids(ids, &action, &reason).await?);
+            outcomes.extend(self.client.act_on_ids(ids, &action, &self.guard, &reason).await?);
         }
         Ok(outcomes)
     }
@@ -157,6 +175,9 @@ impl Client {
     /// It keeps its id, its priority and its history. The depth limit of the queue does not apply. A task whose unique
     /// key another task holds is not requeued: [`ActionOutcome::KeyConflict`] names the other task.
     ///
+    /// A [workflow](crate::Flow) continues from its last failure. Whatever it has started since must be
+    /// [confirmed](Requeue::confirm).
+    ///
     /// ```
     /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {
     /// let outcomes = client.requeue([id]).arguments(r#"{"order": 17, "cents": 500}"#).send("amount corrected").await?;
@@ -172,6 +193,7 @@ impl Client {
             payload: None,
             restart: false,
             cancel: false,
+            guard: RequeueGuard::default(),
         }
     }
 
@@ -184,6 +206,19 @@ impl Client {
     /// Returns a [`StoreError`] if the store fails.
     pub async fn run_now(&self, id: &TaskId, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
         self.act_on(id, TaskAction::RunNow, reason).await
+    }
+
+    /// Drops the signals of an unfinished [workflow](crate::Flow) that its workers could not decode or decrypt. They are otherwise
+    /// kept for a version that can. The next worker that resumes the workflow removes them, and notes that in its log.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn drop_unreadable_signals(
+        &self,
+        workflow: &TaskId,
+        reason: impl Into<String>,
+    ) -> Result<ActionOutcome, StoreError> {
+        self.act_on(workflow, TaskAction::DropSignals, reason).await
     }
 
     /// Removes a dead letter from the list of dead letters. The record is kept until the retention of the dead letter
@@ -209,7 +244,8 @@ impl Client {
         action: TaskAction,
         reason: impl Into<String>,
     ) -> Result<ActionOutcome, StoreError> {
-        let outcomes = self.act_on_ids(std::slice::from_ref(id), &action, &reason.into()).await?;
+        let outcomes =
+            self.act_on_ids(std::slice::from_ref(id), &action, &RequeueGuard::default(), &reason.into()).await?;
         Ok(outcomes.into_iter().next().unwrap_or(ActionOutcome::NotFound))
     }
 
@@ -218,6 +254,7 @@ impl Client {
         &self,
         ids: &[TaskId],
         action: &TaskAction,
+        guard: &RequeueGuard,
         reason: &str,
     ) -> Result<Vec<ActionOutcome>, StoreError> {
         let mut outcomes = vec![ActionOutcome::NotFound; ids.len()];
@@ -237,7 +274,7 @@ impl Client {
                 actor: self.actor(reason),
                 dry_run: false,
             };
-            for (&index, outcome) in indexes.iter().zip(self.store().act(request).await?) {
+            for (&index, outcome) in indexes.iter().zip(guard.act(self, request, &[]).await?) {
                 outcomes[index] = outcome;
             }
         }

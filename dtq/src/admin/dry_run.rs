@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::BulkReport;
+use super::requeue_guard::RequeueGuard;
 use super::unavailable::{FLEET, Unavailable};
 use crate::client::Client;
 use crate::store::{ActionOutcome, ActionRequest, StoreError, Target, TaskAction};
@@ -35,11 +36,12 @@ impl DryRun {
         &mut self,
         client: &Client,
         action: &TaskAction,
+        guard: &RequeueGuard,
         tasks: Vec<TaskSummary>,
         skipped: &mut BulkReport,
     ) -> Result<Vec<TaskSummary>, StoreError> {
         let targets = tasks.iter().map(|task| Target { id: task.id.clone(), finished_at: task.finished_at });
-        let outcomes = outcomes(client, action, targets.collect()).await?;
+        let outcomes = outcomes(client, action, guard, targets.collect(), &tasks).await?;
         let mut applicable = Vec::new();
         for (task, outcome) in tasks.into_iter().zip(outcomes) {
             match self.after_earlier_tasks(outcome, &task.id, &task.task, task.unique_key.as_deref()) {
@@ -72,12 +74,15 @@ impl Client {
         &self,
         ids: &[TaskId],
         action: &TaskAction,
+        guard: &RequeueGuard,
     ) -> Result<BTreeMap<TaskId, ActionOutcome>, StoreError> {
         let mut dry_run = DryRun::new(self, matches!(action, TaskAction::Requeue { .. })).await?;
         let mut all = BTreeMap::new();
         for id in ids {
-            let mut outcome =
-                outcomes(self, action, vec![id.clone().into()]).await?.pop().unwrap_or(ActionOutcome::NotFound);
+            let mut outcome = outcomes(self, action, guard, vec![id.clone().into()], &[])
+                .await?
+                .pop()
+                .unwrap_or(ActionOutcome::NotFound);
             if dry_run.is_requeue
                 && outcome == ActionOutcome::Done
                 && let Some(task) = self.get(id).await?
@@ -94,7 +99,9 @@ impl Client {
 async fn outcomes(
     client: &Client,
     action: &TaskAction,
+    guard: &RequeueGuard,
     targets: Vec<Target>,
+    listed: &[TaskSummary],
 ) -> Result<Vec<ActionOutcome>, StoreError> {
     let Some(first) = targets.first() else { return Ok(Vec::new()) };
     let request = ActionRequest {
@@ -105,5 +112,5 @@ async fn outcomes(
         actor: Actor::new("", ""),
         dry_run: true,
     };
-    client.store().act(request).await
+    guard.act(client, request, listed).await
 }

@@ -100,6 +100,15 @@ impl Definition {
         }
     }
 
+    /// Returns true if the task has ordered groups.
+    pub(crate) fn is_ordered(&self) -> bool {
+        match self {
+            Self::Own(own) => own.def.ordered.is_some(),
+            Self::Stored(stored) => stored.ordered.is_some(),
+            Self::Unknown => false,
+        }
+    }
+
     /// Returns the queue of the task.
     pub(crate) fn queue(&self) -> &str {
         match self {
@@ -162,7 +171,7 @@ impl Definition {
     }
 
     /// Returns the options that give a task its keys, each with its template, in the order of [`Keys`].
-    fn templates(&self) -> [(&'static str, Option<&str>); 3] {
+    pub(crate) fn templates(&self) -> [(&'static str, Option<&str>); 3] {
         let (idempotency, unique, group) = match self {
             Self::Own(own) => (own.def.idempotency_key, own.def.unique, own.def.group),
             Self::Stored(stored) => {

@@ -35,6 +35,7 @@ mod key_arguments;
 pub(crate) mod overview;
 #[cfg(any(feature = "cli", feature = "web"))]
 mod queues;
+pub(crate) mod requeue_guard;
 pub(crate) mod scan;
 mod series;
 #[cfg(any(feature = "cli", feature = "web"))]
@@ -49,7 +50,7 @@ pub(crate) mod views;
 #[cfg(any(feature = "cli", feature = "web"))]
 pub(crate) mod workflows;
 
-pub use bulk::{BulkError, BulkReport, KeyConflict};
+pub use bulk::{BulkError, BulkReport, KeyConflict, RefusedWorkflow};
 pub use by_id::{Requeue, RequeueError};
 pub use error_groups::{ErrorGroup, ErrorGroups};
 pub use filter::{ParseFilterError, TaskFilter};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::bulk::{Action, BulkAction, BulkError, BulkReport};
 use super::error_groups::{ErrorGroup, ErrorGroups};
 use super::filter::TaskFilter;
+use super::requeue_guard::RequeueGuard;
 use super::scan::{Progress, Scan, TaskPage};
 use crate::client::{Client, Queue};
 use crate::internal::times::TimeBound;
@@ -42,6 +43,7 @@ pub struct Tasks {
     pub(super) progress: Arc<Progress>,
     /// The number of tasks that one call to the store examines at most.
     pub(super) max_scan: usize,
+    pub(crate) guard: RequeueGuard,
 }
 
 impl Client {
@@ -54,6 +56,7 @@ impl Client {
             invalid_queue: None,
             progress: Arc::default(),
             max_scan: MAX_SCAN,
+            guard: RequeueGuard::default(),
         }
     }
 }
@@ -282,6 +285,13 @@ impl Tasks {
     /// the store fails. Batches that finished before the error stay applied.
     pub async fn run_now(&self, reason: impl Into<String>) -> Result<BulkReport, BulkError> {
         self.apply(Action::RunNow, reason.into()).await
+    }
+
+    /// Confirms effects for [`Tasks::requeue`], like [`Requeue::confirm`](super::Requeue::confirm). Workflows with other effects are
+    /// [refused](BulkReport::refused_workflows).
+    pub fn confirm(mut self, effects: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.guard.confirmed.extend(effects.into_iter().map(Into::into));
+        self
     }
 
     /// Requeues the tasks, as [`Client::requeue`] does. Select dead letters, or failed, cancelled or expired tasks.

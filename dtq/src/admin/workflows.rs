@@ -63,6 +63,7 @@ pub(crate) const fn kind_name(kind: HistoryEventKind) -> &'static str {
         HistoryEventKind::Patch => "patch",
         HistoryEventKind::Cancellation => "cancellation",
         HistoryEventKind::Requeue => "requeue",
+        HistoryEventKind::OnFailure => "on_failure",
     }
 }
 
@@ -76,15 +77,16 @@ pub(crate) fn state_name(event: &HistoryEvent) -> &'static str {
         (Kind::Step, State::Done) => "succeeded",
         (Kind::Timer, State::Done) => "fired",
         (Kind::Signal, State::Done) => "received",
-        (Kind::Enqueue, State::Done) => "enqueued",
+        (Kind::Enqueue | Kind::OnFailure, State::Done) => "enqueued",
+        (Kind::Enqueue, State::Failed) => "refused",
         (Kind::Patch, State::Done) => "applied",
         (Kind::Cancellation | Kind::Requeue, State::Done) => "requested",
         (_, State::Failed) if event.error.as_ref().is_some_and(|error| error.status == Status::Expired) => "expired",
         (_, State::Failed) => "failed",
-        (Kind::Step, State::Cancelled) => "cancelled",
+        (Kind::Step | Kind::Enqueue, State::Cancelled) => "cancelled",
         (_, State::Cancelled) => "abandoned",
         (_, State::Unread) => "unread",
-        (_, State::Skipped) => "skipped (wrong type)",
+        (_, State::Skipped) => "skipped (unreadable)",
     }
 }
 

@@ -26,6 +26,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::admin::unavailable::Unavailable;
 use crate::client::Client;
 use crate::internal::suggest;
+use crate::outbox::Outbox;
 use crate::registry::{Registry, RegistryError};
 use crate::store::connect;
 use crate::worker::app::App;
@@ -104,19 +105,22 @@ fn run_program(
         Command::Outbox(command) => command.run()?,
         Command::Tasks(tasks) => {
             let store = store?;
-            let registry = registry(&store, set_up, tasks.set_up)?;
-            if tasks.check {
-                with_existing_store(program, &store, None, async |session| tasks.check(session, &registry).await)?;
-            } else {
-                tasks.list(&registry, &mut Output::standard())?;
-            }
+            with_app(&store, set_up, tasks.set_up, |registry, outboxes| {
+                if tasks.check {
+                    with_existing_store(program, &store, None, async |session| {
+                        tasks.check(session, &registry, outboxes).await
+                    })
+                } else {
+                    tasks.list(&registry, &mut Output::standard())
+                }
+            })?;
         }
         Command::Store(command) => {
             let store = store?;
             let registry = match &command {
                 // The set-up function may open connections that such a command does not need.
                 command if command.task().is_none() => App::new().registry().ok(),
-                _ => Some(registry(&store, set_up, false)?),
+                _ => Some(with_app(&store, set_up, false, |registry, _| Ok(registry))?),
             };
             run_store_command(program, command, &store, registry)?;
         }
@@ -239,12 +243,16 @@ impl StoreSettings {
     }
 }
 
-/// Returns the program's tasks, for commands other than the worker. The set-up function may enqueue tasks and open
-/// connections. It runs only if `with_set_up` is true, or if the program has no other tasks than those that it registers.
-fn registry(store: &StoreSettings, set_up: SetUpFn<'_>, with_set_up: bool) -> CliResult<Registry> {
-    let mut app = App::new();
-    match app.registry() {
-        Ok(registry) if !with_set_up => return Ok(registry),
+/// Calls `work` with the program's tasks and outboxes, for commands other than the worker. The set-up function may enqueue tasks
+/// and open connections. It runs only if `with_set_up` is true, or if the program has no other tasks than those that it registers.
+fn with_app<T>(
+    store: &StoreSettings,
+    set_up: SetUpFn<'_>,
+    with_set_up: bool,
+    work: impl FnOnce(Registry, &[Outbox]) -> CliResult<T>,
+) -> CliResult<T> {
+    match App::new().registry() {
+        Ok(registry) if !with_set_up => return work(registry, &[]),
         Ok(_) | Err(RegistryError::Empty) => {}
         Err(error) => return Err(CliError::usage(error)),
     }
@@ -252,6 +260,7 @@ fn registry(store: &StoreSettings, set_up: SetUpFn<'_>, with_set_up: bool) -> Cl
     let runtime = Runtime::new().map_err(CliError::failure)?;
     // What set-up returned may need the runtime when it is dropped.
     let _entered = runtime.enter();
+    let mut app = App::new();
     let _kept = runtime.block_on(set_up(&mut app)).map_err(CliError::set_up)?;
-    app.registry().map_err(CliError::usage)
+    work(app.registry().map_err(CliError::usage)?, &app.outboxes())
 }

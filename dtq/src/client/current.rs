@@ -42,3 +42,11 @@ pub(super) fn scope<F: Future>(client: Client, future: F) -> ClientScope<F> {
 pub(super) fn scoped_metadata() -> Metadata {
     SCOPED.try_with(|client| client.encoder.metadata.clone()).unwrap_or_default()
 }
+
+impl Client {
+    /// Returns the name and the aliases of the task or subscriber that is running, if any.
+    pub(crate) fn handler_names() -> impl Iterator<Item = &'static str> {
+        let handler = SCOPED.try_with(|client| client.handler).ok().flatten();
+        handler.into_iter().flat_map(|(name, aliases)| aliases.iter().copied().chain([name]))
+    }
+}

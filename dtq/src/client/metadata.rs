@@ -57,9 +57,15 @@ impl Client {
         client
     }
 
-    /// Returns the client for an attempt of a task with this metadata.
-    pub(crate) fn inheriting(&self, metadata: &Metadata) -> Self {
+    /// Returns the client for an attempt of a task with this name, aliases and metadata.
+    pub(crate) fn for_attempt(
+        &self,
+        name: &'static str,
+        aliases: &'static [&'static str],
+        metadata: &Metadata,
+    ) -> Self {
         let mut client = self.clone();
+        client.handler = Some((name, aliases));
         client.encoder.metadata.merge(metadata);
         client
     }

@@ -102,6 +102,8 @@ pub struct Client {
     /// The name of the client's user in the audit log.
     actor: Arc<str>,
     encoder: Encoder,
+    /// For the client of an attempt: the name and the aliases of its task or subscriber.
+    handler: Option<(&'static str, &'static [&'static str])>,
 }
 
 struct Inner {
@@ -221,6 +223,7 @@ impl Client {
         Self {
             inner: Arc::new(Inner { store, batcher, watch, recorder }),
             actor: actor::default(),
+            handler: None,
             encoder: Encoder::new(KeyRing::empty()),
         }
     }

@@ -1,23 +1,50 @@
 //! Sends the rows of one queue to the store, and decides what happens to each of them in the outbox.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
+use super::order::Order;
 use super::resolve::{ResolveError, Resolver};
-use super::table::{DueRow, RowState};
+use super::table::{DueRow, Outbox, RowState};
 use crate::client::Client;
 use crate::registry::Registry;
 use crate::store::{
     EnqueueOutcome, MAX_UNREAD_SIGNALS, OutboxRow, Refusal, RelayOutcome, RowAction, SignalOutcome, StoreError,
     WorkflowRef,
 };
-use crate::types::QueueName;
+use crate::types::{DatabaseError, QueueName};
+
+/// How long after its insert a signal waits for an unknown workflow. This covers a workflow that is enqueued just after the commit,
+/// and one that a second delivery restores.
+const SIGNAL_TTL: Duration = Duration::from_secs(300);
+
+/// The beginning of the error of such a signal. A later delivery recognizes the row by it.
+const NO_WORKFLOW: &str = "no workflow for the signal";
+
+/// Why the rows of a queue must all be sent again.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DeliveryError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+}
 
 /// A row that the store has answered, or that is invalid.
 pub(super) struct Answered {
     pub(super) row: RowState,
     /// The row as it was sent, with the store's reply. Otherwise, why it cannot be applied.
-    pub(super) result: Result<Accepted, String>,
+    pub(super) result: Result<Accepted, Failing>,
+}
+
+/// A row that has no receipt.
+#[derive(Default)]
+pub(super) struct Failing {
+    pub(super) reason: String,
+    /// Later rows with this key wait for it.
+    pub(super) order_key: Option<String>,
+    /// True for a signal that will never be applied.
+    pub(super) has_expired: bool,
 }
 
 /// A row that has a receipt.
@@ -42,104 +69,224 @@ impl Accepted {
 pub(super) type RowsByQueue = BTreeMap<QueueName, Vec<DueRow>>;
 
 /// Groups rows by queue. Also returns the rows whose queue name is invalid.
-pub(super) fn by_queue(rows: Vec<DueRow>) -> (RowsByQueue, Vec<Answered>) {
+pub(super) fn by_queue(mut rows: Vec<DueRow>) -> (RowsByQueue, Vec<Answered>) {
+    rows.sort_by_key(|row| row.state.seq);
     let mut queues = RowsByQueue::new();
     let mut invalid = Vec::new();
     for row in rows {
         match QueueName::new(&row.queue) {
             Ok(queue) => queues.entry(queue).or_default().push(row),
-            Err(error) => invalid.push(Answered { row: row.state, result: Err(error.to_string()) }),
+            Err(error) => invalid.push(Answered {
+                row: row.state,
+                result: Err(Failing { reason: error.to_string(), ..Failing::default() }),
+            }),
         }
     }
     (queues, invalid)
 }
 
-/// Sends the rows of a queue in order. Returns an error if the store is unavailable; all rows must then be sent again.
+/// A row that is ready to be sent.
+struct Prepared {
+    state: RowState,
+    /// The error says why the row is invalid.
+    action: Result<RowAction, String>,
+    order: Option<Order>,
+}
+
+impl Prepared {
+    async fn new(resolver: &mut Resolver<'_>, queue: &QueueName, row: DueRow) -> Result<Self, StoreError> {
+        let action = unless_outage(resolver.resolve(queue, &row.content, row.state.age).await)?;
+        let order = match (&action, &row.content) {
+            (Ok(action), _) => resolver.order(queue, action).await,
+            (Err(_), Ok(content)) => resolver.order_of_invalid(queue, content).await,
+            (Err(_), Err(_)) => Ok(None),
+        };
+        Ok(Self { state: row.state, action, order: unless_outage(order)?.unwrap_or_default() })
+    }
+
+    /// Returns the order key of the rows that this one waits for.
+    fn waits_on(&self) -> Option<&str> {
+        self.order.as_ref().filter(|order| order.waits).map(|order| order.key.as_str())
+    }
+
+    /// Returns true for a signal that found no workflow in time. A workflow that starts later must not receive it.
+    fn has_expired(&self) -> bool {
+        matches!(self.action, Ok(RowAction::Signal { .. }))
+            && self.state.age >= SIGNAL_TTL
+            && self.state.reason().is_some_and(|reason| reason.starts_with(NO_WORKFLOW))
+    }
+}
+
+fn unless_outage<T>(result: Result<T, ResolveError>) -> Result<Result<T, String>, StoreError> {
+    match result {
+        Ok(value) => Ok(Ok(value)),
+        Err(ResolveError::Invalid(reason)) => Ok(Err(reason)),
+        Err(ResolveError::Store(error)) => Err(error),
+    }
+}
+
+/// The sequence number and the token of the first failing row with each order key.
+struct Obstacles(HashMap<String, (i64, String)>);
+
+impl Obstacles {
+    /// Reads those that are not among these rows.
+    async fn read(outbox: &Outbox, rows: &[Prepared]) -> Result<Self, DatabaseError> {
+        let keys = rows.iter().filter(|row| row.state.may_wait).filter_map(Prepared::waits_on).collect();
+        let tokens: Vec<_> = rows.iter().map(|row| row.state.token.as_str()).collect();
+        let found = outbox.first_failing(&keys, &tokens).await?;
+        Ok(Self(found.into_iter().map(|(key, seq, token)| (key, (seq, token))).collect()))
+    }
+
+    fn add(&mut self, row: &Prepared) {
+        if let Some(order) = &row.order
+            && self.0.get(&order.key).is_none_or(|&(first, _)| row.state.seq < first)
+        {
+            self.0.insert(order.key.clone(), (row.state.seq, row.state.token.clone()));
+        }
+    }
+
+    /// Returns the token of the row that a row must wait for.
+    fn before(&self, row: &Prepared) -> Option<&str> {
+        self.0.get(row.waits_on()?).filter(|(seq, _)| *seq < row.state.seq).map(|(_, token)| token.as_str())
+    }
+}
+
+/// Sends the rows of a queue in order.
 pub(super) async fn deliver(
+    outbox: &Outbox,
     client: &Client,
     registry: &Registry,
     queue: &QueueName,
-    rows: Vec<DueRow>,
-) -> Result<Vec<Answered>, StoreError> {
+    due: Vec<DueRow>,
+) -> Result<Vec<Answered>, DeliveryError> {
     let mut resolver = Resolver::new(client, registry);
-    let mut resolved = Vec::with_capacity(rows.len());
-    let mut states = Vec::with_capacity(rows.len());
-    for DueRow { state, content, .. } in rows {
-        let (action, why_invalid) = match resolver.resolve(queue, content, state.age).await {
-            Ok(action) => (action, String::new()),
-            // It may have been valid at its first delivery, or for another relay.
-            Err(ResolveError::Invalid(reason)) => (RowAction::Unknown, reason),
-            Err(ResolveError::Store(error)) => return Err(error),
-        };
-        resolved.push(OutboxRow { token: state.token.clone(), action });
-        states.push((state, why_invalid));
+    let mut rows = Vec::with_capacity(due.len());
+    for row in due {
+        rows.push(Prepared::new(&mut resolver, queue, row).await?);
     }
+    let mut obstacles = Obstacles::read(outbox, &rows).await?;
+    rows.iter().filter(|row| row.action.is_err()).for_each(|row| obstacles.add(row));
 
-    let outcomes = send(client, queue, &resolved).await?;
-    let mut answered = Vec::with_capacity(outcomes.len());
-    for (((row, why_invalid), OutboxRow { action, .. }), outcome) in states.into_iter().zip(resolved).zip(outcomes) {
-        let result = match outcome {
-            Ok(RelayOutcome::NotApplied) => Err(why_invalid),
-            outcome => outcome.and_then(|outcome| accept(queue, action, outcome)),
-        };
-        answered.push(Answered { row, result: result.map_err(|reason| registry.redaction().apply_to(reason)) });
-    }
-    Ok(answered)
+    // A row that must not be applied now may still have a receipt: from its first delivery, or from another relay.
+    let to_send = |row: &Prepared| match &row.action {
+        Ok(action) if !row.has_expired() && obstacles.before(row).is_none() => OutboxRow {
+            token: row.state.token.clone(),
+            action: action.clone(),
+            order_key: row.waits_on().map(str::to_owned),
+        },
+        _ => OutboxRow { token: row.state.token.clone(), action: RowAction::Unknown, order_key: None },
+    };
+    let outcomes = send(client, queue, rows.iter().map(to_send).collect()).await?;
+
+    let mut answers = Answers { queue, obstacles, without_workflow: HashSet::new() };
+    let answer = |(row, outcome)| {
+        let Answered { row, result } = answers.next(row, outcome);
+        Answered {
+            row,
+            result: result.map_err(|failing| Failing { reason: redact(registry, failing.reason), ..failing }),
+        }
+    };
+    Ok(rows.into_iter().zip(outcomes).map(answer).collect())
+}
+
+/// Applies the program's redaction to an error, but keeps [`NO_WORKFLOW`].
+fn redact(registry: &Registry, mut reason: String) -> String {
+    let rest = reason.split_off(if reason.starts_with(NO_WORKFLOW) { NO_WORKFLOW.len() } else { 0 });
+    reason + &registry.redaction().apply_to(rest)
 }
 
 /// Returns the reply to each row. If the store rejects the batch, sends the rows one by one to find the cause.
 async fn send(
     client: &Client,
     queue: &QueueName,
-    rows: &[OutboxRow],
+    rows: Vec<OutboxRow>,
 ) -> Result<Vec<Result<RelayOutcome, String>>, StoreError> {
-    match client.store().relay(queue, rows.to_vec()).await {
+    match client.store().relay(queue, rows.clone()).await {
         Err(error) if error.is_call_specific() => {}
         outcomes => return Ok(outcomes?.into_iter().map(Ok).collect()),
     }
 
     let mut outcomes = Vec::with_capacity(rows.len());
-    for row in rows {
-        match client.store().relay(queue, vec![row.clone()]).await {
-            Err(error) if error.is_call_specific() => outcomes.push(Err(error.to_string())),
-            outcome => outcomes.extend(outcome?.into_iter().map(Ok)),
+    let mut refused = HashSet::new();
+    for mut row in rows {
+        let order_key = row.order_key.take();
+        if order_key.as_ref().is_some_and(|key| refused.contains(key)) {
+            row.action = RowAction::Unknown;
         }
+        let outcome = match client.store().relay(queue, vec![row]).await {
+            Err(error) if error.is_call_specific() => Err(error.to_string()),
+            outcome => Ok(outcome?.pop().unwrap_or(RelayOutcome::NotApplied)),
+        };
+        refused.extend(order_key.filter(|_| outcome.as_ref().map_or(true, RelayOutcome::is_refusal)));
+        outcomes.push(outcome);
     }
     Ok(outcomes)
 }
 
-/// Returns the reason if the store has refused the row.
-fn accept(queue: &QueueName, action: RowAction, outcome: RelayOutcome) -> Result<Accepted, String> {
-    match (&action, &outcome) {
-        (_, RelayOutcome::Enqueue(EnqueueOutcome::Refused(Refusal::Unique(holder)))) => {
-            return Err(format!(
-                "task {holder} holds the unique key and cannot be changed; the row waits until the key is free"
-            ));
-        }
-        (RowAction::Signal { workflow, name, .. }, RelayOutcome::Signal(outcome)) => {
-            let workflow = describe(queue, workflow);
-            match outcome {
-                SignalOutcome::Stored => {}
-                SignalOutcome::Finished(status) => {
-                    tracing::info!(signal = name, workflow, %status, "signal from the outbox ignored: its workflow has ended");
-                }
-                SignalOutcome::TooMany => {
-                    return Err(format!(
-                        "signal {name:?}: workflow {workflow} has {MAX_UNREAD_SIGNALS} unread signals; the row waits \
-                         until the workflow reads some"
-                    ));
-                }
-                SignalOutcome::NotFound => {
-                    return Err(format!(
-                        "signal {name:?}: workflow {workflow} is unknown; check the key and the queue, or delete the \
-                         row if the workflow's retention period has ended"
-                    ));
-                }
+/// Interprets the store's replies to the rows of a batch, in order.
+struct Answers<'a> {
+    queue: &'a QueueName,
+    obstacles: Obstacles,
+    /// The order keys of the signals whose workflow is unknown. The store has not tried the later signals with these keys.
+    without_workflow: HashSet<String>,
+}
+
+impl Answers<'_> {
+    fn next(&mut self, row: Prepared, outcome: Result<RelayOutcome, String>) -> Answered {
+        let reason = match outcome {
+            Ok(outcome) if !outcome.is_refusal() => {
+                let accepted = self.accept(row.action.unwrap_or(RowAction::Unknown), outcome);
+                return Answered { row: row.state, result: Ok(accepted) };
             }
-        }
-        _ => {}
+            Ok(refusal) => self.explain(&row, &refusal),
+            Err(reason) => reason,
+        };
+        self.obstacles.add(&row);
+        let has_expired = row.state.age >= SIGNAL_TTL && reason.starts_with(NO_WORKFLOW);
+        let order_key = row.order.filter(|_| !has_expired).map(|order| order.key);
+        Answered { row: row.state, result: Err(Failing { reason, order_key, has_expired }) }
     }
-    Ok(Accepted { queue: queue.clone(), action, outcome })
+
+    fn accept(&self, action: RowAction, outcome: RelayOutcome) -> Accepted {
+        if let (RowAction::Signal { workflow, name, .. }, RelayOutcome::Signal(SignalOutcome::Finished(status))) =
+            (&action, &outcome)
+        {
+            let workflow = describe(self.queue, workflow);
+            tracing::info!(signal = name, workflow, %status, "signal from the outbox ignored: its workflow has ended");
+        }
+        Accepted { queue: self.queue.clone(), action, outcome }
+    }
+
+    fn explain(&mut self, row: &Prepared, refusal: &RelayOutcome) -> String {
+        let order_key = row.waits_on().unwrap_or(&row.state.token);
+        if *refusal == RelayOutcome::Signal(SignalOutcome::NotFound) {
+            self.without_workflow.insert(order_key.to_owned());
+        }
+        match (&row.action, refusal) {
+            (Err(reason), _) => reason.clone(),
+            (_, RelayOutcome::Enqueue(EnqueueOutcome::Refused(Refusal::Unique(holder)))) => {
+                format!("task {holder} holds the unique key and cannot be changed; the row waits until the key is free")
+            }
+            (Ok(RowAction::Signal { workflow, name, .. }), RelayOutcome::Signal(SignalOutcome::TooMany)) => format!(
+                "signal {name:?}: workflow {} has {MAX_UNREAD_SIGNALS} unread signals; the row waits until the workflow reads some",
+                describe(self.queue, workflow)
+            ),
+            (Ok(RowAction::Signal { workflow, name, .. }), _)
+                if row.has_expired() || self.without_workflow.contains(order_key) =>
+            {
+                let state = if row.state.age < SIGNAL_TTL {
+                    "is unknown; check the key and the queue, because the row expires five minutes after its insert"
+                } else {
+                    "was unknown, and the row has expired; delete it, and send the signal again if it is still needed"
+                };
+                format!("{NO_WORKFLOW} {name:?}: workflow {} {state}", describe(self.queue, workflow))
+            }
+            _ => format!(
+                "it waits for row {}, which is failing and has the same workflow, ordered group or unique key",
+                self.obstacles.before(row).unwrap_or_default()
+            ),
+        }
+    }
 }
 
 fn describe(queue: &QueueName, workflow: &WorkflowRef) -> String {

@@ -11,8 +11,8 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// Returns the statements that create the `dtq_outbox` and `dtq_inbox` tables unless they exist. Put them in a
-    /// migration of the application, because dtq never changes the schema of its database.
+    /// Returns the statements that create the `dtq_outbox`, `dtq_outbox_owner` and `dtq_inbox` tables unless they exist.
+    /// Put them in a migration of the application, because dtq never changes the schema of its database.
     pub const fn schema(self) -> &'static str {
         match self {
             Self::Postgres => include_str!("postgres.sql"),
@@ -35,12 +35,22 @@ pub(super) struct Statements {
     pub(super) insert: &'static str,
     /// Takes `{queues: [name], tokens: {token: null}, row_size, batch_size}`. Returns the first due rows, except for
     /// these queues and tokens, until there are 128 or they have `batch_size` bytes. Each is
-    /// `[token, age, error, queue, task, payload, options]`, without the last three if it exceeds `row_size` bytes. The
-    /// result is hexadecimal, because some databases accept text that is not UTF-8, and a driver would reject the whole
-    /// batch for it.
+    /// `[token, seq, whether any row has an order key, age, error, queue, task, payload, options]`, without the last three if it
+    /// exceeds `row_size` bytes. The result is hexadecimal, because some databases accept text that is not UTF-8, and a driver
+    /// would reject the whole batch for it.
     pub(super) read_due: &'static str,
-    /// Takes `{token: [delay, error]}`. Sets the error of these rows, and returns their tokens. A row without an error
-    /// is due after the delay, and any other at the next multiple of it.
+    /// Takes `{after, row_size}`. Returns the next rows by `seq` that the store has not accepted, like [`Statements::read_due`].
+    #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "for `tasks --check`"))]
+    pub(super) read_waiting: &'static str,
+    /// Takes `{keys: [order key], tokens: [token]}`. Returns `[order key, seq, token]` for the first failing row of each key,
+    /// ignoring these tokens.
+    pub(super) first_failing: &'static str,
+    /// Takes any value. Returns the owner as `[store, location]`, if there is one.
+    pub(super) read_owner: &'static str,
+    /// Takes `[store, location]`, and makes that store the owner unless there is one.
+    pub(super) insert_owner: &'static str,
+    /// Takes `{token: [delay, error, order key]}`. Sets these columns, and returns the tokens. A row without an error is due after
+    /// the delay, and any other at the next multiple of it.
     pub(super) postpone: &'static str,
     /// Takes a list of tokens. Deletes these rows, and returns their tokens.
     pub(super) delete: &'static str,
@@ -52,7 +62,7 @@ pub(super) struct Statements {
     pub(super) find_lock_waits: &'static str,
     /// Takes any value. Returns a row if row-level security applies to the relay's statements on the outbox.
     pub(super) find_row_security: &'static str,
-    /// Takes `[key, retention]`, and inserts the key into the inbox unless it is there.
+    /// Takes `[keys, retention]`, and inserts the keys that are not in the inbox.
     pub(super) insert_key: &'static str,
     /// Takes a number. Deletes at most that many expired keys, and returns a row for each.
     pub(super) delete_expired_keys: &'static str,
@@ -70,17 +80,31 @@ const POSTGRES: Statements = Statements {
                 AND NOT jsonb_exists((SELECT $1::text::jsonb -> 'tokens'), token::text)
             ORDER BY due_at, seq LIMIT 128
         ), sized AS (
-            SELECT *, size <= (SELECT ($1::text::jsonb ->> 'row_size')::numeric) AS fits FROM due
+            SELECT *, size <= (SELECT ($1::text::jsonb ->> 'row_size')::numeric) AS fits,
+                (SELECT min(order_key) FROM dtq_outbox WHERE order_key IS NOT NULL) IS NOT NULL AS may_wait FROM due
         )
         SELECT encode(convert_to(
-            CASE WHEN fits THEN json_build_array(token, age, error, left(queue, 100), task, payload, options)
-                ELSE json_build_array(token, age, error, left(queue, 100)) END::text,
+            CASE WHEN fits THEN json_build_array(token, seq, may_wait::int, age, error, left(queue, 100), task, payload, options)
+                ELSE json_build_array(token, seq, may_wait::int, age, error, left(queue, 100)) END::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - size * fits::int AS bytes_before FROM sized) AS batch
         WHERE bytes_before < (SELECT ($1::text::jsonb ->> 'batch_size')::numeric)
         ORDER BY due_at, seq",
+    read_waiting: "SELECT encode(convert_to(json_build_array(token, seq, 0, 0, error, left(queue, 100), task, payload, options)::text,
+            CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
+        FROM (SELECT * FROM dtq_outbox WHERE seq > ($1::text::jsonb ->> 'after')::bigint AND (due_at = '-infinity' OR error IS NOT NULL)
+                AND octet_length(task)::bigint + octet_length(payload) + octet_length(options) <= ($1::text::jsonb ->> 'row_size')::numeric
+            ORDER BY seq LIMIT 128) AS page
+        ORDER BY seq",
+    first_failing: "SELECT json_build_array(key, seq, token)::text FROM jsonb_array_elements_text($1::text::jsonb -> 'keys') AS key,
+        LATERAL (SELECT seq, token FROM dtq_outbox
+            WHERE order_key = key AND NOT jsonb_exists((SELECT $1::text::jsonb -> 'tokens'), token::text)
+            ORDER BY seq LIMIT 1) AS failing",
+    read_owner: "SELECT json_build_array(store, location)::text FROM dtq_outbox_owner WHERE $1::text IS NOT NULL",
+    insert_owner: "INSERT INTO dtq_outbox_owner VALUES (1, $1::text::json ->> 0, $1::text::json ->> 1)
+        ON CONFLICT DO NOTHING RETURNING store",
     postpone: "UPDATE dtq_outbox
-        SET (due_at, error) = (
+        SET order_key = (SELECT $1::text::jsonb) -> token::text ->> 2, (due_at, error) = (
             SELECT CASE WHEN reason IS NULL THEN now() + delay * interval '1 second'
                 ELSE to_timestamp((floor(extract(epoch FROM now()) / delay) + 1) * delay) END, reason
             FROM (SELECT ((SELECT $1::text::jsonb) -> token::text ->> 0)::float8 AS delay,
@@ -105,7 +129,8 @@ const POSTGRES: Statements = Statements {
         WHERE NOT granted AND relation IN (to_regclass('dtq_outbox'), to_regclass('dtq_inbox')) LIMIT 1",
     find_row_security: "SELECT $1::text WHERE row_security_active('dtq_outbox')",
     insert_key: "INSERT INTO dtq_inbox (key, expires_at)
-        VALUES ($1::text::json ->> 0, now() + ($1::text::json ->> 1)::float8 * interval '1 second') ON CONFLICT DO NOTHING",
+        SELECT json_array_elements_text($1::text::json -> 0), now() + ($1::text::json ->> 1)::float8 * interval '1 second'
+        ON CONFLICT DO NOTHING",
     delete_expired_keys: "DELETE FROM dtq_inbox
         WHERE key = ANY (ARRAY(SELECT key FROM dtq_inbox WHERE expires_at <= now()
             ORDER BY expires_at LIMIT $1::text::int FOR UPDATE SKIP LOCKED))
@@ -130,20 +155,31 @@ const SQLITE: Statements = Statements {
             FROM dtq_outbox WHERE due_at <=" NOW "AND queue NOT IN (SELECT value FROM json_each(?1, '$.queues'))
             ORDER BY due_at, seq LIMIT 128
         ), sized AS (
-            SELECT *, size <= ?1 ->> 'row_size' AS fits FROM due
+            SELECT *, size <= ?1 ->> 'row_size' AS fits,
+                (SELECT min(order_key) FROM dtq_outbox WHERE order_key IS NOT NULL) IS NOT NULL AS may_wait FROM due
         ), batch AS (
-            SELECT seq, fits, sum(size * fits) OVER (ORDER BY due_at, seq) - size * fits AS bytes_before FROM sized
+            SELECT seq, fits, may_wait, sum(size * fits) OVER (ORDER BY due_at, seq) - size * fits AS bytes_before FROM sized
         )
-        SELECT hex(CASE WHEN fits THEN json_array(token, age, error, substr(queue, 1, 100), task, payload, options)
-            ELSE json_array(token, age, error, substr(queue, 1, 100)) END)
+        SELECT hex(CASE WHEN fits THEN json_array(token, seq, may_wait, age, error, substr(queue, 1, 100), task, payload, options)
+            ELSE json_array(token, seq, may_wait, age, error, substr(queue, 1, 100)) END)
         FROM batch CROSS JOIN (SELECT *, min(max(" NOW "- created_at, 0), 1e10) AS age FROM dtq_outbox) USING (seq)
         WHERE bytes_before < ?1 ->> 'batch_size'
         ORDER BY due_at, seq"
     ),
+    read_waiting: "SELECT hex(json_array(token, seq, 0, 0, error, substr(queue, 1, 100), task, payload, options)) FROM dtq_outbox
+        WHERE seq > ?1 ->> 'after' AND (due_at = 0 OR error IS NOT NULL)
+            AND length(CAST(task || payload || options AS BLOB)) <= ?1 ->> 'row_size'
+        ORDER BY seq LIMIT 128",
+    first_failing: "SELECT json_array(keys.value, seq, token) FROM json_each(?1, '$.keys') AS keys CROSS JOIN dtq_outbox
+        WHERE seq = (SELECT seq FROM dtq_outbox
+            WHERE order_key = keys.value AND token NOT IN (SELECT value FROM json_each(?1, '$.tokens')) ORDER BY seq LIMIT 1)",
+    read_owner: "SELECT json_array(store, location) FROM dtq_outbox_owner WHERE ?1 IS NOT NULL",
+    insert_owner: "INSERT INTO dtq_outbox_owner VALUES (1, ?1 ->> 0, ?1 ->> 1) ON CONFLICT DO NOTHING RETURNING store",
     postpone: with_now!(
-        "UPDATE dtq_outbox SET error = reason,
+        "UPDATE dtq_outbox SET error = reason, order_key = new_key,
             due_at = CASE WHEN reason IS NULL THEN" NOW "+ delay ELSE (CAST(" NOW "/ delay AS INTEGER) + 1) * delay END
-        FROM (SELECT key, value ->> 0 AS delay, value ->> 1 AS reason FROM json_each(?1)) WHERE token = key RETURNING token"
+        FROM (SELECT key, value ->> 0 AS delay, value ->> 1 AS reason, value ->> 2 AS new_key FROM json_each(?1))
+        WHERE token = key RETURNING token"
     ),
     delete: "DELETE FROM dtq_outbox WHERE token IN (SELECT value FROM json_each(?1)) RETURNING token",
     count: with_now!(
@@ -156,7 +192,10 @@ const SQLITE: Statements = Statements {
     ),
     find_lock_waits: "SELECT ?1 WHERE false",
     find_row_security: "SELECT ?1 WHERE false",
-    insert_key: with_now!("INSERT INTO dtq_inbox (key, expires_at) VALUES (?1 ->> 0," NOW "+ (?1 ->> 1)) ON CONFLICT DO NOTHING"),
+    insert_key: with_now!(
+        "INSERT INTO dtq_inbox (key, expires_at) SELECT value," NOW "+ (?1 ->> 1) FROM json_each(?1, '$[0]') WHERE true
+        ON CONFLICT DO NOTHING"
+    ),
     delete_expired_keys: with_now!(
         "DELETE FROM dtq_inbox
         WHERE key IN (SELECT key FROM dtq_inbox WHERE expires_at <=" NOW "ORDER BY expires_at LIMIT CAST(?1 AS INTEGER))

@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
 
-use super::delivery::{self, Answered};
+use super::delivery::{self, Answered, DeliveryError};
 use super::status::RETRY_PAUSE;
-use super::table::DueRow;
+use super::table::{DueRow, Outbox};
 use crate::client::Client;
 use crate::internal::simulation::in_process;
 use crate::registry::Registry;
@@ -29,9 +29,10 @@ const DELIVERY_WAIT: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The result of sending the rows of a queue.
-type Delivered = (QueueName, Result<Vec<Answered>, StoreError>);
+type Delivered = (QueueName, Result<Vec<Answered>, DeliveryError>);
 
 pub(super) struct InFlight {
+    outbox: Outbox,
     client: Client,
     registry: Arc<Registry>,
     deliveries: JoinSet<Delivered>,
@@ -45,8 +46,9 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    pub(super) fn new(client: Client, registry: Arc<Registry>) -> Self {
+    pub(super) fn new(outbox: Outbox, client: Client, registry: Arc<Registry>) -> Self {
         Self {
+            outbox,
             client,
             registry,
             deliveries: JoinSet::new(),
@@ -69,13 +71,14 @@ impl InFlight {
         self.answered.extend(invalid);
         let started: Vec<_> = queues.keys().cloned().collect();
         for (queue, rows) in queues {
+            let outbox = self.outbox.clone();
             let client = self.client.clone();
             let registry = self.registry.clone();
             self.busy.insert(queue.clone());
             self.deliveries.spawn(in_process(async move {
                 let answered =
-                    before(read_at + MAX_BATCH_AGE, delivery::deliver(&client, &registry, &queue, rows)).await;
-                (queue, answered.unwrap_or_else(|| Err(too_late(&client))))
+                    before(read_at + MAX_BATCH_AGE, delivery::deliver(&outbox, &client, &registry, &queue, rows)).await;
+                (queue, answered.unwrap_or_else(|| Err(too_late(&client).into())))
             }));
         }
 

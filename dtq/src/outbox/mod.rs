@@ -8,7 +8,7 @@
 //! 1. Create the tables with your own migration. `dtq outbox schema postgres` and [`Dialect::schema`] have the
 //!    statements.
 //! 2. Name your database driver once in the program, with [`driver!`](crate::driver).
-//! 3. Give a connection pool to the worker, with [`App::outbox`](crate::App::outbox).
+//! 3. Give the worker a small connection pool of its own, with [`App::outbox`](crate::App::outbox).
 //!
 //! ```
 //! use dtq::outbox::Transaction;
@@ -23,7 +23,7 @@
 //! }
 //! ```
 //!
-//! With sqlx and Postgres, step 2 is `dtq::driver!(sqlx::Postgres);` and step 3 is `app.outbox(pool.clone())`. Without
+//! With sqlx and Postgres, step 2 is `dtq::driver!(sqlx::Postgres);` and step 3 is `app.outbox(relay_pool)`. Without
 //! a relay, committed rows wait in the table. An idle relay polls every 100 ms by default, and the task then runs at
 //! least once, like any other.
 //!
@@ -41,16 +41,21 @@ mod row_format;
 mod delivery;
 mod in_flight;
 mod locked_rows;
+mod order;
+mod ownership;
 mod relay;
 mod resolve;
 mod status;
 mod table;
 #[cfg(feature = "sqlite")]
 mod test_relay;
+#[cfg(feature = "cli")]
+mod waiting_rows;
 
 pub use dialect::Dialect;
 pub use drivers::{BlockingTransaction, Database, DatabaseFuture, Transaction};
-pub use inbox::{InboxError, first_time, first_time_blocking};
+pub use inbox::{InboxError, InboxKey, first_time, first_time_blocking};
+pub(crate) use ownership::find_other_owner;
 pub use relay::Relay;
 pub(crate) use table::Outbox;
 #[cfg(feature = "sqlite")]

@@ -14,14 +14,16 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::delivery::Answered;
+use super::delivery::{Answered, Failing};
 use super::drivers::Database;
 use super::in_flight::InFlight;
 use super::locked_rows::LockedRows;
+use super::ownership;
 use super::status::{Activity, RETRY_PAUSE, Status};
 use super::table::{Batch, Omit, Outbox, Postponement, RowState};
 use crate::client::Client;
@@ -30,6 +32,7 @@ use crate::internal::simulation::in_process;
 use crate::registry::{Registry, RegistryError};
 use crate::store::BATCH;
 use crate::types::DatabaseError;
+use crate::workflow::relay_progress::RelayProgress;
 
 /// A row is deleted when its receipt has survived this long.
 const CONFIRMATION_AGE: Duration = Duration::from_secs(60);
@@ -39,6 +42,10 @@ const CONFIRMATION_MARGIN: Duration = Duration::from_secs(1);
 
 /// The longest time between two deliveries of a row that fails.
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(32);
+
+/// An expired signal stays in the outbox until it has this age, so that an operator can see it.
+const EXPIRED_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+const EXPIRED_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The pause after a slow read is ten times its duration, up to this limit.
 const MAX_SLOW_PAUSE: Duration = Duration::from_secs(5);
@@ -50,7 +57,7 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(900);
 ///
 /// [`App::outbox`](crate::App::outbox) runs a relay in each worker. Run one yourself only if there are times without a
 /// worker, for example in the web server when workers scale to zero. Any number of relays can share an outbox, but they
-/// must use the same store.
+/// must use the same store. A relay with another store sends nothing, and reports that in its log and to `doctor`.
 ///
 /// ```
 /// use dtq::Client;
@@ -67,6 +74,7 @@ pub struct Relay {
     client: Client,
     registry: Arc<Registry>,
     poll_interval: Duration,
+    progress: Arc<RelayProgress>,
 }
 
 impl Relay {
@@ -84,11 +92,16 @@ impl Relay {
             }
             Registry::empty()
         });
-        Self::with_registry(Outbox::new(database), client, registry)
+        Self::with_registry(Outbox::new(database), client, registry, Arc::default())
     }
 
-    pub(crate) fn with_registry(outbox: Outbox, client: Client, registry: Registry) -> Self {
-        Self { outbox, client, registry: Arc::new(registry), poll_interval: Self::DEFAULT_POLL_INTERVAL }
+    pub(crate) fn with_registry(
+        outbox: Outbox,
+        client: Client,
+        registry: Registry,
+        progress: Arc<RelayProgress>,
+    ) -> Self {
+        Self { outbox, client, registry: Arc::new(registry), poll_interval: Self::DEFAULT_POLL_INTERVAL, progress }
     }
 
     /// Sets the time between two reads of an outbox without due rows; 100 ms by default. It is kept between 1 ms and a
@@ -109,6 +122,7 @@ impl Relay {
         let status = Status::new(self.outbox.clone());
         let stopping = CancellationToken::new();
         let store = self.client.store();
+        let (owner_updates, is_owner) = watch::channel(false);
         tracing::info!(relay = status.id(), dialect = ?self.outbox.dialect(), "outbox relay started");
 
         let stop = async {
@@ -119,7 +133,8 @@ impl Relay {
         tokio::select! {
             biased;
             () = stop => {}
-            () = Rounds::new(&self, &status).run(&stopping) => {}
+            () = Rounds::new(&self, &status).run(is_owner, &stopping) => {}
+            () = ownership::keep_checking(&self.outbox, &**store, &status, owner_updates) => {}
             () = status.run_upkeep() => {}
             () = status.keep_reporting(&**store) => {}
         }
@@ -140,12 +155,14 @@ struct Rounds<'a> {
 
 impl<'a> Rounds<'a> {
     fn new(relay: &'a Relay, status: &'a Status) -> Self {
-        let in_flight = InFlight::new(relay.client.clone(), relay.registry.clone());
+        let in_flight = InFlight::new(relay.outbox.clone(), relay.client.clone(), relay.registry.clone());
         Self { relay, status, in_flight, locked: LockedRows::default(), releases: JoinSet::new() }
     }
 
-    async fn run(mut self, stopping: &CancellationToken) {
-        while !stopping.is_cancelled() {
+    async fn run(mut self, mut is_owner: watch::Receiver<bool>, stopping: &CancellationToken) {
+        while !stopping.is_cancelled()
+            && stopping.run_until_cancelled(is_owner.wait_for(|is_owner| *is_owner)).await.is_some()
+        {
             let pause = self.status.observe(Activity::Relay, self.round()).await.unwrap_or(RETRY_PAUSE);
             // The jitter keeps relays from reading the same rows at the same time.
             let jitter = 0.75 + fastrand::f64() / 4.0;
@@ -166,8 +183,17 @@ impl<'a> Rounds<'a> {
         let read_time = read_at.elapsed();
         self.status.record_read(read_time);
 
+        // New rows are read first, the oldest before the others.
+        let left_behind = rows
+            .first()
+            .filter(|row| is_full && row.state.error.is_none())
+            .map(|row| row.state.age)
+            .unwrap_or_default();
+        let mut behind: Vec<_> = omit.queues.into_iter().cloned().collect();
         self.in_flight.deliver(rows, read_at).await;
         let answered = self.in_flight.take_answered();
+        behind.extend(self.in_flight.blocked_queues().into_iter().cloned());
+        self.relay.progress.advance(read_at, left_behind, behind);
         let has_progressed = self.record(&answered).await?;
 
         Ok(if !answered.is_empty() && !has_progressed {
@@ -253,7 +279,7 @@ impl<'a> Rounds<'a> {
             tracing::warn!(
                 rows = errors.len(),
                 error,
-                "outbox rows cannot be applied; retrying until they are corrected"
+                "outbox rows cannot be applied; they stay in the outbox with their error"
             );
         }
     }
@@ -266,7 +292,12 @@ fn postponement(Answered { row, result }: &Answered, retry_interval: Duration) -
             let left = CONFIRMATION_AGE.saturating_sub(accepted.earlier_receipt().unwrap_or_default());
             (!left.is_zero()).then_some(Postponement::Confirm(left + CONFIRMATION_MARGIN))
         }
-        Err(reason) => Some(Postponement::Retry { interval: retry_interval, error: row.error_text(reason) }),
+        Err(Failing { reason, order_key, has_expired }) => {
+            let error = row.error_text(reason);
+            let is_done = *has_expired && row.age >= EXPIRED_RETENTION && row.error.as_ref() == Some(&error);
+            let interval = if *has_expired { EXPIRED_INTERVAL } else { retry_interval };
+            (!is_done).then(|| Postponement::Retry { interval, error, order_key: order_key.clone() })
+        }
     }
 }
 

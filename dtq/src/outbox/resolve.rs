@@ -15,7 +15,7 @@ use crate::internal::suggest;
 use crate::internal::times::{duration, rfc3339};
 use crate::registry::{PayloadError, Registry};
 use crate::store::{RowAction, StoreError, WorkflowRef};
-use crate::types::{Delay, Idempotency, NewTask, QueueName, Unique, stored_secrets};
+use crate::types::{Delay, Idempotency, NewTask, QueueName, TaskId, Unique, stored_secrets};
 use crate::workflow::signals;
 
 /// Why a row was not resolved.
@@ -43,34 +43,38 @@ fn invalid(reason: impl ToString) -> ResolveError {
     ResolveError::Invalid(reason.to_string())
 }
 
-/// Resolves the rows of one batch. It looks up each definition only once.
+/// The name and the idempotency key of a task.
+type Recipient = (String, Option<String>);
+
+/// Resolves the rows of one batch. It looks up each definition and each recipient only once.
 pub(super) struct Resolver<'a> {
     client: &'a Client,
-    registry: &'a Registry,
+    pub(super) registry: &'a Registry,
     definitions: HashMap<String, Definition>,
+    recipients: HashMap<TaskId, Option<Recipient>>,
 }
 
 impl<'a> Resolver<'a> {
     pub(super) fn new(client: &'a Client, registry: &'a Registry) -> Self {
-        Self { client, registry, definitions: HashMap::new() }
+        Self { client, registry, definitions: HashMap::new(), recipients: HashMap::new() }
     }
 
     /// Returns what a row of this age does.
     pub(super) async fn resolve(
         &mut self,
         queue: &QueueName,
-        content: Result<Content, String>,
+        content: &Result<Content, String>,
         age: Duration,
     ) -> Result<RowAction, ResolveError> {
-        let Content { name, payload, options } = content.map_err(invalid)?;
+        let Content { name, payload, options } = content.clone().map_err(invalid)?;
         match Options::read(&options).map_err(invalid)? {
             Options::Resolved(Resolved::Task(stored)) => {
                 field_names("payload", &payload).map_err(invalid)?;
                 self.enqueue(stored.into_task(queue, &name, payload)?, age)
             }
-            Options::Resolved(Resolved::SignalById(id)) => signal(queue, WorkflowRef::Id(id), name, &payload),
+            Options::Resolved(Resolved::SignalById(id)) => signal(queue, WorkflowRef::Id(id), name, &payload, age),
             Options::Resolved(Resolved::SignalByKey { names, key }) => {
-                signal(queue, WorkflowRef::Key { names, key }, name, &payload)
+                signal(queue, WorkflowRef::Key { names, key }, name, &payload, age)
             }
             Options::Call(options) => {
                 let call = NamedCall { task: name, payload, queue: Some(queue.to_string()), ..NamedCall::default() };
@@ -78,7 +82,7 @@ impl<'a> Resolver<'a> {
                 self.enqueue(task, age)
             }
             Options::Signal(options) => {
-                let action = signal(queue, self.workflow(options).await?, name, &payload)?;
+                let action = signal(queue, self.workflow(options).await?, name, &payload, age)?;
                 stored_secrets::reject(payload.as_bytes()).map_err(invalid)?;
                 Ok(action)
             }
@@ -137,8 +141,8 @@ impl<'a> Resolver<'a> {
             }
             SignalOptions { workflow: None, workflow_key: None, workflow_id: Some(id) } => {
                 // Without a record, the store decides, because the row may have a receipt.
-                if let Some(record) = self.client.get(&id).await? {
-                    self.workflow_definition(&record.task).await?;
+                if let Some((name, _)) = self.recipient(&id).await? {
+                    self.workflow_definition(&name).await?;
                 }
                 Ok(WorkflowRef::Id(id))
             }
@@ -156,7 +160,15 @@ impl<'a> Resolver<'a> {
         Ok(definition)
     }
 
-    async fn definition(&mut self, name: &str) -> Result<&Definition, ResolveError> {
+    pub(super) async fn recipient(&mut self, id: &TaskId) -> Result<Option<Recipient>, ResolveError> {
+        if !self.recipients.contains_key(id) {
+            let recipient = self.client.get(id).await?.map(|record| (record.task, record.idempotency_key));
+            self.recipients.insert(id.clone(), recipient);
+        }
+        Ok(self.recipients.get(id).cloned().flatten())
+    }
+
+    pub(super) async fn definition(&mut self, name: &str) -> Result<&Definition, ResolveError> {
         if !self.definitions.contains_key(name) {
             let definition = Definition::find(self.client, Some(self.registry), name).await?;
             self.definitions.insert(name.to_owned(), definition);
@@ -194,7 +206,13 @@ fn without_value(error: PayloadError) -> PayloadError {
     }
 }
 
-fn signal(queue: &QueueName, workflow: WorkflowRef, name: String, value: &str) -> Result<RowAction, ResolveError> {
+fn signal(
+    queue: &QueueName,
+    workflow: WorkflowRef,
+    name: String,
+    value: &str,
+    age: Duration,
+) -> Result<RowAction, ResolveError> {
     if let WorkflowRef::Id(id) = &workflow
         && id.queue() != queue
     {
@@ -204,7 +222,7 @@ fn signal(queue: &QueueName, workflow: WorkflowRef, name: String, value: &str) -
         .map_err(|error| format!("its value is not JSON ({error}); put text in double quotes, as in \"yes\""))
         .and_then(|value| signals::encode(&name, &value))
         .map_err(|detail| invalid(format!("signal {name:?}: {detail}")))?;
-    Ok(RowAction::Signal { workflow, name, value })
+    Ok(RowAction::Signal { workflow, name, value, age })
 }
 
 fn parse<T>(

@@ -7,12 +7,21 @@ CREATE TABLE IF NOT EXISTS dtq_outbox (
     created_at REAL NOT NULL DEFAULT ((julianday('now') - 2440587.5) * 86400),
     due_at     REAL NOT NULL DEFAULT 0,    -- when a relay sends the row next
     error      TEXT,                       -- why the row could not be applied
+    order_key  TEXT,                       -- of a failing row: selects the rows that wait for it
     queue      TEXT NOT NULL,
     task       TEXT NOT NULL,              -- the name of the task, or of the signal
     options    TEXT NOT NULL DEFAULT '{}', -- JSON
     payload    TEXT NOT NULL               -- JSON
 ) STRICT;
 CREATE INDEX IF NOT EXISTS dtq_outbox_due ON dtq_outbox (due_at, seq);
+CREATE INDEX IF NOT EXISTS dtq_outbox_order ON dtq_outbox (order_key, seq) WHERE order_key IS NOT NULL;
+
+-- The store to which the outbox belongs. The first relay inserts the only row.
+CREATE TABLE IF NOT EXISTS dtq_outbox_owner (
+    id       INTEGER PRIMARY KEY CHECK (id = 1),
+    store    TEXT NOT NULL,
+    location TEXT NOT NULL
+) STRICT;
 
 -- The keys of `first_time`. A relay deletes the expired ones.
 CREATE TABLE IF NOT EXISTS dtq_inbox (

@@ -35,6 +35,7 @@ const SLOW_READS: u32 = 5;
 pub(super) enum Activity {
     Relay,
     Upkeep,
+    Ownership,
 }
 
 pub(super) struct Status {
@@ -49,7 +50,8 @@ pub(super) struct Status {
 struct State {
     backlog: Option<Backlog>,
     /// By [`Activity`].
-    problems: [Option<DatabaseProblem>; 2],
+    problems: [Option<DatabaseProblem>; 3],
+    other_owner: Option<DatabaseProblem>,
     /// The number of slow reads in a row.
     slow_reads: u32,
     last_read: Duration,
@@ -57,7 +59,7 @@ struct State {
 
 impl State {
     fn problem(&self) -> Option<&DatabaseProblem> {
-        self.problems.iter().flatten().next()
+        self.other_owner.as_ref().or(self.problems.iter().flatten().next())
     }
 }
 
@@ -102,7 +104,10 @@ impl Status {
             sleep(REPORT_AFTER).await;
             // Keeps an earlier error of the driver, which is more informative.
             if lock(&self.state).problems[activity as usize].is_none() {
-                let message = format!("the database has not replied for {} s", REPORT_AFTER.as_secs());
+                let message = format!(
+                    "its pool has had no free connection, or the database has not replied, for {} s",
+                    REPORT_AFTER.as_secs()
+                );
                 self.set_problem(activity, Some(DatabaseProblem::new(message)));
             }
             if let Ok(Ok(has_waits)) = timeout(REPORT_AFTER, self.outbox.is_locked()).await {
@@ -115,9 +120,17 @@ impl Status {
     }
 
     fn set_problem(&self, activity: Activity, problem: Option<DatabaseProblem>) {
+        self.change_problem(|state| state.problems[activity as usize] = problem);
+    }
+
+    pub(super) fn set_other_owner(&self, problem: Option<DatabaseProblem>) {
+        self.change_problem(|state| state.other_owner = problem);
+    }
+
+    fn change_problem(&self, change: impl FnOnce(&mut State)) {
         let mut state = lock(&self.state);
         let before = state.problem().cloned();
-        state.problems[activity as usize] = problem;
+        change(&mut state);
         let after = state.problem().cloned();
         drop(state);
 

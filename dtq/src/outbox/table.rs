@@ -1,6 +1,6 @@
 //! The statements of a relay, with their parameters and results.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -50,6 +50,10 @@ impl<D: Database<M>, M: 'static> Database<()> for Unmarked<D, M> {
 #[derive(Debug, Clone)]
 pub(super) struct RowState {
     pub(super) token: String,
+    /// The order of the inserts.
+    pub(super) seq: i64,
+    /// False if the outbox has no failing row that this one could have to wait for.
+    pub(super) may_wait: bool,
     /// The time since its insert, by the database's clock.
     pub(super) age: Duration,
     /// Why it could not be applied the last time.
@@ -57,7 +61,7 @@ pub(super) struct RowState {
 }
 
 /// The columns of a row that the application writes.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Content {
     /// The name of the task or the signal.
     pub(super) name: String,
@@ -88,10 +92,20 @@ pub(super) struct Batch {
     pub(super) is_full: bool,
 }
 
+/// The store to which an outbox belongs.
+#[derive(Deserialize)]
+pub(super) struct Owner {
+    /// See [`OutboxStore::identity`](crate::store::OutboxStore::identity).
+    pub(super) store: String,
+    pub(super) location: String,
+}
+
 /// A line of [`Statements::read_due`].
 #[derive(Deserialize)]
 struct Line {
     token: String,
+    seq: i64,
+    may_wait: u8,
     age: f64,
     error: Option<String>,
     queue: String,
@@ -108,7 +122,7 @@ pub(super) enum Postponement {
     /// After this time. The row loses its error.
     Confirm(Duration),
     /// At the next multiple of the interval on the database's clock. So failing rows are due together, and keep their order.
-    Retry { interval: Duration, error: String },
+    Retry { interval: Duration, error: String, order_key: Option<String> },
 }
 
 impl Outbox {
@@ -135,13 +149,38 @@ impl Outbox {
         let row_size = max_payload.saturating_add(MAX_OVERHEAD);
         let parameter =
             json!({ "queues": omit.queues, "tokens": tokens, "row_size": row_size, "batch_size": BATCH_SIZE });
-        let lines = self.query(|sql| sql.read_due, parameter.to_string()).await?;
-        let lines: Option<Vec<_>> = lines.into_iter().map(|line| from_hex(&line)).collect();
-        let lines = lines.ok_or_else(|| unexpected("a row is not hexadecimal"))?;
+        read_batch(&self.query(|sql| sql.read_due, parameter.to_string()).await?, max_payload)
+    }
 
-        let is_full = lines.len() == BATCH || lines.iter().map(Vec::len).sum::<usize>() >= BATCH_SIZE;
-        let rows = lines.into_iter().map(|line| read_row(&line, max_payload)).collect::<Result<_, _>>()?;
-        Ok(Batch { rows, is_full })
+    /// Returns the next rows after a sequence number that the store has not accepted, whether they are due or not.
+    #[cfg(feature = "cli")]
+    pub(super) async fn read_waiting(&self, after: i64, max_payload: usize) -> Result<Vec<DueRow>, DatabaseError> {
+        let parameter = json!({ "after": after, "row_size": max_payload.saturating_add(MAX_OVERHEAD) });
+        Ok(read_batch(&self.query(|sql| sql.read_waiting, parameter.to_string()).await?, max_payload)?.rows)
+    }
+
+    /// Returns the order key, the sequence number and the token of the first failing row with each key. Ignores some tokens.
+    pub(super) async fn first_failing(
+        &self,
+        keys: &BTreeSet<&str>,
+        ignored: &[&str],
+    ) -> Result<Vec<(String, i64, String)>, DatabaseError> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let lines = self.query(|sql| sql.first_failing, json!({ "keys": keys, "tokens": ignored }).to_string()).await?;
+        lines.iter().map(|line| serde_json::from_str(line).map_err(unexpected)).collect()
+    }
+
+    pub(super) async fn owner(&self) -> Result<Option<Owner>, DatabaseError> {
+        let lines = self.query(|sql| sql.read_owner, "null".into()).await?;
+        lines.first().map(|line| serde_json::from_str(line).map_err(unexpected)).transpose()
+    }
+
+    /// Gives the outbox an owner unless it has one, and returns its owner.
+    pub(super) async fn claim(&self, owner: &Owner) -> Result<Owner, DatabaseError> {
+        self.query(|sql| sql.insert_owner, json(&[&owner.store, &owner.location])).await?;
+        self.owner().await?.ok_or_else(|| unexpected("dtq_outbox_owner is empty after an insert"))
     }
 
     /// Makes rows due later, and returns the tokens of those that were neither locked nor deleted.
@@ -151,7 +190,7 @@ impl Outbox {
         }
         let columns = |postponement: &Postponement| match postponement {
             Postponement::Confirm(delay) => json!([delay.as_secs_f64(), null]),
-            Postponement::Retry { interval, error } => json!([interval.as_secs_f64(), error]),
+            Postponement::Retry { interval, error, order_key } => json!([interval.as_secs_f64(), error, order_key]),
         };
         let changes: BTreeMap<_, _> = rows.iter().map(|(token, postponement)| (token, columns(postponement))).collect();
         self.query(|sql| sql.postpone, json(&changes)).await.map(HashSet::from_iter)
@@ -196,6 +235,11 @@ impl fmt::Debug for Outbox {
 }
 
 impl RowState {
+    /// Returns the reason in the `error` column.
+    pub(super) fn reason(&self) -> Option<&str> {
+        Some(self.error.as_ref()?.split_once(": ")?.1)
+    }
+
     /// Returns the text for the `error` column. It has only printable ASCII characters, because a database may reject others, and
     /// the statement also updates other rows.
     pub(super) fn error_text(&self, reason: &str) -> String {
@@ -210,8 +254,17 @@ impl RowState {
     }
 }
 
+fn read_batch(lines: &[String], max_payload: usize) -> Result<Batch, DatabaseError> {
+    let lines: Option<Vec<_>> = lines.iter().map(|line| from_hex(line)).collect();
+    let lines = lines.ok_or_else(|| unexpected("a row is not hexadecimal"))?;
+
+    let is_full = lines.len() == BATCH || lines.iter().map(Vec::len).sum::<usize>() >= BATCH_SIZE;
+    let rows = lines.into_iter().map(|line| read_row(&line, max_payload)).collect::<Result<_, _>>()?;
+    Ok(Batch { rows, is_full })
+}
+
 fn read_row(json: &[u8], max_payload: usize) -> Result<DueRow, DatabaseError> {
-    let Line { token, age, error, queue, name, payload, options } =
+    let Line { token, seq, may_wait, age, error, queue, name, payload, options } =
         serde_json::from_str(&String::from_utf8_lossy(json)).map_err(unexpected)?;
     let content = match name {
         None => Err(format!(
@@ -221,7 +274,7 @@ fn read_row(json: &[u8], max_payload: usize) -> Result<DueRow, DatabaseError> {
         Some(_) if str::from_utf8(json).is_err() => Err("it contains text that is not UTF-8".to_owned()),
         Some(name) => Ok(Content { name, payload, options }),
     };
-    Ok(DueRow { state: RowState { token, age: seconds(age), error }, queue, content })
+    Ok(DueRow { state: RowState { token, seq, may_wait: may_wait > 0, age: seconds(age), error }, queue, content })
 }
 
 fn from_hex(digits: &str) -> Option<Vec<u8>> {

@@ -23,7 +23,7 @@ pub(crate) async fn relay_for_test(
         rows.iter_mut().for_each(|row| row.state.age = Duration::ZERO);
         let (queues, mut answered) = delivery::by_queue(rows);
         for (queue, rows) in queues {
-            answered.extend(delivery::deliver(client, registry, &queue, rows).await?);
+            answered.extend(delivery::deliver(outbox, client, registry, &queue, rows).await?);
         }
 
         let mut tokens = Vec::new();
@@ -39,7 +39,7 @@ pub(crate) async fn relay_for_test(
                     }
                     tokens.push(row.token);
                 }
-                Err(reason) => errors.push(row.error_text(&reason)),
+                Err(failing) => errors.push(row.error_text(&failing.reason)),
             }
         }
         if outbox.delete(&Vec::from_iter(tokens.iter().map(String::as_str))).await?.is_empty() {

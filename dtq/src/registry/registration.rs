@@ -16,7 +16,7 @@ use crate::task::keys::Keys;
 use crate::workflow;
 use crate::workflow::function::EntryPoint;
 use crate::workflow::runtime::Runtime;
-use crate::workflow::{HistoryExport, ReplayError};
+use crate::workflow::{Forecast, HistoryExport, ReplayError};
 
 /// A registered task. The linker collects registrations, and an app can add some.
 #[derive(Debug, Clone, Copy)]
@@ -65,11 +65,7 @@ impl Registration {
     }
 
     /// Replays a history with the function of this task. Writes nothing.
-    #[cfg_attr(
-        not(any(feature = "cli", feature = "sqlite")),
-        allow(dead_code, reason = "for `tasks --check` and `TestApp`")
-    )]
-    pub(crate) async fn replay(&self, history: HistoryExport, runtime: &Runtime) -> Result<(), ReplayError> {
+    pub(crate) async fn replay(&self, history: HistoryExport, runtime: &Runtime) -> Result<Forecast, ReplayError> {
         let name = self.def.name;
         let Some(entry_point) = self.workflow else {
             let message = format!(

@@ -51,6 +51,13 @@ pub(super) fn record_plain_value() {
     REPORT.with_borrow_mut(|report| report.has_plain_value = true);
 }
 
+/// Decodes a value, and returns a secret that cannot be read as its error. No outer [`Observer`] learns of it.
+pub(crate) fn isolated<T>(decode: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    let outer = REPORT.replace(Report::EMPTY);
+    let decoded = decode();
+    REPORT.replace(outer).error.map_or(decoded, |error| Err(error.to_string()))
+}
+
 /// Decodes a value that an earlier attempt has stored. `describe` formats the error if the value has another type.
 pub(crate) fn decode_in_handler<T>(
     decode: impl FnOnce() -> Result<T, String>,

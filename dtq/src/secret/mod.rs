@@ -9,6 +9,7 @@ mod cipher;
 pub(crate) mod decoding;
 mod key_ring;
 
+use std::borrow::Cow;
 use std::fmt;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use serde_json::Value;
 pub(crate) use self::key_ring::OpenError;
 pub use self::key_ring::{KeyRing, KeyRingError};
 use crate::internal::codec;
-use crate::types::stored_secrets::{FIELD, REDACTED};
+use crate::types::stored_secrets::{self, FIELD, REDACTED};
 
 /// How long a task waits for a worker that has the key of its secrets.
 pub(crate) const MISSING_KEY_DELAY: Duration = Duration::from_secs(10);
@@ -126,16 +127,27 @@ fn plaintext(value: &Value) -> Result<Vec<u8>, String> {
         Some(_) if !codec::is_decoding_stored() => {
             Err(format!("only dtq decodes a secret from `{FIELD}`: give its plain value"))
         }
-        Some(stored) => {
-            let opened = KEY_RING.try_get().unwrap_or_else(|_| KeyRing::empty()).open(stored);
-            opened.inspect_err(decoding::record_error).map_err(|error| error.to_string())
-        }
+        Some(stored) => open(stored).inspect_err(decoding::record_error).map_err(|error| error.to_string()),
         None if value == REDACTED => Err(format!("a secret is {REDACTED:?}: give its value instead")),
         None => {
             decoding::record_plain_value();
             Ok(value.to_string().into_bytes())
         }
     }
+}
+
+/// Replaces the secrets in stored JSON with their values, including secrets within secrets. Uses the key ring of the scope.
+pub(crate) fn reveal(json: &[u8]) -> Result<Cow<'_, [u8]>, OpenError> {
+    let mut error = None;
+    let revealed = stored_secrets::replace(json, |stored| {
+        let value = open(stored).and_then(|value| Ok(String::from_utf8_lossy(&reveal(&value)?).into_owned()));
+        value.map_err(|found| error = Some(found)).unwrap_or_default()
+    });
+    error.map_or(Ok(revealed), Err)
+}
+
+fn open(stored: &str) -> Result<Vec<u8>, OpenError> {
+    KEY_RING.try_get().unwrap_or_else(|_| KeyRing::empty()).open(stored)
 }
 
 #[cfg(test)]

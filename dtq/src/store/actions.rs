@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::types::{Actor, AuditAction, QueueName, Status, TaskId, Timestamp};
+use crate::types::{Actor, AuditAction, Effect, QueueName, Status, TaskId, Timestamp};
 
 /// A request to act on tasks of one queue.
 #[derive(Debug, Clone)]
@@ -59,8 +59,10 @@ pub enum TaskAction {
         cancel: bool,
     },
     /// Promotes delayed and retrying tasks to `queued` now, as a claim does when they are due, with the same event. It
-    /// does not apply to a task whose time to live has ended.
+    /// does not apply to a task whose time to live has ended. It also resumes a waiting workflow that has unreadable signals.
     RunNow,
+    /// Requests that unfinished workflows drop their unreadable signals, and resumes them.
+    DropSignals,
     /// Removes dead letters from the list. Their records are marked as discarded and kept for the rest of their
     /// retention.
     Discard,
@@ -86,6 +88,7 @@ impl TaskAction {
         match self {
             Self::Requeue { .. } => AuditAction::Requeue,
             Self::RunNow => AuditAction::RunNow,
+            Self::DropSignals => AuditAction::DropSignals,
             Self::Discard => AuditAction::Discard,
             Self::Purge => AuditAction::PurgeDeadLetters,
             Self::Cancel { .. } => AuditAction::Cancel,
@@ -134,6 +137,13 @@ pub enum ActionOutcome {
     KeyConflict(TaskId),
     /// The workflow was not requeued: some of its steps have not ended.
     HasSteps,
+    /// The workflow or step was not requeued, because not all of these effects were
+    /// [confirmed](crate::admin::Requeue::confirm).
+    Unconfirmed(Vec<Effect>),
+    /// The workflow was not requeued, because it could not continue. The text has the reason and the remedy.
+    CannotContinue(String),
+    /// Nothing changed: the task has no unreadable signals.
+    NoUnreadableSignals,
     /// The task was not requeued: its payload was [pruned](crate::client::Queue::prune).
     Pruned,
     /// The task was not requeued: its name and its arguments were lost with a damaged record.
@@ -146,6 +156,11 @@ impl ActionOutcome {
     /// Returns true if the action was applied or requested.
     pub const fn is_applied(&self) -> bool {
         matches!(self, Self::Done | Self::Requested)
+    }
+
+    /// Returns the effects of [`ActionOutcome::Unconfirmed`], and none for any other outcome.
+    pub fn unconfirmed_effects(&self) -> &[Effect] {
+        if let Self::Unconfirmed(effects) = self { effects } else { &[] }
     }
 }
 
@@ -167,6 +182,12 @@ impl fmt::Display for ActionOutcome {
             Self::HasSteps => {
                 f.write_str("not requeued: some of its steps have not finished; try again when they have")
             }
+            Self::Unconfirmed(effects) => {
+                f.write_str("not requeued without confirmation")?;
+                effects.iter().try_for_each(|effect| write!(f, "; {effect}"))
+            }
+            Self::CannotContinue(reason) => write!(f, "not requeued: {reason}"),
+            Self::NoUnreadableSignals => f.write_str("nothing changed: it has no unreadable signals"),
             Self::Pruned => f.write_str("not requeued: its arguments were pruned; enqueue a new task with another key"),
             Self::Damaged => {
                 f.write_str("not requeued: its record was damaged; enqueue a new task, and purge this one")

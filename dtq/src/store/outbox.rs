@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use serde_json::value::RawValue;
 
 use super::errors::Result;
-use super::tasks::EnqueueOutcome;
+use super::tasks::{EnqueueOutcome, Refusal};
 use super::workflows::SignalOutcome;
 use crate::types::{NewTask, QueueName, RelayInfo, TaskId};
 
@@ -23,14 +23,17 @@ pub trait OutboxStore: Send + Sync {
     ///
     /// If a row's token has a *receipt*, nothing changes. Otherwise the row is applied as by [`enqueue`](super::TaskStore::enqueue)
     /// or [`signal`](super::WorkflowStore::signal), but without the depth limit. The same transition writes the receipt, unless the
-    /// outcome is [`Refusal::Unique`](super::Refusal::Unique), [`SignalOutcome::NotFound`], [`SignalOutcome::TooMany`] or
-    /// [`RelayOutcome::NotApplied`].
+    /// outcome [is a refusal](RelayOutcome::is_refusal). After a refusal, the later rows with the same
+    /// [order key](OutboxRow::order_key) are treated like [`RowAction::Unknown`].
     ///
     /// After an error, the first rows may have been applied.
     async fn relay(&self, queue: &QueueName, rows: Vec<OutboxRow>) -> Result<Vec<RelayOutcome>>;
 
     /// Lets receipts expire after [`RELEASED_RECEIPT_RETENTION`], because their rows were deleted.
     async fn release_receipts(&self, queue: &QueueName, tokens: Vec<String>) -> Result<()>;
+
+    /// Returns the random id by which outboxes know this store. A store that has none takes `proposed`.
+    async fn identity(&self, proposed: &str) -> Result<String>;
 
     /// Stores the report of a relay for [`RelayInfo::TTL`]. `None` removes it.
     async fn report_relay(&self, id: &str, info: Option<RelayInfo>) -> Result<()>;
@@ -46,6 +49,8 @@ pub struct OutboxRow {
     pub token: String,
     /// What the row does.
     pub action: RowAction,
+    /// Rows with the same order key must not overtake each other.
+    pub order_key: Option<String>,
 }
 
 /// What a row of an outbox does.
@@ -61,8 +66,10 @@ pub enum RowAction {
         name: String,
         /// Its value.
         value: Box<RawValue>,
+        /// How long ago the row was inserted. The signal counts from then.
+        age: Duration,
     },
-    /// Nothing, because the relay cannot read it. Another relay may have applied it, so the store only looks for its receipt.
+    /// Nothing, because it is invalid, has expired or must wait. Another relay may have applied it, so the store only looks for its receipt.
     Unknown,
 }
 
@@ -94,4 +101,16 @@ pub enum RelayOutcome {
     Signal(SignalOutcome),
     /// The outcome of [`RowAction::Unknown`] without a receipt.
     NotApplied,
+}
+
+impl RelayOutcome {
+    /// Returns true if the row still has no receipt.
+    pub const fn is_refusal(&self) -> bool {
+        matches!(
+            self,
+            Self::Enqueue(EnqueueOutcome::Refused(Refusal::Unique(_)))
+                | Self::Signal(SignalOutcome::NotFound | SignalOutcome::TooMany)
+                | Self::NotApplied
+        )
+    }
 }

@@ -41,14 +41,21 @@ pub trait WorkflowStore: Send + Sync {
     /// the queue of its task has reported the id.
     async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>>;
 
-    /// Cancels unfinished steps, in one transition for each [`BATCH`](super::BATCH). A step that waits for the holder of its key
-    /// ends as cancelled, and the holder continues. The audit log gets no entry.
+    /// Cancels unfinished steps, in one transition for each [`BATCH`](super::BATCH). The audit log gets no entry.
+    ///
+    /// A task lives while anyone needs it. If another step waits for it, or a caller outside of a step has enqueued or requeued it,
+    /// the step ends as cancelled and the task continues. Otherwise the step *drops* the task, which is then cancelled. When a
+    /// dropped task ends as cancelled, it releases its idempotency key. If a new call has joined it meanwhile, it runs again
+    /// instead, unless an operator has cancelled it too.
     ///
     /// Changes nothing if the lease is not current, because the steps may then belong to a later attempt.
     async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()>;
 
     /// Adds a signal to the history of an unfinished workflow or a dead letter. Resumes the workflow if it is waiting.
     async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome>;
+
+    /// Returns up to `limit` unfinished workflows whose latest write had [`AdvanceRequest::has_unreadable_signals`].
+    async fn with_unreadable_signals(&self, queue: &QueueName, limit: usize) -> Result<Vec<TaskId>>;
 
     /// Returns up to [`BATCH`](super::BATCH) kept steps of a queue whose check is due, and schedules their next check.
     async fn due_kept_steps(&self, queue: &QueueName) -> Result<Vec<KeptStep>>;
@@ -94,7 +101,7 @@ pub struct HistoryCursor {
 /// The end of a workflow's history, and the counters of the workflow at that point.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// The entries in order, each with the time at which it was stored.
+    /// The entries in order, each with the time at which it was stored. A signal from an outbox has the time of its row.
     pub entries: Vec<(Timestamp, HistoryEntry)>,
     /// The position after the last entry.
     pub end: HistoryCursor,
@@ -142,6 +149,15 @@ pub enum HistoryEntry {
         /// True if it must discard its history. Always true for a workflow that had succeeded.
         restart: bool,
     },
+    /// The workflow has failed, and the store has enqueued its `on_failure` task.
+    OnFailure {
+        /// The name of that task.
+        name: String,
+        /// Its id.
+        task: TaskId,
+    },
+    /// An operator wants the unreadable signals to be dropped.
+    DropSignals,
 }
 
 impl HistoryEntry {
@@ -162,7 +178,7 @@ pub struct StepEnd {
     pub part: Option<u32>,
     /// The task; `None` if it could not be enqueued.
     pub task: Option<TaskId>,
-    /// True if the step did not create the task, but waited for it.
+    /// True if the step did not create the task, or has left it to other callers.
     pub shared: bool,
     /// The final status.
     pub status: Status,
@@ -181,6 +197,8 @@ pub struct AdvanceRequest {
     pub writes: u64,
     /// How many of [`History::signals`] are no longer unread.
     pub handled_signals: u64,
+    /// True if a worker could not decode or decrypt one of the unread signals.
+    pub has_unreadable_signals: bool,
     /// The content of the new [`HistoryEntry::Worker`].
     pub entry: Box<RawValue>,
     /// The tasks to enqueue, at most [`BATCH`](super::BATCH). Those without [`NewTask::step`] are detached.

@@ -1,7 +1,7 @@
 //! Replays the exported history of a workflow, in a test.
 
 use super::TestApp;
-use crate::workflow::runtime::Runtime;
+use crate::workflow::runtime::{Host, Runtime};
 use crate::workflow::{HistoryExport, ReplayError};
 
 impl TestApp {
@@ -30,7 +30,8 @@ impl TestApp {
             failure(format!("this program has no task `{name}`; if it was renamed, add the old name to its `aliases`"))
         })?;
 
-        let runtime = Runtime::new(0).map_err(|error| failure(format!("a thread could not be started: {error}")))?;
-        self.scope(task.replay(history, &runtime)).await
+        let runtime =
+            Runtime::new(0, Host::Check).map_err(|error| failure(format!("a thread could not be started: {error}")))?;
+        self.scope(task.replay(history, &runtime)).await.map(drop)
     }
 }

@@ -64,12 +64,14 @@ pub enum AuditAction {
     RemoveSchedule,
     /// A task of a schedule was enqueued by hand.
     RunSchedule,
+    /// The unreadable signals of a workflow were dropped.
+    DropSignals,
     /// An action of a newer version.
     Other,
 }
 
 impl AuditAction {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::Cancel,
         Self::Requeue,
         Self::RunNow,
@@ -86,6 +88,7 @@ impl AuditAction {
         Self::ResumeSchedule,
         Self::RemoveSchedule,
         Self::RunSchedule,
+        Self::DropSignals,
     ];
 
     /// Returns the name used in stores, JSON and the command line.
@@ -107,6 +110,7 @@ impl AuditAction {
             Self::ResumeSchedule => "resume_schedule",
             Self::RemoveSchedule => "remove_schedule",
             Self::RunSchedule => "run_schedule",
+            Self::DropSignals => "drop_signals",
             Self::Other => "other",
         }
     }

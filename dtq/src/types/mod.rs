@@ -22,6 +22,7 @@
 
 mod audit;
 mod counts;
+mod effect;
 pub mod event;
 mod id;
 mod keys;
@@ -50,6 +51,7 @@ pub mod worker;
 mod workflow;
 
 pub use audit::{Actor, AuditAction, AuditEntry};
+pub use effect::{Effect, EffectKind};
 pub use id::{ParseTaskIdError, TaskId};
 pub use keys::{Idempotency, MAX_KEY_LEN, OnConflict, Unique, Until};
 pub use metadata::Metadata;
@@ -80,5 +82,5 @@ pub use message::{Incoming, header};
 #[doc(hidden)]
 pub use {
     lease::{Delivery, Lease},
-    workflow::WorkflowStep,
+    workflow::{StepKind, WorkflowStep},
 };

@@ -57,8 +57,8 @@ pub struct DatabaseProblem {
 impl DatabaseProblem {
     pub(crate) fn new(message: String) -> Self {
         let remedy = table_remedy(&message).unwrap_or(
-            "check that the database is reachable, that the pool has a free connection, and that the tables match the output of the \
-             `outbox schema` command",
+            "give the relay its own small pool instead of the application's; check that the database is reachable, and that \
+             the tables match the output of the `outbox schema` command",
         );
         Self { message, remedy: remedy.to_owned() }
     }

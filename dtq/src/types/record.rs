@@ -9,6 +9,7 @@ use serde::{Serialize, Serializer};
 use super::id::TaskId;
 use super::metadata::Metadata;
 use super::name::Priority;
+use super::on_failure::FailureHandler;
 use super::options::Policy;
 use super::progress::{LogLine, Progress};
 use super::status::Status;
@@ -219,6 +220,8 @@ pub struct Record {
     pub waits_for: Option<String>,
     /// The workflow that created this task as one of its steps.
     pub parent: Option<TaskId>,
+    /// The task that the store enqueues if this one fails permanently.
+    pub on_failure: Option<FailureHandler>,
     /// When the attempt that is running or that succeeded was claimed. [`Record::attempts`] has the other attempts.
     pub started_at: Option<Timestamp>,
     /// The worker of that attempt.
@@ -264,6 +267,7 @@ impl fmt::Debug for Record {
             .field("due_at", &self.due_at)
             .field("waits_for", &self.waits_for)
             .field("parent", &self.parent)
+            .field("on_failure", &self.on_failure)
             .field("started_at", &self.started_at)
             .field("worker", &self.worker)
             .field("finished_at", &self.finished_at)
@@ -314,6 +318,7 @@ impl Record {
             due_at: None,
             waits_for: None,
             parent: None,
+            on_failure: None,
             started_at: None,
             worker: None,
             finished_at: None,

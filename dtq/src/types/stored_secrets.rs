@@ -105,14 +105,14 @@ impl<'de> Visitor<'de> for Plain {
 }
 
 /// Replaces each secret with the JSON that `replacement` returns for the text in its field. The last secret may be truncated.
-pub(crate) fn replace(json: &[u8], replacement: impl Fn(&str) -> String) -> Cow<'_, [u8]> {
+pub(crate) fn replace(json: &[u8], mut replacement: impl FnMut(&str) -> String) -> Cow<'_, [u8]> {
     let mut replaced = Vec::new();
     let mut rest = json;
     while let Some(start) = find(rest) {
         let (before, after_opening) = (&rest[..start], &rest[start + OPENING.len()..]);
         let length = after_opening.iter().position(|byte| b"\"\\".contains(byte)).unwrap_or(after_opening.len());
         let (text, after_text) = after_opening.split_at(length);
-        let value = || replacement(&String::from_utf8_lossy(text));
+        let mut value = || replacement(&String::from_utf8_lossy(text));
 
         rest = match (before, after_text) {
             // This is the application's own data, because Base64 has no backslash.
@@ -151,11 +151,6 @@ pub(crate) fn redacted_text(json: impl AsRef<[u8]>) -> String {
     String::from_utf8_lossy(&redact(json.as_ref())).into_owned()
 }
 
-/// Replaces each secret with `null`, so that a replay ignores it.
-pub(crate) fn mask(json: &[u8]) -> Cow<'_, [u8]> {
-    replace(json, |_| "null".to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -164,7 +159,6 @@ mod tests {
     fn secrets_are_redacted_at_any_depth() {
         let json = r#"{"a":{"$secret":":MQ=="},"b":[1,{"c":{"$secret":"k1:AAAA"}}],"d":"$"}"#;
         assert_eq!(redacted_text(json), r#"{"a":"[redacted]","b":[1,{"c":"[redacted]"}],"d":"$"}"#);
-        assert_eq!(*mask(br#"{"$secret":":MQ=="}"#), *b"null");
     }
 
     #[test]

@@ -18,11 +18,26 @@ pub struct WorkflowStep {
     /// The first number that the workflow used after its latest requeue. Its failed tasks with a lower number give up their
     /// keys to this one.
     pub first_after_requeue: u32,
+    /// What the workflow wants from the task.
+    pub kind: StepKind,
+}
+
+/// What a workflow wants from the task of a [`WorkflowStep`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StepKind {
+    /// Its result.
+    Run,
+    /// Only the reply to the call, because the task is detached. The step ends at once: as `succeeded` if the store accepts the
+    /// call, and as `failed` if another task holds its unique key.
+    Detach,
+    /// The compensation of the [previous](WorkflowStep::previous) task. If that is a failed workflow, it is requeued and cancelled.
+    /// The step never gets a new task, and ends as `cancelled` instead.
+    Compensate,
 }
 
 impl WorkflowStep {
     /// Returns a step with one task, of a workflow that was never requeued.
     pub fn new(workflow: TaskId, number: u32) -> Self {
-        Self { workflow, number, part: None, previous: None, first_after_requeue: 0 }
+        Self { workflow, number, part: None, previous: None, first_after_requeue: 0, kind: StepKind::Run }
     }
 }

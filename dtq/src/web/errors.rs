@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use crate::admin::enqueue_by_name::KeyError;
 use crate::admin::signals::SendError;
 use crate::admin::submission::SubmitError;
-use crate::admin::views::OutcomeName;
+use crate::admin::views::{EffectView, OutcomeName};
 use crate::admin::{BulkError, RequeueError};
 use crate::client::{EnqueueError, ScheduleError};
 use crate::registry::PayloadError;
@@ -66,6 +66,9 @@ pub(super) struct Extensions {
     /// Why an action was not applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) outcome: Option<OutcomeName>,
+    /// For the outcome `unconfirmed`: what must be confirmed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) effects: Vec<EffectView>,
     /// The line of a syntax error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) line: Option<usize>,

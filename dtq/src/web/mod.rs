@@ -60,6 +60,7 @@ use tokio::sync::Mutex;
 
 use crate::admin::enqueue_by_name::Definition;
 use crate::admin::overview::Overview;
+use crate::admin::requeue_guard::RequeueGuard;
 use crate::client::{Client, enqueue_counts};
 use crate::internal::labels::Labels;
 use crate::registry::Registry;
@@ -214,6 +215,11 @@ impl Site {
     /// Returns a client with the name of the visitor in the audit log.
     fn client_for(&self, access: &Access) -> Client {
         self.client.acting_as(if access.name().is_empty() { "http" } else { access.name() })
+    }
+
+    /// Returns the checks of a requeue for which the visitor has confirmed these effects.
+    fn requeue_guard(&self, confirmed: Vec<String>) -> RequeueGuard {
+        RequeueGuard { confirmed: confirmed.into_iter().collect(), registry: self.registry().cloned() }
     }
 
     /// Returns a task. A task that the visitor may not see has the same error as one that does not exist.

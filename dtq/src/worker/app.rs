@@ -130,8 +130,8 @@ impl App {
     /// [outbox](crate::outbox) of this database. `database` is the connection pool of a driver that
     /// [`driver!`](crate::driver) names.
     ///
-    /// The relay normally uses two connections, and enqueues to all queues. Call this once for each database that has
-    /// an outbox.
+    /// Give the relay its own pool with three connections, because it falls behind if it has to wait for a pool that your tasks or
+    /// requests keep busy. It enqueues to all queues. Call this once for each database that has an outbox.
     pub fn outbox<M: 'static>(&mut self, database: impl Database<M>) -> &mut Self {
         self.outboxes.push(Outbox::new(database));
         self

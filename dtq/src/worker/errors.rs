@@ -4,6 +4,7 @@ use crate::registry::RegistryError;
 use crate::store::StoreError;
 #[cfg(feature = "subscribers")]
 use crate::subscriber::SubscriberError;
+use crate::types::DatabaseProblem;
 
 /// The error returned when a worker cannot be created or started.
 #[derive(Debug, thiserror::Error)]
@@ -19,6 +20,9 @@ pub enum WorkerError {
     /// The store cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// An [outbox](crate::App::outbox) belongs to another store.
+    #[error("{}: {}", .0.message, .0.remedy)]
+    ForeignOutbox(DatabaseProblem),
     /// A setting is not valid.
     #[error("worker settings: {0}")]
     Config(String),

@@ -27,10 +27,12 @@ use crate::context::shared_state::States;
 use crate::handler::panics;
 use crate::internal::lock;
 use crate::internal::simulation::in_process;
-use crate::outbox::{Outbox, Relay};
+use crate::outbox::{self, Outbox, Relay};
 use crate::registry::Registry;
 use crate::store::StoreError;
 use crate::types::WorkerId;
+use crate::workflow::relay_progress::RelayProgress;
+use crate::workflow::runtime::Host;
 
 /// The maximum number of task names in the first log line of a worker.
 const MAX_LOGGED_NAMES: usize = 100;
@@ -113,12 +115,18 @@ impl Worker {
     ///
     /// # Errors
     /// Returns [`WorkerError::Store`] if the store returns a permanent error, for example because its configuration
-    /// does not work with dtq. Returns [`WorkerError::Thread`] if a thread cannot be spawned.
+    /// does not work with dtq. Returns [`WorkerError::Thread`] if a thread cannot be spawned, and
+    /// [`WorkerError::ForeignOutbox`] if an outbox belongs to another store.
     ///
     /// # Panics
     /// Panics if it is polled outside a Tokio runtime.
     pub async fn start(self) -> Result<RunningWorker, WorkerError> {
         self.probe().await?;
+        for outbox in &self.outboxes {
+            if let Some(problem) = outbox::find_other_owner(outbox, &**self.client.store()).await {
+                return Err(WorkerError::ForeignOutbox(problem));
+            }
+        }
         if cfg!(panic = "abort") {
             tracing::warn!(
                 "built with panic = \"abort\": a panic in one task aborts this process and all its running tasks"
@@ -127,11 +135,14 @@ impl Worker {
         panics::install_hook();
         // Futures that a handler spawns leave its scope, and must not use another store.
         self.client.use_on_runtime(RuntimeUser::Worker);
-        let worker = WorkerState::new(self.client, self.registry, self.states, self.config)?;
+        let outboxes: Vec<_> =
+            self.outboxes.into_iter().map(|outbox| (outbox, Arc::<RelayProgress>::default())).collect();
+        let host = Host::Worker(outboxes.iter().map(|(_, progress)| progress.clone()).collect());
+        let worker = WorkerState::new(self.client, self.registry, self.states, self.config, host)?;
         tracing::info!(worker = %worker.id, store = worker.store().address(), tasks = worker.registry.names(MAX_LOGGED_NAMES),
             queues = worker.config.queue_list(), concurrency = worker.config.concurrency,
             threads = worker.config.threads, "worker started");
-        Ok(RunningWorker::launch(worker, &self.subscriptions, self.outboxes)?)
+        Ok(RunningWorker::launch(worker, &self.subscriptions, outboxes)?)
     }
 
     async fn probe(&self) -> Result<(), StoreError> {
@@ -192,14 +203,18 @@ pub(crate) struct Observed {
 const FINAL_SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Relays an outbox until the worker stops.
-async fn relay(worker: Arc<WorkerState>, outbox: Outbox) {
-    let relay = Relay::with_registry(outbox, worker.client.clone(), worker.registry.clone());
+async fn relay(worker: Arc<WorkerState>, (outbox, progress): (Outbox, Arc<RelayProgress>)) {
+    let relay = Relay::with_registry(outbox, worker.client.clone(), worker.registry.clone(), progress);
     let relay = relay.poll_interval(worker.config.outbox_poll);
     supervise("relay", || relay.clone().run_until(worker.stopping.cancelled())).await;
 }
 
 impl RunningWorker {
-    fn launch(worker: Arc<WorkerState>, subscriptions: &Subscriptions, outboxes: Vec<Outbox>) -> std::io::Result<Self> {
+    fn launch(
+        worker: Arc<WorkerState>,
+        subscriptions: &Subscriptions,
+        outboxes: Vec<(Outbox, Arc<RelayProgress>)>,
+    ) -> std::io::Result<Self> {
         let monitor = LoopMonitor::new(worker.config.ready_threshold);
         let readiness = monitor.readiness();
         let renewal_ended = renewal::start(worker.clone(), readiness.clone())?;

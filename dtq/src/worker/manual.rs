@@ -26,6 +26,7 @@ use crate::internal::simulation::in_process;
 use crate::registry::Registry;
 use crate::store::{BATCH, Claim, ClaimKind, Result, SettleOutcome, Settlement, Store};
 use crate::types::{Delivery, QueueName, ScheduleSpec, Timestamp, WorkerId};
+use crate::workflow::runtime::Host;
 
 /// A worker that the caller drives step by step.
 pub(crate) struct ManualWorker {
@@ -53,7 +54,7 @@ pub(crate) struct Claimed {
 impl ManualWorker {
     /// Creates a worker. Returns an error if the operating system cannot start its threads.
     pub(crate) fn new(client: Client, registry: Registry, states: States, config: WorkerConfig) -> io::Result<Self> {
-        let worker = WorkerState::new(client, registry, states, config)?;
+        let worker = WorkerState::new(client, registry, states, config, Host::Check)?;
         let (sender, finished) = mpsc::unbounded_channel();
         let reporting = worker.clone();
         let reporter = tokio::spawn(in_process(async move { reports::run(&reporting, reporting.store()).await }));

@@ -18,6 +18,7 @@ mod pruning;
 pub(crate) mod state;
 #[cfg_attr(not(feature = "subscribers"), path = "no_subscriptions.rs")]
 mod subscriptions;
+mod unreadable_workflows;
 
 pub use config::{QueueOrder, WorkerConfig};
 pub use errors::WorkerError;

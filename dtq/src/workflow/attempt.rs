@@ -11,6 +11,7 @@ use super::errors::Stop;
 use super::execution::{Execution, Next};
 use super::function::{EntryPoint, Program};
 use super::journal::{Entry, Journal, Number, Progress, Requeue};
+use super::relay_progress::Watermark;
 use super::requeue;
 use super::runtime::Runtime;
 use crate::client::Client;
@@ -22,7 +23,7 @@ use crate::store::{
 };
 use crate::task::implementation::Implementation;
 use crate::task::outcome::AttemptOutcome;
-use crate::types::{ErrorKind, Failure, Lease, NewTask, Record, Until};
+use crate::types::{ErrorKind, Failure, Lease, NewTask, Record, Timestamp, Until};
 
 /// The number of lost attempts in a row after which a workflow becomes a dead letter. Its attempts are otherwise
 /// unlimited, so it could crash workers forever.
@@ -33,8 +34,6 @@ pub(crate) const QUICK_RETRIES: u32 = 5;
 const QUICK_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The delays of the later retries double from one second up to this.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
-
-const RESTART_REMEDY: &str = "requeue it with `--restart` to run it from the beginning";
 
 /// Runs an attempt of a workflow.
 pub(crate) fn run<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
@@ -103,7 +102,9 @@ impl Attempt<'_> {
     }
 
     async fn run(&self) -> Result<AttemptOutcome, Abort> {
-        if let Some((execution, next)) = self.resume_cached().await? {
+        // This precedes the reads of the history, which then has all signals up to the watermark.
+        let watermark = self.runtime.watermark(self.program.id.queue());
+        if let Some((execution, next)) = self.resume_cached(watermark).await? {
             return self.store_progress(execution, next).await;
         }
 
@@ -114,22 +115,18 @@ impl Attempt<'_> {
         self.check_crashes().await?;
 
         let mut journal = Journal::new(history)?;
-        let mut obstacle = None;
         if journal.requeue.is_some() {
-            obstacle = self.carry_out_requeue(journal).await?;
+            self.carry_out_requeue(journal).await?;
             journal = Journal::new(self.read_history().await?)?;
         }
 
-        let (execution, next) = self.execute(Box::new(Execution::new(self.program.clone(), journal))).await?;
-        let outcome = self.store_progress(execution, next).await?;
-        Ok(match (obstacle, &outcome) {
-            (Some(obstacle), AttemptOutcome::Failed(_) | AttemptOutcome::Drop(_)) => failed_again(&outcome, &obstacle),
-            _ => outcome,
-        })
+        let (execution, next) =
+            self.execute(Box::new(Execution::new(self.program.clone(), journal)), watermark).await?;
+        self.store_progress(execution, next).await
     }
 
     /// Continues the cached execution. Returns `None` if there is none, or if only a full replay can continue the workflow.
-    async fn resume_cached(&self) -> Result<Option<(Box<Execution>, Next)>, Abort> {
+    async fn resume_cached(&self, watermark: Option<Watermark>) -> Result<Option<(Box<Execution>, Next)>, Abort> {
         let cached = self.runtime.take(&self.program.id);
         let Some(mut execution) = cached.filter(|cached| cached.program().payload == self.program.payload) else {
             return Ok(None);
@@ -139,7 +136,7 @@ impl Attempt<'_> {
         if !is_current || execution.journal.cancellation.as_ref().is_some_and(|request| request.force) {
             return Ok(None);
         }
-        Ok(self.execute(execution).await.ok())
+        Ok(self.execute(execution, watermark).await.ok())
     }
 
     async fn read_history(&self) -> Result<History, StoreError> {
@@ -151,9 +148,22 @@ impl Attempt<'_> {
         Ok(AttemptOutcome::Drop(reason))
     }
 
-    async fn execute(&self, mut execution: Box<Execution>) -> Result<(Box<Execution>, Next), Stop> {
+    async fn execute(
+        &self,
+        mut execution: Box<Execution>,
+        watermark: Option<Watermark>,
+    ) -> Result<(Box<Execution>, Next), Abort> {
+        execution.journal.horizon = watermark.map(|watermark| watermark.horizon(execution.journal.now));
         let program = execution.program().clone();
-        self.runtime.run(&program, move || execution.run().map(|next| (execution, next))).await
+        let (mut execution, next) =
+            self.runtime.run(&program, move || execution.run().map(|next| (execution, next))).await?;
+        if execution.needs_verification(self.runtime.is_check()) {
+            let journal = Journal::new(self.read_history().await?)?;
+            self.runtime
+                .run(execution.program(), move || Execution::verify(&program, &journal, Execution::run))
+                .await?;
+        }
+        Ok((execution, next))
     }
 
     async fn check_crashes(&self) -> Result<(), Abort> {
@@ -171,27 +181,15 @@ impl Attempt<'_> {
         ))))
     }
 
-    /// Restarts the workflow or reopens its failures. Returns the reason if it will fail again at once.
-    async fn carry_out_requeue(&self, mut journal: Journal) -> Result<Option<String>, Abort> {
+    /// Restarts the workflow, or takes back its failure.
+    async fn carry_out_requeue(&self, mut journal: Journal) -> Result<(), Abort> {
         if journal.requeue == Some(Requeue::Restart) {
-            let next_number = journal.next_number;
-            let begin = Entry::Begin { next_number, first_after_requeue: next_number, round: 0 };
-            self.replace_history(&mut journal, &begin, None).await?;
-            return Ok(None);
+            let (begin, kept) = journal.new_history(journal.next_number, 0);
+            return self.write(&mut journal, &begin, Vec::new(), Some(Replacement { kept, payload: None })).await;
         }
-
-        let program = self.program.clone();
-        let whole = journal.clone();
-        let plan = self.runtime.run(&self.program, move || requeue::plan(&program, whole)).await;
-        // The workflow fails instead of being blocked, because only a dead letter can be requeued in another way.
-        let plan = plan.map_err(|stop| {
-            Stop::Failed(format!(
-                "the requeue cannot continue the workflow: {}; or {RESTART_REMEDY}",
-                stop.into_message()
-            ))
-        })?;
-        self.write(&mut journal, &Entry::Reopen(plan.reopening), Vec::new(), None).await?;
-        Ok(plan.obstacle)
+        let (program, whole) = (self.program.clone(), journal.clone());
+        let reopening = self.runtime.run(&self.program, move || requeue::plan(&program, &whole)).await?;
+        self.write(&mut journal, &Entry::Reopen(reopening), Vec::new(), None).await
     }
 
     /// Stores the new turns of an execution, cancels and enqueues steps, and returns how the attempt ends.
@@ -200,7 +198,7 @@ impl Attempt<'_> {
             Next::End(outcome) => Next::End(final_outcome(outcome)?),
             next => next,
         };
-        let keyed: Vec<_> = execution.keyed_workflow_calls().map(|(task, is_step)| (task.clone(), is_step)).collect();
+        let keyed: Vec<_> = execution.keyed_workflow_calls().map(|(task, waits)| (task.clone(), waits)).collect();
         self.check_keys(keyed).await?;
 
         // The turns are stored before a step is cancelled, so that a race stays decided. New steps start after that.
@@ -222,6 +220,7 @@ impl Attempt<'_> {
         match next {
             Next::Wait(until, waits_for) => {
                 let Journal { wakes, writes, .. } = execution.journal;
+                let until = until.into_iter().chain(self.next_offer(&execution.journal)).min();
                 self.runtime.put(execution);
                 Ok(AttemptOutcome::Suspend(Suspension { until, wakes, writes, waits_for }))
             }
@@ -234,6 +233,13 @@ impl Attempt<'_> {
                 Ok(outcome)
             }
         }
+    }
+
+    /// Returns when unreadable signals are offered again, because another worker may have a suitable version. The pause is the age
+    /// of the latest one, so it doubles.
+    fn next_offer(&self, journal: &Journal) -> Option<Timestamp> {
+        let (_, latest) = journal.unreadable_signals().last().filter(|_| !self.runtime.is_check())?;
+        Some(journal.now.plus(journal.now.since(latest.at).clamp(Duration::from_secs(1), MAX_RETRY_DELAY)))
     }
 
     /// Writes `progress` and enqueues the new steps, a batch at a time. `suspends`: the workflow waits afterwards. `must_write`:
@@ -271,13 +277,12 @@ impl Attempt<'_> {
         self.cancel_steps(None, false).await?;
         // The store keeps the entries after the cursor, so the cursor must be past the turns of this attempt.
         let history = self.store.history(&self.program.id, &journal.cursor).await?;
-        if !journal.catch_up(history) {
+        if !journal.catch_up(history) || journal.cancellation.is_some() {
             return Err(Abort::Refused);
         }
 
-        let &mut Journal { next_number, first_after_requeue, round, .. } = journal;
-        let begin = Entry::Begin { next_number, first_after_requeue, round: round.saturating_add(1) };
-        self.replace_history(journal, &begin, Some(payload)).await?;
+        let (begin, kept) = journal.new_history(journal.first_after_requeue, journal.round.saturating_add(1));
+        self.write(journal, &begin, Vec::new(), Some(Replacement { kept, payload: Some(payload) })).await?;
         let Journal { now, wakes, writes, .. } = *journal;
         Ok(AttemptOutcome::Suspend(Suspension { until: Some(now), wakes, writes, waits_for: String::new() }))
     }
@@ -294,14 +299,14 @@ impl Attempt<'_> {
             return Ok(AttemptOutcome::Drop(request.reason.clone()));
         }
 
-        if !journal.has_received_cancellation() {
+        if journal.cancellation_turn().is_none() {
             self.cancel_steps(None, false).await?;
         }
         Err(Stop::Blocked(format!("{reason}; to cancel it without compensation, use `--force`")).into())
     }
 
-    /// Rejects the call of a workflow whose key this workflow holds. The call would never create a task. A step is also rejected
-    /// if an ancestor holds the key, because each would wait for the other.
+    /// Rejects the call of a workflow whose key this workflow holds. The call would never create a task. A call that this workflow
+    /// may wait for is also rejected if an ancestor holds the key, because each would wait for the other.
     async fn check_keys(&self, mut calls: Vec<(NewTask, bool)>) -> Result<(), Abort> {
         let mut holder = Some(self.program.id.clone());
         while let Some(id) = holder.filter(|_| !calls.is_empty()) {
@@ -315,26 +320,16 @@ impl Attempt<'_> {
                     )
                 } else {
                     format!(
-                        "its step `{}` has the key of workflow {id}, which is waiting for it: give the step another \
+                        "its call of `{}` has the key of workflow {id}, which is waiting for it: give the call another \
                          key",
                         call.task
                     )
                 })));
             }
-            calls.retain(|&(_, is_step)| is_step);
+            calls.retain(|&(_, waits)| waits);
             holder = record.parent;
         }
         Ok(())
-    }
-
-    async fn replace_history(&self, journal: &mut Journal, begin: &Entry, payload: Option<Bytes>) -> Result<(), Abort> {
-        // Otherwise they would pile up until the workflow accepts no more signals.
-        for name in journal.remove_mistyped_signals() {
-            tracing::warn!(signal = name, "signal discarded: its value has a different type");
-            self.ctx.log(format!("discarded the signal {name:?}, because its value has a different type"));
-        }
-        let replacement = Replacement { kept: journal.carried_over(), payload };
-        self.write(journal, begin, Vec::new(), Some(replacement)).await
     }
 
     async fn write(
@@ -351,6 +346,7 @@ impl Attempt<'_> {
             read: journal.cursor.clone(),
             writes,
             handled_signals: journal.handled_signals(),
+            has_unreadable_signals: journal.unreadable_signals().next().is_some(),
             entry,
             tasks,
             replace,
@@ -365,7 +361,7 @@ impl Attempt<'_> {
     }
 
     fn report_unread_signals(&self, journal: &Journal) {
-        let names: BTreeSet<_> = journal.unread_signals().map(|signal| signal.name.as_str()).collect();
+        let names: BTreeSet<_> = journal.unread_signals().map(|(_, signal)| signal.name.as_str()).collect();
         if !names.is_empty() {
             let names = Vec::from_iter(names).join(", ");
             tracing::warn!(
@@ -426,16 +422,6 @@ fn final_outcome(returned: AttemptOutcome) -> Result<AttemptOutcome, Stop> {
         }
         returned => Ok(returned),
     }
-}
-
-/// Returns the outcome of a workflow that its requeue could not reopen.
-fn failed_again(outcome: &AttemptOutcome, obstacle: &str) -> AttemptOutcome {
-    let Failure { kind, message } =
-        outcome.failure().cloned().unwrap_or_else(|| Failure::new(ErrorKind::Error, "the workflow was cancelled"));
-    AttemptOutcome::Failed(Failure::new(
-        kind,
-        format!("{message} (the requeue did not repeat any step: {obstacle}; {RESTART_REMEDY})"),
-    ))
 }
 
 fn retry(kind: ErrorKind, message: String, after: Option<Duration>) -> AttemptOutcome {

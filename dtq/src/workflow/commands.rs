@@ -1,15 +1,18 @@
 //! The commands of a workflow function, and how a replay matches them with the recorded ones.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fmt;
-use std::panic::Location;
+use std::hash::Hasher;
 use std::time::Duration;
 
+use fnv::FnvHasher;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::internal::canonical::Fingerprint;
+use crate::internal::codec::json;
 use crate::internal::counts;
+use crate::secret;
 use crate::task::definition::TaskDef;
 use crate::types::{NewTask, Timestamp, stored_secrets};
 
@@ -37,9 +40,14 @@ pub(super) struct Invocation {
     aliases: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) name: Option<String>,
-    /// The fingerprint of each argument. For many tasks, it covers the argument in all of them. Secrets are left out, because a
-    /// short one could be guessed from its hash.
+    /// The fingerprint of each argument without secrets. For many tasks, it covers the argument in all of them.
     args: BTreeMap<String, u64>,
+    /// The same for the arguments with secrets. A short secret could be guessed from its hash, so these are stored as a secret:
+    /// see [`Recorded::secrets`](super::journal::Recorded::secrets).
+    #[serde(skip)]
+    pub(super) secret_args: BTreeMap<String, u64>,
+    /// The fingerprint of the options, which a deployment may change.
+    options: u64,
     /// The number of tasks, for a step with many.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) parts: Option<u32>,
@@ -56,7 +64,7 @@ pub(super) struct Timer {
 }
 
 /// What the function asked a timer to wait for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Length {
     Millis(u64),
     Until(i64),
@@ -70,16 +78,21 @@ impl Command {
         }
     }
 
+    pub(super) fn is_step(&self) -> bool {
+        matches!(self, Self::Step(_))
+    }
+
     pub(super) fn timer(&self) -> Option<&Timer> {
         if let Self::Timer(timer) = self { Some(timer) } else { None }
     }
 
-    /// Returns true if an issued command reproduces this recorded one. Timers are matched by [`Matching::timers`].
+    /// Returns true if an issued command reproduces this recorded one, although they are not equal.
     fn is_reproduced_by(&self, issued: &Self) -> bool {
         match (self, issued) {
             (Self::Step(recorded), Self::Step(issued)) | (Self::Enqueue(recorded), Self::Enqueue(issued)) => {
                 recorded.is_reproduced_by(issued)
             }
+            (Self::Timer(recorded), Self::Timer(issued)) => recorded.name.is_none() || issued.name.is_none(),
             _ => false,
         }
     }
@@ -102,15 +115,21 @@ impl fmt::Display for Command {
 impl Invocation {
     pub(super) fn new(def: &TaskDef, tasks: &[NewTask], parts: Option<u32>) -> Self {
         let mut args: BTreeMap<String, Fingerprint> = BTreeMap::new();
+        let mut secret_names = BTreeSet::new();
         for task in tasks {
             let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&task.payload).unwrap_or_default();
-            for (name, value) in fields.into_iter().filter(|(name, _)| !def.secret_arguments.contains(&name.as_str())) {
-                args.entry(name).or_default().add(&stored_secrets::mask(value.get().as_bytes()));
+            for (name, value) in fields {
+                let value = value.get().as_bytes();
+                secret_names.extend(stored_secrets::any(value).then(|| name.clone()));
+                // A secret that the function passes on without decoding it is the same text in every replay.
+                args.entry(name).or_default().add(&secret::reveal(value).unwrap_or(value.into()));
             }
         }
-        let args = args.into_iter().map(|(name, fingerprint)| (name, fingerprint.finish())).collect();
+        let args = args.into_iter().map(|(name, fingerprint)| (name, fingerprint.finish()));
+        let (secret_args, args) = args.partition(|(name, _)| secret_names.contains(name));
         let aliases = def.aliases.iter().map(ToString::to_string).collect();
-        Self { task: def.name.to_owned(), aliases, name: None, args, parts }
+        let options = tasks.first().map_or(0, options_fingerprint);
+        Self { task: def.name.to_owned(), aliases, name: None, args, secret_args, options, parts }
     }
 
     /// Returns the name of the step, by default that of its task.
@@ -140,9 +159,21 @@ impl Invocation {
 
     /// Returns the arguments that both calls have, with different values.
     pub(super) fn changed_arguments<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
-        let differs = |(name, value): &(&String, &u64)| other.args.get(*name).is_some_and(|other| other != *value);
-        self.args.iter().filter(differs).map(|(name, _)| name.as_str())
+        let differs = |&(name, value): &(&String, &u64)| {
+            other.args.get(name).or(other.secret_args.get(name)).is_some_and(|other| other != value)
+        };
+        self.args.iter().chain(&self.secret_args).filter(differs).map(|(name, _)| name.as_str())
     }
+}
+
+/// Hashes the options that a call can set. If a new version of dtq formats them differently, they only count as changed.
+fn options_fingerprint(task: &NewTask) -> u64 {
+    let NewTask { queue, priority, delay, policy, idempotency, unique, group, metadata, .. } = task;
+    let mut hash = FnvHasher::default();
+    hash.write(
+        format!("{:?}", (queue, priority, delay, policy, idempotency, unique, group, json(metadata))).as_bytes(),
+    );
+    hash.finish()
 }
 
 impl fmt::Display for Invocation {
@@ -172,6 +203,13 @@ impl Timer {
         }
     }
 
+    /// Reverts [`Self::start`], so that a recorded timer equals the one that the function has issued.
+    pub(super) fn reset(&mut self) {
+        if self.delay.is_some() {
+            self.due = 0;
+        }
+    }
+
     pub(super) fn due(&self) -> Timestamp {
         Timestamp::from_millis(self.due)
     }
@@ -181,63 +219,44 @@ impl Timer {
     }
 }
 
-/// Matches the commands of one turn. They match as a set, because `select!` polls its branches in random order. Equal commands
-/// match in the order of the lists, which is their order in the source.
+/// Matches the commands of one turn. Equal commands match wherever they are, so a deployment may reorder them. All other ties are
+/// broken by the order of the calls.
 pub(super) struct Matching<'a> {
     issued: Vec<&'a Command>,
     is_matched: Vec<bool>,
     /// All commands before this position are matched.
     first_unmatched: usize,
-    /// False if two timers come from the same place in the source, such as a helper function.
-    has_timer_order: bool,
 }
 
 impl<'a> Matching<'a> {
-    pub(super) fn new(issued: impl Iterator<Item = (&'a Command, &'a Location<'a>)>) -> Self {
-        let (issued, sources): (Vec<&Command>, Vec<&Location<'_>>) = issued.unzip();
-        let mut seen = HashSet::new();
-        let has_timer_order =
-            issued.iter().zip(sources).all(|(command, source)| command.timer().is_none() || seen.insert(source));
-        Self { is_matched: vec![false; issued.len()], first_unmatched: 0, issued, has_timer_order }
+    pub(super) fn new(issued: impl Iterator<Item = &'a Command>) -> Self {
+        let issued: Vec<_> = issued.collect();
+        Self { is_matched: vec![false; issued.len()], first_unmatched: 0, issued }
     }
 
     /// Returns for each recorded command the position of the issued one that reproduces it.
-    pub(super) fn find(&mut self, recorded: &[&Command]) -> Vec<Option<usize>> {
+    pub(super) fn find(&mut self, recorded: &[Command]) -> Vec<Option<usize>> {
         let mut equal: HashMap<&Command, VecDeque<usize>> = HashMap::new();
-        for (index, command) in self.unmatched().filter(|(_, command)| command.timer().is_none()) {
+        for (index, command) in self.unmatched() {
             equal.entry(command).or_default().push_back(index);
         }
-        let mut found: Vec<_> = recorded.iter().map(|command| equal.get_mut(*command)?.pop_front()).collect();
+        let mut found: Vec<_> = recorded.iter().map(|command| equal.get_mut(command)?.pop_front()).collect();
+
+        // Once a duration has changed, an equal one may be a coincidence.
+        let timers = || recorded.iter().enumerate().filter_map(|(at, command)| Some((at, command.timer()?)));
+        if timers().any(|(at, _)| found[at].is_none()) {
+            timers().for_each(|(at, _)| found[at] = None);
+        }
         found.iter().flatten().for_each(|&index| self.is_matched[index] = true);
 
-        for (command, slot) in recorded.iter().zip(&mut found) {
-            if slot.is_none() && command.invocation().is_some() {
-                *slot = self.take(|issued| command.is_reproduced_by(issued));
-            }
+        for (at, timer) in timers().filter(|(_, timer)| timer.name.is_some()) {
+            found[at] =
+                found[at].or_else(|| self.take(|issued| issued.timer().is_some_and(|new| new.name == timer.name)));
         }
-        self.timers(recorded, &mut found);
+        for (command, slot) in recorded.iter().zip(&mut found).filter(|(_, slot)| slot.is_none()) {
+            *slot = self.take(|issued| command.is_reproduced_by(issued));
+        }
         found
-    }
-
-    /// Matches timers by their names, and otherwise in order, whatever their durations are now.
-    fn timers(&mut self, recorded: &[&Command], found: &mut [Option<usize>]) {
-        let timers: Vec<_> =
-            recorded.iter().enumerate().filter_map(|(at, command)| Some((at, command.timer()?))).collect();
-        let issued = self.unmatched().filter(|(_, command)| command.timer().is_some()).count();
-        // Positions mean nothing if a timer was added or removed.
-        let has_order = self.has_timer_order && issued == timers.len();
-        let mut match_by = |applies: fn(&Timer) -> bool, fits: fn(&Timer, &Timer) -> bool| {
-            for &(at, timer) in timers.iter().filter(|(_, timer)| applies(timer)) {
-                found[at] =
-                    found[at].or_else(|| self.take(|issued| issued.timer().is_some_and(|new| fits(timer, new))));
-            }
-        };
-
-        match_by(|old| old.name.is_some(), |old, new| old.name == new.name);
-        if !has_order {
-            match_by(|_| true, |old, new| (old.name.is_none() || new.name.is_none()) && old.length() == new.length());
-        }
-        match_by(|_| true, |old, new| old.name.is_none() || new.name.is_none());
     }
 
     /// Matches the first remaining issued command that fits, and returns its position.
@@ -251,22 +270,9 @@ impl<'a> Matching<'a> {
     }
 
     /// Returns the issued commands that reproduce nothing, with their positions.
-    pub(super) fn unmatched(&self) -> impl Iterator<Item = (usize, &'a Command)> + '_ {
+    fn unmatched(&self) -> impl Iterator<Item = (usize, &'a Command)> + '_ {
         self.issued.iter().copied().enumerate().skip(self.first_unmatched).filter(|(index, _)| !self.is_matched[*index])
     }
-}
-
-/// Returns true if matched timers without names have exchanged their durations. Either the timers or only their durations were
-/// swapped in the source, so a replay cannot tell which one had fired.
-pub(super) fn has_swapped_timers<'a>(pairs: impl Iterator<Item = (&'a Command, &'a Command)>) -> bool {
-    let (mut old, mut new): (Vec<_>, Vec<_>) = pairs
-        .filter_map(|(old, new)| Some((old.timer()?, new.timer()?)))
-        .filter(|(old, new)| old.name.is_none() && old.length() != new.length())
-        .map(|(old, new)| (old.length(), new.length()))
-        .unzip();
-    old.sort_unstable();
-    new.sort_unstable();
-    !old.is_empty() && old == new
 }
 
 #[cfg(test)]
@@ -285,8 +291,7 @@ mod tests {
     }
 
     fn find(recorded: &[Command], issued: &[Command]) -> Vec<Option<usize>> {
-        let sources = [Location::caller(), Location::caller()];
-        Matching::new(issued.iter().zip(sources)).find(&recorded.iter().collect::<Vec<_>>())
+        Matching::new(issued.iter()).find(recorded)
     }
 
     #[test]
@@ -310,21 +315,18 @@ mod tests {
     }
 
     #[test]
-    fn timers_match_in_order_unless_one_was_added() {
-        assert_eq!(find(&[timer(1), timer(2)], &[timer(2), timer(3)]), [Some(0), Some(1)]);
+    fn timers_match_by_their_durations_and_in_order_once_these_have_changed() {
+        assert_eq!(find(&[timer(1), timer(2)], &[timer(2), timer(1)]), [Some(1), Some(0)]);
         assert_eq!(find(&[timer(2)], &[timer(1), timer(2)]), [Some(1)]);
+        assert_eq!(find(&[timer(1), timer(2)], &[timer(2), timer(3)]), [Some(0), Some(1)]);
     }
 
     #[test]
-    fn timers_from_one_place_match_by_their_durations_first() {
-        let source = Location::caller();
-        let issued = [timer(2), timer(3)];
-        assert_eq!(Matching::new(issued.iter().zip([source; 2])).find(&[&timer(1), &timer(2)]), [Some(1), Some(0)]);
-    }
-
-    #[test]
-    fn only_an_exchange_of_durations_counts_as_a_swap() {
-        let is_swap = |new: [u64; 2]| has_swapped_timers([timer(1), timer(2)].iter().zip(&new.map(timer)));
-        assert_eq!([[2, 1], [1, 2], [2, 3]].map(is_swap), [true, false, false]);
+    fn named_timers_may_change_their_order_and_their_durations() {
+        let named = |name: &str, seconds| {
+            Command::Timer(Timer { name: Some(name.to_owned()), ..Timer::after(Duration::from_secs(seconds)) })
+        };
+        assert_eq!(find(&[named("a", 1), named("b", 2)], &[named("b", 1), named("a", 2)]), [Some(1), Some(0)]);
+        assert_eq!(find(&[named("a", 1)], &[named("b", 1)]), [None]);
     }
 }

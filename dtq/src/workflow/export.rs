@@ -7,13 +7,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::errors::{ReplayError, Stop};
-use super::execution::Execution;
-use super::function::{EntryPoint, Program};
-use super::journal::Journal;
+use super::execution::{Execution, Next};
+use super::function::{self, EntryPoint, Program};
+use super::journal::{Journal, Requeue};
+use super::requeue;
 use super::runtime::Runtime;
 use crate::client::Client;
+use crate::secret::{self, OpenError};
 use crate::store::{History, HistoryCursor, HistoryEntry, StoreError};
-use crate::types::{TaskId, Timestamp};
+use crate::types::{Record, TaskId, Timestamp};
 
 /// The arguments and the complete history of a workflow, in the form that the `get ID --history` command prints as
 /// JSON.
@@ -29,6 +31,16 @@ pub struct HistoryExport {
 }
 
 impl HistoryExport {
+    fn new(task: &Record, arguments: &[u8], entries: Vec<(Timestamp, HistoryEntry)>) -> serde_json::Result<Self> {
+        let entries = entries.into_iter().map(|(at, entry)| (at.as_millis(), entry)).collect();
+        Ok(Self {
+            id: task.id.clone(),
+            task: task.task.clone(),
+            arguments: serde_json::from_slice(arguments)?,
+            entries,
+        })
+    }
+
     /// Returns the id of the workflow.
     pub fn id(&self) -> &TaskId {
         &self.id
@@ -39,29 +51,75 @@ impl HistoryExport {
         &self.task
     }
 
-    /// Replays the history with a workflow function. Writes nothing.
+    /// Does what the next attempt would do at the time of the last entry, but writes nothing.
     pub(crate) async fn replay(
         self,
         task: &'static str,
         entry_point: EntryPoint,
         runtime: &Runtime,
-    ) -> Result<(), ReplayError> {
+    ) -> Result<Forecast, ReplayError> {
+        let now = Timestamp::from_millis(self.entries.last().map_or(0, |&(at, _)| at));
         let payload = Bytes::copy_from_slice(self.arguments.get().as_bytes());
         let program = Program { id: self.id, task, entry_point, payload, pulse: Arc::default() };
         let end = HistoryCursor { position: self.entries.len(), ..HistoryCursor::default() };
         let entries = self.entries.into_iter().map(|(at, entry)| (Timestamp::from_millis(at), entry)).collect();
 
         let replayed = program.clone();
-        let replay = move || {
-            let journal = Journal::new(History { entries, end, ..History::default() })?;
-            // The requeue may have corrected the arguments.
-            if journal.requeue.is_some() { Ok(()) } else { Execution::new(replayed, journal).replay() }
-        };
+        let replay = move || forecast(&replayed, Journal::new(History { entries, end, now, ..History::default() })?);
         runtime.run(&program, replay).await.map_err(Stop::into_message).map_err(|message| ReplayError { message })
     }
 }
 
+/// What the next attempt of a workflow would find, if it is not blocked.
+pub(crate) struct Forecast {
+    /// True if it would fail without starting anything.
+    pub(crate) fails: bool,
+    /// Why a step result or a signal that it has yet to receive cannot be decrypted. Signals that are already known to be
+    /// unreadable do not count.
+    #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "for `tasks --check`"))]
+    pub(crate) unreadable_secret: Option<OpenError>,
+}
+
+fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
+    let _muted = function::mute();
+    let signals = journal.unread_signals().filter(|(position, _)| !journal.unreadable.contains(position));
+    let results =
+        journal.commands().filter_map(|step| journal.tasks.get(&step.number)).flat_map(|tasks| tasks.ends.values());
+    let unreadable_secret = (signals.map(|(_, signal)| &signal.value).chain(results.map(|end| &end.value)))
+        .find_map(|value| secret::reveal(value.get().as_bytes()).err());
+    match journal.requeue {
+        Some(Requeue::Restart) => return Ok(Forecast { fails: false, unreadable_secret }),
+        Some(Requeue::Reopen) => journal.reopen(journal.now, requeue::plan(program, &journal)?),
+        None => {}
+    }
+
+    let mut execution = Execution::new(program.clone(), journal.clone());
+    let fails = match execution.run() {
+        Ok(next) => matches!(next, Next::End(outcome) if outcome.failure().is_some()) && !execution.has_pending_tasks(),
+        Err(Stop::Failed(_)) => true,
+        Err(blocked) => return Err(blocked),
+    };
+    if execution.needs_verification(true) {
+        Execution::verify(program, &journal, Execution::run)?;
+    }
+    Ok(Forecast { fails, unreadable_secret })
+}
+
 impl Client {
+    /// Returns the history of a finished task as it would be after a requeue, or `None` if the task has not started as a workflow.
+    pub(crate) async fn requeued_history(
+        &self,
+        task: &Record,
+        arguments: Option<&Bytes>,
+        cancel: bool,
+    ) -> Result<Option<HistoryExport>, StoreError> {
+        let History { mut entries, now, writes, .. } =
+            self.store().history(&task.id, &HistoryCursor::default()).await?;
+        entries.push((now, HistoryEntry::Requeue { restart: false }));
+        entries.extend(cancel.then(|| (now, HistoryEntry::Cancel { reason: String::new(), force: false })));
+        Ok(HistoryExport::new(task, arguments.unwrap_or(&task.payload), entries).ok().filter(|_| writes > 0))
+    }
+
     /// Exports the arguments and the complete history of a workflow, so that a test can replay it.
     ///
     /// Returns `None` if the task is unknown. A task that is not a workflow has an empty history.
@@ -75,10 +133,8 @@ impl Client {
             let Some(later) = self.get(workflow).await? else { return Ok(None) };
             // Otherwise the workflow has continued as new meanwhile, and the history may belong to either arguments.
             if later.payload == record.payload {
-                let arguments =
-                    serde_json::from_slice(&record.payload).map_err(|error| self.unreadable_history(&error))?;
-                let entries = history.entries.into_iter().map(|(at, entry)| (at.as_millis(), entry)).collect();
-                return Ok(Some(HistoryExport { id: record.id, task: record.task, arguments, entries }));
+                let export = HistoryExport::new(&record, &record.payload, history.entries);
+                return export.map(Some).map_err(|error| self.unreadable_history(&error));
             }
             record = later;
         }

@@ -58,7 +58,7 @@ impl Function {
         self.program.pulse.fetch_add(1, Relaxed);
         let _executing = Executing::begin(&self.flow);
         let is_live = matches!(self.flow.shared().phase, Phase::Live);
-        let _muted = (!is_live).then(|| tracing::dispatcher::set_default(&MUTED));
+        let _muted = (!is_live).then(mute);
 
         let waker = Waker::from(self.woken.clone());
         let secrets = Observer::start();
@@ -68,7 +68,7 @@ impl Function {
             }
         }
 
-        // An unreadable secret in the arguments, a result or a signal must not be mistaken for a value of another type.
+        // An unreadable secret in the arguments must not be mistaken for a value of another type.
         match secrets.finish().error {
             Some(error @ OpenError::MissingKey(_)) => self.flow.shared().stop(Stop::Blocked(error.to_string())),
             Some(error @ OpenError::Damaged) => self.flow.shared().stop(Stop::Failed(error.to_string())),
@@ -119,6 +119,11 @@ impl Drop for Executing {
 #[allow(clippy::panic, reason = "the worker sets it; a panic here becomes a failed attempt")]
 pub fn current_flow() -> Flow {
     CURRENT.with_borrow(Clone::clone).unwrap_or_else(|| panic!("a workflow runs only on a worker or in a `TestApp`"))
+}
+
+/// Discards the `tracing` events of this thread until the guard is dropped.
+pub(super) fn mute() -> tracing::dispatcher::DefaultGuard {
+    tracing::dispatcher::set_default(&MUTED)
 }
 
 /// Discards the `tracing` events of a replay. `Dispatch::none` would not do: it is not registered, so a call site that a replay

@@ -16,8 +16,10 @@ use serde_json::value::RawValue;
 
 use super::Flow;
 use super::commands::{Command, Matching};
+use super::determinism::Trace;
 use super::errors::{StepError, Stop};
 use crate::internal::codec;
+use crate::secret::decoding;
 use crate::task::definition::TaskDef;
 use crate::types::{NewTask, Timestamp};
 
@@ -77,9 +79,10 @@ pub(super) enum Phase {
 pub(super) struct Shared {
     pub(super) now: Timestamp,
     pub(super) phase: Phase,
+    pub(super) trace: Trace,
     /// The value for one future, until that future is polled.
     pub(super) offer: Option<(FutureId, Value)>,
-    /// The error of that future if it could not decode the value.
+    /// The error of that future if it could not decode or decrypt the value.
     pub(super) rejection: Option<String>,
     pub(super) patches: HashMap<String, bool>,
     /// The markers of the replayed turn that the function has not asked for.
@@ -102,6 +105,7 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn issue(&mut self, issued: Issued) -> FutureId {
         self.next_id += 1;
+        self.trace.command_issued();
         if issued.has_future() {
             self.futures.insert(self.next_id, None);
         }
@@ -109,15 +113,12 @@ impl Shared {
         self.next_id
     }
 
-    /// Returns the commands of the turn in the order of the source, which does not depend on the order in which
-    /// `select!` polls. A future that was dropped in the turn that created it has no effect, and is left out.
+    /// Returns the commands of the turn in the order of the calls. A future that was dropped in the turn that created it has no
+    /// effect, and is left out.
     pub(super) fn take_issued(&mut self) -> Vec<Issued> {
         let mut issued = take(&mut self.issued);
         issued.retain(|issued| self.has_effect(issued));
-        issued.sort_by_key(|issued| match &issued.command {
-            Command::Timer(timer) => (issued.source, Some(timer.length())),
-            _ => (issued.source, None),
-        });
+        self.trace.end_turn(&issued);
         issued
     }
 
@@ -135,9 +136,7 @@ impl Shared {
             Phase::Replay => false,
             Phase::LastTurn(recorded) => {
                 let issued = self.issued.iter().filter(|issued| self.has_effect(issued));
-                let found = Matching::new(issued.map(|issued| (&issued.command, issued.source)))
-                    .find(&recorded.iter().collect::<Vec<_>>());
-                found.iter().all(Option::is_some)
+                Matching::new(issued.map(|issued| &issued.command)).find(recorded).iter().all(Option::is_some)
             }
             Phase::Live => true,
         };
@@ -170,6 +169,9 @@ impl Shared {
 
     /// Registers a future as awaited. Returns its previous waker.
     fn register(&mut self, id: FutureId, waker: &Waker) -> Option<Waker> {
+        if !self.issued.is_empty() {
+            self.trace.branch_waits();
+        }
         let previous = self.futures.get_mut(&id)?.replace(waker.clone());
         self.awaited.extend(previous.is_none().then_some(id));
         previous
@@ -197,8 +199,8 @@ impl<T> FlowFuture<T> {
     /// Names a step or a timer. Call it before the function's next `.await`.
     ///
     /// A replay identifies a named step by its task and its name, whatever its arguments are. A step that was recorded
-    /// without a name has the name of its task. Timers that start together are identified by their order in the source,
-    /// unless they have names. The history shows the name.
+    /// without a name has the name of its task. A named timer is identified by its name, whatever its duration and its
+    /// position are. The history shows the name.
     pub fn named(self, name: impl Into<String>) -> Self {
         let mut shared = self.flow.shared();
         match shared.issued.iter_mut().rfind(|issued| issued.id == self.id).map(|issued| &mut issued.command) {
@@ -221,7 +223,7 @@ impl<T> Future for FlowFuture<T> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
         let offered = self.flow.shared().take_offer(self.id);
-        match offered.map(self.read) {
+        match offered.map(|value| decoding::isolated(|| (self.read)(value))) {
             Some(Ok(value)) => {
                 let _waker = self.flow.shared().futures.remove(&self.id);
                 return Poll::Ready(value);

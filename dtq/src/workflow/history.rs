@@ -19,8 +19,8 @@ use crate::types::{Status, TaskId, Timestamp};
 pub struct WorkflowHistory {
     /// How often the workflow has continued as new.
     pub round: u32,
-    /// Its steps, timers, signals and other events, in the order in which they began. What a requeue has reopened is
-    /// left out.
+    /// Its steps, timers, signals and other events, in the order in which they began. A step that ran again after a
+    /// requeue has the outcome of its latest task.
     pub events: Vec<HistoryEvent>,
 }
 
@@ -84,6 +84,8 @@ pub enum HistoryEventKind {
     Cancellation,
     /// A requeue of the workflow.
     Requeue,
+    /// The `on_failure` task of the workflow, or of one of its steps.
+    OnFailure,
 }
 
 /// The state of a [`HistoryEvent`].
@@ -96,13 +98,14 @@ pub enum HistoryEventState {
     Open,
     /// The step has succeeded, the timer has fired, or the signal was received. Events without a duration always have this state.
     Done,
-    /// A task of the step has failed or expired.
+    /// A task of the step has failed or expired, or the store has refused the detached task.
     Failed,
-    /// The step was cancelled, or the function stopped waiting for the timer or the signal.
+    /// The step was cancelled, a cancellation kept the detached task from starting, or the function stopped waiting for the timer
+    /// or the signal.
     Cancelled,
     /// The signal has arrived, but the function has not received it.
     Unread,
-    /// The signal is unread, because its value has the wrong type. The workflow's log has the decoding error.
+    /// The signal is unread, because a worker could not decode or decrypt it. The workflow's log has the error.
     Skipped,
 }
 
@@ -128,14 +131,14 @@ impl HistoryEvent {
 
     fn end(&mut self, end: Option<(HistoryEventState, Timestamp)>) {
         self.state = end.map_or(HistoryEventState::Open, |(state, _)| state);
-        self.ended_at = end.map(|(_, at)| at);
+        self.ended_at = end.map(|(_, at)| at.max(self.started_at));
     }
 }
 
 /// Builds the events from a whole journal.
 struct Events<'a> {
     journal: &'a Journal,
-    /// When the function received the result of each command, and when it dropped its future.
+    /// When the function received the result of each command, and when it dropped its future or was cancelled.
     received: HashMap<Number, (Received, Timestamp)>,
     dropped: HashMap<Number, Timestamp>,
     /// An unfinished task of each step, by the number that the store knows.
@@ -151,6 +154,17 @@ impl<'a> Events<'a> {
             received.extend(turn.received.map(|result| (result.command, (result, at))));
             dropped.extend(turn.dropped.iter().map(|&number| (number, at)));
         }
+        // A cancellation ends what is open when the function receives it. A forced one also ends the compensation.
+        let received_at =
+            journal.cancellation_turn().map(|turn| (turn, Timestamp::from_millis(journal.turns[turn].at)));
+        let requested = journal.cancellation.as_ref().filter(|request| request.force || received_at.is_none());
+        for (turns, at) in received_at.into_iter().chain(requested.map(|request| (usize::MAX, request.at))) {
+            for Recorded { number, command, .. } in journal.turns.iter().take(turns).flat_map(|turn| &turn.commands) {
+                if !(command.is_step() && journal.tasks.get(number).is_some_and(Tasks::is_running)) {
+                    dropped.entry(*number).or_insert(at);
+                }
+            }
+        }
         Self { journal, received, dropped, unfinished: unfinished.into_iter().rev().collect() }
     }
 
@@ -161,13 +175,27 @@ impl<'a> Events<'a> {
         for request in journal.earlier_cancellations.iter().chain(&journal.cancellation) {
             events.push(HistoryEvent::instant(HistoryEventKind::Cancellation, &request.reason, request.at));
         }
-        for turn in &journal.turns {
-            events.extend(
-                turn.commands.iter().filter_map(|recorded| self.command(recorded, Timestamp::from_millis(turn.at))),
-            );
+        let current = journal
+            .turns
+            .iter()
+            .flat_map(|turn| turn.commands.iter().map(|recorded| (Timestamp::from_millis(turn.at), recorded)));
+        for (at, recorded) in current.chain(journal.rewound.iter().map(|(at, recorded)| (*at, recorded))) {
+            events.extend(self.command(recorded, at));
+            let tasks = journal.tasks.get(&recorded.number).filter(|_| recorded.command.is_step());
+            if let Some((name, failed_at)) = recorded.on_failure.as_ref().zip(tasks.and_then(|tasks| tasks.failed_at)) {
+                events.push(HistoryEvent::instant(HistoryEventKind::OnFailure, name, failed_at));
+            }
         }
-        events.extend(journal.unread_signals().map(|signal| HistoryEvent {
-            state: if signal.is_mistyped { HistoryEventState::Skipped } else { HistoryEventState::Unread },
+        events.extend(journal.failure_tasks.iter().map(|task| HistoryEvent {
+            task: Some(task.id.clone()),
+            ..HistoryEvent::instant(HistoryEventKind::OnFailure, &task.name, task.at)
+        }));
+        events.extend(journal.unread_signals().map(|(position, signal)| HistoryEvent {
+            state: if journal.unreadable.contains(&position) {
+                HistoryEventState::Skipped
+            } else {
+                HistoryEventState::Unread
+            },
             value: Some(redacted_text(signal.value.get())),
             ..HistoryEvent::instant(HistoryEventKind::Signal, &signal.name, signal.at)
         }));
@@ -200,7 +228,15 @@ impl<'a> Events<'a> {
                 event.value = signal.map(|signal| redacted_text(signal.value.get()));
                 event.end(end);
             }
-            Command::Enqueue(invocation) => event = new(HistoryEventKind::Enqueue, &invocation.task),
+            Command::Enqueue(invocation) => {
+                event = new(HistoryEventKind::Enqueue, &invocation.task);
+                let tasks = self.journal.tasks.get(number)?;
+                event.task = tasks.ends.values().find_map(|end| end.task.clone());
+                event.error = tasks.refusal().and_then(|end| result_of(&invocation.task, end).err());
+                if !tasks.has_started() {
+                    event.end(tasks.refusal().map(|_| (HistoryEventState::Failed, tasks.last_end.1)).or(dropped));
+                }
+            }
             Command::Patch(name) => event = new(HistoryEventKind::Patch, name),
             Command::Cancellation => return None,
         }
@@ -229,7 +265,7 @@ impl<'a> Events<'a> {
                 Some(Status::Cancelled) => HistoryEventState::Cancelled,
                 Some(_) => HistoryEventState::Failed,
             };
-            event.end(Some((state, tasks.last_end.1.max(event.started_at))));
+            event.end(Some((state, tasks.last_end.1)));
         }
     }
 }

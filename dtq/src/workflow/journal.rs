@@ -6,10 +6,14 @@ use std::mem::take;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::commands::{Command, Invocation};
+use super::commands::Command;
 use super::errors::{StepError, Stop};
+use super::futures::Issued;
+use super::relay_progress::Horizon;
+use crate::internal::codec;
+use crate::secret::{Secret, decoding};
 use crate::store::{History, HistoryCursor, HistoryEntry, StepEnd};
-use crate::types::{Status, TaskId, Timestamp};
+use crate::types::{OnConflict, Status, TaskId, Timestamp, Until, stored_secrets};
 
 /// The number of a command. A workflow never uses one twice, not even after it has continued as new.
 pub(super) type Number = u32;
@@ -26,6 +30,9 @@ pub(super) enum Entry {
         next_number: Number,
         first_after_requeue: Number,
         round: u32,
+        /// The signals that are carried over, and that the function could not read.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        unreadable: Vec<Position>,
     },
     Progress(Progress),
     /// Carries out a requeue.
@@ -49,14 +56,21 @@ pub(super) struct Progress {
     /// Commands whose tasks are now enqueued up to a count.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) enqueued: Vec<(Number, u32)>,
-    /// Signals that the function could not decode. They stay unread, because another version may be able to.
+    /// Signals that the function could not decode or decrypt. They stay unread, because another version may be able to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) mistyped: Vec<Position>,
+    pub(super) unreadable: Vec<Position>,
+    /// Carries out a [`HistoryEntry::DropSignals`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) dropped_signals: Option<Vec<Position>>,
+    /// See [`Journal::has_concluded`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) concludes: bool,
 }
 
 impl Progress {
     pub(super) fn is_empty(&self) -> bool {
-        self.turns.is_empty() && self.enqueued.is_empty() && self.mistyped.is_empty()
+        let Self { turns, enqueued, unreadable, dropped_signals, concludes } = self;
+        turns.is_empty() && enqueued.is_empty() && unreadable.is_empty() && dropped_signals.is_none() && !concludes
     }
 }
 
@@ -77,6 +91,13 @@ pub(super) struct Turn {
     pub(super) dropped: Vec<Number>,
 }
 
+impl Turn {
+    /// Returns the commands whose futures completed or were dropped.
+    pub(super) fn closed(&self) -> impl Iterator<Item = Number> {
+        self.received.map(|received| received.command).into_iter().chain(self.dropped.iter().copied())
+    }
+}
+
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Received {
     pub(super) command: Number,
@@ -94,6 +115,73 @@ pub(super) struct Recorded {
     /// Zero, or the first number of the extension that added the command to its turn.
     #[serde(skip)]
     pub(super) extension: Number,
+    /// The fingerprints of the arguments that have secrets, as a stored secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) secrets: Option<Box<RawValue>>,
+
+    // What a requeue must know about the tasks, even after their records have expired.
+    /// True if they may be workflows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) calls_workflow: bool,
+    /// True if they hold a key after they have succeeded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) keeps_key: bool,
+    /// The name of their `on_failure` task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) on_failure: Option<String>,
+    /// True for a detached task that the store may refuse. It has a step of the kind [`StepKind::Detach`].
+    ///
+    /// [`StepKind::Detach`]: crate::types::StepKind::Detach
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) needs_reply: bool,
+}
+
+impl Recorded {
+    /// Records a command. A timer starts at `now`.
+    pub(super) fn new(number: Number, issued: &Issued, now: Timestamp) -> Result<Self, Stop> {
+        let mut command = issued.command.clone();
+        if let Command::Timer(timer) = &mut command {
+            timer.start(now);
+        }
+        let secret_args = command.invocation().map(|call| &call.secret_args).filter(|args| !args.is_empty());
+        let secrets = secret_args.map(|args| to_raw_value(&Secret::new(args))).transpose().map_err(unencodable)?;
+
+        let task = issued.tasks.first();
+        let unique = task.and_then(|task| task.unique.as_ref());
+        Ok(Self {
+            number,
+            source: issued.source_line(),
+            extension: 0,
+            secrets,
+            calls_workflow: issued.calls_workflow,
+            keeps_key: task.is_some_and(|task| task.idempotency.is_some())
+                || unique.is_some_and(|unique| matches!(unique.until, Until::Period(_))),
+            on_failure: task.and_then(|task| Some(task.on_failure.as_ref()?.task.clone())),
+            needs_reply: !command.is_step() && unique.is_some_and(|unique| unique.on_conflict != OnConflict::Skip),
+            command,
+        })
+    }
+
+    /// Returns the command in the form in which the function has issued it.
+    pub(super) fn as_issued(&self) -> Result<Command, Stop> {
+        let mut command = self.command.clone();
+        match (&mut command, &self.secrets) {
+            (Command::Timer(timer), _) => timer.reset(),
+            // The secrets of an exported history are redacted, and are then not compared.
+            (Command::Step(call) | Command::Enqueue(call), Some(secrets))
+                if stored_secrets::any(secrets.get().as_bytes()) =>
+            {
+                let decoded = decoding::isolated(|| codec::decode(secrets.get().as_bytes()));
+                call.secret_args = decoded.map(Secret::into_inner).map_err(Stop::Blocked)?;
+            }
+            _ => {}
+        }
+        Ok(command)
+    }
+}
+
+fn unencodable(error: serde_json::Error) -> Stop {
+    Stop::Blocked(format!("its history cannot be encoded: {error}"))
 }
 
 /// How a requeue changes the history.
@@ -105,7 +193,7 @@ pub(super) struct Reopening {
     /// The commands of other turns that are removed.
     pub(super) commands: BTreeSet<Number>,
     /// The steps whose unsuccessful tasks run again, with their possibly corrected arguments.
-    pub(super) steps: BTreeMap<Number, Invocation>,
+    pub(super) steps: BTreeMap<Number, Recorded>,
     /// The timers that start again.
     pub(super) timers: BTreeSet<Number>,
 }
@@ -122,10 +210,31 @@ pub(super) struct Tasks {
     /// The position and the time of the latest end.
     pub(super) last_end: (Position, Timestamp),
     /// The failed tasks from before a requeue.
-    pub(super) previous: HashMap<u32, TaskId>,
+    pub(super) previous: BTreeMap<u32, TaskId>,
+    /// When one of them first failed or was refused. A requeue does not reset it.
+    pub(super) failed_at: Option<Timestamp>,
+    is_detached: bool,
 }
 
 impl Tasks {
+    /// Returns the store's refusal of a detached task.
+    pub(super) fn refusal(&self) -> Option<&StepEnd> {
+        self.ends.get(&0).filter(|end| self.is_detached && end.status != Status::Succeeded)
+    }
+
+    /// Returns true if a task was ever enqueued.
+    pub(super) fn has_started(&self) -> bool {
+        self.refusal().is_none() && (self.enqueued > 0 || !self.ends.is_empty() || !self.previous.is_empty())
+    }
+
+    /// Prepares another call for a detached task that was refused.
+    pub(super) fn forget_refusal(&mut self) {
+        if self.refusal().is_some() {
+            self.ends.clear();
+            self.enqueued = 0;
+        }
+    }
+
     pub(super) fn is_complete(&self) -> bool {
         self.ends.len() >= self.count as usize
     }
@@ -175,8 +284,14 @@ pub(super) struct ReceivedSignal {
     pub(super) at: Timestamp,
     pub(super) name: String,
     pub(super) value: Box<RawValue>,
-    /// True once a worker has reported that it cannot decode the value.
-    pub(super) is_mistyped: bool,
+}
+
+/// An `on_failure` task of the workflow.
+#[derive(Debug, Clone)]
+pub(super) struct FailureTask {
+    pub(super) at: Timestamp,
+    pub(super) name: String,
+    pub(super) id: TaskId,
 }
 
 #[derive(Debug, Clone)]
@@ -207,6 +322,12 @@ pub(super) struct Journal {
     pub(super) turns: VecDeque<Turn>,
     pub(super) tasks: HashMap<Number, Tasks>,
     pub(super) signals: BTreeMap<Position, ReceivedSignal>,
+    /// The signals that a worker could not decode or decrypt. Another one may have received them since.
+    pub(super) unreadable: BTreeSet<Position>,
+    /// The position of a request to drop the unreadable signals that no worker has carried out yet.
+    pub(super) drop_request: Option<Position>,
+    /// Set if signals may be on their way through an outbox.
+    pub(super) horizon: Option<Horizon>,
     /// The steps that have become complete since the execution last looked.
     pub(super) completed: Vec<Number>,
     /// The request since the latest requeue.
@@ -215,6 +336,11 @@ pub(super) struct Journal {
     /// A requeue that no worker has carried out yet.
     pub(super) requeue: Option<Requeue>,
     pub(super) requeued_at: Vec<Timestamp>,
+    /// True if the function itself has ended the workflow: it has returned, or has finished its compensation.
+    pub(super) has_concluded: bool,
+    pub(super) failure_tasks: Vec<FailureTask>,
+    /// The commands that requeues have removed from the turns although their tasks had started, each with its time.
+    pub(super) rewound: Vec<(Timestamp, Recorded)>,
 
     pub(super) next_number: Number,
     pub(super) first_after_requeue: Number,
@@ -286,13 +412,16 @@ impl Journal {
                     return;
                 };
                 self.value_bytes += end.value.get().len();
+                if matches!(end.status, Status::Failed | Status::DeadLettered) {
+                    tasks.failed_at.get_or_insert(at);
+                }
                 tasks.ends.entry(end.part.unwrap_or(0)).or_insert(end);
                 tasks.last_end = (position, at);
                 self.completed.extend(tasks.is_complete().then_some(command));
             }
             HistoryEntry::Signal { name, value } => {
                 self.value_bytes += value.get().len();
-                self.signals.insert(position, ReceivedSignal { at, name, value, is_mistyped: false });
+                self.signals.insert(position, ReceivedSignal { at, name, value });
             }
             HistoryEntry::Cancel { reason, force } => self.cancellation = Some(Cancellation { at, reason, force }),
             HistoryEntry::Requeue { restart } => {
@@ -300,24 +429,32 @@ impl Journal {
                 self.requeue = Some(if restart { Requeue::Restart } else { Requeue::Reopen });
                 self.requeued_at.push(at);
             }
+            HistoryEntry::OnFailure { name, task } => self.failure_tasks.push(FailureTask { at, name, id: task }),
+            HistoryEntry::DropSignals => self.drop_request = Some(position),
             HistoryEntry::Worker(_) => {}
         }
     }
 
     fn apply(&mut self, at: Timestamp, entry: Entry) {
         match entry {
-            Entry::Begin { next_number, first_after_requeue, round } => {
+            Entry::Begin { next_number, first_after_requeue, round, unreadable } => {
                 self.next_number = next_number;
                 self.first_after_requeue = first_after_requeue;
                 self.round = round;
+                self.unreadable.extend(unreadable);
             }
-            Entry::Progress(Progress { turns, enqueued, mistyped }) => {
+            Entry::Progress(Progress { turns, enqueued, unreadable, dropped_signals, concludes }) => {
+                self.has_concluded = concludes || self.has_concluded && turns.is_empty();
                 turns.into_iter().for_each(|turn| self.add_turn(turn));
                 for (number, count) in enqueued {
-                    self.tasks.entry(number).and_modify(|tasks| tasks.enqueued = count);
+                    let Some(tasks) = self.tasks.get_mut(&number) else { continue };
+                    tasks.forget_refusal();
+                    tasks.enqueued = count;
                 }
-                for position in mistyped {
-                    self.signals.entry(position).and_modify(|signal| signal.is_mistyped = true);
+                self.unreadable.extend(unreadable);
+                if let Some(dropped) = dropped_signals {
+                    self.drop_request = None;
+                    self.signals.retain(|position, _| !dropped.contains(position));
                 }
             }
             Entry::Reopen(reopening) => self.reopen(at, reopening),
@@ -345,27 +482,35 @@ impl Journal {
             enqueued: 0,
             ends: BTreeMap::new(),
             last_end: Default::default(),
-            previous: HashMap::new(),
+            previous: BTreeMap::new(),
+            failed_at: None,
+            is_detached: !command.is_step(),
         };
         self.tasks.insert(number, tasks);
     }
 
-    fn reopen(&mut self, at: Timestamp, Reopening { turns, commands, steps, timers }: Reopening) {
+    /// Applies the changes of a requeue.
+    pub(super) fn reopen(&mut self, at: Timestamp, Reopening { turns, commands, steps, timers }: Reopening) {
         self.requeue = None;
+        self.has_concluded = false;
         self.first_after_requeue = self.next_number;
-        let kept = take(&mut self.turns).into_iter().enumerate().filter(|(index, _)| !turns.contains(index));
-        self.turns = kept.map(|(_, turn)| turn).collect();
+        self.tasks.values_mut().for_each(Tasks::forget_refusal);
 
-        for turn in &mut self.turns {
-            turn.commands.retain(|recorded| !commands.contains(&recorded.number));
+        for (index, mut turn) in take(&mut self.turns).into_iter().enumerate() {
+            let is_removed = turns.contains(&index);
+            let removed = turn.commands.extract_if(.., |recorded| is_removed || commands.contains(&recorded.number));
+            let started = removed.filter(|recorded| self.tasks.get(&recorded.number).is_some_and(Tasks::has_started));
+            self.rewound.extend(started.map(|recorded| (Timestamp::from_millis(turn.at), recorded)));
+
             turn.dropped.retain(|number| !steps.contains_key(number) && !timers.contains(number));
-            for Recorded { number, command, .. } in &mut turn.commands {
-                match (command, steps.get(number)) {
-                    (Command::Step(invocation), Some(corrected)) => invocation.clone_from(corrected),
-                    (Command::Timer(timer), _) if timers.contains(number) => timer.start(at),
+            for recorded in &mut turn.commands {
+                match (&mut recorded.command, steps.get(&recorded.number)) {
+                    (_, Some(step)) => *recorded = Recorded { extension: recorded.extension, ..step.clone() },
+                    (Command::Timer(timer), _) if timers.contains(&recorded.number) => timer.start(at),
                     _ => {}
                 }
             }
+            self.turns.extend((!is_removed).then_some(turn));
         }
         for &command in steps.keys() {
             let number = self.next_number;
@@ -378,8 +523,7 @@ impl Journal {
     /// Encodes an entry that the caller is about to write, and returns it with the number of earlier writes. A later read skips
     /// the entry: an execution has already applied its own progress, and other entries are followed by a new journal.
     pub(super) fn prepare_write(&mut self, entry: &Entry) -> Result<(Box<RawValue>, u64), Stop> {
-        let json =
-            to_raw_value(entry).map_err(|error| Stop::Blocked(format!("its history cannot be encoded: {error}")))?;
+        let json = to_raw_value(entry).map_err(unencodable)?;
         self.unconfirmed.push_back(json.clone());
         self.writes += 1;
         Ok((json, self.writes - 1))
@@ -390,9 +534,17 @@ impl Journal {
     }
 
     /// Returns the signals that no turn has received.
-    pub(super) fn unread_signals(&self) -> impl Iterator<Item = &ReceivedSignal> {
+    pub(super) fn unread_signals(&self) -> impl Iterator<Item = (Position, &ReceivedSignal)> {
         let received = self.received_signals();
-        self.signals.iter().filter(move |(position, _)| !received.contains(position)).map(|(_, signal)| signal)
+        self.signals
+            .iter()
+            .map(|(&position, signal)| (position, signal))
+            .filter(move |(position, _)| !received.contains(position))
+    }
+
+    /// Returns the unread signals that a worker could not decode or decrypt.
+    pub(super) fn unreadable_signals(&self) -> impl Iterator<Item = (Position, &ReceivedSignal)> {
+        self.unread_signals().filter(|(position, _)| self.unreadable.contains(position))
     }
 
     /// Returns how many of all signals to the workflow are not unread.
@@ -400,47 +552,46 @@ impl Journal {
         self.signal_count.saturating_sub(self.unread_signals().count() as u64)
     }
 
-    /// Returns the entries that a new history takes over: the unread signals and a requested cancellation.
-    pub(super) fn carried_over(&self) -> Vec<(Timestamp, HistoryEntry)> {
-        let signals = self.unread_signals().cloned();
-        let signals = signals.map(|ReceivedSignal { at, name, value, .. }| (at, HistoryEntry::Signal { name, value }));
-        let cancellation = self.cancellation.clone();
-        let cancellation =
-            cancellation.map(|Cancellation { at, reason, force }| (at, HistoryEntry::Cancel { reason, force }));
-        signals.chain(cancellation).collect()
-    }
-
-    /// Removes the signals that the function could not decode, and returns their names.
-    pub(super) fn remove_mistyped_signals(&mut self) -> Vec<String> {
-        let received = self.received_signals();
-        let is_removed =
-            |position: &Position, signal: &ReceivedSignal| signal.is_mistyped && !received.contains(position);
-        let (removed, kept): (BTreeMap<_, _>, _) =
-            take(&mut self.signals).into_iter().partition(|(position, signal)| is_removed(position, signal));
-        self.signals = kept;
-        removed.into_values().map(|signal| signal.name).collect()
+    /// Returns the first entry of a new history, and the entries that it takes over: the unread signals and the open requests.
+    pub(super) fn new_history(
+        &self,
+        first_after_requeue: Number,
+        round: u32,
+    ) -> (Entry, Vec<(Timestamp, HistoryEntry)>) {
+        let mut kept = Vec::new();
+        let mut unreadable = Vec::new();
+        for (position, signal) in self.unread_signals() {
+            let ReceivedSignal { at, name, value } = signal.clone();
+            kept.push((at, HistoryEntry::Signal { name, value }));
+            unreadable.extend(self.unreadable.contains(&position).then_some(kept.len()));
+        }
+        kept.extend(self.drop_request.map(|_| (self.now, HistoryEntry::DropSignals)));
+        if let Some(Cancellation { at, reason, force }) = self.cancellation.clone() {
+            kept.push((at, HistoryEntry::Cancel { reason, force }));
+        }
+        (Entry::Begin { next_number: self.next_number, first_after_requeue, round, unreadable }, kept)
     }
 
     /// Returns true if the function may still compensate: it has waited for its cancellation, or a step may succeed or has
     /// succeeded without its knowledge.
     pub(super) fn may_compensate(&self) -> bool {
-        let received = self.turns.iter().filter_map(|turn| Some(turn.received?.command));
-        let closed: BTreeSet<_> =
-            received.chain(self.turns.iter().flat_map(|turn| turn.dropped.iter().copied())).collect();
+        let closed: BTreeSet<_> = self.turns.iter().flat_map(Turn::closed).collect();
         let may_succeed =
             |tasks: &Tasks| tasks.is_running() || tasks.ends.values().any(|end| end.status == Status::Succeeded);
-        self.commands().any(|Recorded { number, command, .. }| match command {
-            Command::Cancellation => true,
-            Command::Step(_) => !closed.contains(number) && self.tasks.get(number).is_some_and(may_succeed),
-            _ => false,
-        })
+        // A requeue may reopen child workflows, which have their own compensation.
+        self.requeue.is_some()
+            || self.commands().any(|Recorded { number, command, .. }| match command {
+                Command::Cancellation => true,
+                Command::Step(_) => !closed.contains(number) && self.tasks.get(number).is_some_and(may_succeed),
+                _ => false,
+            })
     }
 
-    /// Returns true if the function has received its cancellation.
-    pub(super) fn has_received_cancellation(&self) -> bool {
+    /// Returns the position of the first turn in which the function received its cancellation.
+    pub(super) fn cancellation_turn(&self) -> Option<usize> {
         let waits = self.commands().filter(|recorded| recorded.command == Command::Cancellation);
         let waits: BTreeSet<_> = waits.map(|wait| wait.number).collect();
-        self.turns.iter().filter_map(|turn| turn.received).any(|received| waits.contains(&received.command))
+        self.turns.iter().position(|turn| turn.received.is_some_and(|received| waits.contains(&received.command)))
     }
 
     /// Returns the recorded commands of the turns that are not consumed.

@@ -14,7 +14,7 @@ use crate::types::{Status, Timestamp};
 pub(super) struct Open {
     pub(super) future: FutureId,
     pub(super) recorded: Recorded,
-    /// True for a step that was open when the function received the cancellation of the workflow.
+    /// True if it was open when the function received the cancellation of the workflow.
     pub(super) is_cancelled: bool,
 }
 
@@ -22,13 +22,15 @@ pub(super) struct Open {
 pub(super) struct Mailbox {
     open: BTreeMap<Number, Open>,
     by_future: HashMap<FutureId, Number>,
-    /// The open commands that the function awaits. The fields below index them.
+    /// The cancelled steps that the function awaits.
+    cancelled_steps: BTreeSet<Number>,
+    /// The other open commands that the function awaits. The fields below index them.
     awaited: BTreeSet<Number>,
     complete_steps: BTreeSet<(Position, Number)>,
     timers: BTreeSet<(Timestamp, Number)>,
     signal_waits: BTreeSet<(String, Number)>,
     cancellation_waits: BTreeSet<Number>,
-    /// The signals that this version of the function cannot decode.
+    /// The signals that this version of the function cannot decode or decrypt.
     pub(super) skipped: BTreeSet<Position>,
 }
 
@@ -81,11 +83,13 @@ impl Mailbox {
         }
 
         let Some(open) = self.open.get(&number) else { return };
+        if open.is_cancelled {
+            return set(&mut self.cancelled_steps, number, is_awaited && open.recorded.command.is_step());
+        }
         set(&mut self.awaited, number, is_awaited);
         match &open.recorded.command {
             Command::Step(_) => {
-                if let Some(tasks) = journal.tasks.get(&number).filter(|tasks| tasks.is_complete() || open.is_cancelled)
-                {
+                if let Some(tasks) = journal.tasks.get(&number).filter(|tasks| tasks.is_complete()) {
                     set(&mut self.complete_steps, (tasks.last_end.0, number), is_awaited);
                 }
             }
@@ -98,28 +102,45 @@ impl Mailbox {
 
     /// Records that all tasks of a step have ended.
     pub(super) fn complete(&mut self, number: Number, journal: &Journal) {
-        self.set_awaited(number, self.awaited.contains(&number), journal);
-    }
-
-    /// Marks the open steps as cancelled, and returns them. They are complete even if some tasks were never enqueued.
-    pub(super) fn cancel_steps(&mut self, journal: &Journal) -> Vec<Number> {
-        let steps = self.open.iter_mut().filter(|(_, open)| matches!(open.recorded.command, Command::Step(_)));
-        let mut numbers = Vec::new();
-        for (&number, open) in steps {
-            open.is_cancelled = true;
-            numbers.push(number);
+        if self.awaited.contains(&number) {
+            self.set_awaited(number, true, journal);
         }
-        numbers.iter().for_each(|&number| self.complete(number, journal));
-        numbers
     }
 
-    /// Returns true if the store has unfinished tasks of an open step.
+    /// Marks the open steps, timers and waits for signals as cancelled. Of these, only the steps still get a result.
+    pub(super) fn cancel_all(&mut self, journal: &Journal) {
+        let open = self.open.iter().filter(|(_, open)| open.recorded.command != Command::Cancellation);
+        for number in Vec::from_iter(open.map(|(&number, _)| number)) {
+            let is_awaited = self.awaited.contains(&number);
+            self.set_awaited(number, false, journal);
+            self.open.entry(number).and_modify(|open| open.is_cancelled = true);
+            self.set_awaited(number, is_awaited, journal);
+        }
+    }
+
+    /// Returns the first cancelled step once the function awaits nothing else. Its error could otherwise win a race against the
+    /// compensation.
+    pub(super) fn next_cancelled_step(&self) -> Option<Received> {
+        let &command = self.cancelled_steps.first().filter(|_| self.awaited.is_empty())?;
+        Some(Received { command, signal: None })
+    }
+
+    /// Returns true if a cancellation has to wait for an open step: it has unfinished tasks, or tasks from before a requeue that
+    /// may have to compensate.
     pub(super) fn has_running_steps(&self, journal: &Journal) -> bool {
-        self.open.keys().any(|number| journal.tasks.get(number).is_some_and(Tasks::is_running))
+        let is_running = |tasks: &Tasks| tasks.is_running() || !tasks.previous.is_empty() && !tasks.is_complete();
+        self.open.keys().any(|number| journal.tasks.get(number).is_some_and(is_running))
     }
 
-    pub(super) fn first_timer(&self) -> Option<Timestamp> {
-        self.timers.first().map(|&(due, _)| due)
+    /// Returns when the first timer can fire.
+    pub(super) fn first_timer(&self, journal: &Journal) -> Option<Timestamp> {
+        self.waits_for_relay(journal).or(self.timers.first().map(|&(due, _)| due))
+    }
+
+    /// Returns the time of the next check if a timer is due, but an awaited signal from before then may still be in the outbox.
+    pub(super) fn waits_for_relay(&self, journal: &Journal) -> Option<Timestamp> {
+        let (horizon, &(due, _)) = journal.horizon.zip(self.timers.first())?;
+        (!self.signal_waits.is_empty() && horizon.until < due && due <= journal.now).then_some(horizon.next_check)
     }
 
     /// Returns the first awaited `flow.cancelled()`.
@@ -129,38 +150,44 @@ impl Mailbox {
 
     /// Returns the result that occurred first.
     pub(super) fn next(&self, journal: &Journal) -> Option<Received> {
-        let step = self.complete_steps.first().and_then(|&(position, command)| {
-            Some((position, journal.tasks.get(&command)?.last_end.1, Received { command, signal: None }))
-        });
-        let signal = journal.signals.iter().filter(|(position, _)| !self.skipped.contains(position)).find_map(
-            |(&position, signal)| {
-                let waits = self.signal_waits.range((signal.name.clone(), 0)..);
-                let &(_, command) = waits.take(1).find(|(name, _)| *name == signal.name)?;
-                Some((position, signal.at, Received { command, signal: Some(position) }))
-            },
-        );
-        let message = step.into_iter().chain(signal).min_by_key(|&(position, ..)| position);
-
+        let timer = self.timers.first().copied().filter(|&(due, _)| due <= journal.now);
         // A timer of zero length loses against what has already arrived, even within the same millisecond.
         let is_instant = |command| {
             let timer = self.get(command).and_then(|open| open.recorded.command.timer());
             timer.is_some_and(|timer| timer.length() == Length::Millis(0))
         };
-        let timer = self.timers.first().filter(|&&(due, command)| {
-            due <= journal.now && message.is_none_or(|(_, at, _)| due < at || due == at && !is_instant(command))
+        let precedes_timer = |at| timer.is_none_or(|(due, command)| at < due || at == due && is_instant(command));
+
+        let step = self.complete_steps.first().and_then(|&(position, command)| {
+            precedes_timer(journal.tasks.get(&command)?.last_end.1)
+                .then_some((position, Received { command, signal: None }))
         });
-        timer.map(|&(_, command)| Received { command, signal: None }).or(message.map(|(.., received)| received))
+        // A signal from an outbox can be older than the entries before it.
+        let mut signals = journal
+            .signals
+            .iter()
+            .filter(|(position, signal)| !self.skipped.contains(position) && precedes_timer(signal.at));
+        let signal = signals.find_map(|(&position, signal)| {
+            let waits = self.signal_waits.range((signal.name.clone(), 0)..);
+            let &(_, command) = waits.take(1).find(|(name, _)| *name == signal.name)?;
+            Some((position, Received { command, signal: Some(position) }))
+        });
+
+        let message = step.into_iter().chain(signal).min_by_key(|&(position, _)| position);
+        let timer = timer.filter(|_| self.waits_for_relay(journal).is_none());
+        message.map(|(_, received)| received).or(timer.map(|(_, command)| Received { command, signal: None }))
     }
 
-    /// Returns the first step that has ended although the workflow is being cancelled.
+    /// Returns the first step that has ended although the workflow is being cancelled. A step that a requeue has reopened counts
+    /// only if it has succeeded, so that a child which fails again does not keep its parent from compensating.
     pub(super) fn next_despite_cancellation(&self, journal: &Journal) -> Option<Received> {
-        let was_not_cancelled = |number| {
-            journal
-                .tasks
-                .get(&number)
-                .is_some_and(|tasks| tasks.ends.values().all(|end| end.status != Status::Cancelled))
+        let counts = |tasks: &Tasks| {
+            tasks.has_succeeded()
+                || tasks.previous.is_empty() && tasks.ends.values().all(|end| end.status != Status::Cancelled)
         };
         let mut steps = self.complete_steps.iter().map(|&(_, number)| number);
-        steps.find(|&number| was_not_cancelled(number)).map(|command| Received { command, signal: None })
+        steps
+            .find(|number| journal.tasks.get(number).is_some_and(counts))
+            .map(|command| Received { command, signal: None })
     }
 }

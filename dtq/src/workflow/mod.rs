@@ -11,7 +11,9 @@
 //! | `futures.rs`, `function.rs` | the futures of a [`Flow`], and the polling of the function |
 //! | `execution/` | one execution of the function: replays recorded turns and takes new ones |
 //! | `mailbox.rs` | which result the function receives next |
-//! | `requeue.rs` | which failures a requeue reopens |
+//! | `determinism.rs` | `select!`, and the check that a replay takes no branch by chance |
+//! | `relay_progress.rs` | how long a deadline waits for signals in an outbox |
+//! | `requeue.rs`, `effects.rs` | what a requeue takes back, and what an operator must confirm first |
 //! | `runtime.rs` | the threads and the cached executions of a worker |
 //! | `attempt.rs` | one attempt: reads the history, runs an execution, and stores its progress |
 //! | `signals.rs`, `by_key.rs`, `history.rs`, `export.rs` | what clients do with workflows |
@@ -19,6 +21,8 @@
 pub(crate) mod attempt;
 mod by_key;
 mod commands;
+mod determinism;
+pub(crate) mod effects;
 mod errors;
 mod execution;
 mod export;
@@ -27,6 +31,7 @@ mod futures;
 mod history;
 mod journal;
 mod mailbox;
+pub(crate) mod relay_progress;
 mod requeue;
 pub(crate) mod runtime;
 pub(crate) mod signals;
@@ -45,6 +50,7 @@ use crate::types::{Delay, NewTask, TaskId, Timestamp, Unique};
 use commands::{Command, Invocation, Timer};
 use errors::Stop;
 pub use errors::{ReplayError, SignalError, StepError};
+pub(crate) use export::Forecast;
 pub use export::HistoryExport;
 pub use futures::FlowFuture;
 use futures::{Issued, Read, Shared};
@@ -87,12 +93,13 @@ pub use signals::{Signal, SignalCall};
 /// |---|---|
 /// | I/O, random numbers, or configuration that can change | a step: [`Flow::run`] |
 /// | `SystemTime::now` | [`Flow::now`] |
-/// | `tokio::time::sleep`, `tokio::time::timeout` | [`Flow::sleep`], in a `select!` for a deadline |
+/// | `tokio::time::sleep`, `tokio::time::timeout` | [`Flow::sleep`], in a [`select!`](crate::select) for a deadline |
+/// | `tokio::select!`, which polls in random order | [`dtq::select!`](crate::select) |
 /// | `tokio::spawn` | `tokio::join!`, or a workflow as a step |
 /// | awaiting a [`Call`] | [`Flow::run`] or [`Flow::enqueue`] |
 /// | iterating over a `HashMap` or `HashSet` | `BTreeMap` or `BTreeSet` |
 ///
-/// Loops, helper functions, `join!` and `select!` are all safe. If a replay differs from the history, or the function
+/// Loops, helper functions, `join!` and `join_all` are safe. If a replay differs from the history, or the function
 /// panics or awaits a future that `flow` did not return, the workflow is *blocked*: nothing is lost, and workers retry
 /// it until you deploy code that matches. Use [`Flow::patched`] to change a workflow that has running instances.
 ///
@@ -125,7 +132,8 @@ impl Flow {
     ///
     /// # Cancel safety
     /// Dropping the future cancels the step, so a step that loses a `select!` is cancelled. If it is already running it
-    /// may still succeed, and the workflow does not see that result.
+    /// may still succeed, and the workflow does not see that result. A task with a key continues while another caller
+    /// needs it.
     #[track_caller]
     pub fn run<T: StepTask>(&self, call: Call<T>) -> FlowFuture<Result<T::Output, StepError>>
     where
@@ -147,6 +155,10 @@ impl Flow {
     }
 
     /// Enqueues a detached task, which the workflow neither waits for nor cancels. A replay does not enqueue it again.
+    ///
+    /// If the holder of its unique key cannot be replaced or rescheduled, the workflow and its later calls wait until the key is
+    /// free. With `on_conflict = "error"`, the workflow fails instead. Like a step, the task does not start once the workflow is
+    /// cancelled, unless it is part of the [compensation](Flow::cancelled).
     #[track_caller]
     pub fn enqueue<T: Task>(&self, call: Call<T>) {
         let tasks = self.tasks(&call);
@@ -156,9 +168,9 @@ impl Flow {
 
     /// Waits for the next signal with this name, and returns its value.
     ///
-    /// Signals that arrive early are buffered and received in order. A signal whose value cannot be decoded as `T` is
-    /// skipped and noted in the task's log. It stays unread until the workflow continues as new, so a newer version of
-    /// the code can still receive it.
+    /// Signals that arrive early are buffered and received in order. A signal that cannot be decoded as `T`, or
+    /// cannot be decrypted, is skipped and noted in the task's log. It is kept until another version of the code receives it, or
+    /// until you [drop it](crate::Client::drop_unreadable_signals).
     ///
     /// # Cancel safety
     /// This method is cancel safe. If another branch of a `select!` completes first, no signal is consumed.
@@ -184,8 +196,10 @@ impl Flow {
     /// Waits until the workflow is cancelled, so that it can compensate for the steps that have succeeded.
     ///
     /// A cancellation first cancels the open steps and waits for them to end. The function still receives the results
-    /// of those that succeed meanwhile, but starts no new step. If it then awaits this future, the future completes,
-    /// and the function may run new steps. When it returns, the workflow ends as `cancelled`; if it returns an error
+    /// of those that succeed meanwhile, but starts no new task. If it then awaits this future, the future completes,
+    /// and the function may start tasks again. Timers and waits for signals from before never complete.
+    ///
+    /// When it returns, the workflow ends as `cancelled`; if it returns an error
     /// after one of these steps has failed, the workflow becomes a dead letter. A [forced](crate::Client::force_cancel)
     /// cancellation skips all of this.
     ///
@@ -200,7 +214,7 @@ impl Flow {
     /// #[dtq::task]
     /// async fn fulfill(flow: &Flow, order: u64) -> Result<(), TaskError> {
     ///     flow.run(charge::enqueue(order)).await?;
-    ///     tokio::select! {
+    ///     dtq::select! {
     ///         shipped = flow.run(ship::enqueue(order)) => shipped?,
     ///         () = flow.cancelled() => flow.run(refund::enqueue(order)).await?,
     ///     }
@@ -241,7 +255,7 @@ impl Flow {
     ///
     /// The workflow keeps its id, options, keys, parent and unread signals. Its open steps are cancelled. `call` must
     /// be an undelayed call of the workflow's own task, or the workflow fails. Only its arguments are used. A workflow
-    /// that loops forever needs this, because a history holds at most 50,000 results.
+    /// that loops forever needs this, because a history holds at most 50,000 results. A cancelled workflow begins no new round.
     ///
     /// ```
     /// # use dtq::prelude::*;

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hashlink::LinkedHashMap;
@@ -13,11 +13,12 @@ use tokio_util::sync::CancellationToken;
 use super::errors::Stop;
 use super::execution::Execution;
 use super::function::Program;
+use super::relay_progress::{RelayProgress, Watermark};
 use crate::handler::panics;
 use crate::handler::threads::Threads;
 use crate::internal::lock;
 use crate::task::outcome::AttemptOutcome;
-use crate::types::TaskId;
+use crate::types::{QueueName, TaskId};
 
 /// The maximum number of threads. They start on demand, and a function needs one only for microseconds.
 const MAX_THREADS: usize = 256;
@@ -34,6 +35,15 @@ pub(crate) struct Runtime {
     cache: Mutex<Cache>,
     /// The workflows whose functions block their threads. Each token fires when its function has returned.
     hanging: Mutex<HashMap<TaskId, CancellationToken>>,
+    host: Host,
+}
+
+/// What runs the workflows.
+pub(crate) enum Host {
+    /// A worker, with the progress of each of its outbox relays.
+    Worker(Vec<Arc<RelayProgress>>),
+    /// A test or a command. It is stricter about determinism, and does not wait for other versions.
+    Check,
 }
 
 /// Suspended executions with their sizes, the least recently used first.
@@ -45,9 +55,19 @@ struct Cache {
 
 impl Runtime {
     /// Creates a runtime whose cache holds about `cache_size` bytes.
-    pub(crate) fn new(cache_size: usize) -> io::Result<Self> {
+    pub(crate) fn new(cache_size: usize, host: Host) -> io::Result<Self> {
         let cache = Cache { executions: LinkedHashMap::new(), size: 0, capacity: cache_size };
-        Ok(Self { threads: Threads::new(MAX_THREADS)?, cache: Mutex::new(cache), hanging: Mutex::default() })
+        Ok(Self { threads: Threads::new(MAX_THREADS)?, cache: Mutex::new(cache), hanging: Mutex::default(), host })
+    }
+
+    pub(super) fn is_check(&self) -> bool {
+        matches!(self.host, Host::Check)
+    }
+
+    /// Returns how far the slowest relay of the worker has come in a queue.
+    pub(super) fn watermark(&self, queue: &QueueName) -> Option<Watermark> {
+        let Host::Worker(relays) = &self.host else { return None };
+        relays.iter().map(|relay| relay.of(queue)).max_by_key(Watermark::lag)
     }
 
     /// Takes an execution out of the cache.

@@ -20,12 +20,12 @@ const DAY: Duration = Duration::from_secs(86_400);
 #[dtq::main]
 async fn main(app: &mut App) -> sqlx::Result<()> {
     set_up(app, database::open().await?);
+    // The relay enqueues the tasks that the API commits. It has its own pool, so that busy tasks cannot delay it.
+    app.outbox(database::open().await?);
     Ok(())
 }
 
 fn set_up(app: &mut App, pool: AnyPool) {
-    // The worker enqueues the tasks that the API commits.
-    app.outbox(pool.clone());
     app.state(pool);
     app.state(Network::default());
     app.redact_errors(without_query);
@@ -53,7 +53,7 @@ async fn run_onboarding(flow: &Flow, customer: i64, email: Secret<String>) -> Re
 #[dtq::implement(grant_trial)]
 async fn add_credits(#[state] pool: &AnyPool, customer: i64) -> Result<(), TaskError> {
     let mut tx = pool.begin().await?;
-    if outbox::first_time(&mut tx, format!("trial-{customer}"), 90 * DAY).await? {
+    if outbox::first_time(&mut tx, customer.to_string(), 90 * DAY).await? {
         sqlx::query("UPDATE customers SET credits = credits + 50 WHERE id = $1")
             .bind(customer)
             .execute(&mut *tx)

@@ -6,7 +6,7 @@ use sqlx::AnyPool;
 
 async fn set_up(t: &TestApp) -> AnyPool {
     let pool = database::in_memory().await.unwrap();
-    t.setup(|app| crate::set_up(app, pool.clone()));
+    t.setup(|app| crate::set_up(app.outbox(pool.clone()), pool.clone()));
     pool
 }
 

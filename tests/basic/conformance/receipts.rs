@@ -18,12 +18,16 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const STORED: RelayOutcome = RelayOutcome::Signal(SignalOutcome::Stored);
 
 fn task_row(token: &str, task: TaskBuilder) -> OutboxRow {
-    OutboxRow { token: token.into(), action: RowAction::Enqueue(Box::new(task.build())) }
+    OutboxRow { token: token.into(), order_key: None, action: RowAction::Enqueue(Box::new(task.build())) }
 }
 
 fn signal_row(token: &str, workflow: WorkflowRef) -> OutboxRow {
     let value = RawValue::from_string("7".into()).unwrap();
-    OutboxRow { token: token.into(), action: RowAction::Signal { workflow, name: "approved".into(), value } }
+    OutboxRow {
+        token: token.into(),
+        order_key: None,
+        action: RowAction::Signal { workflow, name: "approved".into(), value, age: Duration::ZERO },
+    }
 }
 
 fn by_key(key: &str) -> WorkflowRef {
@@ -141,7 +145,7 @@ async fn a_refused_row_has_no_receipt(w: &World) {
 }
 
 async fn an_unknown_row_is_only_checked_for_its_receipt(w: &World) {
-    let unknown = OutboxRow { token: "1".into(), action: RowAction::Unknown };
+    let unknown = OutboxRow { token: "1".into(), order_key: None, action: RowAction::Unknown };
     let outcomes = relay_all(w, vec![unknown.clone(), task_row("1", task("a")), unknown]).await;
     assert_eq!(outcomes[0], RelayOutcome::NotApplied);
     created(&outcomes[1]);
@@ -193,7 +197,7 @@ async fn a_signal_beyond_the_limit_has_no_receipt(w: &World) {
 async fn the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue(w: &World) {
     let aged = |token: &str, task: TaskBuilder, age| {
         let task = with!(task.ttl(DAY).build(), age = age);
-        OutboxRow { token: token.into(), action: RowAction::Enqueue(Box::new(task)) }
+        OutboxRow { token: token.into(), order_key: None, action: RowAction::Enqueue(Box::new(task)) }
     };
     let replaces = || task("a").unique(Unique::new("u").on_conflict(OnConflict::Replace));
     let merged = w.enqueue(replaces()).await;

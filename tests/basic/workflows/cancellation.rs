@@ -38,7 +38,7 @@ async fn step_charge(#[state] probe: &Probe, order: u32) -> u32 {
 #[dtq::task]
 async fn flow_order(flow: &Flow) -> Result<(), TaskError> {
     flow.run(step_charge::enqueue(1)).await?;
-    tokio::select! {
+    dtq::select! {
         shipped = flow.run(step_note::enqueue("ship".into()).delay(HOUR)) => drop(shipped?),
         () = flow.cancelled() => {
             flow.run(step_note::enqueue("refund".into())).await?;
@@ -68,10 +68,7 @@ async fn a_cancelled_workflow_compensates_and_cannot_be_continued(w: &World) {
     let record = fixture.reaches(&handle, Status::Cancelled).await;
     assert_eq!(record.last_failure().unwrap().message, "changed my mind");
 
-    fixture.client.requeue([handle.id().clone()]).send("").await.unwrap();
-    assert!(
-        dead_letter(&fixture, &handle).await.contains("after it was cancelled, the workflow ran the step `step_note`")
-    );
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle)).await, ["ran:step_gated", "ran:step_note"]);
     assert_eq!(["refund", "ship"].map(|note| fixture.probe.count(note)), [1, 0]);
     worker.stop().await;
 }
@@ -194,7 +191,7 @@ async fn no_step_outlives_its_workflow_whatever_ends_it(w: &World) {
 
 #[dtq::task]
 async fn flow_drops_its_order(flow: &Flow) {
-    tokio::select! {
+    dtq::select! {
         _ = flow.run(flow_order::enqueue()) => {}
         () = flow.signal(GO) => {}
     }
@@ -217,7 +214,7 @@ async fn a_failed_compensation_of_an_abandoned_child_is_a_dead_letter(w: &World)
 
 #[dtq::task]
 async fn flow_shipment(flow: &Flow) -> Result<(), TaskError> {
-    tokio::select! {
+    dtq::select! {
         shipped = flow.run(step_fail::enqueue("parcel".into())) => shipped?,
         () = flow.cancelled() => drop(flow.run(step_note::enqueue("refund".into())).await?),
     }
@@ -246,28 +243,127 @@ async fn a_cancellation_hides_no_failure_and_a_dead_letter_can_still_compensate(
 
 #[dtq::task]
 async fn flow_detached_refund(flow: &Flow) {
-    tokio::select! {
+    dtq::select! {
         () = flow.signal(GO) => {}
         () = flow.cancelled() => flow.enqueue(step_note::enqueue("refund".into())),
     }
 }
 
-async fn a_requeue_does_not_take_a_detached_compensation_for_an_alert(w: &World) {
+async fn a_detached_compensation_must_be_confirmed(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = flow_detached_refund::enqueue().on(&fixture.client).await.unwrap();
     waits_for(&handle, "signal go").await;
     handle.cancel("").await.unwrap();
     fixture.reaches(&handle, Status::Cancelled).await;
-    fixture.client.requeue([handle.id().clone()]).send("").await.unwrap();
-    assert!(dead_letter(&fixture, &handle).await.contains("ran the detached task `step_note`"));
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle)).await, ["ran:step_note"]);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_fees(flow: &Flow, round: u32, compensates: bool) -> Result<(), TaskError> {
+    let work = async {
+        flow.enqueue(step_note::enqueue(format!("fee {round}")));
+        flow.run(step_charge::enqueue(round)).await?;
+        flow.enqueue(step_note::enqueue(format!("receipt {round}")));
+        flow.continue_as_new(flow_fees::enqueue(round + 1, compensates)).await
+    };
+    dtq::select! {
+        ended = work => ended,
+        () = flow.cancelled(), if compensates => Ok(flow.run(step_note::enqueue("close".into())).await.map(drop)?),
+    }
+}
+
+async fn only_the_compensation_starts_work_after_a_cancellation(w: &World) {
+    for compensates in [false, true] {
+        let fixture = WorkerFixture::new(w);
+        let worker = fixture.worker().await;
+        let handle = flow_fees::enqueue(1, compensates).on(&fixture.client).await.unwrap();
+        fixture.probe.wait_for("charging", 1).await;
+        fixture.probe.wait_for("fee 1", 1).await;
+        handle.cancel("").await.unwrap();
+        waits_for(&handle, "its cancelled steps to end").await;
+        fixture.probe.open(1);
+        fixture.reaches(&handle, Status::Cancelled).await;
+        worker.stop().await;
+
+        assert_eq!(["receipt 1", "fee 2", "close"].map(|note| fixture.probe.count(note)), [0, 0, compensates.into()]);
+        assert_eq!(
+            states(&fixture, &handle, HistoryEventKind::Enqueue).await,
+            [HistoryEventState::Done, HistoryEventState::Cancelled]
+        );
+        assert_eq!(fixture.client.queue("default").stats().await.unwrap().unfinished(), 0);
+    }
+}
+
+/// Has two branches that know nothing of the cancellation.
+#[dtq::task]
+async fn flow_siblings(flow: &Flow) {
+    let compensation = async {
+        flow.cancelled().await;
+        flow.signal(GO).await;
+        flow.run(step_note::enqueue("refund".into())).await
+    };
+    let race = async {
+        dtq::select! {
+            _ = flow.run(step_note::enqueue("never".into()).delay(1000 * HOUR)) => {}
+            _ = compensation => {}
+        }
+    };
+    let shipment = async {
+        flow.sleep(HOUR).await;
+        flow.enqueue(step_note::enqueue("ship".into()));
+    };
+    tokio::join!(race, shipment);
+}
+
+async fn other_branches_neither_interrupt_a_compensation_nor_go_on(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_siblings::enqueue().on(&fixture.client).await.unwrap();
+    waits_for(&handle, "step_note").await;
+    handle.cancel("").await.unwrap();
+    waits_for(&handle, "signal go").await;
+    w.advance(2 * HOUR);
+    handle.signal(GO, ()).await.unwrap();
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(fixture.probe.notes(), ["refund"]);
+    assert_eq!(states(&fixture, &handle, HistoryEventKind::Timer).await, [HistoryEventState::Cancelled]);
+    worker.stop().await;
+}
+
+#[dtq::task(queue = "other")]
+async fn flow_nested_sagas(flow: &Flow, depth: u32) -> Result<(), TaskError> {
+    let child = match depth {
+        0 => flow.run(flow_shipment::enqueue()),
+        _ => flow.run(flow_nested_sagas::enqueue(depth - 1)),
+    };
+    dtq::select! {
+        shipped = child => shipped?,
+        () = flow.cancelled() => drop(flow.run(step_note::enqueue(format!("undo {depth}"))).await?),
+    }
+    Ok(())
+}
+
+async fn giving_up_on_a_dead_letter_compensates_the_whole_tree(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = worker_for(&fixture, &["default", "other", "elsewhere"]).await;
+    let handle = flow_nested_sagas::enqueue(1).on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    assert_eq!(outcome(requeue_of(&fixture, &handle).cancel()).await, ActionOutcome::Done);
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(fixture.probe.notes(), ["refund", "undo 0", "undo 1"]);
+    assert_eq!(fixture.client.queue("elsewhere").stats().await.unwrap().failed, 1);
     worker.stop().await;
 }
 
 on_both_stores! {
+    only_the_compensation_starts_work_after_a_cancellation,
+    other_branches_neither_interrupt_a_compensation_nor_go_on,
+    giving_up_on_a_dead_letter_compensates_the_whole_tree,
     a_failed_compensation_of_an_abandoned_child_is_a_dead_letter,
     a_cancellation_hides_no_failure_and_a_dead_letter_can_still_compensate,
-    a_requeue_does_not_take_a_detached_compensation_for_an_alert,
+    a_detached_compensation_must_be_confirmed,
     a_cancellation_reaches_running_steps_at_any_depth,
     a_cancelled_workflow_compensates_and_cannot_be_continued,
     a_step_that_succeeds_after_the_cancellation_is_compensated,

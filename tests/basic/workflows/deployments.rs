@@ -54,7 +54,7 @@ async fn note(flow: &Flow, what: &str) {
 }
 
 async fn ship_or_refund(flow: &Flow, deadline: Duration) {
-    tokio::select! {
+    dtq::select! {
         () = flow.signal(GO) => {
             note(flow, "ship").await;
             flow.signal(DELIVERED).await;
@@ -204,7 +204,7 @@ async fn step_configure(settings: serde_json::Value) -> bool {
 }
 
 async fn configure(flow: &Flow, settings: serde_json::Value) {
-    tokio::select! {
+    dtq::select! {
         _ = flow.run(step_configure::enqueue(settings).queue("unread")) => {}
         () = flow.signal(GO) => {}
     }
@@ -255,19 +255,60 @@ async fn an_old_worker_does_not_add_what_a_patch_has_removed(w: &World) {
     worker.stop().await;
 }
 
-version!(ReadsNumber, |flow| { flow.signal(Signal::<u32>::new("value")).await });
-version!(ReadsAnything, |flow| { flow.signal(Signal::<serde_json::Value>::new("value")).await });
+version!(ReadsNumber, |flow| {
+    dtq::select! {
+        _ = flow.signal(Signal::<u32>::new("value")) => {}
+        () = flow.signal(GO) => flow.continue_as_new(Call::new(ReadsNumber)).await,
+    }
+});
+version!(ReadsAnything, |flow| {
+    dtq::select! {
+        _ = flow.signal(Signal::<serde_json::Value>::new("value")) => {}
+        () = flow.signal(GO) => {}
+    }
+});
 
 async fn a_signal_that_an_old_worker_cannot_decode_is_kept_for_the_new_one(w: &World) {
     let fixture = WorkerFixture::new(w);
     let handle = Call::new(ReadsNumber).on(&fixture.client).await.unwrap();
     handle.signal(Signal::new("value"), "text").await.unwrap();
+    handle.signal(GO, ()).await.unwrap();
+    // The next regular offer is then ten minutes away.
+    w.advance(HOUR);
     let worker = deploy::<ReadsNumber>(&fixture).await;
-    waits_for(&handle, "signal value").await;
+    waits_for(&handle, "signal value, signal go").await;
     worker.stop().await;
+    assert_eq!(fixture.client.history(handle.id()).await.unwrap().round, 1);
 
     let worker = deploy::<ReadsAnything>(&fixture).await;
-    handle.signal(GO, ()).await.unwrap();
+    handle.result(TIMEOUT).await.unwrap();
+    assert_eq!(w.store().with_unreadable_signals(&queue("default"), 10).await.unwrap(), []);
+    worker.stop().await;
+}
+
+version!(Impatient, |flow| {
+    dtq::select! {
+        () = flow.signal(DELIVERED) => {}
+        () = flow.sleep(HOUR) => return AttemptOutcome::Failed(dtq::types::Failure::new(ErrorKind::Error, "too late")),
+    }
+});
+
+async fn a_requeue_that_meets_another_version_is_blocked_until_the_right_one_starts(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<Impatient>(&fixture).await;
+    let handle = Call::new(Impatient).on(&fixture.client).await.unwrap();
+    waits_for(&handle, "signal delivered").await;
+    w.advance(2 * HOUR);
+    dead_letter(&fixture, &handle).await;
+    worker.stop().await;
+
+    let worker = deploy::<Original>(&fixture).await;
+    requeue(&fixture).await;
+    assert!(blocked(&handle).await.starts_with("the history has a wait for the signal `delivered`"));
+    worker.stop().await;
+
+    let worker = deploy::<Impatient>(&fixture).await;
+    handle.signal(DELIVERED, ()).await.unwrap();
     handle.result(TIMEOUT).await.unwrap();
     worker.stop().await;
 }
@@ -300,6 +341,7 @@ async fn a_blocked_workflow_is_not_cancelled_while_it_may_have_to_compensate(w: 
 }
 
 on_both_stores! {
+    a_requeue_that_meets_another_version_is_blocked_until_the_right_one_starts,
     an_old_worker_does_not_add_what_a_patch_has_removed,
     a_signal_that_an_old_worker_cannot_decode_is_kept_for_the_new_one,
     a_blocked_workflow_is_not_cancelled_while_it_may_have_to_compensate,

@@ -89,7 +89,7 @@ async fn a_requeue_and_a_restart_repeat_a_failed_step_that_holds_its_key(w: &Wor
     dead_letter(&fixture, &handle).await;
     assert_eq!(fixture.probe.count("pays"), 3);
 
-    fixture.client.requeue([handle.id().clone()]).restart().send("").await.unwrap();
+    fixture.client.requeue([handle.id().clone()]).restart().confirm(["skip:step_pay"]).send("").await.unwrap();
     dead_letter(&fixture, &handle).await;
     assert_eq!(fixture.probe.count("pays"), 4, "the task that has succeeded keeps its key");
     worker.stop().await;

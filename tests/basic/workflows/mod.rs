@@ -1,8 +1,11 @@
 //! Workflows on both stores, with workers in this process.
 
 mod cancellation;
+mod confirmations;
 mod deployments;
 mod keys;
+mod order;
+mod owners;
 mod requeues;
 mod resumptions;
 mod retention;
@@ -11,9 +14,10 @@ mod steps;
 
 use std::time::Duration;
 
+use dtq::admin::{ActionOutcome, Requeue};
 use dtq::prelude::*;
-use dtq::types::{ErrorKind, Status};
-use dtq::{HistoryEvent, RunningWorker, Worker};
+use dtq::types::{Effect, ErrorKind, Status};
+use dtq::{HistoryEvent, HistoryEventKind, HistoryEventState, RunningWorker, Worker};
 use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_both_stores, queue};
 
 const GO: Signal<()> = Signal::new("go");
@@ -25,6 +29,29 @@ async fn requeue(fixture: &WorkerFixture<'_>) {
     let letters = fixture.client.queue("default").dead_letters();
     let requeued = || async { (letters.requeue("repaired").await.unwrap().done == 1).then_some(()) };
     eventually("the workflow is requeued", requeued).await;
+}
+
+/// Sends the requeue of one task, again and again until the steps that its failure cancelled have ended.
+async fn outcome(requeue: Requeue) -> ActionOutcome {
+    let send = || async {
+        requeue.clone().send("repaired").await.unwrap().pop().filter(|outcome| *outcome != ActionOutcome::HasSteps)
+    };
+    eventually("the steps have ended", send).await
+}
+
+/// Returns the effects because of which a requeue is refused.
+async fn unconfirmed(requeue: Requeue) -> Vec<String> {
+    outcome(requeue).await.unconfirmed_effects().iter().map(Effect::confirmation).collect()
+}
+
+fn requeue_of<T>(fixture: &WorkerFixture<'_>, handle: &Handle<T>) -> Requeue {
+    fixture.client.requeue([handle.id().clone()])
+}
+
+/// Returns the states of the events of one kind in a history.
+async fn states<T>(fixture: &WorkerFixture<'_>, handle: &Handle<T>, kind: HistoryEventKind) -> Vec<HistoryEventState> {
+    let events = fixture.client.history(handle.id()).await.unwrap().events;
+    events.iter().filter(|event| event.kind == kind).map(|event| event.state).collect()
 }
 
 /// Notes its call.
@@ -44,12 +71,12 @@ async fn step_fail(what: String) -> Result<(), TaskError> {
 async fn step_wait(ctx: &Context, #[state] probe: &Probe) -> Result<(), TaskError> {
     probe.note("waits");
     tokio::select! {
-            () = probe.gate() => Ok(()),
-            () = ctx.cancelled() => {
-     probe.note("cancelled");
-     Err("interrupted".into())
-    }
+        () = probe.gate() => Ok(()),
+        () = ctx.cancelled() => {
+            probe.note("cancelled");
+            Err("interrupted".into())
         }
+    }
 }
 
 /// Fails until the test opens the gate.

@@ -1,7 +1,5 @@
 //! What a requeue of a workflow repeats.
 
-use dtq::store::ActionOutcome;
-
 use super::*;
 
 #[dtq::task]
@@ -135,10 +133,7 @@ async fn a_workflow_is_requeued_only_when_its_steps_have_ended(w: &World) {
     // The inner workflow has ended, but not its step.
     let inner_ended = || async { (steps(&fixture, outer.id()).await[0].ended == 1).then_some(()) };
     eventually("the inner workflow ends", inner_ended).await;
-    assert_eq!(requeue(outer.id()).await, ActionOutcome::Done);
-    fixture.reaches(&outer, Status::DeadLettered).await;
-    let record = outer.record().await.unwrap().unwrap();
-    assert!(record.last_failure().unwrap().message.contains("has steps that have not ended"), "{record:?}");
+    assert_eq!(requeue(outer.id()).await, ActionOutcome::HasSteps);
     fixture.probe.open(2);
     eventually("all has ended", || async {
         (fixture.client.queue("default").stats().await.unwrap().unfinished() == 0).then_some(())
@@ -157,7 +152,7 @@ async fn a_workflow_is_requeued_only_when_its_steps_have_ended(w: &World) {
 
 #[dtq::task]
 async fn flow_gateway_with_deadline(flow: &Flow) -> Result<(), TaskError> {
-    tokio::select! {
+    dtq::select! {
         answer = flow.run(step_stubborn::enqueue()) => Ok(answer?),
         () = flow.sleep(HOUR) => Err("the gateway did not answer within an hour".into()),
     }
@@ -186,7 +181,7 @@ async fn a_deadline_begins_again_after_each_requeue(w: &World) {
 
 #[dtq::task]
 async fn flow_gateway(flow: &Flow) -> Result<u32, TaskError> {
-    tokio::select! {
+    dtq::select! {
         paid = flow.run(step_gated::enqueue(1)) => Ok(paid?),
         () = flow.sleep(HOUR) => Ok(0),
     }
@@ -201,43 +196,6 @@ async fn a_deadline_does_not_pass_while_the_workflow_is_a_dead_letter(w: &World)
     fixture.probe.note("opened");
     requeue(&fixture).await;
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
-    worker.stop().await;
-}
-
-/// Fails after it has caught another error.
-#[dtq::task]
-async fn flow_refund(flow: &Flow) -> Result<u32, TaskError> {
-    let paid = flow.run(step_gated::enqueue(1)).await;
-    if paid.is_err() {
-        flow.run(step_note::enqueue("refund".into())).await?;
-    }
-    Ok(paid?)
-}
-
-async fn a_requeue_that_can_repeat_nothing_says_so(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let handle = flow_refund::enqueue().on(&fixture.client).await.unwrap();
-    fixture.reaches(&handle, Status::DeadLettered).await;
-    fixture.probe.note("opened");
-    requeue(&fixture).await;
-    let requeued = || async { handle.record().await.unwrap()?.requeued };
-    eventually("it is requeued", requeued).await;
-    fixture.reaches(&handle, Status::DeadLettered).await;
-    let record = handle.record().await.unwrap().unwrap();
-    assert!(
-        record
-            .last_failure()
-            .unwrap()
-            .message
-            .contains("after the step `step_gated` failed, the workflow ran the step `step_note`"),
-        "{record:?}"
-    );
-    assert_eq!((fixture.probe.count("refund"), fixture.probe.count("gated 1")), (1, 1));
-
-    fixture.client.requeue([handle.id().clone()]).restart().send("").await.unwrap();
-    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
-    assert_eq!((fixture.probe.count("refund"), fixture.probe.count("gated 1")), (1, 2));
     worker.stop().await;
 }
 
@@ -266,10 +224,9 @@ async fn a_requeue_with_corrected_arguments_keeps_what_is_done(w: &World) {
     let handle = flow_address::enqueue(18, String::new()).on(&fixture.client).await.unwrap();
     fixture.reaches(&handle, Status::DeadLettered).await;
     let requeue = fixture.client.requeue([handle.id().clone()]).arguments(r#"{"order":19,"street":"Elm St"}"#);
-    requeue.send("another order").await.unwrap();
-    fixture.reaches(&handle, Status::DeadLettered).await;
-    let record = handle.record().await.unwrap().unwrap();
-    assert!(record.last_failure().unwrap().message.contains("called it with different arguments (what)"), "{record:?}");
+    let refusal = outcome(requeue).await.to_string();
+    assert!(refusal.contains("called it with different arguments (what)"), "{refusal}");
+    assert_eq!(handle.record().await.unwrap().unwrap().requeued, None);
     worker.stop().await;
 }
 
@@ -289,10 +246,8 @@ async fn corrected_arguments_never_give_old_results(w: &World) {
         async move { request.send("").await.unwrap() }
     };
     // The first task has succeeded with another argument.
-    correct("[4,3]").await;
-    fixture.reaches(&handle, Status::DeadLettered).await;
-    let record = handle.record().await.unwrap().unwrap();
-    assert!(record.last_failure().unwrap().message.contains("called it with different arguments (n)"), "{record:?}");
+    let refusal = correct("[4,3]").await[0].to_string();
+    assert!(refusal.contains("called it with different arguments (n)"), "{refusal}");
     correct("[2,1]").await;
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), [2, 1]);
     worker.stop().await;
@@ -338,26 +293,6 @@ async fn a_bulk_requeue_leaves_failed_steps_to_their_workflow(w: &World) {
 }
 
 #[dtq::task]
-async fn flow_alerting(flow: &Flow) -> Result<u32, TaskError> {
-    let paid = flow.run(step_gated::enqueue(1)).await;
-    Ok(paid.inspect_err(|_| flow.enqueue(step_note::enqueue("alert".into())))?)
-}
-
-async fn an_alert_does_not_prevent_a_requeue(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let handle = flow_alerting::enqueue().on(&fixture.client).await.unwrap();
-    fixture.probe.wait_for("alert", 1).await;
-    dead_letter(&fixture, &handle).await;
-
-    fixture.probe.note("opened");
-    requeue(&fixture).await;
-    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
-    assert_eq!(fixture.probe.count("alert"), 1);
-    worker.stop().await;
-}
-
-#[dtq::task]
 async fn flow_joined(flow: &Flow) -> Result<u32, TaskError> {
     let b_then_c = async {
         flow.signal(GO).await;
@@ -378,7 +313,7 @@ async fn a_failure_is_repeated_although_another_branch_went_on(w: &World) {
     dead_letter(&fixture, &handle).await;
 
     fixture.probe.note("opened");
-    requeue(&fixture).await;
+    outcome(requeue_of(&fixture, &handle).confirm(["ran:step_note"])).await;
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
     assert_eq!(["gated 1", "b", "c"].map(|note| fixture.probe.count(note)), [2, 1, 1]);
     worker.stop().await;
@@ -424,8 +359,7 @@ async fn a_requeue_repeats_no_detached_task_that_followed_later(w: &World) {
     handle.signal(GO, ()).await.unwrap();
     dead_letter(&fixture, &handle).await;
 
-    requeue(&fixture).await;
-    assert!(dead_letter(&fixture, &handle).await.contains("ran the detached task `step_note`"));
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle)).await, ["ran:step_note"]);
     assert_eq!(fixture.probe.count("gated 1"), 1);
     worker.stop().await;
 }
@@ -472,7 +406,7 @@ async fn a_child_that_has_continued_as_new_is_not_rewound(w: &World) {
 async fn flow_payout(flow: &Flow) -> Result<(), TaskError> {
     let _ = flow.run(step_gated::enqueue(1)).await;
     flow.enqueue(step_note::enqueue("payout".into()).delay(1000 * HOUR));
-    tokio::select! {
+    dtq::select! {
         () = flow.signal(GO) => Ok(()),
         () = flow.sleep(HOUR) => Err("too late".into()),
     }
@@ -499,6 +433,26 @@ async fn a_handled_failure_with_a_detached_task_stays_closed_if_something_else_e
     worker.stop().await;
 }
 
+/// Ignores one failure, and then runs ten steps in parallel, of which five fail.
+#[dtq::task]
+async fn flow_side_by_side(flow: &Flow) -> Result<u32, TaskError> {
+    let _ = tokio::join!(flow.run(step_gated::enqueue(11)), flow.run(step_gated::enqueue(12)));
+    let results = futures_util::future::join_all((0..10).map(|n| flow.run(step_gated::enqueue(n)))).await;
+    Ok(results.into_iter().sum::<Result<u32, _>>()?)
+}
+
+async fn the_failures_of_parallel_branches_are_taken_back_together(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_side_by_side::enqueue().on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    fixture.probe.note("opened");
+    requeue(&fixture).await;
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 45);
+    assert_eq!(["gated 11", "gated 1", "gated 2", "gated 9"].map(|note| fixture.probe.count(note)), [1, 2, 1, 2]);
+    worker.stop().await;
+}
+
 on_both_stores! {
     a_child_that_has_continued_as_new_is_not_rewound,
     a_handled_failure_with_a_detached_task_stays_closed_if_something_else_ended_the_workflow,
@@ -510,12 +464,11 @@ on_both_stores! {
     a_workflow_is_requeued_only_when_its_steps_have_ended,
     a_deadline_begins_again_after_each_requeue,
     a_deadline_does_not_pass_while_the_workflow_is_a_dead_letter,
-    a_requeue_that_can_repeat_nothing_says_so,
     a_requeue_with_corrected_arguments_keeps_what_is_done,
     corrected_arguments_never_give_old_results,
     corrected_arguments_have_their_own_key,
     a_bulk_requeue_leaves_failed_steps_to_their_workflow,
-    an_alert_does_not_prevent_a_requeue,
+    the_failures_of_parallel_branches_are_taken_back_together,
     a_failure_is_repeated_although_another_branch_went_on,
     a_reopened_step_keeps_its_delay,
     a_requeue_repeats_no_detached_task_that_followed_later,

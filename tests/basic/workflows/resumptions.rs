@@ -7,7 +7,7 @@ use super::*;
 
 #[dtq::task]
 async fn flow_impatient(flow: &Flow) -> String {
-    tokio::select! {
+    dtq::select! {
         _ = flow.run(step_wait::enqueue()) => "in time".into(),
         () = flow.sleep(HOUR) => "too late".into(),
     }

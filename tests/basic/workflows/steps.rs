@@ -68,7 +68,7 @@ async fn a_failed_step_returns_its_error_and_is_no_dead_letter(w: &World) {
 
 #[dtq::task]
 async fn flow_deadline(flow: &Flow) -> Result<String, TaskError> {
-    tokio::select! {
+    dtq::select! {
         noted = flow.run(step_note::enqueue("in time".into())) => Ok(noted?),
         () = flow.sleep(HOUR) => Err("too late".into()),
     }
@@ -130,7 +130,7 @@ async fn nested_workflows_need_one_slot(w: &World) {
 async fn flow_race(flow: &Flow) -> Result<String, TaskError> {
     let slow = flow.run(step_wait::enqueue());
     let quick = flow.run(step_note::enqueue("quick".into()));
-    tokio::select! {
+    dtq::select! {
         _ = slow => Err("the slow one ended".into()),
         quick = quick => Ok(quick?),
     }
@@ -230,7 +230,7 @@ async fn the_order_of_a_hash_map_does_not_matter_to_a_replay(w: &World) {
 #[dtq::task]
 async fn flow_wide_race(flow: &Flow) {
     let steps = (0..4100).map(|n| flow.run(step_note::enqueue(n.to_string()).queue("unread")));
-    tokio::select! {
+    dtq::select! {
         _ = join_all(steps) => {}
         () = flow.signal(GO) => {}
     }
@@ -307,7 +307,7 @@ async fn flow_varied(flow: &Flow) -> Result<(), TaskError> {
     flow.run(step_note::enqueue("a".into())).named("first").await?;
     flow.enqueue(step_note::enqueue("detached".into()));
     let _ = flow.run_many(step_gated::enqueue_many(0..3)).await;
-    tokio::select! {
+    dtq::select! {
         () = flow.signal(GO) => {}
         () = flow.sleep(HOUR) => {}
     }

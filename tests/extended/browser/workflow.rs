@@ -34,7 +34,7 @@ async fn fulfill(flow: &Flow, order: u32) -> Result<String, TaskError> {
     flow.run(reserve::enqueue(order)).await?;
     flow.run(charge::enqueue(order)).await?;
     flow.run(send_receipt::enqueue()).await.ok();
-    tokio::select! {
+    dtq::select! {
         approver = flow.signal(APPROVED) => Ok(approver),
         () = flow.sleep(Duration::from_secs(86_400)) => Err("not approved".into()),
     }

@@ -33,7 +33,7 @@ const STOP: Signal<()> = Signal::new("stop");
 #[dtq::task(queue = "b")]
 async fn books_elsewhere(flow: &Flow, count: u32) -> Result<(), TaskError> {
     let steps = counts_elsewhere::enqueue_many(100..100 + count).delay(Duration::from_secs(86_400));
-    tokio::select! {
+    dtq::select! {
         _ = flow.run_many(steps) => {}
         () = flow.cancelled() => drop(flow.run(gated_anywhere::enqueue("refund".into()).queue("a")).await?),
     }
@@ -44,7 +44,7 @@ async fn books_elsewhere(flow: &Flow, count: u32) -> Result<(), TaskError> {
 #[dtq::task(queue = "b")]
 async fn calls_until_stopped(flow: &Flow, with_key: bool) {
     let mut stopped = flow.signal(STOP);
-    tokio::select! {
+    dtq::select! {
         () = &mut stopped => return,
         () = flow.sleep(Duration::ZERO) => {}
     }

@@ -46,10 +46,10 @@ impl SimulatedDatabase {
         Self { latency, ..self.clone() }
     }
 
-    /// Makes the postponed rows due, as if their time had come.
-    pub fn make_due(&self) {
-        let sql = "UPDATE dtq_outbox SET due_at = min(due_at, ?1 / 1000.0)";
-        self.conn.lock().unwrap().execute(sql, [Clock::System.now().as_millis()]).unwrap();
+    /// Makes all rows older, and the postponed ones due.
+    pub fn skip(&self, time: Duration) {
+        let sql = "UPDATE dtq_outbox SET due_at = min(due_at, ?1 / 1000.0), created_at = created_at - ?2";
+        self.conn.lock().unwrap().execute(sql, (Clock::System.now().as_millis(), time.as_secs_f64())).unwrap();
     }
 
     /// Returns the errors of the rows in the outbox.

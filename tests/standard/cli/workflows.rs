@@ -4,7 +4,7 @@ use dtq::prelude::*;
 use dtq_tests::task;
 
 use super::*;
-use crate::sample_workflows::{block, run_until, started_order};
+use crate::sample_workflows::{block, order_with_unreadable_signal, refunded_order, run_until, started_order};
 
 async fn get_prints_the_history_and_list_prints_keys(w: &World) {
     let fixture = ProgramFixture::new(w);
@@ -102,7 +102,7 @@ async fn a_signal_of_the_wrong_type_is_shown_as_skipped(w: &World) {
     run_until(w, order.id(), "succeeded").await;
     let text = tidy(&fixture.stdout(&["get", &id]));
     assert!(
-        text.contains("approved skipped (wrong type) AT SPAN 17\n") && text.contains("expected a string"),
+        text.contains("approved skipped (unreadable) AT SPAN 17\n") && text.contains("expected a string"),
         "{text}"
     );
     assert_eq!(fixture.json(&["get", &id])[0]["history"]["events"][3]["state"], "skipped");
@@ -124,7 +124,39 @@ async fn the_remedy_for_blocked_workflows_is_a_valid_command(w: &World) {
     assert_eq!(fixture.stdout(&arguments), "1 queued\n");
 }
 
+async fn a_refused_requeue_names_the_option_that_confirms_it(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let id = refunded_order(w).await.to_string();
+    refunded_order(w).await;
+    let edited = fixture.dtq(&["requeue", &id, r#"--arguments={"new":1}"#]);
+    assert!(edited.code == Some(1) && edited.err.contains("only a program with the workflow's function"), "{edited:?}");
+
+    for command in [&["requeue", &id, "--yes"][..], &["dlq", "requeue", "--queue", "default", "--yes"]] {
+        let refused = fixture.dtq(command);
+        assert!(refused.code == Some(1) && refused.err.contains("add `--confirm ran:sample_refund`"), "{refused:?}");
+        assert!(fixture.stdout(&[command, &["--confirm", "ran:sample_refund"]].concat()).contains("requeued"));
+    }
+    assert_eq!(w.dead_letters().await, []);
+}
+
+async fn doctor_reports_an_unreadable_signal_until_it_is_dropped(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let id = order_with_unreadable_signal(w).await;
+    let report = fixture.dtq(&["doctor"]).out;
+    assert!(
+        report.contains("cannot read a signal") && report.contains(&format!("`dtq drop-signals {id}`")),
+        "{report}"
+    );
+
+    fixture.stdout(&["drop-signals", &id.to_string(), "--yes"]);
+    run_until(w, &id, "approved").await;
+    assert!(!fixture.dtq(&["doctor"]).out.contains("cannot read a signal"));
+    assert!(fixture.stdout(&["audit"]).contains("drop_signals"));
+}
+
 on_both_stores!(
+    a_refused_requeue_names_the_option_that_confirms_it,
+    doctor_reports_an_unreadable_signal_until_it_is_dropped,
     get_prints_the_history_and_list_prints_keys,
     an_exported_history_is_replayed_in_a_test,
     a_workflow_is_cancelled_by_force_and_restarted,

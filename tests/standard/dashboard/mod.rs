@@ -119,6 +119,7 @@ impl Page {
         let form = between(&self.html, "<form", "</form>").find(|form| button(form).is_some());
         let form = form.unwrap_or_else(|| panic!("no button {label:?} on {}: {}", self.path, text(&self.html)));
         let inputs = between(form, "<input", ">")
+            .filter(|html| !html.contains("type=\"checkbox\""))
             .chain(button(form))
             .map(|html| (attribute(html, "name"), attribute(html, "value")));
         let kept = inputs.filter(|(name, _)| typed.iter().all(|(other, _)| other != name));

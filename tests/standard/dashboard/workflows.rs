@@ -7,7 +7,9 @@ use futures_util::future::join_all;
 
 use super::problems::problems;
 use super::*;
-use crate::sample_workflows::{APPROVED, block, run_until, sample_charge, started_order};
+use crate::sample_workflows::{
+    APPROVED, block, order_with_unreadable_signal, refunded_order, run_until, sample_charge, started_order,
+};
 
 /// Runs steps at the same time, of which one fails.
 #[dtq::task]
@@ -57,7 +59,7 @@ async fn the_page_shows_steps_timers_and_signals(w: &World) {
         .await
         .shows("received \"ann-from-sales\"")
         .shows("abandoned")
-        .shows("skipped (wrong type) 17");
+        .shows("skipped (unreadable) 17");
     assert_eq!(page.press("Send", &[]).await.shows("has ended as succeeded").status, 409);
 }
 
@@ -105,6 +107,22 @@ async fn a_dead_letter_gets_a_signal_and_is_restarted(w: &World) {
     page.press("Restart workflow", &[]).await.shows("sample_order is queued.");
     let export = serde_json::to_string(&w.client().export_history(order.id()).await.unwrap()).unwrap();
     assert!(export.contains(r#""restart":true"#), "{export}");
+}
+
+async fn a_requeue_asks_to_confirm_each_effect(w: &World) {
+    const CONFIRM: &str = "Requeue despite the checked effects";
+    let id = refunded_order(w).await;
+    let question = open(w, &path(&id)).await.press("Requeue", &[]).await;
+    question.press(CONFIRM, &[]).await.shows("sample_refund was started after a failure");
+    assert_eq!(w.status(&id).await, Status::DeadLettered);
+    question.press(CONFIRM, &[("effect", "ran:sample_refund")]).await.shows("sample_saga is queued.");
+}
+
+async fn the_overview_leads_to_an_unreadable_signal(w: &World) {
+    let id = order_with_unreadable_signal(w).await;
+    open(w, "/overview").await.follow("Open workflow").await.press("Drop signals", &[]).await;
+    run_until(w, &id, "approved").await;
+    open(w, &path(&id)).await.shows("dropped the unreadable signal");
 }
 
 async fn a_cancellation_is_requested_and_then_forced(w: &World) {
@@ -187,6 +205,8 @@ on_both_stores!(
     readers_see_no_result_no_signal_value_and_no_key,
     a_long_history_is_folded_around_its_failure,
     a_dead_letter_gets_a_signal_and_is_restarted,
+    a_requeue_asks_to_confirm_each_effect,
+    the_overview_leads_to_an_unreadable_signal,
     a_cancellation_is_requested_and_then_forced,
     a_workflow_is_reported_if_it_stays_blocked,
     a_step_that_no_worker_knows_is_reported,

@@ -51,6 +51,7 @@ impl Model {
         task.forgotten = Ticks::MAX;
         task.result = false;
         task.cancel_requested = false;
+        task.only_for_steps = false;
         task.discarded = false;
         task.place = None;
         task.settled_by = None;

@@ -33,6 +33,7 @@ impl Model {
                 return Some(if status.is_terminal() {
                     Reply::Existing { task, other_arguments }
                 } else {
+                    self.join(task, new, is_step);
                     Reply::InProgress { task, other_arguments }
                 });
             }
@@ -44,6 +45,7 @@ impl Model {
         let waits = status.is_some_and(|status| status != Status::Running) && self.task(held.task).flow.is_none();
         let merges = waits && !is_step && self.task(held.task).parent.is_none() && !self.task(held.task).shared;
         match on_conflict {
+            OnConflict::Skip if status.is_some() => self.join(held.task, new, is_step),
             OnConflict::Skip => {}
             OnConflict::Replace if merges => {
                 let holder = self.task(held.task);
@@ -61,6 +63,21 @@ impl Model {
             _ => return Some(Reply::Unique(held.task)),
         }
         Some(Reply::Existing { task: held.task, other_arguments: self.payload_differs(held.task, payload) })
+    }
+
+    /// A call relies on the unfinished holder of its key.
+    fn join(&mut self, holder: usize, call: &New, is_step: bool) {
+        let task = self.task(holder);
+        if !is_step && task.parent.is_some() {
+            task.only_for_steps = false;
+            task.new.dead_letter |= call.dead_letter;
+        }
+    }
+
+    /// Whether another task has the idempotency key of a call in the queue of this one.
+    pub(super) fn has_lost_key(&self, number: usize, queue: usize, call: &New) -> bool {
+        let held = call.key.and_then(|key| self.holder(false, queue, key));
+        held.is_some_and(|held| held.task != number && self.status_of(&held).is_some())
     }
 
     /// Whether the task with this number has other arguments; false when it has no record.

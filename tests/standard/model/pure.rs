@@ -9,7 +9,7 @@ use dtq::types::{Attempt, ErrorKind, QueueStats, Status};
 use super::answers::{Answer, Cancelled, RESULT, Renewed, Reply, Seen, SeenTask, Step, WITHDRAWN, Why};
 use super::keys::Held;
 use super::operations::{Delay, End, New, QUEUES, Ticks};
-use super::workflows::Flow;
+use super::workflows::{Flow, Link};
 
 /// How long dead letters are kept: 30 days.
 const DEAD_LETTER_RETENTION: Ticks = 30 * 24 * 3600 / 50;
@@ -57,6 +57,10 @@ pub(super) struct Task {
     pub(super) has_timer: bool,
     /// The workflow and the number of the latest step that it performed.
     pub(super) parent: Option<(usize, u32)>,
+    /// True while no caller outside of a step needs it.
+    pub(super) only_for_steps: bool,
+    /// The workflow and the step that have dropped it.
+    pub(super) dropped_by: Option<(usize, Link)>,
 }
 
 /// A lease that was issued at some time.
@@ -108,7 +112,10 @@ impl Model {
             Step::Renew { worker, leases, lease } => {
                 Answer::Renewed(leases.iter().map(|&grant| self.renew(grant, *worker, *lease)).collect())
             }
-            &Step::Cancel { task, force } => Answer::Cancelled(self.cancel(task, force)),
+            &Step::Cancel { task, force } => {
+                self.tasks[task].iter_mut().for_each(|task| task.dropped_by = None);
+                Answer::Cancelled(self.cancel(task, force))
+            }
             Step::Pause { queue, pause } => {
                 let before = std::mem::replace(&mut self.paused[*queue], *pause);
                 Answer::Paused(before != *pause)
@@ -165,6 +172,8 @@ impl Model {
             shared: false,
             has_timer: false,
             parent: None,
+            only_for_steps: false,
+            dropped_by: None,
         });
         *count(&mut self.stats[new.queue], status) += 1;
         self.event(number, EventKind::Queued);
@@ -275,6 +284,12 @@ impl Model {
 
     /// Ends a task: attempt, record, dead letter, event.
     pub(super) fn finish(&mut self, number: usize, status: Status, failure: Option<Why>) {
+        if let Some((workflow, link)) = self.task(number).dropped_by.take().filter(|_| status == Status::Cancelled) {
+            if self.has_other_owner(workflow, link) {
+                return self.revive(workflow, link);
+            }
+            self.release_idempotency(number);
+        }
         if let Some(failure) = failure {
             self.note(number, failure);
         }

@@ -119,7 +119,8 @@ impl Model {
 
     fn ended(&mut self, number: usize, status: Status, failure: Option<Why>) -> Status {
         self.finish(number, status, failure);
-        status
+        // A dropped task may have been revived.
+        self.tasks[number].as_ref().map_or(status, |task| task.status)
     }
 
     fn delay_task(&mut self, number: usize, status: Status, delay: Ticks) -> Status {

@@ -2,6 +2,7 @@
 
 use dtq::store::SignalOutcome;
 use dtq::types::Status;
+use dtq::types::event::EventKind;
 
 use super::answers::{Answer, Call, Entry, REFUSED, RESULT, Reply, SeenHistory, WITHDRAWN};
 use super::operations::{COMMON_ARGUMENTS, ClaimRequest, New, Ticks};
@@ -20,7 +21,7 @@ pub(super) struct Flow {
 
 /// An unfinished task of a step.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Link {
+pub(super) struct Link {
     number: u32,
     part: Option<u32>,
     task: usize,
@@ -131,7 +132,10 @@ impl Model {
         let link = Link { task: previous, ..link };
         if !task.has_failed() {
             self.share(workflow, link);
-        } else if !task.has_started() || task.payload != payload && keys(&task.new) != keys(new) {
+        } else if !task.has_started()
+            || task.status == Status::Cancelled && self.has_lost_key(previous, task.new.queue, new)
+            || task.payload != payload && keys(&task.new) != keys(new)
+        {
             return false;
         } else if self.has_steps(previous) {
             self.refuse(workflow, link);
@@ -167,6 +171,7 @@ impl Model {
 
     fn own(&mut self, workflow: usize, link: Link) {
         self.task(link.task).parent = Some((workflow, link.number));
+        self.task(link.task).only_for_steps = true;
         self.flow_mut(workflow).links.push(link);
     }
 
@@ -221,15 +226,48 @@ impl Model {
         let workflow = self.grants[grant].task;
         let mut links = self.flow_mut(workflow).links.clone();
         links.retain(|link| number.is_none_or(|number| number == link.number));
-        // A cancelled task also ends the steps that share it, so these come first.
-        links.sort_by_key(|link| !link.shared);
         for link in links {
-            if link.shared {
-                self.end_step(workflow, link, Status::Cancelled, WITHDRAWN.1);
-            } else {
-                self.cancel(link.task, force);
+            if self.task(link.task).dropped_by != Some((workflow, link)) && self.has_other_owner(workflow, link) {
+                self.leave(workflow, link);
+                continue;
             }
+            if !self.task(link.task).cancel_requested {
+                self.task(link.task).dropped_by = Some((workflow, link));
+            }
+            self.cancel(link.task, force);
         }
+    }
+
+    pub(super) fn has_other_owner(&mut self, workflow: usize, link: Link) -> bool {
+        let waits = |other| {
+            self.flow(other).is_some_and(|flow| {
+                flow.links.iter().any(|&step| step.task == link.task && (other, step) != (workflow, link))
+            })
+        };
+        (0..self.tasks.len()).any(waits) || !self.task(link.task).only_for_steps
+    }
+
+    fn leave(&mut self, workflow: usize, link: Link) {
+        // The record of the workflow may have expired.
+        if self.flow(workflow).is_some() {
+            self.flow_mut(workflow).links.retain(|other| *other != link);
+            self.end_step(workflow, Link { shared: true, ..link }, Status::Cancelled, WITHDRAWN.1);
+        }
+    }
+
+    /// Runs a dropped task again.
+    pub(super) fn revive(&mut self, workflow: usize, link: Link) {
+        self.leave(workflow, link);
+        if self.task(link.task).status != Status::Queued {
+            self.change(link.task, Status::Queued);
+        }
+        self.task(link.task).cancel_requested = false;
+        self.task(link.task).settled_by = None;
+        self.becomes_ready(link.task);
+        if self.has_started(link.task) {
+            self.append(link.task, Entry::Requeue { restart: true }, false);
+        }
+        self.event(link.task, EventKind::Released);
     }
 
     pub(super) fn signal(&mut self, workflow: usize) -> SignalOutcome {

@@ -21,6 +21,10 @@ fn hello() -> Call<echo> {
 
 async fn a_commit_creates_one_task_and_a_rollback_none(w: &World) {
     let f = Fixture::new(w).await;
+    // The first relay records the owner of the outbox, which an open transaction would prevent on SQLite.
+    f.commit(charge::enqueue(1)).await;
+    f.relay().await;
+
     let mut rolled_back = f.db.begin().await;
     numbered::enqueue(0, 1).in_transaction(&mut rolled_back).await.unwrap();
     rolled_back.rollback().await.unwrap();

@@ -3,8 +3,10 @@
 
 mod calls;
 mod crashes;
+mod deployment_check;
 mod fixture;
 mod inbox;
+mod ownership;
 #[path = "../../programs/e2e_outbox/tasks.rs"]
 mod program;
 mod second_delivery;
@@ -13,3 +15,4 @@ mod sql_rows;
 mod status;
 mod tasks;
 mod test_app;
+mod time_and_order;

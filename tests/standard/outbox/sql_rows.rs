@@ -135,9 +135,9 @@ async fn each_invalid_row_gets_its_reason_and_blocks_no_other(w: &World) {
             "an ordered group exists in only one queue",
         ),
         (DEFAULT, "hook", r#"{"customer": 7, "token": {"$secret": ":MQ=="}}"#, "{}", "`$secret` is reserved"),
+        (DEFAULT, "approved", "1", by_key, "`order` with the idempotency key \"17\" in queue \"default\" is unknown"),
         (DEFAULT, "approved", r#"{"$secret": ":MQ=="}"#, by_key, "`$secret` is reserved"),
         (DEFAULT, "approved", "yes", by_key, "its value is not JSON"),
-        (DEFAULT, "approved", "1", by_key, "`order` with the idempotency key \"17\" in queue \"default\" is unknown"),
         (DEFAULT, "approved", "1", r#"{"workflow_key": "17"}"#, "either `workflow` and `workflow_key`"),
         (DEFAULT, "approved", "1", r#"{"workflow": "echo", "workflow_key": "17"}"#, "echo is not a workflow"),
         ("high", "approved", "1", &no_workflow, "charge is not a workflow"),
@@ -262,7 +262,11 @@ async fn a_new_row_precedes_any_number_of_invalid_ones_and_a_corrected_row_runs(
     f.db.make_due().await;
     f.commit(numbered::enqueue(0, 1)).await;
     f.relay_until(eventually("an error is gone", || async { (f.db.errors().await.len() == 299).then_some(()) })).await;
-    assert_eq!(f.numbers().await, [(0, 0), (0, 1), (0, 2)]);
+    assert_eq!(
+        f.numbers().await,
+        [(0, 0), (0, 2), (0, 1)],
+        "the rows of one read are sent in the order of their inserts"
+    );
 }
 
 async fn failing_rows_keep_their_order(w: &World) {

@@ -86,6 +86,15 @@ async fn an_unreachable_database_is_reported_and_loses_nothing(w: &World) {
     f.record::<numbered>().await;
 }
 
+async fn doctor_names_a_pool_without_a_free_connection(w: &World) {
+    let f = Fixture::new(w).await;
+    let pool = sqlx::any::AnyPoolOptions::new().max_connections(1).acquire_timeout(10 * dtq_tests::TIMEOUT);
+    let pool = pool.connect(&f.db.url).await.unwrap();
+    let _busy = pool.acquire().await.unwrap();
+    let report = async { assert!(doctor_says(w, "no free connection").await.contains("its own small pool")) };
+    Relay::new(pool.clone(), w.client()).run_until(report).await;
+}
+
 /// A pool on which a relay finds no due rows, so that they keep waiting.
 struct NeverReads(RecordingPool);
 
@@ -113,6 +122,7 @@ async fn the_age_of_the_oldest_row_is_reported(w: &World) {
 }
 
 on_both_stores! {
+    doctor_names_a_pool_without_a_free_connection,
     the_age_of_the_oldest_row_is_reported,
     a_failing_row_is_shown_everywhere,
     a_missing_table_is_reported_until_it_is_created,

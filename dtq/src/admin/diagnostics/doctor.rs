@@ -132,7 +132,7 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
         Kind::FailingTask | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
         Kind::HeldGroup => "groups",
         Kind::MissingKey => "secrets",
-        Kind::BlockedWorkflow | Kind::StuckWorkflow => "workflows",
+        Kind::BlockedWorkflow | Kind::UnreadableSignal | Kind::StuckWorkflow => "workflows",
         Kind::Stalled | Kind::BlockedWorker | Kind::StalledWorker | Kind::MixedVersions => "workers",
         Kind::LateSchedule => "schedules",
         Kind::OutboxUnusable | Kind::OutboxFailing | Kind::OutboxBehind | Kind::OutboxSlow => "outbox",

@@ -37,6 +37,8 @@ pub(crate) enum Kind {
     FailingTask,
     /// Workflows cannot be replayed by the workers that run now.
     BlockedWorkflow,
+    /// Workflows have signals that their workers could not decode or decrypt.
+    UnreadableSignal,
     /// Dead letters hold ordered groups.
     HeldGroup,
     /// Tasks wait for a worker that has the key of their secrets.
@@ -88,8 +90,8 @@ pub(crate) struct Finding {
     pub(crate) detail: String,
     /// The remedy that the error names, for [`Kind::RejectedWrites`] and [`Kind::OutboxUnusable`].
     reported_remedy: Option<String>,
-    /// The task that the commands of the remedy name, for [`Kind::HeldGroup`] and [`Kind::BlockedWorkflow`].
-    example: Option<TaskId>,
+    /// The task that the commands of the remedy name.
+    pub(crate) example: Option<TaskId>,
     /// The start, for [`Kind::Failing`] and [`Kind::Failed`].
     pub(crate) incident: Option<Incident>,
     /// The most frequent error.
@@ -138,7 +140,7 @@ impl Finding {
             }
             Kind::OutboxFailing => {
                 "list the rows with `SELECT * FROM dtq_outbox WHERE error IS NOT NULL`, then fix the cause, or \
-                 correct or delete the rows; the relays keep retrying"
+                 correct or delete the rows; the relays keep retrying those that have not expired"
                     .into()
             }
             Kind::OutboxBehind => {
@@ -147,9 +149,9 @@ impl Finding {
                     .into()
             }
             Kind::OutboxSlow => {
-                "end any long-running transactions in the application's database, because they prevent it from \
-                 cleaning up deleted rows; on Postgres, \
-                 then run `VACUUM ANALYZE dtq_outbox`"
+                "give the relay its own small pool if it shares the application's; otherwise end any long-running transactions in \
+                 the database, because they prevent it from cleaning up deleted rows; on Postgres, then run \
+                 `VACUUM ANALYZE dtq_outbox`"
                     .into()
             }
             Kind::Unavailable => "check the node with CLUSTER NODES; workers resume when it is back".into(),
@@ -174,6 +176,10 @@ impl Finding {
             Kind::BlockedWorkflow => format!(
                 "deploy a version that passes `tasks --check`, then run `{program} run-now --queue {queue} --error-kind blocked`; \
                  to abandon a workflow, use a command such as `{program} cancel --force {id}`"
+            ),
+            Kind::UnreadableSignal => format!(
+                "`{program} get {id}` shows the error; deploy a version that has the signal's type or encryption key, or run \
+                 `{program} drop-signals {id}`"
             ),
             Kind::HeldGroup => format!(
                 "fix the cause, then run `{program} requeue {id}`; to skip the task, run `{program} dlq discard {id}`; \

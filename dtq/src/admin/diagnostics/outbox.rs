@@ -44,5 +44,9 @@ fn behind(backlog: &Backlog) -> Option<Finding> {
 fn slow(relays: &[RelayInfo]) -> Option<Finding> {
     let read_time = relays.iter().filter_map(|relay| relay.slow_read).max()?;
     let headline = format!("Reading the outbox takes {}.", duration(read_time));
-    Some(Finding::new(Kind::OutboxSlow, headline, "Relays poll it less often, so tasks start later."))
+    Some(Finding::new(
+        Kind::OutboxSlow,
+        headline,
+        "That includes the wait for a connection from the pool. Relays poll less often, so tasks start later.",
+    ))
 }

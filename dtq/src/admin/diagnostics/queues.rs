@@ -40,8 +40,9 @@ pub(super) async fn find(
         Some(incident) => Some(failure(queue, incident, now)),
         None => failing_task(client, queue, failed_workflows, now).await?,
     };
+    let stopped = stopped(client, overview, queue).await?;
     let found =
-        [no_worker(overview, queue), failure, expiring(queue), paused(queue, now), stopped(queue), unknown(queue, now)];
+        [no_worker(overview, queue), failure, expiring(queue), paused(queue, now), stopped, unknown(queue, now)];
     let mut found: Vec<_> = found.into_iter().flatten().collect();
     let unknown_tasks: usize = queue.unknown.iter().map(|tasks| tasks.count).sum();
     let explains_backlog = |finding: &Finding| match finding.kind {
@@ -56,6 +57,7 @@ pub(super) async fn find(
     found.extend(held_groups(queue, now));
     found.extend(missing_key(client, overview, queue).await?);
     found.extend(workflows::blocked(queue));
+    found.extend(workflows::unreadable_signals(client, overview, queue).await?);
     found.extend(workflows::stuck(queue));
     found.extend(long_running(client, overview, queue).await?);
     found.extend(late_schedules(queue, now));
@@ -230,17 +232,28 @@ fn paused(queue: &QueueState, now: Timestamp) -> Option<Finding> {
     Some(Finding::new(Kind::Paused, headline, format!("by {name}{reason}. {}", waiting(queue.stats.backlog()))))
 }
 
-fn stopped(queue: &QueueState) -> Option<Finding> {
+async fn stopped(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
     if queue.limits.concurrency == Some(0) && queue.stats.queued > 0 {
         let headline = format!("The concurrency limit of {} is 0.", queue.name);
-        return Some(Finding::new(Kind::Stopped, headline, waiting(queue.stats.queued)));
+        return Ok(Some(Finding::new(Kind::Stopped, headline, waiting(queue.stats.queued))));
     }
-    let is_stopped = |limit: &&TaskLimit| {
-        limit.concurrency() == Limit::AtMost(0) && (limit.throttled > 0 || limit.queued_groups > 0)
+    let stopped: Vec<_> = queue.limits.tasks.iter().filter(|limit| limit.concurrency() == Limit::AtMost(0)).collect();
+    if stopped.is_empty() {
+        return Ok(None);
+    }
+
+    // A suspected poison task stays at the front of the queue, and does not count as throttled.
+    let next = client.queue(&queue.name).tasks().status(Status::Queued).page(None, overview.sample_size).await?.tasks;
+    let has_tasks = |limit: &&TaskLimit| {
+        limit.throttled > 0 || limit.queued_groups > 0 || next.iter().any(|task| task.task == limit.task)
     };
-    let task = queue.limits.tasks.iter().find(is_stopped)?.task.clone();
-    let headline = format!("The concurrency limit of the task {task} is 0 in {}.", queue.name);
-    Some(Finding { task: Some(task), ..Finding::new(Kind::Stopped, headline, "None of its queued tasks can start.") })
+    Ok(stopped.into_iter().find(has_tasks).map(|TaskLimit { task, .. }| {
+        let headline = format!("The concurrency limit of the task {task} is 0 in {}.", queue.name);
+        Finding {
+            task: Some(task.clone()),
+            ..Finding::new(Kind::Stopped, headline, "None of its queued tasks can start.")
+        }
+    }))
 }
 
 fn unknown(queue: &QueueState, now: Timestamp) -> Option<Finding> {

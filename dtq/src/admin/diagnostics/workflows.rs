@@ -44,6 +44,26 @@ pub(super) fn blocked(queue: &QueueState) -> Option<Finding> {
     Some(Finding { cause: Some(cause), example: Some(id.clone()), ..finding })
 }
 
+/// Reports workflows with signals that no worker could read.
+pub(super) async fn unreadable_signals(
+    client: &Client,
+    overview: &Overview,
+    queue: &QueueState,
+) -> Result<Option<Finding>, StoreError> {
+    if queue.stats.waiting == 0 {
+        return Ok(None);
+    }
+    let ids = client.store().with_unreadable_signals(&queue.name, overview.sample_size).await?;
+    Ok(ids.first().map(|id| {
+        let at_least = if ids.len() == overview.sample_size { "At least " } else { "" };
+        let headline =
+            format!("{at_least}{} in {} cannot read a signal.", count(ids.len() as u64, "workflow"), queue.name);
+        let finding =
+            Finding::new(Kind::UnreadableSignal, headline, "The signal is kept, and is offered to each new version.");
+        Finding { example: Some(id.clone()), ..finding }
+    }))
+}
+
 /// Reports workflows whose attempts fail again and again for another reason.
 pub(super) fn stuck(queue: &QueueState) -> Option<Finding> {
     let stuck: Vec<_> = queue.retrying_workflows.failing.iter().filter(|task| task.attempt >= STUCK_AFTER).collect();

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::admin::bulk::Action;
 use crate::admin::{ActionOutcome, BulkReport};
-use crate::types::TaskId;
+use crate::types::{Effect, EffectKind, TaskId};
 
 /// The result of an action on one task.
 #[derive(Serialize)]
@@ -16,6 +16,26 @@ pub(crate) struct ActionView {
     pub outcome: OutcomeName,
     /// A description of the outcome.
     pub message: String,
+    /// For the outcome `unconfirmed`: what must be confirmed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<EffectView>,
+}
+
+/// Something that may make the requeue of a workflow unsafe.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Effect))]
+pub(crate) struct EffectView {
+    kind: EffectKind,
+    /// The name of the task.
+    task: String,
+    /// Send this in `confirm` to requeue the workflow anyway.
+    confirmation: String,
+}
+
+impl From<&Effect> for EffectView {
+    fn from(effect: &Effect) -> Self {
+        Self { kind: effect.kind, task: effect.task.clone(), confirmation: effect.confirmation() }
+    }
 }
 
 /// What an action did to one task.
@@ -30,6 +50,9 @@ pub(crate) enum OutcomeName {
     Changed,
     KeyConflict,
     HasSteps,
+    Unconfirmed,
+    CannotContinue,
+    NoUnreadableSignals,
     Pruned,
     Damaged,
     NotFound,
@@ -45,11 +68,15 @@ impl ActionView {
             ActionOutcome::Changed => OutcomeName::Changed,
             ActionOutcome::KeyConflict(_) => OutcomeName::KeyConflict,
             ActionOutcome::HasSteps => OutcomeName::HasSteps,
+            ActionOutcome::Unconfirmed(_) => OutcomeName::Unconfirmed,
+            ActionOutcome::CannotContinue(_) => OutcomeName::CannotContinue,
+            ActionOutcome::NoUnreadableSignals => OutcomeName::NoUnreadableSignals,
             ActionOutcome::Pruned => OutcomeName::Pruned,
             ActionOutcome::Damaged => OutcomeName::Damaged,
             ActionOutcome::NotFound => OutcomeName::NotFound,
         };
-        Self { id: id.clone(), outcome: name, message: action.describe(outcome) }
+        let effects = outcome.unconfirmed_effects().iter().map(EffectView::from).collect();
+        Self { id: id.clone(), outcome: name, message: action.describe(outcome), effects }
     }
 }
 
@@ -68,6 +95,9 @@ pub(crate) struct BulkReportView {
     skipped_steps: u64,
     /// The tasks that were not requeued because another task holds their unique key.
     key_conflicts: Vec<KeyConflictView>,
+    /// The workflows that were not requeued because they have unconfirmed effects, or could not continue.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    refused_workflows: Vec<ActionView>,
 }
 
 /// A task that was not requeued because another task holds its unique key.
@@ -81,8 +111,19 @@ struct KeyConflictView {
 }
 
 impl From<BulkReport> for BulkReportView {
-    fn from(BulkReport { done, requested, skipped, skipped_steps, key_conflicts }: BulkReport) -> Self {
+    fn from(
+        BulkReport { done, requested, skipped, skipped_steps, key_conflicts, refused_workflows }: BulkReport,
+    ) -> Self {
         let conflicts = key_conflicts.into_iter().map(|task| KeyConflictView { id: task.id, holder: task.holder });
-        Self { done, requested, skipped, skipped_steps, key_conflicts: conflicts.collect() }
+        let refused =
+            refused_workflows.iter().map(|refused| ActionView::new(&refused.id, Action::Requeue, &refused.outcome));
+        Self {
+            done,
+            requested,
+            skipped,
+            skipped_steps,
+            key_conflicts: conflicts.collect(),
+            refused_workflows: refused.collect(),
+        }
     }
 }

@@ -263,7 +263,8 @@ pub(crate) struct IncompatibleTasksView {
     pub(crate) task: String,
     pub(crate) count: u64,
     pub(crate) reason: String,
-    pub(crate) example: TaskId,
+    /// The id of a task or a schedule, or the token of an outbox row.
+    pub(crate) example: String,
     /// All of them, if they are workflows.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) workflows: Vec<TaskId>,

@@ -1,9 +1,12 @@
 //! The commands that apply an action to tasks: `cancel`, `run-now`, `requeue`, `queue purge`, and those of `dlq`.
 
+use std::collections::BTreeMap;
+
 use clap::{ArgGroup, Args};
 use serde::Serialize;
 
 use crate::admin::bulk::{Action, BulkAction, Preview};
+use crate::admin::requeue_guard::RequeueGuard;
 use crate::admin::views::{self, ActionView, BulkReportView};
 use crate::admin::workflows::is_workflow;
 use crate::admin::{ActionOutcome, BulkError, BulkReport, RequeueError, TaskFilter};
@@ -17,7 +20,7 @@ use crate::internal::phrases::count;
 use crate::registry::payload_check;
 use crate::registry::signature::Signature;
 use crate::store::TaskAction;
-use crate::types::{Failure, QueueName, Status, TaskId};
+use crate::types::{Effect, Failure, QueueName, Status, TaskId};
 
 /// The number of error groups that a confirmation shows.
 const SHOWN_ERRORS: usize = 5;
@@ -62,6 +65,34 @@ struct ActionOptions {
     /// Print only errors
     #[arg(long, short)]
     quiet: bool,
+
+    /// Only the requeue commands set this.
+    #[arg(skip)]
+    guard: RequeueGuard,
+}
+
+/// The tasks to requeue.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct RequeueSelection {
+    /// Requeue workflows despite these effects, such as ran:alert; a refusal lists what needs to be confirmed
+    #[arg(long, value_name = "EFFECT", value_delimiter = ',')]
+    confirm: Vec<String>,
+
+    #[command(flatten)]
+    selection: Selection,
+}
+
+impl RequeueSelection {
+    pub(super) async fn run_on_dead_letters(&self, session: &mut Session) -> CliResult {
+        self.guarded(session).run_on_dead_letters(session, Action::Requeue).await
+    }
+
+    fn guarded(&self, session: &Session) -> Selection {
+        let mut selection = self.selection.clone();
+        selection.options.guard =
+            RequeueGuard { confirmed: self.confirm.iter().cloned().collect(), registry: session.registry.clone() };
+        selection
+    }
 }
 
 impl Selection {
@@ -94,11 +125,11 @@ impl Selection {
         let options = &self.options;
         if options.dry_run {
             let mut selected = 0;
-            for (id, outcome) in session.client.dry_run_on_ids(ids, request).await? {
+            for (id, outcome) in session.client.dry_run_on_ids(ids, request, &options.guard).await? {
                 if outcome.is_applied() {
                     selected += 1;
                 } else if !options.json {
-                    note(&format!("{id}: {}", ActionView::new(&id, action, &outcome).message));
+                    note_refusal(&id.to_string(), action, &outcome);
                 }
             }
             return options.print_dry_run(session, action, selected);
@@ -107,7 +138,7 @@ impl Selection {
         if !matches!(action, Action::Requeue | Action::RunNow) {
             options.confirmation.ask(&describe_ids(session, action, ids).await?)?;
         }
-        let outcomes = session.client_with_actor().act_on_ids(ids, request, &options.reason).await?;
+        let outcomes = session.client_with_actor().act_on_ids(ids, request, &options.guard, &options.reason).await?;
         options.print_outcomes(session, action, ids, &outcomes).await
     }
 
@@ -125,12 +156,17 @@ impl ActionOptions {
     /// Shows what a bulk action would change, asks for confirmation, and applies it to those tasks.
     async fn apply_to_matching(&self, session: &mut Session, action: Action, filter: TaskFilter) -> CliResult {
         session.check_queues_exist(&filter.queue).await?;
-        let bulk = BulkAction::begin(session.client_with_actor().tasks_matching(filter), action, None).await?;
+        let mut tasks = session.client_with_actor().tasks_matching(filter);
+        tasks.guard = self.guard.clone();
+        let bulk = BulkAction::begin(tasks, action, None).await?;
         let preview = with_progress(bulk.tasks(), bulk.preview()).await?;
         if let Some(name) = bulk.tasks().filter().task.as_ref().filter(|_| preview.counts.is_empty() && !self.json) {
             session.warn_about_task(name).await?;
         }
         if self.dry_run {
+            if !self.json {
+                note_refused_workflows(&preview.skipped);
+            }
             return self.print_dry_run(session, action, preview.counts.values().sum());
         }
         if preview.counts.is_empty() {
@@ -160,18 +196,19 @@ impl ActionOptions {
 
     /// Prints the result of a bulk action. The exit code is 1 if a task could not be requeued.
     fn print_report(&self, session: &mut Session, action: Action, report: BulkReport) -> CliResult {
-        let has_conflicts = !report.key_conflicts.is_empty();
+        let has_refusals = !report.key_conflicts.is_empty() || !report.refused_workflows.is_empty();
         if self.json {
             session.out.json(&BulkReportView::from(report))?;
         } else {
             for conflict in &report.key_conflicts {
                 note(&format!("{}: {}", conflict.id, ActionOutcome::KeyConflict(conflict.holder.clone())));
             }
+            note_refused_workflows(&report);
             if !self.quiet {
                 session.out.line(&report.summary(action))?;
             }
         }
-        if has_conflicts { Err(CliError::silent(exit::FAILURE)) } else { Ok(()) }
+        if has_refusals { Err(CliError::silent(exit::FAILURE)) } else { Ok(()) }
     }
 
     /// Prints the outcome for each task. The exit code is 1 if the action did not apply to one. Cancelling a finished task
@@ -194,13 +231,36 @@ impl ActionOptions {
             } else if self.json {
                 session.out.json(&view)?;
             } else if !succeeded {
-                note(&format!("{id}: {}", view.message));
+                note_refusal(&id.to_string(), action, outcome);
             } else if !self.quiet {
                 let hint = if action == Action::Cancel { workflow_hint(session, id, outcome).await } else { "" };
                 session.out.line(&format!("{id}: {}{hint}", view.message))?;
             }
         }
         if all_succeeded { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
+    }
+}
+
+/// Explains why an action was not applied to `subject`, which names one or more tasks.
+fn note_refusal(subject: &str, action: Action, outcome: &ActionOutcome) {
+    let ActionOutcome::Unconfirmed(effects) = outcome else {
+        return note(&format!("{subject}: {}", action.describe(outcome)));
+    };
+    note(&format!("{subject}: not requeued, because:"));
+    effects.iter().for_each(|effect| note(&format!("  {effect}")));
+    let confirmations = Vec::from_iter(effects.iter().map(Effect::confirmation)).join(",");
+    note(&format!("  Check the history with `get ID`. If the requeue is still safe, add `--confirm {confirmations}`."));
+}
+
+/// Explains each distinct refusal of a bulk requeue once.
+fn note_refused_workflows(report: &BulkReport) {
+    let mut groups = BTreeMap::new();
+    for refused in &report.refused_workflows {
+        groups.entry(refused.outcome.to_string()).or_insert((refused, 0)).1 += 1;
+    }
+    for (first, workflows) in groups.into_values() {
+        let others = if workflows > 1 { format!(" and {} more", workflows - 1) } else { String::new() };
+        note_refusal(&format!("{}{others}", first.id), Action::Requeue, &first.outcome);
     }
 }
 
@@ -297,15 +357,16 @@ pub(in crate::cli) struct Requeue {
     cancel: bool,
 
     #[command(flatten)]
-    selection: Selection,
+    selection: RequeueSelection,
 }
 
 impl Requeue {
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
+        let selection = self.selection.guarded(session);
         if self.arguments.is_none() && !self.include_succeeded && !self.restart && !self.cancel {
-            return self.selection.run(session, Action::Requeue).await;
+            return selection.run(session, Action::Requeue).await;
         }
-        let ids = self.selection.ids(session).await?;
+        let ids = selection.ids(session).await?;
         if ids.is_empty() {
             return Err(CliError::usage(
                 "--restart, --cancel, --arguments and --include-succeeded only apply to individual tasks: select them \
@@ -327,7 +388,8 @@ impl Requeue {
         if self.restart {
             requeue = requeue.restart();
         }
-        let options = &self.selection.options;
+        let options = &selection.options;
+        requeue.guard = options.guard.clone();
         let outcomes = requeue.send(&*options.reason).await?;
         options.print_outcomes(session, Action::Requeue, &ids, &outcomes).await
     }

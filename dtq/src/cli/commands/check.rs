@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use crate::admin::diagnostics::incompatible_tasks;
+use crate::admin::diagnostics::incompatible_tasks::{Checker, Report};
 use crate::admin::views::IncompatibleTasksView;
 use crate::cli::error::{CliError, CliResult, exit};
 use crate::cli::output::{Table, name_column, note, number_column, text_column};
 use crate::cli::session::Session;
 use crate::client::Client;
 use crate::internal::phrases::count;
+use crate::outbox::Outbox;
 use crate::registry::Registry;
 use crate::store::StoreError;
 use crate::types::QueueName;
-use crate::workflow::runtime::Runtime;
+use crate::workflow::runtime::{Host, Runtime};
 
 /// The number of workflows that the text output names for each reason.
 const NAMED_WORKFLOWS: usize = 20;
@@ -22,9 +23,12 @@ const NAMED_WORKFLOWS: usize = 20;
 pub(in crate::cli) async fn run(
     session: &mut Session,
     registry: &Registry,
+    outboxes: &[Outbox],
     queues: &[QueueName],
     json: bool,
 ) -> CliResult {
+    // The rows of an outbox may be for a queue that does not exist yet.
+    let row_queues = [queues, &registry.queues()].concat();
     let queues = match queues {
         [] => {
             let own = registry.queues();
@@ -39,13 +43,45 @@ pub(in crate::cli) async fn run(
         }
     };
 
-    let runtime = Runtime::new(0).map_err(CliError::failure)?;
-    let mut found = Vec::new();
+    let checker = Checker {
+        client: &session.client,
+        registry,
+        runtime: Runtime::new(0, Host::Check).map_err(CliError::failure)?,
+    };
+    let mut report = Report::default();
+    // Rows come first, so that one which is relayed meanwhile is found as a task.
+    check_outboxes(&checker, outboxes, &row_queues, &mut report).await?;
     for queue in BTreeSet::from_iter(queues) {
-        found.extend(incompatible_tasks::find(&session.client, registry, &runtime, &queue).await?);
+        checker.check_queue(&queue, &mut report).await?;
     }
+
+    for IncompatibleTasksView { task, count: tasks, reason, example, .. } in report.warnings.into_views() {
+        note(&format!("warning: {task} ({}, such as {example}): {reason}", count(tasks, "task")));
+    }
+    let found = report.problems.into_views();
     print(session, &found, json)?;
     if found.is_empty() { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
+}
+
+async fn check_outboxes(
+    checker: &Checker<'_>,
+    outboxes: &[Outbox],
+    queues: &[QueueName],
+    report: &mut Report,
+) -> CliResult {
+    if outboxes.is_empty() && !checker.client.relays().await?.is_empty() {
+        note("skipped the rows in the outbox; add `--set-up` to check them, in a program that calls `app.outbox`");
+    }
+    for outbox in outboxes {
+        let visit = outbox.visit_waiting_rows(checker.client, checker.registry, |row| {
+            let problem = row.action.map_or_else(Some, |action| checker.row_problem(&action));
+            if let Some(reason) = problem.filter(|_| queues.contains(&row.queue)) {
+                report.problems.add(row.queue, row.name, format!("in an outbox row: {reason}"), row.token);
+            }
+        });
+        visit.await.map_err(CliError::failure)?;
+    }
+    Ok(())
 }
 
 /// Names the queues that hold unfinished tasks and are not checked. Another program may read them, or this one did

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::actions::Selection;
+use super::actions::{RequeueSelection, Selection};
 use super::list::List;
 use crate::admin::bulk::Action;
 use crate::admin::scan::Scan;
@@ -27,7 +27,7 @@ pub(in crate::cli) enum DlqCommand {
     Show(super::get::Get),
     /// Requeue dead letters; their attempt count restarts at 1
     #[command(mut_arg("status", hide))]
-    Requeue(Selection),
+    Requeue(RequeueSelection),
     /// Remove dead letters from the list, but keep their records until their retention period ends
     #[command(mut_arg("status", hide))]
     Discard(Selection),
@@ -46,7 +46,7 @@ impl DlqCommand {
             Self::List(command) => command.run_on_dead_letters(session).await,
             Self::Group(command) => command.run(session).await,
             Self::Show(command) => command.run(session).await,
-            Self::Requeue(selection) => selection.run_on_dead_letters(session, Action::Requeue).await,
+            Self::Requeue(selection) => selection.run_on_dead_letters(session).await,
             Self::Discard(selection) => selection.run_on_dead_letters(session, Action::Discard).await,
             Self::Purge(selection) => selection.run_on_dead_letters(session, Action::Purge).await,
         }

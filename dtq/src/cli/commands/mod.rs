@@ -54,6 +54,8 @@ pub(super) enum StoreCommand {
     /// The workflow checks the type of the value when it reads the signal, and skips a signal of the wrong type. Run
     /// `get ID` to see whether the signal was received or skipped.
     Signal(signal::Signal),
+    /// Drop the signals that workflows could not decode or decrypt, instead of keeping them for another version
+    DropSignals(actions::Selection),
     /// List the live workers
     Workers(workers::Workers),
     /// Print or follow task and worker events
@@ -96,6 +98,7 @@ impl StoreCommand {
             Self::Queue(command) => command.run(session).await,
             Self::Schedule(command) => command.run(session).await,
             Self::Signal(command) => command.run(session).await,
+            Self::DropSignals(selection) => selection.run(session, Action::DropSignals).await,
             Self::Workers(command) => command.run(session).await,
             Self::Events(command) => command.run(session).await,
             Self::Audit(command) => command.run(session).await,

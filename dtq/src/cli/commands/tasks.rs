@@ -6,6 +6,7 @@ use super::check;
 use crate::cli::error::CliResult;
 use crate::cli::output::{Output, Table, name_column, number_column, text_column};
 use crate::cli::session::Session;
+use crate::outbox::Outbox;
 use crate::registry::Registry;
 use crate::task::definition::TaskDef;
 use crate::task::definition_json::{self, DefinitionView};
@@ -19,7 +20,8 @@ pub(in crate::cli) struct Tasks {
     #[arg(long)]
     json: bool,
 
-    /// Run the set-up function first, to find tasks that it registers (automatic if the program has no other tasks)
+    /// Run the set-up function first, to find the tasks that it registers and the outbox to check (automatic if the
+    /// program has no other tasks)
     #[arg(long)]
     pub(in crate::cli) set_up: bool,
 
@@ -35,8 +37,13 @@ pub(in crate::cli) struct Tasks {
 
 impl Tasks {
     /// Lists stored tasks that this program cannot run.
-    pub(in crate::cli) async fn check(&self, session: &mut Session, registry: &Registry) -> CliResult {
-        check::run(session, registry, &self.queue, self.json).await
+    pub(in crate::cli) async fn check(
+        &self,
+        session: &mut Session,
+        registry: &Registry,
+        outboxes: &[Outbox],
+    ) -> CliResult {
+        check::run(session, registry, outboxes, &self.queue, self.json).await
     }
 
     pub(in crate::cli) fn list(&self, registry: &Registry, out: &mut Output) -> CliResult {

@@ -47,10 +47,10 @@ const MODULES: &[(&str, &str)] = modules![
     "limits/round_robin",
     "limits/eligible",
     "limits",
-    "create",
-    "on_failure",
     "transfers",
     "workflows",
+    "create",
+    "on_failure",
     "signals",
     "attempt",
     "successes",
@@ -125,9 +125,9 @@ operations! {
     enqueue claim next_work may_start settle renew report cancel requeue run_now discard prune get find_by_key stats list
     list_finished begin_once end_once advance history steps cancel_steps signal pause set_limits get_limits heartbeat register_worker deregister_worker workers
     declare_schedules change_schedule run_schedule schedules
-    relay release_receipts report_relay relays
+    relay release_receipts report_relay relays identity
     oldest_ready add_to_series series try_lock_sampling exchange list_queue
-    due_kept_steps delete_kept_steps
+    due_kept_steps delete_kept_steps with_unreadable_signals drop_signals
     start_session has_session end_session
 }
 

@@ -14,8 +14,8 @@ use crate::internal::canonical;
 pub(crate) use crate::internal::codec::json;
 use crate::types::{
     Attempt, Delay, Delivery, ErrorKind, Failure, FailureHandler, Idempotency, Metadata, NewTask, OnConflict,
-    OnDeadLetter, Policy, Priority, QueueName, Record, RequeueInfo, Status, TaskId, TaskSummary, Timestamp, Unique,
-    Until, WorkerId, WorkflowStep,
+    OnDeadLetter, Policy, Priority, QueueName, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary, Timestamp,
+    Unique, Until, WorkerId, WorkflowStep,
 };
 
 /// The maximum duration that can be stored: a hundred years.
@@ -146,6 +146,12 @@ impl Handler {
             priority: handler.priority.level(),
             options: Some(Options::of_policy(&handler.policy)).filter(|options| *options != Options::default()),
         })
+    }
+
+    fn read(self) -> FailureHandler {
+        let priority = Priority::new(self.priority).unwrap_or_default();
+        let policy = self.options.unwrap_or_default().policy();
+        FailureHandler { task: self.name, argument: self.argument, priority, policy }
     }
 }
 
@@ -395,6 +401,8 @@ struct EnqueueOptions {
     previous: Option<(String, String)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     first_after_requeue: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    step_kind: Option<&'static str>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     transfer: bool,
 }
@@ -433,8 +441,13 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
     let step = task.step.as_ref();
     let previous = step.and_then(|step| step.previous.as_ref()).map(|id| (id.queue().to_string(), place(id)));
     let first_after_requeue = step.map(|step| step.first_after_requeue).filter(|&number| number > 0);
+    let step_kind = step.and_then(|step| match step.kind {
+        StepKind::Run => None,
+        StepKind::Detach => Some("detach"),
+        StepKind::Compensate => Some("compensate"),
+    });
     let age = (task.policy.ttl.is_some() && !task.age.is_zero()).then(|| millis(task.age));
-    EnqueueOptions { delay, at, age, on_conflict, max_wait, previous, first_after_requeue, transfer: false }
+    EnqueueOptions { delay, at, age, on_conflict, max_wait, previous, first_after_requeue, step_kind, transfer: false }
 }
 
 /// `[attempt, start, end, kind, message, worker]`
@@ -486,6 +499,7 @@ impl Parts {
             // The caller of a declared task did not know that it is a workflow.
             policy.max_attempts = u32::MAX;
         }
+        policy.dead_letter |= known.reports.contains('d');
         let waits_for_group = status == Status::Waiting && options.ordered.is_some() && known.suspended.is_none();
         let waits_for = if waits_for_group { Some(Record::WAITS_FOR_GROUP.to_owned()) } else { known.suspended };
         Record {
@@ -512,6 +526,7 @@ impl Parts {
             idempotency_key: options.idempotency_key,
             unique_key: options.unique_key,
             group: options.group,
+            on_failure: options.on_failure.map(|handler| handler.read()),
             metadata: options.meta,
             progress: None,
             log: Vec::new(),

@@ -153,11 +153,13 @@ CREATE TABLE workflows (
     signals    INTEGER NOT NULL DEFAULT 0,
     handled    INTEGER NOT NULL DEFAULT 0, -- how many signals were read
     generation INTEGER NOT NULL DEFAULT 0, -- how often the history was replaced
+    unreadable INTEGER NOT NULL DEFAULT 0, -- 1: it has signals that a worker could not read
     waits      TEXT,                       -- while it is suspended: what it waits for
     timer      INTEGER                     -- its due time, if it has started and has one. It is 0 if the workflow is due and its
                                            -- cancellation was requested, because a pause does not stop it.
 ) STRICT;
 CREATE INDEX workflows_by_timer ON workflows (queue, timer) WHERE timer IS NOT NULL;
+CREATE INDEX workflows_with_unreadable ON workflows (queue) WHERE unreadable;
 
 -- The history of each workflow.
 CREATE TABLE history (
@@ -175,7 +177,8 @@ CREATE TABLE steps (
     number   INTEGER NOT NULL,
     part     INTEGER,          -- the position of one of many tasks
     task     INTEGER NOT NULL, -- tasks.seq
-    shared   INTEGER NOT NULL  -- 1: the step did not create the task, but waits for it
+    shared   INTEGER NOT NULL, -- 1: the step did not create the task, but waits for it
+    dropped  INTEGER NOT NULL DEFAULT 0 -- 1: the step has dropped the task, and waits for its cancellation
 ) STRICT;
 CREATE INDEX steps_of_workflow ON steps (workflow, number);
 CREATE INDEX steps_of_task ON steps (task);
@@ -215,6 +218,9 @@ CREATE TABLE receipts (
     expires_at INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX receipts_by_expiry ON receipts (expires_at);
+
+-- At most one row: the id by which outboxes know this store.
+CREATE TABLE identity (id TEXT NOT NULL) STRICT;
 
 -- The latest report of each relay.
 CREATE TABLE relays (

@@ -137,6 +137,10 @@ impl TaskFlags {
     const HOLDS_GROUP: i64 = 32768;
     /// The task has a value in the column `on_failure`.
     const ON_FAILURE: i64 = 65536;
+    /// Only steps need the task: no other caller has enqueued or requeued it.
+    pub(crate) const ONLY_FOR_STEPS: i64 = 131_072;
+    /// The task is being cancelled only because its last step has dropped it.
+    pub(crate) const DROPPED: i64 = 262_144;
     /// The bits that apply to one attempt.
     pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT | Self::RESUMING | Self::INTERRUPTED;
 
@@ -204,6 +208,14 @@ impl TaskFlags {
         self.0 & Self::STEP != 0
     }
 
+    pub(crate) const fn is_only_for_steps(self) -> bool {
+        self.0 & Self::ONLY_FOR_STEPS != 0
+    }
+
+    pub(crate) const fn is_dropped(self) -> bool {
+        self.0 & Self::DROPPED != 0
+    }
+
     pub(crate) const fn was_refused(self) -> bool {
         self.0 & Self::REFUSED != 0
     }
@@ -233,7 +245,7 @@ impl TaskFlags {
 }
 
 /// The status of a task, and its policy.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Head {
     pub(crate) seq: i64,
     pub(crate) status: Status,

@@ -30,6 +30,10 @@ request_body! {
 }
 
 request_body! {
+    struct BulkRequeueRequest { filter: FilterField, effects: ConfirmField, part: PartFields }
+}
+
+request_body! {
     struct PurgeRequest { name: TaskNameField, part: PartFields }
 }
 
@@ -52,6 +56,12 @@ struct PartFields {
 struct TaskNameField {
     /// Only tasks with this name.
     task: Option<String>,
+}
+
+#[derive(Deserialize, ToSchema)]
+struct ConfirmField {
+    /// Requeue workflows despite these effects, such as `ran:alert`. Those with others are in `refused_workflows`.
+    confirm: Option<Vec<String>>,
 }
 
 /// The result of one part of a bulk action.
@@ -102,7 +112,7 @@ pub(super) async fn run_now(
     post,
     path = "/tasks/requeue",
     operation_id = "requeueTasks",
-    request_body = BulkRequest,
+    request_body = BulkRequeueRequest,
     responses((status = 200, body = BulkReply))
 )]
 pub(super) async fn requeue(
@@ -110,7 +120,8 @@ pub(super) async fn requeue(
     Extension(access): Extension<Access>,
     Body(body): Body,
 ) -> HandlerResult {
-    on_tasks(&site, &access, Action::Requeue, body.into_request()?).await
+    let BulkRequeueRequest { filter, effects, part } = body.into_request()?;
+    apply(&site, &access, Action::Requeue, filter.0, effects.confirm, part).await
 }
 
 /// Requeues the dead letters that match a filter.
@@ -118,7 +129,7 @@ pub(super) async fn requeue(
     post,
     path = "/dead-letters/requeue",
     operation_id = "requeueDeadLetters",
-    request_body = BulkRequest,
+    request_body = BulkRequeueRequest,
     responses((status = 200, body = BulkReply))
 )]
 pub(super) async fn requeue_dead_letters(
@@ -126,7 +137,8 @@ pub(super) async fn requeue_dead_letters(
     Extension(access): Extension<Access>,
     Body(body): Body,
 ) -> HandlerResult {
-    on_dead_letters(&site, &access, Action::Requeue, body.into_request()?).await
+    let BulkRequeueRequest { filter, effects, part } = body.into_request()?;
+    apply(&site, &access, Action::Requeue, only_dead_letters(filter)?, effects.confirm, part).await
 }
 
 /// Discards the dead letters that match a filter.
@@ -183,20 +195,30 @@ pub(super) async fn purge_queue(
         task: name.task,
         ..TaskFilter::default()
     };
-    apply(&site, &access, Action::PurgeBacklog, filter, part).await
+    apply(&site, &access, Action::PurgeBacklog, filter, None, part).await
 }
 
 async fn on_tasks(site: &Site, access: &Access, action: Action, request: BulkRequest) -> HandlerResult {
-    apply(site, access, action, request.filter.0, request.part).await
+    apply(site, access, action, request.filter.0, None, request.part).await
 }
 
 async fn on_dead_letters(site: &Site, access: &Access, action: Action, request: BulkRequest) -> HandlerResult {
-    let filter = for_dead_letters(request.filter.0).map_err(|error| error.at("filter"))?;
-    apply(site, access, action, filter, request.part).await
+    apply(site, access, action, only_dead_letters(request.filter)?, None, request.part).await
+}
+
+fn only_dead_letters(filter: FilterField) -> Result<TaskFilter, HttpError> {
+    for_dead_letters(filter.0).map_err(|error| error.at("filter"))
 }
 
 /// Applies one part of a bulk action.
-async fn apply(site: &Site, access: &Access, action: Action, filter: TaskFilter, part: PartFields) -> HandlerResult {
+async fn apply(
+    site: &Site,
+    access: &Access,
+    action: Action,
+    filter: TaskFilter,
+    confirm: Option<Vec<String>>,
+    part: PartFields,
+) -> HandlerResult {
     let time_limit = parse_field("time_limit", part.time_limit.as_deref(), duration)?;
     let time_limit = time_limit.map_or(MAX_TIME_LIMIT, |limit| limit.min(MAX_TIME_LIMIT));
     let as_of = parse_field("as_of", part.as_of.as_deref(), rfc3339)?;
@@ -208,7 +230,9 @@ async fn apply(site: &Site, access: &Access, action: Action, filter: TaskFilter,
     }
 
     let as_of = site.as_of(as_of).await?;
-    let bulk = BulkAction::begin(site.client_for(access).tasks_matching(filter), action, Some(as_of)).await?;
+    let mut tasks = site.client_for(access).tasks_matching(filter);
+    tasks.guard = site.requeue_guard(confirm.unwrap_or_default());
+    let bulk = BulkAction::begin(tasks, action, Some(as_of)).await?;
     let applied = bulk.run_part(&part.reason.unwrap_or_default(), part.after.as_deref(), time_limit).await;
     let (report, next) = applied.map_err(|error| HttpError::from(error).with(|problem| problem.as_of = Some(as_of)))?;
     Ok(Json(BulkReply { report: report.into(), as_of, next }).into_response())

@@ -65,6 +65,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .routes(routes!(task_actions::requeue))
         .routes(routes!(task_actions::discard))
         .routes(routes!(task_actions::purge))
+        .routes(routes!(task_actions::drop_signals))
         .routes(routes!(bulk::cancel))
         .routes(routes!(bulk::run_now))
         .routes(routes!(bulk::requeue))

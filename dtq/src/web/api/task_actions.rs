@@ -77,6 +77,8 @@ struct RequeueRequest {
     restart: Option<bool>,
     /// Cancel the task as it is requeued, so that a failed workflow compensates instead of retrying.
     cancel: Option<bool>,
+    /// Requeue a workflow despite these effects, such as `ran:alert`. The 409 response lists them in `effects`.
+    confirm: Option<Vec<String>>,
 }
 
 /// Requeues a finished task.
@@ -86,7 +88,7 @@ struct RequeueRequest {
     operation_id = "requeueTask",
     params(TaskPath),
     request_body = Option<RequeueRequest>,
-    responses((status = 200, body = ActionView), (status = 409, description = "The task cannot be requeued now."))
+    responses((status = 200, body = ActionView), (status = 409, description = "The task cannot be requeued now, or has unconfirmed effects."))
 )]
 pub(super) async fn requeue(
     State(site): SiteState,
@@ -99,6 +101,7 @@ pub(super) async fn requeue(
     let record = site.client.get(&id).await?.ok_or_else(HttpError::task_not_found)?;
 
     let mut requeue = site.client_for(&access).requeue([id.clone()]);
+    requeue.guard = site.requeue_guard(request.confirm.unwrap_or_default());
     if let Some(payload) = request.payload {
         site.check_edited(&record, payload.get().as_bytes()).await?;
         requeue = requeue.arguments(payload.get().to_owned());
@@ -179,6 +182,27 @@ pub(super) async fn purge(
     apply(&site, &access, Action::Purge, &path.id()?, body.into_request()?).await
 }
 
+/// Drops the signals that a workflow could not decode or decrypt.
+#[utoipa::path(
+    post,
+    path = "/tasks/{id}/drop-signals",
+    operation_id = "dropSignals",
+    params(TaskPath),
+    request_body = Option<Reason>,
+    responses(
+        (status = 200, body = ActionView),
+        (status = 409, description = "The task has finished, or has no unreadable signals."),
+    )
+)]
+pub(super) async fn drop_signals(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    PathParams(path): PathParams<TaskPath>,
+    Body(body): Body,
+) -> HandlerResult {
+    apply(&site, &access, Action::DropSignals, &path.id()?, body.into_request()?).await
+}
+
 /// Applies an action that takes only a reason.
 async fn apply(site: &Site, access: &Access, action: Action, id: &TaskId, reason: Reason) -> HandlerResult {
     let status = site.client.get(id).await?.ok_or_else(HttpError::task_not_found)?.status;
@@ -197,6 +221,7 @@ fn reply(id: &TaskId, action: Action, outcome: &ActionOutcome, status_before: St
     };
     Err(HttpError::conflict(view.message).with(|problem| {
         problem.outcome = Some(view.outcome);
+        problem.effects = view.effects;
         problem.task_status = Some(status);
     }))
 }

@@ -3,10 +3,11 @@
 use axum::response::{IntoResponse, Redirect, Response};
 
 use super::bulk::Progress;
+use super::confirmation;
 use super::fields::{Fields, task_link};
 use super::visit::Visit;
 use crate::admin::bulk::Action;
-use crate::admin::{ActionOutcome, signals};
+use crate::admin::{ActionOutcome, BulkReport, signals};
 use crate::client::{NewSchedule, ScheduleError};
 use crate::internal::times::duration;
 use crate::schedule::Recurrence;
@@ -30,15 +31,16 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         "pause-schedule" => schedules.pause(&schedule()?).await?,
         "resume-schedule" => schedules.resume(&schedule()?).await?,
         "change-schedule" => schedules.change(changed_schedule(&visit, schedule()?).await?).await?,
-        "requeue-changed" => requeue_changed(&visit).await?,
+        "requeue-changed" => return requeue_changed(&visit).await,
         "signal" => send_signal(&visit).await?,
         "force-cancel" => {
             return on_tasks(&visit, Action::Cancel, TaskAction::Cancel { statuses: Vec::new(), force: true }).await;
         }
-        "restart" => {
-            let restart =
-                TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: true, cancel: false };
-            return on_tasks(&visit, Action::Requeue, restart).await;
+        name @ ("restart" | "compensate") => {
+            let restart = name == "restart";
+            let requeue =
+                TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart, cancel: !restart };
+            return on_tasks(&visit, Action::Requeue, requeue).await;
         }
         _ => {
             let action = fields.action()?;
@@ -51,14 +53,28 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
 /// Applies an action to the tasks in the fields `id`. `request` is the action with its options.
 async fn on_tasks(visit: &Visit, action: Action, request: TaskAction) -> Result<Response, HttpError> {
     let ids: Vec<TaskId> = visit.fields.all("id")?;
-    match visit.client().act_on_ids(&ids, &request, visit.fields.text("reason")).await?.as_slice() {
+    let outcomes =
+        visit.client().act_on_ids(&ids, &request, &confirmation::guard(visit)?, visit.fields.text("reason")).await?;
+    respond(visit, action, ids, outcomes)
+}
+
+fn respond(
+    visit: &Visit,
+    action: Action,
+    ids: Vec<TaskId>,
+    outcomes: Vec<ActionOutcome>,
+) -> Result<Response, HttpError> {
+    match outcomes.as_slice() {
         [] => Err(HttpError::invalid("select at least one task")),
-        [outcome] => check_applied(action, outcome).map(|()| Redirect::to(&visit.here).into_response()),
-        outcomes => {
-            let count = |counted| outcomes.iter().filter(|outcome| **outcome == counted).count() as u64;
-            let done = count(ActionOutcome::Done);
-            let requested = count(ActionOutcome::Requested);
-            Ok(Progress { action, done, requested, skipped: outcomes.len() as u64 - done - requested }.finished(visit))
+        [outcome] if outcome.unconfirmed_effects().is_empty() => {
+            check_applied(action, outcome).map(|()| Redirect::to(&visit.here).into_response())
+        }
+        _ => {
+            let mut report = BulkReport::default();
+            ids.into_iter().zip(outcomes).for_each(|(id, outcome)| report.add(id, outcome));
+            let mut progress = Progress::so_far(visit, action)?;
+            progress.add(&report);
+            Ok(progress.finished(visit, "act"))
         }
     }
 }
@@ -72,16 +88,13 @@ fn check_applied(action: Action, outcome: &ActionOutcome) -> Result<(), HttpErro
 }
 
 /// Requeues a task with another payload.
-async fn requeue_changed(visit: &Visit) -> Result<(), HttpError> {
+async fn requeue_changed(visit: &Visit) -> Result<Response, HttpError> {
     let record = super::pages::task::requested(visit).await?;
     let payload = visit.fields.text("payload");
     visit.site.check_edited(&record, payload.as_bytes()).await?;
-    let requeue = visit.client().requeue([record.id]).arguments(payload.to_owned());
-    requeue
-        .send(visit.fields.text("reason"))
-        .await?
-        .iter()
-        .try_for_each(|outcome| check_applied(Action::Requeue, outcome))
+    let mut requeue = visit.client().requeue([record.id.clone()]).arguments(payload.to_owned());
+    requeue.guard = confirmation::guard(visit)?;
+    respond(visit, Action::Requeue, vec![record.id], requeue.send(visit.fields.text("reason")).await?)
 }
 
 /// Sends a signal to a workflow. An empty value is `null`.

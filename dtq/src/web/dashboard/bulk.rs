@@ -7,10 +7,12 @@ use std::time::Duration;
 use axum::response::{IntoResponse, Response};
 use maud::html;
 
+use super::confirmation::{self, Unconfirmed};
 use super::fields::parse_filter;
 use super::layout::Page;
 use super::parts::{Severity, next, sentence};
 use super::visit::Visit;
+use crate::admin::BulkReport;
 use crate::admin::bulk::{Action, BulkAction};
 use crate::internal::phrases::number;
 use crate::types::Timestamp;
@@ -30,51 +32,88 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
     if let Some((queue, _)) = visit.overview().unreadable.iter().find(|(queue, _)| is_selected(queue)) {
         return Err(HttpError::conflict(format!("{queue} cannot be read; nothing was changed")));
     }
-    let so_far = |name| fields.optional::<u32>(name).map(|count| u64::from(count.unwrap_or(0)));
-    let mut progress =
-        Progress { action, done: so_far("done")?, requested: so_far("requested")?, skipped: so_far("skipped")? };
+    let mut progress = Progress::so_far(&visit, action)?;
 
     let as_of = visit.site.as_of(Some(Timestamp::from_millis(fields.required("as_of")?))).await?;
-    let bulk = BulkAction::begin(visit.client().tasks_matching(filter), action, Some(as_of)).await?;
+    let mut tasks = visit.client().tasks_matching(filter);
+    tasks.guard = confirmation::guard(&visit)?;
+    let bulk = BulkAction::begin(tasks, action, Some(as_of)).await?;
     let (report, next) = bulk.run_part(fields.text("reason"), fields.get("after"), TIME_LIMIT).await?;
-    progress.done += report.done;
-    progress.requested += report.requested;
-    progress.skipped += report.skipped + report.skipped_steps + report.key_conflicts.len() as u64;
+    progress.add(&report);
     Ok(match next {
         Some(next) => progress.continues(&visit, &next),
-        None => progress.finished(&visit),
+        None => progress.finished(&visit, "bulk"),
     })
 }
 
 /// The numbers of tasks that an action has reached.
 pub(super) struct Progress {
-    pub(super) action: Action,
-    pub(super) done: u64,
+    action: Action,
+    done: u64,
     /// Running tasks and workflows, which end later.
-    pub(super) requested: u64,
-    pub(super) skipped: u64,
+    requested: u64,
+    skipped: u64,
+    unconfirmed: Unconfirmed,
+}
+
+/// Returns the fields of the request, without those that have the state of an action in several parts.
+fn request(visit: &Visit) -> impl Iterator<Item = (&str, &str)> {
+    visit
+        .fields
+        .iter()
+        .filter(|(name, _)| !["after", "done", "requested", "skipped", confirmation::FOUND].contains(name))
 }
 
 impl Progress {
-    /// Returns the page with the result.
-    pub(super) fn finished(&self, visit: &Visit) -> Response {
+    /// Returns the progress of the earlier parts.
+    pub(super) fn so_far(visit: &Visit, action: Action) -> Result<Self, HttpError> {
+        let count = |name| visit.fields.optional::<u32>(name).map(|count| u64::from(count.unwrap_or(0)));
+        let unconfirmed = Unconfirmed::so_far(visit);
+        Ok(Self {
+            action,
+            done: count("done")?,
+            requested: count("requested")?,
+            skipped: count("skipped")?,
+            unconfirmed,
+        })
+    }
+
+    pub(super) fn add(&mut self, report: &BulkReport) {
+        self.done += report.done;
+        self.requested += report.requested;
+        self.skipped += report.skipped
+            + report.skipped_steps
+            + (report.key_conflicts.len() + report.refused_workflows.len()) as u64;
+        self.unconfirmed.add(report);
+    }
+
+    /// Returns the page with the result. `path` is where the request was sent.
+    pub(super) fn finished(&self, visit: &Visit, path: &str) -> Response {
         let detail = match self.skipped {
             0 => String::new(),
-            tasks => format!("{} skipped, because the action does not currently apply.", number(tasks)),
+            tasks if self.unconfirmed.is_empty() => {
+                format!("{} skipped, because the action does not currently apply.", number(tasks))
+            }
+            tasks => format!(
+                "{} skipped. A workflow is requeued only if you confirm that each of its effects is safe.",
+                number(tasks)
+            ),
         };
-        self.page(visit, &detail, html! { a.button.primary href=(visit.here) { "Back" } })
+        let buttons = html! {
+            @if !self.unconfirmed.is_empty() { (self.unconfirmed.form(path, request(visit))) }
+            a.button.primary href=(visit.here) { "Back" }
+        };
+        self.page(visit, &detail, buttons)
     }
 
     /// Returns the page with the form for the next part.
     fn continues(&self, visit: &Visit, cursor: &str) -> Response {
-        let done = self.done.to_string();
-        let requested = self.requested.to_string();
-        let skipped = self.skipped.to_string();
-        let state = [("after", cursor), ("done", &done), ("requested", &requested), ("skipped", &skipped)];
-        let request = visit.fields.iter().filter(|(name, _)| state.iter().all(|(other, _)| other != name));
+        let counts = [("done", self.done), ("requested", self.requested), ("skipped", self.skipped)];
+        let state = counts.into_iter().map(|(name, count)| (name, count.to_string())).chain(self.unconfirmed.fields());
         let buttons = html! {
             form #next-part method="post" action="bulk" {
-                @for (name, value) in request.chain(state) { input type="hidden" name=(name) value=(value); }
+                @for (name, value) in request(visit).chain([("after", cursor)]) { input type="hidden" name=(name) value=(value); }
+                @for (name, value) in state { input type="hidden" name=(name) value=(value); }
                 button.primary { "Continue" }
             }
             a.button href=(visit.here) { "Stop" }

@@ -132,6 +132,9 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
             | Kind::MixedVersions,
             ..,
         ) => open("workers", "Open workers"),
+        (Kind::UnreadableSignal, ..) => {
+            html! { @if let Some(id) = &finding.example { (open(&task_link(id), "Open workflow")) } }
+        }
         (Kind::LateSchedule, ..) => open("schedules", "Open schedules"),
         _ => html! {},
     }

@@ -8,6 +8,7 @@
 mod actions;
 mod bulk;
 mod charts;
+mod confirmation;
 mod fields;
 mod findings;
 mod forms;

@@ -38,6 +38,7 @@ thread_local! {
 pub(crate) struct Handler<'a> {
     /// The name of the task or subscriber.
     pub(crate) function: &'static str,
+    pub(crate) aliases: &'static [&'static str],
     /// The id of the task or message.
     pub(crate) id: &'a (dyn Display + Sync),
     /// The metadata of the task.
@@ -95,7 +96,7 @@ mod tests {
     #[test]
     fn another_thread_finds_a_blocking_function_once() {
         let is_found = || std::thread::spawn(|| take_blocking(Duration::ZERO)).join().unwrap().contains(&"blocks");
-        let handler = Handler { function: "blocks", id: &7, metadata: &Metadata::new() };
+        let handler = Handler { function: "blocks", aliases: &[], id: &7, metadata: &Metadata::new() };
         assert_eq!(handler.watch(None, || [is_found(), is_found()]), [true, false]);
         handler.watch(None, || ());
         assert!(!is_found());

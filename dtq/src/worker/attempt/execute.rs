@@ -265,7 +265,12 @@ impl Executor {
 
         let handler = || worker.registry.run(registration, call).instrument(span.clone());
         let began = Instant::now();
-        let identity = Handler { function: registration.def.name, id: &lease.task_id, metadata: &delivery.metadata };
+        let identity = Handler {
+            function: registration.def.name,
+            aliases: registration.def.aliases,
+            id: &lease.task_id,
+            metadata: &delivery.metadata,
+        };
         let ended = run_handler(worker, identity, &token, delivery.policy.timeout, handler).await;
         traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
         worker.counts.ran(delivery, registration.def.name, began.elapsed());

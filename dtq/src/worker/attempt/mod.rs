@@ -44,7 +44,12 @@ pub(crate) async fn run_handler<F: Future<Output = AttemptOutcome>>(
 
     let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout)).map(Instant::into_std);
     let redaction = worker.registry.redaction();
-    let mut running = pin!(worker.client.inheriting(identity.metadata).into_scope(panics::catch_handler(handler)));
+    let mut running = pin!(
+        worker
+            .client
+            .for_attempt(identity.function, identity.aliases, identity.metadata)
+            .into_scope(panics::catch_handler(handler))
+    );
     let running = poll_fn(|cx| {
         identity.watch(deadline, || panics::silent_if(redaction.is_enabled(), || running.as_mut().poll(cx)))
     });

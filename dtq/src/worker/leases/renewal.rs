@@ -20,8 +20,8 @@ use crate::worker::declared_schedules::DeclaredSchedules;
 use crate::worker::health::outage::Outage;
 use crate::worker::health::readiness::Readiness;
 use crate::worker::health::supervise::{on_own_thread, supervise};
-use crate::worker::kept_steps;
 use crate::worker::state::WorkerState;
+use crate::worker::{kept_steps, unreadable_workflows};
 
 /// How long one request for cancellations waits. A worker with running tasks repeats it at this interval.
 const CANCELLATION_WAIT: Duration = Duration::from_secs(10);
@@ -44,6 +44,7 @@ pub(crate) fn start(worker: Arc<WorkerState>, readiness: Readiness) -> std::io::
 async fn run(worker: &WorkerState) {
     let Some(store) = own_connection(worker).await else { return };
     let queues = worker.config.queue_names();
+    let workflow_queues = if worker.registry.has_workflows() { &queues[..] } else { &[] };
     tokio::join!(
         renew(worker, &*store),
         watch_cancellations(worker, &*store),
@@ -54,6 +55,7 @@ async fn run(worker: &WorkerState) {
         worker.leaving.run_until_cancelled(sampling::keep_sampling(&*store)),
         worker.leaving.run_until_cancelled(worker.pruner.run(&*store)),
         worker.leaving.run_until_cancelled(kept_steps::keep_checking(&*store, &queues)),
+        worker.leaving.run_until_cancelled(unreadable_workflows::resume(&*store, workflow_queues)),
         worker.leaving.run_until_cancelled(reports::run(worker, &*store)),
     );
 }

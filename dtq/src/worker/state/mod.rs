@@ -31,7 +31,7 @@ use crate::context::shared_state::States;
 use crate::registry::Registry;
 use crate::store::Store;
 use crate::types::{Timestamp, WorkerId, WorkerInfo};
-use crate::workflow::runtime::Runtime;
+use crate::workflow::runtime::{Host, Runtime};
 
 #[derive(Debug)]
 pub(crate) struct WorkerState {
@@ -73,11 +73,12 @@ impl WorkerState {
         registry: Registry,
         mut states: States,
         mut config: WorkerConfig,
+        host: Host,
     ) -> io::Result<Arc<Self>> {
         config.concurrency = config.concurrency.min(Semaphore::MAX_PERMITS);
         config.threads = config.threads.min(config.concurrency);
         if registry.has_workflows() {
-            states.put(Runtime::new(config.workflow_cache)?);
+            states.put(Runtime::new(config.workflow_cache, host)?);
         }
         let unknown_tasks =
             UnknownTasks::new(config.unknown_task_timeout, registry.unimplemented(&config.queue_names()));

@@ -91,8 +91,12 @@ impl Subscription {
         let span = tracing::error_span!(target: "dtq::attempt", "message", subscriber = self.def().name,
             source = message.source(), id = message.id(), attempt = message.attempt());
         let handler = || (self.registration.handler)(call).instrument(span);
-        let identity =
-            Handler { function: self.def().name, id: &message.id().unwrap_or_default(), metadata: &Metadata::new() };
+        let identity = Handler {
+            function: self.def().name,
+            aliases: &[],
+            id: &message.id().unwrap_or_default(),
+            metadata: &Metadata::new(),
+        };
         let ended = run_handler(&self.worker, identity, token, self.def().timeout, handler).await;
 
         let ending = match ended {

@@ -1,5 +1,6 @@
 //! One execution of a workflow function: it replays the recorded turns, and then takes new ones.
 
+mod ending;
 mod output;
 mod replay;
 
@@ -9,8 +10,9 @@ use std::mem::take;
 use bytes::Bytes;
 
 use super::commands::Command;
-use super::errors::Stop;
-use super::function::{Function, Program};
+use super::determinism;
+use super::errors::{StepError, Stop};
+use super::function::{self, Function, Program};
 use super::futures::{FutureId, Issued, Phase, Value};
 use super::journal::{Journal, Number, Position, Progress, Received, Recorded, Turn};
 use super::mailbox::Mailbox;
@@ -22,6 +24,8 @@ use output::Pending;
 const MAX_TURNS: usize = 50_000;
 /// The maximum number of commands in a turn, which is written in one transition.
 const MAX_COMMANDS: usize = 10_000;
+/// The length of a history up to which a test or a command verifies every replay that has branches.
+const MAX_CHECKED_TURNS: usize = 128;
 
 /// What the workflow does after its new turns.
 pub(super) enum Next {
@@ -37,8 +41,8 @@ enum Delivery {
     Received,
     /// The function does not await its future.
     Ignored,
-    /// The future cannot decode it.
-    Mistyped(String),
+    /// The future cannot decode or decrypt it.
+    Unreadable(String),
 }
 
 pub(super) struct Execution {
@@ -58,7 +62,10 @@ pub(super) struct Execution {
     has_cancelled_steps: bool,
     /// True once the function has received the cancellation.
     pub(super) is_compensating: bool,
-    has_failed_compensation: bool,
+    /// True if the function was about to continue as new when it received the cancellation.
+    was_continuing: bool,
+    /// The error of the latest step that has failed during the compensation.
+    failed_compensation: Option<StepError>,
 }
 
 impl Execution {
@@ -73,7 +80,8 @@ impl Execution {
             progress: Progress::default(),
             has_cancelled_steps: false,
             is_compensating: false,
-            has_failed_compensation: false,
+            was_continuing: false,
+            failed_compensation: None,
         }
     }
 
@@ -87,15 +95,37 @@ impl Execution {
         self.program().payload.len() + self.journal.value_bytes + self.mailbox.len() * OPEN_COMMAND_SIZE
     }
 
-    /// Returns true if the function has returned or continues as new.
+    /// Returns true if the function has returned or continues as new. A cancellation prevents the new round.
     pub(super) fn has_ended(&self) -> bool {
-        self.function.returned.is_some() || self.function.flow.shared().continuation.is_some()
+        self.function.returned.is_some()
+            || self.function.flow.shared().continuation.is_some() && !self.is_being_cancelled()
     }
 
-    /// Returns true if the function has returned, but not with success.
+    /// Returns true if the function has returned an error, or has received its cancellation.
     pub(super) fn has_failed(&self) -> bool {
-        let has_succeeded = |outcome: &AttemptOutcome| matches!(outcome, AttemptOutcome::Succeeded(_));
-        self.function.returned.as_ref().is_some_and(|outcome| self.is_compensating || !has_succeeded(outcome))
+        let has_failed = |outcome: &AttemptOutcome| !matches!(outcome, AttemptOutcome::Succeeded(_));
+        self.is_compensating || self.function.returned.as_ref().is_some_and(has_failed)
+    }
+
+    /// Returns true if nothing may be written before the function is [verified](Self::verify). `is_check`: see
+    /// [`Host::Check`](super::runtime::Host::Check).
+    pub(super) fn needs_verification(&mut self, is_check: bool) -> bool {
+        let is_in_doubt = self.function.flow.shared().trace.take_doubt();
+        is_in_doubt || is_check && self.has_branches() && self.turns <= MAX_CHECKED_TURNS
+    }
+
+    pub(super) fn has_branches(&self) -> bool {
+        self.function.flow.shared().trace.has_branches()
+    }
+
+    /// Checks that the function issues the same commands whenever `run` is called on a new execution.
+    pub(super) fn verify<T>(program: &Program, journal: &Journal, run: impl Fn(&mut Self) -> T) -> Result<(), Stop> {
+        let _muted = function::mute();
+        determinism::verify(|| {
+            let mut execution = Self::new(program.clone(), journal.clone());
+            run(&mut execution);
+            execution.function.flow.shared().trace.hash()
+        })
     }
 
     /// Replays the history, and then takes turns until the function waits or ends.
@@ -112,6 +142,7 @@ impl Execution {
         while let Some(received) = self.next_result().filter(|_| !self.has_ended()) {
             self.take_turn(Some(received))?;
         }
+        self.drop_signals();
         self.next()
     }
 
@@ -126,8 +157,10 @@ impl Execution {
             // The function must know which steps have succeeded before it compensates for them.
             let cancellation = || mailbox.cancellation().filter(|_| !mailbox.has_running_steps(journal));
             mailbox.next_despite_cancellation(journal).or_else(cancellation)
+        } else if self.is_compensating {
+            mailbox.cancellation().or_else(|| mailbox.next(journal)).or_else(|| mailbox.next_cancelled_step())
         } else {
-            mailbox.cancellation().filter(|_| self.is_compensating).or_else(|| mailbox.next(journal))
+            mailbox.next(journal)
         }
     }
 
@@ -146,23 +179,36 @@ impl Execution {
                 return self.record(received, issued);
             }
             (Delivery::Ignored, _) => {}
-            (Delivery::Mistyped(error), None) => return Err(self.mistyped(received, &error)),
-            (Delivery::Mistyped(error), Some(position)) => self.skip_signal(position, &error),
+            (Delivery::Unreadable(error), None) => return Err(self.unreadable(received, &error)),
+            (Delivery::Unreadable(error), Some(position)) => self.skip_signal(position, &error),
         }
         self.observe();
         Ok(())
     }
 
-    /// Leaves a signal unread that the function cannot decode, and reports that once.
+    /// Leaves a signal unread that the function cannot decode or decrypt, and reports that once.
     fn skip_signal(&mut self, position: Position, error: &str) {
         self.mailbox.skipped.insert(position);
-        let Some(signal) = self.journal.signals.get_mut(&position).filter(|signal| !signal.is_mistyped) else { return };
-        signal.is_mistyped = true;
-        self.progress.mistyped.push(position);
-        tracing::warn!(signal = signal.name, error, "signal skipped: its value has a different type");
-        self.function
-            .flow
-            .log(format!("skipped the signal {:?}, because its value has a different type: {error}", signal.name));
+        if let Some(signal) = self.journal.signals.get(&position)
+            && self.journal.unreadable.insert(position)
+        {
+            self.progress.unreadable.push(position);
+            tracing::warn!(signal = signal.name, error, "signal cannot be read; it is kept for another version");
+            self.function
+                .flow
+                .log(format!("skipped the signal {:?}, because its value cannot be read: {error}", signal.name));
+        }
+    }
+
+    /// Drops the unreadable signals if an operator has asked for that.
+    fn drop_signals(&mut self) {
+        let Some(request) = self.journal.drop_request.take() else { return };
+        let unreadable = self.journal.unreadable_signals().map(|(position, _)| position);
+        let dropped: Vec<_> = unreadable.filter(|&position| position < request).collect();
+        for signal in dropped.iter().filter_map(|position| self.journal.signals.remove(position)) {
+            self.function.flow.log(format!("dropped the unreadable signal {:?} at an operator's request", signal.name));
+        }
+        self.progress.dropped_signals = Some(dropped);
     }
 
     /// Starts the function, or offers it a result. Polls it until it waits again.
@@ -174,6 +220,9 @@ impl Execution {
             let Some(waker) = flow.shared().take_waker(future) else { return Ok(Delivery::Ignored) };
             flow.shared().offer = Some((future, value));
             waker.wake();
+            if self.mailbox.get(received.command).is_some_and(|open| open.recorded.command == Command::Cancellation) {
+                self.was_continuing |= flow.shared().continuation.take().is_some();
+            }
         }
 
         let before = std::mem::replace(&mut flow.shared().now, now);
@@ -184,7 +233,7 @@ impl Execution {
         }
 
         let not_received =
-            shared.offer.take().map(|_| Delivery::Ignored).or(shared.rejection.take().map(Delivery::Mistyped));
+            shared.offer.take().map(|_| Delivery::Ignored).or(shared.rejection.take().map(Delivery::Unreadable));
         if let Some(delivery) = not_received {
             shared.now = before;
             return Ok(delivery);
@@ -213,16 +262,20 @@ impl Execution {
         if let Some(position) = received.signal {
             self.journal.signals.remove(&position);
         }
-        if let Some(tasks) = self.journal.tasks.remove(&received.command) {
-            self.has_failed_compensation |= self.is_compensating && !open.is_cancelled && !tasks.has_succeeded();
+        if let Some((tasks, call)) =
+            self.journal.tasks.remove(&received.command).zip(open.recorded.command.invocation())
+            && self.is_compensating
+            && !open.is_cancelled
+            && let Some(error) = tasks.results(&call.task).find_map(Result::err)
+        {
+            self.failed_compensation = Some(error);
         }
         self.pending.remove(&received.command);
 
         if open.recorded.command == Command::Cancellation && !self.is_compensating {
             self.is_compensating = true;
-            for number in self.mailbox.cancel_steps(&self.journal) {
-                self.pending.remove(&number);
-            }
+            self.mailbox.cancel_all(&self.journal);
+            self.pending.clear();
         }
     }
 
@@ -238,12 +291,7 @@ impl Execution {
 
         let mut commands = Vec::with_capacity(issued.len());
         for issued in issued {
-            let mut command = issued.command.clone();
-            if let Command::Timer(timer) = &mut command {
-                timer.start(self.journal.now);
-            }
-            let recorded =
-                Recorded { number: self.journal.next_number, command, source: issued.source_line(), extension: 0 };
+            let recorded = Recorded::new(self.journal.next_number, &issued, self.journal.now)?;
             self.journal.add_command(&recorded);
             self.open(issued, recorded.clone());
             commands.push(recorded);
@@ -255,16 +303,14 @@ impl Execution {
     }
 
     fn open(&mut self, issued: Issued, recorded: Recorded) {
-        let number = recorded.number;
-        let is_step = matches!(recorded.command, Command::Step(_));
+        let Recorded { number, needs_reply, .. } = recorded;
+        let is_step = recorded.command.is_step();
         if issued.has_future() {
             self.mailbox.add(issued.id, recorded);
         }
+        let pending = Pending { tasks: issued.tasks, is_step, is_workflow: issued.calls_workflow, needs_reply };
         match self.journal.tasks.get(&number) {
-            Some(tasks) if tasks.enqueued < tasks.count => {
-                self.pending
-                    .insert(number, Pending { tasks: issued.tasks, is_step, is_workflow: issued.calls_workflow });
-            }
+            Some(tasks) if !pending.is_done(tasks) => drop(self.pending.insert(number, pending)),
             _ if !is_step => drop(self.journal.tasks.remove(&number)),
             _ => {}
         }
@@ -290,58 +336,13 @@ impl Execution {
         dropped
     }
 
-    fn next(&mut self) -> Result<Next, Stop> {
-        let reason = self.journal.cancellation.as_ref().map(|request| request.reason.clone());
-        let reason = || reason.unwrap_or_else(|| "its compensation was completed after a requeue".to_owned());
-        let cancelled = || Next::End(AttemptOutcome::Drop(reason()));
-        let continuation = self.function.flow.shared().continuation.clone();
-
-        let returned = self.function.returned.clone();
-        Ok(match (returned, continuation) {
-            (Some(failed), _) if self.has_failed_compensation && failed.failure().is_some() => Next::End(failed),
-            (Some(_), _) | (_, Some(_)) if self.is_compensating => cancelled(),
-            (Some(outcome), _) => Next::End(outcome),
-            (None, Some(payload)) => Next::Continue(payload),
-            (None, None) if self.is_being_cancelled() => {
-                if self.mailbox.has_running_steps(&self.journal) {
-                    Next::Wait(None, "its cancelled steps to end".to_owned())
-                } else {
-                    cancelled()
-                }
-            }
-            (None, None) if self.mailbox.awaited().next().is_none() => {
-                return Err(Stop::Blocked(
-                    "it awaits something that `flow` did not return: move this work into a task, and call it with \
-                     `flow.run(..)`"
-                        .to_owned(),
-                ));
-            }
-            (None, None) => Next::Wait(self.mailbox.first_timer(), self.waits_for()),
-        })
-    }
-
-    /// Names the first of the awaited steps and signals.
-    fn waits_for(&self) -> String {
-        const SHOWN: usize = 5;
-        let names = self.mailbox.awaited().filter_map(|recorded| match &recorded.command {
-            Command::Step(invocation) => Some(("", invocation.name())),
-            Command::Signal(name) => Some(("signal ", name.as_str())),
-            _ => None,
-        });
-        let shown: Vec<_> = names.take(SHOWN).map(|(kind, name)| format!("{kind}{name}")).collect();
-        match self.mailbox.count_awaited_messages() - shown.len() {
-            0 => shown.join(", "),
-            others => format!("{} and {others} more", shown.join(", ")),
-        }
-    }
-
-    fn mistyped(&self, received: Option<Received>, error: &str) -> Stop {
+    fn unreadable(&self, received: Option<Received>, error: &str) -> Stop {
         let open = received.and_then(|received| self.mailbox.get(received.command));
         let command =
             open.map(|open| format!("{} ({})", open.recorded.command, open.recorded.source)).unwrap_or_default();
         Stop::Blocked(format!(
-            "the recorded result of {command} does not match the type that the function expects: {error}; change the \
-             type so that it can read the old value"
+            "the recorded result of {command} cannot be read: {error}; deploy a version whose types and encryption \
+             keys can read the old value"
         ))
     }
 }

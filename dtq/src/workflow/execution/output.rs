@@ -1,11 +1,17 @@
 //! What an execution leaves for its attempt to store: turns, log lines, steps to cancel and tasks to enqueue.
 
 use std::mem::take;
+use std::time::Duration;
 
-use super::Execution;
+use super::{Execution, Next};
 use crate::store::BATCH;
-use crate::types::{NewTask, Status, WorkflowStep};
-use crate::workflow::journal::{Number, Progress, Tasks};
+use crate::task::outcome::AttemptOutcome;
+use crate::types::{ErrorKind, Failure, NewTask, Status, StepKind, Unique, WorkflowStep};
+use crate::workflow::journal::{Number, Progress, Tasks, result_of};
+
+/// The bounds of the pause before a refused detached task is called again. The pause is the time since the first refusal.
+const MIN_PAUSE: Duration = Duration::from_millis(250);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 /// The size of the arguments that one transition enqueues, in bytes.
 const BATCH_BYTES: usize = 512 << 10;
@@ -15,6 +21,14 @@ pub(super) struct Pending {
     pub(super) tasks: Vec<NewTask>,
     pub(super) is_step: bool,
     pub(super) is_workflow: bool,
+    /// True for a detached task that the store may refuse. Later tasks wait until it is accepted.
+    pub(super) needs_reply: bool,
+}
+
+impl Pending {
+    pub(super) fn is_done(&self, stored: &Tasks) -> bool {
+        stored.enqueued >= stored.count && (!self.needs_reply || stored.has_succeeded())
+    }
 }
 
 impl Execution {
@@ -39,29 +53,80 @@ impl Execution {
         self.is_being_cancelled() && !std::mem::replace(&mut self.has_cancelled_steps, true)
     }
 
-    /// Returns the workflows with keys among the tasks to enqueue, and whether each is a step.
+    /// Returns the workflows with keys among the tasks to enqueue, and whether this workflow may wait for each.
     pub(in crate::workflow) fn keyed_workflow_calls(&self) -> impl Iterator<Item = (&NewTask, bool)> {
         let workflows = self.pending.values().filter(|pending| pending.is_workflow);
-        workflows
-            .flat_map(|pending| pending.tasks.iter().filter(|task| task.has_keys()).map(|task| (task, pending.is_step)))
+        workflows.flat_map(|pending| {
+            pending
+                .tasks
+                .iter()
+                .filter(|task| task.has_keys())
+                .map(|task| (task, pending.is_step || pending.needs_reply))
+        })
     }
 
     pub(in crate::workflow) fn has_pending_tasks(&self) -> bool {
         !self.pending.is_empty()
     }
 
-    /// Returns the next tasks to enqueue in one transition, and notes them in `progress`. No step starts while the workflow is
-    /// being cancelled, or after it has ended.
+    /// Returns what the workflow does if the store has yet to accept a detached task. After a refusal, a call that merges is
+    /// repeated until the key is free, and any other call fails the workflow.
+    pub(super) fn next_for_reply(&mut self) -> Option<Next> {
+        let timer = self.mailbox.first_timer(&self.journal).filter(|_| !self.has_ended());
+        let (number, pending) = self.pending.iter().find(|(_, pending)| pending.needs_reply)?;
+        let (call, stored) = (pending.tasks.first()?, self.journal.tasks.get_mut(number)?);
+        let waits_for = format!("the unique key of {}", call.task);
+        let Some(Err(refusal)) = stored.refusal().map(|end| result_of(&call.task, end)) else {
+            return Some(Next::Wait(timer, waits_for));
+        };
+        if !call.unique.as_ref().is_some_and(Unique::merges_calls) {
+            let message = format!(
+                "the detached task `{}` was {}: requeue the workflow when the key is free",
+                call.task, refusal.message
+            );
+            return Some(Next::End(AttemptOutcome::Failed(Failure::new(ErrorKind::Permanent, message))));
+        }
+
+        let refused_at = stored.last_end.1;
+        let pause = refused_at.since(stored.failed_at.unwrap_or(refused_at)).clamp(MIN_PAUSE, MAX_PAUSE);
+        let retry_at = refused_at.plus(pause);
+        if (refused_at..retry_at).contains(&self.journal.now) {
+            return Some(Next::Wait(Some(timer.map_or(retry_at, |timer| timer.min(retry_at))), waits_for));
+        }
+        stored.forget_refusal();
+        Some(Next::Wait(timer, waits_for))
+    }
+
+    /// Forgets the pending tasks that the store has accepted.
+    pub(super) fn remove_done(&mut self) {
+        self.pending.retain(|number, pending| {
+            let is_done = self.journal.tasks.get(number).is_none_or(|stored| pending.is_done(stored));
+            if is_done && !pending.is_step {
+                self.journal.tasks.remove(number);
+            }
+            !is_done
+        });
+    }
+
+    /// Returns the next tasks to enqueue in one transition, in the order of their calls, and notes them in `progress`.
+    ///
+    /// No step starts after the function has ended. While the workflow is being cancelled, nothing starts except the compensation of
+    /// child workflows that a requeue has reopened.
     pub(in crate::workflow) fn take_batch(&mut self, progress: &mut Progress) -> Vec<NewTask> {
-        let starts_steps = !self.is_being_cancelled() && !self.has_ended();
+        let (is_being_cancelled, has_ended) = (self.is_being_cancelled(), self.has_ended());
         let workflow = &self.function.program.id;
         let first_after_requeue = self.journal.first_after_requeue;
         let mut batch = Vec::new();
         let mut bytes = 0;
-        let mut done = Vec::new();
 
-        for (&command, pending) in self.pending.iter().filter(|(_, pending)| starts_steps || !pending.is_step) {
+        for (&command, pending) in self.pending.iter().filter(|(_, pending)| !(has_ended && pending.is_step)) {
             let Some(stored) = self.journal.tasks.get_mut(&command) else { continue };
+            let kind = match (is_being_cancelled, pending.is_step) {
+                (true, _) if stored.previous.is_empty() => continue,
+                (true, _) => Some(StepKind::Compensate),
+                (false, true) => Some(StepKind::Run),
+                (false, false) => pending.needs_reply.then_some(StepKind::Detach),
+            };
             let before = stored.enqueued;
             while let Some(task) =
                 pending.tasks.get(stored.enqueued as usize).filter(|_| batch.len() < BATCH && bytes < BATCH_BYTES)
@@ -72,7 +137,8 @@ impl Execution {
                 if stored.ends.get(&part).is_some_and(|end| end.status == Status::Succeeded) {
                     continue;
                 }
-                let step = pending.is_step.then(|| WorkflowStep {
+                let step = kind.map(|kind| WorkflowStep {
+                    kind,
                     part: (stored.count > 1).then_some(part),
                     previous: stored.previous.get(&part).cloned(),
                     first_after_requeue,
@@ -83,17 +149,11 @@ impl Execution {
             }
 
             progress.enqueued.extend((stored.enqueued > before).then_some((command, stored.enqueued)));
-            if stored.enqueued < stored.count {
+            if !pending.is_done(stored) {
                 break;
             }
-            done.push(command);
         }
-
-        for command in done {
-            if self.pending.remove(&command).is_some_and(|pending| !pending.is_step) {
-                self.journal.tasks.remove(&command);
-            }
-        }
+        self.remove_done();
         batch
     }
 }

@@ -23,7 +23,7 @@ use tower::ServiceExt;
 
 use self::bodies::Mutator;
 use super::*;
-use crate::sample_workflows::started_order;
+use crate::sample_workflows::order_with_unreadable_signal;
 
 /// How many requests a case sends.
 const REQUESTS: usize = 120;
@@ -78,6 +78,8 @@ fn valid_requests(now: &str) -> Vec<(&'static str, Value)> {
         ("POST /tasks/{delayed}/cancel", json!({ "reason": "r", "force": true })),
         ("POST /tasks/{delayed}/run-now", reason.clone()),
         ("POST /tasks/{dead}/requeue", json!({ "payload": payload, "restart": true, "cancel": true, "reason": "r" })),
+        ("POST /tasks/{dead}/requeue", json!({ "confirm": ["ran:refund"] })),
+        ("POST /tasks/{workflow}/drop-signals", reason.clone()),
         ("POST /tasks/{dead}/discard", reason.clone()),
         ("POST /tasks/{dead}/purge", reason.clone()),
         ("POST /tasks/cancel", of_tasks("delayed")),
@@ -137,7 +139,7 @@ impl<'w> Scene<'w> {
         let hour = Duration::from_secs(3600);
         let hourly = NewSchedule::new("hourly", Recurrence::every(hour).unwrap(), &web_number::enqueue(7)).unwrap();
         w.client().schedules().add(hourly).await.unwrap();
-        let workflow = started_order(w, 7).await.id().clone();
+        let workflow = order_with_unreadable_signal(w).await;
         let mut scene =
             Self { w, router: operator_router(w), delayed: workflow.clone(), dead: workflow.clone(), workflow };
         scene.replace_targets().await;

@@ -38,7 +38,7 @@ async fn together(flow: &Flow, count: usize, padding: String) {
 #[dtq::task(queue = "bench")]
 async fn waits(flow: &Flow, number: usize, padding: String) -> Result<(), TaskError> {
     flow.run(plain::enqueue(number, padding)).await?;
-    tokio::select! {
+    dtq::select! {
         () = flow.signal(Signal::<()>::new("never")) => Ok(()),
         () = flow.sleep(Duration::from_secs(86_400)) => Ok(()),
     }

@@ -95,12 +95,12 @@ async fn race(
     let _reminder = flow.run(steps.call("reminder").delay(NEVER));
     let (approved, reviewed) = (flow.signal(APPROVED), flow.run(steps.call("review").delay(review)));
     let decision = if needs_both {
-        tokio::select! {
+        dtq::select! {
             ((), reviewed) = join(approved, reviewed) => reviewed.map(|_| "ship")?,
             () = flow.sleep(deadline) => "refund",
         }
     } else {
-        tokio::select! {
+        dtq::select! {
             () = approved => "ship",
             reviewed = reviewed => reviewed.map(|_| "ship")?,
             () = flow.sleep(deadline) => "refund",
@@ -126,7 +126,7 @@ async fn tally(flow: &Flow, steps: Steps, numbers: Vec<u32>) -> Result<Vec<u32>,
 #[dtq::task]
 async fn booking(flow: &Flow, steps: Steps, ship_after: Duration) -> Result<(), TaskError> {
     flow.run(steps.call("charge")).named("charge").await?;
-    tokio::select! {
+    dtq::select! {
         shipped = flow.run(steps.call("ship").delay(ship_after)).named("ship") => shipped?,
         () = flow.cancelled() => flow.run(steps.call("refund")).named("refund").await?,
     };

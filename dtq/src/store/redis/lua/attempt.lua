@@ -23,7 +23,7 @@ function attempt.finish(q, task, status, result)
   retained.add(q, task, status, retention, size)
   transfers.cancel_orphans(q, task)
   reports.finish(q, task, retention)
-  keys.finish(q, task, status, retention)
+  keys.finish(q, task, status, status == 'cancelled' and task.record.dropped and 0 or retention)
   queue.count(q, status, 1)
   queue.event(q, status, task.id, task.attempt)
   workflows.task_ended(q, task, status, result)
@@ -35,17 +35,30 @@ function attempt.expire(q, task)
   attempt.finish(q, task, 'expired')
 end
 
--- Cancels a task that is not running.
+-- Runs a dropped task again instead of ending it as cancelled. A workflow starts from the beginning.
+local function revive(q, task, reason)
+  workflows.leave(q, task, task.record.dropped, reason)
+  task.record.cancel, task.record.dropped = nil, nil
+  if tasks.is_started_workflow(task) then workflows.append(q, task.id, cjson.encode({ requeue = { restart = true } })) end
+  tasks.make_ready(q, task, tasks.priority(task))
+  queue.event(q, 'released', task.id, task.attempt)
+  return 'queued'
+end
+
+-- Cancels a task that is not running. Returns its status, which is `queued` for a dropped task that is needed again.
 function attempt.cancel(q, task, reason)
+  if task.record.dropped and workflows.has_other_owner(q, task, task.record.dropped) then return revive(q, task, reason) end
   tasks.add_failure(q, task, 'cancelled', reason)
   attempt.finish(q, task, 'cancelled')
+  return 'cancelled'
 end
 
 -- Finishes a task that failed permanently, and returns its status.
 function attempt.fail(q, task)
   -- The parent of a cancelled workflow may no longer wait for it, so a failed compensation would go unnoticed.
   local is_compensation = (task.options.step or task.options.was_step) and task.record.cancel and tasks.is_started_workflow(task)
-  local status = task.options.dead_letter == false and not is_compensation and 'failed' or 'dead_lettered'
+  local is_kept = task.options.dead_letter ~= false or is_compensation or reports.has(task, 'd')
+  local status = is_kept and 'dead_lettered' or 'failed'
   attempt.finish(q, task, status)
   if task.options.on_failure then on_failure(q, task) end
   return status
@@ -79,10 +92,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
   end
   -- A workflow decides itself when it ends as cancelled.
   local is_workflow = tasks.is_started_workflow(task)
-  if reason and not is_workflow or outcome == 'cancelled' then
-    attempt.cancel(q, task, reason or text)
-    return 'cancelled'
-  end
+  if reason and not is_workflow or outcome == 'cancelled' then return attempt.cancel(q, task, reason or text) end
   if task.record.damaged then
     if kind ~= '' then tasks.add_failure(q, task, kind, text) end
     tasks.add_failure(q, task, 'undecodable', task.defect)

@@ -8,6 +8,7 @@ local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
 local tasks = require('tasks')
+local workflows = require('workflows')
 
 local create = {}
 
@@ -69,6 +70,7 @@ end
 -- Applies the conflict rule of a new task whose unique key is held, and returns the reply.
 local function resolve(q, name, payload, options, how, holder, id)
   local rule = how.on_conflict
+  if not rule and holder then workflows.join(q, holder, options) end
   if not rule then return existing('existing', holder or tasks.find(q, id), payload, options, id) end
   -- A workflow that has begun is like a running task.
   local is_waiting = holder and holder.status ~= 'running' and not holder.defect and not reports.has(holder, 'f')
@@ -92,6 +94,7 @@ end
 local function conflict(q, name, payload, options, how)
   if options.idempotency_key then
     local task = keys.owner(q, name, options)
+    if task and not task.ended then workflows.join(q, task, options) end
     if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id) end
   end
   if options.unique_key then

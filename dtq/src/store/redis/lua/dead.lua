@@ -54,6 +54,7 @@ function dead.requeue(q, task, changes)
   options.requeued = { times + 1, attempts + task.attempt, q.now }
   options.was_step = options.step or options.was_step
   task.record.cancel, options.ttl_from, options.step = nil, nil, changes.step
+  task.record.reports = task.record.reports and (string.gsub(task.record.reports, '[xo]', ''))
   task.attempt, task.payload = 1, changes.payload or task.payload
   if changes.payload then tasks.set_payload_hash(task, changes.payload_hash) end
   tasks.delete_finished(q, task)

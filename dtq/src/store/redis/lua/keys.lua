@@ -104,7 +104,7 @@ function keys.start(q, task)
   if task.options.unique_until == 'started' then release_unique(q, task) end
 end
 
--- Called when a task finishes. `retention`: for how many ms its record is kept.
+-- Called when a task finishes. `retention`: for how many ms its record is kept, or 0 to release its idempotency key now.
 function keys.finish(q, task, status, retention)
   local options = task.options
   if not options.idempotency_key and not options.unique_key then return end

@@ -4,6 +4,8 @@
 
 local create = require('create')
 local queue = require('queue')
+local tasks = require('tasks')
+local workflows = require('workflows')
 
 local function payload_for(q, task, argument)
   local failures = task.record.failures
@@ -18,7 +20,11 @@ return function(q, task)
   for name, value in pairs(handler.options or {}) do options[name] = value end
 
   local text = next(options) and cjson.encode(options) or ''
-  create.enqueue(q, handler.priority, handler.name, payload_for(q, task, handler.argument), options, text, '')
+  local id = create.enqueue(q, handler.priority, handler.name, payload_for(q, task, handler.argument), options, text, '')
+  -- A workflow without retention has just lost its history.
+  if tasks.is_started_workflow(task) and redis.call('EXISTS', (workflows.keys(q, task.id))) == 1 then
+    workflows.append(q, task.id, cjson.encode({ on_failure = { name = handler.name, task = queue.name(q) .. ':' .. id } }))
+  end
   queue.notify(q)
   q.has_new_tasks = true
 end

@@ -120,7 +120,7 @@ local RECORD = {
   status = is_text, name = is_text, options = are_options, entry = is_entry, from = is_entry, merged = are_options,
   since = is_millis, due = is_millis, delay = is_millis, started = is_millis, ended = is_millis, discarded = is_millis,
   cancel = is_text, interrupted = is_flag, suspended = is_text, worker = is_text, result = is_count, damaged = is_flag,
-  permit = is_lane, failures = are_failures, payload_hash = is_text,
+  permit = is_lane, failures = are_failures, dropped = is_step, payload_hash = is_text,
   reports = function(value) return matches(value, '^%l*$') end,
   dead = function(value) return has_stream_id(value, '^') end,
 }

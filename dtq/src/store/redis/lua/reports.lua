@@ -6,7 +6,8 @@
 --   log:<id>       `l`. list of log lines
 --
 -- The letter `c` means that there is a checkpoint. Three letters belong to workflows.lua: `f`, the task has the keys of a
--- workflow; `h`, the workflow has started; `w`, steps wait for the task. The keys expire if and only if the task is finished.
+-- workflow; `h`, the workflow has started; `w`, steps wait for the task. That file describes `x`, `o` and `d`, which have no
+-- data. The keys expire if and only if the task is finished.
 
 local reports = { LINES = 100, OF_WORKFLOWS = { 'flow:', 'history:', 'steps:' } }
 

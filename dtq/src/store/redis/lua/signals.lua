@@ -6,9 +6,9 @@ local workflows = require('workflows')
 
 local signals = {}
 
--- Sends a signal to a task, which may be nil. `entry`: the entry for its history. Returns `stored`, `too_many`, `not_found`,
--- or the status of a finished task.
-function signals.send(q, task, entry)
+-- Sends a signal to a task, which may be nil. `entry`: the entry for its history. `at`: when it was sent, if not now. Returns
+-- `stored`, `too_many`, `not_found`, or the status of a finished task.
+function signals.send(q, task, entry, at)
   if not task then return 'not_found' end
   if task.ended and not task.record.dead then return task.status end
   local counters = workflows.keys(q, task.id)
@@ -17,7 +17,7 @@ function signals.send(q, task, entry)
 
   workflows.mark(q, task, 'f')
   redis.call('HINCRBY', counters, 'signals', 1)
-  workflows.append(q, task.id, entry, true)
+  workflows.append(q, task.id, entry, true, at)
   if task.ended then reports.finish(q, task, task.ended + tasks.DEAD_LETTER_RETENTION - q.now) end
   return 'stored'
 end

@@ -5,11 +5,15 @@ local create = require('create')
 local dead = require('dead')
 local keys = require('keys')
 local queue = require('queue')
+local reports = require('reports')
 local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
 
 local steps = {}
+
+-- Why a step of the kind `StepKind::Compensate` is cancelled.
+local GIVEN_UP = 'its workflow was cancelled'
 
 -- Returns the end of a step that gets no task because of another one.
 local function refuse(q, step, id, reason)
@@ -37,9 +41,10 @@ local function has_failed(task)
   return task.ended and task.status ~= 'succeeded'
 end
 
--- Returns whether a task was created for a step.
-local function performs(task, step)
-  return task.options.step ~= nil and cjson.encode(task.options.step) == cjson.encode(step)
+-- Returns whether a cancelled task has released the idempotency key of a call, and another task has taken it.
+local function has_lost_key(q, task, call)
+  local owner = task.status == 'cancelled' and call.options.idempotency_key and keys.owner(q, call.name, call.options)
+  return owner and owner.id ~= task.id
 end
 
 -- Returns whether a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
@@ -50,12 +55,14 @@ local function accepts_arguments(task, call)
 end
 
 -- Continues a reopened step with its previous task, see `WorkflowStep::previous`. Returns nothing if it needs a new task.
-local function continue_previous(q, call, step, name, id)
-  local to = workflows.queue(q, name)
+local function continue_previous(q, call, step, how)
+  local to, id = workflows.queue(q, how.previous[1]), how.previous[2]
+  local compensates = how.step_kind == 'compensate'
   local task = tasks.find(to, id)
   if not task then return end
   if not has_failed(task) then return share(to, step, task) end
-  if not tasks.is_started_workflow(task) then return end
+  if not tasks.is_started_workflow(task) or has_lost_key(to, task, call) then return end
+  if compensates and task.status == 'cancelled' then return end
   local has_continued = redis.call('HEXISTS', (workflows.keys(to, id)), 'continued') == 1
   if not has_continued and not accepts_arguments(task, call) then return end
 
@@ -66,6 +73,7 @@ local function continue_previous(q, call, step, name, id)
 
   local payload = not has_continued and call.payload or nil
   dead.requeue(to, task, { payload = payload, payload_hash = call.options.payload_hash, step = step })
+  if compensates then steps.cancel_task(to, step, id, { GIVEN_UP, false }) end
   return own(to, id)
 end
 
@@ -93,13 +101,22 @@ local function create_step(q, call, step, how)
     return refuse(q, step, id, 'has the same key but other arguments: use another key, or pass the same arguments')
   end
   -- A failover has lost the call of the workflow, but not its task.
-  if not holder.ended and performs(holder, step) then return own(q, id) end
+  if not holder.ended and workflows.performs(holder, step) and not reports.has(holder, 'x') then return own(q, id) end
   if word == 'unique' then return refuse(q, step, id, 'holds its unique key') end
   return share(q, step, holder)
 end
 
--- Enqueues a task of a workflow in the queue `name`. For the other arguments see enqueue.lua. Returns nothing for a detached
--- task. Otherwise returns the step, and then its link, or nil and its entry if it has already ended.
+-- Enqueues a detached task, and returns the end of the step that waits for the reply.
+local function detach(q, call, step)
+  call.options.step = nil
+  call.text = cjson.encode(call.options)
+  local word, id = string.match(create_task(q, call), '^([%l_]*) ?(%S+)$')
+  if word == 'unique' then return refuse(q, step, id, 'holds its unique key') end
+  return nil, workflows.step_entry(step, { queue = queue.name(q), id = id, shared = true }, 'succeeded', 'null')
+end
+
+-- Enqueues a task of a workflow in the queue `name`. For the other arguments see enqueue.lua. Returns nothing for a task without
+-- a step. Otherwise returns the step, and then its link, or nil and its entry if it has already ended.
 function steps.enqueue(q, name, priority, task_name, payload, text, how_text)
   local options = tasks.decode(text)
   local call = { priority = priority, name = task_name, payload = payload, options = options, text = text, how = how_text }
@@ -110,37 +127,38 @@ function steps.enqueue(q, name, priority, task_name, payload, text, how_text)
   end
 
   local how = tasks.decode(how_text)
+  if how.step_kind == 'detach' then return step, detach(workflows.queue(q, name), call, step) end
   if how.previous then
-    local link, entry = continue_previous(q, call, step, how.previous[1], how.previous[2])
+    local link, entry = continue_previous(q, call, step, how)
     if link or entry then return step, link, entry end
   end
+  if how.step_kind == 'compensate' then return step, nil, workflows.step_entry(step, nil, 'cancelled', cjson.encode(GIVEN_UP)) end
   return step, create_step(workflows.queue(q, name), call, step, how)
 end
 
--- Cancels a task of the queue `q` if it is unfinished and performs the step. `cancel`: the reason, and whether it is forced.
+-- Cancels a step whose task is in the queue `q`. It drops the task, unless somebody else needs that task or has already dropped
+-- it. `cancel`: the reason, and whether it is forced.
 function steps.cancel_task(q, step, id, cancel)
   local task = tasks.find_unfinished(q, id)
-  if task and performs(task, step) then cancellation.apply(q, task, cancel[1], cancel[2]) end
+  if not task then return end
+  local has_dropped = cjson.encode(task.record.dropped) == cjson.encode(step)
+  if not has_dropped and workflows.has_other_owner(q, task, step) then return workflows.leave(q, task, step, cancel[1]) end
+  if not task.record.cancel then task.record.dropped = step end
+  cancellation.apply(q, task, cancel[1], cancel[2])
 end
 
--- Cancels an orphan of the queue `q`, see transfers.lua. Other steps with its key must not fail because of that. So an orphan
--- with a key is cancelled only if no step waits for it and it ends at once, and it then releases the key.
+-- Cancels an orphan of the queue `q`, see transfers.lua. One with a key continues if it has started.
 function steps.cancel_orphan(q, step, id)
   local task = tasks.find_unfinished(q, id)
-  if not task or not performs(task, step) then return end
-  if task.options.idempotency_key or task.options.unique_key then
-    if task.status == 'running' or tasks.is_started_workflow(task) or workflows.has_waiters(q, task) then return end
-    keys.release_idempotency(q, task)
-  end
-  cancellation.apply(q, task, 'its workflow lost the step in a failover', false)
+  if not task or not workflows.performs(task, step) or workflows.has_other_owner(q, task, step) then return end
+  local has_started = task.status == 'running' or tasks.is_started_workflow(task)
+  if has_started and (task.options.idempotency_key or task.options.unique_key) then return end
+  steps.cancel_task(q, step, id, { 'its workflow lost the step in a failover', false })
 end
 
 -- Cancels an unfinished step of a workflow in the queue `q`.
 function steps.cancel(q, step, link, cancel)
-  if link.shared then
-    if not link.transfer then workflows.remove_waiter(workflows.queue(q, link.queue), link.id, step) end
-    workflows.end_step(q, step, workflows.step_entry(step, link, 'cancelled', cjson.encode(cancel[1])))
-  elseif not link.transfer then
+  if not link.transfer then
     steps.cancel_task(workflows.queue(q, link.queue), step, link.id, cancel)
   else
     -- The id of the task may be unknown, or change in a failover. exchange.lua calls this again when it learns the id.

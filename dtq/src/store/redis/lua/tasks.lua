@@ -14,6 +14,7 @@
 --                   merged         `ttl`, `ttl_from`, `retention` and `meta`, which replace these options of the entry
 --                   payload_hash   with a payload: replaces this option of the entry
 --                   cancel         reason of a cancellation request
+--                   dropped        the step that made this request, unless an operator has also cancelled the task
 --                   interrupted    the request came during this attempt of a workflow, so a retry has no delay
 --                   permit         see limits/permits.lua
 --                   suspended      what a workflow waits for, see workflows.lua
@@ -394,7 +395,7 @@ function tasks.write_delayed(q, task, status, time, delay)
   local record = task.record
   tasks.write(q, task.id, {
     status = status, name = task.name, options = own_options(task) or {}, due = time, delay = delay, since = q.now,
-    from = task.from,
+    from = task.from, dropped = record.dropped,
     failures = record.failures, reports = record.reports, cancel = record.cancel, suspended = task.suspended,
   }, task.payload)
 end
@@ -423,7 +424,7 @@ function tasks.make_ready(q, task, priority, time)
   local entry = tasks.add_entry(q, priority, task.name, task.payload, options, cjson.encode(options))
   tasks.write(q, task.id, {
     entry = entry, from = task.from, failures = record.failures, reports = record.reports, cancel = record.cancel,
-    damaged = record.damaged,
+    dropped = record.dropped, damaged = record.damaged,
   })
   if priority >= ready.RESUMED then queue.notify_resumptions(q) else queue.notify(q) end
   return entry

@@ -5,7 +5,8 @@
 --   flow:<id>       hash: the counters `writes`, `wakes` and `signals` of `History`; `handled`, how many signals were read;
 --                   `last_write`, a digest of the latest write; `generation`, how often the history was replaced; `continued`,
 --                   set once it has continued as new; `open:<number>`, how many tasks of a step with many are unfinished;
---                   `orphans`, see transfers.lua
+--                   `orphans`, see transfers.lua; `unreadable`, 1 if it has signals that a worker could not read
+--   unreadable      sorted set: the unfinished workflows that have such signals
 --   steps:<id>      hash: a *link* for each unfinished task of a step, by `<number>` or `<number>/<position>`
 --   waiters:<id>    set: the steps that wait for this task although they did not create it
 --   kept_steps      sorted set: the finished steps that a requeue of their workflow may need, by the time of their next check.
@@ -17,6 +18,9 @@
 -- A *step* is a list: queue and id of the workflow, number of the step, and the position of one of many tasks. The task that a
 -- step creates stores this list in its `step` option. The `reports` field of a task's record marks which of the keys above exist
 -- (see reports.lua).
+--
+-- A task lives while anyone needs it, see `WorkflowStore::cancel_steps`. Three further letters record who does: `x`, the step
+-- that created it has left; `o`, a caller outside of a step has joined it; `d`, that caller wants a dead letter.
 
 local due = require('due')
 local queue = require('queue')
@@ -41,7 +45,7 @@ function workflows.fingerprint(generation, entry)
 end
 
 -- Writes the changed record of a task in any status.
-local function update(q, task)
+function workflows.update(q, task)
   if task.ended then return tasks.rewrite_finished(q, task) end
   if task.record.status then tasks.write(q, task.id, task.record, task.payload) else tasks.update(q, task) end
 end
@@ -50,21 +54,21 @@ end
 function workflows.mark(q, task, letter)
   if reports.has(task, letter) then return end
   task.record.reports = (task.record.reports or '') .. letter
-  update(q, task)
+  workflows.update(q, task)
 end
 
 -- Makes a workflow due that waits for an entry, a retry or a time.
 function workflows.resume(q, task)
   task.record.suspended, task.record.due, task.record.delay = nil, q.now, 0
-  update(q, task)
+  workflows.update(q, task)
   due.set(q, task.id, q.now)
   due.set_timer(q, task, q.now)
 end
 
--- Adds an entry to a history. `resumes`: it is a reason to resume the workflow.
-function workflows.append(q, id, entry, resumes)
+-- Adds an entry to a history. `resumes`: it is a reason to resume the workflow. `at`: its time, if not now.
+function workflows.append(q, id, entry, resumes, at)
   local counters, history = workflows.keys(q, id)
-  redis.call('RPUSH', history, q.now .. ' ' .. entry)
+  redis.call('RPUSH', history, (at or q.now) .. ' ' .. entry)
   if not resumes then return end
 
   redis.call('HINCRBY', counters, 'wakes', 1)
@@ -76,6 +80,11 @@ end
 -- Returns whether a workflow has unfinished steps.
 function workflows.has_steps(q, task)
   return tasks.is_started_workflow(task) and redis.call('EXISTS', q.root .. 'steps:' .. task.id) == 1
+end
+
+-- Returns whether an unfinished task is a workflow with unreadable signals.
+function workflows.has_unreadable_signals(q, task)
+  return redis.call('ZSCORE', q.root .. 'unreadable', task.id) ~= false
 end
 
 -- Returns the state of a queue, which is written at the end of the call.
@@ -169,14 +178,24 @@ function workflows.add_waiter(q, task, step)
   return true
 end
 
--- Returns whether steps wait for a task of the queue `q` although they did not create it.
-function workflows.has_waiters(q, task)
-  return redis.call('EXISTS', q.root .. 'waiters:' .. task.id) == 1
+-- Records that a call outside of a step relies on the unfinished holder of its key. `options`: those of the call.
+function workflows.join(q, holder, options)
+  if options.step or not (holder.options.step or holder.options.was_step) then return end
+  workflows.mark(q, holder, 'o')
+  if options.dead_letter ~= false then workflows.mark(q, holder, 'd') end
 end
 
--- Removes a step from the waiters of a task of the queue `q`.
-function workflows.remove_waiter(q, id, step)
-  redis.call('SREM', q.root .. 'waiters:' .. id, cjson.encode(step))
+-- Returns whether a task was created for a step.
+function workflows.performs(task, step)
+  return task.options.step ~= nil and cjson.encode(task.options.step) == cjson.encode(step)
+end
+
+-- Returns whether anyone but a step waits for a task of the queue `q`.
+function workflows.has_other_owner(q, task, step)
+  if not task.options.step or reports.has(task, 'o') then return true end
+  if not workflows.performs(task, step) and not reports.has(task, 'x') then return true end
+  local waiters = q.root .. 'waiters:' .. task.id
+  return reports.has(task, 'w') and redis.call('SCARD', waiters) > redis.call('SISMEMBER', waiters, cjson.encode(step))
 end
 
 -- Tells a workflow in any queue that a task of the queue `q` has ended.
@@ -190,8 +209,16 @@ local function report_end(q, step, link, status, value)
   end
 end
 
+-- Ends a step as cancelled, while its task in the queue `q` continues.
+function workflows.leave(q, task, step, reason)
+  if workflows.performs(task, step) then workflows.mark(q, task, 'x') end
+  redis.call('SREM', q.root .. 'waiters:' .. task.id, cjson.encode(step))
+  report_end(q, step, { queue = queue.name(q), id = task.id, shared = true }, 'cancelled', cjson.encode(reason))
+end
+
 -- Called when a task finishes. Ends the steps that wait for it.
 function workflows.task_ended(q, task, status, result)
+  if tasks.is_started_workflow(task) then redis.call('ZREM', q.root .. 'unreadable', task.id) end
   if tasks.is_kept_step(task, status) then
     redis.call('ZADD', q.root .. 'kept_steps', q.now + (task.options.retention or tasks.RETENTION), task.id)
   end

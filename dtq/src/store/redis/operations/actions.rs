@@ -42,6 +42,9 @@ async fn step(store: &RedisStore, step: &ActionRequest) -> Result<Vec<ActionOutc
             (&LIBRARY.requeue, with_targets(call, step))
         }
         TaskAction::RunNow => (&LIBRARY.run_now, with_targets(begin(store, &LIBRARY.run_now, step), step)),
+        TaskAction::DropSignals => {
+            (&LIBRARY.drop_signals, with_targets(begin(store, &LIBRARY.drop_signals, step), step))
+        }
         TaskAction::Discard | TaskAction::Purge => {
             let mut call = begin(store, &LIBRARY.discard, step);
             call.arg(u8::from(step.action == TaskAction::Purge));
@@ -102,6 +105,7 @@ fn outcome(queue: &QueueName, answer: &str) -> Option<ActionOutcome> {
         "discarded" => ActionOutcome::Discarded,
         "pruned" => ActionOutcome::Pruned,
         "damaged" => ActionOutcome::Damaged,
+        "no_signals" => ActionOutcome::NoUnreadableSignals,
         "steps" => ActionOutcome::HasSteps,
         status => ActionOutcome::InvalidStatus(task_format::status(status)?),
     })

@@ -166,6 +166,10 @@ impl WorkflowStore for RedisStore {
         workflows::unfinished_steps(self, workflow).await
     }
 
+    async fn with_unreadable_signals(&self, queue: &QueueName, limit: usize) -> Result<Vec<TaskId>> {
+        workflows::with_unreadable_signals(self, queue, limit).await
+    }
+
     async fn due_kept_steps(&self, queue: &QueueName) -> Result<Vec<KeptStep>> {
         workflows::due_kept_steps(self, queue).await
     }
@@ -210,6 +214,10 @@ impl OutboxStore for RedisStore {
 
     async fn release_receipts(&self, queue: &QueueName, tokens: Vec<String>) -> Result<()> {
         outbox::release_receipts(self, queue, &tokens).await
+    }
+
+    async fn identity(&self, proposed: &str) -> Result<String> {
+        outbox::identity(self, proposed).await
     }
 
     async fn report_relay(&self, id: &str, info: Option<RelayInfo>) -> Result<()> {

@@ -1,5 +1,6 @@
 //! The rows of outboxes with their receipts, and the reports of relays.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use redis::Cmd;
@@ -26,14 +27,22 @@ pub(super) async fn relay(store: &RedisStore, queue: &QueueName, rows: &[OutboxR
     };
     let items = rows.iter().enumerate().map(|(index, row)| Item { index, queue, once: None, bytes: size(row) });
 
-    let mut outcomes = Vec::with_capacity(rows.len());
+    let mut outcomes: Vec<RelayOutcome> = Vec::with_capacity(rows.len());
     for call in calls::split(items) {
-        outcomes.extend(send(store, rows, &call).await?);
+        let refused = rows.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_refusal());
+        let refused = refused.filter_map(|(row, _)| row.order_key.as_deref()).collect();
+        outcomes.extend(send(store, rows, &call, &refused).await?);
     }
     Ok(outcomes)
 }
 
-async fn send(store: &RedisStore, rows: &[OutboxRow], call: &Call<'_>) -> Result<Vec<RelayOutcome>> {
+/// `refused`: the order keys of the rows that earlier calls have refused.
+async fn send(
+    store: &RedisStore,
+    rows: &[OutboxRow],
+    call: &Call<'_>,
+    refused: &HashSet<&str>,
+) -> Result<Vec<RelayOutcome>> {
     let rows = call.items.iter().map(|&index| &rows[index]);
     // Only a task creates its queue.
     let has_tasks = rows.clone().any(|row| matches!(row.action, RowAction::Enqueue(_)));
@@ -43,7 +52,11 @@ async fn send(store: &RedisStore, rows: &[OutboxRow], call: &Call<'_>) -> Result
 
     let mut command = LIBRARY.relay.call_with(&store.keys.root(call.queue), call.bytes);
     command.arg(store.router.options().event_log_size).arg(millis(RECEIPT_RETENTION));
-    rows.for_each(|row| write_row(&mut command, row));
+    for OutboxRow { token, action, order_key } in rows {
+        let order_key = order_key.as_deref().unwrap_or_default();
+        command.arg(token).arg(order_key);
+        write_action(&mut command, if refused.contains(order_key) { &RowAction::Unknown } else { action });
+    }
     let answer = store.replicated.call(RELAY, &LIBRARY.relay, &command).await?;
 
     let unexpected = || store.router.corrupt(RELAY, "an unexpected reply");
@@ -56,9 +69,8 @@ async fn send(store: &RedisStore, rows: &[OutboxRow], call: &Call<'_>) -> Result
     lines.map(|line| read_outcome(call.queue, line)).collect::<Option<_>>().ok_or_else(unexpected)
 }
 
-fn write_row(command: &mut Cmd, row: &OutboxRow) {
-    command.arg(&row.token);
-    match &row.action {
+fn write_action(command: &mut Cmd, action: &RowAction) {
+    match action {
         RowAction::Enqueue(task) => {
             let (options, how) = task_format::enqueue_arguments(task);
             command
@@ -69,13 +81,13 @@ fn write_row(command: &mut Cmd, row: &OutboxRow) {
                 .arg(&*how)
                 .arg(&task.payload[..]);
         }
-        RowAction::Signal { workflow, name, value } => {
+        RowAction::Signal { workflow, name, value, age } => {
             let workflow = match workflow {
                 WorkflowRef::Id(id) => serde_json::json!({ "id": task_format::place(id) }),
                 WorkflowRef::Key { names, key } => serde_json::json!({ "names": names, "key": key }),
             };
             let entry = HistoryEntry::Signal { name: name.clone(), value: value.clone() };
-            command.arg("signal").arg(workflow.to_string()).arg(json(&entry));
+            command.arg("signal").arg(workflow.to_string()).arg(json(&entry)).arg(millis(*age));
         }
         RowAction::Unknown => {
             command.arg("unknown");
@@ -97,6 +109,13 @@ pub(super) async fn release_receipts(store: &RedisStore, queue: &QueueName, toke
     let mut call = LIBRARY.release_receipts.call(&store.keys.root(queue));
     call.arg(millis(RELEASED_RECEIPT_RETENTION)).arg(tokens);
     enqueue::repeat_once(|| store.router.call("release_receipts", &LIBRARY.release_receipts, &call)).await.map(drop)
+}
+
+pub(super) async fn identity(store: &RedisStore, proposed: &str) -> Result<String> {
+    const OPERATION: &str = "identity";
+    let mut call = LIBRARY.identity.call(&store.keys.fleet());
+    let answer = store.router.call(OPERATION, &LIBRARY.identity, call.arg(proposed)).await?;
+    reply::text(answer).ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))
 }
 
 pub(super) async fn report(store: &RedisStore, id: &str, info: Option<&RelayInfo>) -> Result<()> {

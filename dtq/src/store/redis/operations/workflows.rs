@@ -67,7 +67,8 @@ fn read_entry(value: Value) -> Option<(Timestamp, HistoryEntry)> {
 
 pub(super) async fn advance(store: &RedisStore, advance: AdvanceRequest) -> Result<bool> {
     const OPERATION: &str = "advance";
-    let AdvanceRequest { lease, read, writes, handled_signals, entry, tasks, replace } = advance;
+    let AdvanceRequest { lease, read, writes, handled_signals, has_unreadable_signals, entry, tasks, replace } =
+        advance;
     let Some(token) = Token::of(&lease) else { return Ok(false) };
     let queue = lease.task_id.queue();
     let others: BTreeSet<_> = tasks.iter().map(|task| &task.queue).filter(|other| *other != queue).collect();
@@ -78,7 +79,7 @@ pub(super) async fn advance(store: &RedisStore, advance: AdvanceRequest) -> Resu
     let mut call = LIBRARY.advance.call(&store.keys.root(queue));
     call.arg(store.router.options().event_log_size).arg(token.entry).arg(token.task).arg(token.worker);
     call.arg(read.position).arg(read.fingerprint).arg(writes).arg(handled_signals);
-    call.arg(json(&HistoryEntry::Worker(entry)));
+    call.arg(json(&HistoryEntry::Worker(entry))).arg(u8::from(has_unreadable_signals));
     match &replace {
         Some(replacement) => write_replacement(&mut call, replacement),
         None => write_tasks(&mut call, &tasks, store.router.is_cluster().then_some(queue)),
@@ -148,6 +149,18 @@ fn read_steps(answer: Value, steps: &mut BTreeSet<(u32, u32, TaskId)>) -> Option
         steps.insert((number.parse().ok()?, part.parse().ok()?, task));
     }
     Some(cursor)
+}
+
+pub(super) async fn with_unreadable_signals(
+    store: &RedisStore,
+    queue: &QueueName,
+    limit: usize,
+) -> Result<Vec<TaskId>> {
+    const OPERATION: &str = "with_unreadable_signals";
+    let mut call = LIBRARY.with_unreadable_signals.call(&store.keys.root(queue));
+    let answer = store.router.call(OPERATION, &LIBRARY.with_unreadable_signals, call.arg(limit)).await?;
+    let ids = reply::texts(answer).ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
+    Ok(ids.iter().filter_map(|id| task_format::task_id(queue, id)).collect())
 }
 
 pub(super) async fn due_kept_steps(store: &RedisStore, queue: &QueueName) -> Result<Vec<KeptStep>> {

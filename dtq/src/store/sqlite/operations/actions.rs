@@ -40,6 +40,13 @@ fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobR
         return Ok((ActionOutcome::Done, false));
     }
 
+    // No later call revives a task that an operator has cancelled.
+    if head.flags.is_dropped() && matches!(request.action, TaskAction::Cancel { .. } | TaskAction::PurgeBacklog { .. })
+    {
+        txn.clear_flags(head.seq, TaskFlags::DROPPED)?;
+        head.flags.0 &= !TaskFlags::DROPPED;
+    }
+
     let reason = &request.actor.reason;
     match &request.action {
         TaskAction::Cancel { force, .. } => return cancel(txn, head, reason, *force),
@@ -48,7 +55,12 @@ fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobR
             head.policy.retention = Duration::ZERO;
             return cancel(txn, head, reason, false);
         }
+        TaskAction::RunNow if head.status == Status::Waiting => txn.wake(head.seq)?,
         TaskAction::RunNow => promote_task(txn, &head)?,
+        TaskAction::DropSignals => {
+            txn.append(head.seq, &HistoryEntry::DropSignals)?;
+            txn.wake(head.seq)?;
+        }
         TaskAction::Requeue { payload, restart, cancel: then_cancel, .. } => {
             requeue(txn, &head, payload.as_deref(), *restart)?;
             if *then_cancel && let Some(head) = txn.by_row(head.seq)? {
@@ -111,6 +123,11 @@ fn refusal(txn: &QueueTxn<'_>, head: &Head, action: &TaskAction, target: &Target
         TaskAction::Cancel { statuses, .. } | TaskAction::PurgeBacklog { statuses } => {
             !head.status.is_terminal() && (statuses.is_empty() || statuses.contains(&head.status))
         }
+        TaskAction::DropSignals if head.status.is_terminal() => false,
+        TaskAction::DropSignals => {
+            return Ok((!txn.has_unreadable_signals(head)?).then_some(ActionOutcome::NoUnreadableSignals));
+        }
+        TaskAction::RunNow if head.status == Status::Waiting => txn.has_unreadable_signals(head)?,
         TaskAction::RunNow if !matches!(head.status, Status::Delayed | Status::Retrying) => false,
         // The next claim records the expiry.
         TaskAction::RunNow => {
@@ -168,7 +185,8 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
                    flags = flags & ~?6, wait_ms = NULL, ttl_from = NULL
                WHERE seq = ?1";
     let now = txn.now.as_millis();
-    txn.prepare(sql)?.execute([head.seq, status_code(Status::Queued), key, OPEN, now, TaskFlags::OF_ATTEMPT])?;
+    let cleared = TaskFlags::OF_ATTEMPT | TaskFlags::ONLY_FOR_STEPS | TaskFlags::DROPPED;
+    txn.prepare(sql)?.execute([head.seq, status_code(Status::Queued), key, OPEN, now, cleared])?;
     if let Some(payload) = payload {
         txn.prepare("UPDATE tasks SET payload = ?2 WHERE seq = ?1")?.execute(params![head.seq, payload])?;
     }

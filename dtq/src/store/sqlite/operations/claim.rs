@@ -106,7 +106,7 @@ fn promote(txn: &mut QueueTxn<'_>) -> JobResult<()> {
 /// Makes a task ready, or lets it expire if its time to live has ended.
 pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     if head.expired(txn.now) {
-        return txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None));
+        return txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None)).map(drop);
     }
 
     let is_retry = head.status == Status::Retrying;

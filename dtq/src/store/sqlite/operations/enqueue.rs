@@ -11,7 +11,7 @@ use crate::store::sqlite::errors::JobResult;
 use crate::store::sqlite::task_format::{
     Head, Keyed, LocalId, OPEN, TaskFlags, metadata_at, millis, optional_text_at, place, status_code,
 };
-use crate::store::{EnqueueOutcome, QueueFull, Refusal};
+use crate::store::{EnqueueOutcome, HistoryEntry, QueueFull, Refusal};
 use crate::types::{Delay, EventKind, Failure, FailureHandler, NewTask, OnConflict, Status, TaskId, Timestamp};
 
 const INSERT: &str =
@@ -62,6 +62,7 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
         return Ok(Some(if head.status.is_terminal() {
             EnqueueOutcome::Existing { id, other_arguments }
         } else {
+            txn.join(&head, task)?;
             EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments })
         }));
     }
@@ -73,6 +74,10 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
     let head = head.filter(|head| !head.status.is_terminal());
     if head.is_none() && !holder.has_period() {
         return Ok(None);
+    }
+
+    if let (OnConflict::Skip, Some(head)) = (unique.on_conflict, &head) {
+        txn.join(head, task)?;
     }
 
     // A workflow that has begun is like a running task.
@@ -210,7 +215,11 @@ pub(super) fn insert_failure_handler(txn: &mut QueueTxn<'_>, failed: &Head, fail
     };
 
     let task = handler.task_for(&id, &payload, failure);
-    insert(txn, &NewTask { metadata, ..task }).map(drop)
+    let task = insert(txn, &NewTask { metadata, ..task })?;
+    if failed.flags.is_started_workflow() {
+        txn.append(failed.seq, &HistoryEntry::OnFailure { name: handler.task, task })?;
+    }
+    Ok(())
 }
 
 /// Returns the length of the delay, or `None` if the task waits for an instant.

@@ -19,7 +19,8 @@ use crate::store::sqlite::task_format::{
     status_code, text_at,
 };
 use crate::types::{
-    Attempt, ErrorKind, Failure, QueueName, QueueStats, Record, RequeueInfo, Status, TaskId, Timestamp, WorkerId,
+    Attempt, ErrorKind, Failure, FailureHandler, QueueName, QueueStats, Record, RequeueInfo, Status, TaskId, Timestamp,
+    WorkerId,
 };
 
 /// The columns that only the record of a task needs.
@@ -29,6 +30,7 @@ struct RecordColumns {
     requeues: u32,
     earlier: u32,
     discarded_at: Option<Timestamp>,
+    on_failure: Option<FailureHandler>,
 }
 
 /// Returns the record of a task.
@@ -36,7 +38,8 @@ pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
     let sql = concat!(
         "SELECT ",
         head_and_body!(),
-        ", finished_at, result, requeues, earlier, discarded_at FROM tasks WHERE seq = ?1 AND queue = (SELECT id FROM queues WHERE name = ?2)"
+        ", finished_at, result, requeues, earlier, discarded_at, on_failure FROM tasks
+           WHERE seq = ?1 AND queue = (SELECT id FROM queues WHERE name = ?2)"
     );
     let read = |row: &Row<'_>| Ok((Head::read(row)?, Body::read(row)?, RecordColumns::read(row)?));
     let local = LocalId::of(id);
@@ -67,6 +70,7 @@ impl RecordColumns {
             requeues: count_at(row, HEAD_AND_BODY + 2)?,
             earlier: count_at(row, HEAD_AND_BODY + 3)?,
             discarded_at: row.get::<_, Option<i64>>(HEAD_AND_BODY + 4)?.map(Timestamp::from_millis),
+            on_failure: optional_text_at(row, HEAD_AND_BODY + 5)?.and_then(|text| serde_json::from_str(&text).ok()),
         })
     }
 }
@@ -94,6 +98,7 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
         due_at,
         waits_for: None,
         parent: None,
+        on_failure: tail.on_failure,
         started_at: None,
         worker: None,
         finished_at: head.status.is_terminal().then_some(tail.finished_at),

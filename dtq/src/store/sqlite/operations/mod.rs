@@ -171,6 +171,11 @@ impl WorkflowStore for SqliteStore {
         self.read("unfinished_steps", move |view| steps::unfinished(view, &workflow)).await
     }
 
+    async fn with_unreadable_signals(&self, queue: &QueueName, limit: usize) -> Result<Vec<TaskId>> {
+        let queue = queue.clone();
+        self.read("with_unreadable_signals", move |view| workflows::with_unreadable_signals(view, &queue, limit)).await
+    }
+
     async fn due_kept_steps(&self, queue: &QueueName) -> Result<Vec<KeptStep>> {
         let queue = queue.clone();
         self.write("due_kept_steps", move |txn| kept_steps::due(txn, &queue)).await
@@ -194,7 +199,10 @@ impl WorkflowStore for SqliteStore {
     }
 
     async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome> {
-        self.write("signal", move |txn| workflows::signal(txn, &signal.workflow, &signal.name, &signal.value)).await
+        self.write("signal", move |txn| {
+            workflows::signal(txn, &signal.workflow, &signal.name, &signal.value, Duration::ZERO)
+        })
+        .await
     }
 }
 
@@ -227,6 +235,11 @@ impl OutboxStore for SqliteStore {
 
     async fn release_receipts(&self, _: &QueueName, tokens: Vec<String>) -> Result<()> {
         self.write("release_receipts", move |txn| outbox::release_receipts(txn, &tokens)).await
+    }
+
+    async fn identity(&self, proposed: &str) -> Result<String> {
+        let proposed = proposed.to_owned();
+        self.write("identity", move |txn| outbox::identity(txn, &proposed)).await
     }
 
     async fn report_relay(&self, id: &str, info: Option<RelayInfo>) -> Result<()> {

@@ -1,5 +1,6 @@
 //! The rows of outboxes with their receipts, and the reports of relays.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use rusqlite::{OptionalExtension, params};
@@ -12,40 +13,42 @@ use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::task_format::{millis, sql_limit};
 use crate::store::{
-    EnqueueOutcome, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, Refusal, RelayOutcome, RowAction,
-    SignalOutcome, WorkflowRef,
+    OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction, SignalOutcome, WorkflowRef,
 };
 use crate::types::{QueueName, RelayInfo, TaskId, Timestamp};
 
 /// Applies the rows that have no receipt.
 pub(super) fn relay(txn: &mut Txn<'_>, queue: &QueueName, rows: &[OutboxRow]) -> JobResult<Vec<RelayOutcome>> {
-    rows.iter().map(|row| relay_row(txn, queue, row)).collect()
+    let mut refused = HashSet::new();
+    let mut outcomes = Vec::with_capacity(rows.len());
+    for OutboxRow { token, action, order_key } in rows {
+        let must_wait = order_key.as_ref().is_some_and(|key| refused.contains(key));
+        let outcome = relay_row(txn, queue, token, if must_wait { &RowAction::Unknown } else { action })?;
+        refused.extend(order_key.as_ref().filter(|_| outcome.is_refusal()));
+        outcomes.push(outcome);
+    }
+    Ok(outcomes)
 }
 
-fn relay_row(txn: &mut Txn<'_>, queue: &QueueName, row: &OutboxRow) -> JobResult<RelayOutcome> {
-    if let Some(age) = receipt_age(txn, &row.token)? {
+fn relay_row(txn: &mut Txn<'_>, queue: &QueueName, token: &str, action: &RowAction) -> JobResult<RelayOutcome> {
+    if let Some(age) = receipt_age(txn, token)? {
         return Ok(RelayOutcome::Repeated { age });
     }
 
-    let outcome = match &row.action {
+    let outcome = match action {
         RowAction::Enqueue(task) => {
             RelayOutcome::Enqueue(enqueue::within_depth(&mut txn.queue_or_create(queue)?, task, None)?)
         }
-        RowAction::Signal { workflow, name, value } => RelayOutcome::Signal(match find(txn, queue, workflow)? {
-            Some(id) => workflows::signal(txn, &id, name, value)?,
+        RowAction::Signal { workflow, name, value, age } => RelayOutcome::Signal(match find(txn, queue, workflow)? {
+            Some(id) => workflows::signal(txn, &id, name, value, *age)?,
             None => SignalOutcome::NotFound,
         }),
-        RowAction::Unknown => return Ok(RelayOutcome::NotApplied),
+        RowAction::Unknown => RelayOutcome::NotApplied,
     };
-    let is_refused = matches!(
-        outcome,
-        RelayOutcome::Enqueue(EnqueueOutcome::Refused(Refusal::Unique(_)))
-            | RelayOutcome::Signal(SignalOutcome::NotFound | SignalOutcome::TooMany)
-    );
-    if !is_refused {
+    if !outcome.is_refusal() {
         let sql = "INSERT OR REPLACE INTO receipts (token, at, expires_at) VALUES (?1, ?2, ?3)";
         let expires_at = txn.now.plus(RECEIPT_RETENTION);
-        txn.conn.prepare_cached(sql)?.execute(params![row.token, txn.now.as_millis(), expires_at.as_millis()])?;
+        txn.conn.prepare_cached(sql)?.execute(params![token, txn.now.as_millis(), expires_at.as_millis()])?;
     }
     Ok(outcome)
 }
@@ -85,6 +88,14 @@ pub(super) fn delete_expired(txn: &QueueTxn<'_>, count: usize) -> JobResult<usiz
     let sql = "DELETE FROM receipts WHERE token IN
                (SELECT token FROM receipts WHERE expires_at <= ?1 ORDER BY expires_at LIMIT ?2)";
     Ok(txn.prepare(sql)?.execute([txn.now.as_millis(), sql_limit(count)])?)
+}
+
+/// Returns the id of the store, which is `proposed` if it had none.
+pub(super) fn identity(txn: &mut Txn<'_>, proposed: &str) -> JobResult<String> {
+    txn.conn
+        .prepare_cached("INSERT INTO identity SELECT ?1 WHERE NOT EXISTS (SELECT 1 FROM identity)")?
+        .execute([proposed])?;
+    Ok(txn.conn.prepare_cached("SELECT id FROM identity")?.query_row((), |row| row.get(0))?)
 }
 
 /// Stores or removes the report of a relay, and deletes the expired ones.

@@ -74,8 +74,7 @@ fn reclaim(
             metadata: body.metadata,
         };
         if let Some(end) = task_end(&head, &failure) {
-            txn.finish(&head, &end)?;
-            lost.status = end.status;
+            lost.status = txn.finish(&head, &end)?;
         } else {
             txn.add_attempt(&head, &failure)?;
             txn.queue.event(EventKind::Reclaimed, head.attempt, head.id());

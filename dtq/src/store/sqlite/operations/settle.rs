@@ -46,8 +46,7 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
     let Settlement { delivery, transition } = settlement;
     let settled = transition_code(transition);
     if let Some(end) = task_end(head, settlement, settled) {
-        txn.finish(head, &end)?;
-        return Ok(end.status);
+        return txn.finish(head, &end);
     }
     match transition {
         Transition::Retry { delay, failure } => {

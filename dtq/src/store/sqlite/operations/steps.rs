@@ -11,7 +11,10 @@ use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::{JobError, JobResult};
 use crate::store::sqlite::task_format::{Head, LocalId, TaskFlags, optional_text_at, queue_name, text_at};
 use crate::store::{EnqueueOutcome, HistoryEntry, MAX_WAITING_STEPS, Refusal, StepEnd};
-use crate::types::{Lease, NewTask, Status, TaskId, WorkflowStep};
+use crate::types::{EventKind, Lease, NewTask, Status, StepKind, TaskId, WorkflowStep};
+
+/// Why a step of the kind [`StepKind::Compensate`] is cancelled.
+const GIVEN_UP: &str = "its workflow was cancelled";
 
 /// A row of the table `steps`, without its task.
 struct Link {
@@ -34,12 +37,8 @@ impl Link {
 
 /// Enqueues a task of a workflow.
 pub(super) fn enqueue(txn: &mut Txn<'_>, task: &NewTask) -> JobResult<()> {
-    let Some(step) = &task.step else {
-        let mut queue_txn = txn.queue_or_create(&task.queue)?;
-        if enqueue::task_of_key(&mut queue_txn, task)?.is_none() {
-            enqueue::insert(&mut queue_txn, task)?;
-        }
-        return Ok(());
+    let Some(step) = task.step.as_ref().filter(|step| step.kind != StepKind::Detach) else {
+        return txn.queue_or_create(&task.queue)?.detach(task);
     };
 
     if let Some(previous) = &step.previous
@@ -49,7 +48,11 @@ pub(super) fn enqueue(txn: &mut Txn<'_>, task: &NewTask) -> JobResult<()> {
     {
         return Ok(());
     }
-    txn.queue_or_create(&task.queue)?.create_step(task, step)
+    let mut queue_txn = txn.queue_or_create(&task.queue)?;
+    if step.kind == StepKind::Compensate {
+        return queue_txn.end_step(&Link::new(step, false), None, Status::Cancelled, message_value(GIVEN_UP)?);
+    }
+    queue_txn.create_step(task, step)
 }
 
 /// Returns the unfinished steps of a workflow.
@@ -91,20 +94,14 @@ pub(super) fn cancel(txn: &mut Txn<'_>, lease: &Lease, rows: &[StepRow], reason:
         return Ok(());
     }
 
-    let sql = "SELECT workflow, number, part, shared, task, queues.name FROM steps JOIN tasks ON tasks.seq = task
-               JOIN queues ON queues.id = queue WHERE workflow = ?1 AND steps.seq = ?2";
-    let read = |row: &Row<'_>| Ok((Link::read(row)?, row.get(4)?, row.get::<_, String>(5)?));
-    for &(workflow, seq) in rows {
-        let found = txn.conn.prepare_cached(sql)?.query_row([workflow, seq], read).optional()?;
-        let Some((link, task, queue)) = found else { continue };
-        let Some(mut queue_txn) = txn.queue(&queue_name(&queue)?)? else { continue };
-        let Some(head) = queue_txn.by_row(task)? else { continue };
-
-        if link.shared {
-            queue_txn.prepare("DELETE FROM steps WHERE seq = ?1")?.execute([seq])?;
-            queue_txn.end_step(&link, head.id(), Status::Cancelled, message_value(reason)?)?;
-        } else {
-            actions::cancel(&mut queue_txn, head, reason, force)?;
+    let sql = "SELECT task, queues.name FROM steps JOIN tasks ON tasks.seq = task JOIN queues ON queues.id = queue
+               WHERE workflow = ?1 AND steps.seq = ?2";
+    let read = |row: &Row<'_>| Ok((row.get(0)?, row.get::<_, String>(1)?));
+    for &(workflow, row) in rows {
+        if let Some((task, queue)) = txn.conn.prepare_cached(sql)?.query_row([workflow, row], read).optional()?
+            && let Some(mut queue_txn) = txn.queue(&queue_name(&queue)?)?
+        {
+            queue_txn.cancel_step(row, task, reason, force)?;
         }
     }
     Ok(())
@@ -137,12 +134,83 @@ fn end_value(status: Status, result: Option<&[u8]>, message: Option<&str>) -> Jo
 }
 
 impl QueueTxn<'_> {
+    /// Enqueues a detached task. If it has a step, that ends with the reply.
+    fn detach(&mut self, call: &NewTask) -> JobResult<()> {
+        let reply = enqueue::within_depth(self, &NewTask { step: None, ..call.clone() }, None)?;
+        let Some(step) = &call.step else { return Ok(()) };
+        let id = match reply {
+            EnqueueOutcome::Refused(Refusal::Unique(holder)) => {
+                return self.refuse(step, LocalId::of(&holder), "holds its unique key");
+            }
+            EnqueueOutcome::New(id)
+            | EnqueueOutcome::Existing { id, .. }
+            | EnqueueOutcome::Refused(Refusal::InProgress { id, .. }) => Some(LocalId::of(&id)),
+            EnqueueOutcome::Refused(Refusal::Full(_)) => None,
+        };
+        self.end_step(&Link::new(step, true), id, Status::Succeeded, RawValue::NULL.to_owned())
+    }
+
+    /// Cancels the step in a row of `steps`. It drops its task, unless somebody else needs that task or has already dropped it.
+    fn cancel_step(&mut self, row: i64, task: i64, reason: &str, force: bool) -> JobResult<()> {
+        let Some(mut head) = self.by_row(task)? else { return Ok(()) };
+        let has_dropped = self.prepare("SELECT 1 FROM steps WHERE seq = ?1 AND dropped")?.exists([row])?;
+        let has_others = self.prepare("SELECT 1 FROM steps WHERE task = ?1 AND seq <> ?2")?.exists([task, row])?;
+        if !has_dropped && (has_others || !head.flags.is_only_for_steps()) {
+            return self.leave(row, &head, reason);
+        }
+        if head.cancel_reason.is_none() {
+            self.prepare("UPDATE steps SET dropped = 1 WHERE seq = ?1")?.execute([row])?;
+            self.set_flags(task, TaskFlags::DROPPED)?;
+            head.flags.0 |= TaskFlags::DROPPED;
+        }
+        actions::cancel(self, head, reason, force).map(drop)
+    }
+
+    /// Ends the step in a row of `steps` as cancelled, while its task continues.
+    fn leave(&mut self, row: i64, head: &Head, reason: &str) -> JobResult<()> {
+        let sql = "DELETE FROM steps WHERE seq = ?1 RETURNING workflow, number, part, true";
+        let link = self.prepare(sql)?.query_row([row], Link::read)?;
+        self.end_step(&link, Some(head.id()), Status::Cancelled, message_value(reason)?)
+    }
+
+    /// Records that a call outside of a step relies on the unfinished holder of its key.
+    pub(super) fn join(&self, holder: &Head, call: &NewTask) -> JobResult<()> {
+        if call.step.is_none() && holder.flags.is_step() {
+            let sql = "UPDATE tasks SET flags = flags & ~?2, dead_letter = dead_letter OR ?3 WHERE seq = ?1";
+            self.prepare(sql)?.execute(params![holder.seq, TaskFlags::ONLY_FOR_STEPS, call.policy.dead_letter])?;
+        }
+        Ok(())
+    }
+
+    /// Returns true if a call has joined a task since it was dropped.
+    pub(super) fn is_needed_again(&self, head: &Head) -> JobResult<bool> {
+        let sql = "SELECT 1 FROM steps WHERE task = ?1 AND NOT dropped";
+        Ok(!head.flags.is_only_for_steps() || self.prepare(sql)?.exists([head.seq])?)
+    }
+
+    /// Runs a dropped task again instead of ending it as cancelled. A workflow starts from the beginning.
+    pub(super) fn revive(&mut self, head: &Head, settled: i64) -> JobResult<()> {
+        let sql = "SELECT seq FROM steps WHERE task = ?1 AND dropped";
+        if let Some(row) = self.prepare(sql)?.query_row([head.seq], |row| row.get(0)).optional()? {
+            self.leave(row, head, head.cancel_reason.as_deref().unwrap_or_default())?;
+        }
+        let sql = "UPDATE tasks SET cancel_reason = NULL, flags = flags & ~?2 WHERE seq = ?1";
+        self.prepare(sql)?.execute([head.seq, TaskFlags::DROPPED])?;
+        if head.flags.is_started_workflow() {
+            self.append(head.seq, &HistoryEntry::Requeue { restart: true })?;
+        }
+        self.queue.event(EventKind::Released, head.attempt, head.id());
+        self.make_ready(&Head { cancel_reason: None, ..head.clone() }, head.attempt, settled, self.now)
+    }
+
     /// Continues a reopened step with its [previous](WorkflowStep::previous) task. Returns false if it needs a new task.
     fn continue_previous(&mut self, call: &NewTask, step: &WorkflowStep, head: &Head) -> JobResult<bool> {
         let payload = (!head.flags.has_continued()).then_some(&call.payload[..]);
         if !has_failed(head) {
             self.share(step, head)?;
         } else if !head.flags.is_started_workflow()
+            || step.kind == StepKind::Compensate && head.status == Status::Cancelled
+            || self.has_lost_key(head, call)?
             || self.is_pruned(head.seq)?
             || payload.is_some() && !self.accepts_arguments(head, call)?
         {
@@ -153,9 +221,22 @@ impl QueueTxn<'_> {
             self.refuse(step, holder, "holds its unique key")?;
         } else {
             actions::requeue(self, head, payload, false)?;
-            self.own(step, head.seq)?;
+            let row = self.own(step, head.seq)?;
+            if step.kind == StepKind::Compensate {
+                self.cancel_step(row, head.seq, GIVEN_UP, false)?;
+            }
         }
         Ok(true)
+    }
+
+    /// Returns true if a cancelled task has released the idempotency key of a call, and another task has taken it.
+    fn has_lost_key(&self, head: &Head, call: &NewTask) -> JobResult<bool> {
+        let Some(idempotency) = call.idempotency.as_ref().filter(|_| head.status == Status::Cancelled) else {
+            return Ok(false);
+        };
+        Ok(self
+            .holder_for(call, Kind::Idempotency, &idempotency.key)?
+            .is_some_and(|(holder, _)| holder.task != head.id()))
     }
 
     /// Returns true if a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
@@ -182,7 +263,7 @@ impl QueueTxn<'_> {
             Some(EnqueueOutcome::Refused(Refusal::Unique(id))) => (id, Some("holds its unique key")),
             _ => {
                 let id = enqueue::insert(self, call)?;
-                return self.own(step, LocalId::of(&id).seq);
+                return self.own(step, LocalId::of(&id).seq).map(drop);
             }
         };
 
@@ -205,22 +286,22 @@ impl QueueTxn<'_> {
     }
 
     /// Releases the idempotency key of a finished task. Returns false if the task did not hold one.
-    fn release_idempotency(&self, head: &Head) -> JobResult<bool> {
+    pub(super) fn release_idempotency(&self, head: &Head) -> JobResult<bool> {
         let sql = "UPDATE keys SET held = 0 WHERE task = ?1 AND kind = ?2 AND held = 1";
         Ok(self.prepare(sql)?.execute([head.seq, Kind::Idempotency as i64])? > 0)
     }
 
-    /// Stores that a step has created a task.
-    fn own(&self, step: &WorkflowStep, task: i64) -> JobResult<()> {
+    /// Stores that a step has created a task, and returns its row in `steps`.
+    fn own(&self, step: &WorkflowStep, task: i64) -> JobResult<i64> {
         let insert = "INSERT OR REPLACE INTO parents (task, queue, workflow, number) VALUES (?1, ?2, ?3, ?4)";
         self.prepare(insert)?.execute(params![task, self.queue.id, step.workflow.to_string(), step.number])?;
-        self.link(&Link::new(step, false), task, TaskFlags::STEP)
+        self.link(&Link::new(step, false), task, TaskFlags::STEP | TaskFlags::ONLY_FOR_STEPS)
     }
 
-    fn link(&self, link: &Link, task: i64, flag: i64) -> JobResult<()> {
+    fn link(&self, link: &Link, task: i64, flags: i64) -> JobResult<i64> {
+        self.set_flags(task, flags)?;
         let insert = "INSERT INTO steps (workflow, number, part, shared, task) VALUES (?1, ?2, ?3, ?4, ?5)";
-        self.prepare(insert)?.execute(params![link.workflow, link.number, link.part, link.shared, task])?;
-        self.set_flags(task, flag)
+        Ok(self.prepare(insert)?.insert(params![link.workflow, link.number, link.part, link.shared, task])?)
     }
 
     /// Lets a step end as another task does.
@@ -232,7 +313,7 @@ impl QueueTxn<'_> {
             let (result, message): (Option<Vec<u8>>, Option<String>) =
                 self.prepare(sql)?.query_row([head.seq], |row| Ok((row.get(0)?, optional_text_at(row, 1)?)))?;
             let value = end_value(head.status, result.as_deref(), message.as_deref())?;
-            return self.end_step(&link, head.id(), head.status, value);
+            return self.end_step(&link, Some(head.id()), head.status, value);
         }
 
         let count = "SELECT count(*) FROM steps WHERE task = ?1";
@@ -241,19 +322,19 @@ impl QueueTxn<'_> {
             let reason = format!("holds its key, and {MAX_WAITING_STEPS} steps already wait for that task");
             return self.refuse(step, head.id(), &reason);
         }
-        self.link(&link, head.seq, TaskFlags::SHARED)
+        self.link(&link, head.seq, TaskFlags::SHARED).map(drop)
     }
 
     /// Fails a step that gets no task because of another one.
     fn refuse(&mut self, step: &WorkflowStep, other: LocalId, reason: &str) -> JobResult<()> {
         let message = format!("not enqueued, because task {} {reason}", other.in_queue(&self.queue.name));
-        self.end_step(&Link::new(step, true), other, Status::Failed, message_value(&message)?)
+        self.end_step(&Link::new(step, true), Some(other), Status::Failed, message_value(&message)?)
     }
 
     /// Tells a workflow how a task of its step ended. The step has no row in `steps` for this task any more.
-    fn end_step(&mut self, link: &Link, task: LocalId, status: Status, value: Box<RawValue>) -> JobResult<()> {
+    fn end_step(&mut self, link: &Link, task: Option<LocalId>, status: Status, value: Box<RawValue>) -> JobResult<()> {
         let &Link { workflow, number, part, shared } = link;
-        let task = Some(task.in_queue(&self.queue.name));
+        let task = task.map(|task| task.in_queue(&self.queue.name));
         self.append(workflow, &HistoryEntry::Step(StepEnd { number, part, task, shared, status, value }))?;
 
         let others = "SELECT 1 FROM steps WHERE workflow = ?1 AND number = ?2";
@@ -273,7 +354,7 @@ impl QueueTxn<'_> {
             None => None,
         };
         for link in links {
-            self.end_step(&link, head.id(), end.status, end_value(end.status, end.result, message.as_deref())?)?;
+            self.end_step(&link, Some(head.id()), end.status, end_value(end.status, end.result, message.as_deref())?)?;
         }
         Ok(())
     }

@@ -177,12 +177,19 @@ impl QueueTxn<'_> {
     }
 
     /// Ends a task: stores the record, the result and the event. The commit acknowledges it. A task without retention
-    /// is deleted.
-    pub(super) fn finish(&mut self, head: &Head, end: &TaskEnd<'_>) -> JobResult<()> {
-        self.unpark(head)?;
+    /// is deleted. Returns the new status, which is `queued` for a dropped task that is needed again.
+    pub(super) fn finish(&mut self, head: &Head, end: &TaskEnd<'_>) -> JobResult<Status> {
         if head.cancel_reason.is_some() {
             self.prepare("DELETE FROM cancellations WHERE task = ?1")?.execute([head.seq])?;
         }
+        if end.status == Status::Cancelled && head.flags.is_dropped() {
+            if self.is_needed_again(head)? {
+                self.revive(head, end.settled)?;
+                return Ok(Status::Queued);
+            }
+            self.release_idempotency(head)?;
+        }
+        self.unpark(head)?;
         self.release_at_end(head, end.status)?;
         if head.flags.is_awaited() {
             self.end_steps(head, end)?;
@@ -200,9 +207,10 @@ impl QueueTxn<'_> {
             enqueue::insert_failure_handler(self, head, failure)?;
         }
         match delete_at {
-            None => self.remove(head),
-            Some(delete_at) => self.keep_finished(head, end, delete_at),
+            None => self.remove(head)?,
+            Some(delete_at) => self.keep_finished(head, end, delete_at)?,
         }
+        Ok(end.status)
     }
 
     fn count_transition(&mut self, head: &Head, to: Status) {

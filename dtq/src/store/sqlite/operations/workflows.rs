@@ -8,15 +8,17 @@ use serde_json::value::RawValue;
 use super::resumptions::TIMER_OF_CANCELLED;
 use super::steps;
 use super::transitions::BacklogState;
+use crate::internal::codec::json;
 use crate::store::sqlite::engine::reader::View;
 use crate::store::sqlite::engine::transaction::{QueueTxn, Txn};
 use crate::store::sqlite::errors::{JobError, JobResult};
-use crate::store::sqlite::task_format::{Head, LocalId, TaskFlags, optional_text_at, queue_name, sql_limit, text_at};
+use crate::store::sqlite::task_format::{
+    Head, LocalId, TaskFlags, optional_text_at, queue_name, sql_limit, status_code, text_at,
+};
 use crate::store::{
     AdvanceRequest, History, HistoryCursor, HistoryEntry, MAX_UNREAD_SIGNALS, Replacement, SignalOutcome, Suspension,
 };
-use crate::types::Record;
-use crate::types::{EventKind, Status, TaskId, Timestamp};
+use crate::types::{EventKind, QueueName, Record, Status, TaskId, Timestamp};
 
 /// The counters in the row of a workflow. All are zero before the row exists.
 #[derive(Default)]
@@ -104,8 +106,8 @@ pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<
     }
 
     let handled = i64::try_from(advance.handled_signals).unwrap_or(i64::MAX);
-    let update = "UPDATE workflows SET writes = writes + 1, handled = ?2 WHERE task = ?1";
-    queue_txn.prepare(update)?.execute([head.seq, handled])?;
+    let update = "UPDATE workflows SET writes = writes + 1, handled = ?2, unreadable = ?3 WHERE task = ?1";
+    queue_txn.prepare(update)?.execute([head.seq, handled, advance.has_unreadable_signals.into()])?;
     let entry = HistoryEntry::Worker(advance.entry.clone());
     match &advance.replace {
         Some(replacement) => queue_txn.replace_history(head.seq, advance.read.position, &entry, replacement)?,
@@ -117,8 +119,24 @@ pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<
     Ok(true)
 }
 
-/// Sends a signal. A call to this store has one reply, so it is never repeated.
-pub(super) fn signal(txn: &mut Txn<'_>, workflow: &TaskId, name: &str, value: &RawValue) -> JobResult<SignalOutcome> {
+/// Returns unfinished workflows that have unreadable signals.
+pub(super) fn with_unreadable_signals(view: &View<'_>, queue: &QueueName, limit: usize) -> JobResult<Vec<TaskId>> {
+    let sql = "SELECT seq, priority, enqueued_at FROM workflows JOIN tasks ON seq = task
+               WHERE workflows.queue = (SELECT id FROM queues WHERE name = ?1) AND unreadable
+                   AND status IN (SELECT value FROM json_each(?2)) LIMIT ?3";
+    let values = params![queue.as_str(), json(&Status::UNFINISHED.map(status_code)), sql_limit(limit)];
+    let read = |row: &Row<'_>| Ok(LocalId::read(row, 0)?.in_queue(queue));
+    Ok(view.conn.prepare_cached(sql)?.query_map(values, read)?.collect::<rusqlite::Result<_>>()?)
+}
+
+/// Sends a signal that counts from `age` ago. A call to this store has one reply, so it is never repeated.
+pub(super) fn signal(
+    txn: &mut Txn<'_>,
+    workflow: &TaskId,
+    name: &str,
+    value: &RawValue,
+    age: Duration,
+) -> JobResult<SignalOutcome> {
     let Some(mut queue_txn) = txn.queue(workflow.queue())? else { return Ok(SignalOutcome::NotFound) };
     let Some(head) = queue_txn.find_task(workflow)? else { return Ok(SignalOutcome::NotFound) };
     if head.status.is_terminal() && (head.status != Status::DeadLettered || head.discarded) {
@@ -131,7 +149,8 @@ pub(super) fn signal(txn: &mut Txn<'_>, workflow: &TaskId, name: &str, value: &R
 
     queue_txn.create_workflow(&head, 0)?;
     queue_txn.prepare("UPDATE workflows SET signals = signals + 1 WHERE task = ?1")?.execute([head.seq])?;
-    queue_txn.append(head.seq, &HistoryEntry::Signal { name: name.to_owned(), value: value.to_owned() })?;
+    let entry = HistoryEntry::Signal { name: name.to_owned(), value: value.to_owned() };
+    queue_txn.append_at(head.seq, queue_txn.now.minus(age), &entry)?;
     queue_txn.wake(head.seq)?;
     Ok(SignalOutcome::Stored)
 }
@@ -142,6 +161,10 @@ impl QueueTxn<'_> {
         let insert = "INSERT OR IGNORE INTO workflows (task, queue) VALUES (?1, ?2)";
         self.prepare(insert)?.execute([head.seq, self.queue.id])?;
         self.set_flags(head.seq, TaskFlags::WORKFLOW | flags)
+    }
+
+    pub(super) fn has_unreadable_signals(&self, head: &Head) -> JobResult<bool> {
+        Ok(self.prepare("SELECT 1 FROM workflows WHERE task = ?1 AND unreadable")?.exists([head.seq])?)
     }
 
     /// Adds an entry to the history of a workflow in any queue.

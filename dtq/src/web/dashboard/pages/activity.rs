@@ -95,6 +95,7 @@ pub(super) fn describe(entry: &AuditEntry) -> String {
         AuditAction::ResumeSchedule => on_schedule("resumed"),
         AuditAction::RemoveSchedule => on_schedule("removed"),
         AuditAction::RunSchedule => on_schedule("ran"),
+        AuditAction::DropSignals => on_tasks("dropped the unreadable signals of"),
         AuditAction::Other => format!("changed {queue}"),
     };
     if entry.actor.reason.is_empty() { action } else { format!("{action}: “{}”", excerpt(&entry.actor.reason)) }

@@ -1,6 +1,6 @@
 use diesel::r2d2::{ConnectionManager, Pool};
 use diesel::{Connection, PgConnection};
-use dtq::outbox::first_time_blocking;
+use dtq::outbox::{InboxKey, first_time_blocking};
 
 use crate::common::{KEEP, Result, note, print_first_note, variable};
 
@@ -13,11 +13,12 @@ fn produce(pool: &Pool<ConnectionManager<PgConnection>>) -> Result {
     });
     assert_eq!(rolled_back.unwrap_err().to_string(), "on purpose");
 
-    let error = first_time_blocking(&mut pool.get()?, "diesel", KEEP).unwrap_err();
+    let error = first_time_blocking(&mut pool.get()?, InboxKey::shared("diesel"), KEEP).unwrap_err();
     assert!(error.to_string().contains("not in a transaction"), "{error}");
 
     pool.get()?.transaction(|conn| {
-        assert!(first_time_blocking(&mut *conn, "diesel", KEEP)? && !first_time_blocking(&mut *conn, "diesel", KEEP)?);
+        assert!(first_time_blocking(&mut *conn, InboxKey::shared("diesel"), KEEP)?);
+        assert!(!first_time_blocking(&mut *conn, InboxKey::shared("diesel"), KEEP)?);
         Ok(note::enqueue("diesel".into()).in_transaction_blocking(&mut *conn)?)
     })
 }

@@ -1,4 +1,4 @@
-use dtq::outbox::first_time;
+use dtq::outbox::{InboxKey, first_time};
 use sea_orm::{Database, DatabaseConnection, TransactionTrait};
 
 use crate::common::{KEEP, Result, note, print_first_note, variable};
@@ -11,7 +11,8 @@ async fn produce(db: DatabaseConnection) -> Result {
     tx.rollback().await?;
 
     let tx = db.begin().await?;
-    assert!(first_time(&tx, "sea_orm", KEEP).await? && !first_time(&tx, "sea_orm", KEEP).await?);
+    assert!(first_time(&tx, InboxKey::shared("sea_orm"), KEEP).await?);
+    assert!(!first_time(&tx, InboxKey::shared("sea_orm"), KEEP).await?);
     note::enqueue("sea_orm".into()).in_transaction(&tx).await?;
     Ok(tx.commit().await?)
 }

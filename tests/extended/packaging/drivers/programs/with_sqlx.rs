@@ -1,4 +1,4 @@
-use dtq::outbox::first_time;
+use dtq::outbox::{InboxKey, first_time};
 
 use crate::common::{KEEP, Result, note, print_first_note, variable};
 
@@ -15,7 +15,8 @@ macro_rules! run {
             tx.rollback().await?;
 
             let mut tx = pool.begin().await?;
-            assert!(first_time(&mut tx, $name, KEEP).await? && !first_time(&mut tx, $name, KEEP).await?);
+            assert!(first_time(&mut tx, InboxKey::shared($name), KEEP).await?);
+            assert!(!first_time(&mut tx, InboxKey::shared($name), KEEP).await?);
             note::enqueue($name.into()).in_transaction(&mut *tx).await?;
             Result::Ok(tx.commit().await?)
         };

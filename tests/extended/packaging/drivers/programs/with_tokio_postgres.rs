@@ -1,5 +1,5 @@
 use deadpool_postgres::{Manager, Pool};
-use dtq::outbox::first_time;
+use dtq::outbox::{InboxKey, first_time};
 use tokio_postgres::NoTls;
 
 use crate::common::{KEEP, Result, note, print_first_note, variable};
@@ -22,7 +22,8 @@ async fn produce_without_pool() -> Result {
 async fn produce(pool: Pool) -> Result {
     let mut client = pool.get().await?;
     let tx = client.transaction().await?;
-    assert!(first_time(&tx, "deadpool", KEEP).await? && !first_time(&tx, "deadpool", KEEP).await?);
+    assert!(first_time(&tx, InboxKey::shared("deadpool"), KEEP).await?);
+    assert!(!first_time(&tx, InboxKey::shared("deadpool"), KEEP).await?);
     note::enqueue("deadpool_postgres".into()).in_transaction(&tx).await?;
     Ok(tx.commit().await?)
 }

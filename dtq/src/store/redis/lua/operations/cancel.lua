@@ -8,6 +8,7 @@
 local actions = require('actions')
 local cancellation = require('cancellation')
 local queue = require('queue')
+local workflows = require('workflows')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
@@ -19,6 +20,11 @@ return function(KEYS, ARGV)
   end
 
   function action.apply(task)
+    -- No later call revives a task that an operator has cancelled.
+    if task.record.dropped then
+      task.record.dropped = nil
+      workflows.update(q, task)
+    end
     return cancellation.apply(q, task, ARGV[6], ARGV[8] == 'force', is_purge)
   end
 

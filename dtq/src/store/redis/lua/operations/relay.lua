@@ -1,8 +1,10 @@
 -- relay.lua: applies the rows of an outbox that have no receipt.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 retention of a receipt in ms, then the rows. Each is its token, followed by one of:
+-- ARGV   1 bound of the event stream, 2 retention of a receipt in ms, then the rows. Each is its token, its order key
+--        or empty, and one of:
 --          `task`, priority, name, options, how it is enqueued (see enqueue.lua), payload
---          `signal`, the workflow, the entry for its history. The workflow is JSON: its `id`, or its `names` and its `key`.
+--          `signal`, the workflow, the entry for its history, its age in ms. The workflow is JSON: its `id`, or its `names`
+--            and its `key`.
 --          `unknown`, for a row that is only checked for its receipt
 -- Reply  a text. Its first line is `new` if the queue was empty so far, else empty. Then follows a line for each row:
 --          repeated <age>   the row has a receipt of this age in ms
@@ -22,7 +24,7 @@ local signals = require('signals')
 local tasks = require('tasks')
 
 -- Each kind of row has a number of arguments, and a function that returns its reply and whether it is accepted.
-local kinds = { task = { arguments = 5 }, signal = { arguments = 2 }, unknown = { arguments = 0 } }
+local kinds = { task = { arguments = 5 }, signal = { arguments = 3 }, unknown = { arguments = 0 } }
 
 function kinds.task.apply(q, priority, name, text, how, payload)
   local reply, is_new, due_time = create.enqueue(q, priority, name, payload, tasks.decode(text), text, how)
@@ -38,8 +40,8 @@ local function find_workflow(q, workflow)
   end
 end
 
-function kinds.signal.apply(q, workflow, entry)
-  local reply = signals.send(q, find_workflow(q, cjson.decode(workflow)), entry)
+function kinds.signal.apply(q, workflow, entry, age)
+  local reply = signals.send(q, find_workflow(q, cjson.decode(workflow)), entry, math.max(0, q.now - age))
   return reply, reply ~= 'not_found' and reply ~= 'too_many'
 end
 
@@ -64,12 +66,17 @@ local function relay(call, ARGV, at)
   local age = receipt_age(call, ARGV[at], tonumber(ARGV[2]))
   if age then return string.format('repeated %.0f', age) end
 
+  local order_key = ARGV[at + 1]
+  local name = call.refused[order_key] and 'unknown' or ARGV[at + 2]
   local q = queue.open(call.root, ARGV[1])
-  local kind = kinds[ARGV[at + 1]]
-  local reply, is_accepted = kind.apply(q, unpack(ARGV, at + 2, at + 1 + kind.arguments))
+  local reply, is_accepted = kinds[name].apply(q, unpack(ARGV, at + 3, at + 2 + kinds[name].arguments))
   queue.close(q)
-  if is_accepted then redis.call('ZADD', call.root .. 'receipts', call.now_text, ARGV[at]) end
-  return ARGV[at + 1] .. ' ' .. reply
+  if is_accepted then
+    redis.call('ZADD', call.root .. 'receipts', call.now_text, ARGV[at])
+  elseif order_key ~= '' then
+    call.refused[order_key] = true
+  end
+  return name .. ' ' .. reply
 end
 
 local function delete_expired_receipts(call, retention)
@@ -86,9 +93,10 @@ return function(KEYS, ARGV)
 
   local lines = { redis.call('EXISTS', call.root .. 'priorities') == 1 and '' or 'new' }
   local at = 3
+  call.refused = {}
   while ARGV[at] do
     lines[#lines + 1] = relay(call, ARGV, at)
-    at = at + 2 + kinds[ARGV[at + 1]].arguments
+    at = at + 3 + kinds[ARGV[at + 2]].arguments
   end
   return table.concat(lines, '\n')
 end

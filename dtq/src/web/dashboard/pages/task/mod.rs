@@ -160,6 +160,10 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
             @if Action::RunNow.statuses().contains(&task.status) { (form().button("run-now", "Run now")) }
             @if is_workflow {
                 (signal_form(form(), task, history))
+                @if history.events.iter().any(|event| event.state == HistoryEventState::Skipped) {
+                    @let effect = "No later version of the workflow will receive the signals that it could not read.";
+                    (form().ask("Drop unreadable signals", effect, &[("drop-signals", "Drop signals")]))
+                }
                 @let effect = "Its steps are cancelled, and it may compensate before it ends. \
                                A forced cancellation neither compensates nor waits for the steps.";
                 (form().ask("Cancel", effect, &[("cancel", "Cancel workflow"), ("force-cancel", "Force cancellation")]))
@@ -177,9 +181,14 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
                 (form().with(payload).ask("Edit and requeue", effect, &[("requeue-changed", "Requeue with this payload")]))
             }
             @if is_workflow {
-                @let effect = "The workflow discards its history and runs from the beginning. Steps that have succeeded run again.";
+                @let effect = "The workflow discards its history and runs from the beginning. Steps that have succeeded run again, \
+                               unless they still hold a key.";
                 (form().ask("Restart", effect, &[("restart", "Restart workflow")]))
-                @if is_dead_letter { (signal_form(form(), task, history)) }
+                @if is_dead_letter {
+                    @let effect = "The workflow and its failed children are cancelled at their failure, and may compensate.";
+                    (form().ask("Give up", effect, &[("compensate", "Cancel and compensate")]))
+                    (signal_form(form(), task, history))
+                }
             }
             @if is_dead_letter && task.group.is_some() {
                 @let effect = "If this dead letter holds an ordered group, the later tasks of the group run without it.";

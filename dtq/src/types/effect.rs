@@ -1,0 +1,60 @@
+//! What an operator must know before requeuing a workflow.
+
+use std::fmt;
+
+use serde::Serialize;
+
+/// Something that may make the requeue of a [workflow](crate::Flow) unsafe, and that must therefore be
+/// [confirmed](crate::admin::Requeue::confirm).
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Effect {
+    /// Why it matters.
+    pub kind: EffectKind,
+    /// The name of the task.
+    pub task: String,
+}
+
+/// The kind of an [`Effect`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub enum EffectKind {
+    /// A step, a detached task or an `on_failure` task was started after a failure. A requeue does not undo it, and the workflow
+    /// may run it again.
+    Ran,
+    /// A restart does not run the task again while its earlier run holds its key.
+    Skipped,
+    /// A parent or child workflow is still running, or its history is gone, so its effects cannot be listed.
+    Unknown,
+}
+
+impl Effect {
+    pub(crate) fn new(kind: EffectKind, task: impl Into<String>) -> Self {
+        Self { kind, task: task.into() }
+    }
+
+    /// Returns the text that confirms this effect: `ran:TASK`, `skip:TASK` or `unknown:TASK`.
+    pub fn confirmation(&self) -> String {
+        let prefix = match self.kind {
+            EffectKind::Ran => "ran",
+            EffectKind::Skipped => "skip",
+            EffectKind::Unknown => "unknown",
+        };
+        format!("{prefix}:{}", self.task)
+    }
+}
+
+impl fmt::Display for Effect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let consequence = match self.kind {
+            EffectKind::Ran => "was started after a failure, is not undone, and may run again",
+            EffectKind::Skipped => "will be skipped if its earlier run still holds its key",
+            EffectKind::Unknown => {
+                "is a related workflow whose effects are unknown, because it is unfinished or its history is gone"
+            }
+        };
+        write!(f, "`{}` {consequence}", self.task)
+    }
+}

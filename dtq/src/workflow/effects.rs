@@ -1,0 +1,190 @@
+//! Lists what an operator must confirm before a workflow or a step is requeued. This reads the histories of its children and its
+//! ancestors, and needs none of their functions.
+
+use std::collections::BTreeSet;
+
+use super::journal::{Journal, Recorded, Tasks};
+use super::requeue::{Rewind, started_from};
+use crate::store::{HistoryCursor, Store, StoreError};
+use crate::types::{Effect, EffectKind, Record, Status, TaskId};
+
+/// The task name in the effect for a parent whose record is gone.
+const UNKNOWN_PARENT: &str = "parent";
+
+/// How a workflow is requeued.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RequeueMode {
+    Continue,
+    Restart,
+    Cancel,
+}
+
+/// What the histories say about a requeue.
+#[derive(Default)]
+pub(crate) struct Survey {
+    pub(crate) effects: BTreeSet<Effect>,
+    /// True if a child workflow that would be continued, or one of its steps, has not ended.
+    pub(crate) has_unfinished_steps: bool,
+}
+
+impl Survey {
+    pub(crate) async fn read(store: &dyn Store, task: &Record, mode: RequeueMode) -> Result<Self, StoreError> {
+        let mut reader = Reader { store, mode, survey: Self::default(), children: Vec::new() };
+        let journal = reader.journal(task).await?;
+        reader.add_workflow(&journal);
+
+        let mut seen = BTreeSet::from([task.id.clone()]);
+        while let Some(child) = reader.children.pop() {
+            if seen.insert(child.id.clone()) {
+                reader.add_child(child).await?;
+            }
+        }
+        // Nothing that an ancestor has done makes it wrong to finish a compensation.
+        if mode == RequeueMode::Restart || !Rewind::new(&journal).keeps_cancellation() {
+            reader.add_ancestors(task).await?;
+        }
+        Ok(reader.survey)
+    }
+}
+
+/// A task of a step that may be a workflow.
+struct Child {
+    id: TaskId,
+    name: String,
+    /// False if it may never have started. Its record is kept otherwise, unless it has succeeded or was purged.
+    has_started: bool,
+}
+
+struct Reader<'a> {
+    store: &'a dyn Store,
+    mode: RequeueMode,
+    survey: Survey,
+    /// The children that are left to read.
+    children: Vec<Child>,
+}
+
+impl Reader<'_> {
+    fn add(&mut self, kind: EffectKind, task: &str) {
+        self.survey.effects.insert(Effect::new(kind, task));
+    }
+
+    /// Returns the journal of a task. It is empty if the task is not a workflow, or if its history is damaged.
+    async fn journal(&mut self, task: &Record) -> Result<Journal, StoreError> {
+        let history = self.store.history(&task.id, &HistoryCursor::default()).await?;
+        Ok(Journal::new(history).inspect_err(|_| self.add(EffectKind::Unknown, &task.task)).unwrap_or_default())
+    }
+
+    /// Adds a workflow that the requeue continues or restarts.
+    fn add_workflow(&mut self, journal: &Journal) {
+        let rewind = Rewind::new(journal);
+        self.add_started(journal, rewind.started_since());
+        for (step, tasks) in rewind.steps() {
+            self.add_failure_task(step, tasks);
+            self.add_children(step, tasks, |status| status != Status::Succeeded);
+        }
+        if self.mode != RequeueMode::Restart {
+            return;
+        }
+
+        for recorded in started_from(journal, 0).chain(journal.rewound.iter().map(|(_, recorded)| recorded)) {
+            let Some((call, tasks)) = recorded.command.invocation().zip(journal.tasks.get(&recorded.number)) else {
+                continue;
+            };
+            let has_result =
+                !recorded.command.is_step() || tasks.ends.values().any(|end| end.status == Status::Succeeded);
+            if recorded.keeps_key && has_result {
+                self.add(EffectKind::Skipped, &call.task);
+            }
+            self.add_children(recorded, tasks, |status| !recorded.keeps_key || status != Status::Succeeded);
+        }
+    }
+
+    /// Adds the tasks of some commands, the workflow's `on_failure` tasks, and what earlier requeues have left in effect.
+    fn add_started<'j>(&mut self, journal: &'j Journal, commands: impl Iterator<Item = &'j Recorded>) {
+        let commands = commands.chain(journal.rewound.iter().map(|(_, recorded)| recorded));
+        let names = commands.filter_map(|recorded| Some(&recorded.command.invocation()?.task));
+        names
+            .chain(journal.failure_tasks.iter().map(|task| &task.name))
+            .for_each(|name| self.add(EffectKind::Ran, name));
+    }
+
+    fn add_failure_task(&mut self, step: &Recorded, tasks: &Tasks) {
+        if let Some(name) = step.on_failure.as_ref().filter(|_| tasks.failed_at.is_some()) {
+            self.add(EffectKind::Ran, name);
+        }
+    }
+
+    /// Schedules the tasks of a step that have ended with a selected status, and those that an earlier requeue has not replaced.
+    fn add_children(&mut self, step: &Recorded, tasks: &Tasks, selects: impl Fn(Status) -> bool) {
+        let Some(call) = step.command.invocation().filter(|_| step.calls_workflow && step.command.is_step()) else {
+            return;
+        };
+        for part in 0..tasks.count {
+            let end = tasks.ends.get(&part);
+            if end.is_some_and(|end| !selects(end.status)) {
+                continue;
+            }
+            let has_started = end.is_some_and(|end| matches!(end.status, Status::Succeeded | Status::DeadLettered));
+            let latest = end.and_then(|end| end.task.as_ref()).map(|id| (id, has_started));
+            let previous = tasks.previous.get(&part).filter(|_| end.is_none_or(|end| end.shared || end.task.is_none()));
+            for (id, has_started) in latest.into_iter().chain(previous.map(|id| (id, false))) {
+                self.children.push(Child { id: id.clone(), name: call.task.clone(), has_started });
+            }
+        }
+    }
+
+    async fn add_child(&mut self, child: Child) -> Result<(), StoreError> {
+        let Some(record) = self.store.get(&child.id).await? else {
+            if child.has_started {
+                self.add(EffectKind::Unknown, &child.name);
+            }
+            return Ok(());
+        };
+        match (self.mode, record.status) {
+            // It does not run again.
+            (RequeueMode::Continue | RequeueMode::Cancel, Status::Succeeded)
+            | (RequeueMode::Cancel, Status::Cancelled) => {}
+            (_, status) if !status.is_terminal() => self.add(EffectKind::Unknown, &child.name),
+            _ => {
+                self.survey.has_unfinished_steps |= !self.store.unfinished_steps(&child.id).await?.is_empty();
+                let journal = self.journal(&record).await?;
+                self.add_workflow(&journal);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds what each ancestor has started since it gave up on the step that leads to this task.
+    async fn add_ancestors(&mut self, task: &Record) -> Result<(), StoreError> {
+        let mut seen = BTreeSet::new();
+        let (mut child, mut parent) = (task.id.clone(), task.parent.clone());
+        while let Some(id) = parent.filter(|id| seen.insert(id.clone())) {
+            let Some(record) = self.store.get(&id).await? else {
+                self.add(EffectKind::Unknown, UNKNOWN_PARENT);
+                break;
+            };
+            let journal = self.journal(&record).await?;
+            let mut steps =
+                journal.commands().filter_map(|recorded| Some((recorded, journal.tasks.get(&recorded.number)?)));
+            let found = steps
+                .find(|(_, tasks)| tasks.ends.values().any(|end| !end.shared && end.task.as_ref() == Some(&child)));
+            if found.is_none() || !record.status.is_terminal() {
+                self.add(EffectKind::Unknown, &record.task);
+            }
+            if let Some((step, tasks)) = found {
+                self.add_failure_task(step, tasks);
+                self.add_started(&journal, started_from(&journal, given_up_at(&journal, step)));
+            }
+            (child, parent) = (record.id, record.parent);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the position of the turn in which a step ended for the function, or was cancelled with the workflow.
+fn given_up_at(journal: &Journal, step: &Recorded) -> usize {
+    let issued = journal.turns.iter().position(|turn| turn.commands.iter().any(|other| other.number == step.number));
+    let closed = journal.turns.iter().position(|turn| turn.closed().any(|number| number == step.number));
+    let cancelled = journal.cancellation_turn().filter(|&turn| Some(turn) > issued);
+    closed.into_iter().chain(cancelled).min().unwrap_or(usize::MAX)
+}

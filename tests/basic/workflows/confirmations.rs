@@ -1,0 +1,133 @@
+//! A requeue ships no refunded order unless the operator has confirmed that.
+
+use super::*;
+
+#[dtq::task]
+async fn step_refund(#[state] probe: &Probe) {
+    probe.note("refund");
+}
+
+/// Pays, fails to ship, and refunds.
+#[dtq::task]
+async fn flow_refunded(flow: &Flow, order: u32, is_detached: bool) -> Result<u32, TaskError> {
+    flow.run(step_pay::enqueue(order)).await?;
+    let shipped = flow.run(step_gated::enqueue(1)).await;
+    if shipped.is_err() && is_detached {
+        flow.enqueue(step_refund::enqueue());
+    } else if shipped.is_err() {
+        flow.run(step_refund::enqueue()).await?;
+    }
+    Ok(shipped?)
+}
+
+#[dtq::task]
+async fn flow_with_refunded_child(flow: &Flow) -> Result<u32, TaskError> {
+    Ok(flow.run(flow_refunded::enqueue(3, false)).await?)
+}
+
+async fn a_refund_must_be_confirmed_wherever_it_ran(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handles = [
+        flow_refunded::enqueue(1, false).on(&fixture.client).await.unwrap(),
+        flow_refunded::enqueue(2, true).on(&fixture.client).await.unwrap(),
+        flow_with_refunded_child::enqueue().on(&fixture.client).await.unwrap(),
+    ];
+    for handle in &handles {
+        let before = fixture.reaches(handle, Status::DeadLettered).await;
+        let failed_step = steps(&fixture, handle.id()).await.into_iter().find_map(|step| step.error?.id).unwrap();
+        for requeue in [
+            requeue_of(&fixture, handle),
+            requeue_of(&fixture, handle).cancel(),
+            requeue_of(&fixture, handle).confirm(["ran:alert"]),
+            fixture.client.requeue([failed_step]),
+        ] {
+            assert_eq!(unconfirmed(requeue).await, ["ran:step_refund"]);
+        }
+        let restart = requeue_of(&fixture, handle).restart().confirm(["ran:step_refund"]);
+        assert_eq!(unconfirmed(restart).await, ["ran:step_refund", "skip:step_pay"]);
+        assert_eq!(handle.record().await.unwrap(), Some(before));
+    }
+    let letters = fixture.client.queue("default").dead_letters();
+    assert_eq!(letters.requeue("").await.unwrap().refused_workflows.len(), 3);
+    assert_eq!(fixture.client.queue("default").audit(None, 10).await.unwrap(), []);
+
+    fixture.probe.wait_for("refund", 3).await;
+    fixture.probe.note("opened");
+    assert_eq!(letters.confirm(["ran:step_refund"]).requeue("paid again by invoice").await.unwrap().done, 3);
+    for handle in &handles {
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), 1);
+    }
+    assert_eq!(["pays", "gated 1", "refund"].map(|note| fixture.probe.count(note)), [3, 6, 3]);
+    assert!(
+        steps(&fixture, handles[0].id()).await.iter().any(|step| step.name == "step_refund"),
+        "the history keeps the refund"
+    );
+    worker.stop().await;
+}
+
+async fn a_confirmation_applies_to_one_requeue(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_refunded::enqueue(1, false).on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    assert_eq!(outcome(requeue_of(&fixture, &handle).cancel().confirm(["ran:step_refund"])).await, ActionOutcome::Done);
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle)).await, ["ran:step_refund"]);
+    worker.stop().await;
+}
+
+#[dtq::task(max_attempts = 1, on_failure = parcel_lost)]
+async fn step_parcel() -> Result<(), TaskError> {
+    Err("lost".into())
+}
+
+#[dtq::task]
+async fn parcel_lost(_failed: FailedTask<step_parcel>) {}
+
+#[dtq::task(on_failure = order_failed)]
+async fn flow_with_handlers(flow: &Flow) -> Result<(), TaskError> {
+    Ok(flow.run(step_parcel::enqueue()).await?)
+}
+
+#[dtq::task]
+async fn order_failed(_failed: FailedTask<flow_with_handlers>) {}
+
+async fn on_failure_tasks_are_in_the_history_and_must_be_confirmed(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_with_handlers::enqueue().on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    worker.stop().await;
+
+    // The records of the step and of both handlers are gone.
+    w.advance(24 * HOUR);
+    assert_eq!(states(&fixture, &handle, HistoryEventKind::OnFailure).await, [HistoryEventState::Done; 2]);
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle)).await, ["ran:order_failed", "ran:parcel_lost"]);
+}
+
+#[dtq::task]
+async fn flow_rejecting(flow: &Flow) -> Result<(), TaskError> {
+    flow.run(flow_pay::enqueue(1)).await?;
+    Err("rejected".into())
+}
+
+async fn a_requeue_that_cannot_help_is_refused_and_a_lost_history_is_not_taken_for_harmless(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_rejecting::enqueue().on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    worker.stop().await;
+
+    assert!(matches!(outcome(requeue_of(&fixture, &handle)).await, ActionOutcome::CannotContinue(_)));
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["skip:step_pay"]);
+    w.advance(2 * HOUR);
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["unknown:flow_pay"]);
+}
+
+on_both_stores! {
+    a_refund_must_be_confirmed_wherever_it_ran,
+    a_confirmation_applies_to_one_requeue,
+    on_failure_tasks_are_in_the_history_and_must_be_confirmed,
+    a_requeue_that_cannot_help_is_refused_and_a_lost_history_is_not_taken_for_harmless,
+}

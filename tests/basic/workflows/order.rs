@@ -1,0 +1,166 @@
+//! Commands take effect in the order of the calls, and a replay takes no branch by chance.
+
+use dtq::{OnConflict, Unique};
+
+use super::*;
+
+#[dtq::task(group = "ledger", ordered)]
+async fn step_book(#[state] probe: &Probe, entry: u32) {
+    probe.note(entry.to_string());
+}
+
+#[dtq::task]
+async fn flow_ledger(flow: &Flow) {
+    for debit in [1, 3, 5] {
+        flow.enqueue(step_book::enqueue(debit));
+        flow.enqueue(step_book::enqueue(debit + 1));
+    }
+}
+
+async fn calls_on_different_lines_keep_their_order(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    flow_ledger::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("6", 1).await;
+    assert_eq!(fixture.probe.notes(), ["1", "2", "3", "4", "5", "6"]);
+    worker.stop().await;
+}
+
+#[dtq::task(queue = "other")]
+async fn step_sync(#[state] probe: &Probe, version: u32) {
+    probe.note(format!("sync {version}"));
+    probe.gate().await;
+}
+
+fn sync(version: u32, replaces: bool) -> Call<step_sync> {
+    step_sync::enqueue(version).unique(Unique::new("page").on_conflict(if replaces {
+        OnConflict::Replace
+    } else {
+        OnConflict::Error
+    }))
+}
+
+#[dtq::task]
+async fn flow_sync(flow: &Flow, replaces: bool) {
+    flow.enqueue(sync(2, replaces));
+    flow.enqueue(step_note::enqueue("later".into()));
+}
+
+async fn a_refused_detached_task_makes_its_workflow_wait_or_fail(w: &World) {
+    for replaces in [true, false] {
+        let fixture = WorkerFixture::new(w);
+        let worker = worker_for(&fixture, &["default", "other"]).await;
+        let holder = sync(1, replaces).on(&fixture.client).await.unwrap();
+        fixture.probe.wait_for("sync 1", 1).await;
+        let handle = flow_sync::enqueue(replaces).on(&fixture.client).await.unwrap();
+        if replaces {
+            waits_for(&handle, "the unique key of step_sync").await;
+        } else {
+            assert!(dead_letter(&fixture, &handle).await.contains("holds its unique key"));
+        }
+        let expected = [HistoryEventState::Failed, HistoryEventState::Open];
+        eventually("the refusal is in the history", || async {
+            (states(&fixture, &handle, HistoryEventKind::Enqueue).await == expected).then_some(())
+        })
+        .await;
+
+        fixture.probe.open(2);
+        holder.result(TIMEOUT).await.unwrap();
+        if !replaces {
+            requeue(&fixture).await;
+        }
+        handle.result(TIMEOUT).await.unwrap();
+        fixture.probe.wait_for("sync 2", 1).await;
+        fixture.probe.wait_for("later", 1).await;
+        worker.stop().await;
+    }
+}
+
+const GOOD_CARD: &str = "4242";
+
+/// Only the good card is ever authorized.
+#[dtq::task]
+async fn step_authorize(card: Secret<String>) -> Result<(), TaskError> {
+    if card.expose() == GOOD_CARD { Ok(()) } else { Err(TaskError::snooze(HOUR)) }
+}
+
+/// How the two branches of a race begin.
+#[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
+enum Branch {
+    Step,
+    Timer,
+    /// The name makes a replay accept either card.
+    TimerAndNamedStep,
+}
+
+async fn authorize(flow: &Flow, card: &'static str, branch: Branch) -> &'static str {
+    if !matches!(branch, Branch::Step) {
+        flow.sleep(Duration::from_millis(1)).await;
+    }
+    let step = flow.run(step_authorize::enqueue(Secret::new(card.to_owned())));
+    if matches!(branch, Branch::TimerAndNamedStep) { step.named("authorize") } else { step }.await.unwrap();
+    card
+}
+
+async fn race_at_random(flow: &Flow, branch: Branch) -> &'static str {
+    tokio::select! {
+        card = authorize(flow, "4000", branch) => card,
+        card = authorize(flow, GOOD_CARD, branch) => card,
+    }
+}
+
+/// Returns the cards that it would capture after 16 races.
+#[dtq::task]
+async fn flow_cards(flow: &Flow, branch: Branch, is_random: bool) -> Vec<String> {
+    let mut winners = Vec::new();
+    for _ in 0..16 {
+        let winner = if is_random {
+            race_at_random(flow, branch).await
+        } else {
+            dtq::select! {
+                card = authorize(flow, "4000", branch) => card,
+                card = authorize(flow, GOOD_CARD, branch) => card,
+            }
+        };
+        winners.push(winner.to_owned());
+    }
+    flow.signal(GO).await;
+    winners
+}
+
+async fn a_replay_takes_the_recorded_branch_or_is_blocked(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let mut handles = Vec::new();
+    for (branch, is_random) in
+        [(Branch::Step, true), (Branch::Step, false), (Branch::Timer, false), (Branch::TimerAndNamedStep, true)]
+    {
+        let handle = flow_cards::enqueue(branch, is_random).on(&fixture.client).await.unwrap();
+        waits_for(&handle, "signal go").await;
+        handles.push(handle);
+    }
+    worker.stop().await;
+
+    let worker = fixture.worker().await;
+    let ambiguous = handles.pop().unwrap();
+    for handle in handles {
+        handle.signal(GO, ()).await.unwrap();
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), [GOOD_CARD; 16]);
+    }
+    ambiguous.signal(GO, ()).await.unwrap();
+    assert!(blocked(&ambiguous).await.contains("with `dtq::select!`"));
+    worker.stop().await;
+}
+
+#[dtq::test]
+#[should_panic(expected = "replace `tokio::select!` with `dtq::select!` in its helper functions")]
+async fn the_test_kit_catches_a_random_select_in_a_helper(t: &TestApp) {
+    flow_cards::enqueue(Branch::Step, true).await.unwrap();
+    t.run_to_end().await.assert_all_succeeded();
+}
+
+on_both_stores! {
+    calls_on_different_lines_keep_their_order,
+    a_refused_detached_task_makes_its_workflow_wait_or_fail,
+    a_replay_takes_the_recorded_branch_or_is_blocked,
+}

@@ -1,0 +1,119 @@
+//! A task with a key lives while anyone needs it.
+
+use super::*;
+
+/// Its first attempt runs until its cancellation, and then until the test opens the gate.
+#[dtq::task(queue = "other", idempotency_key = "{valve}")]
+async fn step_close(ctx: &Context, #[state] probe: &Probe, valve: u32, hangs: bool) -> Result<u32, TaskError> {
+    probe.note("closes");
+    if hangs && probe.count("closes") == 1 {
+        ctx.cancelled().await;
+        probe.note("interrupted");
+        probe.gate().await;
+        return Err("interrupted".into());
+    }
+    Ok(valve)
+}
+
+#[dtq::task]
+async fn flow_close(flow: &Flow, valve: u32) -> Result<u32, TaskError> {
+    Ok(flow.run(step_close::enqueue(valve, false)).await?)
+}
+
+/// Starts a workflow, and returns it with the task of its step.
+async fn closing(fixture: &WorkerFixture<'_>, valve: u32) -> (Handle<u32>, TaskId) {
+    let handle = flow_close::enqueue(valve).on(&fixture.client).await.unwrap();
+    waits_for(&handle, "step_close").await;
+    let task = task_of_step(fixture, handle.id(), 0).await;
+    (handle, task)
+}
+
+async fn cancel<T>(fixture: &WorkerFixture<'_>, handle: &Handle<T>) {
+    handle.cancel("").await.unwrap();
+    fixture.reaches(handle, Status::Cancelled).await;
+}
+
+async fn a_shared_step_is_cancelled_only_with_its_last_owner(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let (first, _) = closing(&fixture, 1).await;
+    let (patient, _) = closing(&fixture, 1).await;
+    cancel(&fixture, &first).await;
+
+    let (first, joined) = closing(&fixture, 2).await;
+    let refusal = step_close::enqueue(2, false).on(&fixture.client).await.unwrap_err();
+    assert!(matches!(refusal, EnqueueError::InProgress { .. }), "{refusal}");
+    cancel(&fixture, &first).await;
+    assert!(w.record(&joined).await.policy.dead_letter, "the plain caller would not see a failure otherwise");
+
+    let (first, unneeded) = closing(&fixture, 3).await;
+    let (last, _) = closing(&fixture, 3).await;
+    cancel(&fixture, &first).await;
+    cancel(&fixture, &last).await;
+    assert_eq!(w.status(&unneeded).await, Status::Cancelled);
+
+    let closer = worker_for(&fixture, &["other"]).await;
+    assert_eq!(patient.result(TIMEOUT).await.unwrap(), 1);
+    assert_eq!(fixture.client.handle::<u32>(joined).result(TIMEOUT).await.unwrap(), 2);
+    closer.stop().await;
+    worker.stop().await;
+}
+
+/// Drops its step at a signal or at its cancellation, and calls it again.
+#[dtq::task]
+async fn flow_close_again(flow: &Flow, valve: u32, hangs: bool) -> Result<u32, TaskError> {
+    dtq::select! {
+        closed = flow.run(step_close::enqueue(valve, hangs)) => return Ok(closed?),
+        () = flow.signal(GO) => {}
+        () = flow.cancelled() => {}
+    }
+    Ok(flow.run(step_close::enqueue(valve, hangs)).await?)
+}
+
+async fn a_dropped_step_releases_its_key(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let dropped = flow_close_again::enqueue(1, false).on(&fixture.client).await.unwrap();
+    let cancelled = flow_close_again::enqueue(2, false).on(&fixture.client).await.unwrap();
+    waits_for(&dropped, "step_close, signal go").await;
+    waits_for(&cancelled, "step_close, signal go").await;
+    dropped.signal(GO, ()).await.unwrap();
+    cancelled.cancel("").await.unwrap();
+    waits_for(&dropped, "step_close").await;
+    waits_for(&cancelled, "step_close").await;
+
+    let closer = worker_for(&fixture, &["other"]).await;
+    assert_eq!(dropped.result(TIMEOUT).await.unwrap(), 1);
+    fixture.reaches(&cancelled, Status::Cancelled).await;
+    assert_eq!(fixture.probe.count("closes"), 2);
+    closer.stop().await;
+    worker.stop().await;
+}
+
+async fn a_dropped_step_that_is_needed_again_runs_again_unless_an_operator_cancels_it(w: &World) {
+    for operator_cancels in [false, true] {
+        let fixture = WorkerFixture::new(w);
+        let worker = worker_for(&fixture, &["default", "other"]).await;
+        let handle = flow_close_again::enqueue(operator_cancels.into(), true).on(&fixture.client).await.unwrap();
+        fixture.probe.wait_for("closes", 1).await;
+        handle.signal(GO, ()).await.unwrap();
+        fixture.probe.wait_for("interrupted", 1).await;
+        waits_for(&handle, "step_close").await;
+        let task = task_of_step(&fixture, handle.id(), 1).await;
+        if operator_cancels {
+            fixture.client.cancel(&task, "").await.unwrap();
+        }
+
+        fixture.probe.open(1);
+        let (status, runs) = if operator_cancels { (Status::DeadLettered, 1) } else { (Status::Succeeded, 2) };
+        fixture.reaches(&handle, status).await;
+        assert_eq!(fixture.probe.count("closes"), runs);
+        worker.stop().await;
+    }
+}
+
+on_both_stores! {
+    a_shared_step_is_cancelled_only_with_its_last_owner,
+    a_dropped_step_releases_its_key,
+    a_dropped_step_that_is_needed_again_runs_again_unless_an_operator_cancels_it,
+}

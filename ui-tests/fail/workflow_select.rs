@@ -1,0 +1,10 @@
+#[dtq::task]
+async fn approval(flow: &dtq::Flow) {
+    dtq::select! {
+        () = flow.cancelled() => tokio::select! {
+            () = flow.sleep(std::time::Duration::from_secs(1)) => {}
+        }
+    }
+}
+
+fn main() {}
