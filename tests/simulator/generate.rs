@@ -218,14 +218,25 @@ impl Generator {
             3 * nests => Repeat(2, self.commands(depth - 1)),
             3 * nests => Try(self.commands(depth - 1), self.commands(depth - 1)),
             2 * nests => Compensated(self.commands(depth - 1), self.commands(depth - 1)),
+            // An order that is refunded because it cannot be shipped.
+            3 * nests => Try(vec![self.failing_step()], vec![self.command(0), Fail]),
             nests => Patched(vec![self.step()]),
             nests => Unguarded(self.commands(0)),
         )
     }
 
-    /// Returns a step, or a detached task if the function cannot be a step.
     fn step(&mut self) -> Command {
         let call = self.call();
+        self.step_of(call)
+    }
+
+    fn failing_step(&mut self) -> Command {
+        let call = Call(self.function(), vec![Does(FailPermanentlyOnce)]);
+        self.step_of(call)
+    }
+
+    /// Returns a step, or a detached task if the function cannot be a step.
+    fn step_of(&self, call: Call) -> Command {
         let mut functions = self.scenario.functions.iter();
         if functions.any(|function| function.id == call.0 && function.can_be_step()) {
             Step(call)
@@ -293,6 +304,9 @@ impl Generator {
             2 => vec![Enqueue(top.clone()), wait.clone(), Enqueue(top), wait, Operate(One(Cancel, target))],
             2 => vec![Enqueue(top), wait.clone(), Operate(self.requeue(target)), wait],
             1 => vec![Enqueue(top), wait.clone(), Operate(One(Cancel, target)), wait, Operate(self.requeue(target))],
+            2 => vec![Enqueue(top), wait.clone(), Insist(self.requeue(target)), wait],
+            1 => vec![Enqueue(top), wait.clone(), Operate(One(Cancel, target)), wait, Insist(self.requeue(target))],
+            1 => vec![Enqueue(top), SendMistyped(target), wait.clone(), Operate(One(DropSignals, target)), wait],
             1 => vec![Enqueue(top), Wait(self.rng.u64(..20)), self.start(0, V2), wait],
             1 => {
                 let add = Operate(AddSchedule(call, self.schedule()));
@@ -335,7 +349,8 @@ impl Generator {
             2 => SendByKey { through_outbox: self.rng.bool() },
             2 => SendMistyped(self.target()),
             16 => Operate(self.operation()),
-            16 => Operate(self.task_operation()),
+            12 => Operate(self.task_operation()),
+            4 => Insist(self.task_operation()),
             1 => Wait(LONG_WAIT.as_secs() * 1000),
             4 => Pause(self.pick(&[90, 2 * HOUR, 25 * HOUR])),
             1 => SetClockBack(self.pick(&[2, 60])),
@@ -360,7 +375,7 @@ impl Generator {
     }
 
     fn verb(&mut self) -> Verb {
-        one_of!(self, "verb": 5 => Cancel, 2 => RunNow, 5 => Requeue, 1 => Discard, 1 => Purge)
+        one_of!(self, "verb": 5 => Cancel, 2 => RunNow, 5 => Requeue, 1 => Discard, 1 => Purge, 1 => DropSignals)
     }
 
     fn task_operation(&mut self) -> Operation {

@@ -15,6 +15,10 @@ pub(crate) type Tick = usize;
 /// Identifies a call. Each replay of a workflow gives a call the same label.
 pub(crate) type Label = String;
 
+/// The letters in the label of a workflow's call for the two lists of these commands.
+pub(crate) const TRY: (&str, &str) = ("t", "f");
+pub(crate) const COMPENSATED: (&str, &str) = ("c", "u");
+
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     /// One line for each tick.
@@ -25,6 +29,8 @@ pub(crate) struct Ledger {
     pub(crate) events: usize,
     /// The commands that workflows have reached.
     pub(crate) reached: BTreeSet<Label>,
+    /// When an operator first confirmed the effects of a requeue.
+    pub(crate) first_confirmation: Option<Tick>,
     pub(crate) has_reached_unbiased_race: bool,
     /// The results that workflows have received: the label of the step, and its task.
     pub(crate) results: BTreeSet<(Label, StepResult)>,
@@ -83,8 +89,6 @@ pub(crate) struct TaskEntry {
     pub(crate) label: Option<Label>,
     /// True if its record or one of its attempts was seen.
     pub(crate) was_seen: bool,
-    /// True if a later call has replaced its arguments through the outbox.
-    pub(crate) has_relayed_arguments: bool,
     /// When it was first seen with that label.
     pub(crate) identified: Option<Tick>,
     /// If a workflow created it: the number of calls that the workflow had made before.

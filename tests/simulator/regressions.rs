@@ -90,3 +90,99 @@ fn a_dry_run_knows_that_an_alias_shares_its_keys() {
         [enqueue(), cancel(), Start(0, V2, vec![]), Wait(200), enqueue(), cancel(), Operate(Bulk(Requeue, Everything))];
     check(&Scenario::new([task(0, [Unique(Finished, Skip)])], script).with(Rename { function: 0, with_alias: true }));
 }
+
+#[test]
+fn a_loop_detaches_ordered_tasks_on_two_lines() {
+    check(&Scenario::new(
+        [
+            workflow(0, [Repeat(2, vec![Detach(call(1)), Detach(call(1))])]),
+            task(1, [Grouped, Ordered { holds: false }]),
+        ],
+        [Enqueue(call(0))],
+    ));
+}
+
+#[test]
+fn a_detached_call_would_replace_a_running_task() {
+    check(&Scenario::new(
+        [workflow(0, [Detach(call(1))]), task(1, [Unique(Finished, Replace)])],
+        [Start(0, V1, vec![]), Enqueue(Call(1, vec![Does(Work(3000))])), Wait(200), Enqueue(call(0)), Wait(200)],
+    ));
+}
+
+#[test]
+fn the_first_of_two_workflows_with_a_shared_step_is_cancelled() {
+    check(&Scenario::new(
+        [workflow(0, [Step(Call(1, vec![Delay(10)]))]), task(1, [IdempotencyKey { keep: 5 }])],
+        [
+            Start(0, V1, vec![]),
+            Enqueue(call(0)),
+            Wait(200),
+            Enqueue(call(0)),
+            Wait(200),
+            Operate(One(Cancel, Fitting(0))),
+        ],
+    ));
+}
+
+#[test]
+fn both_branches_of_a_race_begin_with_the_same_wait() {
+    let branch = vec![Receive(0), Step(call(1))];
+    check(&Scenario::new(
+        [workflow(0, [UnbiasedRace(branch.clone(), branch)]), task(1, [])],
+        [
+            Start(0, V1, vec![NoCache]),
+            Enqueue(call(0)),
+            Send { workflow: Fitting(0), signal: 0, through_outbox: false },
+            Wait(200),
+        ],
+    ));
+}
+
+#[test]
+fn a_deployment_renames_a_failure_handler() {
+    check(
+        &Scenario::new(
+            [task(0, [OnFailure])],
+            [Enqueue(Call(0, vec![Does(FailPermanently), Delay(10)])), Start(0, V2, vec![])],
+        )
+        .with(RenameFailureHandlers),
+    );
+}
+
+#[test]
+fn a_committed_signal_outlives_its_workflow() {
+    check(&Scenario::new(
+        [workflow(0, [])],
+        [
+            Enqueue(call(0)),
+            Operate(One(Cancel, Fitting(0))),
+            Send { workflow: Fitting(0), signal: 0, through_outbox: true },
+            Pause(90_000),
+        ],
+    ));
+}
+
+#[test]
+fn doctor_names_a_limit_of_zero_that_stops_a_suspected_poison_task() {
+    check(&Scenario::new(
+        [task(0, [])],
+        [
+            Start(0, V1, vec![]),
+            Start(1, V1, vec![]),
+            Enqueue(Call(0, vec![Does(CrashAlways), With(MaxAttempts(3))])),
+            Wait(12_000),
+            Operate(SetLimit(Low, TaskConcurrency(0, 0))),
+        ],
+    ));
+}
+
+#[test]
+fn a_requeue_does_not_ship_an_order_that_a_detached_task_has_refunded() {
+    let order = Try(vec![Step(Call(1, vec![Does(FailPermanentlyOnce)]))], vec![Detach(call(1)), Fail]);
+    let requeue = |number| Operate(One(Requeue, Fitting(number)));
+    check(&Scenario::new(
+        [workflow(0, [order]), task(1, [])],
+        [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200), requeue(0), requeue(1)],
+    ));
+}

@@ -192,7 +192,7 @@ parts! {
         Receive(u8),
         Join(Vec<Command>, Vec<Command>),
         Race(Vec<Command>, Vec<Command>),
-        /// A race that polls its branches in random order, like `select!` without `biased`.
+        /// A race that polls its branches in random order, like `tokio::select!` in a helper function.
         UnbiasedRace(Vec<Command>, Vec<Command>),
         Repeat(u8, Vec<Command>),
         /// Runs the second list if the first fails.
@@ -221,6 +221,8 @@ parts! {
         /// Sends the first signal with a value of the wrong type.
         SendMistyped(Target),
         Operate(Operation),
+        /// Performs a requeue. If it is refused because of its effects, confirms them and performs it again.
+        Insist(Operation),
         /// Lets this many milliseconds pass.
         Wait(u64),
         /// Stops all processes for this long, as if their machine were suspended.
@@ -284,7 +286,7 @@ parts! {
 
     /// An action that applies to one task or to a selection.
     #[derive(Copy)]
-    pub(crate) enum Verb { Cancel, RunNow, Requeue, Discard, Purge }
+    pub(crate) enum Verb { Cancel, RunNow, Requeue, Discard, Purge, DropSignals }
 
     #[derive(Copy)]
     pub(crate) enum Selection {
@@ -466,26 +468,17 @@ impl Scenario {
         self.changes.iter().all(is_safe) && !commands.any(|command| matches!(command, Command::Unguarded(_)))
     }
 
-    /// Returns true if the polling order can decide a race: its branches have commands that a replay may confuse, or one of them
-    /// can end without waiting.
-    pub(crate) fn has_ambiguous_race(&self) -> bool {
+    /// Returns true if a branch of an unbiased race may end without waiting. Such a race is a random number, which no workflow may
+    /// use.
+    pub(crate) fn tosses_coin(&self) -> bool {
         let functions = [Version::V1, Version::V2].map(|version| self.functions_of(version)).concat();
-        let has_key = |id| functions.iter().any(|function| function.id == id && function.has_key());
-        let is_empty = |call: &Call| find!(call.1, CallOption::Many(count) => count) == Some(0);
-        let look_alike = |one: &Command, other: &Command| match (one, other) {
-            (Command::Sleep(_), Command::Sleep(_)) | (Command::Compensated(..), Command::Compensated(..)) => true,
-            (Command::Receive(one), Command::Receive(other)) => one == other,
-            (Command::Step(one), Command::Step(other)) => one.0 == other.0 && (has_key(one.0) || is_empty(one)),
-            _ => false,
-        };
-        let begins_by_waiting = |branch: &[Command]| match branch.first() {
-            Some(Command::Step(call)) => functions.iter().filter(|function| function.id == call.0).count() == 2,
-            first => matches!(first, Some(Command::Sleep(_) | Command::Receive(_))),
-        };
+        let begins_by_waiting =
+            |branch: &[Command]| match branch.iter().find(|command| !matches!(command, Command::Detach(_))) {
+                Some(Command::Step(call)) => functions.iter().filter(|function| function.id == call.0).count() == 2,
+                first => matches!(first, Some(Command::Sleep(_) | Command::Receive(_))),
+            };
         self.functions.iter().flat_map(Function::commands).any(|command| {
-            let Command::UnbiasedRace(one, other) = command else { return false };
-            !(begins_by_waiting(one) && begins_by_waiting(other))
-                || flatten(one).iter().any(|one| flatten(other).iter().any(|other| look_alike(one, other)))
+            matches!(command, Command::UnbiasedRace(one, other) if !begins_by_waiting(one) || !begins_by_waiting(other))
         })
     }
 

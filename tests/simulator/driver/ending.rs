@@ -1,7 +1,6 @@
 //! What happens after every script: the deployment is completed, the remaining work is finished with the help of `doctor`, and
 //! all retentions pass.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dtq::store::KeptStep;
@@ -36,7 +35,6 @@ const RUNNING_ROUNDS: u32 = 6;
 pub(super) struct Check {
     has_passed: bool,
     at: Tick,
-    tasks: BTreeSet<TaskId>,
 }
 
 impl Driver<'_> {
@@ -74,7 +72,7 @@ impl Driver<'_> {
                 ledger.report(Promise::SafeCodeIsNeverBlocked, format!("tasks --check: {reason}"));
             }
         }
-        Ok(Check { has_passed: found.is_empty(), at, tasks: ledger.tasks.keys().cloned().collect() })
+        Ok(Check { has_passed: found.is_empty(), at })
     }
 
     /// Runs one worker until no task is left. Skips time and sends signals as needed, and follows `doctor` if that does not help.
@@ -169,7 +167,7 @@ impl Driver<'_> {
 
     /// Returns the number of signals in the outbox whose workflow no longer exists.
     fn rows_without_workflow(&self) -> i64 {
-        self.database.errors().iter().filter(|error| error.contains("is unknown")).count().try_into().unwrap()
+        self.database.errors().iter().filter(|error| error.contains("no workflow for")).count().try_into().unwrap()
     }
 
     /// Reports the tasks that the worker cannot run, if `tasks --check` said that there would be none.
@@ -185,13 +183,7 @@ impl Driver<'_> {
         let stuck: Vec<_> =
             unknown.chain(mismatches.map(|found| (found.task.clone(), found.message.clone()))).collect();
         for (id, reason) in stuck {
-            // A row of the outbox may have replaced the arguments that were checked.
-            let promise = if check.tasks.contains(&id) && !ledger.task(&id).has_relayed_arguments {
-                Promise::CheckedDeploymentRuns
-            } else {
-                Promise::CheckCoversFutureTasks
-            };
-            ledger.report(promise, format!("{id}: {reason}"));
+            ledger.report(Promise::CheckedDeploymentRuns, format!("{id}: {reason}"));
         }
     }
 
@@ -284,6 +276,12 @@ impl Driver<'_> {
             } else if patience.is_over() {
                 return Err(Violation::new(Promise::StoreBecomesEmpty, format!("{left:?}")));
             }
+        }
+        // A signal that has only just expired stays visible for a while.
+        let mut patience = Patience::new(self, 5);
+        while self.database.rows() > 0 && !patience.is_over() {
+            self.platform.skip(LONG).await;
+            self.run_worker(SECOND).await;
         }
         if self.database.rows() > 0 {
             self.report(Promise::OutboxBecomesEmpty, format!("{:?}", self.database.errors()));

@@ -34,6 +34,7 @@ pub(crate) async fn drive(platform: &dyn Platform, database: &SimulatedDatabase,
         cursor: EventCursor::start(),
         listing: Vec::new(),
         has_set_limits: false,
+        confirmed: Vec::new(),
     };
     match driver.run_script().await {
         Ok(()) => promises::check_at_end(run),
@@ -55,6 +56,8 @@ struct Driver<'a> {
     /// All tasks at the latest inspection.
     listing: Vec<TaskSummary>,
     has_set_limits: bool,
+    /// The effects that the operator confirms in the current action.
+    confirmed: Vec<String>,
 }
 
 impl Driver<'_> {
@@ -100,6 +103,7 @@ impl Driver<'_> {
                 }
             }
             Action::Operate(operation) => self.operate(operation).await?,
+            Action::Insist(operation) => self.insist(operation).await?,
             Action::Wait(millis) => self.wait(Duration::from_millis(*millis)).await,
             Action::Pause(seconds) => self.platform.skip(Duration::from_secs(*seconds)).await,
             Action::SetClockBack(seconds) => self.platform.set_clock_back(Duration::from_secs(*seconds)),
@@ -162,10 +166,15 @@ impl Driver<'_> {
 
     /// Runs a command of the latest version, and returns the JSON objects that it prints.
     async fn command(&self, line: &str) -> Checked<Vec<serde_json::Value>> {
-        let app = self.run.app(self.version, CancellationToken::new());
-        let arguments: Vec<_> = line.split_whitespace().chain(["--json"]).collect();
+        self.command_with(&Vec::from_iter(line.split_whitespace())).await
+    }
+
+    async fn command_with(&self, arguments: &[&str]) -> Checked<Vec<serde_json::Value>> {
+        let mut app = self.run.app(self.version, CancellationToken::new());
+        app.outbox(self.database.with_latency(Duration::ZERO));
+        let arguments = [arguments, &["--json"]].concat();
         let failed =
-            |error: &dyn std::fmt::Display| Violation::new(Promise::CommandsWork, format!("`{line}`: {error}"));
+            |error: &dyn std::fmt::Display| Violation::new(Promise::CommandsWork, format!("{arguments:?}: {error}"));
         let output = dtq::run_command(self.client, &app, &arguments).await.map_err(|error| failed(&error))?;
         output.lines().map(|line| serde_json::from_str(line).map_err(|error| failed(&error))).collect()
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::admin::{BulkError, BulkReport, Requeue, RequeueError};
+use dtq::admin::{BulkError, BulkReport};
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::schedule::{ScheduleId, ScheduleSpec};
 use dtq::types::{Status, TaskId, TaskSummary};
@@ -10,7 +10,7 @@ use dtq::{CancelOutcome, NewSchedule, Recurrence, ScheduleError};
 
 use super::Driver;
 use crate::program::{HOURLY, policies};
-use crate::promises::{Checked, Promise, Violation};
+use crate::promises::{self, Checked, Promise, Violation};
 use crate::scenario::{Call, FunctionId, Limit, Operation, Queue, Schedule, Selection, Target, Verb, Version};
 
 const REASON: &str = "the script says so";
@@ -22,11 +22,13 @@ struct Answer {
     changed: Option<u64>,
     /// The number that its dry run gave, if it has one.
     announced: Option<u64>,
+    /// The effects that must be confirmed.
+    unconfirmed: Vec<String>,
 }
 
 impl Answer {
     fn of(is_applied: bool) -> Self {
-        Self { changed: Some(is_applied.into()), announced: None }
+        Self { changed: Some(is_applied.into()), ..Self::default() }
     }
 }
 
@@ -38,6 +40,7 @@ impl Verb {
             Self::Requeue => "requeue",
             Self::Discard => "dlq discard",
             Self::Purge => "dlq purge",
+            Self::DropSignals => "drop-signals",
         }
     }
 
@@ -45,6 +48,7 @@ impl Verb {
     const fn statuses(self) -> &'static [Status] {
         match self {
             Self::Cancel => &Status::UNFINISHED,
+            Self::DropSignals => &[Status::Waiting],
             Self::RunNow => &[Status::Delayed, Status::Retrying],
             Self::Requeue => &[Status::DeadLettered, Status::Failed, Status::Cancelled, Status::Expired],
             Self::Discard | Self::Purge => &[Status::DeadLettered],
@@ -53,8 +57,24 @@ impl Verb {
 }
 
 impl Driver<'_> {
-    /// Performs an operation, and compares its effect with what the operator was told.
     pub(super) async fn operate(&mut self, operation: &Operation) -> Checked {
+        self.checked_answer(operation).await.map(drop)
+    }
+
+    pub(super) async fn insist(&mut self, operation: &Operation) -> Checked {
+        self.confirmed = self.checked_answer(operation).await?.unconfirmed;
+        if self.confirmed.is_empty() {
+            return Ok(());
+        }
+        let now = self.run.ledger().note(format!("the operator confirms {:?}", self.confirmed));
+        self.run.ledger().first_confirmation.get_or_insert(now);
+        self.checked_answer(operation).await?;
+        self.confirmed.clear();
+        Ok(())
+    }
+
+    /// Performs an operation, and compares its effect with what the operator was told.
+    async fn checked_answer(&mut self, operation: &Operation) -> Checked<Answer> {
         let (before, schedules) = (self.listing.clone(), self.schedule_states().await?);
         let now = self.run.ledger().note(String::new());
         let answer = self.answer(operation).await?;
@@ -74,14 +94,18 @@ impl Driver<'_> {
             let after = self.listing.iter().find(|after| after.id == task.id);
             may_have_expired |= after.is_none() && task.status.is_terminal() && task.status != Status::DeadLettered;
             let mut ledger = self.run.ledger();
+            let restarts = matches!(operation, Operation::Restart(_) | Operation::RequeueSucceeded(_));
+            if restarts && after.is_some_and(|after| after.requeued_at != task.requeued_at) {
+                promises::check_restart(&mut ledger, &task.id);
+            }
             let entry = ledger.task(&task.id);
             entry.operations.push(now);
-            entry.was_restarted |= matches!(operation, Operation::Restart(_) | Operation::RequeueSucceeded(_));
+            entry.was_restarted |= restarts;
             entry.is_cancelled_on_purpose |=
                 cancels && after.is_none_or(|after| after.cancel_requested || after.status == Status::Cancelled);
         }
         if may_have_expired && self.platform.is_real_time() {
-            return Ok(());
+            return Ok(answer);
         }
 
         if answer.changed == Some(0) && has_changed {
@@ -93,7 +117,7 @@ impl Driver<'_> {
         if answer.announced.is_some() && answer.announced != answer.changed {
             self.report(Promise::DryRunCountsWhatTheActionDoes, format!("{operation:?}: {answer:?}"));
         }
-        Ok(())
+        Ok(answer)
     }
 
     async fn answer(&self, operation: &Operation) -> Checked<Answer> {
@@ -110,11 +134,15 @@ impl Driver<'_> {
                 }
                 return Ok(Answer::of(is_applied(self.client.force_cancel(&id, REASON).await?)));
             }
-            Operation::Restart(target) => return requeue(self.requeue_of(*target).map(Requeue::restart)).await,
-            Operation::RequeueAndCancel(target) => return requeue(self.requeue_of(*target).map(Requeue::cancel)).await,
+            Operation::Restart(target) => {
+                return self.requeue(self.select_for(Verb::Requeue, *target), &["--restart"]).await;
+            }
+            Operation::RequeueAndCancel(target) => {
+                return self.requeue(self.select_for(Verb::Requeue, *target), &["--cancel"]).await;
+            }
             Operation::RequeueSucceeded(target) => {
                 let id = self.select(*target, |task| task.status == Status::Succeeded);
-                return requeue(id.map(|id| self.client.requeue([id]).include_succeeded())).await;
+                return self.requeue(id, &["--include-succeeded"]).await;
             }
             Operation::Correct(target) => return self.correct(*target).await,
 
@@ -159,7 +187,9 @@ impl Driver<'_> {
     }
 
     async fn dry_run(&self, command: &str, selection: &str) -> Checked<Option<u64>> {
-        let output = self.command(&format!("{command} {selection} --dry-run")).await?;
+        let output = self
+            .command(&format!("{command} {selection} {} --dry-run", self.confirm_option().unwrap_or_default()))
+            .await?;
         Ok(output[0]["selected"].as_u64())
     }
 
@@ -169,7 +199,8 @@ impl Driver<'_> {
         let answer = match verb {
             Verb::Cancel => Answer::of(is_applied(self.client.cancel(&id, REASON).await?)),
             Verb::RunNow => Answer::of(self.client.run_now(&id, REASON).await?.is_applied()),
-            Verb::Requeue => requeue(Some(self.client.requeue([id]))).await?,
+            Verb::Requeue => self.requeue(Some(id), &[]).await?,
+            Verb::DropSignals => Answer::of(self.client.drop_unreadable_signals(&id, REASON).await?.is_applied()),
             Verb::Discard => Answer::of(self.client.discard(&id, REASON).await?.is_applied()),
             Verb::Purge => Answer::of(self.client.purge_dead_letter(&id, REASON).await?.is_applied()),
         };
@@ -211,7 +242,10 @@ impl Driver<'_> {
         let report = match verb {
             Verb::Cancel => tasks.cancel(REASON).await,
             Verb::RunNow => tasks.run_now(REASON).await,
-            Verb::Requeue => tasks.requeue(REASON).await,
+            Verb::Requeue | Verb::DropSignals => {
+                let arguments: Vec<_> = [verb.command(), "--yes"].into_iter().chain(flags.split_whitespace()).collect();
+                return Ok(Answer { announced, ..self.act(&arguments).await? });
+            }
             Verb::Discard => tasks.discard(REASON).await,
             Verb::Purge => tasks.purge(REASON).await,
         };
@@ -226,8 +260,28 @@ impl Driver<'_> {
         bulk_answer(self.client.queue(name).tasks().purge_backlog(REASON).await, announced)
     }
 
-    fn requeue_of(&self, target: Target) -> Option<Requeue> {
-        Some(self.client.requeue([self.select_for(Verb::Requeue, target)?]))
+    fn confirm_option(&self) -> Option<String> {
+        (!self.confirmed.is_empty()).then(|| format!("--confirm={}", self.confirmed.join(",")))
+    }
+
+    /// Requeues with the command line, which has the functions of the latest version.
+    async fn requeue(&self, id: Option<TaskId>, options: &[&str]) -> Checked<Answer> {
+        let Some(id) = id else { return Ok(Answer::default()) };
+        self.act(&[&["requeue", &id.to_string()], options].concat()).await
+    }
+
+    /// Runs the command of an action on one task or on a selection.
+    async fn act(&self, arguments: &[&str]) -> Checked<Answer> {
+        let confirm = self.confirm_option();
+        let reply = self.command_with(&[arguments, confirm.as_deref().as_slice()].concat()).await?.remove(0);
+        self.run.ledger().note(reply.to_string());
+        let tasks = reply["refused_workflows"].as_array().into_iter().flatten().chain([&reply]);
+        let effects = tasks.filter_map(|task| task["effects"].as_array()).flatten();
+        Ok(Answer {
+            changed: reply["done"].as_u64().or(Some((reply["outcome"] == "done").into())),
+            announced: None,
+            unconfirmed: effects.map(|effect| effect["confirmation"].as_str().unwrap().to_owned()).collect(),
+        })
     }
 
     async fn correct(&self, target: Target) -> Checked<Answer> {
@@ -237,7 +291,8 @@ impl Driver<'_> {
         if let Some(behaviour) = arguments.pointer_mut("/input/behaviour") {
             behaviour.take();
         }
-        requeue(Some(self.client.requeue([id]).arguments(arguments.to_string()))).await
+        // The latest version may reject the arguments.
+        Ok(self.requeue(Some(id), &["--arguments", &arguments.to_string()]).await.unwrap_or(Answer::of(false)))
     }
 
     /// Returns the name of a function in the latest version that has it.
@@ -313,7 +368,7 @@ impl Driver<'_> {
 
 fn bulk_answer(report: Result<BulkReport, BulkError>, announced: Option<u64>) -> Checked<Answer> {
     match report {
-        Ok(report) => Ok(Answer { changed: Some(report.done + report.requested), announced }),
+        Ok(report) => Ok(Answer { changed: Some(report.done + report.requested), announced, unconfirmed: Vec::new() }),
         // The remedy is to wait, and the action is not applied to anything.
         Err(BulkError::Store(dtq::StoreError::ClockBehind(_))) => Ok(Answer::of(false)),
         Err(error) => Err(Violation::new(Promise::CommandsWork, error)),
@@ -322,15 +377,6 @@ fn bulk_answer(report: Result<BulkReport, BulkError>, announced: Option<u64>) ->
 
 fn is_applied(outcome: CancelOutcome) -> bool {
     matches!(outcome, CancelOutcome::Cancelled | CancelOutcome::Requested)
-}
-
-async fn requeue(request: Option<Requeue>) -> Checked<Answer> {
-    let Some(request) = request else { return Ok(Answer::default()) };
-    match request.send(REASON).await {
-        Ok(outcomes) => Ok(Answer::of(outcomes[0].is_applied())),
-        Err(RequeueError::Store(error)) => Err(error.into()),
-        Err(_) => Ok(Answer::of(false)),
-    }
 }
 
 fn schedule_answer<T>(result: Result<T, ScheduleError>) -> Checked<Answer> {

@@ -126,7 +126,7 @@ impl Platform for Redis {
     fn skip(&self, time: Duration) -> LocalBoxFuture<'_, ()> {
         if !time.is_zero() {
             self.server.advance(time);
-            self.database.make_due();
+            self.database.skip(time);
         }
         std::future::ready(()).boxed_local()
     }

@@ -24,6 +24,7 @@ const LASTING_TABLES: &[&str] = &[
     "audit",
     "clock",
     "definitions",
+    "identity",
     "events",
     "limits",
     "queues",

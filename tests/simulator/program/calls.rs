@@ -50,10 +50,7 @@ pub(crate) fn identify(
     let label = asynchronous::from_payload(payload).ok()?.input.label(metadata)?;
     ledger.identify(id, &label);
 
-    let is_replaced = ledger.task(id).label.as_ref() != Some(&label);
-    ledger.task(id).has_relayed_arguments = is_replaced && ledger.calls[&label].origin == Origin::Outbox;
-
-    let is_own = !is_replaced && ledger.calls[&label].origin.workflow().is_some();
+    let is_own = ledger.task(id).label.as_ref() == Some(&label) && ledger.calls[&label].origin.workflow().is_some();
     if let (true, Some(position), Some(decisions)) = (is_own, metadata.get("position"), metadata.get("decisions")) {
         let decisions = decisions.split_whitespace().filter_map(|decision| decision.split_once('='));
         let task = ledger.task(id);

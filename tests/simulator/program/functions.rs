@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Metadata};
-use dtq::{AttemptOutcome, Next};
+use dtq::{AttemptOutcome, HistoryEvent, HistoryEventKind, HistoryEventState, Next};
 use tokio_util::sync::CancellationToken;
 
 use super::{Arc, Input, Run, function_named, identify};
@@ -192,6 +192,7 @@ impl Process {
         }
 
         let outcome = drop_if_asked(next.run().await);
+        let has_sent_all = is_workflow && (!matches!(outcome, AttemptOutcome::Failed(_)) || has_enqueued_all(id).await);
         let mut ledger = self.run.ledger();
         let at = ledger.note(format!("{id} on {:?}: {:.300}", self.version, format!("{outcome:?}").as_str()));
         // A workflow lists its detached calls in its result or its error. They are stored before its attempt ends.
@@ -200,11 +201,8 @@ impl Process {
             AttemptOutcome::Failed(failure) => failure.message.clone(),
             _ => String::new(),
         };
-        if is_workflow {
+        if has_sent_all {
             report.split_whitespace().for_each(|label| ledger.reply(label, Reply::Accepted));
-        }
-        if report.contains("the requeue did not repeat any step") || report.contains("the requeue cannot continue") {
-            ledger.report(Promise::RefusedRequeueOfWorkflowChangesNothing, format!("{id} failed again: {report}"));
         }
         if let AttemptOutcome::Retry { failure, .. } | AttemptOutcome::Failed(failure) = &outcome
             && !failure.message.contains(ON_PURPOSE)
@@ -218,6 +216,13 @@ impl Process {
         }
         outcome
     }
+}
+
+/// Returns false if the history shows a detached task that was refused, or that a cancellation has kept from starting.
+async fn has_enqueued_all(workflow: &TaskId) -> bool {
+    let is_missing =
+        |event: &HistoryEvent| event.kind == HistoryEventKind::Enqueue && event.state != HistoryEventState::Done;
+    Client::current().unwrap().history(workflow).await.is_ok_and(|history| !history.events.iter().any(is_missing))
 }
 
 fn drop_if_asked(outcome: AttemptOutcome) -> AttemptOutcome {

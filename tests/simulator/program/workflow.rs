@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 
 use super::functions::{ON_PURPOSE, asynchronous};
 use super::{Definition, Input, Prepared, Run};
-use crate::ledger::{Label, Origin, StepResult};
+use crate::ledger::{COMPENSATED, Label, Origin, StepResult, TRY};
 use crate::scenario::{Call, CallOption, Change, Command, Kind, Version};
 
 /// The metadata of a call has room for this many decisions.
@@ -166,18 +166,17 @@ impl Interpreter<'_> {
                 }
             }
             Command::Try(commands, fallback) => {
-                let has_failed = branch(commands, "a").await.is_err();
+                let has_failed = branch(commands, TRY.0).await.is_err();
                 self.decide(path, if has_failed { "b" } else { "a" });
                 if has_failed {
-                    branch(fallback, "b").await?;
+                    branch(fallback, TRY.1).await?;
                 }
             }
-            Command::Compensated(commands, compensation) => tokio::select! {
-                biased;
-                ended = branch(commands, "a") => ended?,
+            Command::Compensated(commands, compensation) => dtq::select! {
+                ended = branch(commands, COMPENSATED.0) => ended?,
                 () = flow.cancelled() => {
                     self.run.ledger().task(flow.id()).has_compensated = true;
-                    branch(compensation, "b").await?;
+                    branch(compensation, COMPENSATED.1).await?;
                 }
             },
             Command::Patched(_) | Command::Unguarded(_) if self.version == Version::V1 => {}

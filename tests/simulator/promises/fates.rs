@@ -3,7 +3,7 @@
 use dtq::types::event::EventKind;
 
 use super::{Promise, Violation};
-use crate::ledger::{CallEntry, Event, Ledger, Origin, Reply, TaskEntry};
+use crate::ledger::{CallEntry, Event, Ledger, Reply, TaskEntry};
 use crate::program::Run;
 use crate::scenario::{Conflict, Function, TaskOption, Until};
 
@@ -30,9 +30,6 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
             Some(_) if has_fate(run, ledger, label, call) => {}
             Some(_) if unseen > 0 && call.function.has_key() => {}
             Some(_) if unaccounted > 0 && tasks.is_empty() => unaccounted -= 1,
-            Some(_) if matches!(call.origin, Origin::Detached(_)) && call.function.merges_calls() => {
-                report(Promise::DetachedMergesHaveAFate, format!("{label} vanished"));
-            }
             Some(_) => report(Promise::CallsHaveAFate, format!("{label} vanished")),
         }
     }

@@ -82,7 +82,11 @@ fn steps(ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> {
     let is_left_behind = |(task, call): &&Unfinished<'_>| {
         let Origin::Step(workflow) = &call.origin else { return false };
         let workflow_has_ended = ledger.tasks[workflow].events.last().is_some_and(Event::is_end);
-        workflow_has_ended && !task.cancel_requested && !ledger.tasks[&task.id].was_requeued()
+        let has_same_key = |other: &&CallEntry| other.function.id == call.function.id && other.key == call.key;
+        let has_key = task.idempotency_key.is_some() || task.unique_key.is_some();
+        let may_be_shared =
+            has_key && ledger.calls.values().filter(has_same_key).any(|other| other.origin != call.origin);
+        workflow_has_ended && !may_be_shared && !task.cancel_requested && !ledger.tasks[&task.id].was_requeued()
     };
     let report = |(task, _): &Unfinished<'_>| {
         Violation::new(Promise::StepsEndWithTheirWorkflow, format!("{} is {}", task.id, task.status))

@@ -5,11 +5,13 @@ mod cancellation;
 mod fates;
 mod listing;
 mod order;
+mod refunds;
 mod workflows;
 
 use std::fmt;
 
 pub(crate) use listing::check_listing;
+pub(crate) use refunds::check_restart;
 pub(crate) use workflows::{attribute_to_races, can_replay_all};
 
 use crate::ledger::Ledger;
@@ -20,8 +22,6 @@ use crate::program::Run;
 pub(crate) enum Promise {
     /// An accepted call ran, was merged into a task that ran, or ended for a recorded reason.
     CallsHaveAFate,
-    /// The same for a detached call of a workflow that would change the holder of its key.
-    DetachedMergesHaveAFate,
     /// Every task ends with an event.
     TasksEnd,
     /// A refused call creates no task and never runs.
@@ -35,8 +35,6 @@ pub(crate) enum Promise {
 
     /// The tasks of an ordered group run one at a time, in the order of the calls.
     OrderedWorkRunsInOrder,
-    /// The same for calls that one workflow issues together.
-    WorkflowCallsRunInOrder,
     /// Nothing starts in a group while a dead letter holds it.
     DeadLettersHoldTheirGroup,
     /// No two unfinished tasks hold the same key.
@@ -54,7 +52,7 @@ pub(crate) enum Promise {
     SharedTasksOutliveOneCaller,
     /// A forced cancellation ends a task that is not running.
     ForcedCancellationsEndTheirTask,
-    /// A workflow leaves no step behind that has yet to start.
+    /// A workflow leaves no step behind that has yet to start, unless another caller needs it.
     StepsEndWithTheirWorkflow,
 
     /// Each race is decided once, and each signal is received once.
@@ -63,13 +61,13 @@ pub(crate) enum Promise {
     SafeCodeIsNeverBlocked,
     /// Every replay gives a step that has succeeded the same result, also after a requeue.
     SucceededStepsKeepTheirResult,
-    /// The same three, whichever branch of a race is polled first.
+    /// Whichever branch of a race is polled first, a replay has the effects of the live run, or is blocked.
     PollingOrderDecidesNothing,
+    /// No sequence of unconfirmed operator actions runs a step whose failure or cancellation the workflow has compensated for.
+    RefundedOrdersAreNotShipped,
 
     /// A refused action changes nothing and triggers nothing.
     RefusedActionChangesNothing,
-    /// The same for a requeue that cannot continue its workflow.
-    RefusedRequeueOfWorkflowChangesNothing,
     /// A dry run counts what the action then does.
     DryRunCountsWhatTheActionDoes,
     /// Each listing pages to its end with pages of one, and shows each task once.
@@ -79,10 +77,9 @@ pub(crate) enum Promise {
     /// No command fails on a healthy store.
     CommandsWork,
 
-    /// If `tasks --check` passes, the new version can run every stored task.
+    /// If `tasks --check` passes, the new version can run every stored task, and those that stored `on_failure` options,
+    /// schedules and outbox rows will create.
     CheckedDeploymentRuns,
-    /// The same for the tasks that stored `on_failure` options, schedules and outbox rows will create.
-    CheckCoversFutureTasks,
     /// All work finishes, unless `doctor` names an obstacle.
     DoctorNamesWhatIsStuck,
     /// A graceful shutdown ends.
@@ -134,7 +131,8 @@ impl Ledger {
 /// Checks the promises that concern a whole run, once all its tasks have ended.
 pub(crate) fn check_at_end(run: &Run) {
     let mut ledger = run.ledger();
-    let checks = [fates::check, order::check, order::check_replacements, cancellation::check, workflows::check];
+    let checks =
+        [fates::check, order::check, order::check_replacements, cancellation::check, workflows::check, refunds::check];
     let violations: Vec<_> = checks.into_iter().flat_map(|check| check(run, &ledger)).collect();
     ledger.violations.extend(violations);
 }

@@ -34,13 +34,12 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
             };
             let holds = earlier.call.function.ordered() == Some(true) && end.kind == EventKind::DeadLettered;
 
-            let promise = match (start.number < end.number, are_swapped_in_one_turn(ledger, earlier, later)) {
-                (true, true) => Promise::WorkflowCallsRunInOrder,
-                (true, false) => Promise::OrderedWorkRunsInOrder,
-                (false, _) if holds && earlier.task.operations.iter().all(|&at| at > start.seen) => {
-                    Promise::DeadLettersHoldTheirGroup
-                }
-                (false, _) => continue,
+            let promise = if start.number < end.number {
+                Promise::OrderedWorkRunsInOrder
+            } else if holds && earlier.task.operations.iter().all(|&at| at > start.seen) {
+                Promise::DeadLettersHoldTheirGroup
+            } else {
+                continue;
             };
             violations.push(Violation::new(promise, format!("{} did not wait for {}", later.label, earlier.label)));
         }
@@ -64,19 +63,6 @@ pub(super) fn check_replacements(_: &Run, ledger: &Ledger) -> Vec<Violation> {
         }
     }
     violations
-}
-
-/// Returns true if one workflow may have issued two separate calls together, and their tasks did not overlap.
-fn are_swapped_in_one_turn(ledger: &Ledger, earlier: &Member<'_>, later: &Member<'_>) -> bool {
-    let overlap = earlier
-        .task
-        .first(EventKind::Started)
-        .zip(later.task.ends().next())
-        .is_some_and(|(start, end)| start.number < end.number);
-    earlier.call.origin.workflow().is_some_and(|workflow| later.call.origin.workflow() == Some(workflow))
-        && earlier.call.began != later.call.began
-        && ledger.stored_by(earlier.label).is_none_or(|stored| stored > later.call.began)
-        && !overlap
 }
 
 fn is_same_group(one: &CallEntry, other: &CallEntry) -> bool {

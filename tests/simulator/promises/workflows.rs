@@ -85,22 +85,25 @@ pub(crate) fn can_replay_all(run: &Run, ledger: &Ledger, version: Version) -> bo
         || version == Version::V2 && run.scenario.is_safe_change()
 }
 
-/// Reports the faults of a replay under their own promise if the polling order of a race may have caused them.
+/// Reports the faults of a replay under their own promise if the polling order of a race may have caused them. Such a race may
+/// block its workflow.
 pub(crate) fn attribute_to_races(run: &Run) {
     use Promise::*;
     let mut ledger = run.ledger();
-    if !ledger.has_reached_unbiased_race || !run.scenario.has_ambiguous_race() {
+    if !ledger.has_reached_unbiased_race {
         return;
     }
     let blocked = ledger.mismatches.iter().filter(|found| found.kind == ErrorKind::Blocked);
     let blocked: Vec<_> = blocked.map(|found| found.message.clone()).collect();
-    for Violation { promise, detail } in &mut ledger.violations {
-        let is_blocked = *promise == SafeCodeIsNeverBlocked
-            || *promise == CheckedDeploymentRuns && blocked.iter().any(|message| detail.ends_with(message));
-        if is_blocked || matches!(promise, DecisionsAreFinal | SucceededStepsKeepTheirResult) {
+    ledger.violations.retain_mut(|Violation { promise, detail }| match promise {
+        SafeCodeIsNeverBlocked => false,
+        CheckedDeploymentRuns => !blocked.iter().any(|message| detail.ends_with(message)),
+        DecisionsAreFinal | SucceededStepsKeepTheirResult => {
             *promise = PollingOrderDecidesNothing;
+            !run.scenario.tosses_coin()
         }
-    }
+        _ => true,
+    });
 }
 
 fn blocked(run: &Run, ledger: &Ledger) -> Vec<Violation> {

@@ -1,0 +1,82 @@
+//! No sequence of unconfirmed operator actions ships a refunded order.
+//!
+//! A *shipment* is any step, at any depth. Its *refund* is a task that one of its workflows has started in response to its failure or
+//! its cancellation, or an `on_failure` task.
+
+use dtq::types::TaskId;
+use dtq::types::event::EventKind;
+
+use super::{Promise, Violation};
+use crate::ledger::{COMPENSATED, Ledger, Origin, StepResult, TRY, TaskEntry, Tick};
+use crate::program::Run;
+
+pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
+    let has_same_paths =
+        (ledger.started_versions.len() == 1 || run.scenario.is_safe_change()) && !run.scenario.tosses_coin();
+    let violation = |(id, _): (&TaskId, _)| {
+        let refund = refund_before(ledger, id).filter(|_| has_same_paths)?;
+        Some(Violation::new(
+            Promise::RefundedOrdersAreNotShipped,
+            format!("{id} was enqueued after its refund {refund}"),
+        ))
+    };
+    ledger.tasks.iter().filter_map(violation).collect()
+}
+
+/// A restart pays again, unless it skips the payment because of its key. The operator must know that.
+pub(crate) fn check_restart(ledger: &mut Ledger, workflow: &TaskId) {
+    let has_continued = ledger.reached.contains(&format!("{workflow}/r1.0"));
+    let is_skipped = |(label, result): &&(String, StepResult)| {
+        let call = &ledger.calls[label];
+        matches!(result, StepResult::Value(_))
+            && call.origin == Origin::Step(workflow.clone())
+            && call.function.has_idempotency_key()
+            && !call.is_ambiguous
+    };
+    if let Some((label, _)) =
+        ledger.results.iter().find(is_skipped).filter(|_| !has_continued && ledger.first_confirmation.is_none())
+    {
+        ledger.report(Promise::RefundedOrdersAreNotShipped, format!("an unconfirmed restart skips {label}"));
+    }
+}
+
+/// Returns a refund that preceded an unconfirmed requeue, which then caused a shipment.
+fn refund_before<'a>(ledger: &'a Ledger, shipment: &TaskId) -> Option<&'a TaskId> {
+    // The shipment, its workflow, and the ancestors of that.
+    let parent =
+        |id: &&TaskId| if let Origin::Step(workflow) = &ledger.call_of(id)?.origin { Some(workflow) } else { None };
+    let chain: Vec<_> = std::iter::successors(Some(shipment), parent).map(|id| &ledger.tasks[id]).collect();
+    let labels: Vec<_> =
+        chain[..chain.len() - 1].iter().filter_map(|task| task.label.as_ref()?.split_once('/')).collect();
+    let is_compensation = labels.iter().any(|(_, path)| path.contains(COMPENSATED.1));
+    if labels.is_empty()
+        || is_compensation
+        || ledger.call_of(shipment)?.function.is_workflow()
+        || chain[1..].iter().any(|task| task.was_restarted)
+    {
+        return None;
+    }
+
+    let is_unconfirmed = |at: &Tick| ledger.first_confirmation.is_none_or(|confirmed| *at < confirmed);
+    let enqueued =
+        ticks(chain[0], EventKind::Queued).chain(ticks(chain[0], EventKind::Requeued)).filter(is_unconfirmed).max()?;
+    let requeued = chain.iter().flat_map(|task| ticks(task, EventKind::Requeued)).filter(|&at| at <= enqueued).max()?;
+
+    let mut refund_paths = Vec::new();
+    for (workflow, path) in labels {
+        for (body, response) in [TRY, COMPENSATED] {
+            refund_paths
+                .extend(path.match_indices(body).map(|(at, _)| format!("{workflow}/{}{response}", &path[..at])));
+        }
+    }
+    let is_refund = |id: &TaskId, task: &TaskEntry| {
+        chain.iter().any(|failed| failed.failure_handlers.contains(id))
+            || task.label.as_ref().is_some_and(|label| refund_paths.iter().any(|path| label.starts_with(path)))
+    };
+    let mut earlier = ledger.tasks.iter().filter(|(_, task)| ticks(task, EventKind::Queued).any(|at| at < requeued));
+    earlier.find(|(id, task)| is_refund(id, task)).map(|(id, _)| id)
+}
+
+fn ticks(task: &TaskEntry, kind: EventKind) -> impl Iterator<Item = Tick> {
+    task.events.iter().filter(move |event| event.kind == kind).map(|event| event.seen)
+}
