@@ -33,7 +33,7 @@ async fn a_row_is_deleted_only_after_its_receipt_is_a_minute_old(w: &World) {
     assert_eq!((deliveries(&relay), database.rows(), w.stats().await.queued), (1, 1, 1));
 
     // An early delivery neither deletes the row nor restarts its minute.
-    database.make_due();
+    database.skip(Duration::ZERO);
     lasting(29 * SECOND).await;
     assert_eq!((deliveries(&relay), database.rows()), (2, 1));
     lasting(3 * SECOND).await;
@@ -47,7 +47,7 @@ async fn a_relay_pauses_if_another_was_first_with_all_rows(w: &World) {
     assert_eq!(w.stats().await.queued, 200, "after a full batch of its own, a relay continues at once");
     first.kill();
 
-    database.make_due();
+    database.skip(Duration::ZERO);
     let second = start_relay(w, &database);
     // The pause is a second, less its jitter.
     lasting(SECOND * 3 / 4).await;

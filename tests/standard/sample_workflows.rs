@@ -60,7 +60,7 @@ pub(crate) async fn run_until(w: &World, id: &TaskId, goal: &str) {
     let worker = WorkerFixture::new(w).worker().await;
     eventually(goal, || async {
         let record = w.get(id).await?;
-        let is_waiting = record.status == dtq::Status::Waiting;
+        let is_waiting = record.status.as_str() == "waiting";
         (record.status.as_str() == goal || is_waiting && record.waits_for?.contains(goal)).then_some(())
     })
     .await;

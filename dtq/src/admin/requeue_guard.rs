@@ -33,7 +33,8 @@ impl RequeueGuard {
         request: ActionRequest,
         listed: &[TaskSummary],
     ) -> Result<Vec<ActionOutcome>, StoreError> {
-        let ordinary = listed.iter().filter(|task| !task.is_step && attempt_limit(task.max_attempts).is_some());
+        let ordinary =
+            listed.iter().filter(|task| !task.is_step && !task.is_shared && attempt_limit(task.max_attempts).is_some());
         let ordinary: BTreeSet<&TaskId> = ordinary.map(|task| &task.id).collect();
         let needs_review = |target: &Target| !ordinary.contains(&target.id);
         let review = match &request.action {
@@ -92,7 +93,7 @@ impl Review<'_> {
         if !task.status.is_terminal() {
             return Ok(Err(ActionOutcome::InvalidStatus(task.status)));
         }
-        if task.parent.is_none() && attempt_limit(task.policy.max_attempts).is_some() {
+        if task.parent.is_none() && !task.is_shared && attempt_limit(task.policy.max_attempts).is_some() {
             return Ok(Ok(target));
         }
 

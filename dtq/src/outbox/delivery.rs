@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
+use super::expiry::SIGNAL_TTL;
 use super::order::Order;
 use super::resolve::{ResolveError, Resolver};
 use super::table::{DueRow, Outbox, RowState};
@@ -13,13 +14,6 @@ use crate::store::{
     WorkflowRef,
 };
 use crate::types::{DatabaseError, QueueName};
-
-/// How long after its insert a signal waits for an unknown workflow. This covers a workflow that is enqueued just after the commit,
-/// and one that a second delivery restores.
-const SIGNAL_TTL: Duration = Duration::from_secs(300);
-
-/// The beginning of the error of such a signal. A later delivery recognizes the row by it.
-const NO_WORKFLOW: &str = "no workflow for the signal";
 
 /// Why the rows of a queue must all be sent again.
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +37,7 @@ pub(super) struct Failing {
     pub(super) reason: String,
     /// Later rows with this key wait for it.
     pub(super) order_key: Option<String>,
-    /// True for a signal that will never be applied.
+    /// True for a signal that has found no workflow in time.
     pub(super) has_expired: bool,
 }
 
@@ -91,6 +85,8 @@ struct Prepared {
     /// The error says why the row is invalid.
     action: Result<RowAction, String>,
     order: Option<Order>,
+    /// See [`Resolver::precedes_workflow`].
+    precedes_workflow: bool,
 }
 
 impl Prepared {
@@ -101,19 +97,16 @@ impl Prepared {
             (Err(_), Ok(content)) => resolver.order_of_invalid(queue, content).await,
             (Err(_), Err(_)) => Ok(None),
         };
-        Ok(Self { state: row.state, action, order: unless_outage(order)?.unwrap_or_default() })
+        let precedes_workflow = match &action {
+            Ok(action) => unless_outage(resolver.precedes_workflow(queue, action).await)? == Ok(true),
+            Err(_) => false,
+        };
+        Ok(Self { state: row.state, action, order: unless_outage(order)?.unwrap_or_default(), precedes_workflow })
     }
 
     /// Returns the order key of the rows that this one waits for.
     fn waits_on(&self) -> Option<&str> {
         self.order.as_ref().filter(|order| order.waits).map(|order| order.key.as_str())
-    }
-
-    /// Returns true for a signal that found no workflow in time. A workflow that starts later must not receive it.
-    fn has_expired(&self) -> bool {
-        matches!(self.action, Ok(RowAction::Signal { .. }))
-            && self.state.age >= SIGNAL_TTL
-            && self.state.reason().is_some_and(|reason| reason.starts_with(NO_WORKFLOW))
     }
 }
 
@@ -169,7 +162,7 @@ pub(super) async fn deliver(
 
     // A row that must not be applied now may still have a receipt: from its first delivery, or from another relay.
     let to_send = |row: &Prepared| match &row.action {
-        Ok(action) if !row.has_expired() && obstacles.before(row).is_none() => OutboxRow {
+        Ok(action) if !row.precedes_workflow && obstacles.before(row).is_none() => OutboxRow {
             token: row.state.token.clone(),
             action: action.clone(),
             order_key: row.waits_on().map(str::to_owned),
@@ -183,16 +176,11 @@ pub(super) async fn deliver(
         let Answered { row, result } = answers.next(row, outcome);
         Answered {
             row,
-            result: result.map_err(|failing| Failing { reason: redact(registry, failing.reason), ..failing }),
+            result: result
+                .map_err(|failing| Failing { reason: registry.redaction().apply_to(failing.reason), ..failing }),
         }
     };
     Ok(rows.into_iter().zip(outcomes).map(answer).collect())
-}
-
-/// Applies the program's redaction to an error, but keeps [`NO_WORKFLOW`].
-fn redact(registry: &Registry, mut reason: String) -> String {
-    let rest = reason.split_off(if reason.starts_with(NO_WORKFLOW) { NO_WORKFLOW.len() } else { 0 });
-    reason + &registry.redaction().apply_to(rest)
 }
 
 /// Returns the reply to each row. If the store rejects the batch, sends the rows one by one to find the cause.
@@ -242,9 +230,19 @@ impl Answers<'_> {
             Err(reason) => reason,
         };
         self.obstacles.add(&row);
-        let has_expired = row.state.age >= SIGNAL_TTL && reason.starts_with(NO_WORKFLOW);
+        let has_expired = self.has_expired(&row);
         let order_key = row.order.filter(|_| !has_expired).map(|order| order.key);
         Answered { row: row.state, result: Err(Failing { reason, order_key, has_expired }) }
+    }
+
+    fn has_no_workflow(&self, row: &Prepared) -> bool {
+        let order_key = row.waits_on().unwrap_or(&row.state.token);
+        row.precedes_workflow || row.action.is_ok() && self.without_workflow.contains(order_key)
+    }
+
+    /// After an outage, the row that starts the workflow may be just behind the signal, so the first failure is not final.
+    fn has_expired(&self, row: &Prepared) -> bool {
+        row.precedes_workflow || self.has_no_workflow(row) && row.state.age >= SIGNAL_TTL && row.state.error.is_some()
     }
 
     fn accept(&self, action: RowAction, outcome: RelayOutcome) -> Accepted {
@@ -258,9 +256,8 @@ impl Answers<'_> {
     }
 
     fn explain(&mut self, row: &Prepared, refusal: &RelayOutcome) -> String {
-        let order_key = row.waits_on().unwrap_or(&row.state.token);
         if *refusal == RelayOutcome::Signal(SignalOutcome::NotFound) {
-            self.without_workflow.insert(order_key.to_owned());
+            self.without_workflow.insert(row.waits_on().unwrap_or(&row.state.token).to_owned());
         }
         match (&row.action, refusal) {
             (Err(reason), _) => reason.clone(),
@@ -271,15 +268,13 @@ impl Answers<'_> {
                 "signal {name:?}: workflow {} has {MAX_UNREAD_SIGNALS} unread signals; the row waits until the workflow reads some",
                 describe(self.queue, workflow)
             ),
-            (Ok(RowAction::Signal { workflow, name, .. }), _)
-                if row.has_expired() || self.without_workflow.contains(order_key) =>
-            {
-                let state = if row.state.age < SIGNAL_TTL {
-                    "is unknown; check the key and the queue, because the row expires five minutes after its insert"
-                } else {
+            (Ok(RowAction::Signal { workflow, name, .. }), _) if self.has_no_workflow(row) => {
+                let state = if self.has_expired(row) {
                     "was unknown, and the row has expired; delete it, and send the signal again if it is still needed"
+                } else {
+                    "is unknown; check the key and the queue, because the row expires five minutes after its insert"
                 };
-                format!("{NO_WORKFLOW} {name:?}: workflow {} {state}", describe(self.queue, workflow))
+                format!("signal {name:?}: workflow {} {state}", describe(self.queue, workflow))
             }
             _ => format!(
                 "it waits for row {}, which is failing and has the same workflow, ordered group or unique key",

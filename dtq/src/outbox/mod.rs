@@ -39,6 +39,7 @@ mod row_format;
 
 // The relay.
 mod delivery;
+mod expiry;
 mod in_flight;
 mod locked_rows;
 mod order;

@@ -1,7 +1,8 @@
 //! An outbox belongs to one store, because that store has its receipts and the workers for its tasks.
 //!
 //! The first relay records the store's random id in the database. A store that has lost its data, and with it the id, gets the id
-//! back from a relay that is still running, or from one that finds the store at the recorded location.
+//! back from a relay that is still running, or from one that finds it at the recorded location on its own host. The address of
+//! another host proves nothing, because a name such as `redis` means different servers in different networks.
 
 use std::time::Duration;
 
@@ -62,8 +63,8 @@ pub(super) async fn keep_checking(outbox: &Outbox, store: &dyn Store, status: &S
 async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Result<Ownership, DatabaseError> {
     let location = location(store);
     let owner = outbox.owner().await?;
-    let former_id =
-        own_id.or(owner.as_ref().filter(|owner| owner.location == location).map(|owner| owner.store.as_str()));
+    let local_owner = owner.as_ref().filter(|owner| owner.location == location && is_local(store));
+    let former_id = own_id.or(local_owner.map(|owner| owner.store.as_str()));
     let proposed = former_id.map_or_else(|| unique_id().simple().to_string(), str::to_owned);
     let id = match timeout(TIMEOUT, store.identity(&proposed)).await {
         Ok(Ok(id)) => id,
@@ -82,17 +83,22 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
     }
     Ok(Ownership::Foreign(DatabaseProblem {
         message: format!("the outbox belongs to another store ({}), not to this one ({})", owner.location, own.location),
-        remedy: "give each store its own outbox, in another database or schema; to take this one over, stop the relays of the \
-                 other store, then run `DELETE FROM dtq_outbox_owner`"
+        remedy: "give each store its own outbox, in another database or schema; if the other store is retired or has lost its \
+                 data, stop its relays, then run `DELETE FROM dtq_outbox_owner`"
             .to_owned(),
     }))
 }
 
-/// Returns the location of a store in ASCII, with the name of this host if it means something else on other hosts.
+/// Returns true if a store is on this host.
+fn is_local(store: &dyn Store) -> bool {
+    let location = store.location();
+    !location.starts_with("redis") || ["localhost", "127.0.0.1", "[::1]"].iter().any(|host| location.contains(host))
+}
+
+/// Returns the location of a store in ASCII, with the name of this host if it is local.
 fn location(store: &dyn Store) -> String {
     let mut location = store.location();
-    let is_loopback = ["localhost", "127.0.0.1", "::1"].iter().any(|host| location.contains(host));
-    if is_loopback || !location.starts_with("redis") {
+    if is_local(store) {
         location += &format!(" on {}", hostname::get().unwrap_or_default().to_string_lossy());
     }
     location.escape_default().to_string()

@@ -1,11 +1,13 @@
 //! Checks the content of a row, and turns it into a task or a signal.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use serde_json::value::RawValue;
 
+use super::expiry::{self, SIGNAL_TTL};
 use super::row_format::{CallOptions, Options, Resolved, SignalOptions, check_conflict_rule, field_names};
 use super::table::Content;
 use crate::admin::enqueue_by_name::{Definition, NamedCall};
@@ -52,11 +54,19 @@ pub(super) struct Resolver<'a> {
     pub(super) registry: &'a Registry,
     definitions: HashMap<String, Definition>,
     recipients: HashMap<TaskId, Option<Recipient>>,
+    /// By the names and the idempotency key of the workflow.
+    workflow_ages: HashMap<(Vec<String>, String), Option<Duration>>,
 }
 
 impl<'a> Resolver<'a> {
     pub(super) fn new(client: &'a Client, registry: &'a Registry) -> Self {
-        Self { client, registry, definitions: HashMap::new(), recipients: HashMap::new() }
+        Self {
+            client,
+            registry,
+            definitions: HashMap::new(),
+            recipients: HashMap::new(),
+            workflow_ages: HashMap::new(),
+        }
     }
 
     /// Returns what a row of this age does.
@@ -97,6 +107,9 @@ impl<'a> Resolver<'a> {
             *delay = delay.saturating_sub(age);
         }
         task.age = age;
+        if self.registry.get(&task.task).is_none_or(|function| function.def.workflow) {
+            expiry::record_delay(&mut task);
+        }
         if task.policy.ttl.is_some_and(|ttl| ttl <= age) {
             // The task will only expire. It must neither absorb later calls, nor pass its end on to the holder of its key.
             task.unique = None;
@@ -158,6 +171,23 @@ impl<'a> Resolver<'a> {
             return Err(invalid(format!("{name} is not a workflow, so it cannot receive signals")));
         }
         Ok(definition)
+    }
+
+    /// Returns true for a signal whose workflow has started too long after it.
+    pub(super) async fn precedes_workflow(
+        &mut self,
+        queue: &QueueName,
+        action: &RowAction,
+    ) -> Result<bool, ResolveError> {
+        let RowAction::Signal { workflow: WorkflowRef::Key { names, key }, age, .. } = action else { return Ok(false) };
+        let Some(min_age) = age.checked_sub(SIGNAL_TTL) else { return Ok(false) };
+        let workflow_age = match self.workflow_ages.entry((names.clone(), key.clone())) {
+            Entry::Occupied(entry) => *entry.get(),
+            Entry::Vacant(entry) => {
+                *entry.insert(expiry::workflow_age(&**self.client.store(), queue, names, key).await?)
+            }
+        };
+        Ok(workflow_age.is_some_and(|age| age < min_age))
     }
 
     pub(super) async fn recipient(&mut self, id: &TaskId) -> Result<Option<Recipient>, ResolveError> {

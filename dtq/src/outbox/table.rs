@@ -235,11 +235,6 @@ impl fmt::Debug for Outbox {
 }
 
 impl RowState {
-    /// Returns the reason in the `error` column.
-    pub(super) fn reason(&self) -> Option<&str> {
-        Some(self.error.as_ref()?.split_once(": ")?.1)
-    }
-
     /// Returns the text for the `error` column. It has only printable ASCII characters, because a database may reject others, and
     /// the statement also updates other rows.
     pub(super) fn error_text(&self, reason: &str) -> String {

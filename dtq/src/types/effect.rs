@@ -26,7 +26,8 @@ pub enum EffectKind {
     Ran,
     /// A restart does not run the task again while its earlier run holds its key.
     Skipped,
-    /// A parent or child workflow is still running, or its history is gone, so its effects cannot be listed.
+    /// A parent or child workflow is still running, or its history is gone, so its effects cannot be listed. The same is
+    /// true of a workflow that has shared the task because of its key.
     Unknown,
 }
 
@@ -52,7 +53,7 @@ impl fmt::Display for Effect {
             EffectKind::Ran => "was started after a failure, is not undone, and may run again",
             EffectKind::Skipped => "will be skipped if its earlier run still holds its key",
             EffectKind::Unknown => {
-                "is a related workflow whose effects are unknown, because it is unfinished or its history is gone"
+                "is a related workflow whose effects are unknown: it is unfinished, its history is gone, or it has shared this task"
             }
         };
         write!(f, "`{}` {consequence}", self.task)

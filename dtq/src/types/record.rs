@@ -220,6 +220,8 @@ pub struct Record {
     pub waits_for: Option<String>,
     /// The workflow that created this task as one of its steps.
     pub parent: Option<TaskId>,
+    /// True if a step that did not create this task has waited for it or received its failure, because they have the same key.
+    pub is_shared: bool,
     /// The task that the store enqueues if this one fails permanently.
     pub on_failure: Option<FailureHandler>,
     /// When the attempt that is running or that succeeded was claimed. [`Record::attempts`] has the other attempts.
@@ -318,6 +320,7 @@ impl Record {
             due_at: None,
             waits_for: None,
             parent: None,
+            is_shared: false,
             on_failure: None,
             started_at: None,
             worker: None,

@@ -4,7 +4,7 @@
 use crate::store::{ActionRequest, Result, Store, TaskAction, TaskQuery};
 use crate::types::{Actor, ErrorKind, QueueName, Status};
 
-/// The number of workflows of each kind that are read in a queue. The others wait for their retry.
+/// The number of workflows with unreadable signals, and of retrying tasks, that are read in a queue. The others wait for their retry.
 const LIMIT: usize = 1000;
 
 pub(super) async fn resume(store: &dyn Store, queues: &[QueueName]) {

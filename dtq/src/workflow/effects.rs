@@ -11,6 +11,9 @@ use crate::types::{Effect, EffectKind, Record, Status, TaskId};
 /// The task name in the effect for a parent whose record is gone.
 const UNKNOWN_PARENT: &str = "parent";
 
+/// The task name in the effect for the workflows that have shared a task. The store does not remember which they were.
+const UNKNOWN_CALLER: &str = "caller";
+
 /// How a workflow is requeued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequeueMode {
@@ -77,7 +80,12 @@ impl Reader<'_> {
     /// Adds a workflow that the requeue continues or restarts.
     fn add_workflow(&mut self, journal: &Journal) {
         let rewind = Rewind::new(journal);
-        self.add_started(journal, rewind.started_since());
+        let started = match self.mode {
+            RequeueMode::Continue => rewind.started_since(),
+            // These also go back behind earlier failures, or compensate for them again.
+            RequeueMode::Restart | RequeueMode::Cancel => rewind.started_since_first_failure(),
+        };
+        self.add_started(journal, started.into_iter());
         for (step, tasks) in rewind.steps() {
             self.add_failure_task(step, tasks);
             self.add_children(step, tasks, |status| status != Status::Succeeded);
@@ -90,6 +98,7 @@ impl Reader<'_> {
             let Some((call, tasks)) = recorded.command.invocation().zip(journal.tasks.get(&recorded.number)) else {
                 continue;
             };
+            self.add_failure_task(recorded, tasks);
             let has_result =
                 !recorded.command.is_step() || tasks.ends.values().any(|end| end.status == Status::Succeeded);
             if recorded.keeps_key && has_result {
@@ -124,7 +133,7 @@ impl Reader<'_> {
             if end.is_some_and(|end| !selects(end.status)) {
                 continue;
             }
-            let has_started = end.is_some_and(|end| matches!(end.status, Status::Succeeded | Status::DeadLettered));
+            let has_started = end.is_some_and(|end| !matches!(end.status, Status::Cancelled | Status::Expired));
             let latest = end.and_then(|end| end.task.as_ref()).map(|id| (id, has_started));
             let previous = tasks.previous.get(&part).filter(|_| end.is_none_or(|end| end.shared || end.task.is_none()));
             for (id, has_started) in latest.into_iter().chain(previous.map(|id| (id, false))) {
@@ -156,6 +165,9 @@ impl Reader<'_> {
 
     /// Adds what each ancestor has started since it gave up on the step that leads to this task.
     async fn add_ancestors(&mut self, task: &Record) -> Result<(), StoreError> {
+        if task.is_shared {
+            self.add(EffectKind::Unknown, UNKNOWN_CALLER);
+        }
         let mut seen = BTreeSet::new();
         let (mut child, mut parent) = (task.id.clone(), task.parent.clone());
         while let Some(id) = parent.filter(|id| seen.insert(id.clone())) {

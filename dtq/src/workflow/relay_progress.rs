@@ -14,6 +14,9 @@ use crate::types::{QueueName, Timestamp};
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 
+/// That time while the relay works through a backlog.
+const BACKLOG_PAUSE: Duration = Duration::from_secs(1);
+
 /// The progress of one relay.
 #[derive(Debug)]
 pub(crate) struct RelayProgress(Mutex<Watermarks>);
@@ -52,7 +55,10 @@ impl RelayProgress {
     /// Records a new [`Watermark`] for all queues except those that are `behind`.
     pub(crate) fn advance(&self, read_at: Instant, age: Duration, behind: impl IntoIterator<Item = QueueName>) {
         let behind = behind.into_iter().map(|queue| (queue.clone(), self.of(&queue))).collect();
-        *lock(&self.0) = Watermarks { latest: Watermark { read_at, age }, behind };
+        let mut watermarks = lock(&self.0);
+        // Old rows that are sent a second time do not move it back. Those of a queue that was behind do.
+        let age = if watermarks.behind.is_empty() { age.min(watermarks.latest.lag()) } else { age };
+        *watermarks = Watermarks { latest: Watermark { read_at, age }, behind };
     }
 
     pub(super) fn of(&self, queue: &QueueName) -> Watermark {
@@ -70,7 +76,7 @@ impl Watermark {
     pub(super) fn horizon(self, now: Timestamp) -> Horizon {
         Horizon {
             until: now.minus(self.lag()),
-            next_check: now.plus(self.read_at.elapsed().clamp(MIN_PAUSE, MAX_PAUSE)),
+            next_check: now.plus((self.read_at.elapsed() + self.age.min(BACKLOG_PAUSE)).clamp(MIN_PAUSE, MAX_PAUSE)),
         }
     }
 }

@@ -6,7 +6,8 @@
 //!
 //! The rule needs only the history, so any client can show its consequences (`effects.rs`). The worker then removes the turns that
 //! received these failures, and everything that the function no longer reproduces without them. The open steps that have not
-//! succeeded run again, and the open timers start again.
+//! succeeded run again, and the open timers start again. If a new version of the function can go on from where the old one failed,
+//! the worker keeps the turns, so that it repeats nothing.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -22,20 +23,33 @@ pub(super) struct Rewind<'a> {
     journal: &'a Journal,
     /// The positions of the turns that received them.
     turns: BTreeSet<usize>,
+    /// The position of the first turn that received any failure.
+    first_failure: Option<usize>,
 }
 
 impl<'a> Rewind<'a> {
     pub(super) fn new(journal: &'a Journal) -> Self {
+        let (first_failure, last) = failures(journal);
         // A workflow that was ended from outside simply continues.
-        Self { journal, turns: if journal.has_concluded { last_failures(journal) } else { BTreeSet::new() } }
+        Self { journal, turns: if journal.has_concluded { last } else { BTreeSet::new() }, first_failure }
     }
 
-    /// Returns the commands whose tasks have started since the first of the failures, apart from the failed steps themselves.
-    pub(super) fn started_since(&self) -> impl Iterator<Item = &'a Recorded> + use<'a> {
+    /// Returns the commands whose tasks have started since the failures that are taken back, apart from the failed steps themselves.
+    pub(super) fn started_since(&self) -> Vec<&'a Recorded> {
+        self.started_from(self.turns.first().copied())
+    }
+
+    /// The same since any failure, including those that the function has handled.
+    pub(super) fn started_since_first_failure(&self) -> Vec<&'a Recorded> {
+        self.started_from(self.first_failure)
+    }
+
+    fn started_from(&self, turn: Option<usize>) -> Vec<&'a Recorded> {
         let failed = self.turns.iter().filter_map(|&turn| Some(self.journal.turns[turn].received?.command));
         let failed: BTreeSet<_> = failed.collect();
-        let first = self.turns.first().copied().unwrap_or(usize::MAX);
-        started_from(self.journal, first).filter(move |recorded| !failed.contains(&recorded.number))
+        started_from(self.journal, turn.unwrap_or(usize::MAX))
+            .filter(|recorded| !failed.contains(&recorded.number))
+            .collect()
     }
 
     /// Returns the steps that may run again: those that have not succeeded, and were still open at the first of the failures.
@@ -64,8 +78,8 @@ pub(super) fn started_from(journal: &Journal, turn: usize) -> impl Iterator<Item
     commands.filter(|recorded| journal.tasks.get(&recorded.number).is_some_and(Tasks::has_started))
 }
 
-/// Applies the rule.
-fn last_failures(journal: &Journal) -> BTreeSet<usize> {
+/// Returns the turn that received the first failure, and the turns that the rule selects.
+fn failures(journal: &Journal) -> (Option<usize>, BTreeSet<usize>) {
     let commands: HashMap<_, _> = journal.commands().map(|recorded| (recorded.number, &recorded.command)).collect();
     let is_work = |number| matches!(commands.get(number), Some(Command::Step(_) | Command::Signal(_)));
     let mut open_steps = BTreeSet::new();
@@ -73,6 +87,7 @@ fn last_failures(journal: &Journal) -> BTreeSet<usize> {
     let mut section = 0;
     let mut failures = Vec::new();
     let mut cancellations = BTreeSet::new();
+    let mut first = None;
 
     for (index, turn) in journal.turns.iter().enumerate() {
         match turn.received.and_then(|received| Some((received.command, commands.get(&received.command)?))) {
@@ -91,6 +106,7 @@ fn last_failures(journal: &Journal) -> BTreeSet<usize> {
             }
             _ => {}
         }
+        first = first.or((!failures.is_empty() || !cancellations.is_empty()).then_some(index));
         turn.closed().for_each(|number| _ = open_steps.remove(&number));
         if open_steps.is_empty() && turn.commands.iter().any(|recorded| recorded.command.invocation().is_some()) {
             section += 1;
@@ -98,9 +114,9 @@ fn last_failures(journal: &Journal) -> BTreeSet<usize> {
         open_steps.extend(turn.commands.iter().filter(|recorded| recorded.command.is_step()).map(|step| step.number));
     }
 
-    let Some((last, last_section)) = failures.pop() else { return cancellations };
+    let Some((last, last_section)) = failures.pop() else { return (first, cancellations) };
     let parallel = failures.into_iter().filter(|&(_, section)| section == last_section).map(|(turn, _)| turn);
-    parallel.filter(|&turn| journal.turns[turn].commands.is_empty()).chain([last]).collect()
+    (first, parallel.filter(|&turn| journal.turns[turn].commands.is_empty()).chain([last]).collect())
 }
 
 /// Returns how a requeue changes a whole journal. Blocks the workflow if the function does not reproduce the history.
@@ -117,7 +133,7 @@ pub(super) fn plan(program: &Program, journal: &Journal) -> Result<Reopening, St
         Execution::verify(program, journal, |execution| execution.replay_correcting(may_correct))?;
     }
     // A new version of the function can go on, so there is no reason to repeat anything.
-    if !unchanged.has_failed() && rewind.started_since().next().is_some() {
+    if !unchanged.has_failed() && !rewind.started_since().is_empty() {
         rewind.turns.clear();
     }
 

@@ -357,7 +357,29 @@ async fn giving_up_on_a_dead_letter_compensates_the_whole_tree(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task]
+async fn flow_with_receipt(flow: &Flow) {
+    dtq::select! {
+        _ = flow.run(step_charge::enqueue(1)) => flow.enqueue(step_note::enqueue("receipt".into())),
+        () = flow.cancelled() => flow.enqueue(step_note::enqueue("apology".into())),
+    }
+}
+
+async fn a_cancellation_that_comes_too_late_withholds_nothing(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_with_receipt::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("charging", 1).await;
+    handle.cancel("").await.unwrap();
+    waits_for(&handle, "its cancelled steps to end").await;
+    fixture.probe.open(1);
+    fixture.reaches(&handle, Status::Succeeded).await;
+    fixture.probe.wait_for("receipt", 1).await;
+    worker.stop().await;
+}
+
 on_both_stores! {
+    a_cancellation_that_comes_too_late_withholds_nothing,
     only_the_compensation_starts_work_after_a_cancellation,
     other_branches_neither_interrupt_a_compensation_nor_go_on,
     giving_up_on_a_dead_letter_compensates_the_whole_tree,

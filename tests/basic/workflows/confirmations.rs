@@ -125,7 +125,46 @@ async fn a_requeue_that_cannot_help_is_refused_and_a_lost_history_is_not_taken_f
     assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["unknown:flow_pay"]);
 }
 
+#[dtq::task]
+async fn flow_failing_after_its_refund(flow: &Flow) -> Result<u32, TaskError> {
+    if flow.run(step_gated::enqueue(1)).await.is_err() {
+        flow.run(step_refund::enqueue()).await?;
+    }
+    Ok(flow.run(step_gated::enqueue(3)).await?)
+}
+
+async fn a_later_failure_does_not_hide_a_refund(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_failing_after_its_refund::enqueue().on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["ran:step_refund"]);
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).cancel()).await, ["ran:step_refund"]);
+
+    fixture.probe.note("opened");
+    assert_eq!(outcome(requeue_of(&fixture, &handle)).await, ActionOutcome::Done);
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 3);
+    assert_eq!(["gated 1", "refund"].map(|note| fixture.probe.count(note)), [1, 1]);
+    worker.stop().await;
+}
+
+async fn a_task_whose_failure_a_workflow_has_shared_is_not_taken_for_harmless(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let holder = step_pay::enqueue(13).on(&fixture.client).await.unwrap();
+    fixture.reaches(&holder, Status::DeadLettered).await;
+    let workflow = flow_pay::enqueue(13).on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &workflow).await;
+    worker.stop().await;
+
+    assert_eq!(unconfirmed(requeue_of(&fixture, &holder)).await, ["unknown:caller"]);
+    fixture.client.queue("default").dead_letters().requeue("").await.unwrap();
+    assert_eq!(w.status(holder.id()).await, Status::DeadLettered);
+}
+
 on_both_stores! {
+    a_later_failure_does_not_hide_a_refund,
+    a_task_whose_failure_a_workflow_has_shared_is_not_taken_for_harmless,
     a_refund_must_be_confirmed_wherever_it_ran,
     a_confirmation_applies_to_one_requeue,
     on_failure_tasks_are_in_the_history_and_must_be_confirmed,

@@ -132,9 +132,13 @@ async fn a_replay_takes_the_recorded_branch_or_is_blocked(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let mut handles = Vec::new();
-    for (branch, is_random) in
-        [(Branch::Step, true), (Branch::Step, false), (Branch::Timer, false), (Branch::TimerAndNamedStep, true)]
-    {
+    for (branch, is_random) in [
+        (Branch::Step, true),
+        (Branch::Step, false),
+        (Branch::Timer, false),
+        (Branch::Timer, true),
+        (Branch::TimerAndNamedStep, true),
+    ] {
         let handle = flow_cards::enqueue(branch, is_random).on(&fixture.client).await.unwrap();
         waits_for(&handle, "signal go").await;
         handles.push(handle);
@@ -142,13 +146,15 @@ async fn a_replay_takes_the_recorded_branch_or_is_blocked(w: &World) {
     worker.stop().await;
 
     let worker = fixture.worker().await;
-    let ambiguous = handles.pop().unwrap();
+    let ambiguous = handles.split_off(3);
     for handle in handles {
         handle.signal(GO, ()).await.unwrap();
         assert_eq!(handle.result(TIMEOUT).await.unwrap(), [GOOD_CARD; 16]);
     }
-    ambiguous.signal(GO, ()).await.unwrap();
-    assert!(blocked(&ambiguous).await.contains("with `dtq::select!`"));
+    for handle in ambiguous {
+        handle.signal(GO, ()).await.unwrap();
+        assert!(blocked(&handle).await.contains("with `dtq::select!`"));
+    }
     worker.stop().await;
 }
 

@@ -49,11 +49,7 @@ fn refund_before<'a>(ledger: &'a Ledger, shipment: &TaskId) -> Option<&'a TaskId
     let labels: Vec<_> =
         chain[..chain.len() - 1].iter().filter_map(|task| task.label.as_ref()?.split_once('/')).collect();
     let is_compensation = labels.iter().any(|(_, path)| path.contains(COMPENSATED.1));
-    if labels.is_empty()
-        || is_compensation
-        || ledger.call_of(shipment)?.function.is_workflow()
-        || chain[1..].iter().any(|task| task.was_restarted)
-    {
+    if labels.is_empty() || is_compensation || ledger.call_of(shipment)?.function.is_workflow() {
         return None;
     }
 

@@ -178,10 +178,10 @@ impl Model {
     /// Lets a step end as another task does.
     fn share(&mut self, workflow: usize, link: Link) {
         let link = Link { shared: true, ..link };
+        self.task(link.task).shared |= self.task(link.task).status != Status::Succeeded;
         if self.task(link.task).status.is_terminal() {
             self.end_as_task(workflow, link);
         } else {
-            self.task(link.task).shared = true;
             self.flow_mut(workflow).links.push(link);
         }
     }

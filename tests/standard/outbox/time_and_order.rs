@@ -34,7 +34,7 @@ async fn commit_signals(fixture: &Fixture<'_>, key: &str, numbers: impl IntoIter
     tx.commit().await.unwrap();
 }
 
-async fn a_signal_counts_from_its_commit(w: &World) {
+async fn a_signal_counts_from_its_insert(w: &World) {
     let fixture = Fixture::new(w).await;
     let worker = fixture.worker().await;
     let handle = collect::enqueue(1, 999).on(&fixture.client).await.unwrap();
@@ -53,8 +53,10 @@ async fn a_signal_counts_from_its_commit(w: &World) {
 
 async fn a_signal_without_a_workflow_expires_visibly(w: &World) {
     let fixture = Fixture::new(w).await;
-    commit_signals(&fixture, "1", [1, 2]).await;
+    commit_signals(&fixture, "1", [1]).await;
     fixture.relay().await;
+    // No relay sees this one before the workflow starts.
+    commit_signals(&fixture, "1", [2]).await;
     fixture.db.age_rows(HOUR).await;
 
     let handle = collect::enqueue(1, 1).on(&fixture.client).await.unwrap();
@@ -67,6 +69,25 @@ async fn a_signal_without_a_workflow_expires_visibly(w: &World) {
     fixture.db.age_rows(7 * 24 * HOUR).await;
     fixture.db.make_due().await;
     eventually("they are deleted", || async { (expired().await == 0).then_some(()) }).await;
+    worker.stop().await;
+}
+
+async fn an_outage_of_the_relay_makes_no_signal_expire(w: &World) {
+    let fixture = Fixture::new(w).await;
+    commit_signals(&fixture, "1", [1]).await;
+    fixture.relay().await;
+    let direct = collect::enqueue(1, 1).on(&fixture.client).await.unwrap();
+    // Most of these signals are read after their workflow was enqueued.
+    fixture.commit(collect::enqueue(2, 400)).await;
+    commit_signals(&fixture, "2", 0..400).await;
+    w.advance(HOUR / 2);
+    fixture.db.age_rows(HOUR / 2).await;
+    fixture.db.make_due().await;
+    fixture.relay().await;
+
+    let worker = fixture.worker().await;
+    assert_eq!(direct.result(TIMEOUT).await.unwrap(), [1]);
+    assert_eq!(collect::by_key("2").on(&fixture.client).result(TIMEOUT).await.unwrap(), Vec::from_iter(0..400));
     worker.stop().await;
 }
 
@@ -116,8 +137,9 @@ async fn an_ordered_group_waits_for_its_invalid_row(w: &World) {
 }
 
 on_both_stores! {
-    a_signal_counts_from_its_commit,
+    a_signal_counts_from_its_insert,
     a_signal_without_a_workflow_expires_visibly,
+    an_outage_of_the_relay_makes_no_signal_expire,
     signals_beyond_the_unread_limit_keep_their_order,
     an_ordered_group_waits_for_its_invalid_row,
 }

@@ -517,6 +517,7 @@ impl Parts {
                 .filter(|due| waits_for.is_none() || *due < Timestamp::NEVER),
             waits_for,
             parent: options.step.as_ref().or(options.was_step.as_ref()).and_then(Step::workflow),
+            is_shared: known.reports.contains('w'),
             started_at: instant(known.started).filter(|_| known.worker.is_some()),
             worker: known.worker.map(WorkerId::named),
             finished_at: instant(known.ended),

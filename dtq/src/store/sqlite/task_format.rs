@@ -204,6 +204,10 @@ impl TaskFlags {
         self.0 & Self::SUSPENDED != 0
     }
 
+    pub(crate) const fn is_shared(self) -> bool {
+        self.0 & Self::SHARED != 0
+    }
+
     pub(crate) const fn is_step(self) -> bool {
         self.0 & Self::STEP != 0
     }

@@ -9,7 +9,7 @@ use crate::workflow::errors::Stop;
 impl Execution {
     pub(super) fn next(&mut self) -> Result<Next, Stop> {
         self.remove_done();
-        if self.is_being_cancelled() {
+        if self.withholds_tasks() {
             return Ok(self.next_while_being_cancelled());
         }
         if let Some(next) = self.next_for_reply() {
@@ -41,9 +41,8 @@ impl Execution {
     }
 
     fn next_while_being_cancelled(&mut self) -> Next {
-        let withholds_task = self.pending.values().any(|pending| !pending.is_step);
         match self.function.returned.clone() {
-            Some(outcome) if outcome.failure().is_some() || !withholds_task => self.conclude(outcome),
+            Some(outcome) if outcome.failure().is_some() => self.conclude(outcome),
             None if self.mailbox.has_running_steps(&self.journal) => {
                 Next::Wait(None, "its cancelled steps to end".to_owned())
             }

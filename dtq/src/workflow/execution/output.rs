@@ -113,7 +113,7 @@ impl Execution {
     /// No step starts after the function has ended. While the workflow is being cancelled, nothing starts except the compensation of
     /// child workflows that a requeue has reopened.
     pub(in crate::workflow) fn take_batch(&mut self, progress: &mut Progress) -> Vec<NewTask> {
-        let (is_being_cancelled, has_ended) = (self.is_being_cancelled(), self.has_ended());
+        let (is_being_cancelled, has_ended) = (self.withholds_tasks(), self.has_ended());
         let workflow = &self.function.program.id;
         let first_after_requeue = self.journal.first_after_requeue;
         let mut batch = Vec::new();

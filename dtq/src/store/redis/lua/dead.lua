@@ -64,6 +64,9 @@ function dead.requeue(q, task, changes)
   if restart or changes.payload then reports.drop_checkpoint(q, task) end
   if tasks.is_started_workflow(task) then
     workflows.append(q, task.id, cjson.encode({ requeue = { restart = restart } }), false)
+    if redis.call('HGET', (workflows.keys(q, task.id)), 'unreadable') == '1' then
+      redis.call('ZADD', q.root .. 'unreadable', q.now, task.id)
+    end
   end
   if options.ordered and not order.rejoin(q, task) then
     order.wait(q, task)

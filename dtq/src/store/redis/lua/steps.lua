@@ -31,6 +31,7 @@ end
 local function share(q, step, task)
   local link = { queue = queue.name(q), id = task.id, shared = true }
   if task.ended then
+    if task.status ~= 'succeeded' then workflows.mark(q, task, 'w') end
     return nil, workflows.step_entry(step, link, task.status, workflows.value_of(task, task.status, task.result))
   end
   if workflows.add_waiter(q, task, step) then return link end

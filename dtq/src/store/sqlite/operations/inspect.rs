@@ -98,6 +98,7 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
         due_at,
         waits_for: None,
         parent: None,
+        is_shared: head.flags.is_shared(),
         on_failure: tail.on_failure,
         started_at: None,
         worker: None,

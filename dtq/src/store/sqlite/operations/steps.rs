@@ -144,10 +144,12 @@ impl QueueTxn<'_> {
             }
             EnqueueOutcome::New(id)
             | EnqueueOutcome::Existing { id, .. }
-            | EnqueueOutcome::Refused(Refusal::InProgress { id, .. }) => Some(LocalId::of(&id)),
-            EnqueueOutcome::Refused(Refusal::Full(_)) => None,
+            | EnqueueOutcome::Refused(Refusal::InProgress { id, .. }) => LocalId::of(&id),
+            EnqueueOutcome::Refused(Refusal::Full(_)) => {
+                return Err(JobError::Data("a depth limit was applied to a detached task".to_owned()));
+            }
         };
-        self.end_step(&Link::new(step, true), id, Status::Succeeded, RawValue::NULL.to_owned())
+        self.end_step(&Link::new(step, true), Some(id), Status::Succeeded, RawValue::NULL.to_owned())
     }
 
     /// Cancels the step in a row of `steps`. It drops its task, unless somebody else needs that task or has already dropped it.
@@ -307,6 +309,9 @@ impl QueueTxn<'_> {
     /// Lets a step end as another task does.
     fn share(&mut self, step: &WorkflowStep, head: &Head) -> JobResult<()> {
         let link = Link::new(step, true);
+        if has_failed(head) {
+            self.set_flags(head.seq, TaskFlags::SHARED)?;
+        }
         if head.status.is_terminal() {
             let sql = "SELECT result, (SELECT message FROM attempts WHERE task = seq ORDER BY n DESC LIMIT 1)
                        FROM tasks WHERE seq = ?1";

@@ -22,7 +22,7 @@ return function(KEYS, ARGV)
   end
 
   function action.apply(task)
-    if task.status == 'waiting' and tasks.is_started_workflow(task) then
+    if task.status == 'waiting' and task.record.suspended then
       workflows.resume(q, task)
       return 'done'
     end
