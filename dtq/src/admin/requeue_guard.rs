@@ -26,15 +26,17 @@ pub(crate) struct RequeueGuard {
 }
 
 impl RequeueGuard {
-    /// Applies any action. `listed` has those targets whose summary the caller has read, so that ordinary tasks cost no further read.
+    /// Applies any action. `listed` has those targets whose summary the caller has read, so that ordinary tasks without
+    /// a key cost no further read.
     pub(super) async fn act(
         &self,
         client: &Client,
         request: ActionRequest,
         listed: &[TaskSummary],
     ) -> Result<Vec<ActionOutcome>, StoreError> {
-        let ordinary =
-            listed.iter().filter(|task| !task.is_step && !task.is_shared && attempt_limit(task.max_attempts).is_some());
+        let ordinary = listed
+            .iter()
+            .filter(|task| !task.is_step && task.key().is_none() && attempt_limit(task.max_attempts).is_some());
         let ordinary: BTreeSet<&TaskId> = ordinary.map(|task| &task.id).collect();
         let needs_review = |target: &Target| !ordinary.contains(&target.id);
         let review = match &request.action {

@@ -52,8 +52,6 @@ pub struct TaskSummary {
     pub requeued_at: Option<Timestamp>,
     /// True for a step of a workflow. Always false in a summary that was made from a [`Record`].
     pub is_step: bool,
-    /// See [`Record::is_shared`].
-    pub is_shared: bool,
     /// True when the cancellation of a running task or of a workflow was requested.
     pub cancel_requested: bool,
 }
@@ -97,7 +95,6 @@ impl From<&Record> for TaskSummary {
             requeues: record.requeued.as_ref().map_or(0, |requeued| requeued.times),
             requeued_at: record.requeued.map(|requeued| requeued.at),
             is_step: false,
-            is_shared: record.is_shared,
             cancel_requested: record.cancel_requested,
         }
     }

@@ -130,10 +130,10 @@ async fn a_workflow_continues_after_a_rotation_and_loses_no_signal(w: &World) {
     let old = worker(&fixture, "a").await;
     waits_for_token(w, &flow).await;
     with_keys(w, "b").signal(flow.id(), TOKEN, secret("token")).await.unwrap();
-    assert_eq!(waits_for_key(w, &flow, "b").await.last_failure().unwrap().kind, ErrorKind::Blocked);
+    let unreadable = || async { w.store().with_unreadable_signals(flow.id().queue(), 1).await.unwrap().pop() };
+    eventually("the signal is reported", unreadable).await;
     old.stop().await;
 
-    w.advance(Duration::from_secs(600));
     let new = worker(&fixture, "ba").await;
     assert_eq!(flow.result(TIMEOUT).await.unwrap(), secret("card token card"));
     assert_eq!(fixture.probe.notes(), ["paid 1"], "the second step has the same key and arguments");

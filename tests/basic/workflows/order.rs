@@ -4,7 +4,7 @@ use dtq::{OnConflict, Unique};
 
 use super::*;
 
-#[dtq::task(group = "ledger", ordered)]
+#[dtq::task(queue = "ledger", group = "ledger", ordered)]
 async fn step_book(#[state] probe: &Probe, entry: u32) {
     probe.note(entry.to_string());
 }
@@ -19,7 +19,7 @@ async fn flow_ledger(flow: &Flow) {
 
 async fn calls_on_different_lines_keep_their_order(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
+    let worker = worker_for(&fixture, &["default", "ledger"]).await;
     flow_ledger::enqueue().on(&fixture.client).await.unwrap();
     fixture.probe.wait_for("6", 1).await;
     assert_eq!(fixture.probe.notes(), ["1", "2", "3", "4", "5", "6"]);
@@ -66,7 +66,9 @@ async fn a_refused_detached_task_makes_its_workflow_wait_or_fail(w: &World) {
 
         fixture.probe.open(2);
         holder.result(TIMEOUT).await.unwrap();
-        if !replaces {
+        if replaces {
+            w.advance(Duration::from_secs(1));
+        } else {
             requeue(&fixture).await;
         }
         handle.result(TIMEOUT).await.unwrap();
@@ -95,7 +97,7 @@ enum Branch {
 
 async fn authorize(flow: &Flow, card: &'static str, branch: Branch) -> &'static str {
     if !matches!(branch, Branch::Step) {
-        flow.sleep(Duration::from_millis(1)).await;
+        flow.sleep(Duration::ZERO).await;
     }
     let step = flow.run(step_authorize::enqueue(Secret::new(card.to_owned())));
     if matches!(branch, Branch::TimerAndNamedStep) { step.named("authorize") } else { step }.await.unwrap();

@@ -1,4 +1,4 @@
-PRAGMA user_version = 2;
+PRAGMA user_version = 3;
 PRAGMA application_id = 1685352704;
 CREATE TABLE queues (
     id            INTEGER PRIMARY KEY,
@@ -133,11 +133,13 @@ CREATE TABLE workflows (
     signals    INTEGER NOT NULL DEFAULT 0,
     handled    INTEGER NOT NULL DEFAULT 0, -- how many signals were read
     generation INTEGER NOT NULL DEFAULT 0, -- how often the history was replaced
+    unreadable INTEGER NOT NULL DEFAULT 0, -- 1: it has signals that a worker could not read
     waits      TEXT,                       -- while it is suspended: what it waits for
     timer      INTEGER                     -- its due time, if it has started and has one. It is 0 if the workflow is due and its
                                            -- cancellation was requested, because a pause does not stop it.
 ) STRICT;
 CREATE INDEX workflows_by_timer ON workflows (queue, timer) WHERE timer IS NOT NULL;
+CREATE INDEX workflows_with_unreadable ON workflows (queue) WHERE unreadable;
 CREATE TABLE history (
     task  INTEGER NOT NULL, -- tasks.seq
     n     INTEGER NOT NULL, -- the position, from 0
@@ -151,7 +153,8 @@ CREATE TABLE steps (
     number   INTEGER NOT NULL,
     part     INTEGER,          -- the position of one of many tasks
     task     INTEGER NOT NULL, -- tasks.seq
-    shared   INTEGER NOT NULL  -- 1: the step did not create the task, but waits for it
+    shared   INTEGER NOT NULL, -- 1: the step did not create the task, but waits for it
+    dropped  INTEGER NOT NULL DEFAULT 0 -- 1: the step has dropped the task, and waits for its cancellation
 ) STRICT;
 CREATE INDEX steps_of_workflow ON steps (workflow, number);
 CREATE INDEX steps_of_task ON steps (task);
@@ -183,6 +186,7 @@ CREATE TABLE receipts (
     expires_at INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX receipts_by_expiry ON receipts (expires_at);
+CREATE TABLE identity (id TEXT NOT NULL) STRICT;
 CREATE TABLE relays (
     id   TEXT    NOT NULL PRIMARY KEY,
     at   INTEGER NOT NULL,
@@ -324,8 +328,8 @@ INSERT INTO tasks VALUES (11, 3, 11, 4000003600000, 2147483651, 9, 1, 5, 4000000
 INSERT INTO tasks VALUES (12, 1, 4, 4000000360000, 2147483652, 2, 1, 5, 4000000240000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483649, 0, 'ann', 0, NULL, NULL, NULL, NULL, 0, 0, 0, NULL);
 INSERT INTO tasks VALUES (13, 1, 3, 92361124216834, 2147483650, 2, 1, 5, 4000000060000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483648, 0, 'ann', 0, NULL, NULL, NULL, NULL, 0, 0, 0, NULL);
 INSERT INTO tasks VALUES (14, 1, 4, 4000000360000, 2147483652, 2, 1, 5, 4000000240000, 4000000060000, 4000000060000, 5, NULL, 3600000, 1, NULL, NULL, 'call', X'7B226E223A317D', NULL, 2147483649, 0, 'bob', 0, NULL, NULL, NULL, NULL, 0, 0, 0, NULL);
-INSERT INTO tasks VALUES (15, 3, 3, 21992380039172, 2147483652, 2, 1, 5, 4000000180000, 4000000180000, 4000000180000, 5, NULL, 3600000, 1, NULL, NULL, 'step', X'7B226E223A317D', NULL, 2147483648, 2, NULL, 2080, NULL, NULL, NULL, NULL, 0, 0, 0, NULL);
-INSERT INTO tasks VALUES (16, 3, 2, 4000003780000, 2147483653, 2, 1, 5, 4000000180000, 4000000180000, 4000000180000, 5, NULL, 3600000, 1, NULL, NULL, 'late_step', X'7B226E223A317D', NULL, 2147483648, 0, NULL, 32, NULL, NULL, 3600000, NULL, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (15, 3, 3, 21992380039172, 2147483652, 2, 1, 5, 4000000180000, 4000000180000, 4000000180000, 5, NULL, 3600000, 1, NULL, NULL, 'step', X'7B226E223A317D', NULL, 2147483648, 2, NULL, 133152, NULL, NULL, NULL, NULL, 0, 0, 0, NULL);
+INSERT INTO tasks VALUES (16, 3, 2, 4000003780000, 2147483653, 2, 1, 5, 4000000180000, 4000000180000, 4000000180000, 5, NULL, 3600000, 1, NULL, NULL, 'late_step', X'7B226E223A317D', NULL, 2147483648, 0, NULL, 131104, NULL, NULL, 3600000, NULL, 0, 0, 0, NULL);
 INSERT INTO sqlite_sequence VALUES ('workers', 2147483649);
 INSERT INTO sqlite_sequence VALUES ('audit', 3);
 INSERT INTO sqlite_sequence VALUES ('tasks', 16);
@@ -341,13 +345,13 @@ INSERT INTO keys VALUES (5, 3, 2, 'cancelled_workflow/cancelled_workflow', 1, 11
 INSERT INTO keys VALUES (6, 3, 2, 'step/step', 1, 15, 5, 4000000180000, 0, 86400000, 9223372036854775807);
 INSERT INTO reports VALUES (2, 500000, 'half', 1, 4000000120000, X'37', 2147483658, 1);
 INSERT INTO log VALUES (2, 1, 4000000120000, 1, 'a line');
-INSERT INTO workflows VALUES (10, 3, 1, 0, 0, 0, 0, 'step', NULL);
-INSERT INTO workflows VALUES (11, 3, 1, 0, 0, 0, 0, 'step', 4000003600000);
+INSERT INTO workflows VALUES (10, 3, 1, 0, 0, 0, 0, 0, 'step', NULL);
+INSERT INTO workflows VALUES (11, 3, 1, 0, 0, 0, 0, 0, 'step', 4000003600000);
 INSERT INTO history VALUES (10, 0, 4000000180000, '{"worker":{}}');
 INSERT INTO history VALUES (11, 0, 4000000180000, '{"worker":{}}');
-INSERT INTO steps VALUES (1, 10, 0, NULL, 15, 0);
-INSERT INTO steps VALUES (2, 11, 0, NULL, 15, 1);
-INSERT INTO steps VALUES (3, 11, 1, NULL, 16, 0);
+INSERT INTO steps VALUES (1, 10, 0, NULL, 15, 0, 0);
+INSERT INTO steps VALUES (2, 11, 0, NULL, 15, 1, 0);
+INSERT INTO steps VALUES (3, 11, 1, NULL, 16, 0, 0);
 INSERT INTO parents VALUES (15, 3, 'flows:5-4000000060000-10', 0, NULL);
 INSERT INTO parents VALUES (16, 3, 'flows:5-4000000060000-11', 1, NULL);
 INSERT INTO cancellations VALUES (1, 6);

@@ -350,7 +350,7 @@ local RECORD = {
   status = is_text, name = is_text, options = are_options, entry = is_entry, from = is_entry, merged = are_options,
   since = is_millis, due = is_millis, delay = is_millis, started = is_millis, ended = is_millis, discarded = is_millis,
   cancel = is_text, interrupted = is_flag, suspended = is_text, worker = is_text, result = is_count, damaged = is_flag,
-  permit = is_lane, failures = are_failures, payload_hash = is_text,
+  permit = is_lane, failures = are_failures, dropped = is_step, payload_hash = is_text,
   reports = function(value) return matches(value, '^%l*$') end,
   dead = function(value) return has_stream_id(value, '^') end,
 }
@@ -595,7 +595,8 @@ modules['reports'] = (function(...)
 --   log:<id>       `l`. list of log lines
 --
 -- The letter `c` means that there is a checkpoint. Three letters belong to workflows.lua: `f`, the task has the keys of a
--- workflow; `h`, the workflow has started; `w`, steps wait for the task. The keys expire if and only if the task is finished.
+-- workflow; `h`, the workflow has started; `w`, steps wait for the task. That file describes `x`, `o` and `d`, which have no
+-- data. The keys expire if and only if the task is finished.
 
 local reports = { LINES = 100, OF_WORKFLOWS = { 'flow:', 'history:', 'steps:' } }
 
@@ -661,6 +662,7 @@ modules['tasks'] = (function(...)
 --                   merged         `ttl`, `ttl_from`, `retention` and `meta`, which replace these options of the entry
 --                   payload_hash   with a payload: replaces this option of the entry
 --                   cancel         reason of a cancellation request
+--                   dropped        the step that made this request, unless an operator has also cancelled the task
 --                   interrupted    the request came during this attempt of a workflow, so a retry has no delay
 --                   permit         see limits/permits.lua
 --                   suspended      what a workflow waits for, see workflows.lua
@@ -1041,7 +1043,7 @@ function tasks.write_delayed(q, task, status, time, delay)
   local record = task.record
   tasks.write(q, task.id, {
     status = status, name = task.name, options = own_options(task) or {}, due = time, delay = delay, since = q.now,
-    from = task.from,
+    from = task.from, dropped = record.dropped,
     failures = record.failures, reports = record.reports, cancel = record.cancel, suspended = task.suspended,
   }, task.payload)
 end
@@ -1070,7 +1072,7 @@ function tasks.make_ready(q, task, priority, time)
   local entry = tasks.add_entry(q, priority, task.name, task.payload, options, cjson.encode(options))
   tasks.write(q, task.id, {
     entry = entry, from = task.from, failures = record.failures, reports = record.reports, cancel = record.cancel,
-    damaged = record.damaged,
+    dropped = record.dropped, damaged = record.damaged,
   })
   if priority >= ready.RESUMED then queue.notify_resumptions(q) else queue.notify(q) end
   return entry
@@ -1730,7 +1732,7 @@ function keys.start(q, task)
   if task.options.unique_until == 'started' then release_unique(q, task) end
 end
 
--- Called when a task finishes. `retention`: for how many ms its record is kept.
+-- Called when a task finishes. `retention`: for how many ms its record is kept, or 0 to release its idempotency key now.
 function keys.finish(q, task, status, retention)
   local options = task.options
   if not options.idempotency_key and not options.unique_key then return end
@@ -3044,179 +3046,6 @@ end
 
 return limits
 end)()
-modules['create'] = (function(...)
--- create.lua: creates tasks, unless another task has one of their keys.
-
-local due = require('due')
-local keys = require('keys')
-local limits = require('limits')
-local order = require('order')
-local queue = require('queue')
-local ready = require('ready')
-local reports = require('reports')
-local tasks = require('tasks')
-
-local create = {}
-
--- Returns the time at which a task becomes ready; nil if it is ready now. `from`: when its delay begins.
-local function due_time(q, how, from)
-  local time = how.at or how.delay and (from or q.now) + how.delay
-  return time and time > q.now and time or nil
-end
-
--- Gives a waiting task the time to live of a call, from the time of that call, and the longer of their retentions.
-local function merge_lifetime(q, holder, options)
-  local own = holder.options
-  own.ttl, own.ttl_from = options.ttl, options.ttl and (options.ttl_from or q.now)
-  local retention = math.max(own.retention or tasks.RETENTION, options.retention or tasks.RETENTION)
-  own.retention = retention ~= tasks.RETENTION and retention or nil
-end
-
--- Merges a call into a waiting task. `changes`: its new `payload`, `group` and `meta` if `replaces` is set, and if `reschedules`
--- is set, the `time` at which it is due, or nil for now, and the `delay` until then (see `due.add`).
-local function merge(q, holder, options, changes)
-  local is_queued = holder.status == 'queued'
-  local moves = is_queued and (changes.time or changes.replaces and holder.options.group ~= options.group)
-  if moves then
-    limits.withdraw(q, holder)
-    ready.remove(q, holder.entry)
-  end
-
-  merge_lifetime(q, holder, options)
-  if changes.replaces then
-    ready.record_size(q, changes.payload)
-    holder.payload, holder.new_payload, holder.options.group = changes.payload, changes.payload, options.group
-    holder.options.meta, holder.options.payload_hash = options.meta, options.payload_hash
-  end
-
-  if not is_queued then
-    local time = changes.reschedules and (changes.time or q.now) or holder.record.due
-    if changes.reschedules then holder.record.delay = not changes.time and 0 or changes.delay end
-    holder.record.due = math.min(time, tasks.deadline(holder) or time)
-    tasks.write(q, holder.id, holder.record, holder.payload)
-    due.set(q, holder.id, holder.record.due)
-  elseif changes.time then
-    due.add(q, holder, 'delayed', changes.time, changes.delay)
-  elseif moves then
-    tasks.make_ready(q, holder, tasks.priority(holder))
-  else
-    tasks.update_merged(q, holder)
-  end
-  if changes.reschedules and (changes.time or not is_queued) then
-    queue.event(q, 'retry_scheduled', holder.id, holder.attempt)
-  end
-end
-
--- Returns the reply for an existing task. `word` is changed if that task has another payload.
-local function existing(word, holder, payload, options, id)
-  local is_other = holder and not tasks.has_payload(holder, payload, options)
-  return word .. (is_other and '_other ' or ' ') .. id
-end
-
--- Applies the conflict rule of a new task whose unique key is held, and returns the reply.
-local function resolve(q, name, payload, options, how, holder, id)
-  local rule = how.on_conflict
-  if not rule then return existing('existing', holder or tasks.find(q, id), payload, options, id) end
-  -- A workflow that has begun is like a running task.
-  local is_waiting = holder and holder.status ~= 'running' and not holder.defect and not reports.has(holder, 'f')
-  if rule == 'error' or not is_waiting then return 'unique ' .. id end
-  -- A workflow must get the result of exactly the call that it made.
-  local is_awaited = holder.options.step or holder.options.was_step or reports.has(holder, 'w')
-  if options.step or is_awaited or holder.options.ordered then return 'unique ' .. id end
-
-  -- A task that would expire before it is due has no due time to keep.
-  local would_expire = holder.record.due and holder.record.due == tasks.deadline(holder)
-  local changes = { replaces = rule ~= 'reschedule', reschedules = rule ~= 'replace' or would_expire, payload = payload }
-  local time = changes.reschedules and due_time(q, how)
-  if time and rule == 'debounce' then time = math.min(time, tasks.enqueued_at(holder) + how.max_wait) end
-  changes.time, changes.delay = time and time > q.now and time or nil, how.delay
-  merge(q, holder, options, changes)
-  keys.merge(q, id, name, options)
-  return existing('existing', holder, payload, options, id)
-end
-
--- Returns the reply if another task has a key of the new task; nil otherwise.
-local function conflict(q, name, payload, options, how)
-  if options.idempotency_key then
-    local task = keys.owner(q, name, options)
-    if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id) end
-  end
-  if options.unique_key then
-    local holder, id = keys.holder(q, name, options)
-    if id then return resolve(q, name, payload, options, how, holder, id) end
-  end
-end
-
--- Returns a new task that is not ready yet.
-local function reserve(q, priority, name, payload, options)
-  local id = ready.reserve(q, priority)
-  if ready.is_ahead(q, id) then options.enqueued = q.now end
-  return { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
-end
-
--- Stores a task, unless another one has one of its keys, or `full` is the reply that refuses it. `text`: its options as
--- JSON. `how`: see operations/enqueue.lua. Returns the reply; for a new task the reply is its id, followed by `true` and its due
--- time if it is not ready.
-function create.enqueue(q, priority, name, payload, options, text, how, full)
-  local is_simple = how == 'simple' or how == 'keyed'
-  how = is_simple and {} or tasks.decode(how)
-  if how.age then
-    options.ttl_from = math.max(0, q.now - how.age)
-    text = cjson.encode(options)
-  end
-  local answer = conflict(q, name, payload, options, how) or full
-  if answer then return answer end
-  local time = due_time(q, how)
-  local id
-  if options.ordered then order.continue(q, name, options) end
-  if options.ordered and not order.is_first(q, nil, name, options) then
-    local task = reserve(q, priority, name, payload, options)
-    id = task.id
-    time = due.NEVER
-    order.wait(q, task)
-  elseif time then
-    local task = reserve(q, priority, name, payload, options)
-    id = task.id
-    -- The delay counts from the time in the id, which readers show as the time of the enqueue.
-    time = due_time(q, how, options.enqueued or math.min(ready.time(id), q.now + 1))
-    due.add(q, task, 'delayed', time, how.delay)
-  else
-    id = tasks.add_entry(q, priority, name, payload, options, text ~= '' and text or nil, is_simple)
-  end
-  if options.ordered then order.join(q, id, name, options) end
-  keys.take(q, id, name, options)
-  queue.event(q, 'queued', id, 1)
-  return id, true, time
-end
-
-return create
-end)()
-modules['on_failure'] = (function(...)
--- on_failure.lua: enqueues the task that handles a permanent failure. `FailureHandler::task_for` does the same in Rust.
---
--- The `on_failure` option has the `name`, `priority` and `options` of that task, and the name of its `argument`.
-
-local create = require('create')
-local queue = require('queue')
-
-local function payload_for(q, task, argument)
-  local failures = task.record.failures
-  local failure = failures[#failures]
-  return '{' .. cjson.encode(argument) .. ':{"id":"' .. queue.name(q) .. ':' .. task.id .. '","error":{"kind":'
-    .. cjson.encode(failure[4]) .. ',"message":' .. cjson.encode(failure[5]) .. '},"args":' .. task.payload .. '}}'
-end
-
-return function(q, task)
-  local handler = task.options.on_failure
-  local options = { meta = task.options.meta }
-  for name, value in pairs(handler.options or {}) do options[name] = value end
-
-  local text = next(options) and cjson.encode(options) or ''
-  create.enqueue(q, handler.priority, handler.name, payload_for(q, task, handler.argument), options, text, '')
-  queue.notify(q)
-  q.has_new_tasks = true
-end
-end)()
 modules['transfers'] = (function(...)
 -- transfers.lua: on a cluster, a call can use the keys of only one queue. If a workflow and its step are in two queues, a call
 -- stores a *transfer* for the other queue, its *peer*. transfers.rs passes it on, and exchange.lua applies it.
@@ -3362,7 +3191,8 @@ modules['workflows'] = (function(...)
 --   flow:<id>       hash: the counters `writes`, `wakes` and `signals` of `History`; `handled`, how many signals were read;
 --                   `last_write`, a digest of the latest write; `generation`, how often the history was replaced; `continued`,
 --                   set once it has continued as new; `open:<number>`, how many tasks of a step with many are unfinished;
---                   `orphans`, see transfers.lua
+--                   `orphans`, see transfers.lua; `unreadable`, 1 if it has signals that a worker could not read
+--   unreadable      sorted set: the unfinished workflows that have such signals
 --   steps:<id>      hash: a *link* for each unfinished task of a step, by `<number>` or `<number>/<position>`
 --   waiters:<id>    set: the steps that wait for this task although they did not create it
 --   kept_steps      sorted set: the finished steps that a requeue of their workflow may need, by the time of their next check.
@@ -3374,6 +3204,9 @@ modules['workflows'] = (function(...)
 -- A *step* is a list: queue and id of the workflow, number of the step, and the position of one of many tasks. The task that a
 -- step creates stores this list in its `step` option. The `reports` field of a task's record marks which of the keys above exist
 -- (see reports.lua).
+--
+-- A task lives while anyone needs it, see `WorkflowStore::cancel_steps`. Three further letters record who does: `x`, the step
+-- that created it has left; `o`, a caller outside of a step has joined it; `d`, that caller wants a dead letter.
 
 local due = require('due')
 local queue = require('queue')
@@ -3398,7 +3231,7 @@ function workflows.fingerprint(generation, entry)
 end
 
 -- Writes the changed record of a task in any status.
-local function update(q, task)
+function workflows.update(q, task)
   if task.ended then return tasks.rewrite_finished(q, task) end
   if task.record.status then tasks.write(q, task.id, task.record, task.payload) else tasks.update(q, task) end
 end
@@ -3407,21 +3240,21 @@ end
 function workflows.mark(q, task, letter)
   if reports.has(task, letter) then return end
   task.record.reports = (task.record.reports or '') .. letter
-  update(q, task)
+  workflows.update(q, task)
 end
 
 -- Makes a workflow due that waits for an entry, a retry or a time.
 function workflows.resume(q, task)
   task.record.suspended, task.record.due, task.record.delay = nil, q.now, 0
-  update(q, task)
+  workflows.update(q, task)
   due.set(q, task.id, q.now)
   due.set_timer(q, task, q.now)
 end
 
--- Adds an entry to a history. `resumes`: it is a reason to resume the workflow.
-function workflows.append(q, id, entry, resumes)
+-- Adds an entry to a history. `resumes`: it is a reason to resume the workflow. `at`: its time, if not now.
+function workflows.append(q, id, entry, resumes, at)
   local counters, history = workflows.keys(q, id)
-  redis.call('RPUSH', history, q.now .. ' ' .. entry)
+  redis.call('RPUSH', history, (at or q.now) .. ' ' .. entry)
   if not resumes then return end
 
   redis.call('HINCRBY', counters, 'wakes', 1)
@@ -3433,6 +3266,11 @@ end
 -- Returns whether a workflow has unfinished steps.
 function workflows.has_steps(q, task)
   return tasks.is_started_workflow(task) and redis.call('EXISTS', q.root .. 'steps:' .. task.id) == 1
+end
+
+-- Returns whether an unfinished task is a workflow with unreadable signals.
+function workflows.has_unreadable_signals(q, task)
+  return redis.call('ZSCORE', q.root .. 'unreadable', task.id) ~= false
 end
 
 -- Returns the state of a queue, which is written at the end of the call.
@@ -3500,7 +3338,7 @@ function workflows.end_step(q, step, entry)
   redis.call('HDEL', field(q, step))
 end
 
--- Ends some steps of a workflow whose tasks are gone without having told it, because a record was damaged or an entry deleted.
+-- Ends some steps of a workflow whose tasks are gone without notifying it, because a record was damaged or an entry deleted.
 function workflows.end_lost_steps(q, id)
   local links = redis.call('HSCAN', q.root .. 'steps:' .. id, 0, 'COUNT', CHECKED_STEPS)[2]
   for i = 1, math.min(#links, 2 * CHECKED_STEPS), 2 do
@@ -3526,14 +3364,24 @@ function workflows.add_waiter(q, task, step)
   return true
 end
 
--- Returns whether steps wait for a task of the queue `q` although they did not create it.
-function workflows.has_waiters(q, task)
-  return redis.call('EXISTS', q.root .. 'waiters:' .. task.id) == 1
+-- Records that a call outside of a step relies on the unfinished holder of its key. `options`: those of the call.
+function workflows.join(q, holder, options)
+  if options.step or not (holder.options.step or holder.options.was_step) then return end
+  workflows.mark(q, holder, 'o')
+  if options.dead_letter ~= false then workflows.mark(q, holder, 'd') end
 end
 
--- Removes a step from the waiters of a task of the queue `q`.
-function workflows.remove_waiter(q, id, step)
-  redis.call('SREM', q.root .. 'waiters:' .. id, cjson.encode(step))
+-- Returns whether a task was created for a step.
+function workflows.performs(task, step)
+  return task.options.step ~= nil and cjson.encode(task.options.step) == cjson.encode(step)
+end
+
+-- Returns whether anyone but a step waits for a task of the queue `q`.
+function workflows.has_other_owner(q, task, step)
+  if not task.options.step or reports.has(task, 'o') then return true end
+  if not workflows.performs(task, step) and not reports.has(task, 'x') then return true end
+  local waiters = q.root .. 'waiters:' .. task.id
+  return reports.has(task, 'w') and redis.call('SCARD', waiters) > redis.call('SISMEMBER', waiters, cjson.encode(step))
 end
 
 -- Tells a workflow in any queue that a task of the queue `q` has ended.
@@ -3547,8 +3395,16 @@ local function report_end(q, step, link, status, value)
   end
 end
 
+-- Ends a step as cancelled, while its task in the queue `q` continues.
+function workflows.leave(q, task, step, reason)
+  if workflows.performs(task, step) then workflows.mark(q, task, 'x') end
+  redis.call('SREM', q.root .. 'waiters:' .. task.id, cjson.encode(step))
+  report_end(q, step, { queue = queue.name(q), id = task.id, shared = true }, 'cancelled', cjson.encode(reason))
+end
+
 -- Called when a task finishes. Ends the steps that wait for it.
 function workflows.task_ended(q, task, status, result)
+  if tasks.is_started_workflow(task) then redis.call('ZREM', q.root .. 'unreadable', task.id) end
   if tasks.is_kept_step(task, status) then
     redis.call('ZADD', q.root .. 'kept_steps', q.now + (task.options.retention or tasks.RETENTION), task.id)
   end
@@ -3568,6 +3424,188 @@ end
 
 return workflows
 end)()
+modules['create'] = (function(...)
+-- create.lua: creates tasks, unless another task has one of their keys.
+
+local due = require('due')
+local keys = require('keys')
+local limits = require('limits')
+local order = require('order')
+local queue = require('queue')
+local ready = require('ready')
+local reports = require('reports')
+local tasks = require('tasks')
+local workflows = require('workflows')
+
+local create = {}
+
+-- Returns the time at which a task becomes ready; nil if it is ready now. `from`: when its delay begins.
+local function due_time(q, how, from)
+  local time = how.at or how.delay and (from or q.now) + how.delay
+  return time and time > q.now and time or nil
+end
+
+-- Gives a waiting task the time to live of a call, from the time of that call, and the longer of their retentions.
+local function merge_lifetime(q, holder, options)
+  local own = holder.options
+  own.ttl, own.ttl_from = options.ttl, options.ttl and (options.ttl_from or q.now)
+  local retention = math.max(own.retention or tasks.RETENTION, options.retention or tasks.RETENTION)
+  own.retention = retention ~= tasks.RETENTION and retention or nil
+end
+
+-- Merges a call into a waiting task. `changes`: its new `payload`, `group` and `meta` if `replaces` is set, and if `reschedules`
+-- is set, the `time` at which it is due, or nil for now, and the `delay` until then (see `due.add`).
+local function merge(q, holder, options, changes)
+  local is_queued = holder.status == 'queued'
+  local moves = is_queued and (changes.time or changes.replaces and holder.options.group ~= options.group)
+  if moves then
+    limits.withdraw(q, holder)
+    ready.remove(q, holder.entry)
+  end
+
+  merge_lifetime(q, holder, options)
+  if changes.replaces then
+    ready.record_size(q, changes.payload)
+    holder.payload, holder.new_payload, holder.options.group = changes.payload, changes.payload, options.group
+    holder.options.meta, holder.options.payload_hash = options.meta, options.payload_hash
+  end
+
+  if not is_queued then
+    local time = changes.reschedules and (changes.time or q.now) or holder.record.due
+    if changes.reschedules then holder.record.delay = not changes.time and 0 or changes.delay end
+    holder.record.due = math.min(time, tasks.deadline(holder) or time)
+    tasks.write(q, holder.id, holder.record, holder.payload)
+    due.set(q, holder.id, holder.record.due)
+  elseif changes.time then
+    due.add(q, holder, 'delayed', changes.time, changes.delay)
+  elseif moves then
+    tasks.make_ready(q, holder, tasks.priority(holder))
+  else
+    tasks.update_merged(q, holder)
+  end
+  if changes.reschedules and (changes.time or not is_queued) then
+    queue.event(q, 'retry_scheduled', holder.id, holder.attempt)
+  end
+end
+
+-- Returns the reply for an existing task. `word` is changed if that task has another payload.
+local function existing(word, holder, payload, options, id)
+  local is_other = holder and not tasks.has_payload(holder, payload, options)
+  return word .. (is_other and '_other ' or ' ') .. id
+end
+
+-- Applies the conflict rule of a new task whose unique key is held, and returns the reply.
+local function resolve(q, name, payload, options, how, holder, id)
+  local rule = how.on_conflict
+  if not rule and holder then workflows.join(q, holder, options) end
+  if not rule then return existing('existing', holder or tasks.find(q, id), payload, options, id) end
+  -- A workflow that has begun is like a running task.
+  local is_waiting = holder and holder.status ~= 'running' and not holder.defect and not reports.has(holder, 'f')
+  if rule == 'error' or not is_waiting then return 'unique ' .. id end
+  -- A workflow must get the result of exactly the call that it made.
+  local is_awaited = holder.options.step or holder.options.was_step or reports.has(holder, 'w')
+  if options.step or is_awaited or holder.options.ordered then return 'unique ' .. id end
+
+  -- A task that would expire before it is due has no due time to keep.
+  local would_expire = holder.record.due and holder.record.due == tasks.deadline(holder)
+  local changes = { replaces = rule ~= 'reschedule', reschedules = rule ~= 'replace' or would_expire, payload = payload }
+  local time = changes.reschedules and due_time(q, how)
+  if time and rule == 'debounce' then time = math.min(time, tasks.enqueued_at(holder) + how.max_wait) end
+  changes.time, changes.delay = time and time > q.now and time or nil, how.delay
+  merge(q, holder, options, changes)
+  keys.merge(q, id, name, options)
+  return existing('existing', holder, payload, options, id)
+end
+
+-- Returns the reply if another task has a key of the new task; nil otherwise.
+local function conflict(q, name, payload, options, how)
+  if options.idempotency_key then
+    local task = keys.owner(q, name, options)
+    if task and not task.ended then workflows.join(q, task, options) end
+    if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id) end
+  end
+  if options.unique_key then
+    local holder, id = keys.holder(q, name, options)
+    if id then return resolve(q, name, payload, options, how, holder, id) end
+  end
+end
+
+-- Returns a new task that is not ready yet.
+local function reserve(q, priority, name, payload, options)
+  local id = ready.reserve(q, priority)
+  if ready.is_ahead(q, id) then options.enqueued = q.now end
+  return { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
+end
+
+-- Stores a task, unless another one has one of its keys, or `full` is the reply that refuses it. `text`: its options as
+-- JSON. `how`: see operations/enqueue.lua. Returns the reply; for a new task the reply is its id, followed by `true` and its due
+-- time if it is not ready.
+function create.enqueue(q, priority, name, payload, options, text, how, full)
+  local is_simple = how == 'simple' or how == 'keyed'
+  how = is_simple and {} or tasks.decode(how)
+  if how.age then
+    options.ttl_from = math.max(0, q.now - how.age)
+    text = cjson.encode(options)
+  end
+  local answer = conflict(q, name, payload, options, how) or full
+  if answer then return answer end
+  local time = due_time(q, how)
+  local id
+  if options.ordered then order.continue(q, name, options) end
+  if options.ordered and not order.is_first(q, nil, name, options) then
+    local task = reserve(q, priority, name, payload, options)
+    id = task.id
+    time = due.NEVER
+    order.wait(q, task)
+  elseif time then
+    local task = reserve(q, priority, name, payload, options)
+    id = task.id
+    -- The delay counts from the time in the id, which readers show as the time of the enqueue.
+    time = due_time(q, how, options.enqueued or math.min(ready.time(id), q.now + 1))
+    due.add(q, task, 'delayed', time, how.delay)
+  else
+    id = tasks.add_entry(q, priority, name, payload, options, text ~= '' and text or nil, is_simple)
+  end
+  if options.ordered then order.join(q, id, name, options) end
+  keys.take(q, id, name, options)
+  queue.event(q, 'queued', id, 1)
+  return id, true, time
+end
+
+return create
+end)()
+modules['on_failure'] = (function(...)
+-- on_failure.lua: enqueues the task that handles a permanent failure. `FailureHandler::task_for` does the same in Rust.
+--
+-- The `on_failure` option has the `name`, `priority` and `options` of that task, and the name of its `argument`.
+
+local create = require('create')
+local queue = require('queue')
+local tasks = require('tasks')
+local workflows = require('workflows')
+
+local function payload_for(q, task, argument)
+  local failures = task.record.failures
+  local failure = failures[#failures]
+  return '{' .. cjson.encode(argument) .. ':{"id":"' .. queue.name(q) .. ':' .. task.id .. '","error":{"kind":'
+    .. cjson.encode(failure[4]) .. ',"message":' .. cjson.encode(failure[5]) .. '},"args":' .. task.payload .. '}}'
+end
+
+return function(q, task)
+  local handler = task.options.on_failure
+  local options = { meta = task.options.meta }
+  for name, value in pairs(handler.options or {}) do options[name] = value end
+
+  local text = next(options) and cjson.encode(options) or ''
+  local id = create.enqueue(q, handler.priority, handler.name, payload_for(q, task, handler.argument), options, text, '')
+  -- A workflow without retention has just lost its history.
+  if tasks.is_started_workflow(task) and redis.call('EXISTS', (workflows.keys(q, task.id))) == 1 then
+    workflows.append(q, task.id, cjson.encode({ on_failure = { name = handler.name, task = queue.name(q) .. ':' .. id } }))
+  end
+  queue.notify(q)
+  q.has_new_tasks = true
+end
+end)()
 modules['signals'] = (function(...)
 -- signals.lua: adds signals to the histories of workflows.
 
@@ -3577,9 +3615,9 @@ local workflows = require('workflows')
 
 local signals = {}
 
--- Sends a signal to a task, which may be nil. `entry`: the entry for its history. Returns `stored`, `too_many`, `not_found`,
--- or the status of a finished task.
-function signals.send(q, task, entry)
+-- Sends a signal to a task, which may be nil. `entry`: the entry for its history. `at`: when it was sent, if not now. Returns
+-- `stored`, `too_many`, `not_found`, or the status of a finished task.
+function signals.send(q, task, entry, at)
   if not task then return 'not_found' end
   if task.ended and not task.record.dead then return task.status end
   local counters = workflows.keys(q, task.id)
@@ -3588,7 +3626,7 @@ function signals.send(q, task, entry)
 
   workflows.mark(q, task, 'f')
   redis.call('HINCRBY', counters, 'signals', 1)
-  workflows.append(q, task.id, entry, true)
+  workflows.append(q, task.id, entry, true, at)
   if task.ended then reports.finish(q, task, task.ended + tasks.DEAD_LETTER_RETENTION - q.now) end
   return 'stored'
 end
@@ -3621,7 +3659,7 @@ function attempt.finish(q, task, status, result)
   retained.add(q, task, status, retention, size)
   transfers.cancel_orphans(q, task)
   reports.finish(q, task, retention)
-  keys.finish(q, task, status, retention)
+  keys.finish(q, task, status, status == 'cancelled' and task.record.dropped and 0 or retention)
   queue.count(q, status, 1)
   queue.event(q, status, task.id, task.attempt)
   workflows.task_ended(q, task, status, result)
@@ -3633,17 +3671,30 @@ function attempt.expire(q, task)
   attempt.finish(q, task, 'expired')
 end
 
--- Cancels a task that is not running.
+-- Runs a dropped task again instead of ending it as cancelled. A workflow starts from the beginning.
+local function revive(q, task, reason)
+  workflows.leave(q, task, task.record.dropped, reason)
+  task.record.cancel, task.record.dropped = nil, nil
+  if tasks.is_started_workflow(task) then workflows.append(q, task.id, cjson.encode({ requeue = { restart = true } })) end
+  tasks.make_ready(q, task, tasks.priority(task))
+  queue.event(q, 'released', task.id, task.attempt)
+  return 'queued'
+end
+
+-- Cancels a task that is not running. Returns its status, which is `queued` for a dropped task that is needed again.
 function attempt.cancel(q, task, reason)
+  if task.record.dropped and workflows.has_other_owner(q, task, task.record.dropped) then return revive(q, task, reason) end
   tasks.add_failure(q, task, 'cancelled', reason)
   attempt.finish(q, task, 'cancelled')
+  return 'cancelled'
 end
 
 -- Finishes a task that failed permanently, and returns its status.
 function attempt.fail(q, task)
   -- The parent of a cancelled workflow may no longer wait for it, so a failed compensation would go unnoticed.
   local is_compensation = (task.options.step or task.options.was_step) and task.record.cancel and tasks.is_started_workflow(task)
-  local status = task.options.dead_letter == false and not is_compensation and 'failed' or 'dead_lettered'
+  local is_kept = task.options.dead_letter ~= false or is_compensation or reports.has(task, 'd')
+  local status = is_kept and 'dead_lettered' or 'failed'
   attempt.finish(q, task, status)
   if task.options.on_failure then on_failure(q, task) end
   return status
@@ -3677,10 +3728,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
   end
   -- A workflow decides itself when it ends as cancelled.
   local is_workflow = tasks.is_started_workflow(task)
-  if reason and not is_workflow or outcome == 'cancelled' then
-    attempt.cancel(q, task, reason or text)
-    return 'cancelled'
-  end
+  if reason and not is_workflow or outcome == 'cancelled' then return attempt.cancel(q, task, reason or text) end
   if task.record.damaged then
     if kind ~= '' then tasks.add_failure(q, task, kind, text) end
     tasks.add_failure(q, task, 'undecodable', task.defect)
@@ -4671,8 +4719,8 @@ local function refusal_of(action, task, finished)
 end
 
 -- Applies an action to the tasks from `ARGV[first]` on, writes the audit log, and returns a reply for each task, or for the first
--- ones if the payloads are large. An action has a `name`, `refusal(task)`, which changes nothing, and `apply(task)`. Both return a
--- reply. A task has changed if its reply is `done` or `requested`.
+-- ones if the payloads are large. An action has a `name`, `refusal(task)`, which changes nothing, and `apply(task)`. Both
+-- return a reply. A task has changed if its reply is `done` or `requested`.
 function actions.apply(q, action, ARGV, first)
   local is_dry_run = ARGV[5] == '1'
   local reply = {}
@@ -4727,8 +4775,8 @@ function dead.delete(q, task)
   keys.finish(q, task, task.status, 0)
 end
 
--- Returns why a finished task cannot run again, or nil: `unique <id>` if another task holds its unique key, `steps` if it has steps
--- that have not ended, or `pruned` or `damaged` if its payload is gone.
+-- Returns why a finished task cannot run again, or nil: `unique <id>` if another task holds its unique key, `steps` if it has
+-- steps that have not ended, or `pruned` or `damaged` if its payload is gone.
 function dead.obstacle(q, task)
   if task.name == tasks.UNKNOWN_NAME then return 'damaged' end
   if tasks.is_pruned(task) then return 'pruned' end
@@ -4740,8 +4788,8 @@ function dead.obstacle(q, task)
 end
 
 -- Requeues a finished task. The caller has checked `dead.obstacle`. The task keeps its id, and its attempts begin at 1. `changes`
--- may have `payload`, its new arguments, with their `payload_hash`; `step`, the step that it performs; and `restart`, if it discards
--- its checkpoint or history.
+-- may have `payload`, its new arguments, with their `payload_hash`; `step`, the step that it performs; and `restart`, if it
+-- discards its checkpoint or history.
 function dead.requeue(q, task, changes)
   retained.remove(q, task)
   if tasks.is_kept_step(task, task.status) then redis.call('ZREM', q.root .. 'kept_steps', task.id) end
@@ -4751,6 +4799,7 @@ function dead.requeue(q, task, changes)
   options.requeued = { times + 1, attempts + task.attempt, q.now }
   options.was_step = options.step or options.was_step
   task.record.cancel, options.ttl_from, options.step = nil, nil, changes.step
+  task.record.reports = task.record.reports and (string.gsub(task.record.reports, '[xo]', ''))
   task.attempt, task.payload = 1, changes.payload or task.payload
   if changes.payload then tasks.set_payload_hash(task, changes.payload_hash) end
   tasks.delete_finished(q, task)
@@ -4760,6 +4809,9 @@ function dead.requeue(q, task, changes)
   if restart or changes.payload then reports.drop_checkpoint(q, task) end
   if tasks.is_started_workflow(task) then
     workflows.append(q, task.id, cjson.encode({ requeue = { restart = restart } }), false)
+    if redis.call('HGET', (workflows.keys(q, task.id)), 'unreadable') == '1' then
+      redis.call('ZADD', q.root .. 'unreadable', q.now, task.id)
+    end
   end
   if options.ordered and not order.rejoin(q, task) then
     order.wait(q, task)
@@ -4786,11 +4838,15 @@ local create = require('create')
 local dead = require('dead')
 local keys = require('keys')
 local queue = require('queue')
+local reports = require('reports')
 local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
 
 local steps = {}
+
+-- Why a step of the kind `StepKind::Compensate` is cancelled.
+local GIVEN_UP = 'its workflow was cancelled'
 
 -- Returns the end of a step that gets no task because of another one.
 local function refuse(q, step, id, reason)
@@ -4808,6 +4864,7 @@ end
 local function share(q, step, task)
   local link = { queue = queue.name(q), id = task.id, shared = true }
   if task.ended then
+    if task.status ~= 'succeeded' then workflows.mark(q, task, 'w') end
     return nil, workflows.step_entry(step, link, task.status, workflows.value_of(task, task.status, task.result))
   end
   if workflows.add_waiter(q, task, step) then return link end
@@ -4818,9 +4875,10 @@ local function has_failed(task)
   return task.ended and task.status ~= 'succeeded'
 end
 
--- Returns whether a task was created for a step.
-local function performs(task, step)
-  return task.options.step ~= nil and cjson.encode(task.options.step) == cjson.encode(step)
+-- Returns whether a cancelled task has released the idempotency key of a call, and another task has taken it.
+local function has_lost_key(q, task, call)
+  local owner = task.status == 'cancelled' and call.options.idempotency_key and keys.owner(q, call.name, call.options)
+  return owner and owner.id ~= task.id
 end
 
 -- Returns whether a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
@@ -4831,12 +4889,14 @@ local function accepts_arguments(task, call)
 end
 
 -- Continues a reopened step with its previous task, see `WorkflowStep::previous`. Returns nothing if it needs a new task.
-local function continue_previous(q, call, step, name, id)
-  local to = workflows.queue(q, name)
+local function continue_previous(q, call, step, how)
+  local to, id = workflows.queue(q, how.previous[1]), how.previous[2]
+  local compensates = how.step_kind == 'compensate'
   local task = tasks.find(to, id)
   if not task then return end
   if not has_failed(task) then return share(to, step, task) end
-  if not tasks.is_started_workflow(task) then return end
+  if not tasks.is_started_workflow(task) or has_lost_key(to, task, call) then return end
+  if compensates and task.status == 'cancelled' then return end
   local has_continued = redis.call('HEXISTS', (workflows.keys(to, id)), 'continued') == 1
   if not has_continued and not accepts_arguments(task, call) then return end
 
@@ -4847,6 +4907,7 @@ local function continue_previous(q, call, step, name, id)
 
   local payload = not has_continued and call.payload or nil
   dead.requeue(to, task, { payload = payload, payload_hash = call.options.payload_hash, step = step })
+  if compensates then steps.cancel_task(to, step, id, { GIVEN_UP, false }) end
   return own(to, id)
 end
 
@@ -4874,13 +4935,22 @@ local function create_step(q, call, step, how)
     return refuse(q, step, id, 'has the same key but other arguments: use another key, or pass the same arguments')
   end
   -- A failover has lost the call of the workflow, but not its task.
-  if not holder.ended and performs(holder, step) then return own(q, id) end
+  if not holder.ended and workflows.performs(holder, step) and not reports.has(holder, 'x') then return own(q, id) end
   if word == 'unique' then return refuse(q, step, id, 'holds its unique key') end
   return share(q, step, holder)
 end
 
--- Enqueues a task of a workflow in the queue `name`. For the other arguments see enqueue.lua. Returns nothing for a detached
--- task. Otherwise returns the step, and then its link, or nil and its entry if it has already ended.
+-- Enqueues a detached task, and returns the end of the step that waits for the reply.
+local function detach(q, call, step)
+  call.options.step = nil
+  call.text = cjson.encode(call.options)
+  local word, id = string.match(create_task(q, call), '^([%l_]*) ?(%S+)$')
+  if word == 'unique' then return refuse(q, step, id, 'holds its unique key') end
+  return nil, workflows.step_entry(step, { queue = queue.name(q), id = id, shared = true }, 'succeeded', 'null')
+end
+
+-- Enqueues a task of a workflow in the queue `name`. For the other arguments see enqueue.lua. Returns nothing for a task without
+-- a step. Otherwise returns the step, and then its link, or nil and its entry if it has already ended.
 function steps.enqueue(q, name, priority, task_name, payload, text, how_text)
   local options = tasks.decode(text)
   local call = { priority = priority, name = task_name, payload = payload, options = options, text = text, how = how_text }
@@ -4891,37 +4961,38 @@ function steps.enqueue(q, name, priority, task_name, payload, text, how_text)
   end
 
   local how = tasks.decode(how_text)
+  if how.step_kind == 'detach' then return step, detach(workflows.queue(q, name), call, step) end
   if how.previous then
-    local link, entry = continue_previous(q, call, step, how.previous[1], how.previous[2])
+    local link, entry = continue_previous(q, call, step, how)
     if link or entry then return step, link, entry end
   end
+  if how.step_kind == 'compensate' then return step, nil, workflows.step_entry(step, nil, 'cancelled', cjson.encode(GIVEN_UP)) end
   return step, create_step(workflows.queue(q, name), call, step, how)
 end
 
--- Cancels a task of the queue `q` if it is unfinished and performs the step. `cancel`: the reason, and whether it is forced.
+-- Cancels a step whose task is in the queue `q`. It drops the task, unless somebody else needs that task or has already dropped
+-- it. `cancel`: the reason, and whether it is forced.
 function steps.cancel_task(q, step, id, cancel)
   local task = tasks.find_unfinished(q, id)
-  if task and performs(task, step) then cancellation.apply(q, task, cancel[1], cancel[2]) end
+  if not task then return end
+  local has_dropped = cjson.encode(task.record.dropped) == cjson.encode(step)
+  if not has_dropped and workflows.has_other_owner(q, task, step) then return workflows.leave(q, task, step, cancel[1]) end
+  if not task.record.cancel then task.record.dropped = step end
+  cancellation.apply(q, task, cancel[1], cancel[2])
 end
 
--- Cancels an orphan of the queue `q`, see transfers.lua. Other steps with its key must not fail because of that. So an orphan
--- with a key is cancelled only if no step waits for it and it ends at once, and it then releases the key.
+-- Cancels an orphan of the queue `q`, see transfers.lua. One with a key continues if it has started.
 function steps.cancel_orphan(q, step, id)
   local task = tasks.find_unfinished(q, id)
-  if not task or not performs(task, step) then return end
-  if task.options.idempotency_key or task.options.unique_key then
-    if task.status == 'running' or tasks.is_started_workflow(task) or workflows.has_waiters(q, task) then return end
-    keys.release_idempotency(q, task)
-  end
-  cancellation.apply(q, task, 'its workflow lost the step in a failover', false)
+  if not task or not workflows.performs(task, step) or workflows.has_other_owner(q, task, step) then return end
+  local has_started = task.status == 'running' or tasks.is_started_workflow(task)
+  if has_started and (task.options.idempotency_key or task.options.unique_key) then return end
+  steps.cancel_task(q, step, id, { 'its workflow lost the step in a failover', false })
 end
 
 -- Cancels an unfinished step of a workflow in the queue `q`.
 function steps.cancel(q, step, link, cancel)
-  if link.shared then
-    if not link.transfer then workflows.remove_waiter(workflows.queue(q, link.queue), link.id, step) end
-    workflows.end_step(q, step, workflows.step_entry(step, link, 'cancelled', cjson.encode(cancel[1])))
-  elseif not link.transfer then
+  if not link.transfer then
     steps.cancel_task(workflows.queue(q, link.queue), step, link.id, cancel)
   else
     -- The id of the task may be unknown, or change in a failover. exchange.lua calls this again when it learns the id.
@@ -5750,6 +5821,7 @@ modules['operations/cancel'] = (function(...)
 local actions = require('actions')
 local cancellation = require('cancellation')
 local queue = require('queue')
+local workflows = require('workflows')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
@@ -5761,6 +5833,11 @@ return function(KEYS, ARGV)
   end
 
   function action.apply(task)
+    -- No later call revives a task that an operator has cancelled.
+    if task.record.dropped then
+      task.record.dropped = nil
+      workflows.update(q, task)
+    end
     return cancellation.apply(q, task, ARGV[6], ARGV[8] == 'force', is_purge)
   end
 
@@ -5801,7 +5878,7 @@ return function(KEYS, ARGV)
 end
 end)()
 modules['operations/run_now'] = (function(...)
--- run_now.lua: promotes delayed and retrying tasks before they are due.
+-- run_now.lua: promotes delayed and retrying tasks before they are due, and resumes workflows that have unreadable signals.
 -- KEYS   1 root
 -- ARGV   1 to 5 see ../actions.lua, then the tasks
 -- Reply  for each task: `done`, `not_found`, `expired` if its time to live has ended, or its status if nothing changed
@@ -5811,18 +5888,24 @@ local due = require('due')
 local order = require('order')
 local queue = require('queue')
 local tasks = require('tasks')
+local workflows = require('workflows')
 
 return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   local action = { name = 'run_now' }
 
   function action.refusal(task)
+    if task.status == 'waiting' and workflows.has_unreadable_signals(q, task) then return nil end
     if task.status == 'waiting' and task.options.ordered and order.is_behind_lost(q, task) then return nil end
     if task.status ~= 'delayed' and task.status ~= 'retrying' then return task.status end
     if (tasks.deadline(task) or math.huge) <= q.now then return 'expired' end -- The next claim records the expiry.
   end
 
   function action.apply(task)
+    if task.status == 'waiting' and task.record.suspended then
+      workflows.resume(q, task)
+      return 'done'
+    end
     if task.status == 'waiting' then
       order.continue(q, task.name, task.options)
       return tasks.find_unfinished(q, task.id).status == 'waiting' and 'waiting' or 'done'
@@ -6221,8 +6304,9 @@ modules['operations/advance'] = (function(...)
 -- advance.lua: adds a worker's entry to the history of a workflow, and enqueues tasks. See `AdvanceRequest` in workflows.rs.
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream, 2 stream entry of the attempt, 3 task id, 4 worker, 5 position and 6 fingerprint of
---        the cursor, 7 number of earlier writes, 8 number of handled signals, 9 the new entry of the history
---        10 `append`, then for each task: queue, priority, name, payload, options and how it is enqueued (see enqueue.lua)
+--        the cursor, 7 number of earlier writes, 8 number of handled signals, 9 the new entry of the history,
+--        10 whether there are unreadable signals (1 or 0)
+--        11 `append`, then for each task: queue, priority, name, payload, options and how it is enqueued (see enqueue.lua)
 --          or `replace`, then the hash of the new payload, a space and that payload, or empty, then
 --          the entries to keep, each after its time
 -- Reply  1, or 0 if nothing changed
@@ -6249,19 +6333,19 @@ end
 
 local function append(q, task, ARGV)
   workflows.append(q, task.id, ARGV[9], false)
-  for i = 11, #ARGV, ARGS_PER_TASK do enqueue(q, unpack(ARGV, i, i + ARGS_PER_TASK - 1)) end
+  for i = 12, #ARGV, ARGS_PER_TASK do enqueue(q, unpack(ARGV, i, i + ARGS_PER_TASK - 1)) end
 end
 
 local function replace(q, task, ARGV)
   local counters, history = workflows.keys(q, task.id)
   redis.call('LTRIM', history, ARGV[5], -1)
-  for i = #ARGV, 12, -1 do redis.call('LPUSH', history, ARGV[i]) end
+  for i = #ARGV, 13, -1 do redis.call('LPUSH', history, ARGV[i]) end
   redis.call('LPUSH', history, q.now .. ' ' .. ARGV[9])
   redis.call('HINCRBY', counters, 'generation', 1)
-  if ARGV[11] == '' then return end
+  if ARGV[12] == '' then return end
 
   redis.call('HSET', counters, 'continued', 1)
-  task.record.payload_hash, task.new_payload = string.match(ARGV[11], '^(%x+) (.*)$')
+  task.record.payload_hash, task.new_payload = string.match(ARGV[12], '^(%x+) (.*)$')
   tasks.update(q, task)
 end
 
@@ -6271,7 +6355,8 @@ return function(KEYS, ARGV)
   if not workers.holds(q, task.entry, ARGV[4]) then return 0 end
 
   local counters, history = workflows.keys(q, task.id)
-  local stored, generation, last_write = unpack(redis.call('HMGET', counters, 'writes', 'generation', 'last_write'))
+  local stored, generation, last_write, had_unreadable =
+    unpack(redis.call('HMGET', counters, 'writes', 'generation', 'last_write', 'unreadable'))
   local writes = tonumber(ARGV[7])
   local digest = redis.sha1hex(writes .. ARGV[9])
   -- This is a repeated call, unless a failover has given the attempt to two workers and the other one has written.
@@ -6280,7 +6365,7 @@ return function(KEYS, ARGV)
   local has_lost_entries = tonumber(stored or 0) < writes or workflows.fingerprint(generation, last_read) ~= ARGV[6]
   if has_lost_entries then return 0 end
 
-  local is_replacement = ARGV[10] == 'replace'
+  local is_replacement = ARGV[11] == 'replace'
   if writes == 0 or is_replacement then tasks.attach(task, tasks.text(q, task.id)) end
   if writes == 0 then
     if task.record.cancel then return 0 end
@@ -6288,7 +6373,12 @@ return function(KEYS, ARGV)
     workflows.mark(q, task, 'h')
   end
 
-  redis.call('HSET', counters, 'writes', writes + 1, 'last_write', digest, 'handled', ARGV[8])
+  redis.call('HSET', counters, 'writes', writes + 1, 'last_write', digest, 'handled', ARGV[8], 'unreadable', ARGV[10])
+  if ARGV[10] == '1' then
+    redis.call('ZADD', q.root .. 'unreadable', 'NX', q.now, task.id)
+  elseif had_unreadable == '1' then
+    redis.call('ZREM', q.root .. 'unreadable', task.id)
+  end
   if is_replacement then replace(q, task, ARGV) else append(q, task, ARGV) end
   queue.close(q)
   return 1
@@ -6892,9 +6982,11 @@ end)()
 modules['operations/relay'] = (function(...)
 -- relay.lua: applies the rows of an outbox that have no receipt.
 -- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 retention of a receipt in ms, then the rows. Each is its token, followed by one of:
+-- ARGV   1 bound of the event stream, 2 retention of a receipt in ms, then the rows. Each is its token, its order key
+--        or empty, and one of:
 --          `task`, priority, name, options, how it is enqueued (see enqueue.lua), payload
---          `signal`, the workflow, the entry for its history. The workflow is JSON: its `id`, or its `names` and its `key`.
+--          `signal`, the workflow, the entry for its history, its age in ms. The workflow is JSON: its `id`, or its `names`
+--            and its `key`.
 --          `unknown`, for a row that is only checked for its receipt
 -- Reply  a text. Its first line is `new` if the queue was empty so far, else empty. Then follows a line for each row:
 --          repeated <age>   the row has a receipt of this age in ms
@@ -6914,7 +7006,7 @@ local signals = require('signals')
 local tasks = require('tasks')
 
 -- Each kind of row has a number of arguments, and a function that returns its reply and whether it is accepted.
-local kinds = { task = { arguments = 5 }, signal = { arguments = 2 }, unknown = { arguments = 0 } }
+local kinds = { task = { arguments = 5 }, signal = { arguments = 3 }, unknown = { arguments = 0 } }
 
 function kinds.task.apply(q, priority, name, text, how, payload)
   local reply, is_new, due_time = create.enqueue(q, priority, name, payload, tasks.decode(text), text, how)
@@ -6930,8 +7022,8 @@ local function find_workflow(q, workflow)
   end
 end
 
-function kinds.signal.apply(q, workflow, entry)
-  local reply = signals.send(q, find_workflow(q, cjson.decode(workflow)), entry)
+function kinds.signal.apply(q, workflow, entry, age)
+  local reply = signals.send(q, find_workflow(q, cjson.decode(workflow)), entry, math.max(0, q.now - age))
   return reply, reply ~= 'not_found' and reply ~= 'too_many'
 end
 
@@ -6956,12 +7048,17 @@ local function relay(call, ARGV, at)
   local age = receipt_age(call, ARGV[at], tonumber(ARGV[2]))
   if age then return string.format('repeated %.0f', age) end
 
+  local order_key = ARGV[at + 1]
+  local name = call.refused[order_key] and 'unknown' or ARGV[at + 2]
   local q = queue.open(call.root, ARGV[1])
-  local kind = kinds[ARGV[at + 1]]
-  local reply, is_accepted = kind.apply(q, unpack(ARGV, at + 2, at + 1 + kind.arguments))
+  local reply, is_accepted = kinds[name].apply(q, unpack(ARGV, at + 3, at + 2 + kinds[name].arguments))
   queue.close(q)
-  if is_accepted then redis.call('ZADD', call.root .. 'receipts', call.now_text, ARGV[at]) end
-  return ARGV[at + 1] .. ' ' .. reply
+  if is_accepted then
+    redis.call('ZADD', call.root .. 'receipts', call.now_text, ARGV[at])
+  elseif order_key ~= '' then
+    call.refused[order_key] = true
+  end
+  return name .. ' ' .. reply
 end
 
 local function delete_expired_receipts(call, retention)
@@ -6978,9 +7075,10 @@ return function(KEYS, ARGV)
 
   local lines = { redis.call('EXISTS', call.root .. 'priorities') == 1 and '' or 'new' }
   local at = 3
+  call.refused = {}
   while ARGV[at] do
     lines[#lines + 1] = relay(call, ARGV, at)
-    at = at + 2 + kinds[ARGV[at + 1]].arguments
+    at = at + 3 + kinds[ARGV[at + 2]].arguments
   end
   return table.concat(lines, '\n')
 end
@@ -7041,6 +7139,19 @@ return function(KEYS, ARGV)
     if math.abs(q.now - time) < tonumber(ARGV[1]) then reply[#reply + 1] = report end
   end
   return reply
+end
+end)()
+modules['operations/identity'] = (function(...)
+-- identity.lua: returns the id by which outboxes know this store.
+-- KEYS   1 root, `dtq:{@fleet}:`
+-- ARGV   1 the id to take if the store has none
+--
+--   identity   string
+
+return function(KEYS, ARGV)
+  local id = redis.call('GET', KEYS[1] .. 'identity')
+  if not id then redis.call('SET', KEYS[1] .. 'identity', ARGV[1]) end
+  return id or ARGV[1]
 end
 end)()
 modules['operations/oldest_ready'] = (function(...)
@@ -7355,6 +7466,42 @@ return function(KEYS, ARGV)
   queue.close(q)
 end
 end)()
+modules['operations/with_unreadable_signals'] = (function(...)
+-- with_unreadable_signals.lua: returns the ids of workflows that have unreadable signals. See ../workflows.lua.
+-- KEYS   1 root
+-- ARGV   1 the maximum number
+
+return function(KEYS, ARGV)
+  return redis.call('ZRANGEBYSCORE', KEYS[1] .. 'unreadable', '-inf', '+inf', 'LIMIT', 0, ARGV[1])
+end
+end)()
+modules['operations/drop_signals'] = (function(...)
+-- drop_signals.lua: requests that workflows drop their unreadable signals.
+-- KEYS   1 root
+-- ARGV   1 to 5 see ../actions.lua, then the tasks
+-- Reply  for each task: `done`, `not_found`, `no_signals`, or its status if it has finished
+
+local actions = require('actions')
+local queue = require('queue')
+local workflows = require('workflows')
+
+return function(KEYS, ARGV)
+  local q = queue.open(KEYS[1], ARGV[1])
+  local action = { name = 'drop_signals' }
+
+  function action.refusal(task)
+    if task.ended then return task.status end
+    if not workflows.has_unreadable_signals(q, task) then return 'no_signals' end
+  end
+
+  function action.apply(task)
+    workflows.append(q, task.id, '"drop_signals"', true)
+    return 'done'
+  end
+
+  return actions.apply(q, action, ARGV, 6)
+end
+end)()
 modules['operations/start_session'] = (function(...)
 -- start_session.lua: stores a login session of the dashboard, and deletes its owner's expired and surplus ones.
 -- KEYS   1 root, `dtq:{@fleet}:`
@@ -7436,6 +7583,7 @@ redis.register_function{ function_name = 'dtq_previous_relay', callback = module
 redis.register_function{ function_name = 'dtq_previous_release_receipts', callback = modules['operations/release_receipts'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_report_relay', callback = modules['operations/report_relay'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_relays', callback = modules['operations/relays'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_identity', callback = modules['operations/identity'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_oldest_ready', callback = modules['operations/oldest_ready'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_add_to_series', callback = modules['operations/add_to_series'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_series', callback = modules['operations/series'], flags = { 'no-writes', 'allow-oom' } }
@@ -7444,6 +7592,8 @@ redis.register_function{ function_name = 'dtq_previous_exchange', callback = mod
 redis.register_function{ function_name = 'dtq_previous_list_queue', callback = modules['operations/list_queue'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_due_kept_steps', callback = modules['operations/due_kept_steps'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_delete_kept_steps', callback = modules['operations/delete_kept_steps'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_with_unreadable_signals', callback = modules['operations/with_unreadable_signals'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_drop_signals', callback = modules['operations/drop_signals'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_start_session', callback = modules['operations/start_session'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_has_session', callback = modules['operations/has_session'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_end_session', callback = modules['operations/end_session'], flags = { 'allow-oom' } }

@@ -140,7 +140,6 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Job
         requeues: count_at(row, HEAD + 2)?,
         requeued_at: head.was_requeued().then_some(head.requeued_at),
         is_step: head.flags.is_step(),
-        is_shared: head.flags.is_shared(),
         cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
     })
 }
