@@ -92,7 +92,7 @@ fn a_relay_warns_that_row_level_security_can_hide_rows() {
         let w = World::sqlite().await;
         let mut db = AppDatabase::on(PostgresServer::start().unwrap()).await;
         db.execute(
-            "CREATE ROLE relay LOGIN; GRANT ALL ON dtq_outbox, dtq_inbox TO relay;
+            "CREATE ROLE relay LOGIN; GRANT ALL ON dtq_outbox, dtq_outbox_owner, dtq_inbox TO relay;
              ALTER TABLE dtq_outbox ENABLE ROW LEVEL SECURITY",
         )
         .await;

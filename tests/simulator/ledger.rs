@@ -104,7 +104,9 @@ pub(crate) struct TaskEntry {
     pub(crate) forced: Option<Tick>,
     /// True if it is a workflow that has received its cancellation.
     pub(crate) has_compensated: bool,
-    /// True if an operator made it run again from its beginning.
+    /// How often it was cancelled as a child workflow with a key. Each time, a new call may have made it start again.
+    pub(crate) revivals: usize,
+    /// True if an operator or such a call may have made it run again from its beginning.
     pub(crate) was_restarted: bool,
     /// The `on_failure` tasks that ran for it.
     pub(crate) failure_handlers: BTreeSet<TaskId>,
@@ -186,10 +188,10 @@ impl Ledger {
         self.repetitions(call) > 0
     }
 
-    /// Returns how often a call may have been made again: once for each requeue of its workflow.
+    /// Returns how often a call may have been made again: once for each requeue or revival of its workflow.
     pub(crate) fn repetitions(&self, call: &CallEntry) -> usize {
-        let events = call.origin.workflow().into_iter().flat_map(|workflow| &self.tasks[workflow].events);
-        events.filter(|event| event.kind == EventKind::Requeued).count()
+        let Some(workflow) = call.origin.workflow().map(|id| &self.tasks[id]) else { return 0 };
+        workflow.events.iter().filter(|event| event.kind == EventKind::Requeued).count() + workflow.revivals
     }
 
     /// Returns a tick by which a call had certainly reached the store.

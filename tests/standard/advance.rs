@@ -16,6 +16,7 @@ pub(crate) fn first_advance(lease: &Lease, tasks: Vec<NewTask>) -> AdvanceReques
         writes: 0,
         handled_signals: 0,
         has_unreadable_signals: false,
+        compensates: false,
         entry: json("{}"),
         tasks,
         replace: None,

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::filter::TaskFilter;
 use super::scan::Scan;
 use super::tasks::Tasks;
+use super::workflows::is_workflow;
 use crate::client::Client;
 use crate::store::{ActionOutcome, ActionRequest, ListOrder, RequeueFrom, StoreError, Target, TaskAction, TaskQuery};
 use crate::types::{Status, TaskId, TaskSummary, Timestamp};
@@ -372,8 +373,13 @@ impl BulkAction {
 
     /// Removes the steps that the action leaves out, and returns their number.
     fn remove_steps(&self, tasks: &mut Vec<TaskSummary>) -> u64 {
-        // A step that runs by itself would make its requeued workflow fail again.
-        tasks.extract_if(.., |task| task.is_step && self.action == Action::Requeue).count() as u64
+        // A step that runs by itself would make its requeued workflow fail again. But no workflow takes care of a failed
+        // compensation, or of a task that another caller has joined.
+        let stands_alone = |task: &TaskSummary| {
+            task.status == Status::DeadLettered && (is_workflow(task.max_attempts) || task.key().is_some())
+        };
+        tasks.extract_if(.., |task| self.action == Action::Requeue && task.is_step && !stands_alone(task)).count()
+            as u64
     }
 
     /// Returns the store's action for tasks that were listed with a status. The store skips those that have left the

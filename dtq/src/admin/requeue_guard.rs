@@ -16,6 +16,10 @@ use crate::workflow::runtime::{Host, Runtime};
 /// The number of tasks that are examined at the same time.
 const CONCURRENT_READS: usize = 16;
 
+/// Why a requeue cannot both restart and cancel a workflow.
+const NOTHING_TO_COMPENSATE: &str = "a restart, like any requeue after a success, discards the history, so a cancellation would \
+                                     compensate for nothing; leave out the restart, or undo its steps with separate tasks";
+
 /// What the checks of a requeue know about its caller.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RequeueGuard {
@@ -113,13 +117,21 @@ impl Review<'_> {
         }
 
         let mode = match (self.restart || task.status == Status::Succeeded, self.cancel) {
-            (true, _) => RequeueMode::Restart,
+            (true, true) => return Ok(Some(ActionOutcome::CannotContinue(NOTHING_TO_COMPENSATE.to_owned()))),
+            (true, false) => RequeueMode::Restart,
             (false, true) => RequeueMode::Cancel,
             (false, false) => RequeueMode::Continue,
         };
-        let Survey { effects, has_unfinished_steps } = Survey::read(store, task, mode).await?;
+        let Survey { effects, has_unfinished_steps, failed_holder } = Survey::read(store, task, mode).await?;
         if has_unfinished_steps {
             return Ok(Some(ActionOutcome::HasSteps));
+        }
+        // Other arguments may give the step another key.
+        if let Some(Record { id, task, parent, .. }) = failed_holder.filter(|_| self.payload.is_none()) {
+            let or_parent = parent.map(|parent| format!(" or its workflow {parent}")).unwrap_or_default();
+            return Ok(Some(ActionOutcome::CannotContinue(format!(
+                "the step `{task}` would again share the failure of task {id}, which holds its key; first requeue that task{or_parent}"
+            ))));
         }
         if mode != RequeueMode::Restart
             && let Some(obstacle) = self.obstacle(task).await?
@@ -146,6 +158,11 @@ impl Review<'_> {
         };
 
         Ok(match self.client.scope(function.replay(history, runtime)).await {
+            Ok(forecast) if self.cancel => forecast.fails.then(|| {
+                "its function returns an error before it can receive the cancellation; undo its steps with separate tasks, or \
+                 requeue it with a version of the program that compensates for that error"
+                    .to_owned()
+            }),
             Ok(forecast) => forecast.fails.then(|| {
                 "its function would fail again before running any step; correct its arguments, requeue it with a version of the \
                  program that fixes the cause, or restart it"

@@ -62,13 +62,18 @@ impl Resolver<'_> {
         }
 
         let definition = self.definition(&content.name).await?;
-        let [idempotency, _, group] = definition.templates();
-        let (source, (name, template)) =
-            if definition.is_ordered() { (Source::Group, group) } else { (Source::Workflow, idempotency) };
+        let [idempotency, unique, group] = definition.templates();
+        let (source, (name, template)) = if definition.is_ordered() {
+            (Source::Group, group)
+        } else if unique.1.is_some() && idempotency.1.is_none() {
+            (Source::UniqueKey, unique)
+        } else {
+            (Source::Workflow, idempotency)
+        };
         let key = option(name).or_else(|| fill(template?, &content.payload));
         Ok(key.map(|key| Order {
             key: self.order_key(queue, source, &content.name, &key),
-            waits: source == Source::Group,
+            waits: source != Source::Workflow,
         }))
     }
 

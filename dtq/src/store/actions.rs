@@ -169,7 +169,7 @@ impl fmt::Display for ActionOutcome {
         match self {
             Self::Done => f.write_str("done"),
             Self::Requested => f.write_str("cancellation requested"),
-            Self::InvalidStatus(status) => write!(f, "nothing changed: it is {status}"),
+            Self::InvalidStatus(status) => write!(f, "nothing changed: its status is {status}"),
             Self::Discarded => f.write_str("nothing changed: its dead letter was discarded"),
             Self::Changed => f.write_str("nothing changed: it has since run and finished again"),
             Self::KeyConflict(holder) => {

@@ -46,7 +46,8 @@ pub trait WorkflowStore: Send + Sync {
     /// A task lives while anyone needs it. If another step waits for it, or a caller outside of a step has enqueued or requeued it,
     /// the step ends as cancelled and the task continues. Otherwise the step *drops* the task, which is then cancelled. When a
     /// dropped task ends as cancelled, it releases its idempotency key. If a new call has joined it meanwhile, it runs again
-    /// instead, unless an operator has cancelled it too.
+    /// instead. Neither applies once an operator has cancelled it too, or if it is a workflow that has compensated: a second run would
+    /// skip its steps with keys, although they were undone.
     ///
     /// Changes nothing if the lease is not current, because the steps may then belong to a later attempt.
     async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()>;
@@ -199,6 +200,8 @@ pub struct AdvanceRequest {
     pub handled_signals: u64,
     /// True if a worker could not decode or decrypt one of the unread signals.
     pub has_unreadable_signals: bool,
+    /// True if the workflow has begun to undo its steps. It then no longer counts as [dropped](WorkflowStore::cancel_steps).
+    pub compensates: bool,
     /// The content of the new [`HistoryEntry::Worker`].
     pub entry: Box<RawValue>,
     /// The tasks to enqueue, at most [`BATCH`](super::BATCH). Those without [`NewTask::step`] are detached.

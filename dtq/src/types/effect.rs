@@ -26,22 +26,27 @@ pub enum EffectKind {
     Ran,
     /// A restart does not run the task again while its earlier run holds its key.
     Skipped,
-    /// A parent or child workflow is still running, or its history is gone, so its effects cannot be listed. The same is
-    /// true of a workflow that has shared the task because of its key.
+    /// A workflow of the tree is still running, or a part of its history is gone, so its effects cannot be listed.
     Unknown,
+    /// Another workflow has shared the task because of its key, and may have compensated for its failure.
+    Shared,
 }
 
 impl Effect {
+    /// Stands for the name of a parent whose record is gone.
+    pub(crate) const PARENT: &str = "parent";
+
     pub(crate) fn new(kind: EffectKind, task: impl Into<String>) -> Self {
         Self { kind, task: task.into() }
     }
 
-    /// Returns the text that confirms this effect: `ran:TASK`, `skip:TASK` or `unknown:TASK`.
+    /// Returns the text that confirms this effect: `ran:TASK`, `skip:TASK`, `shared:TASK` or `unknown:TASK`.
     pub fn confirmation(&self) -> String {
         let prefix = match self.kind {
             EffectKind::Ran => "ran",
             EffectKind::Skipped => "skip",
             EffectKind::Unknown => "unknown",
+            EffectKind::Shared => "shared",
         };
         format!("{prefix}:{}", self.task)
     }
@@ -50,11 +55,13 @@ impl Effect {
 impl fmt::Display for Effect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let consequence = match self.kind {
-            EffectKind::Ran => "was started after a failure, is not undone, and may run again",
+            EffectKind::Ran => "has already run and may run again; if it undid earlier steps, they stay undone",
             EffectKind::Skipped => "will be skipped if its earlier run still holds its key",
-            EffectKind::Unknown => {
-                "is a related workflow whose effects are unknown: it is unfinished, its history is gone, or it has shared this task"
+            EffectKind::Unknown if self.task == Self::PARENT => {
+                return f.write_str("the record of its parent workflow is gone, so any compensation there is unknown");
             }
+            EffectKind::Unknown => "may have compensated: it has unfinished work, or a part of its history is gone",
+            EffectKind::Shared => "was shared by another workflow, which may have compensated for its failure",
         };
         write!(f, "`{}` {consequence}", self.task)
     }

@@ -62,8 +62,9 @@ impl Server {
             let client = client.dedicated().await.map_err(io::Error::other)?;
             let site = Site { program, ..Site::with(client, authenticator, ready) };
             let router = site.label(label).shutdown(stop.clone().cancelled_owned()).router();
-            let router = router
-                .fallback(async || HttpError::not_found("no such path: /api/v1/openapi.json lists the API routes"));
+            let router = router.fallback(async || {
+                HttpError::not_found("this path does not exist; the API routes are listed in /api/v1/openapi.json")
+            });
             run(&listener, router, &stop).await;
             Ok::<_, io::Error>(())
         };

@@ -347,6 +347,7 @@ impl Attempt<'_> {
             writes,
             handled_signals: journal.handled_signals(),
             has_unreadable_signals: journal.unreadable_signals().next().is_some(),
+            compensates: journal.compensates,
             entry,
             tasks,
             replace,

@@ -2,17 +2,12 @@
 //! ancestors, and needs none of their functions.
 
 use std::collections::BTreeSet;
+use std::mem::take;
 
 use super::journal::{Journal, Recorded, Tasks};
 use super::requeue::{Rewind, started_from};
 use crate::store::{HistoryCursor, Store, StoreError};
 use crate::types::{Effect, EffectKind, Record, Status, TaskId};
-
-/// The task name in the effect for a parent whose record is gone.
-const UNKNOWN_PARENT: &str = "parent";
-
-/// The task name in the effect for the workflows that have shared a task. The store does not remember which they were.
-const UNKNOWN_CALLER: &str = "caller";
 
 /// How a workflow is requeued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,13 +23,15 @@ pub(crate) struct Survey {
     pub(crate) effects: BTreeSet<Effect>,
     /// True if a child workflow that would be continued, or one of its steps, has not ended.
     pub(crate) has_unfinished_steps: bool,
+    /// A failed task outside of the tree whose failure a step would share again.
+    pub(crate) failed_holder: Option<Record>,
 }
 
 impl Survey {
     pub(crate) async fn read(store: &dyn Store, task: &Record, mode: RequeueMode) -> Result<Self, StoreError> {
-        let mut reader = Reader { store, mode, survey: Self::default(), children: Vec::new() };
+        let mut reader = Reader { store, mode, survey: Self::default(), children: Vec::new(), keyed: BTreeSet::new() };
         let journal = reader.journal(task).await?;
-        reader.add_workflow(&journal);
+        reader.add_workflow(task, &journal);
 
         let mut seen = BTreeSet::from([task.id.clone()]);
         while let Some(child) = reader.children.pop() {
@@ -42,6 +39,7 @@ impl Survey {
                 reader.add_child(child).await?;
             }
         }
+        reader.add_keyed(&seen).await?;
         // Nothing that an ancestor has done makes it wrong to finish a compensation.
         if mode == RequeueMode::Restart || !Rewind::new(&journal).keeps_cancellation() {
             reader.add_ancestors(task).await?;
@@ -64,6 +62,8 @@ struct Reader<'a> {
     survey: Survey,
     /// The children that are left to read.
     children: Vec<Child>,
+    /// The unsuccessful tasks of the steps that have keys and run again.
+    keyed: BTreeSet<TaskId>,
 }
 
 impl Reader<'_> {
@@ -78,10 +78,14 @@ impl Reader<'_> {
     }
 
     /// Adds a workflow that the requeue continues or restarts.
-    fn add_workflow(&mut self, journal: &Journal) {
+    fn add_workflow(&mut self, workflow: &Record, journal: &Journal) {
         let rewind = Rewind::new(journal);
         let started = match self.mode {
             RequeueMode::Continue => rewind.started_since(),
+            // The history does not show when the function decided to fail.
+            RequeueMode::Restart if workflow.status != Status::Succeeded && rewind.has_no_failure() => {
+                started_from(journal, 0).filter(|recorded| !recorded.keeps_key).collect()
+            }
             // These also go back behind earlier failures, or compensate for them again.
             RequeueMode::Restart | RequeueMode::Cancel => rewind.started_since_first_failure(),
         };
@@ -89,11 +93,51 @@ impl Reader<'_> {
         for (step, tasks) in rewind.steps() {
             self.add_failure_task(step, tasks);
             self.add_children(step, tasks, |status| status != Status::Succeeded);
+            let failed = tasks.ends.values().filter(|end| step.has_key && end.status != Status::Succeeded);
+            self.keyed.extend(failed.filter_map(|end| end.task.clone()));
         }
-        if self.mode != RequeueMode::Restart {
-            return;
+        match self.mode {
+            RequeueMode::Continue if workflow.status == Status::Cancelled => self.add_failed_compensations(journal),
+            RequeueMode::Restart => self.add_restart(workflow, journal),
+            _ => {}
         }
+    }
 
+    /// Adds the children that are dead letters. The function may have taken such a failure for an ordinary one.
+    fn add_failed_compensations(&mut self, journal: &Journal) {
+        let has_dead_letter = |tasks: &Tasks| tasks.ends.values().any(|end| end.status == Status::DeadLettered);
+        let children = journal.commands().filter(|step| step.calls_workflow);
+        for step in children.filter(|step| journal.tasks.get(&step.number).is_some_and(has_dead_letter)) {
+            step.command.invocation().into_iter().for_each(|call| self.add(EffectKind::Unknown, &call.task));
+        }
+    }
+
+    /// Adds what follows from the keys of the failed steps. `tree` has the workflows that are requeued.
+    async fn add_keyed(&mut self, tree: &BTreeSet<TaskId>) -> Result<(), StoreError> {
+        if self.mode == RequeueMode::Cancel {
+            return Ok(());
+        }
+        for id in take(&mut self.keyed) {
+            let has_failed = |task: &Record| task.status.is_terminal() && task.status != Status::Succeeded;
+            let Some(task) = self.store.get(&id).await?.filter(|task| task.is_shared && has_failed(task)) else {
+                continue;
+            };
+            if task.parent.as_ref().is_some_and(|parent| tree.contains(parent)) {
+                self.add(EffectKind::Shared, &task.task);
+            } else if let Some(key) = &task.idempotency_key
+                && self.store.find_by_key(id.queue(), key).await?.get(&task.task) == Some(&id)
+            {
+                self.survey.failed_holder = Some(task);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds what a restart skips or forgets.
+    fn add_restart(&mut self, workflow: &Record, journal: &Journal) {
+        if journal.round > 0 {
+            self.add(EffectKind::Unknown, &workflow.task);
+        }
         for recorded in started_from(journal, 0).chain(journal.rewound.iter().map(|(_, recorded)| recorded)) {
             let Some((call, tasks)) = recorded.command.invocation().zip(journal.tasks.get(&recorded.number)) else {
                 continue;
@@ -157,7 +201,7 @@ impl Reader<'_> {
             _ => {
                 self.survey.has_unfinished_steps |= !self.store.unfinished_steps(&child.id).await?.is_empty();
                 let journal = self.journal(&record).await?;
-                self.add_workflow(&journal);
+                self.add_workflow(&record, &journal);
             }
         }
         Ok(())
@@ -166,13 +210,13 @@ impl Reader<'_> {
     /// Adds what each ancestor has started since it gave up on the step that leads to this task.
     async fn add_ancestors(&mut self, task: &Record) -> Result<(), StoreError> {
         if task.is_shared {
-            self.add(EffectKind::Unknown, UNKNOWN_CALLER);
+            self.add(EffectKind::Shared, &task.task);
         }
         let mut seen = BTreeSet::new();
         let (mut child, mut parent) = (task.id.clone(), task.parent.clone());
         while let Some(id) = parent.filter(|id| seen.insert(id.clone())) {
             let Some(record) = self.store.get(&id).await? else {
-                self.add(EffectKind::Unknown, UNKNOWN_PARENT);
+                self.add(EffectKind::Unknown, Effect::PARENT);
                 break;
             };
             let journal = self.journal(&record).await?;

@@ -13,7 +13,7 @@ use super::journal::{Journal, Requeue};
 use super::requeue;
 use super::runtime::Runtime;
 use crate::client::Client;
-use crate::secret::{self, OpenError};
+use crate::secret;
 use crate::store::{History, HistoryCursor, HistoryEntry, StoreError};
 use crate::types::{Record, TaskId, Timestamp};
 
@@ -74,21 +74,21 @@ impl HistoryExport {
 pub(crate) struct Forecast {
     /// True if it would fail without starting anything.
     pub(crate) fails: bool,
-    /// Why a step result or a signal that it has yet to receive cannot be decrypted. Signals that are already known to be
-    /// unreadable do not count.
+    /// Why it could not read a step result or a signal that it has yet to receive.
     #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "for `tasks --check`"))]
-    pub(crate) unreadable_secret: Option<OpenError>,
+    pub(crate) unreadable: Option<String>,
 }
 
 fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
     let _muted = function::mute();
-    let signals = journal.unread_signals().filter(|(position, _)| !journal.unreadable.contains(position));
+    let signals = journal.unread_signals();
     let results =
         journal.commands().filter_map(|step| journal.tasks.get(&step.number)).flat_map(|tasks| tasks.ends.values());
     let unreadable_secret = (signals.map(|(_, signal)| &signal.value).chain(results.map(|end| &end.value)))
-        .find_map(|value| secret::reveal(value.get().as_bytes()).err());
+        .find_map(|value| secret::reveal(value.get().as_bytes()).err())
+        .map(|error| error.to_string());
     match journal.requeue {
-        Some(Requeue::Restart) => return Ok(Forecast { fails: false, unreadable_secret }),
+        Some(Requeue::Restart) => return Ok(Forecast { fails: false, unreadable: unreadable_secret }),
         Some(Requeue::Reopen) => journal.reopen(journal.now, requeue::plan(program, &journal)?),
         None => {}
     }
@@ -102,7 +102,14 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
     if execution.needs_verification(true) {
         Execution::verify(program, &journal, Execution::run)?;
     }
-    Ok(Forecast { fails, unreadable_secret })
+    let skipped = execution.mailbox.skipped.iter().find_map(|position| execution.journal.signals.get(position));
+    let skipped = skipped.map(|signal| {
+        format!(
+            "the signal {:?} cannot be decoded; give it a type that can, or drop it with `drop-signals`",
+            signal.name
+        )
+    });
+    Ok(Forecast { fails, unreadable: unreadable_secret.or(skipped) })
 }
 
 impl Client {

@@ -13,7 +13,7 @@ use super::relay_progress::Horizon;
 use crate::internal::codec;
 use crate::secret::{Secret, decoding};
 use crate::store::{History, HistoryCursor, HistoryEntry, StepEnd};
-use crate::types::{OnConflict, Status, TaskId, Timestamp, Until, stored_secrets};
+use crate::types::{NewTask, OnConflict, Status, TaskId, Timestamp, Until, stored_secrets};
 
 /// The number of a command. A workflow never uses one twice, not even after it has continued as new.
 pub(super) type Number = u32;
@@ -123,6 +123,9 @@ pub(super) struct Recorded {
     /// True if they may be workflows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) calls_workflow: bool,
+    /// True if other workflows can share them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_key: bool,
     /// True if they hold a key after they have succeeded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) keeps_key: bool,
@@ -154,6 +157,7 @@ impl Recorded {
             extension: 0,
             secrets,
             calls_workflow: issued.calls_workflow,
+            has_key: task.is_some_and(NewTask::has_keys),
             keeps_key: task.is_some_and(|task| task.idempotency.is_some())
                 || unique.is_some_and(|unique| matches!(unique.until, Until::Period(_))),
             on_failure: task.and_then(|task| Some(task.on_failure.as_ref()?.task.clone())),
@@ -338,6 +342,8 @@ pub(super) struct Journal {
     pub(super) requeued_at: Vec<Timestamp>,
     /// True if the function itself has ended the workflow: it has returned, or has finished its compensation.
     pub(super) has_concluded: bool,
+    /// Set by an execution when it enqueues a task of the compensation.
+    pub(super) compensates: bool,
     pub(super) failure_tasks: Vec<FailureTask>,
     /// The commands that requeues have removed from the turns although their tasks had started, each with its time.
     pub(super) rewound: Vec<(Timestamp, Recorded)>,

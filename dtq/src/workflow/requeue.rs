@@ -66,6 +66,11 @@ impl<'a> Rewind<'a> {
         })
     }
 
+    /// Returns true if the function has ended the workflow without having received a failure.
+    pub(super) const fn has_no_failure(&self) -> bool {
+        self.journal.has_concluded && self.first_failure.is_none()
+    }
+
     /// Returns true if the workflow goes on with its compensation.
     pub(super) fn keeps_cancellation(&self) -> bool {
         self.journal.cancellation_turn().is_some_and(|turn| !self.turns.contains(&turn))

@@ -120,9 +120,11 @@ async fn a_requeue_that_cannot_help_is_refused_and_a_lost_history_is_not_taken_f
     worker.stop().await;
 
     assert!(matches!(outcome(requeue_of(&fixture, &handle)).await, ActionOutcome::CannotContinue(_)));
-    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["skip:step_pay"]);
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["ran:flow_pay", "skip:step_pay"]);
+    let both = requeue_of(&fixture, &handle).restart().cancel();
+    assert!(matches!(outcome(both).await, ActionOutcome::CannotContinue(_)));
     w.advance(2 * HOUR);
-    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["unknown:flow_pay"]);
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["ran:flow_pay", "unknown:flow_pay"]);
 }
 
 #[dtq::task]
@@ -157,12 +159,77 @@ async fn a_task_whose_failure_a_workflow_has_shared_is_not_taken_for_harmless(w:
     dead_letter(&fixture, &workflow).await;
     worker.stop().await;
 
-    assert_eq!(unconfirmed(requeue_of(&fixture, &holder)).await, ["unknown:caller"]);
+    assert_eq!(unconfirmed(requeue_of(&fixture, &holder)).await, ["shared:step_pay"]);
+    let refusal = outcome(requeue_of(&fixture, &workflow)).await.to_string();
+    assert!(refusal.contains(&format!("share the failure of task {}", holder.id())), "{refusal}");
     fixture.client.queue("default").dead_letters().requeue("").await.unwrap();
     assert_eq!(w.status(holder.id()).await, Status::DeadLettered);
 }
 
+async fn a_step_that_another_workflow_has_shared_must_be_confirmed(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let creator = flow_pay::enqueue(13).on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &creator).await;
+    dead_letter(&fixture, &flow_pay::enqueue(13).on(&fixture.client).await.unwrap()).await;
+    assert_eq!(unconfirmed(requeue_of(&fixture, &creator)).await, ["shared:step_pay"]);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_refunded_earlier(flow: &Flow, is_refunded: bool) -> Result<u32, TaskError> {
+    if !is_refunded {
+        flow.run(step_refund::enqueue()).await?;
+        return flow.continue_as_new(flow_refunded_earlier::enqueue(true)).await;
+    }
+    Ok(flow.run(step_gated::enqueue(1)).await?)
+}
+
+async fn a_restart_does_not_take_earlier_rounds_for_harmless(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_refunded_earlier::enqueue(false).on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["unknown:flow_refunded_earlier"]);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn flow_with_failing_refund(flow: &Flow) -> Result<u32, TaskError> {
+    flow.cancelled().await;
+    Ok(flow.run(step_gated::enqueue(1)).await?)
+}
+
+#[dtq::task]
+async fn flow_with_second_carrier(flow: &Flow) -> Result<(), TaskError> {
+    if flow.run(flow_with_failing_refund::enqueue()).await.is_err() {
+        flow.run(step_note::enqueue("ship".into())).await?;
+    }
+    Ok(())
+}
+
+async fn a_failed_compensation_is_requeued_by_itself_and_not_through_its_parent(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let parent = flow_with_second_carrier::enqueue().on(&fixture.client).await.unwrap();
+    waits_for(&parent, "flow_with_failing_refund").await;
+    let child = fixture.client.handle::<u32>(task_of_step(&fixture, parent.id(), 0).await);
+    fixture.reaches(&child, Status::Waiting).await;
+    parent.cancel("").await.unwrap();
+    fixture.reaches(&parent, Status::Cancelled).await;
+    assert_eq!(unconfirmed(requeue_of(&fixture, &parent)).await, ["unknown:flow_with_failing_refund"]);
+
+    fixture.probe.note("opened");
+    assert_eq!(fixture.client.queue("default").dead_letters().requeue("").await.unwrap().done, 1);
+    fixture.reaches(&child, Status::Cancelled).await;
+    assert_eq!(["gated 1", "ship"].map(|note| fixture.probe.count(note)), [2, 0]);
+    worker.stop().await;
+}
+
 on_both_stores! {
+    a_step_that_another_workflow_has_shared_must_be_confirmed,
+    a_restart_does_not_take_earlier_rounds_for_harmless,
+    a_failed_compensation_is_requeued_by_itself_and_not_through_its_parent,
     a_later_failure_does_not_hide_a_refund,
     a_task_whose_failure_a_workflow_has_shared_is_not_taken_for_harmless,
     a_refund_must_be_confirmed_wherever_it_ran,

@@ -112,45 +112,52 @@ async fn a_dropped_step_that_is_needed_again_runs_again_unless_an_operator_cance
     }
 }
 
-/// Its compensation waits for a signal.
+/// After its cancellation, it waits for a signal.
 #[dtq::task(idempotency_key = "{valve}")]
-async fn flow_keyed_close(flow: &Flow, valve: u32) -> Result<u32, TaskError> {
+async fn flow_keyed_close(flow: &Flow, valve: u32, compensates: bool) -> Result<u32, TaskError> {
     dtq::select! {
         closed = flow.run(step_close::enqueue(valve, false)) => return Ok(closed?),
         () = flow.cancelled() => flow.signal(GO).await,
+    }
+    if compensates {
+        flow.enqueue(step_note::enqueue("refund".into()));
     }
     Ok(0)
 }
 
 #[dtq::task]
-async fn flow_calls_its_child_again(flow: &Flow) -> Result<u32, TaskError> {
+async fn flow_calls_its_child_again(flow: &Flow, valve: u32, compensates: bool) -> Option<u32> {
     dtq::select! {
-        closed = flow.run(flow_keyed_close::enqueue(7)) => return Ok(closed?),
+        closed = flow.run(flow_keyed_close::enqueue(valve, compensates)) => return closed.ok(),
         () = flow.signal(GO) => {}
     }
-    Ok(flow.run(flow_keyed_close::enqueue(7)).await?)
+    flow.run(flow_keyed_close::enqueue(valve, compensates)).await.ok()
 }
 
-async fn a_dropped_child_that_is_needed_again_finishes_its_compensation_and_starts_again(w: &World) {
+async fn a_dropped_child_starts_again_unless_it_has_compensated(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
-    let parent = flow_calls_its_child_again::enqueue().on(&fixture.client).await.unwrap();
-    waits_for(&parent, "flow_keyed_close, signal go").await;
-    let child = fixture.client.handle::<u32>(task_of_step(&fixture, parent.id(), 0).await);
-    waits_for(&child, "step_close").await;
-    parent.signal(GO, ()).await.unwrap();
-    waits_for(&parent, "flow_keyed_close").await;
-    waits_for(&child, "signal go").await;
-    child.signal(GO, ()).await.unwrap();
+    for (valve, compensates) in [(7, false), (8, true)] {
+        let parent = flow_calls_its_child_again::enqueue(valve, compensates).on(&fixture.client).await.unwrap();
+        waits_for(&parent, "flow_keyed_close, signal go").await;
+        let child = fixture.client.handle::<u32>(task_of_step(&fixture, parent.id(), 0).await);
+        waits_for(&child, "step_close").await;
+        parent.signal(GO, ()).await.unwrap();
+        waits_for(&parent, "flow_keyed_close").await;
+        waits_for(&child, "signal go").await;
+        child.signal(GO, ()).await.unwrap();
 
-    let closer = worker_for(&fixture, &["other"]).await;
-    assert_eq!(parent.result(TIMEOUT).await.unwrap(), 7);
-    closer.stop().await;
+        let closer = worker_for(&fixture, &["other"]).await;
+        assert_eq!(parent.result(TIMEOUT).await.unwrap(), (!compensates).then_some(valve));
+        let duplicate = flow_keyed_close::enqueue(valve, compensates).on(&fixture.client).await.unwrap();
+        assert_eq!(duplicate.id(), child.id());
+        closer.stop().await;
+    }
     worker.stop().await;
 }
 
 on_both_stores! {
-    a_dropped_child_that_is_needed_again_finishes_its_compensation_and_starts_again,
+    a_dropped_child_starts_again_unless_it_has_compensated,
     a_shared_step_is_cancelled_only_with_its_last_owner,
     a_dropped_step_releases_its_key,
     a_dropped_step_that_is_needed_again_runs_again_unless_an_operator_cancels_it,

@@ -167,7 +167,13 @@ impl Driver<'_> {
 
     /// Returns the number of signals in the outbox whose workflow no longer exists.
     fn rows_without_workflow(&self) -> i64 {
-        self.database.errors().iter().filter(|error| error.contains("no workflow for")).count().try_into().unwrap()
+        self.database
+            .errors()
+            .iter()
+            .filter(|error| error.contains(" unknown") && error.contains("expire"))
+            .count()
+            .try_into()
+            .unwrap()
     }
 
     /// Reports the tasks that the worker cannot run, if `tasks --check` said that there would be none.

@@ -8,7 +8,7 @@ use dtq::{AttemptOutcome, HistoryEvent, HistoryEventKind, HistoryEventState, Nex
 use tokio_util::sync::CancellationToken;
 
 use super::{Arc, Input, Run, function_named, identify};
-use crate::ledger::{Mismatch, Reply};
+use crate::ledger::{CallEntry, Mismatch, Origin, Reply};
 use crate::promises::Promise;
 use crate::scenario::{Behaviour, Function, Kind, Version};
 
@@ -195,6 +195,11 @@ impl Process {
         let has_sent_all = is_workflow && (!matches!(outcome, AttemptOutcome::Failed(_)) || has_enqueued_all(id).await);
         let mut ledger = self.run.ledger();
         let at = ledger.note(format!("{id} on {:?}: {:.300}", self.version, format!("{outcome:?}").as_str()));
+        let is_keyed_step = |call: &CallEntry| matches!(call.origin, Origin::Step(_)) && call.function.has_key();
+        if is_workflow && matches!(outcome, AttemptOutcome::Drop(_)) && ledger.call_of(id).is_some_and(is_keyed_step) {
+            ledger.task(id).revivals += 1;
+            ledger.task(id).was_restarted = true;
+        }
         // A workflow lists its detached calls in its result or its error. They are stored before its attempt ends.
         let report = match &outcome {
             AttemptOutcome::Succeeded(Some(result)) => serde_json::from_slice(result).unwrap_or_default(),

@@ -48,7 +48,7 @@ fn decisions(ledger: &Ledger) -> Vec<Violation> {
             .label
             .clone()
             .is_some_and(|label| ledger.results.contains(&(label, StepResult::Value(id.to_string()))));
-        let is_final = !ledger.tasks[workflow].was_requeued() || has_result && !ledger.tasks[workflow].was_restarted;
+        let is_final = !ledger.tasks[workflow].was_restarted && (has_result || !ledger.tasks[workflow].was_requeued());
         for (command, branch) in task.decisions.iter().filter(|_| is_final) {
             if *branches.entry((workflow, command)).or_insert(branch) != branch {
                 violations.push(Violation::new(

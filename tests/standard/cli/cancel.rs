@@ -28,8 +28,9 @@ async fn after_a_yes_they_are_cancelled_and_each_outcome_is_printed(w: &World) {
     let arguments = ["cancel", &ids[0], &ids[1], &ids[2], &ids[3], "--yes", "--reason", "not needed"];
     let ended = fixture.dtq(&arguments);
     assert_eq!(ended.code, Some(1), "one is not known: {ended:?}");
-    let output =
-        format!("{waiting}: cancelled\n{running}: cancellation requested\n{done}: nothing changed: it is succeeded\n");
+    let output = format!(
+        "{waiting}: cancelled\n{running}: cancellation requested\n{done}: nothing changed: its status is succeeded\n"
+    );
     assert_eq!(
         (ended.out, ended.err),
         (output, format!("{unknown}: task not found: it never existed, or its retention period has ended\n"))

@@ -60,7 +60,7 @@ async fn some_run_again_by_id(w: &World) {
     let ids = [letter.to_string(), done.to_string()];
     let ended = fixture.dtq(&["requeue", &ids[0], &ids[1], "--arguments", r#"{"n":17}"#]);
     assert_eq!((ended.code, ended.out), (Some(1), format!("{letter}: requeued\n")), "{}", ended.err);
-    assert!(ended.err.contains(&format!("{done}: nothing changed: it is succeeded")), "{}", ended.err);
+    assert!(ended.err.contains(&format!("{done}: nothing changed: its status is succeeded")), "{}", ended.err);
     assert!(
         ended.err.contains("dtq does not define the task \"quick\", so its arguments were not checked"),
         "{}",

@@ -23,6 +23,7 @@ async fn the_check_finds_missing_names_and_keys_wherever_they_are(w: &World) {
     fixture.commit(hook::enqueue(1, Secret::new("token".into()))).await;
     let workflow = order::enqueue(1).on(client).await.unwrap();
     workflow.signal(Signal::new("later"), Secret::new(1)).await.unwrap();
+    order::enqueue(2).on(client).await.unwrap().signal(Signal::new("approved"), 17).await.unwrap();
 
     // The new version has neither the encryption key, nor the scheduled task, nor the old handler.
     let mut app = App::new();
@@ -34,10 +35,14 @@ async fn the_check_finds_missing_names_and_keys_wherever_they_are(w: &World) {
         ["in a schedule", "no task with this name"],
         ["in an outbox row", "encryption key"],
         ["in its history", "encryption key"],
+        ["in its history", "cannot be decoded"],
     ];
     assert_eq!(found.lines().count(), expected.len(), "{found}");
-    for (line, words) in found.lines().zip(expected) {
-        assert!(words.iter().all(|words| line.contains(words)), "{line}");
+    for words in expected {
+        assert!(
+            found.lines().any(|line| words.iter().all(|words| line.contains(words))),
+            "{words:?} are not in {found}"
+        );
     }
 }
 

@@ -117,6 +117,19 @@ async fn book(#[state] probe: &Probe, account: u32, cents: u32) {
     probe.note(format!("{account}: {cents}"));
 }
 
+#[dtq::task(unique(key = "{page}", on_conflict = "replace"))]
+async fn render(page: u32, version: u32) -> (u32, u32) {
+    (page, version)
+}
+
+async fn a_replacement_waits_for_the_invalid_row_that_it_replaces(w: &World) {
+    let fixture = Fixture::new(w).await;
+    fixture.db.insert_row("default", "render", r#"{"page":7,"version":"one"}"#, "{}").await;
+    fixture.commit(render::enqueue(7, 2)).await;
+    fixture.relay().await;
+    assert!(fixture.db.errors().await[1].contains("it waits for row"));
+}
+
 async fn an_ordered_group_waits_for_its_invalid_row(w: &World) {
     let fixture = Fixture::new(w).await;
     fixture.db.insert_row("default", "book", r#"{"account":7,"cents":"one"}"#, "{}").await;
@@ -140,6 +153,7 @@ on_both_stores! {
     a_signal_counts_from_its_insert,
     a_signal_without_a_workflow_expires_visibly,
     an_outage_of_the_relay_makes_no_signal_expire,
+    a_replacement_waits_for_the_invalid_row_that_it_replaces,
     signals_beyond_the_unread_limit_keep_their_order,
     an_ordered_group_waits_for_its_invalid_row,
 }

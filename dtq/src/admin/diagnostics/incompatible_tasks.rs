@@ -164,7 +164,7 @@ impl Checker<'_> {
         let Some(function) = function else { return Ok(None) };
         let Some(history) = self.client.export_history(&task.id).await? else { return Ok(None) };
         Ok(match self.client.scope(function.replay(history, &self.runtime)).await {
-            Ok(forecast) => forecast.unreadable_secret.map(|error| format!("in its history: {error}")),
+            Ok(forecast) => forecast.unreadable.map(|error| format!("in its history: {error}")),
             Err(error) => Some(format!("it would be blocked: {error}")),
         })
     }

@@ -179,7 +179,7 @@ impl Finding {
             ),
             Kind::UnreadableSignal => format!(
                 "`{program} get {id}` shows the error; deploy a version that has the signal's type or encryption key, or run \
-                 `{program} drop-signals {id}`"
+                 `{program} drop-signals {id}` and send a correct one"
             ),
             Kind::HeldGroup => format!(
                 "fix the cause, then run `{program} requeue {id}`; to skip the task, run `{program} dlq discard {id}`; \

@@ -58,8 +58,11 @@ pub(super) async fn unreadable_signals(
         let at_least = if ids.len() == overview.sample_size { "At least " } else { "" };
         let headline =
             format!("{at_least}{} in {} cannot read a signal.", count(ids.len() as u64, "workflow"), queue.name);
-        let finding =
-            Finding::new(Kind::UnreadableSignal, headline, "The signal is kept, and is offered to each new version.");
+        let finding = Finding::new(
+            Kind::UnreadableSignal,
+            headline,
+            "The signal is kept, and is offered to each new version. Deadlines keep running.",
+        );
         Finding { example: Some(id.clone()), ..finding }
     }))
 }

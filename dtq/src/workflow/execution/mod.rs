@@ -152,10 +152,10 @@ impl Execution {
     }
 
     /// Returns true if a cancellation keeps the workflow from starting tasks. It comes too late for a function that returns, unless
-    /// the store has refused one of its detached tasks.
+    /// a refused detached task has failed the workflow.
     fn withholds_tasks(&self) -> bool {
         let was_refused = |(number, pending): (&Number, &Pending)| {
-            pending.needs_reply && self.journal.tasks.get(number).is_some_and(|tasks| tasks.failed_at.is_some())
+            pending.fails_if_refused() && self.journal.tasks.get(number).is_some_and(|tasks| tasks.failed_at.is_some())
         };
         self.is_being_cancelled() && (self.function.returned.is_none() || self.pending.iter().any(was_refused))
     }

@@ -26,6 +26,11 @@ pub(super) struct Pending {
 }
 
 impl Pending {
+    /// Returns true for a detached task whose call is not repeated after a refusal.
+    pub(super) fn fails_if_refused(&self) -> bool {
+        self.needs_reply && !self.tasks.iter().any(|task| task.unique.as_ref().is_some_and(Unique::merges_calls))
+    }
+
     pub(super) fn is_done(&self, stored: &Tasks) -> bool {
         stored.enqueued >= stored.count && (!self.needs_reply || stored.has_succeeded())
     }
@@ -79,7 +84,7 @@ impl Execution {
         let Some(Err(refusal)) = stored.refusal().map(|end| result_of(&call.task, end)) else {
             return Some(Next::Wait(timer, waits_for));
         };
-        if !call.unique.as_ref().is_some_and(Unique::merges_calls) {
+        if pending.fails_if_refused() {
             let message = format!(
                 "the detached task `{}` was {}: requeue the workflow when the key is free",
                 call.task, refusal.message
@@ -154,6 +159,7 @@ impl Execution {
             }
         }
         self.remove_done();
+        self.journal.compensates |= self.is_compensating && !batch.is_empty();
         batch
     }
 }

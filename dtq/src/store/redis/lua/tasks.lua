@@ -14,7 +14,7 @@
 --                   merged         `ttl`, `ttl_from`, `retention` and `meta`, which replace these options of the entry
 --                   payload_hash   with a payload: replaces this option of the entry
 --                   cancel         reason of a cancellation request
---                   dropped        the step that made this request, unless an operator has also cancelled the task
+--                   dropped        the step that made this request, see `WorkflowStore::cancel_steps`
 --                   interrupted    the request came during this attempt of a workflow, so a retry has no delay
 --                   permit         see limits/permits.lua
 --                   suspended      what a workflow waits for, see workflows.lua

@@ -67,8 +67,17 @@ fn read_entry(value: Value) -> Option<(Timestamp, HistoryEntry)> {
 
 pub(super) async fn advance(store: &RedisStore, advance: AdvanceRequest) -> Result<bool> {
     const OPERATION: &str = "advance";
-    let AdvanceRequest { lease, read, writes, handled_signals, has_unreadable_signals, entry, tasks, replace } =
-        advance;
+    let AdvanceRequest {
+        lease,
+        read,
+        writes,
+        handled_signals,
+        has_unreadable_signals,
+        compensates,
+        entry,
+        tasks,
+        replace,
+    } = advance;
     let Some(token) = Token::of(&lease) else { return Ok(false) };
     let queue = lease.task_id.queue();
     let others: BTreeSet<_> = tasks.iter().map(|task| &task.queue).filter(|other| *other != queue).collect();
@@ -82,7 +91,10 @@ pub(super) async fn advance(store: &RedisStore, advance: AdvanceRequest) -> Resu
     call.arg(json(&HistoryEntry::Worker(entry))).arg(u8::from(has_unreadable_signals));
     match &replace {
         Some(replacement) => write_replacement(&mut call, replacement),
-        None => write_tasks(&mut call, &tasks, store.router.is_cluster().then_some(queue)),
+        None => {
+            call.arg(if compensates { "compensate" } else { "append" });
+            write_tasks(&mut call, &tasks, store.router.is_cluster().then_some(queue));
+        }
     }
 
     let answer = store.router.call(OPERATION, &LIBRARY.advance, &call).await?;
@@ -102,7 +114,6 @@ fn write_replacement(call: &mut Cmd, Replacement { kept, payload }: &Replacement
 
 /// `cluster_queue`: the queue of the workflow if the store is a cluster.
 fn write_tasks(call: &mut Cmd, tasks: &[NewTask], cluster_queue: Option<&QueueName>) {
-    call.arg("append");
     for task in tasks {
         call.arg(task.queue.as_str()).arg(task.priority.level()).arg(&task.task).arg(&task.payload[..]);
         call.arg(task_format::options(task));

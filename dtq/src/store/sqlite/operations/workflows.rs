@@ -104,6 +104,9 @@ pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<
         }
         queue_txn.create_workflow(&head, TaskFlags::STARTED)?;
     }
+    if advance.compensates {
+        queue_txn.clear_flags(head.seq, TaskFlags::DROPPED)?;
+    }
 
     let handled = i64::try_from(advance.handled_signals).unwrap_or(i64::MAX);
     let update = "UPDATE workflows SET writes = writes + 1, handled = ?2, unreadable = ?3 WHERE task = ?1";

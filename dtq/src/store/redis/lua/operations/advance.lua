@@ -3,7 +3,8 @@
 -- ARGV   1 bound of the event stream, 2 stream entry of the attempt, 3 task id, 4 worker, 5 position and 6 fingerprint of
 --        the cursor, 7 number of earlier writes, 8 number of handled signals, 9 the new entry of the history,
 --        10 whether there are unreadable signals (1 or 0)
---        11 `append`, then for each task: queue, priority, name, payload, options and how it is enqueued (see enqueue.lua)
+--        11 `append` or `compensate`, then for each task: queue, priority, name, payload, options and how it is enqueued
+--          (see enqueue.lua)
 --          or `replace`, then the hash of the new payload, a space and that payload, or empty, then
 --          the entries to keep, each after its time
 -- Reply  1, or 0 if nothing changed
@@ -63,7 +64,11 @@ return function(KEYS, ARGV)
   if has_lost_entries then return 0 end
 
   local is_replacement = ARGV[11] == 'replace'
-  if writes == 0 or is_replacement then tasks.attach(task, tasks.text(q, task.id)) end
+  if writes == 0 or ARGV[11] ~= 'append' then tasks.attach(task, tasks.text(q, task.id)) end
+  if ARGV[11] == 'compensate' and task.record.dropped then
+    task.record.dropped = nil
+    tasks.update(q, task)
+  end
   if writes == 0 then
     if task.record.cancel then return 0 end
     workflows.mark(q, task, 'f')
