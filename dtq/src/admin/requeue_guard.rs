@@ -122,15 +122,20 @@ impl Review<'_> {
             (false, true) => RequeueMode::Cancel,
             (false, false) => RequeueMode::Continue,
         };
-        let Survey { effects, has_unfinished_steps, failed_holder } = Survey::read(store, task, mode).await?;
+        let Survey { effects, has_unfinished_steps, failed_holder, cannot_compensate } =
+            Survey::read(store, task, mode).await?;
         if has_unfinished_steps {
             return Ok(Some(ActionOutcome::HasSteps));
+        }
+        if let Some(workflow) = cannot_compensate {
+            return Ok(Some(ActionOutcome::CannotContinue(no_compensation(&workflow))));
         }
         // Other arguments may give the step another key.
         if let Some(Record { id, task, parent, .. }) = failed_holder.filter(|_| self.payload.is_none()) {
             let or_parent = parent.map(|parent| format!(" or its workflow {parent}")).unwrap_or_default();
             return Ok(Some(ActionOutcome::CannotContinue(format!(
-                "the step `{task}` would again share the failure of task {id}, which holds its key; first requeue that task{or_parent}"
+                "the step `{task}` would again share the failure of task {id}, which holds its key; if that task should run, \
+                 first requeue it{or_parent}"
             ))));
         }
         if mode != RequeueMode::Restart
@@ -158,11 +163,7 @@ impl Review<'_> {
         };
 
         Ok(match self.client.scope(function.replay(history, runtime)).await {
-            Ok(forecast) if self.cancel => forecast.fails.then(|| {
-                "its function returns an error before it can receive the cancellation; undo its steps with separate tasks, or \
-                 requeue it with a version of the program that compensates for that error"
-                    .to_owned()
-            }),
+            Ok(forecast) if self.cancel => forecast.fails.then(|| no_compensation(&task.id)),
             Ok(forecast) => forecast.fails.then(|| {
                 "its function would fail again before running any step; correct its arguments, requeue it with a version of the \
                  program that fixes the cause, or restart it"
@@ -172,4 +173,11 @@ impl Review<'_> {
             Err(error) => arguments.map(|_| format!("the new arguments do not fit its history: {error}")),
         })
     }
+}
+
+fn no_compensation(workflow: &TaskId) -> String {
+    format!(
+        "workflow {workflow} returns its own error before it can receive a cancellation; undo its steps with separate tasks, or \
+         deploy a version that compensates for that error, and requeue without cancelling"
+    )
 }

@@ -28,7 +28,7 @@ pub enum EffectKind {
     Skipped,
     /// A workflow of the tree is still running, or a part of its history is gone, so its effects cannot be listed.
     Unknown,
-    /// Another workflow has shared the task because of its key, and may have compensated for its failure.
+    /// Another step has shared the task because of its key, and its workflow may have compensated for its failure.
     Shared,
 }
 
@@ -60,8 +60,10 @@ impl fmt::Display for Effect {
             EffectKind::Unknown if self.task == Self::PARENT => {
                 return f.write_str("the record of its parent workflow is gone, so any compensation there is unknown");
             }
-            EffectKind::Unknown => "may have compensated: it has unfinished work, or a part of its history is gone",
-            EffectKind::Shared => "was shared by another workflow, which may have compensated for its failure",
+            EffectKind::Unknown => {
+                "may have compensated, but its history is incomplete; also check that workflow's own record"
+            }
+            EffectKind::Shared => "was shared with another step, whose workflow may have compensated for its failure",
         };
         write!(f, "`{}` {consequence}", self.task)
     }

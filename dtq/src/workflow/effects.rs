@@ -25,6 +25,8 @@ pub(crate) struct Survey {
     pub(crate) has_unfinished_steps: bool,
     /// A failed task outside of the tree whose failure a step would share again.
     pub(crate) failed_holder: Option<Record>,
+    /// A workflow that has a compensation, but no failure at which a cancellation could reach it.
+    pub(crate) cannot_compensate: Option<TaskId>,
 }
 
 impl Survey {
@@ -98,6 +100,9 @@ impl Reader<'_> {
         }
         match self.mode {
             RequeueMode::Continue if workflow.status == Status::Cancelled => self.add_failed_compensations(journal),
+            RequeueMode::Cancel if rewind.has_no_failure() && journal.has_compensation() => {
+                self.survey.cannot_compensate = Some(workflow.id.clone());
+            }
             RequeueMode::Restart => self.add_restart(workflow, journal),
             _ => {}
         }

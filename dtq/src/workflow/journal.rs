@@ -578,6 +578,11 @@ impl Journal {
         (Entry::Begin { next_number: self.next_number, first_after_requeue, round, unreadable }, kept)
     }
 
+    /// Returns true if the function has waited for its cancellation.
+    pub(super) fn has_compensation(&self) -> bool {
+        self.commands().any(|recorded| recorded.command == Command::Cancellation)
+    }
+
     /// Returns true if the function may still compensate: it has waited for its cancellation, or a step may succeed or has
     /// succeeded without its knowledge.
     pub(super) fn may_compensate(&self) -> bool {

@@ -226,7 +226,33 @@ async fn a_failed_compensation_is_requeued_by_itself_and_not_through_its_parent(
     worker.stop().await;
 }
 
+#[dtq::task]
+async fn flow_with_own_error(flow: &Flow, depth: u32, is_saga: bool) -> Result<(), TaskError> {
+    if depth > 0 {
+        return Ok(flow.run(flow_with_own_error::enqueue(depth - 1, is_saga)).await?);
+    }
+    let _cancellation = is_saga.then(|| flow.cancelled());
+    flow.run(step_gated::enqueue(2)).await?;
+    Err("rejected".into())
+}
+
+async fn giving_up_never_creates_a_new_dead_letter(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let plain = flow_with_own_error::enqueue(1, false).on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &plain).await;
+    assert_eq!(outcome(requeue_of(&fixture, &plain).cancel()).await, ActionOutcome::Done);
+    fixture.reaches(&plain, Status::Cancelled).await;
+    assert_eq!(w.status(&task_of_step(&fixture, plain.id(), 0).await).await, Status::Cancelled);
+
+    let saga = flow_with_own_error::enqueue(1, true).on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &saga).await;
+    assert!(outcome(requeue_of(&fixture, &saga).cancel()).await.to_string().contains("returns its own error"));
+    worker.stop().await;
+}
+
 on_both_stores! {
+    giving_up_never_creates_a_new_dead_letter,
     a_step_that_another_workflow_has_shared_must_be_confirmed,
     a_restart_does_not_take_earlier_rounds_for_harmless,
     a_failed_compensation_is_requeued_by_itself_and_not_through_its_parent,

@@ -45,8 +45,7 @@ async fn a_step_does_not_revive_a_cancelled_task(w: &World) {
     let handle = flow_pay::enqueue(18).on(&fixture.client).await.unwrap();
     assert_eq!(dead_letter(&fixture, &handle).await, "step `step_pay` was cancelled: fraud");
 
-    requeue(&fixture).await;
-    assert_eq!(dead_letter(&fixture, &handle).await, "step `step_pay` was cancelled: fraud");
+    assert!(matches!(outcome(requeue_of(&fixture, &handle)).await, ActionOutcome::CannotContinue(_)));
     assert_eq!((w.status(holder.id()).await, fixture.probe.count("pays")), (Status::Cancelled, 0));
     worker.stop().await;
 }
@@ -85,11 +84,18 @@ async fn a_requeue_and_a_restart_repeat_a_failed_step_that_holds_its_key(w: &Wor
     let worker = fixture.worker().await;
     let handle = flow_pay_all::enqueue(vec![13, 2, 13]).on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &handle).await;
-    requeue(&fixture).await;
+    assert_eq!(outcome(requeue_of(&fixture, &handle).confirm(["shared:step_pay"])).await, ActionOutcome::Done);
     dead_letter(&fixture, &handle).await;
     assert_eq!(fixture.probe.count("pays"), 3);
 
-    fixture.client.requeue([handle.id().clone()]).restart().confirm(["skip:step_pay"]).send("").await.unwrap();
+    fixture
+        .client
+        .requeue([handle.id().clone()])
+        .restart()
+        .confirm(["skip:step_pay", "shared:step_pay"])
+        .send("")
+        .await
+        .unwrap();
     dead_letter(&fixture, &handle).await;
     assert_eq!(fixture.probe.count("pays"), 4, "the task that has succeeded keeps its key");
     worker.stop().await;

@@ -55,8 +55,6 @@ async fn a_refused_detached_task_makes_its_workflow_wait_or_fail(w: &World) {
         let handle = flow_sync::enqueue(replaces).on(&fixture.client).await.unwrap();
         if replaces {
             waits_for(&handle, "the unique key of step_sync").await;
-            handle.cancel("too late, because the function has returned").await.unwrap();
-            waits_for(&handle, "the unique key of step_sync").await;
         } else {
             assert!(dead_letter(&fixture, &handle).await.contains("holds its unique key"));
         }
@@ -66,6 +64,10 @@ async fn a_refused_detached_task_makes_its_workflow_wait_or_fail(w: &World) {
         })
         .await;
 
+        if replaces {
+            handle.cancel("too late, because the function has returned").await.unwrap();
+            waits_for(&handle, "the unique key of step_sync").await;
+        }
         fixture.probe.open(2);
         holder.result(TIMEOUT).await.unwrap();
         if replaces {

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::alloc::System;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use dtq::{App, Client, Worker, WorkerConfig};
 use dtq_tests::{World, eventually, queue};
@@ -11,9 +12,12 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, Region, Stats, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
+static RUNS: AtomicU64 = AtomicU64::new(0);
+
 #[dtq::task(queue = "allocations", retention = "0s")]
 async fn allocates_nothing(n: u32, text: String) {
     drop((n, text));
+    RUNS.fetch_add(1, Ordering::Relaxed);
 }
 
 /// The allocations of a future, including those of other threads in the meantime.
@@ -35,15 +39,13 @@ async fn enqueue_many(client: &Client, tasks: u32, text: &str) {
 }
 
 async fn drain(client: &Client, concurrency: usize) {
+    let goal = RUNS.load(Ordering::Relaxed) + client.queue("allocations").stats().await.unwrap().unfinished();
     let mut app = App::new();
     app.register::<allocates_nothing>().only_registered();
     let config = WorkerConfig::new().concurrency(concurrency).queues([queue("allocations")]);
     let worker = Worker::new(client.clone(), app, config).unwrap().start().await.unwrap();
-    eventually("all have run", || async {
-        let stats = client.queue("allocations").stats().await.unwrap();
-        (stats.unfinished() == 0).then_some(())
-    })
-    .await;
+    // Polling the store would allocate, and more often on a slower machine.
+    eventually("all have run", || async { (RUNS.load(Ordering::Relaxed) >= goal).then_some(()) }).await;
     worker.stop().await;
 }
 

@@ -113,7 +113,7 @@ async fn a_requeue_asks_to_confirm_each_effect(w: &World) {
     const CONFIRM: &str = "Requeue despite the checked effects";
     let id = refunded_order(w).await;
     let question = open(w, &path(&id)).await.press("Requeue", &[]).await;
-    question.press(CONFIRM, &[]).await.shows("sample_refund was started after a failure");
+    question.press(CONFIRM, &[]).await.shows("sample_refund has already run");
     assert_eq!(w.status(&id).await, Status::DeadLettered);
     question.press(CONFIRM, &[("effect", "ran:sample_refund")]).await.shows("sample_saga is queued.");
 }

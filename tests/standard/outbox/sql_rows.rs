@@ -258,15 +258,11 @@ async fn a_new_row_precedes_any_number_of_invalid_ones_and_a_corrected_row_runs(
     relay.run_until(async { tokio::join!(has_all_errors, f.db.relayed()) }).await;
     assert_eq!(f.numbers().await, [(0, 0)]);
 
-    f.db.execute("UPDATE dtq_outbox SET task = 'numbered' WHERE seq = 1").await;
-    f.db.make_due().await;
+    f.db.execute("UPDATE dtq_outbox SET task = 'numbered' WHERE seq = 300").await;
+    f.db.execute(&format!("UPDATE dtq_outbox SET due_at = {}", f.db.choose("now()", "1"))).await;
     f.commit(numbered::enqueue(0, 1)).await;
     f.relay_until(eventually("an error is gone", || async { (f.db.errors().await.len() == 299).then_some(()) })).await;
-    assert_eq!(
-        f.numbers().await,
-        [(0, 0), (0, 2), (0, 1)],
-        "the rows of one read are sent in the order of their inserts"
-    );
+    assert_eq!(f.numbers().await, [(0, 0), (0, 1), (0, 2)]);
 }
 
 async fn failing_rows_keep_their_order(w: &World) {

@@ -24,6 +24,7 @@ impl Execution {
         let outcome = match (self.function.returned.clone(), continuation) {
             (Some(failed), _) if self.failed_compensation.is_some() && failed.failure().is_some() => failed,
             (Some(_), _) | (_, Some(_)) if self.is_compensating => self.cancelled(),
+            (Some(failed), _) if failed.failure().is_some() && self.is_given_up() => self.cancelled(),
             (Some(outcome), _) => outcome,
             (None, Some(payload)) => return Ok(Next::Continue(payload)),
             (None, None) if self.was_continuing || self.mailbox.open().any(|open| open.is_cancelled) => {
@@ -48,6 +49,11 @@ impl Execution {
             }
             _ => Next::End(self.cancelled()),
         }
+    }
+
+    /// Returns true if the function had already returned when an operator requeued the workflow in order to cancel it.
+    fn is_given_up(&self) -> bool {
+        self.is_being_cancelled() && !self.journal.requeued_at.is_empty() && self.progress.turns.is_empty()
     }
 
     fn conclude(&mut self, outcome: AttemptOutcome) -> Next {

@@ -662,7 +662,7 @@ modules['tasks'] = (function(...)
 --                   merged         `ttl`, `ttl_from`, `retention` and `meta`, which replace these options of the entry
 --                   payload_hash   with a payload: replaces this option of the entry
 --                   cancel         reason of a cancellation request
---                   dropped        the step that made this request, unless an operator has also cancelled the task
+--                   dropped        the step that made this request, see `WorkflowStore::cancel_steps`
 --                   interrupted    the request came during this attempt of a workflow, so a retry has no delay
 --                   permit         see limits/permits.lua
 --                   suspended      what a workflow waits for, see workflows.lua
@@ -6306,7 +6306,8 @@ modules['operations/advance'] = (function(...)
 -- ARGV   1 bound of the event stream, 2 stream entry of the attempt, 3 task id, 4 worker, 5 position and 6 fingerprint of
 --        the cursor, 7 number of earlier writes, 8 number of handled signals, 9 the new entry of the history,
 --        10 whether there are unreadable signals (1 or 0)
---        11 `append`, then for each task: queue, priority, name, payload, options and how it is enqueued (see enqueue.lua)
+--        11 `append` or `compensate`, then for each task: queue, priority, name, payload, options and how it is enqueued
+--          (see enqueue.lua)
 --          or `replace`, then the hash of the new payload, a space and that payload, or empty, then
 --          the entries to keep, each after its time
 -- Reply  1, or 0 if nothing changed
@@ -6366,7 +6367,11 @@ return function(KEYS, ARGV)
   if has_lost_entries then return 0 end
 
   local is_replacement = ARGV[11] == 'replace'
-  if writes == 0 or is_replacement then tasks.attach(task, tasks.text(q, task.id)) end
+  if writes == 0 or ARGV[11] ~= 'append' then tasks.attach(task, tasks.text(q, task.id)) end
+  if ARGV[11] == 'compensate' and task.record.dropped then
+    task.record.dropped = nil
+    tasks.update(q, task)
+  end
   if writes == 0 then
     if task.record.cancel then return 0 end
     workflows.mark(q, task, 'f')
