@@ -87,7 +87,8 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
 
 /// Encodes a result. JSON `null` gives `None`, so that it takes no space in a store.
 pub(crate) fn encode_result<T: Serialize>(value: &T) -> Result<Option<Bytes>, String> {
-    Ok(Some(encode(value)?).filter(|json| json != "null"))
+    let json = to_json(value).map_err(|error| error.to_string())?;
+    Ok((json != b"null").then(|| json.into()))
 }
 
 /// Decodes a result. `None` is decoded as JSON `null`.

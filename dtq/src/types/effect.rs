@@ -33,7 +33,7 @@ pub enum EffectKind {
 }
 
 impl Effect {
-    /// Stands for the name of a parent whose record is gone.
+    /// A placeholder for the name of a parent whose record is gone.
     pub(crate) const PARENT: &str = "parent";
 
     pub(crate) fn new(kind: EffectKind, task: impl Into<String>) -> Self {

@@ -6,7 +6,7 @@
 //!
 //! The rule needs only the history, so any client can show its consequences (`effects.rs`). The worker then removes the turns that
 //! received these failures, and everything that the function no longer reproduces without them. The open steps that have not
-//! succeeded run again, and the open timers start again. If a new version of the function can go on from where the old one failed,
+//! succeeded run again, and the open timers start again. If a new version of the function can continue where the old one failed,
 //! the worker keeps the turns, so that it repeats nothing.
 
 use std::collections::{BTreeSet, HashMap};
@@ -71,7 +71,7 @@ impl<'a> Rewind<'a> {
         self.journal.has_concluded && self.first_failure.is_none()
     }
 
-    /// Returns true if the workflow goes on with its compensation.
+    /// Returns true if the workflow continues its compensation.
     pub(super) fn keeps_cancellation(&self) -> bool {
         self.journal.cancellation_turn().is_some_and(|turn| !self.turns.contains(&turn))
     }
@@ -137,7 +137,7 @@ pub(super) fn plan(program: &Program, journal: &Journal) -> Result<Reopening, St
     if unchanged.has_branches() {
         Execution::verify(program, journal, |execution| execution.replay_correcting(may_correct))?;
     }
-    // A new version of the function can go on, so there is no reason to repeat anything.
+    // A new version of the function can continue, so there is no reason to repeat anything.
     if !unchanged.has_failed() && !rewind.started_since().is_empty() {
         rewind.turns.clear();
     }

@@ -24,7 +24,7 @@ const PAGE_SIZE: usize = 512;
 /// The number of payloads or histories that are read at the same time.
 const CONCURRENT_READS: usize = 16;
 
-/// Stands for the failed task in the argument of an `on_failure` task.
+/// A placeholder for the failed task in the argument of an `on_failure` task.
 const ANY_ID: &str = "default:5-1796025140123-7";
 
 /// The statuses of unfinished tasks, in the order in which most tasks pass through them. A task whose status changes
