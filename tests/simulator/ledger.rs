@@ -194,6 +194,14 @@ impl Ledger {
         workflow.events.iter().filter(|event| event.kind == EventKind::Requeued).count() + workflow.revivals
     }
 
+    /// Returns true if a workflow has started again, or was requeued after a confirmation that tasks may run again.
+    pub(crate) fn may_repeat_successes(&self, workflow: &TaskId) -> bool {
+        let is_confirmed_requeue = |event: &Event| {
+            event.kind == EventKind::Requeued && self.first_confirmation.is_some_and(|at| at < event.seen)
+        };
+        self.tasks[workflow].was_restarted || self.tasks[workflow].events.iter().any(is_confirmed_requeue)
+    }
+
     /// Returns a tick by which a call had certainly reached the store.
     pub(crate) fn stored_by(&self, label: &str) -> Option<Tick> {
         let call = &self.calls[label];

@@ -186,3 +186,16 @@ fn a_requeue_does_not_ship_an_order_that_a_detached_task_has_refunded() {
         [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200), requeue(0), requeue(1)],
     ));
 }
+
+#[test]
+fn a_bulk_requeue_leaves_a_failed_child_to_its_failed_parent() {
+    let equal_keys = Race(vec![Step(call(2))], vec![Step(call(2))]);
+    check(&Scenario::new(
+        [
+            workflow(0, [Race(vec![equal_keys], vec![Step(call(1))])]),
+            Function { options: vec![InQueue(High)], ..workflow(1, [Step(call(2))]) },
+            Function { kind: Batch, ..task(2, [IdempotencyKey { keep: 3600 }]) },
+        ],
+        [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200), Operate(Bulk(Requeue, Everything))],
+    ));
+}

@@ -350,7 +350,7 @@ impl BulkAction {
         reason: &str,
         report: &mut BulkReport,
     ) -> Result<usize, StoreError> {
-        report.skipped_steps += self.remove_steps(&mut tasks);
+        report.skipped_steps += self.remove_steps(&mut tasks).await?;
         let Some(first) = tasks.first() else { return Ok(0) };
         let client = &self.tasks.client;
         let request = ActionRequest {
@@ -372,14 +372,31 @@ impl BulkAction {
     }
 
     /// Removes the steps that the action leaves out, and returns their number.
-    fn remove_steps(&self, tasks: &mut Vec<TaskSummary>) -> u64 {
-        // A step that runs by itself would make its requeued workflow fail again. But no workflow takes care of a failed
-        // compensation, or of a task that another caller has joined.
-        let stands_alone = |task: &TaskSummary| {
-            task.status == Status::DeadLettered && (is_workflow(task.max_attempts) || task.key().is_some())
-        };
-        tasks.extract_if(.., |task| self.action == Action::Requeue && task.is_step && !stands_alone(task)).count()
-            as u64
+    async fn remove_steps(&self, tasks: &mut Vec<TaskSummary>) -> Result<u64, StoreError> {
+        let mut removed = 0;
+        for task in std::mem::take(tasks) {
+            // A step that runs by itself would make its requeued workflow fail again.
+            if self.action == Action::Requeue && task.is_step && !self.stands_alone(&task).await? {
+                removed += 1;
+            } else {
+                tasks.push(task);
+            }
+        }
+        Ok(removed)
+    }
+
+    /// Returns true for a step that is a dead letter, although its workflow has not failed: it is a failed compensation, or another
+    /// caller has joined it.
+    async fn stands_alone(&self, step: &TaskSummary) -> Result<bool, StoreError> {
+        if step.status != Status::DeadLettered || !is_workflow(step.max_attempts) && step.key().is_none() {
+            return Ok(false);
+        }
+        let client = &self.tasks.client;
+        let Some(parent) = client.get(&step.id).await?.and_then(|step| step.parent) else { return Ok(false) };
+        Ok(client
+            .get(&parent)
+            .await?
+            .is_none_or(|parent| !matches!(parent.status, Status::DeadLettered | Status::Failed)))
     }
 
     /// Returns the store's action for tasks that were listed with a status. The store skips those that have left the
@@ -468,7 +485,7 @@ impl BulkAction {
         let mut skipped = BulkReport::default();
         let mut dry_run = super::dry_run::DryRun::new(&self.tasks.client, self.action == Action::Requeue).await?;
         while let Some(mut tasks) = self.next_page(&mut scan).await? {
-            skipped.skipped_steps += self.remove_steps(&mut tasks);
+            skipped.skipped_steps += self.remove_steps(&mut tasks).await?;
             // The other actions apply to every task that has the status.
             if let (Action::Requeue | Action::RunNow | Action::DropSignals, Some(first)) = (self.action, tasks.first())
             {

@@ -114,7 +114,8 @@ impl Driver<'_> {
                 format!("{operation:?} was refused, but tasks or schedules changed"),
             );
         }
-        if answer.announced.is_some() && answer.announced != answer.changed {
+        // A requeue runs the function to see whether it would fail again.
+        if answer.announced.is_some() && answer.announced != answer.changed && !self.run.scenario.tosses_coin() {
             self.report(Promise::DryRunCountsWhatTheActionDoes, format!("{operation:?}: {answer:?}"));
         }
         Ok(answer)

@@ -48,7 +48,7 @@ fn decisions(ledger: &Ledger) -> Vec<Violation> {
             .label
             .clone()
             .is_some_and(|label| ledger.results.contains(&(label, StepResult::Value(id.to_string()))));
-        let is_final = !ledger.tasks[workflow].was_restarted && (has_result || !ledger.tasks[workflow].was_requeued());
+        let is_final = !ledger.may_repeat_successes(workflow) && (has_result || !ledger.tasks[workflow].was_requeued());
         for (command, branch) in task.decisions.iter().filter(|_| is_final) {
             if *branches.entry((workflow, command)).or_insert(branch) != branch {
                 violations.push(Violation::new(
@@ -65,14 +65,14 @@ fn decisions(ledger: &Ledger) -> Vec<Violation> {
     violations
 }
 
-/// A requeue repeats only what has not succeeded, unless it is a restart.
+/// A requeue repeats only what has not succeeded, unless it is a restart or the operator has confirmed that.
 fn repeated_steps(ledger: &Ledger) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (label, call) in &ledger.calls {
         let Origin::Step(workflow) = &call.origin else { continue };
         let is_success = |(step, result): &&(_, _)| step == label && matches!(result, StepResult::Value(_));
         let successes: Vec<_> = ledger.results.iter().filter(is_success).collect();
-        if successes.len() > 1 && !ledger.tasks[workflow].was_restarted {
+        if successes.len() > 1 && !ledger.may_repeat_successes(workflow) {
             violations.push(Violation::new(Promise::SucceededStepsKeepTheirResult, format!("{successes:?}")));
         }
     }
