@@ -124,10 +124,7 @@ impl World {
         let Self { store, home, has_exposed_server } = self;
         drop(store);
         let home = match home {
-            Home::Sqlite { dir, clock } => {
-                std::fs::remove_dir_all(dir.path()).and_then(|()| std::fs::create_dir(dir.path())).unwrap();
-                Home::Sqlite { dir, clock }
-            }
+            Home::Sqlite { clock, .. } => Home::Sqlite { dir: temp_dir(), clock },
             Home::Memory { clock, .. } => Home::memory(clock),
             Home::Redis(servers) => {
                 servers.primaries().iter().for_each(|server| server.command(&["FLUSHALL"]));

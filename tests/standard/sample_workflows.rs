@@ -36,7 +36,12 @@ pub(crate) async fn started_order(w: &World, order: u32) -> Handle<String> {
 pub(crate) async fn order_with_unreadable_signal(w: &World) -> TaskId {
     let order = started_order(w, 7).await;
     order.signal(Signal::new("approved"), 17).await.unwrap();
-    run_until(w, order.id(), "approved").await;
+    // The workflow resumes to try the signal again, so the worker may stop while it is queued.
+    eventually("it waits without a worker", || async {
+        run_until(w, order.id(), "approved").await;
+        w.record(order.id()).await.waits_for
+    })
+    .await;
     order.id().clone()
 }
 

@@ -39,6 +39,8 @@ async fn the_second_delivery_restores_a_write_that_the_store_has_lost() {
         let Fixture { db, probe, .. } = f;
 
         let w = w.emptied().await;
+        // An emptied SQLite store is another file.
+        db.execute("DELETE FROM dtq_outbox_owner").await;
         let f = Fixture { w: &w, client: w.client(), db, probe };
         f.relay_after(MINUTE).await;
         assert_eq!((f.db.rows().await, f.numbers().await), (1, vec![(0, 1)]));
