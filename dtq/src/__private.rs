@@ -24,7 +24,7 @@ pub use crate::types::schedule::{MissedRunPolicy, OverlapPolicy};
 pub use crate::types::{Backoff, Idempotency, OnConflict, OnDeadLetter, Unique, Until};
 pub use crate::worker::app::App;
 pub use crate::workflow::function::current_flow;
-pub use tokio::select as tokio_select;
+pub use tokio;
 
 #[cfg(feature = "linkme")]
 pub use crate::registry::linked::{DECLARATIONS, TASKS};

@@ -11,10 +11,9 @@ use tokio::time::Instant;
 use super::filter::TaskFilter;
 use super::scan::Scan;
 use super::tasks::Tasks;
-use super::workflows::is_workflow;
 use crate::client::Client;
 use crate::store::{ActionOutcome, ActionRequest, ListOrder, RequeueFrom, StoreError, Target, TaskAction, TaskQuery};
-use crate::types::{Status, TaskId, TaskSummary, Timestamp};
+use crate::types::{Status, TaskId, TaskSummary, Timestamp, is_workflow};
 
 /// How many tasks an action reads at once.
 const PAGE_SIZE: usize = 512;

@@ -107,8 +107,8 @@ impl Requeue {
     }
 
     /// Confirms [effects](crate::types::Effect) that may make the requeue of a [workflow](crate::Flow) or a step unsafe, each as
-    /// `ran:TASK`, `skip:TASK` or `unknown:TASK`. If there is any other, the outcome is [`ActionOutcome::Unconfirmed`], which lists
-    /// them all, and nothing changes.
+    /// `ran:TASK`, `skip:TASK`, `shared:TASK` or `unknown:TASK`. If there is any other, the outcome is
+    /// [`ActionOutcome::Unconfirmed`], which lists them all, and nothing changes.
     ///
     /// ```
     /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {

@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use crate::client::Client;
 use crate::registry::{Registration, Registry, linked};
 use crate::store::{ActionOutcome, ActionRequest, StoreError, Target, TaskAction};
-use crate::types::{Record, Status, TaskId, TaskSummary, attempt_limit};
+use crate::types::{Record, Status, TaskId, TaskSummary, is_workflow};
 use crate::workflow::effects::{RequeueMode, Survey};
 use crate::workflow::runtime::{Host, Runtime};
 
@@ -38,25 +38,15 @@ impl RequeueGuard {
         request: ActionRequest,
         listed: &[TaskSummary],
     ) -> Result<Vec<ActionOutcome>, StoreError> {
-        let ordinary = listed
-            .iter()
-            .filter(|task| !task.is_step && task.key().is_none() && attempt_limit(task.max_attempts).is_some());
+        let TaskAction::Requeue { ref payload, restart, cancel, .. } = request.action else {
+            return client.store().act(request).await;
+        };
+        let ordinary =
+            listed.iter().filter(|task| !task.is_step && task.key().is_none() && !is_workflow(task.max_attempts));
         let ordinary: BTreeSet<&TaskId> = ordinary.map(|task| &task.id).collect();
         let needs_review = |target: &Target| !ordinary.contains(&target.id);
-        let review = match &request.action {
-            TaskAction::Requeue { payload, restart, cancel, .. } if request.targets.iter().any(needs_review) => {
-                Review {
-                    guard: self,
-                    client,
-                    request: &request,
-                    payload,
-                    restart: *restart,
-                    cancel: *cancel,
-                    runtime: OnceLock::new(),
-                }
-            }
-            _ => return client.store().act(request).await,
-        };
+        let review =
+            Review { guard: self, client, request: &request, payload, restart, cancel, runtime: OnceLock::new() };
 
         let mut verdicts = Vec::with_capacity(request.targets.len());
         for targets in request.targets.chunks(CONCURRENT_READS) {
@@ -99,7 +89,7 @@ impl Review<'_> {
         if !task.status.is_terminal() {
             return Ok(Err(ActionOutcome::InvalidStatus(task.status)));
         }
-        if task.parent.is_none() && !task.is_shared && attempt_limit(task.policy.max_attempts).is_some() {
+        if task.parent.is_none() && !task.is_shared && !is_workflow(task.policy.max_attempts) {
             return Ok(Ok(target));
         }
 

@@ -3,15 +3,9 @@
 use crate::client::Client;
 use crate::internal::phrases::{count, number};
 use crate::store::StoreError;
-use crate::types::{ErrorKind, QueueName, QueueStats, Status, TaskSummary, attempt_limit};
+use crate::types::{ErrorKind, QueueName, QueueStats, Status, TaskSummary, is_workflow};
 use crate::workflow::attempt::QUICK_RETRIES;
 use crate::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState};
-
-/// Returns true if a task was stored as a workflow, which has no limit of attempts. A workflow that was enqueued by name, without
-/// its definition, has a limit. Callers that have the history or the registration check these, too.
-pub(crate) fn is_workflow(max_attempts: u32) -> bool {
-    attempt_limit(max_attempts).is_none()
-}
 
 /// The workflows among the next retries of a queue.
 #[derive(Debug, Default)]

@@ -19,7 +19,6 @@ pub(crate) fn text(json: &[u8]) -> Vec<u8> {
 }
 
 /// Returns a hash of the canonical [`text`].
-#[cfg_attr(not(any(feature = "sqlite", feature = "redis")), allow(dead_code))]
 pub(crate) fn text_hash(json: &[u8]) -> u64 {
     let mut hash = FnvHasher::default();
     hash.write(&text(json));

@@ -171,16 +171,8 @@ pub(super) async fn deliver(
     };
     let outcomes = send(client, queue, rows.iter().map(to_send).collect()).await?;
 
-    let mut answers = Answers { queue, obstacles, without_workflow: HashSet::new() };
-    let answer = |(row, outcome)| {
-        let Answered { row, result } = answers.next(row, outcome);
-        Answered {
-            row,
-            result: result
-                .map_err(|failing| Failing { reason: registry.redaction().apply_to(failing.reason), ..failing }),
-        }
-    };
-    Ok(rows.into_iter().zip(outcomes).map(answer).collect())
+    let mut answers = Answers { queue, registry, obstacles, without_workflow: HashSet::new() };
+    Ok(rows.into_iter().zip(outcomes).map(|(row, outcome)| answers.next(row, outcome)).collect())
 }
 
 /// Returns the reply to each row. If the store rejects the batch, sends the rows one by one to find the cause.
@@ -214,6 +206,7 @@ async fn send(
 /// Interprets the store's replies to the rows of a batch, in order.
 struct Answers<'a> {
     queue: &'a QueueName,
+    registry: &'a Registry,
     obstacles: Obstacles,
     /// The order keys of the signals whose workflow is unknown. The store has not tried the later signals with these keys.
     without_workflow: HashSet<String>,
@@ -229,6 +222,7 @@ impl Answers<'_> {
             Ok(refusal) => self.explain(&row, &refusal),
             Err(reason) => reason,
         };
+        let reason = self.registry.redaction().apply_to(reason);
         self.obstacles.add(&row);
         let has_expired = self.has_expired(&row);
         let order_key = row.order.filter(|_| !has_expired).map(|order| order.key);

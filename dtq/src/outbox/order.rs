@@ -1,14 +1,12 @@
 //! Which rows must not overtake each other: the signals to one workflow, the tasks of one ordered group, and the calls that replace
 //! each other. Such rows have the same *order key*, and wait for an earlier one that is failing.
 
-use std::hash::Hasher;
-
-use fnv::FnvHasher;
 use serde_json::Value;
 
 use super::resolve::{ResolveError, Resolver};
 use super::row_format::{Options, Resolved};
 use super::table::Content;
+use crate::internal::canonical::text_hash;
 use crate::internal::codec::json;
 use crate::store::{RowAction, WorkflowRef};
 use crate::types::{NewTask, QueueName};
@@ -101,9 +99,7 @@ impl Resolver<'_> {
     /// Returns a hash, because a key may have characters that the database rejects.
     fn order_key(&self, queue: &QueueName, source: Source, task: &str, key: &str) -> String {
         let task = self.registry.get(task).map_or(task, |task| task.def.name);
-        let mut hash = FnvHasher::default();
-        hash.write(json(&(queue, source as u8, task, key)).as_bytes());
-        format!("{:016x}", hash.finish())
+        format!("{:016x}", text_hash(json(&(queue, source as u8, task, key)).as_bytes()))
     }
 }
 

@@ -113,7 +113,7 @@ impl RequeueFrom {
     pub const fn allows(self, status: Status, discarded: bool) -> bool {
         match self {
             Self::DeadLetters => matches!(status, Status::DeadLettered) && !discarded,
-            Self::Unsuccessful => status.is_terminal() && !matches!(status, Status::Succeeded),
+            Self::Unsuccessful => status.is_unsuccessful(),
             Self::Finished => status.is_terminal(),
         }
     }

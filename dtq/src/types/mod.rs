@@ -71,7 +71,7 @@ pub(crate) use {event::*, limits::*, metrics::*, outbox::*, schedule::*, worker:
 pub(crate) use subscriber::*;
 
 pub(crate) use name::check_task_name;
-pub(crate) use options::{StoredPolicy, attempt_limit, finite_attempts};
+pub(crate) use options::{StoredPolicy, attempt_limit, finite_attempts, is_workflow};
 pub(crate) use record::cut;
 pub(crate) use timestamp::millis;
 

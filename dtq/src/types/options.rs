@@ -44,6 +44,12 @@ pub(crate) fn attempt_limit(max_attempts: u32) -> Option<u32> {
     (max_attempts != u32::MAX).then_some(max_attempts)
 }
 
+/// Returns true if a task was stored as a workflow, which has no limit of attempts. A workflow that was enqueued by name, without
+/// its definition, has a limit. Callers that have the history or the registration check these, too.
+pub(crate) fn is_workflow(max_attempts: u32) -> bool {
+    attempt_limit(max_attempts).is_none()
+}
+
 /// Returns the `max_attempts` of a task that is not a workflow. The highest value is reserved, because it marks workflows.
 pub(crate) const fn finite_attempts(max_attempts: u32) -> u32 {
     if max_attempts == u32::MAX { u32::MAX - 1 } else { max_attempts }

@@ -74,6 +74,11 @@ impl Status {
         matches!(self, Self::Succeeded | Self::Failed | Self::DeadLettered | Self::Cancelled | Self::Expired)
     }
 
+    /// Returns true if the task has ended in any way but success.
+    pub(crate) const fn is_unsuccessful(self) -> bool {
+        self.is_terminal() && !matches!(self, Self::Succeeded)
+    }
+
     /// The statuses of tasks that a claim promotes to `queued` when they are due.
     pub(crate) const WITH_DUE_TIME: [Self; 3] = [Self::Delayed, Self::Retrying, Self::Waiting];
 

@@ -123,8 +123,8 @@ impl Reader<'_> {
             return Ok(());
         }
         for id in take(&mut self.keyed) {
-            let has_failed = |task: &Record| task.status.is_terminal() && task.status != Status::Succeeded;
-            let Some(task) = self.store.get(&id).await?.filter(|task| task.is_shared && has_failed(task)) else {
+            let Some(task) = self.store.get(&id).await?.filter(|task| task.is_shared && task.status.is_unsuccessful())
+            else {
                 continue;
             };
             if task.parent.as_ref().is_some_and(|parent| tree.contains(parent)) {

@@ -158,7 +158,8 @@ impl Flow {
     ///
     /// If the holder of its unique key cannot be replaced or rescheduled, the workflow and its later calls wait until the key is
     /// free. With `on_conflict = "error"`, the workflow fails instead. Like a step, the task does not start once the workflow is
-    /// cancelled, unless it is part of the [compensation](Flow::cancelled).
+    /// cancelled, unless it is part of the [compensation](Flow::cancelled), or the function returns before it receives the
+    /// cancellation.
     #[track_caller]
     pub fn enqueue<T: Task>(&self, call: Call<T>) {
         let tasks = self.tasks(&call);

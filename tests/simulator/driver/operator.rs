@@ -73,7 +73,7 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Performs an operation, and compares its effect with what the operator was told.
+    /// Performs an operation, and checks that its reply matches its effect.
     async fn checked_answer(&mut self, operation: &Operation) -> Checked<Answer> {
         let (before, schedules) = (self.listing.clone(), self.schedule_states().await?);
         let now = self.run.ledger().note(String::new());

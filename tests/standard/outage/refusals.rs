@@ -144,7 +144,7 @@ async fn a_disk_that_cannot_be_written() {
     Refusal { begins: &begins, ends: &ends, says: ["MISCONF", "free disk space"] }.outlive(&site).await;
 }
 
-/// The duration of a blocking script, and the server's time limit for scripts.
+/// Runs a script that blocks the server until it is killed, which must happen within this time.
 async fn busy(server: &RedisServer, seconds: u64) -> tokio::task::JoinHandle<()> {
     let _: () = server.command(&["CONFIG", "SET", "busy-reply-threshold", "50"]);
     let url = server.url();
@@ -152,7 +152,7 @@ async fn busy(server: &RedisServer, seconds: u64) -> tokio::task::JoinHandle<()>
         let mut connection = redis::Client::open(url).unwrap().get_connection().unwrap();
         let script =
             "local t = redis.call('TIME') while redis.call('TIME')[1] - t[1] < tonumber(ARGV[1]) do end return 1";
-        redis::cmd("EVAL").arg(script).arg(0).arg(seconds).query::<i64>(&mut connection).unwrap();
+        redis::cmd("EVAL").arg(script).arg(0).arg(seconds).query::<i64>(&mut connection).unwrap_err();
     })
 }
 
@@ -163,10 +163,13 @@ async fn a_busy_script() {
     let slow = site.fixture.enqueue::<u32>("slow").await;
     site.fixture.reported("started 1").await;
     let watch = Use::of(&program);
-    let script = busy(&site.server, 2).await;
+    let script = busy(&site.server, 3 * TIMEOUT.as_secs()).await;
     eventually("the server is busy", || async { site.server.try_command::<String>(&["PING"]).err() }).await;
     assert_reports(&site.fixture, ["BUSY", "SCRIPT KILL"]).await;
     site.fixture.release();
+    program.logs("store call failed", 1).await;
+    lasting(Duration::from_millis(1500)).await;
+    let _: () = site.server.command(&["SCRIPT", "KILL"]);
     script.await.unwrap();
     assert_works(&site.fixture, &program).await;
     assert_eq!(slow.result(TIMEOUT).await.unwrap(), 1);

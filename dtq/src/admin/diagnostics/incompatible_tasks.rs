@@ -6,7 +6,6 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::admin::Tasks;
 use crate::admin::views::IncompatibleTasksView;
-use crate::admin::workflows::is_workflow;
 use crate::client::Client;
 use crate::handler;
 use crate::internal::decode_errors::without_values;
@@ -15,7 +14,7 @@ use crate::registry::signature::Signature;
 use crate::secret;
 use crate::store::{RowAction, StoreError};
 use crate::types::{
-    ErrorKind, Failure, FailureHandler, QueueName, Record, ScheduleOrigin, Status, TaskId, TaskSummary,
+    ErrorKind, Failure, FailureHandler, QueueName, Record, ScheduleOrigin, Status, TaskId, TaskSummary, is_workflow,
 };
 use crate::workflow::runtime::Runtime;
 

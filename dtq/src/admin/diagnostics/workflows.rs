@@ -8,11 +8,10 @@ use super::incident::{Cause, MAX_SCAN, MIN_FAILURES, by_frequency};
 use super::{Finding, Kind};
 use crate::admin::ErrorGroup;
 use crate::admin::overview::{Overview, QueueState, read_each};
-use crate::admin::workflows::is_workflow;
 use crate::client::Client;
 use crate::internal::phrases::{count, count_are};
 use crate::store::StoreError;
-use crate::types::{AttemptCounts, QueueName, TaskId, TaskSummary, Timestamp};
+use crate::types::{AttemptCounts, QueueName, TaskId, TaskSummary, Timestamp, is_workflow};
 use crate::workflow::{HistoryEventState, StepError};
 
 /// The number of failed attempts after which a workflow is reported. An outage of the store causes fewer.

@@ -8,7 +8,6 @@ use serde::Serialize;
 use crate::admin::bulk::{Action, BulkAction, Preview};
 use crate::admin::requeue_guard::RequeueGuard;
 use crate::admin::views::{self, ActionView, BulkReportView};
-use crate::admin::workflows::is_workflow;
 use crate::admin::{ActionOutcome, BulkError, BulkReport, RequeueError, TaskFilter};
 use crate::cli::confirm::Confirmation;
 use crate::cli::error::{CliError, CliResult, exit};
@@ -20,7 +19,7 @@ use crate::internal::phrases::count;
 use crate::registry::payload_check;
 use crate::registry::signature::Signature;
 use crate::store::TaskAction;
-use crate::types::{Effect, Failure, QueueName, Status, TaskId};
+use crate::types::{Effect, Failure, QueueName, Status, TaskId, is_workflow};
 
 /// The number of error groups that a confirmation shows.
 const SHOWN_ERRORS: usize = 5;

@@ -6,7 +6,7 @@ use clap::{ArgGroup, Args};
 
 use crate::admin::views::RawJson;
 use crate::admin::views::{HistoryView, RecordView};
-use crate::admin::workflows::{is_workflow, kind_name, state_name, task_counts};
+use crate::admin::workflows::{kind_name, state_name, task_counts};
 use crate::cli::error::{CliError, CliResult, exit};
 use crate::cli::output::{
     Cell, Output, Style, Table, ago, instant, name_column, note, number_column, span, text_column,
@@ -16,7 +16,7 @@ use crate::internal::phrases::count;
 use crate::internal::times::{absolute, duration};
 use crate::types::stored_secrets::redacted_text;
 use crate::types::{
-    Attempt, ErrorKind, Progress, QueueName, Record, RequeueInfo, Status, TaskId, Timestamp, attempt_limit,
+    Attempt, ErrorKind, Progress, QueueName, Record, RequeueInfo, Status, TaskId, Timestamp, attempt_limit, is_workflow,
 };
 use crate::workflow::{HistoryEvent, HistoryEventState};
 

@@ -7,13 +7,12 @@ use crate::admin::TaskFilter;
 use crate::admin::scan::Scan;
 use crate::admin::unknown_tasks::waits_for_worker;
 use crate::admin::views;
-use crate::admin::workflows::is_workflow;
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::filter::FilterArgs;
 use crate::cli::output::{Cell, Table, ago, name_column, note, relative, text_column};
 use crate::cli::progress::with_progress;
 use crate::cli::session::Session;
-use crate::types::{Status, TaskSummary, Timestamp};
+use crate::types::{Status, TaskSummary, Timestamp, is_workflow};
 
 /// The tasks to list.
 #[derive(Debug, Clone, Args)]

@@ -118,7 +118,8 @@ impl Execution {
     /// No step starts after the function has ended. While the workflow is being cancelled, nothing starts except the compensation of
     /// child workflows that a requeue has reopened.
     pub(in crate::workflow) fn take_batch(&mut self, progress: &mut Progress) -> Vec<NewTask> {
-        let (is_being_cancelled, has_ended) = (self.withholds_tasks(), self.has_ended());
+        let withholds_tasks = self.withholds_tasks();
+        let has_ended = self.has_ended();
         let workflow = &self.function.program.id;
         let first_after_requeue = self.journal.first_after_requeue;
         let mut batch = Vec::new();
@@ -126,7 +127,7 @@ impl Execution {
 
         for (&command, pending) in self.pending.iter().filter(|(_, pending)| !(has_ended && pending.is_step)) {
             let Some(stored) = self.journal.tasks.get_mut(&command) else { continue };
-            let kind = match (is_being_cancelled, pending.is_step) {
+            let kind = match (withholds_tasks, pending.is_step) {
                 (true, _) if stored.previous.is_empty() => continue,
                 (true, _) => Some(StepKind::Compensate),
                 (false, true) => Some(StepKind::Run),

@@ -117,10 +117,6 @@ pub(super) fn parent(conn: &Connection, head: &Head) -> JobResult<Option<(TaskId
     Ok(found.and_then(|(workflow, number)| Some((workflow.parse().ok()?, number))))
 }
 
-fn has_failed(head: &Head) -> bool {
-    head.status.is_terminal() && head.status != Status::Succeeded
-}
-
 fn message_value(message: &str) -> JobResult<Box<RawValue>> {
     to_raw_value(message).map_err(|error| JobError::Data(error.to_string()))
 }
@@ -208,7 +204,7 @@ impl QueueTxn<'_> {
     /// Continues a reopened step with its [previous](WorkflowStep::previous) task. Returns false if it needs a new task.
     fn continue_previous(&mut self, call: &NewTask, step: &WorkflowStep, head: &Head) -> JobResult<bool> {
         let payload = (!head.flags.has_continued()).then_some(&call.payload[..]);
-        if !has_failed(head) {
+        if !head.status.is_unsuccessful() {
             self.share(step, head)?;
         } else if !head.flags.is_started_workflow()
             || step.kind == StepKind::Compensate && head.status == Status::Cancelled
@@ -284,7 +280,7 @@ impl QueueTxn<'_> {
     /// See [`WorkflowStep::first_after_requeue`].
     fn gives_up_keys(&self, head: &Head, step: &WorkflowStep) -> JobResult<bool> {
         let is_earlier = |(workflow, number)| workflow == step.workflow && number < step.first_after_requeue;
-        Ok(has_failed(head) && parent(self.conn, head)?.is_some_and(is_earlier))
+        Ok(head.status.is_unsuccessful() && parent(self.conn, head)?.is_some_and(is_earlier))
     }
 
     /// Releases the idempotency key of a finished task. Returns false if the task did not hold one.
@@ -309,7 +305,7 @@ impl QueueTxn<'_> {
     /// Lets a step end as another task does.
     fn share(&mut self, step: &WorkflowStep, head: &Head) -> JobResult<()> {
         let link = Link::new(step, true);
-        if has_failed(head) {
+        if head.status.is_unsuccessful() {
             self.set_flags(head.seq, TaskFlags::SHARED)?;
         }
         if head.status.is_terminal() {
