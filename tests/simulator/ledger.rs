@@ -31,7 +31,8 @@ pub(crate) struct Ledger {
     pub(crate) reached: BTreeSet<Label>,
     /// When an operator first confirmed the effects of a requeue.
     pub(crate) first_confirmation: Option<Tick>,
-    pub(crate) has_reached_unbiased_race: bool,
+    /// The workflows that have polled a race in random order.
+    pub(crate) in_unbiased_race: BTreeSet<TaskId>,
     /// The results that workflows have received: the label of the step, and its task.
     pub(crate) results: BTreeSet<(Label, StepResult)>,
     /// The attempts that failed because their worker has the wrong code.

@@ -199,3 +199,21 @@ fn a_bulk_requeue_leaves_a_failed_child_to_its_failed_parent() {
         [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200), Operate(Bulk(Requeue, Everything))],
     ));
 }
+
+#[test]
+fn a_restart_does_not_ship_an_order_whose_refund_has_failed() {
+    let failing = || vec![Step(Call(1, vec![Does(FailPermanentlyOnce)]))];
+    check(&Scenario::new(
+        [workflow(0, [Try(failing(), failing())]), task(1, [])],
+        [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200), Operate(Restart(Fitting(0)))],
+    ));
+}
+
+#[test]
+fn the_deployment_check_replays_a_dead_letter_as_a_requeue_would() {
+    let refused = Race(vec![Step(Call(1, vec![Does(Work(20))]))], vec![Detach(call(1)), Step(call(1))]);
+    check(&Scenario::new(
+        [workflow(0, [refused]), task(1, [Unique(Started, Reject)])],
+        [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200)],
+    ));
+}

@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use crate::client::Client;
 use crate::registry::{Registration, Registry, linked};
 use crate::store::{ActionOutcome, ActionRequest, StoreError, Target, TaskAction};
-use crate::types::{Record, Status, TaskId, TaskSummary, is_workflow};
+use crate::types::{Actor, Record, Status, TaskId, TaskSummary, cut, is_workflow};
 use crate::workflow::effects::{RequeueMode, Survey};
 use crate::workflow::runtime::{Host, Runtime};
 
@@ -55,7 +55,8 @@ impl RequeueGuard {
             verdicts.extend(try_join_all(reviews).await?);
         }
         let targets = verdicts.iter().flatten().cloned().collect();
-        let mut outcomes = client.store().act(ActionRequest { targets, ..request.clone() }).await?.into_iter();
+        let accepted = ActionRequest { targets, description: review.description(), ..request.clone() };
+        let mut outcomes = client.store().act(accepted).await?.into_iter();
         Ok(verdicts.into_iter().filter_map(|verdict| verdict.err().or_else(|| outcomes.next())).collect())
     }
 
@@ -80,6 +81,15 @@ struct Review<'a> {
 }
 
 impl Review<'_> {
+    /// Adds the operator's choices to the target in the audit log: `ID (restart, confirmed ran:refund)`.
+    fn description(&self) -> String {
+        let modes = [self.restart.then_some("restart"), self.cancel.then_some("cancel")];
+        let confirmed = self.guard.confirmed.iter().map(|effect| format!("confirmed {effect}"));
+        let choices = Vec::from_iter(modes.into_iter().flatten().map(str::to_owned).chain(confirmed)).join(", ");
+        let target = &self.request.description;
+        if choices.is_empty() { target.clone() } else { format!("{target} ({})", cut(choices, Actor::MAX_REASON)) }
+    }
+
     /// Returns the target to requeue, or the refusal.
     async fn of(&self, target: Target, is_needed: bool) -> Result<Result<Target, ActionOutcome>, StoreError> {
         if !is_needed {

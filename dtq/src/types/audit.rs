@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::TaskId;
 use super::name::QueueName;
 use super::record::cut;
 use super::timestamp::Timestamp;
@@ -139,12 +140,20 @@ pub struct AuditEntry {
     pub queue: QueueName,
     /// What was done.
     pub action: AuditAction,
-    /// What it was done to: a task id, a queue, a schedule, or a filter as text.
+    /// What it was done to: a task id, a queue, a schedule, or a filter as text. A requeue adds its options and
+    /// confirmations in parentheses.
     pub target: String,
     /// The number of tasks that the action changed.
     pub tasks: u64,
     /// By whom, and why.
     pub actor: Actor,
+}
+
+impl AuditEntry {
+    /// Returns the task if the action selected a single one by its id.
+    pub fn task_id(&self) -> Option<TaskId> {
+        self.target.split(' ').next()?.parse().ok().filter(|id: &TaskId| *id.queue() == self.queue)
+    }
 }
 
 impl AuditEntry {

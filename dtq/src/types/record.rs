@@ -269,6 +269,7 @@ impl fmt::Debug for Record {
             .field("due_at", &self.due_at)
             .field("waits_for", &self.waits_for)
             .field("parent", &self.parent)
+            .field("is_shared", &self.is_shared)
             .field("on_failure", &self.on_failure)
             .field("started_at", &self.started_at)
             .field("worker", &self.worker)

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::effects;
 use super::errors::Stop;
 use super::execution::{Execution, Next};
 use super::function::{EntryPoint, Program};
@@ -205,16 +206,20 @@ impl Attempt<'_> {
         let mut progress = execution.take_progress();
         let abandoned = execution.take_abandoned();
         let cancels_all = execution.take_cancellation();
-        let mut must_confirm = false;
+        let mut must_write = false;
         if cancels_all || !abandoned.is_empty() {
             if !progress.is_empty() {
                 self.write(&mut execution.journal, &Entry::Progress(take(&mut progress)), Vec::new(), None).await?;
             }
             self.cancel_steps((!cancels_all).then_some(abandoned), false).await?;
             // The suspension notices lost writes, so a write after the cancellation reveals a failover that has lost it.
-            must_confirm = matches!(next, Next::Wait(..));
+            must_write = matches!(next, Next::Wait(..));
         }
-        self.write_batches(&mut execution, progress, matches!(next, Next::Wait(..)), must_confirm).await?;
+        if matches!(next, Next::End(AttemptOutcome::Drop(_))) && self.must_keep_key().await? {
+            execution.journal.compensates = true;
+            must_write = true;
+        }
+        self.write_batches(&mut execution, progress, matches!(next, Next::Wait(..)), must_write).await?;
         execution.take_lines().into_iter().for_each(|line| self.ctx.log(line));
 
         match next {
@@ -233,6 +238,14 @@ impl Attempt<'_> {
                 Ok(outcome)
             }
         }
+    }
+
+    /// Returns true if this cancelled workflow is a step with a key, and it or a descendant has compensated. A second run could skip
+    /// a payment that was refunded.
+    async fn must_keep_key(&self) -> Result<bool, StoreError> {
+        let id = &self.program.id;
+        let is_keyed_step = |task: Record| task.parent.is_some() && task.idempotency_key.or(task.unique_key).is_some();
+        Ok(self.store.get(id).await?.is_some_and(is_keyed_step) && effects::has_compensated(self.store, id).await?)
     }
 
     /// Returns when unreadable signals are offered again, because another worker may have a suitable version. The pause is the age

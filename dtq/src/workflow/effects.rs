@@ -50,6 +50,24 @@ impl Survey {
     }
 }
 
+/// Returns true if a workflow, or a descendant that has not succeeded, has started a task after its cancellation. A damaged history
+/// may hide such a task, so it counts too.
+pub(super) async fn has_compensated(store: &dyn Store, workflow: &TaskId) -> Result<bool, StoreError> {
+    let mut seen = BTreeSet::new();
+    let mut unread = vec![workflow.clone()];
+    while let Some(id) = unread.pop() {
+        let Ok(journal) = Journal::new(store.history(&id, &HistoryCursor::default()).await?) else { return Ok(true) };
+        if journal.cancellation_turn().is_some_and(|turn| started_from(&journal, turn).next().is_some()) {
+            return Ok(true);
+        }
+        let steps = journal.commands().filter(|step| step.calls_workflow);
+        let ends = steps.filter_map(|step| journal.tasks.get(&step.number)).flat_map(|tasks| tasks.ends.values());
+        let children = ends.filter(|end| end.status.is_unsuccessful()).filter_map(|end| end.task.clone());
+        unread.extend(children.filter(|child| seen.insert(child.clone())));
+    }
+    Ok(false)
+}
+
 /// A task of a step that may be a workflow.
 struct Child {
     id: TaskId,
@@ -89,7 +107,8 @@ impl Reader<'_> {
                 started_from(journal, 0).filter(|recorded| !recorded.keeps_key).collect()
             }
             // These also go back behind earlier failures, or compensate for them again.
-            RequeueMode::Restart | RequeueMode::Cancel => rewind.started_since_first_failure(),
+            RequeueMode::Restart => rewind.attempted_since_first_failure(),
+            RequeueMode::Cancel => rewind.started_since_first_failure(),
         };
         self.add_started(journal, started.into_iter());
         for (step, tasks) in rewind.steps() {

@@ -342,7 +342,7 @@ pub(super) struct Journal {
     pub(super) requeued_at: Vec<Timestamp>,
     /// True if the function itself has ended the workflow: it has returned, or has finished its compensation.
     pub(super) has_concluded: bool,
-    /// Set by an execution when it enqueues a task of the compensation.
+    /// True once the workflow or a descendant has enqueued a task of its compensation. It is not read from the history.
     pub(super) compensates: bool,
     pub(super) failure_tasks: Vec<FailureTask>,
     /// The commands that requeues have removed from the turns although their tasks had started, each with its time.

@@ -74,6 +74,10 @@ async fn a_confirmation_applies_to_one_requeue(w: &World) {
     assert_eq!(outcome(requeue_of(&fixture, &handle).cancel().confirm(["ran:step_refund"])).await, ActionOutcome::Done);
     fixture.reaches(&handle, Status::Cancelled).await;
     assert_eq!(unconfirmed(requeue_of(&fixture, &handle)).await, ["ran:step_refund"]);
+
+    let entry = fixture.client.queue("default").audit(None, 10).await.unwrap().remove(0);
+    assert_eq!(entry.target, format!("{} (cancel, confirmed ran:step_refund)", handle.id()));
+    assert_eq!(entry.task_id().as_ref(), Some(handle.id()));
     worker.stop().await;
 }
 
@@ -140,7 +144,7 @@ async fn a_later_failure_does_not_hide_a_refund(w: &World) {
     let worker = fixture.worker().await;
     let handle = flow_failing_after_its_refund::enqueue().on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &handle).await;
-    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["ran:step_refund"]);
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["ran:step_gated", "ran:step_refund"]);
     assert_eq!(unconfirmed(requeue_of(&fixture, &handle).cancel()).await, ["ran:step_refund"]);
 
     fixture.probe.note("opened");

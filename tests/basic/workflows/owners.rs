@@ -156,7 +156,37 @@ async fn a_dropped_child_starts_again_unless_it_has_compensated(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task(idempotency_key = "{valve}")]
+async fn flow_keyed_wrapper(flow: &Flow, valve: u32, compensates: bool) -> Result<u32, TaskError> {
+    Ok(flow.run(flow_keyed_close::enqueue(valve, compensates)).await?)
+}
+
+#[dtq::task]
+async fn flow_with_grandchild(flow: &Flow, valve: u32, compensates: bool) -> Result<u32, TaskError> {
+    Ok(flow.run(flow_keyed_wrapper::enqueue(valve, compensates)).await?)
+}
+
+async fn a_dropped_child_keeps_its_key_if_its_own_child_has_compensated(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    for (valve, compensates) in [(7, false), (8, true)] {
+        let root = flow_with_grandchild::enqueue(valve, compensates).on(&fixture.client).await.unwrap();
+        waits_for(&root, "flow_keyed_wrapper").await;
+        let child = fixture.client.handle::<u32>(task_of_step(&fixture, root.id(), 0).await);
+        waits_for(&child, "flow_keyed_close").await;
+        let grandchild = fixture.client.handle::<u32>(task_of_step(&fixture, child.id(), 0).await);
+        waits_for(&grandchild, "step_close").await;
+        grandchild.signal(GO, ()).await.unwrap();
+        cancel(&fixture, &root).await;
+
+        let again = flow_keyed_wrapper::enqueue(valve, compensates).on(&fixture.client).await.unwrap();
+        assert_eq!(again.id() == child.id(), compensates);
+    }
+    worker.stop().await;
+}
+
 on_both_stores! {
+    a_dropped_child_keeps_its_key_if_its_own_child_has_compensated,
     a_dropped_child_starts_again_unless_it_has_compensated,
     a_shared_step_is_cancelled_only_with_its_last_owner,
     a_dropped_step_releases_its_key,

@@ -292,8 +292,11 @@ impl Driver<'_> {
         if let Some(behaviour) = arguments.pointer_mut("/input/behaviour") {
             behaviour.take();
         }
-        // The latest version may reject the arguments.
-        Ok(self.requeue(Some(id), &["--arguments", &arguments.to_string()]).await.unwrap_or(Answer::of(false)))
+        match self.requeue(Some(id), &["--arguments", &arguments.to_string()]).await {
+            // The latest version has rejected the arguments.
+            Err(error) if error.detail.contains(&format!("task {:?}: ", record.task)) => Ok(Answer::of(false)),
+            answer => answer,
+        }
     }
 
     /// Returns the name of a function in the latest version that has it.

@@ -145,7 +145,7 @@ impl Interpreter<'_> {
             }
             Command::Race(one, other) | Command::UnbiasedRace(one, other) => {
                 let is_unbiased = matches!(command, Command::UnbiasedRace(..));
-                self.run.ledger().has_reached_unbiased_race |= is_unbiased;
+                self.run.ledger().in_unbiased_race.extend(is_unbiased.then(|| flow.id().clone()));
                 let mut branches = [("a", branch(one, "a")), ("b", branch(other, "b"))];
                 // The seed does not control the random numbers of `select!`.
                 let (winner, ended) = std::future::poll_fn(move |cx| {

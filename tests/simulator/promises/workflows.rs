@@ -90,13 +90,15 @@ pub(crate) fn can_replay_all(run: &Run, ledger: &Ledger, version: Version) -> bo
 pub(crate) fn attribute_to_races(run: &Run) {
     use Promise::*;
     let mut ledger = run.ledger();
-    if !ledger.has_reached_unbiased_race {
+    if ledger.in_unbiased_race.is_empty() {
         return;
     }
-    let blocked = ledger.mismatches.iter().filter(|found| found.kind == ErrorKind::Blocked);
+    let blocked = ledger
+        .mismatches
+        .iter()
+        .filter(|found| found.kind == ErrorKind::Blocked && ledger.in_unbiased_race.contains(&found.task));
     let blocked: Vec<_> = blocked.map(|found| found.message.clone()).collect();
     ledger.violations.retain_mut(|Violation { promise, detail }| match promise {
-        SafeCodeIsNeverBlocked => false,
         CheckedDeploymentRuns => !blocked.iter().any(|message| detail.ends_with(message)),
         DecisionsAreFinal | SucceededStepsKeepTheirResult => {
             *promise = PollingOrderDecidesNothing;
@@ -112,6 +114,7 @@ fn blocked(run: &Run, ledger: &Ledger) -> Vec<Violation> {
         .iter()
         .filter(|found| found.kind == ErrorKind::Blocked && can_replay_all(run, ledger, found.version));
     blocked
+        .filter(|found| !ledger.in_unbiased_race.contains(&found.task))
         .map(|found| Violation::new(Promise::SafeCodeIsNeverBlocked, format!("{}: {}", found.task, found.message)))
         .collect()
 }

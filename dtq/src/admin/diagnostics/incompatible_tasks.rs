@@ -161,7 +161,12 @@ impl Checker<'_> {
 
         let function = self.registry.get(&task.task).filter(|_| self.is_workflow(&task.task, task.policy.max_attempts));
         let Some(function) = function else { return Ok(None) };
-        let Some(history) = self.client.export_history(&task.id).await? else { return Ok(None) };
+        let history = if task.status.is_terminal() {
+            self.client.requeued_history(task, None, false).await?
+        } else {
+            self.client.export_history(&task.id).await?
+        };
+        let Some(history) = history else { return Ok(None) };
         Ok(match self.client.scope(function.replay(history, &self.runtime)).await {
             Ok(forecast) => forecast.unreadable.map(|error| format!("in its history: {error}")),
             Err(error) => Some(format!("it would be blocked: {error}")),

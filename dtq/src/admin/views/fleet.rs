@@ -249,8 +249,8 @@ impl AuditEntryView {
 
         let may_have_filter =
             matches!(entry.action, Cancel | Requeue | RunNow | Discard | PurgeDeadLetters | PurgeBacklog | Other);
-        let is_task_id = entry.target.parse().is_ok_and(|id: TaskId| *id.queue() == entry.queue);
-        let target = if may_have_filter && !is_task_id { "tasks".to_owned() } else { entry.target.clone() };
+        let target =
+            if may_have_filter && entry.task_id().is_none() { "tasks".to_owned() } else { entry.target.clone() };
         Self { target, ..Self::new(entry) }
     }
 }

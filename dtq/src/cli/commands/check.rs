@@ -59,7 +59,7 @@ pub(in crate::cli) async fn run(
         note(&format!("warning: {task} ({}, such as {example}): {reason}", count(tasks, "task")));
     }
     let found = report.problems.into_views();
-    print(session, &found, json)?;
+    print(session, &found, !outboxes.is_empty(), json)?;
     if found.is_empty() { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
 }
 
@@ -100,7 +100,7 @@ async fn note_unchecked(client: &Client, queues: &[QueueName]) -> Result<(), Sto
     Ok(())
 }
 
-fn print(session: &mut Session, found: &[IncompatibleTasksView], json: bool) -> CliResult {
+fn print(session: &mut Session, found: &[IncompatibleTasksView], has_outbox: bool, json: bool) -> CliResult {
     if json {
         return found.iter().try_for_each(|tasks| session.out.json(tasks));
     }
@@ -114,7 +114,8 @@ fn print(session: &mut Session, found: &[IncompatibleTasksView], json: bool) -> 
     for IncompatibleTasksView { queue, task, count, reason, example, .. } in found {
         table.row([queue.into(), task.into(), count.into(), example.into(), reason.into()]);
     }
-    session.out.table(&table, "this program can run every task in the checked queues")?;
+    let outbox = if has_outbox { " and in the outbox" } else { " (no outbox was checked)" };
+    session.out.table(&table, &format!("this program can run every task in the checked queues{outbox}"))?;
     found.iter().filter(|tasks| !tasks.workflows.is_empty()).try_for_each(|tasks| name_workflows(session, tasks))
 }
 

@@ -221,9 +221,8 @@ fn signal_form(form: Form<'_>, task: &Record, history: &WorkflowHistory) -> Mark
 
 /// Returns the recent manual actions that name the task.
 async fn manual_actions(visit: &Visit, task: &Record) -> Result<Markup, StoreError> {
-    let id = task.id.to_string();
     let mut entries = visit.client().queue(task.id.queue()).audit(None, 200).await?;
-    entries.retain(|entry| entry.target == id);
+    entries.retain(|entry| entry.task_id().as_ref() == Some(&task.id));
     Ok(html! {
         @if !entries.is_empty() {
             section.section {
