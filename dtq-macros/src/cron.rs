@@ -1,4 +1,4 @@
-//! The syntax of cron expressions. At run time the library parses them (`dtq/src/schedule/cron.rs`). A test compares the
+//! The syntax of cron expressions. At run time the library parses them (`dtq/crates/dtq-core/src/schedule/cron.rs`). A test compares the
 //! two.
 
 const NICKNAMES: [&str; 7] = ["@hourly", "@daily", "@midnight", "@weekly", "@monthly", "@yearly", "@annually"];

@@ -1,93 +1,45 @@
 #![doc = include_str!("lib.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
-#![cfg_attr(
-    not(any(feature = "sqlite", feature = "redis")),
-    allow(dead_code, reason = "some code only serves the stores")
-)]
-#![cfg_attr(
-    all(feature = "web", not(feature = "cli"), any(feature = "sqlite", feature = "redis")),
-    allow(dead_code, reason = "API keys, and what a server shows of its worker, are used only through the CLI")
-)]
 
-#[doc(hidden)]
-pub mod __private;
 pub mod admin;
-#[cfg(feature = "cli")]
-mod cli;
-mod client;
-mod context;
-mod handler;
-mod internal;
-pub mod outbox;
 pub mod prelude;
-#[doc(hidden)]
-pub mod registry;
-mod schedule;
-mod secret;
-#[doc(hidden)]
-pub mod store;
-#[cfg(feature = "subscribers")]
-mod subscriber;
-mod task;
-#[cfg(feature = "sqlite")]
-pub mod testing;
 pub mod types;
-#[cfg(feature = "web")]
-pub mod web;
-mod worker;
-mod workflow;
 
-// The project's own tests use these and the hidden modules. They are not public API and may change in any release.
+#[cfg(feature = "web")]
+pub use dtq_ops::web;
+pub use dtq_runtime::exports::*;
+#[cfg(feature = "sqlite")]
+pub use dtq_runtime::testing;
+pub use dtq_runtime::{driver, outbox, select};
+
+/// Items that generated code refers to. They are not public API and may change in any release.
 #[doc(hidden)]
-#[cfg(all(feature = "simulation", feature = "cli"))]
-pub use cli::run_command;
+pub mod __private {
+    #[cfg(feature = "cli")]
+    pub use dtq_ops::cli::{Connect, DEFAULT_CONNECT, SetUp, main, setup_result, tool};
+    pub use dtq_runtime::__private::*;
+}
+
+// The project's own tests use the following hidden items. They are not public API either.
 #[doc(hidden)]
-pub use internal::clock;
+pub mod store {
+    pub use dtq_core::store::*;
+    #[cfg(feature = "redis")]
+    pub use dtq_redis as redis;
+    pub use dtq_runtime::environment::connect;
+    #[cfg(feature = "sqlite")]
+    pub use dtq_sql as sqlite;
+}
+#[doc(hidden)]
+pub use dtq_core::internal::clock;
 #[doc(hidden)]
 #[cfg(feature = "simulation")]
-pub use internal::simulation;
-
-pub use internal::signals::shutdown_signal;
-
-#[cfg(feature = "subscribers")]
-pub use subscriber::publisher as publish;
-
-pub use bytes::Bytes;
-pub use client::{
-    Call, CallMany, Calls, Client, ClientLimits, ClientScope, EnqueueError, Handle, KeyLookup, NewSchedule, Queue,
-    ResultError, ScheduleError, ScheduleInfo, Schedules,
-};
-pub use context::Context;
-pub use context::once::{OnceFuture, OnceValue};
-pub use registry::RegistryError;
-pub use registry::middleware::Next;
-pub use schedule::{Recurrence, RecurrenceError};
-pub use secret::{KeyRing, KeyRingError, Secret};
-#[cfg(feature = "redis")]
-pub use store::connect::{Credentials, CredentialsProvider, RedisOptions};
-#[cfg(feature = "sqlite")]
-pub use store::connect::{SqliteOptions, Synchronous};
-pub use store::{CancelOutcome, EventQuery, PruneReport, StoreError, StoreWarning};
-#[cfg(feature = "subscribers")]
-pub use subscriber::{
-    AckError, Fields, FromJson, FromMessage, Json, Message, Subscriber, SubscriberError, SubscriberOutput,
-};
-pub use task::definition::{BatchOptions, StepTask, Task, TaskDef};
-pub use task::failed_task::FailedTask;
-pub use task::implementation::Implementation;
-pub use task::outcome::{AttemptOutcome, IntoOutcome, NoError, Outcome, Storable, TaskOutput};
-#[cfg(feature = "sqlite")]
-pub use testing::TestApp;
-pub use types::task_error::{BoxError, ClassifiedError, IntoTaskError, ResultExt, TaskError};
-pub use types::{Idempotency, OnConflict, Unique, Until};
-pub use worker::app::App;
-pub use worker::{
-    Liveness, QueueOrder, Readiness, RunningWorker, ShutdownReport, SubscriberStats, Worker, WorkerConfig, WorkerError,
-};
-pub use workflow::{
-    Flow, FlowFuture, HistoryEvent, HistoryEventKind, HistoryEventState, HistoryExport, ReplayError, Signal,
-    SignalCall, SignalError, StepError, WorkflowHistory,
-};
+pub use dtq_core::internal::simulation;
+#[doc(hidden)]
+#[cfg(all(feature = "simulation", feature = "cli"))]
+pub use dtq_ops::cli::run_command;
+#[doc(hidden)]
+pub use dtq_runtime::registry;
 
 /// Turns a function into a task.
 ///

@@ -23,7 +23,7 @@ fn pages() -> Vec<(PathBuf, String)> {
 #[test]
 fn every_test_in_the_documentation_is_run() {
     let mut examples = 0;
-    let api_docs = [files("dtq/src", usize::MAX, "rs"), files("dtq/src", usize::MAX, "md")].concat();
+    let api_docs = [files("dtq", usize::MAX, "rs"), files("dtq", usize::MAX, "md")].concat();
     for (path, text) in pages().into_iter().chain(api_docs) {
         for block in text.split("```").skip(1).step_by(2) {
             if ["#[test]", "#[dtq::test", "#[tokio::test"].iter().any(|attribute| block.contains(attribute)) {

@@ -39,7 +39,7 @@ smoke() {
 
 lints() {
     step "Lua lints"
-    luacheck --quiet dtq/src/store/redis
+    luacheck --quiet dtq/crates/dtq-redis/src
     step "licences, sources and duplicates of dependencies"
     "$installed/cargo-deny/bin/cargo-deny" --locked check licenses sources bans
     step "lints with all features, this tier and the tools"
@@ -198,7 +198,7 @@ oldest-dependencies() (
     rm -rf "$copy"
     mkdir -p "$copy"
     cp -Rp dtq dtq-macros README.md "$copy"
-    sed -e '/^members = \[/,/^]/c\members = ["dtq", "dtq-macros"]' -e '/^default-members/d' Cargo.toml >"$copy/Cargo.toml"
+    sed -e '/^members = \[/,/^]/c\members = ["dtq", "dtq/crates/*", "dtq-macros"]' -e '/^default-members/d' Cargo.toml >"$copy/Cargo.toml"
     cd "$copy"
     step "all features with the oldest version of each direct dependency"
     RUSTC_BOOTSTRAP=1 cargo generate-lockfile --quiet -Z direct-minimal-versions

@@ -26,10 +26,10 @@ export DTQ_TEST_CASES
 LLVM_PROFILE_FILE="$out/run.profraw" "$program" --exact generated_scenarios_keep_the_promises --nocapture
 llvm-profdata merge --sparse "$out/run.profraw" --output "$out/run.profdata"
 
-for folder in store/sqlite worker workflow; do
-    step "dtq/src/$folder"
+for folder in dtq-sql/src dtq-runtime/src/{worker,workflow}; do
+    step "dtq/crates/$folder"
     llvm-cov report "$program" --instr-profile "$out/run.profdata" --show-region-summary=false --show-branch-summary=false \
-        "dtq/src/$folder"
+        "dtq/crates/$folder"
 done
-llvm-cov show "$program" --instr-profile "$out/run.profdata" --show-instantiations=false --output-dir "$out/lines" dtq/src
+llvm-cov show "$program" --instr-profile "$out/run.profdata" --show-instantiations=false --output-dir "$out/lines" dtq/crates
 step "the count of each line is in $out/lines"

@@ -1,4 +1,4 @@
-//! Dependencies of the library point one way, and its code can run on simulated time. These tests read its sources, and name
+//! Dependencies within each crate point one way, and the library can run on simulated time. These tests read its sources, and name
 //! the file and line of each exception.
 
 mod rules;
@@ -12,13 +12,13 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").to_owned()
 }
 
-/// Every Rust file in a directory: its relative path and its text.
+/// Every Rust file in a directory: its short path and its text.
 fn files(dir: &Path) -> Vec<(String, String)> {
     let walk = walkdir::WalkDir::new(dir).sort_by_file_name().into_iter().map(Result::unwrap);
     let rust = walk.filter(|entry| entry.path().extension().is_some_and(|extension| extension == "rs"));
     rust.map(|entry| {
         let name = entry.path().strip_prefix(dir).unwrap().to_string_lossy().replace('\\', "/");
-        (name, std::fs::read_to_string(entry.path()).unwrap())
+        (name.trim_start_matches("dtq-").replacen("/src/", "/", 1), std::fs::read_to_string(entry.path()).unwrap())
     })
     .collect()
 }
@@ -27,18 +27,18 @@ fn assert_clean(dir: &Path, check: fn(&str, &str) -> Vec<Violation>) {
     let files = files(dir);
     assert!(!files.is_empty(), "no sources in {}", dir.display());
     let all: Vec<_> = files.iter().flat_map(|(name, text)| check(name, text)).collect();
-    let report: String = all.iter().map(|violation| format!("{}/{violation}\n", dir.display())).collect();
+    let report: String = all.iter().map(|violation| format!("{violation}\n")).collect();
     assert!(all.is_empty(), "\n{report}");
 }
 
 #[test]
 fn dependencies_point_one_way() {
-    assert_clean(&root().join("dtq/src"), check_library);
+    assert_clean(&root().join("dtq/crates"), check_library);
 }
 
 #[test]
 fn nothing_escapes_a_simulation() {
-    assert_clean(&root().join("dtq/src"), check_simulation);
+    assert_clean(&root().join("dtq/crates"), check_simulation);
 }
 
 #[test]
@@ -50,8 +50,8 @@ fn each_way_to_escape_a_simulation_is_found() {
         "tokio::select! { () = first => {} }",
         "let id = Uuid::new_v4();",
     ] {
-        assert!(!check_simulation("worker/lifecycle.rs", text).is_empty(), "not found: {text}");
-        assert!(check_simulation("cli/mod.rs", text).is_empty(), "reported: {text}");
+        assert!(!check_simulation("runtime/worker/lifecycle.rs", text).is_empty(), "not found: {text}");
+        assert!(check_simulation("ops/cli/mod.rs", text).is_empty(), "reported: {text}");
     }
 }
 
@@ -62,46 +62,37 @@ fn generated_code_names_only_the_private_module() {
 
 /// Lines that must be reported, each in a file with the given name.
 const WRONG: &[(&str, &str)] = &[
-    ("types/id.rs", "use crate::store::Store;"),
-    ("types/id.rs", "fn f() { crate::internal::clock::now() }"),
-    ("internal/clock.rs", "use crate::store::Store;"),
-    ("store/tasks.rs", "use crate::worker::Worker;"),
-    ("store/mod.rs", "use crate::task::definition::Task;"),
-    ("registry/mod.rs", "use crate::subscriber::Message;"),
-    ("context/mod.rs", "use crate::task::definition::Task;"),
-    ("task/definition.rs", "use crate::client::Client;"),
-    ("client/mod.rs", "use super::workflow::Flow;"),
-    ("subscriber/message.rs", "use super::super::worker::Worker;"),
-    ("worker/attempt/execute.rs", "use crate::worker::claim::ClaimLoop;"),
-    ("worker/state/mod.rs", "use super::attempt::run_handler;"),
-    ("new_folder/mod.rs", "fn f() {}"),
-    ("client/mod.rs", "use crate::worker::Worker;"),
-    ("client/mod.rs", "use crate::Task;"),
-    ("client/queue.rs", "use crate::admin::Tasks;"),
-    ("admin/overview.rs", "use crate::web::Web;"),
-    ("store/redis/operations/claim.rs", "use crate::store::sqlite::SqliteStore;"),
-    ("store/sqlite/operations/claim.rs", "use redis::Client;"),
-    ("client/mod.rs", "use ::redis::Client;"),
-    ("worker/lifecycle.rs", "fn f(store: &SqliteStore) {}"),
-    ("worker/claim/schedule_runs.rs", "fn f() { jiff::tz::TimeZone::system(); }"),
-    ("internal/times.rs", "fn f() { jiff::Timestamp::now(); }"),
-    ("worker/app.rs", "use clap::Parser;"),
-    ("store/sqlite/store_time.rs", "let now = std::time::SystemTime::now();"),
-    ("worker/lifecycle.rs", "// a comment\n/* two\nlines */ let x = \"text\"; use crate::cli::main;"),
+    ("core/types/id.rs", "use crate::store::Store;"),
+    ("core/types/id.rs", "fn f() { crate::internal::clock::now() }"),
+    ("core/internal/clock.rs", "use crate::store::Store;"),
+    ("runtime/registry/mod.rs", "use crate::subscriber::Message;"),
+    ("runtime/context/mod.rs", "use crate::task::definition::Task;"),
+    ("runtime/task/definition.rs", "use crate::client::Client;"),
+    ("runtime/client/mod.rs", "use super::workflow::Flow;"),
+    ("runtime/subscriber/message.rs", "use super::super::worker::Worker;"),
+    ("runtime/worker/attempt/execute.rs", "use crate::worker::claim::ClaimLoop;"),
+    ("runtime/worker/state/mod.rs", "use super::attempt::run_handler;"),
+    ("runtime/new_folder/mod.rs", "fn f() {}"),
+    ("runtime/client/mod.rs", "use crate::worker::Worker;"),
+    ("runtime/client/mod.rs", "use crate::Task;"),
+    ("runtime/client/queue.rs", "use crate::admin::Tasks;"),
+    ("ops/common/overview.rs", "use crate::web::Web;"),
+    ("runtime/worker/lifecycle.rs", "fn f(store: &dtq_sql::SqliteStore) {}"),
+    ("runtime/worker/claim/schedule_runs.rs", "fn f() { jiff::tz::TimeZone::system(); }"),
+    ("core/internal/times.rs", "fn f() { jiff::Timestamp::now(); }"),
+    ("sql/store_time.rs", "let now = std::time::SystemTime::now();"),
+    ("runtime/worker/lifecycle.rs", "// a comment\n/* two\nlines */ let x = \"text\"; use crate::testing::TestApp;"),
 ];
 
 /// Lines that must not be reported.
 const RIGHT: &[(&str, &str)] = &[
-    ("types/id.rs", "use super::name::QueueName; use crate::types::Status;"),
-    ("types/id.rs", "// see crate::store::Store\nconst TEXT: &str = \"use crate::store::Store;\";"),
-    ("types/id.rs", "const RAW: &str = r#\"crate::store \" redis::\"#; let c = '\"'; fn f<'a>(x: &'a str) {}"),
-    ("store/mod.rs", "#[cfg(feature = \"redis\")]\npub mod redis;\n#[cfg(feature = \"sqlite\")]\npub mod sqlite;"),
-    ("store/redis/mod.rs", "use redis::Client; pub struct RedisStore; use crate::internal::failpoint;"),
-    ("store/connect.rs", "use crate::store::{redis::RedisStore, sqlite::SqliteStore};"),
-    ("cli/mod.rs", "use clap::Parser; use tracing_subscriber::EnvFilter;"),
-    ("worker/claim/mod.rs", "use super::state::WorkerState; mod tests { use super::*; }"),
-    ("internal/clock.rs", "SystemTime::now().into()"),
-    ("worker/lifecycle.rs", "use crate::store::Store; use crate::subscriber::Message;"),
+    ("core/types/id.rs", "use super::name::QueueName; use crate::types::Status;"),
+    ("core/types/id.rs", "// see crate::store::Store\nconst TEXT: &str = \"use crate::store::Store;\";"),
+    ("core/types/id.rs", "const RAW: &str = r#\"crate::store \" redis::\"#; let c = '\"'; fn f<'a>(x: &'a str) {}"),
+    ("runtime/environment/connect.rs", "use dtq_redis::RedisStore;"),
+    ("runtime/worker/claim/mod.rs", "use super::state::WorkerState; mod tests { use super::*; }"),
+    ("core/internal/clock.rs", "SystemTime::now().into()"),
+    ("runtime/worker/lifecycle.rs", "use dtq_core::store::Store; use crate::subscriber::Message;"),
 ];
 
 #[test]
@@ -109,8 +100,8 @@ fn every_kind_of_violation_is_found() {
     for (name, text) in WRONG {
         assert!(!check_library(name, text).is_empty(), "not found in {name}: {text}");
     }
-    let found = check_library("worker/lifecycle.rs", WRONG.last().unwrap().1);
-    assert_eq!((found[0].file.as_str(), found[0].line), ("worker/lifecycle.rs", 3));
+    let found = check_library("runtime/worker/lifecycle.rs", WRONG.last().unwrap().1);
+    assert_eq!((found[0].file.as_str(), found[0].line), ("runtime/worker/lifecycle.rs", 3));
 }
 
 #[test]

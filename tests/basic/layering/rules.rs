@@ -1,4 +1,4 @@
-//! The rules. Each of them reads one file.
+//! The rules. Each of them reads one file. `runtime/worker/mod.rs` is short for `dtq-runtime/src/worker/mod.rs`.
 
 use std::fmt;
 
@@ -19,67 +19,67 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The folders of `dtq/src`. A file imports from its own folder and from the folders before it.
-const LAYERS: &[&str] = &[
-    "types",
-    "internal",
-    "secret",
-    "schedule",
-    "store",
-    "context",
-    "task",
-    "client",
-    "handler",
-    "workflow",
-    "registry",
-    "subscriber",
-    "admin",
-    "outbox",
-    "worker",
-    "web",
-    "testing",
-    "cli",
-];
+/// The folders of a crate. A file imports from its own folder and from the folders before it.
+fn layers(krate: &str) -> &'static [&'static str] {
+    match krate {
+        "core" => &["types", "internal", "schedule", "store"],
+        "runtime" => &[
+            "environment",
+            "secret",
+            "context",
+            "task",
+            "client",
+            "handler",
+            "workflow",
+            "registry",
+            "subscriber",
+            "admin",
+            "outbox",
+            "worker",
+            "testing",
+        ],
+        "ops" => &["text", "common", "views", "diagnostics", "web", "cli"],
+        _ => &[],
+    }
+}
 
-/// The folders of `dtq/src/worker`, by the same rule.
+/// The folders of `runtime/worker`, by the same rule.
 const WORKER_LAYERS: &[&str] = &["health", "state", "attempt", "claim", "leases", "subscriptions"];
 
-/// Names that only one part of the library may use. `store/connect.rs` chooses a store, so it knows both.
+/// Names that only one part of the library may use, although its crate could use them anywhere.
 const OWNED: &[(&str, &str)] = &[
-    ("redis::", "store/redis/"),
-    ("RedisStore", "store/redis/"),
-    ("rusqlite::", "store/sqlite/"),
-    ("SqliteStore", "store/sqlite/"),
-    ("chacha20poly1305::", "secret/"),
-    ("jiff::tz", "schedule/"),
-    ("axum::", "web/"),
-    ("hyper::", "web/"),
-    ("maud::", "web/dashboard/"),
-    ("clap::", "cli/"),
-    ("tracing_subscriber::", "cli/"),
-    ("SystemTime::now", "internal/clock.rs"),
-    ("Timestamp::now", "internal/clock.rs"),
+    ("dtq_redis::", "runtime/environment/connect.rs"),
+    ("dtq_sql::", "runtime/environment/connect.rs"),
+    ("chacha20poly1305::", "runtime/secret/"),
+    ("jiff::tz", "core/schedule/"),
+    ("maud::", "ops/web/dashboard/"),
+    ("SystemTime::now", "core/internal/clock.rs"),
+    ("Timestamp::now", "core/internal/clock.rs"),
 ];
 
 /// The parts of the library that never run on simulated time, or that manage real threads.
 const REAL_TIME: &[&str] = &[
-    "cli/",
-    "client/defaults.rs",
-    "internal/signals.rs",
-    "store/redis/",
-    "store/sqlite/engine/connection.rs",
-    "store/sqlite/engine/locks.rs",
-    "store/sqlite/engine/reader.rs",
-    "store/sqlite/engine/writer.rs",
-    "store/sqlite/tests.rs",
-    "testing/",
-    "web/",
-    "worker/attempt/blocking.rs",
+    "ops/cli/",
+    "runtime/client/defaults.rs",
+    "runtime/environment/signals.rs",
+    "redis/",
+    "sql/engine/connection.rs",
+    "sql/engine/locks.rs",
+    "sql/engine/reader.rs",
+    "sql/engine/writer.rs",
+    "sql/tests.rs",
+    "runtime/testing/",
+    "ops/web/",
+    "runtime/worker/attempt/blocking.rs",
 ];
 
 /// The files that connect the rest of the library to a simulation.
-const SIMULATION: &[&str] =
-    &["internal/ids.rs", "internal/simulation/", "store/sqlite/engine/simulated.rs", "worker/health/supervise.rs"];
+const SIMULATION: &[&str] = &[
+    "core/internal/ids.rs",
+    "core/internal/simulation/",
+    "sql/engine/simulated.rs",
+    "runtime/worker/health/supervise.rs",
+];
 
 /// Checks that a file takes its time, its tasks and its randomness from the simulation, if there is one.
 pub(super) fn check_simulation(file: &str, text: &str) -> Vec<Violation> {
@@ -109,38 +109,32 @@ pub(super) fn check_library(file: &str, text: &str) -> Vec<Violation> {
     let code = code_of(text);
     let mut found = Vec::new();
     let module = module_of(file);
-    if file.contains('/') && module[0] != "bin" {
-        if !LAYERS.contains(&module[0]) {
-            found.push(violation(file, &code, 0, format!("add the folder {} to LAYERS", module[0])));
+    let layers = layers(module[0]);
+    if file.matches('/').count() > 1 && !layers.is_empty() {
+        let module = &module[1..];
+        if !layers.contains(&module[0]) {
+            found.push(violation(file, &code, 0, format!("add the folder {} to `layers`", module[0])));
         }
-        for (at, target) in imports(&module, &code) {
-            if !may_import(&module, &target) {
-                found.push(violation(
-                    file,
-                    &code,
-                    at,
-                    format!("this folder may not import crate::{}", target.join("::")),
-                ));
+        for (at, target) in imports(layers, module, &code) {
+            if !may_import(layers, module, &target) {
+                let what = format!("this folder may not import crate::{}", target.join("::"));
+                found.push(violation(file, &code, at, what));
             }
         }
     }
-    if file != "store/connect.rs" && file != "lib.rs" {
-        for (name, home) in OWNED.iter().filter(|(_, home)| !file.starts_with(home)) {
-            for at in words(&code, name) {
-                found.push(violation(file, &code, at, format!("only {home} may use {name}")));
-            }
-        }
+    for (name, home) in OWNED.iter().filter(|(_, home)| !file.starts_with(home)) {
+        found.extend(words(&code, name).map(|at| violation(file, &code, at, format!("only {home} may use {name}"))));
     }
     found
 }
 
-/// Returns the module path of a file, such as `["worker", "claim"]` for `worker/claim/mod.rs`.
+/// Returns the module path of a file, such as `["runtime", "worker"]` for `runtime/worker/mod.rs`.
 fn module_of(file: &str) -> Vec<&str> {
     file.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect()
 }
 
 /// Returns the position and the absolute path of each path that begins with `crate::` or `super::`.
-fn imports<'a>(module: &[&'a str], code: &'a str) -> Vec<(usize, Vec<&'a str>)> {
+fn imports<'a>(layers: &[&str], module: &[&'a str], code: &'a str) -> Vec<(usize, Vec<&'a str>)> {
     let starts = words(code, "crate::").chain(words(code, "super::")).filter(|&at| !code[..at].ends_with("::"));
     let resolve = |at: usize| {
         let text = code[at..].split(|char| !is_word(char) && char != ':').next().unwrap_or_default();
@@ -153,19 +147,19 @@ fn imports<'a>(module: &[&'a str], code: &'a str) -> Vec<(usize, Vec<&'a str>)> 
             }
         }
         // In an inline module, such as `mod tests`, `super` may be the file itself.
-        let is_own_item = text.starts_with("super") && !LAYERS.contains(&path[0]);
+        let is_own_item = text.starts_with("super") && !layers.contains(&path[0]);
         (!is_own_item).then_some((at, path))
     };
     starts.filter_map(resolve).collect()
 }
 
-fn may_import(module: &[&str], target: &[&str]) -> bool {
+fn may_import(layers: &[&str], module: &[&str], target: &[&str]) -> bool {
     let rank = |layers: &[&str], folder: &str| layers.iter().position(|layer| *layer == folder);
     match (module, target) {
         (["worker", own, ..], ["worker", other, ..]) if WORKER_LAYERS.contains(own) => {
             rank(WORKER_LAYERS, other) <= rank(WORKER_LAYERS, own)
         }
-        _ => rank(LAYERS, target[0]).is_some_and(|other| Some(other) <= rank(LAYERS, module[0])),
+        _ => rank(layers, target[0]).is_some_and(|other| Some(other) <= rank(layers, module[0])),
     }
 }
 

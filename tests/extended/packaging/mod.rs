@@ -53,15 +53,17 @@ impl Fixtures {
         fixtures
     }
 
-    /// Makes the packages of dtq, and unpacks them into the folders `dtq` and `dtq-macros`.
+    /// Makes the packages of dtq, and unpacks each into a folder with its name.
     fn package(&self, workspace: &Path) {
         let packages = target_dir().join("package");
         if packages.exists() {
             fs::remove_dir_all(&packages).unwrap();
         }
         let manifest = workspace.join("Cargo.toml");
-        let which = ["-p", "dtq", "-p", "dtq-macros", "--no-verify", "--allow-dirty", "--manifest-path"];
-        self.cargo("package", &[&which[..], &[manifest.to_str().unwrap()]].concat());
+        let crates = ["dtq", "dtq-core", "dtq-macros", "dtq-ops", "dtq-redis", "dtq-runtime", "dtq-sql"]
+            .map(|name| ["-p", name]);
+        let options = ["--no-verify", "--allow-dirty", "--manifest-path", manifest.to_str().unwrap()];
+        self.cargo("package", &[crates.as_flattened(), &options].concat());
         for package in fs::read_dir(&packages).unwrap() {
             let package = package.unwrap().path();
             if package.extension().is_none_or(|extension| extension != "crate") {

@@ -192,7 +192,7 @@ async fn claiming_releases_unfinished_entries_at_a_stop_uncounted() {
     // A renewal has its own connection, so it can arrive after the release.
     let pending: Vec<(String, String, u64, u64)> = fixture.server.command(&["XPENDING", KEY, GROUP, "-", "+", "1"]);
     let (id, consumer, ..) = &pending[0];
-    let renew = include_str!("../../../dtq/src/store/redis/messages/lua/renew.lua");
+    let renew = include_str!("../../../dtq/crates/dtq-redis/src/messages/lua/renew.lua");
     fixture.server.command::<()>(&["EVAL", renew, "1", KEY, GROUP, consumer, id]);
 
     let next = fixture.worker(claiming(LONG)).await;

@@ -1,0 +1,160 @@
+//! Compares JSON by value. Equal values can have different texts: a `HashMap` writes its entries in any order, and other
+//! programs choose their own spacing and escapes.
+//!
+//! Nothing here parses into `serde_json::Value`, which rounds integers beyond 64 bits. The stored text is never changed.
+
+use std::collections::BTreeMap;
+use std::hash::Hasher;
+
+use fnv::FnvHasher;
+use serde_json::value::RawValue;
+
+use super::codec::{MAX_DEPTH, json};
+use crate::types::stored_secrets;
+
+/// Returns the canonical text of a value: no whitespace, sorted fields, and only necessary escapes. Values with the same
+/// canonical text can replace each other. Text that is not JSON is returned unchanged.
+pub fn text(json: &[u8]) -> Vec<u8> {
+    Comparison::Exact.text(json)
+}
+
+/// Returns a hash of the canonical [`text`].
+pub fn text_hash(json: &[u8]) -> u64 {
+    let mut hash = FnvHasher::default();
+    hash.write(&text(json));
+    hash.finish()
+}
+
+/// Returns the hash by which calls with the same key are compared. It ignores secrets, and what a [`Fingerprint`] ignores.
+pub fn payload_hash(payload: &[u8]) -> u64 {
+    let mut fingerprint = Fingerprint::default();
+    fingerprint.add(&stored_secrets::redact(payload));
+    fingerprint.finish()
+}
+
+/// A hash of values that tells whether a call is repeated. Beyond the canonical [`text`], it ignores fields that are `null`,
+/// so that a deployment can add an `Option`, and the spelling of numbers, so that `1` equals `1.0`.
+///
+/// The function is FNV-1a, because stored hashes must not change with the standard library.
+#[derive(Default)]
+pub struct Fingerprint(FnvHasher);
+
+impl Fingerprint {
+    /// Adds a JSON value.
+    pub fn add(&mut self, json: &[u8]) {
+        self.0.write(&Comparison::SameCall.text(json));
+        self.0.write(b"\n");
+    }
+
+    /// Returns the hash of the values so far.
+    pub fn finish(&self) -> u64 {
+        self.0.finish()
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Comparison {
+    Exact,
+    SameCall,
+}
+
+impl Comparison {
+    fn text(self, json: &[u8]) -> Vec<u8> {
+        let mut text = String::with_capacity(json.len());
+        // The object that holds the arguments adds one level.
+        let written = serde_json::from_slice(json).ok().and_then(|value| self.write(value, MAX_DEPTH + 1, &mut text));
+        written.map_or_else(|| json.to_vec(), |()| text.into_bytes())
+    }
+
+    /// Returns `None` if no worker could decode the value. `levels` is the nesting that it may have.
+    fn write(self, value: &RawValue, levels: usize, to: &mut String) -> Option<()> {
+        let text = value.get();
+        match text.bytes().next()? {
+            b'{' => {
+                let levels = levels.checked_sub(1)?;
+                let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;
+                fields.retain(|_, value| self == Self::Exact || value.get() != "null");
+                to.push('{');
+                for (index, (name, value)) in fields.into_iter().enumerate() {
+                    to.extend([if index > 0 { "," } else { "" }, &json(&name), ":"]);
+                    self.write(value, levels, to)?;
+                }
+                to.push('}');
+            }
+            b'[' => {
+                let levels = levels.checked_sub(1)?;
+                let items: Vec<&RawValue> = serde_json::from_str(text).ok()?;
+                to.push('[');
+                for (index, item) in items.into_iter().enumerate() {
+                    to.push_str(if index > 0 { "," } else { "" });
+                    self.write(item, levels, to)?;
+                }
+                to.push(']');
+            }
+            b'"' if text.contains('\\') => to.push_str(&json(&serde_json::from_str::<String>(text).ok()?)),
+            b'-' | b'0'..=b'9' if self == Self::SameCall && text.contains(['.', 'e', 'E']) => {
+                to.push_str(&float_text(serde_json::from_str(text).ok()?));
+            }
+            _ => to.push_str(text),
+        }
+        Some(())
+    }
+}
+
+/// Formats a whole number as an integer, if a float can tell it from its neighbours.
+fn float_text(number: f64) -> String {
+    let is_integer = number.fract() == 0.0 && number.abs() < 2_f64.powi(53);
+    if is_integer { format!("{number}") } else { format!("{number:e}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether the canonical texts are equal, and whether the hashes are.
+    fn compare(one: &str, other: &str) -> (bool, bool) {
+        let (one, other) = (one.as_bytes(), other.as_bytes());
+        (text(one) == text(other), payload_hash(one) == payload_hash(other))
+    }
+
+    #[test]
+    fn order_spacing_and_escapes_never_matter() {
+        let written = r#" { "b" : [ 1, { "y": "\u00e9\/", "\u0078": true } ], "a": "\ud83d\ude00\u000a" } "#;
+        assert_eq!(text(written.as_bytes()), r#"{"a":"😀\n","b":[1,{"x":true,"y":"é/"}]}"#.as_bytes());
+    }
+
+    #[test]
+    fn only_the_hash_ignores_null_fields_secrets_and_the_spelling_of_numbers() {
+        for (one, other) in [
+            (r#"{"a":{"b":null}}"#, r#"{"a":{}}"#),
+            ("[1,100,0.5]", "[1.0,1E2,0.50]"),
+            (r#"{"a":{"$secret":"k:AA"}}"#, r#"{"a":{"$secret":"k:BB"}}"#),
+        ] {
+            assert_eq!(compare(one, other), (false, true), "{one}");
+        }
+    }
+
+    #[test]
+    fn other_values_differ() {
+        for (one, other) in [
+            ("[1,2]", "[2,1]"),
+            ("[1,2]", "[12]"),
+            ("[null]", "[]"),
+            ("[]", "{}"),
+            ("[1]", r#"["1"]"#),
+            (r#"["a b"]"#, r#"["ab"]"#),
+            ("[0.1]", "[0.10000000000000002]"),
+            ("[18446744073709551616]", "[18446744073709551617]"),
+            (r#"["\ud800"]"#, r#"["\ud801"]"#),
+            ("not JSON", "not  JSON"),
+        ] {
+            assert_eq!(compare(one, other), (false, false), "{one}");
+        }
+    }
+
+    #[test]
+    fn deep_nesting_does_not_overflow_the_stack() {
+        let deep = "[".repeat(10_000) + &"]".repeat(10_000);
+        assert_eq!(text(deep.as_bytes()), deep.as_bytes());
+    }
+}

@@ -1,0 +1,97 @@
+//! Encodes and decodes results and other stored values as JSON.
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde::ser::Error as _;
+
+use super::decode_errors::without_values;
+use super::lossy_values;
+
+/// The maximum nesting of arrays and objects within a value. `serde_json` writes more, but does not decode it.
+pub const MAX_DEPTH: usize = 127;
+
+thread_local! {
+    static IS_DECODING_STORED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs a function that decodes JSON from the store. Secrets are decrypted only there. Otherwise a request with a stolen
+/// ciphertext could make the application decrypt it.
+pub fn decoding_stored<R>(decode: impl FnOnce() -> R) -> R {
+    struct Restore(bool);
+
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            IS_DECODING_STORED.set(self.0);
+        }
+    }
+
+    let _restore = Restore(IS_DECODING_STORED.replace(true));
+    decode()
+}
+
+/// Returns true inside [`decoding_stored`].
+pub fn is_decoding_stored() -> bool {
+    IS_DECODING_STORED.get()
+}
+
+/// Encodes a value. Returns an error if it could not be decoded as the same value.
+pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, String> {
+    to_json(value).map(Bytes::from).map_err(|error| error.to_string())
+}
+
+/// Serializes one of dtq's own values. Cannot fail: they only contain text and numbers.
+pub fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}
+
+/// Like [`encode`], with the types of `serde_json`.
+pub(crate) fn to_json<T: Serialize + ?Sized>(value: &T) -> serde_json::Result<Vec<u8>> {
+    let json = serde_json::to_vec(value)?;
+    if is_deeper_than(&json, MAX_DEPTH) {
+        let message = format!("it is nested more than {MAX_DEPTH} levels deep, and could not be decoded");
+        return Err(serde_json::Error::custom(message));
+    }
+    lossy_values::check(value, &json)?;
+    Ok(json)
+}
+
+/// Returns true if arrays and objects are nested more than `limit` levels deep.
+pub fn is_deeper_than(json: &[u8], limit: usize) -> bool {
+    // Fast path: most values have fewer arrays and objects than that in total.
+    if json.iter().filter(|byte| matches!(byte, b'[' | b'{')).count() <= limit {
+        return false;
+    }
+    let mut depth = 0_usize;
+    let mut in_text = false;
+    let mut escaped = false;
+    json.iter().any(|byte| {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' => escaped = true,
+            b'"' => in_text = !in_text,
+            b'[' | b'{' if !in_text => depth += 1,
+            b']' | b'}' if !in_text => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        depth > limit
+    })
+}
+
+/// Decodes a value. The error does not quote it.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    decoding_stored(|| serde_json::from_slice(bytes)).map_err(|error| without_values(&error.to_string()))
+}
+
+/// Encodes a result. JSON `null` gives `None`, so that it takes no space in a store.
+pub fn encode_result<T: Serialize>(value: &T) -> Result<Option<Bytes>, String> {
+    let json = to_json(value).map_err(|error| error.to_string())?;
+    Ok((json != b"null").then(|| json.into()))
+}
+
+/// Decodes a result. `None` is decoded as JSON `null`.
+pub fn decode_result<T: DeserializeOwned>(bytes: Option<&Bytes>) -> Result<T, String> {
+    decode(bytes.map_or(b"null".as_slice(), Bytes::as_ref))
+}

@@ -1,0 +1,38 @@
+//! Helpers that do not depend on clients or workers.
+
+pub mod backoff;
+pub mod canonical;
+pub mod clock;
+pub mod codec;
+pub mod counts;
+pub mod decode_errors;
+pub mod failpoint;
+pub mod ids;
+pub mod labels;
+pub mod lossy_values;
+#[cfg(feature = "simulation")]
+pub mod simulation;
+#[cfg(not(feature = "simulation"))]
+#[path = "no_simulation.rs"]
+pub mod simulation;
+pub mod suggest;
+pub mod times;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+
+use futures_util::FutureExt;
+
+/// Locks a mutex. Ignores poisoning, because no code panics in the middle of a change.
+pub fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Polls a future, and stores it in `slot` while it is pending. Builders use this to start their request at the first poll.
+pub fn poll_or_keep<F: Future + Unpin>(mut future: F, slot: &mut Option<F>, cx: &mut Context<'_>) -> Poll<F::Output> {
+    let polled = future.poll_unpin(cx);
+    if polled.is_pending() {
+        *slot = Some(future);
+    }
+    polled
+}

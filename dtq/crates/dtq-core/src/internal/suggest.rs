@@ -1,0 +1,31 @@
+//! Suggests a known word for a misspelled one, by edit distance.
+
+/// Returns the candidate nearest to `word`, if it is similar enough.
+pub fn nearest<'a>(word: &str, candidates: &[&'a str]) -> Option<&'a str> {
+    // A word from a request can be very long. It is not compared with candidates of less than half its length.
+    let comparable = candidates.iter().filter(|known| word.chars().nth(2 * known.len()).is_none());
+    let (edits, best) = comparable.map(|known| (strsim::osa_distance(word, known), *known)).min()?;
+    // One edit in three letters counts as a typing error. With more edits it is a different word.
+    (edits <= (word.chars().count().max(best.chars().count()) / 3).max(1)).then_some(best)
+}
+
+/// Formats words as a list for a message.
+pub fn list(words: &[&str]) -> String {
+    words.iter().map(|word| format!("`{word}`")).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_typo_finds_its_word_and_another_word_finds_none() {
+        let known = ["order", "cents", "n"];
+        for (word, meant) in
+            [("ordr", Some("order")), ("odrer", Some("order")), ("cent", Some("cents")), ("colour", None)]
+        {
+            assert_eq!(nearest(word, &known), meant, "{word}");
+        }
+        assert_eq!(nearest("x", &[]), None);
+    }
+}

@@ -1,0 +1,124 @@
+//! Parses instants and durations.
+
+use std::time::{Duration, SystemTime};
+
+use crate::types::Timestamp;
+
+/// The start or the end of a time range: an instant, or an age that counts back from the time of the store.
+///
+/// As text, it is an instant in UTC such as `2026-11-30T13:22:16Z` or `2026-11-30`, or an age such as `2h`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TimeBound {
+    /// An instant.
+    At(Timestamp),
+    /// This long ago.
+    Ago(Duration),
+}
+
+impl TimeBound {
+    /// Returns the instant. `now` is the time of the store's clock.
+    #[doc(hidden)]
+    pub fn resolve(self, now: Timestamp) -> Timestamp {
+        match self {
+            Self::At(at) => at,
+            Self::Ago(age) => now.minus(age),
+        }
+    }
+}
+
+impl From<Timestamp> for TimeBound {
+    fn from(at: Timestamp) -> Self {
+        Self::At(at)
+    }
+}
+
+impl From<SystemTime> for TimeBound {
+    fn from(at: SystemTime) -> Self {
+        Self::At(at.into())
+    }
+}
+
+impl From<Duration> for TimeBound {
+    fn from(age: Duration) -> Self {
+        Self::Ago(age)
+    }
+}
+
+impl std::str::FromStr for TimeBound {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        when(text)
+    }
+}
+
+impl std::fmt::Display for TimeBound {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::At(at) => at.fmt(f),
+            Self::Ago(age) => f.write_str(&humantime::format_duration(*age).to_string().replace(' ', "")),
+        }
+    }
+}
+
+/// Parses a duration such as `30s`, `10m` or `1h30m`.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    // humantime panics on some sums near the longest duration. Texts within these limits stay below it.
+    if text.len() > 64 || text.split(char::is_alphabetic).any(|number| number.trim().len() > 10) {
+        return Err("it is too long: write a shorter duration, such as 30s, 10m or 1h30m".into());
+    }
+    humantime::parse_duration(text).map_err(|_| {
+        let bare = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        if bare {
+            format!("it has no unit: write {text}s for seconds, or {text}m for minutes")
+        } else {
+            "write a duration with units, such as 30s, 10m or 1h30m".into()
+        }
+    })
+}
+
+/// Parses an RFC 3339 instant. Without an offset, it is in UTC.
+pub fn rfc3339(text: &str) -> Result<Timestamp, String> {
+    #[cfg(any(feature = "cli", feature = "web"))]
+    if let Some(time) = text.parse::<jiff::Timestamp>().ok().filter(|time| time.as_second() >= 0) {
+        return Ok(Timestamp::from_millis(time.as_millisecond()));
+    }
+    humantime::parse_rfc3339_weak(text)
+        .map(Timestamp::from)
+        .map_err(|_| "write a time such as 2026-05-01T08:00:00Z".to_owned())
+}
+
+/// Parses a duration such as `2h`, or an instant such as `2026-11-30T13:22:16Z` or a part of it.
+fn when(text: &str) -> Result<TimeBound, String> {
+    if let Ok(ago) = duration(text) {
+        return Ok(TimeBound::Ago(ago));
+    }
+    let at = rfc3339(text)
+        .or_else(|_| rfc3339(&format!("{text} 00:00:00")))
+        .map_err(|_| "write a time such as 2026-11-30T13:22:16Z or 2026-11-30 (UTC), or an age such as 2h")?;
+    Ok(TimeBound::At(at))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_instant_is_given_as_such_or_as_a_time_ago() {
+        let noon = Timestamp::from_millis(1_733_000_000_000);
+        assert_eq!(when("2h").unwrap().resolve(noon).as_millis(), noon.as_millis() - 7_200_000);
+        assert_eq!(when("2024-11-30T20:53:20Z").unwrap().resolve(noon), noon);
+        assert_eq!(when("2024-11-30 20:53:20").unwrap().resolve(noon), noon);
+        assert_eq!(when("2024-11-30T22:53:20+02:00").unwrap().resolve(noon), noon);
+        assert_eq!(when("1970-01-02").unwrap().resolve(noon).as_millis(), 86_400_000);
+        assert!(when("yesterday").unwrap_err().contains("2h"));
+    }
+
+    #[test]
+    fn a_duration_without_its_unit_is_told_so() {
+        assert_eq!(duration("1h30m"), Ok(Duration::from_secs(5400)));
+        assert_eq!(duration("10").unwrap_err(), "it has no unit: write 10s for seconds, or 10m for minutes");
+        assert!(duration("soon").unwrap_err().contains("30s") && duration("").unwrap_err().contains("30s"));
+    }
+}

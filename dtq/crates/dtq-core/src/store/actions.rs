@@ -1,0 +1,243 @@
+//! Manual actions on many tasks of one queue in one transition.
+
+use std::fmt;
+
+use bytes::Bytes;
+
+use crate::types::{Actor, AuditAction, Effect, QueueName, Status, TaskId, Timestamp};
+
+/// A request to act on tasks of one queue.
+#[derive(Debug, Clone)]
+pub struct ActionRequest {
+    /// The queue.
+    pub queue: QueueName,
+    /// The tasks. The store changes at most [`super::BATCH`] in one transition.
+    pub targets: Vec<Target>,
+    /// The action.
+    pub action: TaskAction,
+    /// The target as the audit log shows it: a task id or a description of the filter.
+    pub description: String,
+    /// Who acts, and why. An action without an actor is not in the audit log.
+    pub actor: Actor,
+    /// True to change nothing. The outcome is [`ActionOutcome::Done`] for each task to which the action would apply by itself.
+    pub dry_run: bool,
+}
+
+/// A task to act on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Target {
+    /// The id of the task.
+    pub id: TaskId,
+    /// When the task finished, as the caller saw it. If the task has finished again since, the action does not apply.
+    pub finished_at: Option<Timestamp>,
+}
+
+impl From<TaskId> for Target {
+    fn from(id: TaskId) -> Self {
+        Self { id, finished_at: None }
+    }
+}
+
+/// A manual action on tasks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TaskAction {
+    /// Returns finished tasks to the end of their priority level in the queue: `queued`, with attempt 1 and all
+    /// attempts of the policy. The record of earlier attempts is kept, and the time to live starts again. The queue's
+    /// depth limit does not apply.
+    ///
+    /// A task is not requeued while another task holds its unique key: [`ActionOutcome::KeyConflict`].
+    Requeue {
+        /// The finished tasks that may be requeued.
+        from: RequeueFrom,
+        /// A payload that replaces the stored one.
+        payload: Option<Bytes>,
+        /// True if a task discards its checkpoint, and a workflow its history. A task that had succeeded always does,
+        /// and a new payload also discards the checkpoint.
+        restart: bool,
+        /// True to cancel the task in the same transition. A workflow then compensates instead of repeating its failed
+        /// steps.
+        cancel: bool,
+    },
+    /// Promotes delayed and retrying tasks to `queued` now, as a claim does when they are due, with the same event. It
+    /// does not apply to a task whose time to live has ended. It also resumes a waiting workflow that has unreadable signals.
+    RunNow,
+    /// Requests that unfinished workflows drop their unreadable signals, and resumes them.
+    DropSignals,
+    /// Removes dead letters from the list. Their records are marked as discarded and kept for the rest of their
+    /// retention.
+    Discard,
+    /// Deletes dead letters and their records.
+    Purge,
+    /// Cancels unfinished tasks, as [`super::AdminStore::cancel`] does.
+    Cancel {
+        /// Cancels only tasks with one of these statuses; empty for all unfinished tasks.
+        statuses: Vec<Status>,
+        /// True if a workflow ends without compensation.
+        force: bool,
+    },
+    /// Cancels unfinished tasks like [`TaskAction::Cancel`]. Those that end at once are deleted, as with a retention of zero.
+    PurgeBacklog {
+        /// Applies only to tasks with one of these statuses; empty for all unfinished tasks.
+        statuses: Vec<Status>,
+    },
+}
+
+impl TaskAction {
+    /// Returns the action's name in the audit log.
+    pub const fn audited_as(&self) -> AuditAction {
+        match self {
+            Self::Requeue { .. } => AuditAction::Requeue,
+            Self::RunNow => AuditAction::RunNow,
+            Self::DropSignals => AuditAction::DropSignals,
+            Self::Discard => AuditAction::Discard,
+            Self::Purge => AuditAction::PurgeDeadLetters,
+            Self::Cancel { .. } => AuditAction::Cancel,
+            Self::PurgeBacklog { .. } => AuditAction::PurgeBacklog,
+        }
+    }
+}
+
+/// The finished tasks that may be requeued.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RequeueFrom {
+    /// Dead letters that were not discarded.
+    DeadLetters,
+    /// All tasks that did not succeed, including discarded dead letters.
+    Unsuccessful,
+    /// All finished tasks. The result of a succeeded task is deleted.
+    Finished,
+}
+
+impl RequeueFrom {
+    /// Returns true if a task with this status may be requeued.
+    pub const fn allows(self, status: Status, discarded: bool) -> bool {
+        match self {
+            Self::DeadLetters => matches!(status, Status::DeadLettered) && !discarded,
+            Self::Unsuccessful => status.is_unsuccessful(),
+            Self::Finished => status.is_terminal(),
+        }
+    }
+}
+
+/// The result of an action on one task.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ActionOutcome {
+    /// The action was applied.
+    Done,
+    /// The task is running, or is a workflow that has started. Its cancellation was requested.
+    Requested,
+    /// Nothing changed: the action does not apply to a task with this status.
+    InvalidStatus(Status),
+    /// Nothing changed: the task is a discarded dead letter.
+    Discarded,
+    /// Nothing changed: the task has finished again since it was selected.
+    Changed,
+    /// The task was not requeued: this other task holds its unique key.
+    KeyConflict(TaskId),
+    /// The workflow was not requeued: some of its steps have not ended.
+    HasSteps,
+    /// The workflow or step was not requeued, because not all of these effects were
+    /// [confirmed].
+    ///
+    /// [confirmed]: https://docs.rs/dtq/latest/dtq/admin/struct.Requeue.html#method.confirm
+    Unconfirmed(Vec<Effect>),
+    /// The workflow was not requeued, because it could not continue. The text has the reason and the remedy.
+    CannotContinue(String),
+    /// Nothing changed: the task has no unreadable signals.
+    NoUnreadableSignals,
+    /// The task was not requeued: its payload was [pruned].
+    ///
+    /// [pruned]: https://docs.rs/dtq/latest/dtq/struct.Queue.html#method.prune
+    Pruned,
+    /// The task was not requeued: its name and its arguments were lost with a damaged record.
+    Damaged,
+    /// No record of the task: it never existed, was purged, or its retention is over.
+    NotFound,
+}
+
+impl ActionOutcome {
+    /// Returns true if the action was applied or requested.
+    pub const fn is_applied(&self) -> bool {
+        matches!(self, Self::Done | Self::Requested)
+    }
+
+    /// Returns the effects of [`ActionOutcome::Unconfirmed`], and none for any other outcome.
+    pub fn unconfirmed_effects(&self) -> &[Effect] {
+        if let Self::Unconfirmed(effects) = self { effects } else { &[] }
+    }
+}
+
+impl fmt::Display for ActionOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Done => f.write_str("done"),
+            Self::Requested => f.write_str("cancellation requested"),
+            Self::InvalidStatus(status) => write!(f, "nothing changed: its status is {status}"),
+            Self::Discarded => f.write_str("nothing changed: its dead letter was discarded"),
+            Self::Changed => f.write_str("nothing changed: it has since run and finished again"),
+            Self::KeyConflict(holder) => {
+                write!(
+                    f,
+                    "not requeued: task {holder} holds its unique key; cancel that task, or requeue after it has \
+                     finished; if it waits behind this dead letter in an ordered group, discard the dead letter"
+                )
+            }
+            Self::HasSteps => {
+                f.write_str("not requeued: some of its steps have not finished; try again when they have")
+            }
+            Self::Unconfirmed(effects) => {
+                f.write_str("not requeued without confirmation")?;
+                effects.iter().try_for_each(|effect| write!(f, "; {effect}"))
+            }
+            Self::CannotContinue(reason) => write!(f, "not requeued: {reason}"),
+            Self::NoUnreadableSignals => f.write_str("nothing changed: it has no unreadable signals"),
+            Self::Pruned => f.write_str("not requeued: its arguments were pruned; enqueue a new task with another key"),
+            Self::Damaged => {
+                f.write_str("not requeued: its record was damaged; enqueue a new task, and purge this one")
+            }
+            Self::NotFound => f.write_str("task not found: it never existed, or its retention period has ended"),
+        }
+    }
+}
+
+/// What an action did to one task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs, reason = "see the variants of `ActionOutcome`")]
+pub enum OutcomeName {
+    Done,
+    Requested,
+    InvalidStatus,
+    Discarded,
+    Changed,
+    KeyConflict,
+    HasSteps,
+    Unconfirmed,
+    CannotContinue,
+    NoUnreadableSignals,
+    Pruned,
+    Damaged,
+    NotFound,
+}
+
+impl From<&ActionOutcome> for OutcomeName {
+    fn from(outcome: &ActionOutcome) -> Self {
+        match outcome {
+            ActionOutcome::Done => Self::Done,
+            ActionOutcome::Requested => Self::Requested,
+            ActionOutcome::InvalidStatus(_) => Self::InvalidStatus,
+            ActionOutcome::Discarded => Self::Discarded,
+            ActionOutcome::Changed => Self::Changed,
+            ActionOutcome::KeyConflict(_) => Self::KeyConflict,
+            ActionOutcome::HasSteps => Self::HasSteps,
+            ActionOutcome::Unconfirmed(_) => Self::Unconfirmed,
+            ActionOutcome::CannotContinue(_) => Self::CannotContinue,
+            ActionOutcome::NoUnreadableSignals => Self::NoUnreadableSignals,
+            ActionOutcome::Pruned => Self::Pruned,
+            ActionOutcome::Damaged => Self::Damaged,
+            ActionOutcome::NotFound => Self::NotFound,
+        }
+    }
+}

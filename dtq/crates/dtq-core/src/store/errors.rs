@@ -1,0 +1,135 @@
+//! Errors of store calls.
+
+use std::time::Duration;
+
+use crate::types::{NameError, QueueName};
+
+/// The result of a store call.
+pub type Result<T, E = StoreError> = std::result::Result<T, E>;
+
+/// The error returned when an operation on the store fails.
+///
+/// [`StoreError::is_transient`] tells you whether a retry can help, and [`StoreError::may_be_applied`] whether the
+/// operation may have taken effect despite the error.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoreError {
+    /// The name of a queue or a task is invalid. Nothing was sent.
+    #[error(transparent)]
+    Name(#[from] NameError),
+    /// The cursor did not come from this listing or log.
+    #[error("{0:?} is not a valid cursor for this list: pass the cursor that the previous page returned")]
+    InvalidCursor(String),
+    /// A client could not be created, because `DTQ_ENCRYPTION_KEYS` is invalid. The message contains no key.
+    #[error("{0}")]
+    InvalidKeyRing(String),
+    /// The call names no client, and the [current client] is ambiguous. Nothing was sent.
+    ///
+    /// [current client]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.current
+    #[error(
+        "the call names no client, and {0}: pass one with `.on(&client)`, or wrap the future in `client.scope(..)`"
+    )]
+    NoCurrentClient(String),
+    /// A bulk action stopped, because it cannot tell which tasks of a queue were enqueued after the action began.
+    #[error(
+        "the clock of queue {0} is behind the time at which the action began, so the action stopped there; \
+         repeat it, and on a cluster select only this queue"
+    )]
+    ClockBehind(QueueName),
+    /// The store cannot be reached, or the connection broke.
+    #[error("{operation}: the store at {store} cannot be reached: {detail}")]
+    Unreachable {
+        /// The name of the operation.
+        operation: &'static str,
+        /// The store's address, without its password.
+        store: String,
+        /// The cause.
+        detail: String,
+        /// False if there was no connection, so that the call was not applied. If true, it may have been applied.
+        sent: bool,
+    },
+    /// The store did not reply in time. The call may have been applied.
+    #[error("{operation}: no reply from the store at {store} within {}", humantime::format_duration(*.after))]
+    Timeout {
+        /// The name of the operation.
+        operation: &'static str,
+        /// The store's address, without its password.
+        store: String,
+        /// The time limit of the call.
+        after: Duration,
+    },
+    /// The store temporarily refuses calls (loading, out of memory, read-only, disk full, busy).
+    #[error("{operation}: the store at {store} is temporarily unavailable: {detail}{remedy}")]
+    Refused {
+        /// The name of the operation.
+        operation: &'static str,
+        /// The store's address, without its password.
+        store: String,
+        /// The store's error message.
+        detail: String,
+        /// The suggested remedy, starting with a separator. It may be empty.
+        remedy: &'static str,
+    },
+    /// The store's configuration does not work with dtq.
+    #[error("the store at {store} cannot be used: {detail}")]
+    Unusable {
+        /// The store's address, without its password.
+        store: String,
+        /// The problem and its solution.
+        detail: String,
+    },
+    /// The store rejects this call permanently.
+    #[error("{operation}: the store at {store} rejected the call: {detail}")]
+    Rejected {
+        /// The name of the operation.
+        operation: &'static str,
+        /// The store's address, without its password.
+        store: String,
+        /// The store's error message.
+        detail: String,
+    },
+    /// Stored data has a format that this version does not write.
+    #[error("{operation}: unreadable data in the store at {store}: {detail}")]
+    Corrupt {
+        /// The name of the operation.
+        operation: &'static str,
+        /// The store's address, without its password.
+        store: String,
+        /// What was found.
+        detail: String,
+    },
+    /// The call failed after a part of it, or an earlier copy of it, may have been applied.
+    #[error(transparent)]
+    PartiallyApplied(Box<Self>),
+}
+
+impl StoreError {
+    /// Returns true if the same call may succeed later.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::PartiallyApplied(error) => error.is_transient(),
+            _ => matches!(self, Self::Unreachable { .. } | Self::Timeout { .. } | Self::Refused { .. }),
+        }
+    }
+
+    /// Returns true if the store may have applied the call or a part of it.
+    pub const fn may_be_applied(&self) -> bool {
+        matches!(self, Self::Unreachable { sent: true, .. } | Self::Timeout { .. } | Self::PartiallyApplied(_))
+    }
+
+    /// Returns true if the call or the stored data is at fault. Other calls may succeed, but repeating this one does
+    /// not help.
+    pub fn is_call_specific(&self) -> bool {
+        match self {
+            Self::PartiallyApplied(error) => error.is_call_specific(),
+            _ => matches!(
+                self,
+                Self::Name(_)
+                    | Self::InvalidCursor(_)
+                    | Self::ClockBehind(_)
+                    | Self::Rejected { .. }
+                    | Self::Corrupt { .. }
+            ),
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! The store contract: the operations that clients and workers are built on, and the guarantees of each.
+//!
+//! [`Store`] combines one trait for each topic. The file of each trait also has its request and reply types.
+//!
+//! Rules for every store:
+//!
+//! - Each call is one atomic transition in the store, or one per queue when a batch spans several queues.
+//! - Instants are on the store's clock. No decision compares them with the clock of a caller.
+//! - After the clock was set back, the next claim restarts the delays, leases, heartbeat timeouts and holds that began
+//!   in the future, and returns each active schedule as due.
+//! - The events of a transition are written in the same transition.
+//! - An unfinished task is never removed, trimmed or given an expiry time.
+//! - Every write except [`TaskStore::enqueue`] and [`TelemetryStore::add_to_series`] may be sent twice, because the
+//!   reply to the first call may have been lost.
+//! - The work of one call is bounded: it promotes, reclaims or expires at most [`BATCH`] tasks.
+
+// The contract.
+mod actions;
+mod admin;
+mod errors;
+mod listing;
+#[cfg(feature = "subscribers")]
+pub mod messages;
+mod outbox;
+mod schedules;
+mod sessions;
+mod tasks;
+mod telemetry;
+mod workers;
+mod workflows;
+
+// The code that the stores share.
+pub mod call_counts;
+pub mod point_text;
+pub mod sampling;
+pub mod schedule_text;
+
+use std::fmt;
+use std::sync::Arc;
+
+pub use actions::{ActionOutcome, ActionRequest, OutcomeName, RequeueFrom, Target, TaskAction};
+pub use admin::{
+    AdminStore, AuditQuery, CancelOutcome, CancelRequest, DEFAULT_RETENTION_SIZE, LimitsRequest, PauseRequest,
+    PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD,
+};
+use async_trait::async_trait;
+pub use errors::{Result, StoreError};
+pub use listing::{ListOrder, ListedTasks, MAX_SCAN, TaskPredicate, TaskQuery};
+pub use outbox::{
+    OutboxRow, OutboxStore, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction, WorkflowRef,
+};
+pub use schedules::{
+    DECLARATION_TTL, DeclareOutcome, DeclareReply, DueSchedule, MAX_SCHEDULES, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT,
+    ScheduleAction, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
+    UNDECLARED_RETENTION,
+};
+pub use sessions::{MAX_SESSIONS, SessionId, SessionStore};
+pub use tasks::{
+    BeginOnceRequest, CancellationQuery, Cancellations, Claim, ClaimKind, ClaimReply, EndOnceRequest, EnqueueOutcome,
+    FunctionLimit, LostAttempt, ONCE_IN_PROGRESS_TTL, OnceState, QueueFull, Refusal, RenewOutcome, Renewal, Report,
+    SettleOutcome, Settlement, TaskStore, Transition, WaitRequest, WorkQuery,
+};
+pub use telemetry::{EventQuery, Measurement, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore};
+pub use workers::{DeclaredLimits, Heartbeat, HeartbeatScope, LimitsDeclaration, WorkerStore};
+pub use workflows::{
+    AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, KeptStep, MAX_UNREAD_SIGNALS,
+    MAX_WAITING_STEPS, Replacement, SignalOutcome, SignalRequest, StepEnd, Suspension, WorkflowStore,
+};
+
+use crate::types::{QueueName, Timestamp};
+
+/// The maximum number of tasks in one atomic transition. Longer batches are split.
+pub const BATCH: usize = 128;
+
+/// The place where tasks live.
+#[async_trait]
+pub trait Store:
+    TaskStore
+    + WorkflowStore
+    + ScheduleStore
+    + OutboxStore
+    + WorkerStore
+    + AdminStore
+    + SessionStore
+    + TelemetryStore
+    + 'static
+{
+    /// Returns the store's address as errors show it, without the password.
+    fn address(&self) -> &str;
+
+    /// Returns a text that tells this store apart from others in the process, including those at the same address.
+    fn location(&self) -> String {
+        self.address().to_owned()
+    }
+
+    /// Connects to the store and checks for settings that endanger tasks. The worker calls it once at startup.
+    ///
+    /// # Errors
+    /// When the store cannot be reached, is too old, or would delete unfinished tasks.
+    async fn probe(&self) -> Result<Vec<StoreWarning>>;
+
+    /// Returns the store's product, version, clock and settings. Does not check them: [`Store::probe`] does.
+    async fn describe(&self) -> Result<StoreInfo>;
+
+    /// Returns the time of the store's clock.
+    async fn now(&self) -> Result<Timestamp>;
+
+    /// Returns access to messages on the same server that dtq did not write, or `None` if the store has no such server.
+    #[cfg(feature = "subscribers")]
+    fn broker(&self) -> Option<Arc<dyn messages::Broker>> {
+        None
+    }
+
+    /// Returns the operations of a cluster, or `None` if all queues are in one place.
+    fn cluster(&self) -> Option<&dyn ClusterStore> {
+        None
+    }
+
+    /// Returns a handle whose I/O runs on the calling runtime, so that a blocked main runtime cannot starve it.
+    async fn dedicated(&self) -> Result<Arc<dyn Store>>;
+}
+
+/// A store whose queues are on several nodes. Each queue can have an outage of its own, and has the clock of its node.
+#[async_trait]
+pub trait ClusterStore: Send + Sync {
+    /// Returns the queues that have held tasks on the nodes that reply, sorted by name. It scans the keys of these
+    /// nodes, so use it only if [`AdminStore::queues`] fails.
+    async fn reachable_queues(&self) -> Result<Vec<QueueName>>;
+}
+
+/// The product, version and settings of a store, for operators.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoreInfo {
+    /// The product: `SQLite`, `Redis` or `Valkey`.
+    pub product: &'static str,
+    /// Its version; empty if the store does not report it.
+    pub version: String,
+    /// The time of the store's clock.
+    pub now: Timestamp,
+    /// Settings that affect durability, by the store's own names; empty if the store does not report them.
+    pub settings: Vec<(&'static str, String)>,
+}
+
+/// A store setting that can lose tasks or needs attention, reported by [`Client::check`].
+///
+/// [`Client::check`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.check
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoreWarning {
+    /// The problem and its solution.
+    pub message: String,
+}
+
+impl StoreWarning {
+    #[doc(hidden)]
+    pub fn new(message: impl Into<String>) -> Self {
+        Self { message: message.into() }
+    }
+}
+
+impl fmt::Display for StoreWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}

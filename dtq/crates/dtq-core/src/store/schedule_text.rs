@@ -1,0 +1,143 @@
+//! The stored form of a schedule's definition: JSON with only a hash of the payload.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::internal::canonical;
+use crate::types::{
+    FailureHandler, Metadata, MissedRunPolicy, NonExhaustive, OverlapPolicy, Priority, ScheduleId, ScheduleSpec,
+    StoredPolicy, Timing, check_task_name, millis,
+};
+
+/// The stored fields. Missing fields have their default values; unknown fields are ignored, because a newer version may
+/// have written them.
+#[derive(Serialize, Deserialize)]
+struct Text {
+    task: String,
+    /// The stores compare this instead of the payload, whose text can differ for equal arguments.
+    #[serde(default)]
+    payload_hash: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cron: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zone: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    every_ms: Option<u64>,
+    missed: Cow<'static, str>,
+    overlap: Cow<'static, str>,
+    priority: u8,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group: Option<String>,
+    #[serde(flatten)]
+    policy: StoredPolicy,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    on_failure: Option<FailureHandler>,
+    #[serde(default, skip_serializing_if = "Metadata::is_empty")]
+    meta: Metadata,
+}
+
+/// Returns the stored form. Equal definitions have equal texts.
+pub fn write(spec: &ScheduleSpec) -> String {
+    let (cron, zone, every_ms) = match &spec.timing {
+        Timing::Cron { expression, zone } => (Some(expression.clone()), Some(zone.clone()), None),
+        Timing::Every(interval) => (None, None, Some(millis(*interval))),
+    };
+    let text = Text {
+        task: spec.task.clone(),
+        payload_hash: format!("{:016x}", canonical::text_hash(&spec.payload)),
+        cron,
+        zone,
+        every_ms,
+        missed: spec.missed.as_str().into(),
+        overlap: spec.overlap.as_str().into(),
+        priority: spec.priority.level(),
+        group: spec.group.clone(),
+        policy: (&spec.policy).into(),
+        on_failure: spec.on_failure.as_deref().cloned(),
+        meta: spec.metadata.clone(),
+    };
+    // Cannot fail: the text holds only strings and numbers.
+    serde_json::to_string(&text).unwrap_or_default()
+}
+
+/// Parses the stored form. Returns `None` if this version does not support it.
+pub fn read(id: ScheduleId, text: &str, payload: Bytes) -> Option<ScheduleSpec> {
+    let text: Text = serde_json::from_str(text).ok()?;
+    let timing = match (text.cron, text.every_ms) {
+        (Some(expression), None) => {
+            Timing::Cron { expression, zone: text.zone.unwrap_or_else(|| Timing::UTC.to_owned()) }
+        }
+        (None, Some(millis)) => Timing::Every(Duration::from_millis(millis)),
+        _ => return None,
+    };
+    // The task name is shown to users, so it is validated even if another program wrote it.
+    check_task_name(&text.task).ok()?;
+    Some(ScheduleSpec {
+        id,
+        timing,
+        missed: MissedRunPolicy::ALL.into_iter().find(|one| one.as_str() == text.missed)?,
+        overlap: OverlapPolicy::ALL.into_iter().find(|one| one.as_str() == text.overlap)?,
+        task: text.task,
+        payload,
+        priority: Priority::new(text.priority).ok()?,
+        group: text.group,
+        on_failure: text.on_failure.map(Arc::new),
+        metadata: text.meta,
+        policy: text.policy.into(),
+        _non_exhaustive: NonExhaustive,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Policy;
+
+    fn spec(timing: Timing) -> ScheduleSpec {
+        ScheduleSpec {
+            id: "high:a".parse().unwrap(),
+            timing,
+            missed: MissedRunPolicy::All,
+            overlap: OverlapPolicy::Skip,
+            task: "report".into(),
+            payload: Bytes::from_static(b"{}"),
+            priority: Priority::HIGHEST,
+            group: Some("tenant".into()),
+            on_failure: Some(Arc::new(FailureHandler::new("alert", "failed"))),
+            metadata: Metadata::from_iter([("team", "billing")]),
+            policy: Policy { ttl: Some(Duration::from_millis(5)), ..Policy::DEFAULT },
+        }
+    }
+
+    #[test]
+    fn a_specification_survives() {
+        let cron = Timing::Cron { expression: "*/5 * * * *".into(), zone: "Europe/Berlin".into() };
+        for timing in [cron, Timing::Every(Duration::from_millis(1500))] {
+            let spec = spec(timing);
+            let text = write(&spec);
+            assert!(!text.contains('\n'));
+            assert_eq!(read(spec.id.clone(), &text, spec.payload.clone()), Some(spec));
+        }
+    }
+
+    #[test]
+    fn what_is_not_understood_is_none() {
+        let id: ScheduleId = "a".parse().unwrap();
+        let good = write(&spec(Timing::Every(Duration::from_secs(1))));
+        for bad in [
+            "",
+            "{}",
+            &good.replace("skip", "maybe"),
+            &good.replace("every_ms", "each_ms"),
+            &good.replace("report", "\\u001b[2J"),
+        ] {
+            assert_eq!(read(id.clone(), bad, Bytes::new()), None, "{bad}");
+        }
+        let newer = good.replace("{\"task\"", "{\"colour\":1,\"task\"");
+        assert!(read(id, &newer, Bytes::new()).is_some());
+    }
+}

@@ -1,0 +1,527 @@
+//! The life of a task: enqueue, claim, renew, report, settle.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use super::errors::Result;
+use super::schedules::DueSchedule;
+use super::workflows::Suspension;
+#[cfg(doc)]
+use super::{BATCH, DECLARATION_TTL, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleStore, StoreError, UNDECLARED_RETENTION};
+use crate::types::{
+    Delivery, Failure, Fraction, Lease, Metadata, NewTask, QueueName, Record, Status, TaskId, Timestamp, WorkerId,
+};
+#[cfg(doc)]
+use crate::types::{OnConflict, Until};
+
+/// How long the store keeps the record of work in progress that is done at most once.
+pub const ONCE_IN_PROGRESS_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The operations that take a task from its enqueue to its end.
+#[async_trait]
+pub trait TaskStore: Send + Sync {
+    /// Stores new tasks and assigns their ids, in one transition per queue and [`BATCH`]. Replies are in the order of
+    /// `tasks`.
+    ///
+    /// Keys belong to a queue and a task name. A task holds its keys under its name and under each of its aliases.
+    ///
+    /// For each task:
+    /// 1. If its idempotency key belongs to another task, no task is stored. While that task is unfinished, the call is
+    ///    refused. Afterwards the reply contains its id. A key is free once its task is deleted or its retention is
+    ///    over.
+    /// 2. If another task holds its unique key, no task is stored and [`OnConflict`] decides the outcome. A key whose
+    ///    task is deleted or finished is free, unless it is held for a period. In both cases the reply states whether
+    ///    the other task's payload differs, after `OnConflict` was applied. If `OnConflict` changes the other task, the
+    ///    call is merged into it: the time to live of the call applies, the longer retention applies, and the call's
+    ///    idempotency key refers to that task for its retention from now. If either of them is a step of a workflow,
+    ///    or a step waits for that task, the call is refused instead.
+    /// 3. If the queue has reached its depth limit, the task is refused with [`Refusal::Full`]. The depth counts
+    ///    the backlog. The limit does not apply to retries, requeues and tasks of schedules.
+    /// 4. Otherwise the task is stored with its keys, as `queued`, or as `delayed` if it is not due. Event: `Queued`.
+    ///    If `OnConflict` delays the other task instead, the event is `RetryScheduled`.
+    ///
+    /// If a caller repeats the call, tasks without a key are stored again. If the store itself repeats a call because
+    /// the reply was lost, it stores no duplicates. After an error that [may be applied](StoreError::may_be_applied),
+    /// any of the tasks may have been stored.
+    ///
+    /// When a task ends, the same transition starts the retention of its idempotency key. It also releases the unique
+    /// key according to [`Until`], if the task still holds it.
+    async fn enqueue(&self, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>>;
+
+    /// Returns the tasks with this idempotency key, finished or not, by the task names under which they hold it. A key
+    /// whose retention is over is left out.
+    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>>;
+
+    /// Claims ready tasks of one queue for a worker: highest priority first, then oldest first.
+    ///
+    /// In a paused queue only step 2 applies, and [`ClaimReply::paused`] is true. Delayed tasks, schedules and lost tasks
+    /// are processed after the queue is resumed.
+    ///
+    /// One transition performs these steps in order:
+    /// 1. Promotes due `delayed`, `retrying` and `waiting` tasks to `queued` (at most [`BATCH`]). A promoted retry's attempt
+    ///    increases by one. Event: `Retried` for a retry, `Queued` for a delayed task.
+    /// 2. If `Claim::holding` is set, redelivers tasks of this queue that the worker owns but does not list there. They
+    ///    keep their attempt and get a new lease (at most [`BATCH`]). No event, because no attempt began.
+    /// 3. Reclaims running tasks whose lease has expired or whose worker exceeded its `Claim::heartbeat_timeout` (at
+    ///    most [`BATCH`]). The attempt increases by one, the lost attempt is recorded as `WorkerLost`, and the caller
+    ///    gets the task with a new lease. Events: `Reclaimed`, then `Started`.
+    ///
+    ///    A task without attempts left fails, as with [`Transition::Failed`] and `WorkerLost`. A task with a requested
+    ///    cancellation is cancelled. The step applies only until [`Claim::reclaim_until`].
+    ///
+    ///    A task that becomes a [suspect](crate::types::Delivery::suspect) stays `queued` until a claim accepts one, the
+    ///    other reclaimed tasks have started or waited for a minute, and the limits permit its start. It stays a suspect if it is released.
+    ///
+    ///    A store may skip this step in some claims. It runs at least every second, and always if
+    ///    `Claim::sweep` is set. [`ClaimReply::lost`] lists the lost attempts, so that the worker can log them.
+    /// 4. Moves queued tasks to `running` until `max` tasks are delivered. Event: `Started`. A task past its time to
+    ///    live becomes `expired` instead. Delayed and retrying tasks are checked for this when they are due.
+    ///
+    ///    The claim starts no more tasks than the queue's concurrency limit permits across all workers. It skips a task
+    ///    whose own limit is reached, whose name is in [`Claim::unknown`], or that exceeds [`Claim::functions`]. A
+    ///    skipped task stays `queued`, does not block other tasks, and keeps its place in the order.
+    ///
+    ///    A task counts towards the limits from its claim to the end of its attempt. A reclaimed task counts once. The
+    ///    number of skipped and dropped tasks is bounded by [`BATCH`], too.
+    /// 5. Removes duplicate entries, whose task is finished, unknown or queued under another entry. They are never
+    ///    delivered. Event: `DuplicateAbsorbed`.
+    ///
+    /// Step 1 also processes schedules. A due schedule is returned in `ClaimReply::due_schedules` and hidden from other
+    /// claims for [`SCHEDULE_VISIBILITY_TIMEOUT`]. The worker that receives it computes the next run and calls
+    /// [`ScheduleStore::run_schedule`]. A schedule in code that no worker has declared for [`DECLARATION_TTL`] is suspended, and
+    /// deleted after [`UNDECLARED_RETENTION`].
+    ///
+    /// All of this describes [`ClaimKind::Tasks`]. [`ClaimKind::Resumptions`] lists the differences of the other kind.
+    async fn claim(&self, claim: Claim) -> Result<ClaimReply>;
+
+    /// Returns for each claimed task whether its function may still start. A worker asks if the task had to wait after
+    /// its claim, such as for its batch. Changes nothing: the worker releases the tasks that may not start.
+    ///
+    /// A task may not start if its lease is not current, its cancellation was requested, or its time to live has ended.
+    /// The same applies if its queue is paused, its name or group is held, or its name or queue has a concurrency limit
+    /// of zero. Other limits and rates counted the task at its claim.
+    async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>>;
+
+    /// Settles attempts, in one transition per queue and [`BATCH`]. Replies are in the order of `settlements`.
+    ///
+    /// If the lease is current, the store writes the record, the result and the event, and acknowledges last. If the
+    /// lease is stale, nothing changes and the reply is [`SettleOutcome::Stale`]. The store then writes a `DuplicateAbsorbed`
+    /// event, unless the same settlement was applied before.
+    async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>>;
+
+    /// Renews leases for a full lease time from now. Replies are in the order of the leases.
+    async fn renew(&self, renewal: Renewal) -> Result<Vec<RenewOutcome>>;
+
+    /// Returns for each queue the time until a claim has work: a task may start, something is due, or running tasks must be
+    /// checked. `None` means that nothing is planned. Changes nothing.
+    ///
+    /// This costs much less than a claim for each queue. The times may be too early.
+    async fn next_work(&self, query: WorkQuery) -> Result<Vec<Option<Duration>>>;
+
+    /// Waits until a task of one of the queues may be ready, a queue is resumed, or the timeout passes. Returns the queues
+    /// to claim from, or none after the timeout. Later calls return the other queues with ready tasks. May return early. Changes
+    /// no task.
+    ///
+    /// Dropping the future is safe. If the notified caller cannot use the notification, other workers check the
+    /// queue after their own timeout at the latest.
+    async fn wait(&self, wait: WaitRequest) -> Result<Vec<QueueName>>;
+
+    /// Returns running tasks whose cancellation was requested since an earlier reply. Waits for the first one.
+    ///
+    /// The result is a hint and may include tasks that have ended or have no request. The next renewal of a lease
+    /// returns the actual state.
+    async fn cancellations(&self, query: CancellationQuery) -> Result<Cancellations>;
+
+    /// Stores the progress, log lines and checkpoints of running attempts. Returns true for each report whose lease is
+    /// current, and discards the others. The data is deleted with the task's record. No event.
+    async fn report(&self, reports: Vec<Report>) -> Result<Vec<bool>>;
+
+    /// Begins work that is done at most once per key. The attempt may do the work if there is no record of it. It may
+    /// also do it if the recorded attempt is no longer current, or is the same attempt: this run then replaces the
+    /// recorded one. The record of work in progress expires after [`ONCE_IN_PROGRESS_TTL`].
+    async fn begin_once(&self, request: BeginOnceRequest) -> Result<OnceState>;
+
+    /// Ends work that is done at most once: stores its result, or deletes the record if the work failed. Returns true
+    /// if this call or an earlier copy of it did so. Returns false if the work no longer belongs to this attempt; then
+    /// nothing changes.
+    async fn end_once(&self, end: EndOnceRequest) -> Result<bool>;
+
+    /// Returns the record of a task, or `None` if the task never existed or its retention is over.
+    async fn get(&self, id: &TaskId) -> Result<Option<Record>>;
+
+    /// Returns the time until a claim has to promote a task or to process a schedule; zero if that is overdue.
+    async fn next_due(&self, queue: &QueueName) -> Result<Option<Duration>>;
+}
+
+/// The reply to one task of an enqueue call.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EnqueueOutcome {
+    /// The store made a task, with this id.
+    New(TaskId),
+    /// The store made no task: another one has the idempotency key or the unique key already.
+    Existing {
+        /// The id of that task.
+        id: TaskId,
+        /// True when its payload differs from the one in the call. Secrets are not compared.
+        other_arguments: bool,
+    },
+    /// The store made no task, and there is no other task for the key.
+    Refused(Refusal),
+}
+
+/// Why a task was not enqueued.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Refusal {
+    /// Another task has the idempotency key, and is not finished.
+    InProgress {
+        /// The id of that task.
+        id: TaskId,
+        /// True when its payload differs from the one in the call.
+        other_arguments: bool,
+    },
+    /// This task holds the unique key.
+    Unique(TaskId),
+    /// The queue is full.
+    Full(QueueFull),
+}
+
+/// A queue that has reached its depth limit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueueFull {
+    /// The queue.
+    pub queue: QueueName,
+    /// Ready, delayed and retrying tasks in the queue.
+    pub depth: u64,
+    /// The depth limit.
+    pub limit: u32,
+}
+
+/// The tasks that a [`Claim`] delivers, or that a [`WaitRequest`] waits for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub enum ClaimKind {
+    /// All tasks except resumptions.
+    #[default]
+    Tasks,
+    /// Workflows that have [started](super::WorkflowStore) and are ready again: first those whose cancellation was requested,
+    /// then the others, oldest first. Priorities and limits do not apply to them, and they count towards no limit.
+    ///
+    /// The claim promotes and redelivers only such workflows. It reclaims nothing and ignores schedules. In a paused queue it
+    /// delivers only workflows whose cancellation was requested, and none of their timers fires. A workflow whose name is in
+    /// [`Claim::unknown`] moves to the end of its priority level, where claims of the other kind find it. They also deliver
+    /// workflows that are suspects.
+    Resumptions,
+}
+
+impl ClaimKind {
+    /// Returns the name of the operation in errors and fail points.
+    pub fn operation(self) -> &'static str {
+        match self {
+            Self::Tasks => "claim",
+            Self::Resumptions => "claim_resumptions",
+        }
+    }
+}
+
+/// A request to claim tasks.
+#[derive(Debug, Clone)]
+pub struct Claim {
+    /// The tasks to claim.
+    pub kind: ClaimKind,
+    /// The queue to claim from.
+    pub queue: QueueName,
+    /// The worker that claims.
+    pub worker: WorkerId,
+    /// The maximum number of tasks to return; the store returns at most [`super::BATCH`]. If `max` is zero and tasks
+    /// are ready, the store notifies another waiting worker.
+    pub max: usize,
+    /// How long the leases last without renewal. Each lease expires by its own length, whichever worker reclaims.
+    pub lease: Duration,
+    /// The worker's heartbeat timeout. Without a heartbeat, or a claim that returned tasks, for this long, the worker
+    /// counts as gone. Then other workers reclaim all that it holds, however long the leases last.
+    pub heartbeat_timeout: Duration,
+    /// The store's time until which the claim may reclaim tasks; `None` means that it reclaims none. A worker sets it
+    /// once its heartbeats have reached the store without a gap for a heartbeat timeout. Before that, other workers may
+    /// still be recovering from the same outage.
+    pub reclaim_until: Option<Timestamp>,
+    /// True to look for tasks to reclaim now, even if the store did so recently.
+    pub sweep: bool,
+    /// All leases that the worker owns in this queue. Set if the reply to an earlier claim may have been lost.
+    pub holding: Option<Vec<Lease>>,
+    /// Names of tasks that the worker cannot run. The claim skips them: they stay `queued` at their place and do not
+    /// block other tasks.
+    pub unknown: Vec<String>,
+    /// True if the claim may deliver one [suspect](Delivery::suspect), before all other tasks. It delivers none if
+    /// it reclaims other tasks, because one of those may be the poison task.
+    pub accepts_suspect: bool,
+    /// Set if the worker has threads for fewer than `max` plain functions.
+    pub functions: Option<FunctionLimit>,
+}
+
+/// How many plain functions a [`Claim`] may deliver. It skips further ones, as it skips [`Claim::unknown`].
+#[derive(Debug, Clone)]
+pub struct FunctionLimit {
+    /// The names of the tasks that need a thread.
+    pub names: Arc<[String]>,
+    /// The number of threads that the worker has reserved for them.
+    pub threads: usize,
+}
+
+/// The reply to a [`Claim`].
+#[derive(Debug, Clone, Default)]
+pub struct ClaimReply {
+    /// Attempts to run now.
+    pub deliveries: Vec<Delivery>,
+    /// True if more tasks were ready than were delivered. Suspects do not count.
+    pub more: bool,
+    /// True if [suspects](Delivery::suspect) are waiting in the queue.
+    pub has_suspects: bool,
+    /// Time until the next delayed or retrying task, or the next run of a schedule, of this queue is due. A store may
+    /// add a second while another idle worker waits for it.
+    pub next_due: Option<Duration>,
+    /// Time until the store needs another claim for its own work: to find that a worker which owns tasks of this queue is
+    /// gone, or to continue deleting expired records. `None` if there is no such work, or if enough other idle workers claim
+    /// again then.
+    pub next_upkeep: Option<Duration>,
+    /// True if skipped tasks may be waiting for nothing but a thread: see [`Claim::functions`].
+    pub needs_threads: bool,
+    /// True when the queue is paused.
+    pub paused: bool,
+    /// Schedules that are due.
+    pub due_schedules: Vec<DueSchedule>,
+    /// Attempts that this claim found lost. Their tasks are ready or finished now.
+    pub lost: Vec<LostAttempt>,
+}
+
+/// An attempt that a claim found lost.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LostAttempt {
+    /// The id of the task.
+    pub task: TaskId,
+    /// The name of the task.
+    pub name: String,
+    /// The number of the lost attempt.
+    pub attempt: u32,
+    /// The new status of the task: `queued` if it runs again.
+    pub status: Status,
+    /// The worker, and why the store considers it gone.
+    pub reason: String,
+    /// The metadata of the task.
+    pub metadata: Metadata,
+}
+
+/// A request to settle one attempt.
+#[derive(Debug, Clone)]
+pub struct Settlement {
+    /// The delivery to settle: its lease, and the data that the store needs to write the record.
+    pub delivery: Delivery,
+    /// How the attempt ended.
+    pub transition: Transition,
+}
+
+/// The change of status with which an attempt ends.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Transition {
+    /// `running` to `succeeded`. The result is kept for the policy's retention; `None` is a unit result and is not
+    /// stored.
+    Succeeded {
+        /// The encoded result.
+        result: Option<Bytes>,
+    },
+    /// `running` to `retrying`. The task is due after `delay`; the attempt then increases by one. Event:
+    /// `RetryScheduled`. A workflow is due at once if its cancellation was requested during the attempt, which may have missed it.
+    Retry {
+        /// Time until the next attempt.
+        delay: Duration,
+        /// Why the attempt failed.
+        failure: Failure,
+    },
+    /// `running` to `delayed`. The task is due after `delay`, with the same attempt number. Event: `RetryScheduled`.
+    Snooze {
+        /// Time until the attempt is repeated.
+        delay: Duration,
+    },
+    /// Like [`Transition::Snooze`], because this worker cannot run the task. The record keeps the failure.
+    Postpone {
+        /// Time until the attempt is repeated.
+        delay: Duration,
+        /// What the worker lacks.
+        failure: Failure,
+    },
+    /// `running` to `queued`, before all other tasks, with the same attempt number. The record keeps the failure. Until `delay` has passed,
+    /// no task of the same group starts, or no task with this name if the task has no group. If they are held already, the later
+    /// end counts. Event: `Released`.
+    RateLimited {
+        /// How long they are held.
+        delay: Duration,
+        /// Why the attempt failed.
+        failure: Failure,
+    },
+    /// `running` to `waiting`: a workflow waits. It is due at the given time, or when an entry of its history resumes it. Its
+    /// attempts count from 1 again. Event: `RetryScheduled`.
+    Suspend(Suspension),
+    /// `running` to `dead_lettered`, or to `failed` if the policy disables dead letters. A step that is a workflow, and whose
+    /// cancellation was requested, always becomes a dead letter. The same transition enqueues its [`NewTask::on_failure`] task, whatever
+    /// the depth limit is.
+    Failed {
+        /// Why the attempt failed.
+        failure: Failure,
+    },
+    /// `running` to `cancelled`: the task function dropped the task, or a cancellation was requested.
+    Cancelled {
+        /// Why the task was cancelled.
+        reason: String,
+    },
+    /// `running` back to `queued`, with the same attempt number and a new fencing token. Event: `Released`.
+    Release,
+}
+
+impl Transition {
+    /// Returns the status that the task gets, unless its cancellation was requested.
+    pub fn status(&self, dead_letter: bool) -> Status {
+        match self {
+            Self::Succeeded { .. } => Status::Succeeded,
+            Self::Retry { .. } => Status::Retrying,
+            Self::Snooze { .. } | Self::Postpone { .. } => Status::Delayed,
+            Self::Suspend(_) => Status::Waiting,
+            Self::Failed { .. } if dead_letter => Status::DeadLettered,
+            Self::Failed { .. } => Status::Failed,
+            Self::Cancelled { .. } => Status::Cancelled,
+            Self::RateLimited { .. } | Self::Release => Status::Queued,
+        }
+    }
+}
+
+/// The reply to one settlement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SettleOutcome {
+    /// This call or an earlier copy of it was applied; the task has this status.
+    Applied(Status),
+    /// The lease was not current; nothing changed.
+    Stale,
+}
+
+/// A request to renew leases. `worker` must own them.
+#[derive(Debug, Clone)]
+pub struct Renewal {
+    /// The worker that owns the leases.
+    pub worker: WorkerId,
+    /// The leases to renew.
+    pub leases: Vec<Lease>,
+    /// How long the leases last from now.
+    pub lease: Duration,
+}
+
+/// The reply for one renewed lease.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RenewOutcome {
+    /// The lease was renewed.
+    Renewed,
+    /// The lease was renewed, and cancellation was requested for this reason.
+    CancelRequested(String),
+    /// The lease is not current: the task was reclaimed, settled or deleted.
+    Lost,
+}
+
+/// A query for the queues that need a claim.
+#[derive(Debug, Clone)]
+pub struct WorkQuery {
+    /// The kind of the claims.
+    pub kind: ClaimKind,
+    /// The queues to examine.
+    pub queues: Vec<QueueName>,
+    /// The names of the tasks that the claims would skip.
+    pub unknown: Vec<String>,
+}
+
+/// A request to wait for ready tasks.
+#[derive(Debug, Clone)]
+pub struct WaitRequest {
+    /// The kind of the following claims.
+    pub kind: ClaimKind,
+    /// The queues to watch; never empty.
+    pub queues: Vec<QueueName>,
+    /// The maximum time to wait.
+    pub timeout: Duration,
+    /// The names of the tasks that the following claims skip.
+    pub unknown: Vec<String>,
+}
+
+/// A query for running tasks whose cancellation was requested.
+#[derive(Debug, Clone)]
+pub struct CancellationQuery {
+    /// The queues to query; never empty.
+    pub queues: Vec<QueueName>,
+    /// [`Cancellations::next`] of the previous reply; `None` for all requests.
+    pub after: Option<String>,
+    /// The maximum time to wait for the first one.
+    pub wait: Duration,
+}
+
+/// The reply to a [`CancellationQuery`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Cancellations {
+    /// Running tasks whose cancellation was requested. They may have ended since.
+    pub tasks: Vec<TaskId>,
+    /// True if the reply may omit tasks. Then any running task may have a request.
+    pub incomplete: bool,
+    /// The value of [`CancellationQuery::after`] for the next query.
+    pub next: Option<String>,
+}
+
+/// Progress, log lines and a checkpoint of a running attempt.
+#[derive(Debug, Clone)]
+pub struct Report {
+    /// The lease of the attempt.
+    pub lease: Lease,
+    /// The progress; replaces the previous one.
+    pub progress: Option<(Fraction, String)>,
+    /// Lines for the task's log. Lines are numbered from zero in each lease, so that a repeated report stores none
+    /// twice.
+    pub lines: Vec<String>,
+    /// The number of the first line.
+    pub first_line: u64,
+    /// The state for the next attempt; replaces the previous checkpoint.
+    pub checkpoint: Option<Bytes>,
+}
+
+/// A request to begin work that is done at most once per key. Keys belong to the queue of the attempt's task.
+#[derive(Debug, Clone)]
+pub struct BeginOnceRequest {
+    /// The lease of the attempt.
+    pub lease: Lease,
+    /// The key of the work.
+    pub key: String,
+    /// The number of this run of the work. Each run has its own number, so an attempt that abandoned a run and began
+    /// again can only end the second one.
+    pub run: u64,
+}
+
+/// The reply to an [`BeginOnceRequest`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum OnceState {
+    /// The attempt may do the work: it is not done, and no other attempt is doing it.
+    Begun,
+    /// The work is done, with this result.
+    Done(Bytes),
+    /// Another attempt with a current lease is doing the work.
+    Busy,
+    /// The lease of this attempt is not current.
+    Lost,
+}
+
+/// A request to end the work that an [`BeginOnceRequest`] began.
+#[derive(Debug, Clone)]
+pub struct EndOnceRequest {
+    /// The lease of the attempt that did the work.
+    pub lease: Lease,
+    /// The key of the work.
+    pub key: String,
+    /// The run that ends.
+    pub run: u64,
+    /// The result and its retention; `None` if the work failed and may begin again.
+    pub done: Option<(Bytes, Duration)>,
+}

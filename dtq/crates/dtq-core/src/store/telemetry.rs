@@ -1,0 +1,124 @@
+//! Counts, events and time series.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+use super::errors::Result;
+use crate::types::{
+    AttemptCounts, EventCursor, EventPage, NonExhaustive, QueueName, QueueSample, QueueStats, SeriesPoint, SeriesSpan,
+    Timestamp,
+};
+
+/// The operations that record and report what happens in the queues.
+#[async_trait]
+pub trait TelemetryStore: Send + Sync {
+    /// Returns the task counts of a queue, or zeros if the queue never held a task.
+    async fn stats(&self, queue: &QueueName) -> Result<QueueStats>;
+
+    /// Returns since when the oldest ready task is ready. Examines the first tasks of each priority, also skipped ones.
+    async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>>;
+
+    /// Returns events after a cursor, oldest first. Waits up to `wait` for the first one. The log is bounded: old
+    /// events are dropped, even if no client has read them.
+    async fn events(&self, query: EventQuery) -> Result<EventPage>;
+
+    /// Returns true if the event at the cursor was dropped from its log. Later events may then be dropped, too.
+    async fn has_event_gap(&self, query: &EventQuery) -> Result<bool>;
+
+    /// Adds a measurement to the current point of each span. A point is kept for the length of its span. Counts that
+    /// are sent twice count twice.
+    async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()>;
+
+    /// Returns the latest points of time series.
+    async fn series(&self, query: SeriesQuery) -> Result<StoredPoints>;
+
+    /// Returns the store's time to the first caller in each minute, which then [samples](super::sampling) the queues.
+    async fn try_lock_sampling(&self) -> Result<Option<Timestamp>>;
+}
+
+/// A query for a page of the event log. Pass it to [`Client::events`].
+///
+/// [`Client::events`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.events
+#[derive(Debug, Clone)]
+pub struct EventQuery {
+    /// The queues whose task events are returned. Worker events belong to no queue and are always returned.
+    pub queues: Vec<QueueName>,
+    /// The cursor to continue from.
+    pub after: EventCursor,
+    /// The approximate maximum number of events. A store may exceed it by the remaining events of one transition.
+    pub limit: usize,
+    /// The maximum time to wait for the first event.
+    pub wait: Duration,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl EventQuery {
+    /// Creates a query for up to 1,000 events after a cursor. It does not wait.
+    pub fn new(queues: Vec<QueueName>, after: EventCursor) -> Self {
+        Self { queues, after, limit: 1_000, wait: Duration::ZERO, _non_exhaustive: NonExhaustive }
+    }
+
+    /// Sets the approximate maximum number of events.
+    #[must_use]
+    pub fn limit(self, limit: usize) -> Self {
+        Self { limit, ..self }
+    }
+
+    /// Sets the maximum time to wait for the first event.
+    #[must_use]
+    pub fn wait(self, wait: Duration) -> Self {
+        Self { wait, ..self }
+    }
+}
+
+/// Numbers to add to the series of a queue.
+#[derive(Debug, Clone)]
+pub enum Measurement {
+    /// Attempts by task name.
+    Counts(BTreeMap<String, AttemptCounts>),
+    /// The state of the queue.
+    Sample(QueueSample),
+}
+
+/// A query for the latest points of series.
+#[derive(Debug, Clone)]
+pub struct SeriesQuery {
+    /// The queue.
+    pub queue: QueueName,
+    /// The series to read.
+    pub of: SeriesSelector,
+    /// The span. Task names only have [`SeriesSpan::EightHours`] and [`SeriesSpan::Week`].
+    pub span: SeriesSpan,
+    /// The number of steps, including the current one; 1 to [`SeriesSpan::points`].
+    pub steps: usize,
+}
+
+impl SeriesQuery {
+    /// Returns the start of the first step.
+    pub fn start(&self, now: Timestamp) -> Timestamp {
+        self.span.step_start(now, self.steps.saturating_sub(1))
+    }
+}
+
+/// A selection of the series of a queue.
+#[derive(Debug, Clone)]
+pub enum SeriesSelector {
+    /// The series of the whole queue.
+    Queue,
+    /// The series of one task name.
+    Task(String),
+    /// The series of each task name.
+    EachTask,
+}
+
+/// The reply to a [`SeriesQuery`].
+#[derive(Debug, Clone)]
+pub struct StoredPoints {
+    /// The points that have data, in any order, each with its task name. The name is empty for the whole queue.
+    pub points: Vec<(String, SeriesPoint)>,
+    /// The store's time.
+    pub now: Timestamp,
+}

@@ -1,0 +1,271 @@
+//! The history, steps and signals of workflows.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::errors::Result;
+use crate::types::{Lease, NewTask, QueueName, Status, TaskId, Timestamp};
+
+/// The maximum number of signals that a workflow may have left unread.
+pub const MAX_UNREAD_SIGNALS: u64 = 1000;
+
+/// The maximum number of steps that may wait for one task because it holds their key. They all end in one transition.
+pub const MAX_WAITING_STEPS: u64 = 10_000;
+
+/// The operations that a workflow needs in addition to those of a task.
+///
+/// A workflow has *started* with its first [`advance`](Self::advance). From then on it has no time to live and no limit of
+/// attempts, and it is claimed as a [resumption](super::ClaimKind::Resumptions). Only a worker ends it, unless its cancellation is
+/// forced while it is not running and has no unfinished steps.
+#[async_trait]
+pub trait WorkflowStore: Send + Sync {
+    /// Returns the entries of a workflow's history that follow a cursor. Returns all entries if the history no longer contains
+    /// the cursor, because it was replaced or a failover lost writes. The history of an unknown task is empty.
+    async fn history(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<History>;
+
+    /// Adds a worker's entry to the history and enqueues tasks, in one transition. A depth limit does not apply to them.
+    ///
+    /// Returns false, and changes nothing, if the lease is not current, if the history has lost entries that the worker knows,
+    /// or if the workflow was cancelled before it started.
+    ///
+    /// The end of a step, whatever the cause, adds a [`HistoryEntry::Step`]. It resumes the workflow unless another task with the
+    /// same number is unfinished. If another task holds a key of the step, the step waits for that task and ends as it does. The
+    /// step fails instead if that task has other arguments, or if its conflict rule is `Error`.
+    async fn advance(&self, advance: AdvanceRequest) -> Result<bool>;
+
+    /// Returns the unfinished steps of a workflow: the number of the step, and its task. On a cluster, a step is left out until
+    /// the queue of its task has reported the id.
+    async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>>;
+
+    /// Cancels unfinished steps, in one transition for each [`BATCH`](super::BATCH). The audit log gets no entry.
+    ///
+    /// A task lives while anyone needs it. If another step waits for it, or a caller outside of a step has enqueued or requeued it,
+    /// the step ends as cancelled and the task continues. Otherwise the step *drops* the task, which is then cancelled. When a
+    /// dropped task ends as cancelled, it releases its idempotency key. If a new call has joined it meanwhile, it runs again
+    /// instead. Neither applies once an operator has cancelled it too, or if it is a workflow that has compensated: a second run would
+    /// skip its steps with keys, although they were undone.
+    ///
+    /// Changes nothing if the lease is not current, because the steps may then belong to a later attempt.
+    async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()>;
+
+    /// Adds a signal to the history of an unfinished workflow or a dead letter. Resumes the workflow if it is waiting.
+    async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome>;
+
+    /// Returns up to `limit` unfinished workflows whose latest write had [`AdvanceRequest::has_unreadable_signals`].
+    async fn with_unreadable_signals(&self, queue: &QueueName, limit: usize) -> Result<Vec<TaskId>>;
+
+    /// Returns up to [`BATCH`](super::BATCH) kept steps of a queue whose check is due, and schedules their next check.
+    async fn due_kept_steps(&self, queue: &QueueName) -> Result<Vec<KeptStep>>;
+
+    /// Deletes the records of steps that [`due_kept_steps`](Self::due_kept_steps) has returned, unless they have been requeued
+    /// since. No event.
+    async fn delete_kept_steps(&self, queue: &QueueName, steps: Vec<KeptStep>) -> Result<()>;
+}
+
+/// A finished step whose record is kept for as long as a dead letter, because a requeue of its workflow may need it: a child
+/// workflow that did not succeed, or a step that succeeded after a requeue.
+///
+/// Its first check is due when its own retention ends. The time until the next one is the age of the record, within
+/// [`MIN_PAUSE`](Self::MIN_PAUSE) and [`MAX_PAUSE`](Self::MAX_PAUSE).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeptStep {
+    /// The task of the step.
+    pub id: TaskId,
+    /// When it finished.
+    pub finished_at: Timestamp,
+    /// Its workflow.
+    pub workflow: TaskId,
+    /// Its number in the workflow.
+    pub number: u32,
+}
+
+impl KeptStep {
+    /// The shortest time between two checks.
+    pub const MIN_PAUSE: Duration = Duration::from_secs(5);
+    /// The longest time between two checks.
+    pub const MAX_PAUSE: Duration = Duration::from_secs(3600);
+}
+
+/// A position in a history. The default is its beginning.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HistoryCursor {
+    /// The number of entries before the position.
+    pub position: usize,
+    /// Identifies these entries. The format is up to the store.
+    pub fingerprint: String,
+}
+
+/// The end of a workflow's history, and the counters of the workflow at that point.
+#[derive(Debug, Clone, Default)]
+pub struct History {
+    /// The entries in order, each with the time at which it was stored. A signal from an outbox has the time of its row.
+    pub entries: Vec<(Timestamp, HistoryEntry)>,
+    /// The position after the last entry.
+    pub end: HistoryCursor,
+    /// The time of the store.
+    pub now: Timestamp,
+    /// How many entries workers have written. Like the other counters, it includes replaced histories.
+    pub writes: u64,
+    /// How many entries were a reason to resume the workflow.
+    pub wakes: u64,
+    /// How many signals were sent.
+    pub signals: u64,
+}
+
+impl History {
+    /// Returns the position of the first of [`History::entries`].
+    pub fn start(&self) -> usize {
+        self.end.position.saturating_sub(self.entries.len())
+    }
+}
+
+/// An entry of a history, stored as JSON.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HistoryEntry {
+    /// What a worker has recorded. The store does not read it.
+    Worker(Box<RawValue>),
+    /// A task of a step has ended.
+    Step(StepEnd),
+    /// A client has sent a signal.
+    Signal {
+        /// The name of the signal.
+        name: String,
+        /// Its value.
+        value: Box<RawValue>,
+    },
+    /// The cancellation of the workflow was requested.
+    Cancel {
+        /// The reason.
+        reason: String,
+        /// True if the workflow must end without compensation.
+        force: bool,
+    },
+    /// The finished workflow was requeued.
+    Requeue {
+        /// True if it must discard its history. Always true for a workflow that had succeeded.
+        restart: bool,
+    },
+    /// The workflow has failed, and the store has enqueued its `on_failure` task.
+    OnFailure {
+        /// The name of that task.
+        name: String,
+        /// Its id.
+        task: TaskId,
+    },
+    /// An operator wants the unreadable signals to be dropped.
+    DropSignals,
+}
+
+impl HistoryEntry {
+    /// Parses a stored entry. A damaged one is returned as an entry of a worker that no worker can read. It then blocks its
+    /// workflow, whose forced cancellation is still found.
+    pub fn read(text: &str) -> Self {
+        serde_json::from_str(text).unwrap_or_else(|_| Self::Worker(RawValue::NULL.to_owned()))
+    }
+}
+
+/// How a task of a step ended.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct StepEnd {
+    /// See [`WorkflowStep::number`](crate::types::WorkflowStep::number).
+    pub number: u32,
+    /// See [`WorkflowStep::part`](crate::types::WorkflowStep::part).
+    pub part: Option<u32>,
+    /// The task; `None` if it could not be enqueued.
+    pub task: Option<TaskId>,
+    /// True if the step did not create the task, or has left it to other callers.
+    pub shared: bool,
+    /// The final status.
+    pub status: Status,
+    /// The result if the task has succeeded, and otherwise its last error message as a JSON string.
+    pub value: Box<RawValue>,
+}
+
+/// A request to store the progress of a workflow.
+#[derive(Debug, Clone)]
+pub struct AdvanceRequest {
+    /// The lease of the attempt.
+    pub lease: Lease,
+    /// How far the worker has read the history.
+    pub read: HistoryCursor,
+    /// [`History::writes`] before this request, so that a repeated request is recognized.
+    pub writes: u64,
+    /// How many of [`History::signals`] are no longer unread.
+    pub handled_signals: u64,
+    /// True if a worker could not decode or decrypt one of the unread signals.
+    pub has_unreadable_signals: bool,
+    /// True if the workflow has begun to undo its steps. It then no longer counts as [dropped](WorkflowStore::cancel_steps).
+    pub compensates: bool,
+    /// The content of the new [`HistoryEntry::Worker`].
+    pub entry: Box<RawValue>,
+    /// The tasks to enqueue, at most [`BATCH`](super::BATCH). Those without [`NewTask::step`] are detached.
+    pub tasks: Vec<NewTask>,
+    /// Set if the entry begins a new history.
+    pub replace: Option<Replacement>,
+}
+
+/// The beginning of a new history. The worker's entry and `kept` replace all entries up to [`AdvanceRequest::read`].
+#[derive(Debug, Clone, Default)]
+pub struct Replacement {
+    /// The entries to carry over, such as unread signals.
+    pub kept: Vec<(Timestamp, HistoryEntry)>,
+    /// New arguments of the workflow.
+    pub payload: Option<Bytes>,
+}
+
+/// What a workflow waits for.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Suspension {
+    /// The due time of its first timer.
+    pub until: Option<Timestamp>,
+    /// The [`History::wakes`] that the attempt has read. If there are more by now, the workflow is due at once.
+    pub wakes: u64,
+    /// The [`History::writes`] after the attempt. If a failover has lost some, the workflow is due at once.
+    pub writes: u64,
+    /// The steps and signals that it waits for, as display text.
+    pub waits_for: String,
+}
+
+/// A request to cancel steps of a workflow.
+#[derive(Debug, Clone)]
+pub struct CancelStepsRequest {
+    /// The lease of the workflow's attempt.
+    pub lease: Lease,
+    /// The numbers of the steps; `None` for all.
+    pub numbers: Option<Vec<u32>>,
+    /// The reason, which the records of the tasks keep.
+    pub reason: String,
+    /// True if steps that are workflows must end without compensation.
+    pub force: bool,
+}
+
+/// A request to send a signal to a workflow.
+#[derive(Debug, Clone)]
+pub struct SignalRequest {
+    /// The workflow.
+    pub workflow: TaskId,
+    /// A random text, so that a repeated request is recognized.
+    pub id: String,
+    /// The name of the signal.
+    pub name: String,
+    /// Its value.
+    pub value: Box<RawValue>,
+}
+
+/// The reply to a [`SignalRequest`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SignalOutcome {
+    /// The signal is stored.
+    Stored,
+    /// The workflow has ended with this status, and is not in the list of dead letters.
+    Finished(Status),
+    /// The workflow has [`MAX_UNREAD_SIGNALS`] unread signals.
+    TooMany,
+    /// No such task.
+    NotFound,
+}

@@ -1,0 +1,203 @@
+//! Events: what happened to tasks and workers. The store writes an event in the same atomic step as the change. See
+//! [`Client::events`].
+//!
+//! [`Client::events`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.events
+
+use std::fmt;
+
+use super::NonExhaustive;
+use super::id::TaskId;
+use super::timestamp::Timestamp;
+use super::worker::WorkerId;
+
+/// Kinds of lifecycle events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum EventKind {
+    /// Enqueued, ready or delayed. Also written when a delayed task is promoted.
+    Queued,
+    /// Claimed by a worker: an attempt starts.
+    Started,
+    /// Succeeded.
+    Succeeded,
+    /// An attempt failed or was snoozed, and another one is scheduled.
+    RetryScheduled,
+    /// The scheduled retry became ready.
+    Retried,
+    /// Failed permanently and kept as a dead letter.
+    DeadLettered,
+    /// Failed permanently.
+    Failed,
+    /// Cancelled, or dropped by its handler.
+    Cancelled,
+    /// Expired: not started within its time to live.
+    Expired,
+    /// A duplicate delivery, or an outcome that was reported without a valid lease, was ignored. Nothing changed.
+    DuplicateAbsorbed,
+    /// The attempt's worker or lease was lost, and the task was reclaimed for another attempt.
+    Reclaimed,
+    /// The task returned to its queue without using an attempt, at a shutdown or after a rate limit error.
+    Released,
+    /// Requeued manually after it had finished. Its attempts start again at 1.
+    Requeued,
+    /// A worker sent its first heartbeat.
+    WorkerStarted,
+    /// A worker stopped.
+    WorkerStopped,
+}
+
+impl EventKind {
+    /// Every kind.
+    pub const ALL: [Self; 15] = [
+        Self::Queued,
+        Self::Started,
+        Self::Succeeded,
+        Self::RetryScheduled,
+        Self::Retried,
+        Self::DeadLettered,
+        Self::Failed,
+        Self::Cancelled,
+        Self::Expired,
+        Self::DuplicateAbsorbed,
+        Self::Reclaimed,
+        Self::Released,
+        Self::Requeued,
+        Self::WorkerStarted,
+        Self::WorkerStopped,
+    ];
+
+    /// Returns the name of the event, as documented for consumers.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Queued => "TASK_QUEUED",
+            Self::Started => "TASK_STARTED",
+            Self::Succeeded => "TASK_SUCCEEDED",
+            Self::RetryScheduled => "TASK_RETRY_SCHEDULED",
+            Self::Retried => "TASK_RETRIED",
+            Self::DeadLettered => "TASK_DEAD_LETTERED",
+            Self::Failed => "TASK_FAILED",
+            Self::Cancelled => "TASK_CANCELLED",
+            Self::Expired => "TASK_EXPIRED",
+            Self::DuplicateAbsorbed => "TASK_DUPLICATE_ABSORBED",
+            Self::Reclaimed => "TASK_RECLAIMED",
+            Self::Released => "TASK_RELEASED",
+            Self::Requeued => "TASK_REQUEUED",
+            Self::WorkerStarted => "WORKER_STARTED",
+            Self::WorkerStopped => "WORKER_STOPPED",
+        }
+    }
+
+    /// Returns the letter that stores use for this kind.
+    pub const fn code(self) -> char {
+        match self {
+            Self::Queued => 'Q',
+            Self::Started => 'B',
+            Self::Succeeded => 'S',
+            Self::RetryScheduled => 'R',
+            Self::Retried => 'T',
+            Self::DeadLettered => 'D',
+            Self::Failed => 'F',
+            Self::Cancelled => 'C',
+            Self::Expired => 'X',
+            Self::DuplicateAbsorbed => 'A',
+            Self::Reclaimed => 'L',
+            Self::Released => 'V',
+            Self::Requeued => 'U',
+            Self::WorkerStarted => 'W',
+            Self::WorkerStopped => 'Z',
+        }
+    }
+
+    /// Returns the kind for a stored letter.
+    pub fn from_code(code: char) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.code() == code)
+    }
+
+    /// Returns true when the event ends a task.
+    pub const fn is_terminal(self) -> bool {
+        matches!(self, Self::Succeeded | Self::DeadLettered | Self::Failed | Self::Cancelled | Self::Expired)
+    }
+}
+
+impl fmt::Display for EventKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+/// One event. `task` and `attempt` are set for task events, `worker` for worker events.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Event {
+    /// The kind.
+    pub kind: EventKind,
+    /// When it happened, by the store's clock.
+    pub at: Timestamp,
+    /// The task.
+    pub task: Option<TaskId>,
+    /// The attempt.
+    pub attempt: u32,
+    /// The worker.
+    pub worker: Option<WorkerId>,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+/// A position in a store's event log. The text is opaque and valid only for the store that returned it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct EventCursor(#[doc(hidden)] pub String);
+
+impl EventCursor {
+    /// Returns the position before the oldest event that is still kept.
+    pub fn start() -> Self {
+        Self::default()
+    }
+
+    /// Returns the position after the latest event. The store resolves it at the first read.
+    pub fn end() -> Self {
+        Self(Self::END.into())
+    }
+
+    /// The text of [`EventCursor::end`].
+    #[doc(hidden)]
+    pub const END: &'static str = "$";
+
+    /// Returns the same position, from which a queue that is added to the query is read from its start. On Redis, the
+    /// cursors that follow [`EventCursor::end`] would read it from its end.
+    #[doc(hidden)]
+    pub fn with_new_queues(&self) -> Self {
+        Self::from_text(self.0.strip_prefix("$;").unwrap_or(&self.0))
+    }
+
+    /// Creates a cursor from its text.
+    pub fn from_text(text: impl Into<String>) -> Self {
+        Self(text.into())
+    }
+
+    /// Returns the cursor as text, which can be stored.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+/// Events in order, and the position of the next page.
+#[derive(Debug, Clone, Default)]
+pub struct EventPage {
+    /// The events after the given cursor.
+    pub events: Vec<Event>,
+    /// The position after the last event.
+    pub next: EventCursor,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_has_its_own_code() {
+        for kind in EventKind::ALL {
+            assert_eq!(EventKind::from_code(kind.code()), Some(kind));
+        }
+    }
+}

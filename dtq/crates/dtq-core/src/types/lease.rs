@@ -1,0 +1,71 @@
+//! Leases and deliveries.
+
+use std::hash::{Hash, Hasher};
+
+use bytes::Bytes;
+
+use super::id::TaskId;
+use super::metadata::Metadata;
+use super::name::Priority;
+use super::options::Policy;
+use super::timestamp::Timestamp;
+
+/// The right to settle one attempt. The store rejects the lease once the attempt was reclaimed, settled or released.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Lease {
+    /// The leased task.
+    pub task_id: TaskId,
+    /// The attempt; the first is 1.
+    pub attempt: u32,
+    /// The fencing token: opaque, and different for each lease of the same attempt. See Kleppmann, *Designing
+    /// Data-Intensive Applications*, chapter 8.
+    pub token: String,
+}
+
+impl Lease {
+    /// Returns the first word of the token, which names what the store has granted. Two leases of a queue have the same one only
+    /// if the store has lost the first claim.
+    pub fn grant(&self) -> &str {
+        self.token.split_once(' ').map_or(&self.token, |(grant, _)| grant)
+    }
+}
+
+/// Hashes the task only: a worker rarely has two leases of one task.
+impl Hash for Lease {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.task_id.hash(state);
+    }
+}
+
+/// An attempt that a worker has claimed.
+#[derive(Debug, Clone)]
+pub struct Delivery {
+    /// The task's id, the attempt and the fencing token.
+    pub lease: Lease,
+    /// The name of the task.
+    pub task: String,
+    /// The encoded arguments.
+    pub payload: Bytes,
+    /// The priority.
+    pub priority: Priority,
+    /// The policy that the task was stored with.
+    pub policy: Policy,
+    /// When the task was enqueued.
+    pub enqueued_at: Timestamp,
+    /// When the time to live ends; `None` if it is unlimited. A requeue starts it again.
+    pub expires_at: Option<Timestamp>,
+    /// When the task became ready: it was enqueued, became due, was requeued, or was reclaimed. A release does not
+    /// change this time.
+    pub ready_at: Timestamp,
+    /// When the store granted this lease, which is the start of the attempt.
+    pub claimed_at: Timestamp,
+    /// True when the task was reclaimed: its last worker died, or did not renew its lease in time.
+    pub reclaimed: bool,
+    /// True when the reclaimed task may have crashed its worker: it has lost two attempts in a row, or this is its last
+    /// one. A worker runs one suspect at a time, so that a poison task cannot use up the attempts of the others.
+    pub suspect: bool,
+    /// True when the task's record has a checkpoint.
+    pub resumes: bool,
+    /// The metadata.
+    pub metadata: Metadata,
+}

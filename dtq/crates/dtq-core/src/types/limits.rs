@@ -1,0 +1,358 @@
+//! The limits of queues and tasks, and whether a queue is paused. See [`Queue::limits`] and
+//! [`Queue::set_limits`].
+//!
+//! [`Queue::limits`]: https://docs.rs/dtq/latest/dtq/struct.Queue.html#method.limits
+//! [`Queue::set_limits`]: https://docs.rs/dtq/latest/dtq/struct.Queue.html#method.set_limits
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::NonExhaustive;
+use super::audit::Actor;
+use super::id::TaskId;
+pub use super::rate::Rate;
+use super::timestamp::Timestamp;
+
+/// When, by whom and why a queue was paused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PauseInfo {
+    /// When it was paused, by the store's clock.
+    pub since: Timestamp,
+    /// By whom, and why.
+    pub actor: Actor,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+/// An upper bound, or no limit. The bound is a number of tasks or a [`Rate`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Limit<T = u32> {
+    /// At most this many; zero allows none.
+    AtMost(T),
+    /// No limit.
+    Unlimited,
+}
+
+impl<T: Copy> Limit<T> {
+    /// Returns the maximum, if there is one.
+    pub const fn bound(self) -> Option<T> {
+        match self {
+            Self::AtMost(bound) => Some(bound),
+            Self::Unlimited => None,
+        }
+    }
+}
+
+impl<T: fmt::Display> fmt::Display for Limit<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AtMost(bound) => fmt::Display::fmt(bound, f),
+            Self::Unlimited => f.write_str("none"),
+        }
+    }
+}
+
+/// Changes to the limits of a queue. Limits that are not named keep their value.
+///
+/// ```
+/// use dtq::types::limits::LimitChanges;
+///
+/// let changes = LimitChanges::new().depth(10_000).task_concurrency("charge", 5).no_concurrency();
+/// assert_eq!(changes.to_string(), "depth=10000 concurrency=none charge=5");
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct LimitChanges {
+    #[doc(hidden)]
+    pub depth: Option<Limit>,
+    #[doc(hidden)]
+    pub concurrency: Option<Limit>,
+    #[doc(hidden)]
+    pub rate: Option<Limit<Rate>>,
+    /// The limits by task name. `None` restores the limit that the workers declare.
+    #[doc(hidden)]
+    pub tasks: BTreeMap<String, Option<Limit>>,
+    /// The same for rates.
+    #[doc(hidden)]
+    pub rates: BTreeMap<String, Option<Limit<Rate>>>,
+}
+
+impl LimitChanges {
+    /// Creates an empty set of changes.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the depth limit: the maximum number of delayed, queued, retrying and waiting tasks.
+    ///
+    /// This applies backpressure: at the limit, new tasks are rejected with
+    /// [`EnqueueError::QueueFull`]. Retries, requeues, scheduled runs, workflow steps
+    /// and outbox rows are always accepted.
+    ///
+    /// [`EnqueueError::QueueFull`]: https://docs.rs/dtq/latest/dtq/enum.EnqueueError.html#variant.QueueFull
+    #[must_use]
+    pub fn depth(mut self, max: u32) -> Self {
+        self.depth = Some(Limit::AtMost(max));
+        self
+    }
+
+    /// Removes the depth limit.
+    #[must_use]
+    pub fn no_depth(mut self) -> Self {
+        self.depth = Some(Limit::Unlimited);
+        self
+    }
+
+    /// Sets the concurrency limit of the queue across all workers. With zero no task starts.
+    #[must_use]
+    pub fn concurrency(mut self, max: u32) -> Self {
+        self.concurrency = Some(Limit::AtMost(max));
+        self
+    }
+
+    /// Removes the concurrency limit of the queue.
+    #[must_use]
+    pub fn no_concurrency(mut self) -> Self {
+        self.concurrency = Some(Limit::Unlimited);
+        self
+    }
+
+    /// Sets the rate limit of the queue across all workers.
+    #[must_use]
+    pub fn rate(mut self, rate: Rate) -> Self {
+        self.rate = Some(Limit::AtMost(rate));
+        self
+    }
+
+    /// Removes the rate limit of the queue.
+    #[must_use]
+    pub fn no_rate(mut self) -> Self {
+        self.rate = Some(Limit::Unlimited);
+        self
+    }
+
+    /// Sets the concurrency limit of a task across all workers. It replaces the limit that the workers declare. With
+    /// zero no task with this name starts.
+    #[must_use]
+    pub fn task_concurrency(self, name: impl Into<String>, max: u32) -> Self {
+        self.of_task(name.into(), Some(Limit::AtMost(max)))
+    }
+
+    /// Removes the concurrency limit of a task, including the one that its workers declare.
+    #[must_use]
+    pub fn no_task_concurrency(self, name: impl Into<String>) -> Self {
+        self.of_task(name.into(), Some(Limit::Unlimited))
+    }
+
+    /// Restores the concurrency limit that the workers declare for a task (`#[dtq::task(concurrency = ..)]`).
+    #[must_use]
+    pub fn task_concurrency_as_declared(self, name: impl Into<String>) -> Self {
+        self.of_task(name.into(), None)
+    }
+
+    /// Sets the rate limit of a task across all workers. It overrides the limit that its workers declare.
+    #[must_use]
+    pub fn task_rate(mut self, name: impl Into<String>, rate: Rate) -> Self {
+        self.rates.insert(name.into(), Some(Limit::AtMost(rate)));
+        self
+    }
+
+    /// Removes the rate limit of a task, including the one that its workers declare.
+    #[must_use]
+    pub fn no_task_rate(mut self, name: impl Into<String>) -> Self {
+        self.rates.insert(name.into(), Some(Limit::Unlimited));
+        self
+    }
+
+    /// Restores the rate that the workers declare for a task (`#[dtq::task(rate = ..)]`).
+    #[must_use]
+    pub fn task_rate_as_declared(mut self, name: impl Into<String>) -> Self {
+        self.rates.insert(name.into(), None);
+        self
+    }
+
+    fn of_task(mut self, name: String, limit: Option<Limit>) -> Self {
+        self.tasks.insert(name, limit);
+        self
+    }
+
+    /// Returns true when there are no changes.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns the names of the tasks whose limits change.
+    pub fn task_names(&self) -> impl Iterator<Item = &str> {
+        self.tasks.keys().chain(self.rates.keys()).map(String::as_str)
+    }
+}
+
+/// Formats the changes in one line, for the audit log.
+impl fmt::Display for LimitChanges {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let queue = [("depth", self.depth), ("concurrency", self.concurrency)];
+        let queue = queue.into_iter().filter_map(|(what, limit)| Some(format!("{what}={}", limit?)));
+        let queue = queue.chain(self.rate.map(|rate| format!("rate={rate}")));
+        let declared = || "declared".to_owned();
+        let tasks =
+            self.tasks.iter().map(|(task, limit)| (task, limit.map_or_else(declared, |limit| limit.to_string())));
+        let rates = self.rates.iter().map(|(task, rate)| (task, rate.map_or_else(declared, |rate| rate.to_string())));
+        let tasks = tasks.chain(rates).map(|(task, limit)| format!("{task}={limit}"));
+        f.write_str(&queue.chain(tasks).collect::<Vec<_>>().join(" "))
+    }
+}
+
+/// The limits of each group of a task; `None` means no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct GroupLimits {
+    /// How many tasks of one group may run at once.
+    pub concurrency: Option<u32>,
+    /// How often tasks of one group may start.
+    pub rate: Option<Rate>,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl GroupLimits {
+    /// Creates the limits of each group.
+    pub const fn new(concurrency: Option<u32>, rate: Option<Rate>) -> Self {
+        Self { concurrency, rate, _non_exhaustive: NonExhaustive }
+    }
+
+    /// Formats the limits for a store.
+    #[doc(hidden)]
+    pub fn write(self) -> String {
+        let [starts, seconds, burst] = self.rate.map_or([0; 3], Rate::parts);
+        format!("{} {starts} {seconds} {burst}", self.concurrency.unwrap_or(0))
+    }
+
+    /// Returns the limits from their stored numbers.
+    #[doc(hidden)]
+    pub fn read([concurrency, starts, seconds, burst]: [u32; 4]) -> Self {
+        let rate = (starts > 0).then(|| Rate::of_parts([starts, seconds, burst]));
+        Self { concurrency: Some(concurrency).filter(|max| *max > 0), rate, _non_exhaustive: NonExhaustive }
+    }
+}
+
+/// A group of a task with queued tasks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueuedGroup {
+    /// The group, such as `7` for `group = "{tenant}"`.
+    pub group: String,
+    /// The number of ready tasks in the group that have not started.
+    pub queued: u64,
+    /// The end of the delay that [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited) has imposed on this group.
+    pub rate_limited_until: Option<Timestamp>,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl QueuedGroup {
+    /// How many groups [`TaskLimit::busiest_groups`] and [`QueueLimits::held_groups`] contain at most.
+    #[doc(hidden)]
+    pub const LISTED: u32 = 20;
+}
+
+/// An ordered group that a dead letter holds, see [`OnDeadLetter::Hold`](super::OnDeadLetter::Hold).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HeldGroup {
+    /// The name of the task.
+    pub task: String,
+    /// The group, such as `7` for `group = "{tenant}"`.
+    pub group: String,
+    /// The dead letter to requeue or discard.
+    pub dead_letter: TaskId,
+    /// When that task failed.
+    pub since: Timestamp,
+    /// The number of tasks that wait behind it.
+    pub waiting: u64,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+/// The limits of one task in a queue.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct TaskLimit {
+    /// The name of the task.
+    pub task: String,
+    /// The concurrency limit that its workers declare.
+    pub declared_concurrency: Option<u32>,
+    /// The concurrency limit that was set at run time. It takes precedence.
+    pub concurrency_override: Option<Limit>,
+    /// The rate that its workers declare.
+    pub declared_rate: Option<Rate>,
+    /// The rate limit that was set at run time. It takes precedence.
+    pub rate_override: Option<Limit<Rate>>,
+    /// The limits of each of its groups, if it has any.
+    pub groups: Option<GroupLimits>,
+    /// The number of its groups with queued tasks.
+    pub queued_groups: u64,
+    /// The groups with the most queued tasks, 20 at most.
+    pub busiest_groups: Vec<QueuedGroup>,
+    /// The end of the delay that [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited) has imposed on tasks with
+    /// this name.
+    pub rate_limited_until: Option<Timestamp>,
+    /// The number of running tasks.
+    pub running: u64,
+    /// The number of ready tasks that wait because of a limit, without those that have a group. The `queued` count of
+    /// the queue includes them.
+    pub throttled: u64,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl TaskLimit {
+    /// Returns the effective rate limit.
+    pub fn rate(&self) -> Limit<Rate> {
+        let declared = self.declared_rate.map_or(Limit::Unlimited, Limit::AtMost);
+        self.rate_override.unwrap_or(declared)
+    }
+
+    /// Returns the effective concurrency limit.
+    pub fn concurrency(&self) -> Limit {
+        let declared = self.declared_concurrency.map_or(Limit::Unlimited, Limit::AtMost);
+        self.concurrency_override.unwrap_or(declared)
+    }
+}
+
+/// The limits of a queue and their current use.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct QueueLimits {
+    /// Set while the queue is paused.
+    pub paused: Option<PauseInfo>,
+    /// The depth limit.
+    pub max_depth: Option<u32>,
+    /// The number of delayed, queued, retrying and waiting tasks.
+    pub depth: u64,
+    /// The concurrency limit of the queue.
+    pub concurrency: Option<u32>,
+    /// How often tasks of the queue may start.
+    pub rate: Option<Rate>,
+    /// The number of running tasks.
+    pub running: u64,
+    /// The limits by task, ordered by name. A task without a limit is listed while tasks still wait because of its
+    /// former limit.
+    pub tasks: Vec<TaskLimit>,
+    /// The number of ordered groups that dead letters hold.
+    pub held_group_count: u64,
+    /// The 20 of these groups that have been held longest, oldest first.
+    pub held_groups: Vec<HeldGroup>,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_set_by_hand_goes_before_what_is_declared() {
+        let limit = |declared, set| {
+            let task = TaskLimit { declared_concurrency: declared, concurrency_override: set, ..TaskLimit::default() };
+            task.concurrency().bound()
+        };
+        assert_eq!(limit(None, None), None);
+        assert_eq!(limit(Some(3), None), Some(3));
+        assert_eq!(limit(Some(3), Some(Limit::AtMost(7))), Some(7));
+        assert_eq!(limit(Some(3), Some(Limit::Unlimited)), None);
+    }
+}

@@ -1,0 +1,121 @@
+//! The time series of a queue: attempts, their durations, and the size of the queue. See
+//! [`Queue::series`].
+//!
+//! [`Queue::series`]: https://docs.rs/dtq/latest/dtq/struct.Queue.html#method.series
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use super::NonExhaustive;
+pub use super::counts::{AttemptCounts, Histogram};
+use super::timestamp::Timestamp;
+
+/// The state of a queue at one time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueSample {
+    /// The number of queued tasks.
+    pub queued: u64,
+    /// The number of running tasks.
+    pub running: u64,
+    /// How long the oldest ready task has been ready.
+    pub oldest: Duration,
+    /// Tasks that have expired since the queue was created.
+    pub expired: u64,
+}
+
+/// One step of a time series.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SeriesPoint {
+    /// The start of the step.
+    pub at: Timestamp,
+    /// The attempts that workers reported in the step. They report every 10 s.
+    pub counts: AttemptCounts,
+    /// The maximum of each number in the samples of the step. Workers and `dtq serve` sample a queue once a minute
+    /// while it has unfinished tasks.
+    pub sample: Option<QueueSample>,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+/// The time that a series covers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum SeriesSpan {
+    /// One hour, in steps of 1 min.
+    #[default]
+    Hour,
+    /// Eight hours, in steps of 5 min.
+    EightHours,
+    /// One day, in steps of 20 min.
+    Day,
+    /// Seven days, in steps of 2 h.
+    Week,
+}
+
+impl SeriesSpan {
+    /// All spans, the shortest first.
+    pub const ALL: [Self; 4] = [Self::Hour, Self::EightHours, Self::Day, Self::Week];
+
+    /// Returns `1h`, `8h`, `1d` or `7d`.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Hour => "1h",
+            Self::EightHours => "8h",
+            Self::Day => "1d",
+            Self::Week => "7d",
+        }
+    }
+
+    /// Returns the time that one point covers.
+    pub const fn step(self) -> Duration {
+        let minutes = match self {
+            Self::Hour => 1,
+            Self::EightHours => 5,
+            Self::Day => 20,
+            Self::Week => 120,
+        };
+        Duration::from_secs(minutes * 60)
+    }
+
+    /// Returns the number of points.
+    pub const fn points(self) -> usize {
+        match self {
+            Self::Hour => 60,
+            Self::EightHours => 96,
+            Self::Day => 72,
+            Self::Week => 84,
+        }
+    }
+
+    /// Returns the time that all points cover.
+    pub const fn length(self) -> Duration {
+        self.step().saturating_mul(self.points() as u32)
+    }
+
+    /// Returns the span whose steps the series of one task name has. Stores keep fewer series for a name than for a
+    /// queue.
+    #[doc(hidden)]
+    pub const fn of_tasks(self) -> Self {
+        match self {
+            Self::Hour | Self::EightHours => Self::EightHours,
+            Self::Day | Self::Week => Self::Week,
+        }
+    }
+
+    /// Returns the start of the step that is `back` steps before the current one.
+    #[doc(hidden)]
+    pub fn step_start(self, now: Timestamp, back: usize) -> Timestamp {
+        let step = self.step().as_millis() as i64;
+        Timestamp::from_millis((now.as_millis().div_euclid(step) - back as i64) * step)
+    }
+}
+
+impl FromStr for SeriesSpan {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let span = Self::ALL.into_iter().find(|span| span.as_str() == text);
+        span.ok_or_else(|| format!("{text:?} is not a valid time span: write 1h, 8h, 1d or 7d"))
+    }
+}

@@ -1,0 +1,65 @@
+//! Plain data types. `dtq::types` exports the public ones.
+
+mod audit;
+mod counts;
+mod effect;
+pub mod event;
+mod id;
+mod keys;
+mod lease;
+pub mod limits;
+#[cfg(feature = "subscribers")]
+mod message;
+mod metadata;
+pub mod metrics;
+mod name;
+mod non_exhaustive;
+mod on_failure;
+mod options;
+pub mod outbox;
+mod progress;
+mod rate;
+mod record;
+mod record_json;
+pub mod schedule;
+#[cfg(feature = "web")]
+pub mod schemas;
+mod status;
+pub mod stored_secrets;
+#[cfg(feature = "subscribers")]
+pub mod subscriber;
+mod summary;
+pub mod task_error;
+mod timestamp;
+pub mod worker;
+mod workflow;
+
+pub use audit::{Actor, AuditAction, AuditEntry};
+pub use effect::{Effect, EffectKind};
+pub use event::*;
+pub use id::{ParseTaskIdError, TaskId};
+pub use keys::{Idempotency, MAX_KEY_LEN, OnConflict, Unique, Until};
+pub use lease::{Delivery, Lease};
+pub use limits::*;
+#[cfg(feature = "subscribers")]
+pub use message::{Incoming, header};
+pub use metadata::Metadata;
+pub use metrics::*;
+pub use name::{NameError, Priority, PriorityError, QueueName, check_task_name};
+pub use non_exhaustive::NonExhaustive;
+pub use on_failure::FailureHandler;
+pub use options::{
+    Backoff, Delay, NewTask, OnDeadLetter, Policy, StoredPolicy, attempt_limit, finite_attempts, is_workflow,
+};
+pub use outbox::*;
+pub use progress::{Fraction, LogLine, Progress};
+pub use record::{Attempt, ErrorKind, Failure, QueueStats, Record, RequeueInfo, cut};
+pub use record_json::{RawJson, RecordJson};
+pub use schedule::*;
+pub use status::Status;
+#[cfg(feature = "subscribers")]
+pub use subscriber::*;
+pub use summary::TaskSummary;
+pub use timestamp::{Timestamp, millis};
+pub use worker::*;
+pub use workflow::{StepKind, WorkflowStep};

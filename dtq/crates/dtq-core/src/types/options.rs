@@ -1,0 +1,270 @@
+//! New tasks and their options.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::NonExhaustive;
+use super::keys::{Idempotency, OnConflict, Unique};
+use super::metadata::Metadata;
+use super::name::{Priority, QueueName};
+use super::on_failure::FailureHandler;
+use super::timestamp::{Timestamp, millis};
+use super::workflow::WorkflowStep;
+
+/// The options that are stored with each task. The store and the worker enforce them. Start with
+/// [`Policy::DEFAULT`] and set its fields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Policy {
+    /// The maximum number of attempts; at least 1.
+    pub max_attempts: u32,
+    /// The timeout of one attempt; `None` means no limit.
+    pub timeout: Option<Duration>,
+    /// How long the record and the result of a finished task are kept. With zero nothing is kept.
+    pub retention: Duration,
+    /// Whether a task that failed permanently is kept as a dead letter.
+    pub dead_letter: bool,
+    /// The time to live: the task expires when it has not started this long after it was enqueued.
+    pub ttl: Option<Duration>,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl Policy {
+    /// 5 attempts, no timeout, one hour of retention, dead letters kept, no time to live.
+    pub const DEFAULT: Self = Self {
+        max_attempts: 5,
+        timeout: None,
+        retention: Duration::from_secs(3600),
+        dead_letter: true,
+        ttl: None,
+        _non_exhaustive: NonExhaustive,
+    };
+
+    /// How long dead letters are kept: 30 days.
+    pub const DEAD_LETTER_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
+}
+
+/// Returns the maximum number of attempts; `None` if there is none, as for a workflow.
+pub fn attempt_limit(max_attempts: u32) -> Option<u32> {
+    (max_attempts != u32::MAX).then_some(max_attempts)
+}
+
+/// Returns true if a task was stored as a workflow, which has no limit of attempts. A workflow that was enqueued by name, without
+/// its definition, has a limit. Callers that have the history or the registration check these, too.
+pub fn is_workflow(max_attempts: u32) -> bool {
+    attempt_limit(max_attempts).is_none()
+}
+
+/// Returns the `max_attempts` of a task that is not a workflow. The highest value is reserved, because it marks workflows.
+pub const fn finite_attempts(max_attempts: u32) -> u32 {
+    if max_attempts == u32::MAX { u32::MAX - 1 } else { max_attempts }
+}
+
+impl Default for Policy {
+    fn default() -> Self {
+        Self::DEFAULT
+    }
+}
+
+/// The JSON form of a [`Policy`].
+#[derive(Serialize, Deserialize)]
+pub struct StoredPolicy {
+    max_attempts: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timeout_ms: Option<u64>,
+    retention_ms: u64,
+    dead_letter: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<u64>,
+}
+
+impl From<&Policy> for StoredPolicy {
+    fn from(policy: &Policy) -> Self {
+        Self {
+            max_attempts: policy.max_attempts,
+            timeout_ms: policy.timeout.map(millis),
+            retention_ms: millis(policy.retention),
+            dead_letter: policy.dead_letter,
+            ttl_ms: policy.ttl.map(millis),
+        }
+    }
+}
+
+impl From<StoredPolicy> for Policy {
+    fn from(stored: StoredPolicy) -> Self {
+        Self {
+            max_attempts: stored.max_attempts,
+            timeout: stored.timeout_ms.map(Duration::from_millis),
+            retention: Duration::from_millis(stored.retention_ms),
+            dead_letter: stored.dead_letter,
+            ttl: stored.ttl_ms.map(Duration::from_millis),
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+}
+
+/// When a task becomes ready.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Delay {
+    /// At once.
+    #[default]
+    None,
+    /// This long after it was enqueued, by the store's clock.
+    After(Duration),
+    /// At an instant of the store's clock. An instant in the past means at once.
+    At(Timestamp),
+}
+
+/// What a dead letter does to its ordered group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub enum OnDeadLetter {
+    /// The next task of the group starts.
+    #[default]
+    Release,
+    /// No later task of the group starts until the dead letter is requeued, discarded or purged, or until its
+    /// [retention](Policy::DEAD_LETTER_RETENTION) ends.
+    Hold,
+}
+
+/// A task to enqueue. The store creates its id. Start with [`NewTask::new`], because new releases add fields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewTask {
+    /// The queue.
+    pub queue: QueueName,
+    /// The name of the task.
+    pub task: String,
+    /// Other names of the task, such as its former names. Its keys and its order apply to tasks with these names, too.
+    pub aliases: Vec<String>,
+    /// The encoded arguments: a JSON object by argument name.
+    pub payload: Bytes,
+    /// The priority.
+    pub priority: Priority,
+    /// When it becomes ready.
+    pub delay: Delay,
+    /// The options that are stored with the task.
+    pub policy: Policy,
+    /// The idempotency key.
+    pub idempotency: Option<Idempotency>,
+    /// The unique key.
+    pub unique: Option<Unique>,
+    /// The group, if tasks with this name have groups. Groups are served round-robin.
+    pub group: Option<String>,
+    /// Set if the task starts only after all earlier ordered tasks with its name and group have finished. Until then,
+    /// its status is [`Waiting`](super::Status::Waiting).
+    pub ordered: Option<OnDeadLetter>,
+    /// The task to enqueue if this one fails permanently.
+    pub on_failure: Option<Arc<FailureHandler>>,
+    /// The step of a workflow that the task performs.
+    #[doc(hidden)]
+    pub step: Option<WorkflowStep>,
+    /// How long the call has waited in an outbox. That counts towards its time to live, but not after a requeue.
+    #[doc(hidden)]
+    pub age: Duration,
+    /// The metadata. The client adds inherited pairs and those of its hook.
+    pub metadata: Metadata,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl NewTask {
+    /// Creates a task with the default priority and policy that is ready at once. Set the other fields as needed.
+    pub fn new(queue: QueueName, task: impl Into<String>, payload: impl Into<Bytes>) -> Self {
+        Self {
+            queue,
+            task: task.into(),
+            aliases: Vec::new(),
+            payload: payload.into(),
+            priority: Priority::default(),
+            delay: Delay::None,
+            policy: Policy::DEFAULT,
+            idempotency: None,
+            unique: None,
+            group: None,
+            ordered: None,
+            on_failure: None,
+            step: None,
+            age: Duration::ZERO,
+            metadata: Metadata::new(),
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+
+    /// Returns true if the task has an idempotency key or a unique key.
+    #[doc(hidden)]
+    pub fn has_keys(&self) -> bool {
+        self.idempotency.is_some() || self.unique.is_some()
+    }
+
+    /// Returns true if the store needs the task's aliases.
+    #[doc(hidden)]
+    pub fn uses_aliases(&self) -> bool {
+        self.has_keys() || self.ordered.is_some()
+    }
+
+    /// Returns when the task becomes ready. A debounced task waits although its call has no delay.
+    #[doc(hidden)]
+    pub fn delay(&self) -> Delay {
+        match (self.delay, self.unique.as_ref().map(|unique| unique.on_conflict)) {
+            (Delay::None, Some(OnConflict::Debounce { wait, .. })) => Delay::After(wait),
+            (delay, _) => delay,
+        }
+    }
+
+    /// Sets the idempotency key. The retention is raised to the time for which the key is remembered, because a call
+    /// with a known key returns the finished task.
+    pub fn idempotent(mut self, key: impl Into<Idempotency>) -> Self {
+        let key = key.into();
+        self.policy.retention = self.policy.retention.max(key.keep);
+        self.idempotency = Some(key);
+        self
+    }
+}
+
+/// The strategy for the delay between attempts, set with a task's `backoff` option.
+///
+/// The default is capped exponential backoff with jitter: about 1 s, 2 s, 4 s and so on, up to 10 min. Jitter keeps
+/// tasks that failed together from retrying together. See Marc Brooker, "Exponential Backoff And Jitter" (AWS
+/// Architecture Blog, 2015).
+#[derive(Debug, Clone, Copy)]
+pub enum Backoff {
+    /// `base * factor^(attempt - 1)`, multiplied by a uniformly random number between `1 - jitter` and `1 + jitter`.
+    /// The cap applies both before and after the jitter.
+    Exponential {
+        /// The delay after the first attempt.
+        base: Duration,
+        /// The factor by which the delay grows with each attempt.
+        factor: f64,
+        /// The longest delay.
+        cap: Duration,
+        /// The fraction of the delay, 0.0 to 1.0, by which it is randomly shortened or extended.
+        jitter: f64,
+    },
+    /// `step * attempt`, up to `cap`.
+    Linear {
+        /// The time by which the delay grows with each attempt.
+        step: Duration,
+        /// The longest delay.
+        cap: Duration,
+    },
+    /// The same delay each time.
+    Fixed(Duration),
+    /// A function of the number of the failed attempt (1 for the first).
+    Custom(fn(u32) -> Duration),
+}
+
+impl Backoff {
+    /// Base 1 s, factor 2, cap 10 min, jitter 20 %.
+    pub const DEFAULT: Self =
+        Self::Exponential { base: Duration::from_secs(1), factor: 2.0, cap: Duration::from_secs(600), jitter: 0.2 };
+}
+
+impl Default for Backoff {
+    fn default() -> Self {
+        Self::DEFAULT
+    }
+}

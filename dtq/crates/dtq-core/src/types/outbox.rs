@@ -1,0 +1,130 @@
+//! What the relays of [outboxes] report, and the errors of the application's database.
+//!
+//! [outboxes]: https://docs.rs/dtq/latest/dtq/outbox/
+
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::NonExhaustive;
+use super::task_error::{BoxError, with_causes};
+
+/// The latest report of a [relay]. See [`Client::relays`].
+///
+/// [relay]: https://docs.rs/dtq/latest/dtq/outbox/struct.Relay.html
+/// [`Client::relays`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.relays
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RelayInfo {
+    /// The id of the relay, which has the form of a [`WorkerId`](super::worker::WorkerId).
+    pub id: String,
+    /// The rows in its outbox; `None` if it could not count them.
+    pub backlog: Option<Backlog>,
+    /// Why its statements fail, if they do.
+    pub database_problem: Option<DatabaseProblem>,
+    /// How long a batch of rows takes to read, if several consecutive reads were slow.
+    pub slow_read: Option<Duration>,
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl RelayInfo {
+    /// How long a relay counts as live after its latest report.
+    pub const TTL: Duration = Duration::from_secs(30);
+}
+
+/// The rows of an outbox that the store has not accepted yet.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Backlog {
+    /// The number of rows that wait for a relay or for the store.
+    pub waiting: u64,
+    /// The age of the oldest of these rows.
+    pub oldest: Duration,
+    /// The number of rows that could not be applied.
+    pub failing: u64,
+    /// The error of the newest of those rows.
+    pub last_error: Option<String>,
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+/// Why a relay cannot use the application's database.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseProblem {
+    /// The message of the driver.
+    pub message: String,
+    /// What to do about it.
+    pub remedy: String,
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl DatabaseProblem {
+    #[doc(hidden)]
+    pub fn new(message: String) -> Self {
+        let remedy = table_remedy(&message).unwrap_or(
+            "give the relay its own small pool instead of the application's; check that the database is reachable, and that \
+             the tables match the output of the `outbox schema` command",
+        );
+        Self { message, remedy: remedy.to_owned(), _non_exhaustive: NonExhaustive }
+    }
+
+    #[doc(hidden)]
+    pub fn locked() -> Self {
+        Self {
+            message: "its statements are waiting for a lock on `dtq_outbox` or `dtq_inbox`".into(),
+            remedy: "end the transaction that holds the lock, or wait for it; `pg_blocking_pids` finds it".into(),
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+}
+
+/// Returns the remedy if a table is missing or forbidden. Drivers have no error codes in common, but the message then
+/// names the table.
+fn table_remedy(message: &str) -> Option<&'static str> {
+    let remedy =
+        "create the tables that the `outbox schema` command prints, and grant the database user read and write access";
+    (message.contains("dtq_outbox") || message.contains("dtq_inbox")).then_some(remedy)
+}
+
+/// The outbox or the inbox in the application's database cannot be used.
+///
+/// Its [`source`](Error::source) is the error of the driver. Downcast that to recognize a serialization failure, for
+/// example. On Postgres, the transaction is aborted and must be rolled back.
+#[derive(Debug, Clone)]
+pub struct DatabaseError {
+    source: Arc<dyn Error + Send + Sync>,
+}
+
+impl DatabaseError {
+    #[doc(hidden)]
+    pub fn new(source: BoxError) -> Self {
+        Self { source: source.into() }
+    }
+
+    #[doc(hidden)]
+    pub fn problem(&self) -> DatabaseProblem {
+        DatabaseProblem::new(with_causes(&*self.source))
+    }
+}
+
+impl fmt::Display for DatabaseError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let message = with_causes(&*self.source);
+        let remedy = table_remedy(&message).map(|remedy| format!(" ({remedy})")).unwrap_or_default();
+        write!(f, "cannot use the outbox or the inbox{remedy}: {message}")
+    }
+}
+
+impl Error for DatabaseError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(&*self.source)
+    }
+}

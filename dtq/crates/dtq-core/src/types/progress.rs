@@ -1,0 +1,110 @@
+//! Progress and log lines that a running task reports.
+
+use std::fmt;
+
+use serde::{Serialize, Serializer};
+
+use super::NonExhaustive;
+use super::timestamp::Timestamp;
+
+/// The progress of a task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub struct Progress {
+    /// The fraction of the work that is done.
+    pub done: Fraction,
+    /// A message of the task, truncated to [`Progress::MAX_MESSAGE`] bytes.
+    pub message: String,
+    /// The attempt that reported it.
+    pub attempt: u32,
+    /// When the store received it.
+    pub at: Timestamp,
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl Progress {
+    /// The maximum length of a message in bytes.
+    pub const MAX_MESSAGE: usize = 256;
+}
+
+/// A fraction from 0 to 1, stored in millionths.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct Fraction(u32);
+
+impl Fraction {
+    const WHOLE: u32 = 1_000_000;
+
+    /// Converts a number from 0.0 to 1.0. Other numbers are clamped, and NaN becomes 0.0.
+    pub fn new(fraction: f64) -> Self {
+        // The cast converts NaN to 0.
+        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "bounded in this line")]
+        Self((fraction.clamp(0.0, 1.0) * f64::from(Self::WHOLE)).round() as u32)
+    }
+
+    /// Creates a fraction from millionths; values above one million are clamped.
+    #[doc(hidden)]
+    pub fn from_millionths(millionths: u32) -> Self {
+        Self(millionths.min(Self::WHOLE))
+    }
+
+    #[doc(hidden)]
+    pub fn millionths(self) -> u32 {
+        self.0
+    }
+
+    /// Returns the fraction as a number from 0.0 to 1.0.
+    pub fn as_f64(self) -> f64 {
+        f64::from(self.0) / f64::from(Self::WHOLE)
+    }
+}
+
+/// Formats the fraction in percent, with one decimal.
+impl fmt::Display for Fraction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.1}%", self.as_f64() * 100.0)
+    }
+}
+
+/// Serializes the fraction as a number from 0.0 to 1.0.
+impl Serialize for Fraction {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_f64(self.as_f64())
+    }
+}
+
+/// One line of a task's log. Stores keep the latest [`LogLine::MAX_KEPT`] lines of a task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub struct LogLine {
+    /// When the store received it. Lines that were sent together have the same time.
+    pub at: Timestamp,
+    /// The attempt that wrote it.
+    pub attempt: u32,
+    /// The text, truncated to [`LogLine::MAX_TEXT`] bytes.
+    pub text: String,
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl LogLine {
+    /// The maximum length of a line in bytes.
+    pub const MAX_TEXT: usize = 512;
+    /// The number of lines that are kept for a task: the latest ones.
+    pub const MAX_KEPT: usize = 100;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fraction_is_bounded_and_survives() {
+        for (given, kept) in [(0.4, 0.4), (-1.0, 0.0), (7.0, 1.0), (f64::NAN, 0.0), (f64::INFINITY, 1.0)] {
+            assert_eq!(Fraction::new(given).as_f64().to_bits(), f64::to_bits(kept), "{given}");
+        }
+        assert_eq!(Fraction::new(0.123).to_string(), "12.3%");
+    }
+}

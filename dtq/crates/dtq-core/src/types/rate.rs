@@ -1,0 +1,181 @@
+//! How often tasks may start.
+
+use std::fmt;
+use std::str::FromStr;
+
+use super::timestamp::Timestamp;
+
+/// A rate limit: how many tasks may start per period, across all workers.
+///
+/// The store enforces it with the generic cell rate algorithm (GCRA, ITU-T Recommendation I.371), which is equivalent
+/// to a token bucket. Starts are evenly spaced, so `100/s` allows one every 10 ms, apart from a [burst](Rate::burst)
+/// after an idle period. Every attempt counts as a start, including retries.
+///
+/// ```
+/// use dtq::types::limits::Rate;
+///
+/// assert_eq!("100/m".parse(), Ok(Rate::per_minute(100)));
+/// assert_eq!(Rate::per_minute(100).burst(5).to_string(), "100/m, burst 5");
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Rate {
+    starts: u32,
+    seconds: u32,
+    burst: u32,
+}
+
+/// The names of the periods, with their seconds.
+const PERIODS: [(&str, u32); 4] = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];
+
+impl Rate {
+    /// Creates a rate of `starts` per period of `seconds`. Zero is treated as one for both.
+    pub const fn new(starts: u32, seconds: u32) -> Self {
+        let starts = if starts == 0 { 1 } else { starts };
+        let seconds = if seconds == 0 { 1 } else { seconds };
+        let tenth = starts / seconds / 10;
+        Self { starts, seconds, burst: if tenth == 0 { 1 } else { tenth } }
+    }
+
+    /// Creates a rate of `starts` per second.
+    pub const fn per_second(starts: u32) -> Self {
+        Self::new(starts, 1)
+    }
+
+    /// Creates a rate of `starts` per minute.
+    pub const fn per_minute(starts: u32) -> Self {
+        Self::new(starts, 60)
+    }
+
+    /// Creates a rate of `starts` per hour.
+    pub const fn per_hour(starts: u32) -> Self {
+        Self::new(starts, 3600)
+    }
+
+    /// Creates a rate of `starts` per day.
+    pub const fn per_day(starts: u32) -> Self {
+        Self::new(starts, 86_400)
+    }
+
+    /// Sets the burst size: how many tasks may start at once after an idle period.
+    ///
+    /// The default is the number of starts that the rate allows in 100 ms, and at least 1. At most `starts + burst - 1`
+    /// tasks start in any one period.
+    #[must_use]
+    pub const fn burst(mut self, tasks: u32) -> Self {
+        self.burst = if tasks == 0 { 1 } else { tasks };
+        self
+    }
+
+    /// Returns the number of starts, the seconds of the period, and the burst.
+    #[doc(hidden)]
+    pub const fn parts(self) -> [u32; 3] {
+        [self.starts, self.seconds, self.burst]
+    }
+
+    /// Formats the rate for a store.
+    #[doc(hidden)]
+    pub fn write(self) -> String {
+        self.parts().map(|part| part.to_string()).join(" ")
+    }
+
+    /// Returns when the next task may start. `used_until`: until when the starts so far use up the rate, in
+    /// microseconds. A burst lets tasks start earlier.
+    #[doc(hidden)]
+    pub fn next_start(self, used_until: i64, now: Timestamp) -> Timestamp {
+        let used_until = self.counted(used_until, now);
+        Timestamp::from_millis(used_until.saturating_sub(self.ahead()).saturating_add(999).div_euclid(1000))
+    }
+
+    /// Returns `used_until`, or zero if no starts at this rate lead to it: the rate was slower before, or the
+    /// clock was set back. Such starts do not count.
+    fn counted(self, used_until: i64, now: Timestamp) -> i64 {
+        let latest = self.used_until_for(now).saturating_add(self.interval());
+        if used_until > latest { 0 } else { used_until }
+    }
+
+    /// Returns the value of `used_until` for which the next task may start at a time, and the following ones at the
+    /// even rate.
+    #[doc(hidden)]
+    pub fn used_until_for(self, time: Timestamp) -> i64 {
+        time.as_millis().saturating_mul(1000).saturating_add(self.ahead())
+    }
+
+    /// Returns how many tasks may start now.
+    #[doc(hidden)]
+    pub fn permitted(self, used_until: i64, now: Timestamp) -> u64 {
+        let used_until = self.counted(used_until, now);
+        let now = now.as_millis().saturating_mul(1000);
+        let left = now.saturating_add(self.ahead()).saturating_sub(used_until.max(now));
+        u64::try_from(left.div_euclid(self.interval()).saturating_add(1)).unwrap_or(0)
+    }
+
+    /// Returns how much earlier the last task of a burst starts.
+    fn ahead(self) -> i64 {
+        i64::from(self.burst - 1).saturating_mul(self.interval())
+    }
+
+    /// Counts starts: returns the new value of `used_until`.
+    #[doc(hidden)]
+    pub fn start(self, used_until: i64, now: Timestamp, count: u64) -> i64 {
+        let time = i64::try_from(count).unwrap_or(i64::MAX).saturating_mul(self.interval());
+        self.counted(used_until, now).max(now.as_millis().saturating_mul(1000)).saturating_add(time)
+    }
+
+    /// Returns the time between two starts in microseconds.
+    fn interval(self) -> i64 {
+        (i64::from(self.seconds) * 1_000_000 / i64::from(self.starts)).max(1)
+    }
+
+    #[doc(hidden)]
+    pub const fn of_parts([starts, seconds, burst]: [u32; 3]) -> Self {
+        Self::new(starts, seconds).burst(burst)
+    }
+}
+
+/// Formats the rate as it is written in options, such as `100/m` or `100/m, burst 5`.
+impl fmt::Display for Rate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { starts, seconds, burst } = *self;
+        match PERIODS.iter().find(|(_, period)| *period == seconds) {
+            Some((name, _)) => write!(f, "{starts}/{name}")?,
+            None => write!(f, "{starts} in {seconds} s")?,
+        }
+        if burst == Self::new(starts, seconds).burst { Ok(()) } else { write!(f, ", burst {burst}") }
+    }
+}
+
+/// Parses `100/m`, optionally with a burst: `100/m,5`.
+impl FromStr for Rate {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (rate, burst) = text.split_once(',').map_or((text, None), |(rate, burst)| (rate, Some(burst)));
+        let parse = |number: &str| number.trim().parse().ok().filter(|number| *number > 0);
+        let parsed = rate.split_once('/').and_then(|(starts, period)| {
+            let (_, seconds) = PERIODS.iter().find(|(name, _)| *name == period.trim())?;
+            let rate = Self::new(parse(starts)?, *seconds);
+            burst.map_or(Some(rate), |burst| Some(rate.burst(parse(burst)?)))
+        });
+        parsed.ok_or_else(|| format!("{text:?} is not a rate: write a number per s, m, h or d, such as 100/m"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_read_back() {
+        for (text, shown, parts) in [
+            ("100/m", "100/m", [100, 60, 1]),
+            ("1000/s", "1000/s", [1000, 1, 100]),
+            ("10/h, 3", "10/h, burst 3", [10, 3600, 3]),
+        ] {
+            let rate: Rate = text.parse().unwrap();
+            assert_eq!((rate.to_string().as_str(), rate.parts()), (shown, parts));
+            assert_eq!(Rate::of_parts(parts), rate);
+        }
+        for wrong in ["", "100", "0/s", "5/w", "-1/s", "5/s,0"] {
+            assert!(wrong.parse::<Rate>().unwrap_err().contains("such as 100/m"), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,461 @@
+//! Task records and queue counts.
+
+use std::fmt;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use serde::{Serialize, Serializer};
+
+use super::NonExhaustive;
+use super::id::TaskId;
+use super::metadata::Metadata;
+use super::name::Priority;
+use super::on_failure::FailureHandler;
+use super::options::Policy;
+use super::progress::{LogLine, Progress};
+use super::status::Status;
+use super::stored_secrets::redacted_text;
+use super::timestamp::Timestamp;
+use super::worker::WorkerId;
+
+/// The kind of a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The handler returned an error.
+    Error,
+    /// The handler returned a permanent error, which is not retried.
+    Permanent,
+    /// The handler panicked.
+    Panic,
+    /// The attempt ran longer than its timeout.
+    Timeout,
+    /// The stored arguments cannot be decoded to the handler's types.
+    Undecodable,
+    /// The result could not be encoded.
+    Unencodable,
+    /// The worker has no task with that name.
+    UnknownTask,
+    /// The worker died, or its lease expired.
+    WorkerLost,
+    /// The handler requested a retry.
+    Retry,
+    /// An external service rate-limited the task. See [`TaskError::rate_limited`](crate::types::task_error::TaskError::rate_limited).
+    RateLimited,
+    /// The task was cancelled.
+    Cancelled,
+    /// A [workflow] cannot continue with this version of the program, for example because its function no
+    /// longer reproduces its history. Workers retry it.
+    ///
+    /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
+    Blocked,
+    /// The task has a [secret] whose encryption key the worker lacks. It waits, and uses no attempt.
+    ///
+    /// [secret]: https://docs.rs/dtq/latest/dtq/struct.Secret.html
+    MissingKey,
+}
+
+impl ErrorKind {
+    const ALL: [Self; 13] = [
+        Self::Error,
+        Self::Permanent,
+        Self::Panic,
+        Self::Timeout,
+        Self::Undecodable,
+        Self::Unencodable,
+        Self::UnknownTask,
+        Self::WorkerLost,
+        Self::Retry,
+        Self::RateLimited,
+        Self::Cancelled,
+        Self::Blocked,
+        Self::MissingKey,
+    ];
+
+    /// Returns the name used in stores, JSON and logs.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Error => "error",
+            Self::Permanent => "permanent",
+            Self::Panic => "panic",
+            Self::Timeout => "timeout",
+            Self::Undecodable => "undecodable",
+            Self::Unencodable => "unencodable",
+            Self::UnknownTask => "unknown_task",
+            Self::WorkerLost => "worker_lost",
+            Self::Retry => "retry",
+            Self::RateLimited => "rate_limited",
+            Self::Cancelled => "cancelled",
+            Self::Blocked => "blocked",
+            Self::MissingKey => "missing_key",
+        }
+    }
+
+    /// Returns the kind with that name. Unknown names, which a newer version wrote, give [`ErrorKind::Error`].
+    pub fn from_name(name: &str) -> Self {
+        Self::ALL.into_iter().find(|kind| kind.as_str() == name).unwrap_or(Self::Error)
+    }
+}
+
+impl fmt::Display for ErrorKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+/// Serializes the name of the kind, such as `"worker_lost"`.
+impl Serialize for ErrorKind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+/// Parses user input. Unlike [`ErrorKind::from_name`] it rejects unknown names. Dashes may stand for underscores.
+impl FromStr for ErrorKind {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let known = || Self::ALL.map(Self::as_str).join(", ");
+        Self::ALL
+            .into_iter()
+            .find(|kind| kind.as_str() == text.replace('-', "_"))
+            .ok_or_else(|| format!("{text:?} is not an error kind; the kinds are {}", known()))
+    }
+}
+
+/// One failure in a task's record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub struct Failure {
+    /// The kind.
+    pub kind: ErrorKind,
+    /// The error message, truncated to [`Failure::MAX_MESSAGE`] bytes.
+    pub message: String,
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl Failure {
+    /// The maximum length of a message in bytes. A truncated message ends with a mark.
+    pub const MAX_MESSAGE: usize = 4096;
+
+    /// Creates a failure; a message that is too long is truncated.
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self { kind, message: cut(message.into(), Self::MAX_MESSAGE), _non_exhaustive: NonExhaustive }
+    }
+}
+
+/// Truncates a text to `limit` bytes at a character boundary, and marks it.
+pub fn cut(mut text: String, limit: usize) -> String {
+    const MARK: &str = " [cut]";
+    if text.len() > limit {
+        let mut end = limit - MARK.len();
+        while !text.is_char_boundary(end) {
+            end -= 1;
+        }
+        text.truncate(end);
+        text.push_str(MARK);
+    }
+    text
+}
+
+impl fmt::Display for Failure {
+    /// Writes the message, after its kind unless it is an ordinary error.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.kind, self.message.as_str()) {
+            (kind, "") => f.write_str(kind.as_str()),
+            (ErrorKind::Error, message) => f.write_str(message),
+            (kind, message) => write!(f, "{kind}: {message}"),
+        }
+    }
+}
+
+/// One attempt that ended without success. Stores keep the latest [`Attempt::MAX_KEPT`] attempts of a task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub struct Attempt {
+    /// The number of the attempt; the first is 1.
+    #[serde(rename = "attempt")]
+    pub number: u32,
+    /// When it was claimed.
+    pub started_at: Timestamp,
+    /// When it was settled or reclaimed.
+    pub ended_at: Timestamp,
+    /// The worker that ran it; `None` if the task was not running, such as when it was cancelled in its queue.
+    #[cfg_attr(feature = "web", schema(value_type = Option<String>))]
+    pub worker: Option<WorkerId>,
+    /// Why it did not succeed.
+    #[serde(flatten)]
+    pub failure: Failure,
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl Attempt {
+    /// The number of attempts that a record keeps: the latest ones.
+    pub const MAX_KEPT: usize = 20;
+}
+
+/// Everything that the store knows about a task, as returned by [`Client::get`]. All times are by
+/// the store's clock.
+///
+/// [`Client::get`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.get
+#[derive(Clone, PartialEq, Eq)]
+pub struct Record {
+    /// The task's id, which contains its queue.
+    pub id: TaskId,
+    /// The task's name.
+    pub task: String,
+    /// The status.
+    pub status: Status,
+    /// The current or last attempt. It is 1 before the task starts.
+    pub attempt: u32,
+    /// The priority.
+    pub priority: Priority,
+    /// The policy that it was stored with.
+    pub policy: Policy,
+    /// The encoded arguments.
+    pub payload: Bytes,
+    /// The metadata.
+    pub metadata: Metadata,
+    /// The encoded result, if the task succeeded and has one.
+    pub result: Option<Bytes>,
+    /// When it was enqueued.
+    pub enqueued_at: Timestamp,
+    /// When a delayed, retrying or waiting task becomes ready, or when it expires, if that is earlier.
+    pub due_at: Option<Timestamp>,
+    /// What a waiting task waits for, as display text: the steps and signals of a [workflow], or the
+    /// earlier tasks of an ordered group. Empty if a workflow only waits for a time.
+    ///
+    /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
+    pub waits_for: Option<String>,
+    /// The workflow that created this task as one of its steps.
+    pub parent: Option<TaskId>,
+    /// True if a step that did not create this task has waited for it or received its failure, because they have the same key.
+    pub is_shared: bool,
+    /// The task that the store enqueues if this one fails permanently.
+    pub on_failure: Option<FailureHandler>,
+    /// When the attempt that is running or that succeeded was claimed. [`Record::attempts`] has the other attempts.
+    pub started_at: Option<Timestamp>,
+    /// The worker of that attempt.
+    pub worker: Option<WorkerId>,
+    /// When it finished.
+    pub finished_at: Option<Timestamp>,
+    /// The attempts that ended without success, oldest first.
+    pub attempts: Vec<Attempt>,
+    /// True when the cancellation of a running task or of a workflow was requested.
+    pub cancel_requested: bool,
+    /// The idempotency key.
+    pub idempotency_key: Option<String>,
+    /// The unique key, whether the task still holds it or not.
+    pub unique_key: Option<String>,
+    /// The group, if the task has one.
+    pub group: Option<String>,
+    /// The latest progress that the task reported.
+    pub progress: Option<Progress>,
+    /// The latest lines of the task's log, oldest first.
+    pub log: Vec<LogLine>,
+    /// The latest checkpoint, encoded.
+    pub checkpoint: Option<Bytes>,
+    /// How often and when it was requeued by hand; `None` if it never was.
+    pub requeued: Option<RequeueInfo>,
+    /// When its dead letter was discarded.
+    pub discarded_at: Option<Timestamp>,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl fmt::Debug for Record {
+    /// Redacts the [secrets] in the payload, the result and the checkpoint.
+    ///
+    /// [secrets]: https://docs.rs/dtq/latest/dtq/struct.Secret.html
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Record")
+            .field("id", &self.id)
+            .field("task", &self.task)
+            .field("status", &self.status)
+            .field("attempt", &self.attempt)
+            .field("priority", &self.priority)
+            .field("policy", &self.policy)
+            .field("payload", &redacted_text(&self.payload))
+            .field("metadata", &self.metadata)
+            .field("result", &self.result.as_ref().map(redacted_text))
+            .field("enqueued_at", &self.enqueued_at)
+            .field("due_at", &self.due_at)
+            .field("waits_for", &self.waits_for)
+            .field("parent", &self.parent)
+            .field("is_shared", &self.is_shared)
+            .field("on_failure", &self.on_failure)
+            .field("started_at", &self.started_at)
+            .field("worker", &self.worker)
+            .field("finished_at", &self.finished_at)
+            .field("attempts", &self.attempts)
+            .field("cancel_requested", &self.cancel_requested)
+            .field("idempotency_key", &self.idempotency_key)
+            .field("unique_key", &self.unique_key)
+            .field("group", &self.group)
+            .field("progress", &self.progress)
+            .field("log", &self.log)
+            .field("checkpoint", &self.checkpoint.as_ref().map(redacted_text))
+            .field("requeued", &self.requeued)
+            .field("discarded_at", &self.discarded_at)
+            .finish()
+    }
+}
+
+/// What a record keeps about the time before a task was requeued.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RequeueInfo {
+    /// How often it was requeued.
+    pub times: u32,
+    /// The number of attempts before the last requeue. [`Record::attempt`] counts only those since. If the task was cancelled
+    /// or expired while it waited for an attempt, that attempt is included.
+    pub attempts: u32,
+    /// When it was last requeued. The time to live starts here.
+    pub at: Timestamp,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl Record {
+    /// The value of [`Record::waits_for`] for a task in an ordered group.
+    #[doc(hidden)]
+    pub const WAITS_FOR_GROUP: &'static str = "the earlier tasks of its group";
+
+    /// Returns the record of a queued task with default options and no arguments, as a test fixture.
+    pub fn new(id: TaskId, task: impl Into<String>) -> Self {
+        Self {
+            id,
+            task: task.into(),
+            status: Status::Queued,
+            attempt: 1,
+            priority: Priority::default(),
+            policy: Policy::DEFAULT,
+            payload: Bytes::from_static(b"{}"),
+            metadata: Metadata::new(),
+            result: None,
+            enqueued_at: Timestamp::default(),
+            due_at: None,
+            waits_for: None,
+            parent: None,
+            is_shared: false,
+            on_failure: None,
+            started_at: None,
+            worker: None,
+            finished_at: None,
+            attempts: Vec::new(),
+            cancel_requested: false,
+            idempotency_key: None,
+            unique_key: None,
+            group: None,
+            progress: None,
+            log: Vec::new(),
+            checkpoint: None,
+            requeued: None,
+            discarded_at: None,
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+
+    /// Returns the number of attempts, including those before a requeue.
+    pub fn total_attempts(&self) -> u64 {
+        u64::from(self.attempt) + self.requeued.map_or(0, |requeued| u64::from(requeued.attempts))
+    }
+
+    /// Returns the most recent failure.
+    pub fn last_failure(&self) -> Option<&Failure> {
+        self.attempts.last().map(|attempt| &attempt.failure)
+    }
+}
+
+/// The task counts of one queue, as returned by [`Queue::stats`].
+///
+/// The fields from `delayed` to `dead_letters` are current counts. The others are totals since the queue was created.
+///
+/// [`Queue::stats`]: https://docs.rs/dtq/latest/dtq/struct.Queue.html#method.stats
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct QueueStats {
+    /// Delayed tasks that are not due yet.
+    pub delayed: u64,
+    /// Ready tasks.
+    pub queued: u64,
+    /// Tasks that are leased to workers.
+    pub running: u64,
+    /// Tasks that wait for a retry.
+    pub retrying: u64,
+    /// Suspended workflows, and tasks that wait for the earlier ones of their ordered group.
+    pub waiting: u64,
+    /// Dead letters that are kept. One whose retention is over counts until a worker of the queue deletes it.
+    pub dead_letters: u64,
+    /// Tasks that succeeded.
+    pub succeeded: u64,
+    /// Tasks that failed permanently and were not kept as dead letters.
+    pub failed: u64,
+    /// Tasks that became dead letters.
+    pub dead_lettered: u64,
+    /// Tasks that were cancelled or dropped.
+    pub cancelled: u64,
+    /// Tasks that expired.
+    pub expired: u64,
+    /// Retries that were scheduled.
+    pub retries: u64,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl QueueStats {
+    /// Returns the count of one status.
+    pub const fn of(&self, status: Status) -> u64 {
+        match status {
+            Status::Delayed => self.delayed,
+            Status::Queued => self.queued,
+            Status::Running => self.running,
+            Status::Retrying => self.retrying,
+            Status::Waiting => self.waiting,
+            Status::Succeeded => self.succeeded,
+            Status::Failed => self.failed,
+            Status::DeadLettered => self.dead_lettered,
+            Status::Cancelled => self.cancelled,
+            Status::Expired => self.expired,
+        }
+    }
+
+    /// Returns how many tasks with a status the store can have now. The number is exact for unfinished tasks.
+    #[doc(hidden)]
+    pub const fn at_most(&self, status: Status) -> u64 {
+        if matches!(status, Status::DeadLettered) { self.dead_letters } else { self.of(status) }
+    }
+
+    /// Returns the number of tasks that are not finished.
+    pub const fn unfinished(&self) -> u64 {
+        self.backlog() + self.running
+    }
+
+    /// Returns the number of tasks that are neither finished nor running. A depth limit applies to this number.
+    pub const fn backlog(&self) -> u64 {
+        self.delayed + self.queued + self.retrying + self.waiting
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kinds_read_back() {
+        for kind in ErrorKind::ALL {
+            assert_eq!((kind.to_string().parse(), ErrorKind::from_name(kind.as_str())), (Ok(kind), kind));
+        }
+        let error = "pannic".parse::<ErrorKind>().unwrap_err();
+        assert!(error.contains("\"pannic\"") && error.contains("worker_lost"), "{error}");
+        assert_eq!(ErrorKind::from_name("of a newer version"), ErrorKind::Error);
+    }
+
+    #[test]
+    fn long_messages_are_cut_at_a_character() {
+        let failure = Failure::new(ErrorKind::Error, "é".repeat(4000));
+        assert!(failure.message.len() <= Failure::MAX_MESSAGE);
+        assert!(failure.message.ends_with(" [cut]"));
+    }
+}

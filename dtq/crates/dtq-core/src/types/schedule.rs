@@ -1,0 +1,285 @@
+//! Schedules: recurring tasks. See [`Client::schedules`].
+//!
+//! [`Client::schedules`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.schedules
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::NonExhaustive;
+use super::id::TaskId;
+use super::metadata::Metadata;
+use super::name::{NameError, Priority, QueueName, check_schedule_name};
+use super::on_failure::FailureHandler;
+use super::options::{NewTask, Policy};
+use super::timestamp::Timestamp;
+
+/// The id of a schedule: a queue and a name within it. Its text is `queue:name`.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ScheduleId {
+    queue: QueueName,
+    name: String,
+}
+
+impl ScheduleId {
+    /// Creates an id. The name follows the rule for task names.
+    ///
+    /// # Errors
+    /// Returns a [`NameError`] unless the name has 1 to 64 letters, digits, `_`, `-`, `.` or `:`, and starts with a
+    /// letter, a digit or `_`.
+    pub fn new(queue: QueueName, name: &str) -> Result<Self, NameError> {
+        check_schedule_name(name)?;
+        Ok(Self { queue, name: name.to_owned() })
+    }
+
+    /// Returns the queue that the schedule's tasks are enqueued in.
+    pub fn queue(&self) -> &QueueName {
+        &self.queue
+    }
+
+    /// Returns the name within the queue.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+impl fmt::Display for ScheduleId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.queue, self.name)
+    }
+}
+
+impl fmt::Debug for ScheduleId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self}")
+    }
+}
+
+/// Parses `queue:name`. A name alone belongs to the queue `default`. A name that contains `:` needs its queue in front.
+impl FromStr for ScheduleId {
+    type Err = NameError;
+
+    fn from_str(text: &str) -> Result<Self, NameError> {
+        let (queue, name) = text.split_once(':').unwrap_or((QueueName::DEFAULT, text));
+        Self::new(QueueName::new(queue)?, name)
+    }
+}
+
+/// The unvalidated times of a schedule. [`Recurrence`](crate::schedule::Recurrence) parses and validates them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Timing {
+    /// A cron expression with five fields, in a time zone.
+    Cron {
+        /// Minute, hour, day of the month, month, day of the week.
+        expression: String,
+        /// A name from the IANA time zone database, such as `Europe/Berlin`.
+        zone: String,
+    },
+    /// A fixed interval. Runs are at its multiples since the start of 1970 (UTC).
+    Every(Duration),
+}
+
+impl Timing {
+    /// The default time zone.
+    pub const UTC: &'static str = "UTC";
+}
+
+/// What happens to scheduled runs that were missed because no worker was running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum MissedRunPolicy {
+    /// Missed runs are skipped. A run counts as missed when it is overdue by more than
+    /// [`MissedRunPolicy::GRACE_PERIOD`], or when a later one is due.
+    Skip,
+    /// One task is enqueued for all missed runs.
+    #[default]
+    Once,
+    /// One task is enqueued for each of the latest [`MissedRunPolicy::MAX_RUNS`] missed runs.
+    All,
+}
+
+impl MissedRunPolicy {
+    /// How late a run may be before it counts as missed: one minute.
+    pub const GRACE_PERIOD: Duration = Duration::from_secs(60);
+    /// The maximum number of missed runs that are enqueued at a time.
+    pub const MAX_RUNS: usize = 100;
+
+    #[doc(hidden)]
+    pub const ALL: [Self; 3] = [Self::Skip, Self::Once, Self::All];
+
+    /// Returns the name used in options, stores and JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Skip => "skip",
+            Self::Once => "once",
+            Self::All => "all",
+        }
+    }
+}
+
+/// What happens when a run is due and the previous task of the schedule is not finished.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum OverlapPolicy {
+    /// A new task is enqueued anyway.
+    #[default]
+    Allow,
+    /// The run is skipped.
+    Skip,
+}
+
+impl OverlapPolicy {
+    #[doc(hidden)]
+    pub const ALL: [Self; 2] = [Self::Allow, Self::Skip];
+
+    /// Returns the name used in options, stores and JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Allow => "allow",
+            Self::Skip => "skip",
+        }
+    }
+}
+
+/// The definition of a schedule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ScheduleSpec {
+    /// The schedule's id.
+    pub id: ScheduleId,
+    /// When the schedule runs.
+    pub timing: Timing,
+    /// What happens to missed runs.
+    pub missed: MissedRunPolicy,
+    /// What happens when the previous task is not finished.
+    pub overlap: OverlapPolicy,
+    /// The name of the task to enqueue.
+    pub task: String,
+    /// The encoded arguments of the task.
+    pub payload: Bytes,
+    /// The priority of the task.
+    pub priority: Priority,
+    /// The group of the task.
+    pub group: Option<String>,
+    /// The options that are stored with each task.
+    pub policy: Policy,
+    /// The task to enqueue if a task of the schedule fails permanently.
+    pub on_failure: Option<Arc<FailureHandler>>,
+    /// The metadata of each task.
+    pub metadata: Metadata,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl ScheduleSpec {
+    /// Creates the schedule of a task, which has no delay and no keys. The schedule belongs to the queue of the task.
+    ///
+    /// # Errors
+    /// Returns a [`NameError`] unless the name has 1 to 64 letters, digits, `_`, `-`, `.` or `:`, and starts with a
+    /// letter, a digit or `_`.
+    pub fn new(name: &str, timing: Timing, task: NewTask) -> Result<Self, NameError> {
+        Ok(Self {
+            id: ScheduleId::new(task.queue, name)?,
+            timing,
+            missed: MissedRunPolicy::default(),
+            overlap: OverlapPolicy::default(),
+            task: task.task,
+            payload: task.payload,
+            priority: task.priority,
+            group: task.group,
+            policy: task.policy,
+            on_failure: task.on_failure,
+            metadata: task.metadata,
+            _non_exhaustive: NonExhaustive,
+        })
+    }
+
+    /// Returns the task to enqueue for one run.
+    pub fn new_task(&self) -> NewTask {
+        let queue = self.id.queue.clone();
+        NewTask {
+            priority: self.priority,
+            group: self.group.clone(),
+            policy: self.policy.clone(),
+            on_failure: self.on_failure.clone(),
+            metadata: self.metadata.clone(),
+            ..NewTask::new(queue, self.task.as_str(), self.payload.clone())
+        }
+    }
+
+    /// Returns the task of a run, if the next run follows after this time. With the default retention, the task is kept
+    /// until then, at most 7 days, so that the last run has a result.
+    #[doc(hidden)]
+    pub fn task_before(&self, next_run: Duration) -> NewTask {
+        const MAX_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+        let mut task = self.new_task();
+        if task.policy.retention == Policy::DEFAULT.retention {
+            task.policy.retention = next_run.clamp(Policy::DEFAULT.retention, MAX_RETENTION);
+        }
+        task
+    }
+}
+
+/// Where a schedule was declared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ScheduleOrigin {
+    /// In the code of a task. Its workers declare the schedule.
+    Code,
+    /// At run time, by a client.
+    Client,
+}
+
+/// A stored schedule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Schedule {
+    /// The definition.
+    pub spec: ScheduleSpec,
+    /// Where the schedule was declared.
+    pub origin: ScheduleOrigin,
+    /// The revision, which increases with each change, and when the store's clock is set back.
+    pub revision: u64,
+    /// True while the schedule is paused. It enqueues no tasks until it is resumed.
+    pub paused: bool,
+    /// False for a schedule in code that no worker declares any more. It enqueues no tasks until a worker declares it
+    /// again.
+    pub declared: bool,
+    /// When the schedule was created, changed or resumed. The first run comes after this time.
+    pub since: Timestamp,
+    /// The next run; `None` until a worker has computed it.
+    pub next_run_at: Option<Timestamp>,
+    /// The time of the latest run that enqueued a task.
+    pub last_run_at: Option<Timestamp>,
+    /// The id of the latest task.
+    pub last_task_id: Option<TaskId>,
+    /// The number of tasks that were enqueued.
+    pub enqueued: u64,
+    /// The number of runs that were skipped, because no worker was running in time or the previous task was not
+    /// finished.
+    pub skipped: u64,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_text_and_back() {
+        let id: ScheduleId = "high:nightly".parse().unwrap();
+        assert_eq!((id.queue().as_str(), id.name(), id.to_string().as_str()), ("high", "nightly", "high:nightly"));
+        let id: ScheduleId = "nightly".parse().unwrap();
+        assert_eq!(id.to_string(), "default:nightly");
+        let id: ScheduleId = "high:billing::close".parse().unwrap();
+        assert_eq!(id.name(), "billing::close");
+    }
+
+    #[test]
+    fn ids_that_would_break_a_key_are_refused() {
+        for bad in ["", "high:", ":a", "high:@a", "a b", "high:a\nb"] {
+            assert!(bad.parse::<ScheduleId>().is_err(), "{bad:?}");
+        }
+    }
+}

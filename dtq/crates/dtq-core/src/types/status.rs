@@ -1,0 +1,124 @@
+//! The statuses of a task.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// The status of a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Status {
+    /// Not due yet: it was enqueued with a delay, or it snoozed.
+    Delayed,
+    /// Ready for a worker.
+    Queued,
+    /// Leased to a worker.
+    Running,
+    /// Failed, and its retry is not due yet.
+    Retrying,
+    /// Either a suspended [workflow] that is waiting for a step, a signal or a timer, or a task in an
+    /// ordered group that is waiting for earlier tasks to finish.
+    ///
+    /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
+    Waiting,
+    /// Succeeded.
+    Succeeded,
+    /// Failed permanently, with dead letters disabled.
+    Failed,
+    /// Failed permanently and kept as a dead letter.
+    DeadLettered,
+    /// Cancelled before it finished, or dropped by its handler.
+    Cancelled,
+    /// Expired: not started within its time to live.
+    Expired,
+}
+
+impl Status {
+    /// Every status, in the order in which a task can reach them.
+    pub const ALL: [Self; 10] = [
+        Self::Delayed,
+        Self::Queued,
+        Self::Running,
+        Self::Retrying,
+        Self::Waiting,
+        Self::Succeeded,
+        Self::Failed,
+        Self::DeadLettered,
+        Self::Cancelled,
+        Self::Expired,
+    ];
+
+    /// The statuses of tasks that are not finished.
+    pub const UNFINISHED: [Self; 5] = [Self::Running, Self::Retrying, Self::Queued, Self::Delayed, Self::Waiting];
+
+    /// The statuses of a queue's backlog: the tasks that are neither finished nor running.
+    pub const BACKLOG: [Self; 4] = [Self::Retrying, Self::Queued, Self::Delayed, Self::Waiting];
+
+    /// Returns the name used in stores, JSON and the command line.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Delayed => "delayed",
+            Self::Queued => "queued",
+            Self::Running => "running",
+            Self::Retrying => "retrying",
+            Self::Waiting => "waiting",
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::DeadLettered => "dead_lettered",
+            Self::Cancelled => "cancelled",
+            Self::Expired => "expired",
+        }
+    }
+
+    /// Returns true when the task is finished. It then runs again only when it is requeued.
+    pub const fn is_terminal(self) -> bool {
+        matches!(self, Self::Succeeded | Self::Failed | Self::DeadLettered | Self::Cancelled | Self::Expired)
+    }
+
+    /// Returns true if the task has ended in any way but success.
+    #[doc(hidden)]
+    pub const fn is_unsuccessful(self) -> bool {
+        self.is_terminal() && !matches!(self, Self::Succeeded)
+    }
+
+    /// The statuses of tasks that a claim promotes to `queued` when they are due.
+    #[doc(hidden)]
+    pub const WITH_DUE_TIME: [Self; 3] = [Self::Delayed, Self::Retrying, Self::Waiting];
+
+    /// Returns true if the status is one of [`Status::WITH_DUE_TIME`].
+    #[doc(hidden)]
+    pub fn has_due_time(self) -> bool {
+        Self::WITH_DUE_TIME.contains(&self)
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+/// Serializes the name of the status, such as `"dead_lettered"`.
+impl Serialize for Status {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Status {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
+
+/// Parses the name of a status. Dashes may stand for underscores.
+impl FromStr for Status {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let known = || Self::ALL.map(Self::as_str).join(", ");
+        Self::ALL
+            .into_iter()
+            .find(|status| status.as_str() == text.replace('-', "_"))
+            .ok_or_else(|| format!("{text:?} is not a status; the statuses are {}", known()))
+    }
+}

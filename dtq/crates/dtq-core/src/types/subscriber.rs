@@ -1,0 +1,258 @@
+//! The options of subscribers. `#[dtq::subscriber]` sets them at compile time. For a name that is known only at run
+//! time, use `String::leak`.
+
+use std::fmt;
+use std::panic::Location;
+use std::time::Duration;
+
+use super::Backoff;
+
+/// The kind of a message source. It determines how messages can be settled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SubscriptionForm {
+    /// A stream read by a consumer group. A retry appends a copy.
+    Stream,
+    /// A stream read by a consumer group. A retry leaves the entry pending until it is claimed again.
+    Claiming,
+    /// A list. Entries are moved to a processing list while a worker handles them.
+    ReliableList,
+    /// A list. Entries are removed when they are read.
+    List,
+    /// A channel. A subscriber that is not connected when a message is published never receives it.
+    Channel,
+    /// Every channel that matches a pattern such as `orders.*`.
+    Pattern,
+    /// A sharded channel (`SSUBSCRIBE`, Redis 7.0 or later).
+    Sharded,
+}
+
+impl SubscriptionForm {
+    /// Returns true when messages can be acknowledged, retried and dropped. Other messages are gone from the server
+    /// once they are read.
+    pub const fn acknowledges(self) -> bool {
+        matches!(self, Self::Stream | Self::Claiming | Self::ReliableList)
+    }
+
+    /// Returns true for streams.
+    pub const fn is_stream(self) -> bool {
+        matches!(self, Self::Stream | Self::Claiming)
+    }
+
+    /// Returns true for channels and patterns.
+    pub const fn is_channel(self) -> bool {
+        matches!(self, Self::Channel | Self::Pattern | Self::Sharded)
+    }
+}
+
+/// The name of the option in `#[dtq::subscriber(..)]`.
+impl fmt::Display for SubscriptionForm {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Stream => "stream",
+            Self::Claiming => "claiming",
+            Self::ReliableList => "reliable_list",
+            Self::List => "list",
+            Self::Channel => "channel",
+            Self::Pattern => "pattern",
+            Self::Sharded => "sharded",
+        })
+    }
+}
+
+/// Where a new consumer group starts. An existing group keeps its position.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StartPosition {
+    /// At the oldest entry.
+    Beginning,
+    /// At the entries that are added after the group is created.
+    New,
+    /// After the entry with this id.
+    After(&'static str),
+}
+
+/// How a delayed retry of a message waits when the server has no delay of its own. It does not apply to a claiming
+/// subscription, which leaves the entry pending.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DelayedRetry {
+    /// The worker acknowledges the message and keeps a copy in memory, which it sends when the delay is over. The copy
+    /// is lost when the worker crashes.
+    InProcess,
+    /// The copy waits in a sorted set on the server. The next read after its due time moves it back.
+    DurableZset,
+}
+
+/// The message source and the options of a subscriber.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct SubscriberDef {
+    /// The name in log lines.
+    pub name: &'static str,
+    /// The kind of the message source.
+    pub form: SubscriptionForm,
+    /// The stream, list, channel or pattern. Producers push to the left end of a list (`LPUSH`), and dtq reads from its
+    /// right end.
+    pub source: &'static str,
+    /// The consumer group of a stream, which is created when it does not exist.
+    pub group: &'static str,
+    /// Where the group starts when it is created.
+    pub start: StartPosition,
+    /// The heartbeat timeout, after which another worker reclaims a message. It is at least 100 ms; `None` disables
+    /// reclaiming.
+    pub min_idle: Option<Duration>,
+    /// The field with the payload, for stream entries with several fields.
+    pub payload: &'static str,
+    /// The prefix of the fields of a stream entry that hold headers.
+    pub headers: &'static str,
+    /// Whether to delete entries that every group of the stream has acknowledged.
+    pub trim: bool,
+    /// The channel that retries are published to. The default is the subscribed channel. A pattern has no default.
+    pub retry_to: Option<&'static str>,
+    /// The number of attempts after which a message becomes a dead letter. The default is no limit.
+    pub max_attempts: u32,
+    /// The timeout of one attempt.
+    pub timeout: Option<Duration>,
+    /// The delay after an error, a panic or a timeout. A claiming subscription waits for `min_idle` instead.
+    pub backoff: Backoff,
+    /// The stream, list or channel that receives dead letters. Without it, these messages are dropped.
+    pub dead_letter: Option<&'static str>,
+    /// Where a delayed retry waits. The default is the server, except for channels.
+    pub delayed_retry: Option<DelayedRetry>,
+    /// A key template. Messages with the same key are handled one after the other, in the order in which they
+    /// were read.
+    pub ordered_by: Option<&'static str>,
+    /// The maximum number of messages that one worker handles at once for this subscriber. The default is the worker's
+    /// concurrency, or twice its threads for a plain function.
+    pub concurrency: Option<u32>,
+    /// True if the handler's return type can request an action that needs an acknowledgement.
+    pub needs_ack: bool,
+    /// True for a plain function, which runs on a thread of its own.
+    pub blocking: bool,
+    /// The location of the definition.
+    pub location: &'static Location<'static>,
+}
+
+impl SubscriberDef {
+    /// Creates a definition with default options.
+    #[track_caller]
+    pub const fn new(name: &'static str, form: SubscriptionForm, source: &'static str) -> Self {
+        Self {
+            name,
+            form,
+            source,
+            group: "",
+            start: StartPosition::Beginning,
+            min_idle: None,
+            payload: "payload",
+            headers: "h:",
+            trim: false,
+            retry_to: None,
+            max_attempts: u32::MAX,
+            timeout: None,
+            backoff: Backoff::DEFAULT,
+            dead_letter: None,
+            delayed_retry: None,
+            ordered_by: None,
+            concurrency: None,
+            needs_ack: false,
+            blocking: false,
+            location: Location::caller(),
+        }
+    }
+
+    /// Returns true if delayed retries wait in the memory of the worker.
+    pub const fn retries_in_process(&self) -> bool {
+        match self.delayed_retry {
+            Some(way) => matches!(way, DelayedRetry::InProcess),
+            None => self.form.is_channel(),
+        }
+    }
+
+    /// Returns the channel for retries; `None` for a pattern without [`SubscriberDef::retry_to`].
+    pub const fn retry_channel(&self) -> Option<&'static str> {
+        match self.form {
+            SubscriptionForm::Pattern => self.retry_to,
+            _ if self.retry_to.is_some() => self.retry_to,
+            _ => Some(self.source),
+        }
+    }
+
+    /// Returns the first invalid option and what to write. It is checked at compile time, and again when the worker
+    /// starts.
+    pub const fn problem(&self) -> Option<&'static str> {
+        let form = self.form;
+        let stream = self.form.is_stream();
+        let too_short = match self.min_idle {
+            Some(idle) => idle.as_millis() < 100,
+            None => matches!(form, SubscriptionForm::Claiming | SubscriptionForm::ReliableList),
+        };
+        Some(if self.source.is_empty() {
+            "the name of the stream, list or channel is empty"
+        } else if stream && self.group.is_empty() {
+            "a stream needs a consumer group, such as `group = \"billing\"`"
+        } else if !stream && (!self.group.is_empty() || self.trim) {
+            "`group` and `trim` apply only to streams"
+        } else if !form.acknowledges() && self.min_idle.is_some() {
+            "messages from a list or a channel are gone once they are read: remove `min_idle`, or read a \
+             `reliable_list`"
+        } else if too_short {
+            "this source needs a `min_idle` of at least 100ms, such as \"60s\": the time without a heartbeat after \
+             which another worker reclaims a message"
+        } else if self.needs_ack && !form.acknowledges() {
+            "messages from a list or a channel cannot be acknowledged, retried or dropped: return `()` or `Result<(), \
+             TaskError>`, or read a `reliable_list`"
+        } else if matches!(self.concurrency, Some(0)) || self.max_attempts == 0 {
+            "`concurrency` and `max_attempts` must be at least 1"
+        } else if matches!(self.dead_letter, Some(to) if self.reads(to)) {
+            "dead letters would be read again: choose a destination other than the message source"
+        } else if form.is_channel() && !self.retries_in_process() {
+            "a channel cannot store delayed retries: remove `delayed_retry`, or read a stream"
+        } else if self.retry_to.is_some() && !form.is_channel() {
+            "`retry_to` applies only to channels and patterns"
+        } else {
+            return None;
+        })
+    }
+
+    /// Returns true if the subscriber would read messages that are sent to `to`. Only the beginning of a pattern is
+    /// compared, up to its first wildcard.
+    const fn reads(&self, to: &str) -> bool {
+        let source = self.source.as_bytes();
+        let to = to.as_bytes();
+        let mut same = 0;
+        while same < source.len() && same < to.len() && source[same] == to[same] {
+            same += 1;
+        }
+        match self.form {
+            SubscriptionForm::Pattern if same < source.len() => same > 0 && matches!(source[same], b'*' | b'?' | b'['),
+            _ => same == source.len() && same == to.len(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dead_letters_must_not_be_read_again() {
+        for (form, source, to, read) in [
+            (SubscriptionForm::List, "jobs", "jobs", true),
+            (SubscriptionForm::List, "jobs", "jobs.dead", false),
+            (SubscriptionForm::Pattern, "news.*", "news.dead", true),
+            (SubscriptionForm::Pattern, "news.*", "dead.news", false),
+            (SubscriptionForm::Pattern, "*.news", "dead", false),
+        ] {
+            assert_eq!(SubscriberDef::new("s", form, source).reads(to), read, "{source} {to}");
+        }
+    }
+
+    #[test]
+    fn copies_go_back_to_the_channel_and_a_pattern_must_name_one() {
+        assert_eq!(SubscriberDef::new("s", SubscriptionForm::Sharded, "c").retry_channel(), Some("c"));
+        let mut pattern = SubscriberDef::new("s", SubscriptionForm::Pattern, "c.*");
+        assert_eq!(pattern.retry_channel(), None);
+        pattern.retry_to = Some("c.again");
+        assert_eq!(pattern.retry_channel(), Some("c.again"));
+    }
+}

@@ -1,0 +1,155 @@
+//! What workers report about themselves. See [`Client::workers`].
+//!
+//! [`Client::workers`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.workers
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::NonExhaustive;
+use super::id::TaskId;
+use super::name::QueueName;
+use super::timestamp::Timestamp;
+
+/// The id of a worker, such as `web-3-5f2c9a1b7d3e4a60`: the host name, if the system reports it, and a random number,
+/// so that each start has an id of its own.
+#[derive(Clone, PartialEq, Eq, Hash, Serialize)]
+pub struct WorkerId(String);
+
+impl WorkerId {
+    /// Creates an id with the given text, for tools and tests. It must be unique among live workers.
+    pub fn named(name: impl Into<String>) -> Self {
+        Self(name.into())
+    }
+
+    /// Returns the host name with the first four digits of the number, or the whole id if it has another form.
+    #[doc(hidden)]
+    pub fn short(&self) -> &str {
+        let parts = self.0.rsplit_once('-').filter(|(_, number)| number.len() == 16);
+        parts.and_then(|(host, _)| self.0.get(..host.len() + 5)).unwrap_or(&self.0)
+    }
+
+    /// Returns the id as text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for WorkerId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl fmt::Debug for WorkerId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// A worker's heartbeat record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WorkerInfo {
+    /// The worker's id.
+    pub id: WorkerId,
+    /// The queues that it claims tasks from, in order.
+    pub queues: Vec<QueueName>,
+    /// The names and aliases of its tasks, [`WorkerInfo::MAX_TASKS`] at most; empty when the worker does not report
+    /// them.
+    pub tasks: Vec<String>,
+    /// Its capacity: the maximum number of tasks that it runs at once.
+    pub concurrency: u32,
+    /// The number of slots in use, by handlers of tasks and messages.
+    pub running: u32,
+    /// The number of used slots whose plain function still runs although its attempt has ended, by a timeout or a
+    /// cancellation. Such a function keeps its slot until it returns.
+    pub hanging: u32,
+    /// If the worker is stalled, what it cannot do. See [`Liveness::stalled`].
+    ///
+    /// [`Liveness::stalled`]: https://docs.rs/dtq/latest/dtq/struct.Liveness.html#method.stalled
+    pub stalled: Option<String>,
+    /// The version of its program; empty if it is unknown. See [`WorkerConfig::version`].
+    ///
+    /// [`WorkerConfig::version`]: https://docs.rs/dtq/latest/dtq/struct.WorkerConfig.html#method.version
+    pub version: String,
+    /// The tasks that it has been running for the longest time, the longest first; [`WorkerInfo::MAX_LONGEST`] at most.
+    pub longest_running: Vec<RunningTask>,
+    /// The time of its first heartbeat, by the store's clock. The store ignores the value that a worker sends.
+    pub started_at: Timestamp,
+    /// The time of its latest heartbeat, by the store's clock. The store ignores the value that a worker sends.
+    pub last_heartbeat_at: Timestamp,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl WorkerInfo {
+    /// The maximum number of task names in a heartbeat.
+    pub const MAX_TASKS: usize = 1000;
+
+    /// The maximum number of running tasks in a heartbeat.
+    pub const MAX_LONGEST: usize = 5;
+
+    /// Returns the record of an idle worker with one slot, and without queues and tasks.
+    pub fn new(id: WorkerId) -> Self {
+        Self {
+            id,
+            queues: Vec::new(),
+            tasks: Vec::new(),
+            concurrency: 1,
+            running: 0,
+            hanging: 0,
+            stalled: None,
+            version: String::new(),
+            longest_running: Vec::new(),
+            started_at: Timestamp::default(),
+            last_heartbeat_at: Timestamp::default(),
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+
+    /// Returns true when the worker has a task with this name, or does not report all its names.
+    pub fn may_have_task(&self, task: &str) -> bool {
+        self.tasks.is_empty() || self.tasks.len() >= Self::MAX_TASKS || self.tasks.iter().any(|name| name == task)
+    }
+}
+
+/// A task that a worker is running.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub struct RunningTask {
+    /// The task's id.
+    pub id: TaskId,
+    /// The task's name.
+    pub task: String,
+    /// When the attempt began.
+    #[serde(deserialize_with = "Timestamp::deserialize")]
+    pub since: Timestamp,
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl RunningTask {
+    /// Describes an attempt that began at `since`.
+    pub fn new(id: TaskId, task: impl Into<String>, since: Timestamp) -> Self {
+        Self { id, task: task.into(), since, _non_exhaustive: NonExhaustive }
+    }
+}
+
+/// The start of a version of a program: see [`Client::versions`].
+///
+/// [`Client::versions`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.versions
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProgramVersion {
+    /// The version, as in [`WorkerInfo::version`].
+    pub name: String,
+    /// When its first worker started.
+    pub since: Timestamp,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl ProgramVersion {
+    /// How many starts of versions a store keeps.
+    pub const MAX_KEPT: usize = 100;
+}

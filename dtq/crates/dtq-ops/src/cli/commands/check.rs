@@ -1,0 +1,134 @@
+//! The `tasks --check` option: lists stored tasks that this program cannot run.
+
+use std::collections::BTreeSet;
+
+use dtq_core::store::StoreError;
+use dtq_core::types::QueueName;
+use dtq_runtime::client::Client;
+use dtq_runtime::outbox::Outbox;
+use dtq_runtime::registry::Registry;
+use dtq_runtime::workflow::runtime::{Host, Runtime};
+
+use crate::cli::error::{CliError, CliResult, exit};
+use crate::cli::output::{Table, name_column, note, number_column, text_column};
+use crate::cli::session::Session;
+use crate::diagnostics::incompatible_tasks::{Checker, Report};
+use crate::text::phrases::count;
+use crate::views::IncompatibleTasksView;
+
+/// The number of workflows that the text output names for each reason.
+const NAMED_WORKFLOWS: usize = 20;
+
+/// Lists the tasks that `registry` cannot run. The exit code is 1 when there are some. Without `queues`, it checks the
+/// queues of the program's tasks.
+pub(in crate::cli) async fn run(
+    session: &mut Session,
+    registry: &Registry,
+    outboxes: &[Outbox],
+    queues: &[QueueName],
+    json: bool,
+) -> CliResult {
+    // The rows of an outbox may be for a queue that does not exist yet.
+    let row_queues = [queues, &registry.queues()].concat();
+    let queues = match queues {
+        [] => {
+            let own = registry.queues();
+            let (own, others): (Vec<_>, Vec<_>) =
+                session.client.queues().await?.into_iter().partition(|queue| own.contains(queue));
+            note_unchecked(&session.client, &others).await?;
+            own
+        }
+        named => {
+            session.check_queues_exist(named).await?;
+            named.to_vec()
+        }
+    };
+
+    let checker = Checker {
+        client: &session.client,
+        registry,
+        runtime: Runtime::new(0, Host::Check).map_err(CliError::failure)?,
+    };
+    let mut report = Report::default();
+    // Rows come first, so that one which is relayed meanwhile is found as a task.
+    check_outboxes(&checker, outboxes, &row_queues, &mut report).await?;
+    for queue in BTreeSet::from_iter(queues) {
+        checker.check_queue(&queue, &mut report).await?;
+    }
+
+    for IncompatibleTasksView { task, count: tasks, reason, example, .. } in report.warnings.into_views() {
+        note(&format!("warning: {task} ({}, such as {example}): {reason}", count(tasks, "task")));
+    }
+    let found = report.problems.into_views();
+    print(session, &found, !outboxes.is_empty(), json)?;
+    if found.is_empty() { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
+}
+
+async fn check_outboxes(
+    checker: &Checker<'_>,
+    outboxes: &[Outbox],
+    queues: &[QueueName],
+    report: &mut Report,
+) -> CliResult {
+    if outboxes.is_empty() && !checker.client.relays().await?.is_empty() {
+        note("skipped the rows in the outbox; add `--set-up` to check them, in a program that calls `app.outbox`");
+    }
+    for outbox in outboxes {
+        let visit = outbox.visit_waiting_rows(checker.client, checker.registry, |row| {
+            let problem = row.action.map_or_else(Some, |action| checker.row_problem(&action));
+            if let Some(reason) = problem.filter(|_| queues.contains(&row.queue)) {
+                report.problems.add(row.queue, row.name, format!("in an outbox row: {reason}"), row.token);
+            }
+        });
+        visit.await.map_err(CliError::failure)?;
+    }
+    Ok(())
+}
+
+/// Names the queues that hold unfinished tasks and are not checked. Another program may read them, or this one did
+/// before.
+async fn note_unchecked(client: &Client, queues: &[QueueName]) -> Result<(), StoreError> {
+    for queue in queues {
+        let unfinished = client.queue(queue).stats().await?.unfinished();
+        if unfinished > 0 {
+            note(&format!(
+                "skipped queue {queue:?} ({}), which this program's tasks do not use; add `--queue \
+                 {queue}` to check it",
+                count(unfinished, "unfinished task")
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn print(session: &mut Session, found: &[IncompatibleTasksView], has_outbox: bool, json: bool) -> CliResult {
+    if json {
+        return found.iter().try_for_each(|tasks| session.out.json(tasks));
+    }
+    let mut table = Table::new(&[
+        name_column("queue"),
+        name_column("task"),
+        number_column("count"),
+        name_column("example"),
+        text_column("reason"),
+    ]);
+    for IncompatibleTasksView { queue, task, count, reason, example, .. } in found {
+        table.row([queue.into(), task.into(), count.into(), example.into(), reason.into()]);
+    }
+    let outbox = if has_outbox { " and in the outbox" } else { " (no outbox was checked)" };
+    session.out.table(&table, &format!("this program can run every task in the checked queues{outbox}"))?;
+    found.iter().filter(|tasks| !tasks.workflows.is_empty()).try_for_each(|tasks| name_workflows(session, tasks))
+}
+
+/// Prints the ids of workflows with the whole reason, which a table truncates before its remedy.
+fn name_workflows(session: &mut Session, tasks: &IncompatibleTasksView) -> CliResult {
+    session.out.write("\n")?;
+    session.out.line(&format!("{}: {}", tasks.task, tasks.reason))?;
+    for id in tasks.workflows.iter().take(NAMED_WORKFLOWS) {
+        session.out.line(&format!("  {id}"))?;
+    }
+    match tasks.workflows.len().saturating_sub(NAMED_WORKFLOWS) {
+        0 => Ok(()),
+        more => session.out.line(&format!("  and {more} more; use --json to list them all")),
+    }
+}

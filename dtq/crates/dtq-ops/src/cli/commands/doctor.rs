@@ -1,0 +1,46 @@
+//! The `doctor` command: finds problems and suggests remedies.
+
+use clap::Args;
+
+use crate::cli::error::{CliError, CliResult, exit};
+use crate::cli::session::Session;
+use crate::diagnostics::doctor;
+use crate::diagnostics::doctor::{CheckResult, Level};
+use crate::views;
+
+/// Output options.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Doctor {
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+
+    /// Print only problems
+    #[arg(long, short)]
+    quiet: bool,
+}
+
+impl Doctor {
+    /// Runs all checks. The exit code is 1 when there is a problem.
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
+        let results = doctor::report(&session.client, session.registry.as_ref(), session.program).await;
+        for result in results.iter().filter(|result| !self.quiet || result.level == Level::Problem) {
+            self.print(session, result)?;
+        }
+        let found = results.iter().filter(|result| result.level == Level::Problem).count();
+        match found {
+            0 => Ok(()),
+            _ => Err(CliError::silent(exit::FAILURE)),
+        }
+    }
+
+    fn print(&self, session: &mut Session, result: &CheckResult) -> CliResult {
+        if self.json {
+            return session.out.json(&views::CheckView::new(result));
+        }
+        let CheckResult { level, check, message, remedy } = result;
+        let label = if *level == Level::Problem { "PROBLEM" } else { level.as_str() };
+        session.out.line(&format!("{label:<7}  {check:<12}  {message}"))?;
+        remedy.as_ref().map_or(Ok(()), |remedy| session.out.line(&format!("{:23}-> {remedy}", "")))
+    }
+}

@@ -1,0 +1,283 @@
+//! The `get` command: shows the records of tasks.
+
+use std::time::Duration;
+
+use clap::{ArgGroup, Args};
+use dtq_core::internal::times::duration;
+use dtq_core::types::stored_secrets::redacted_text;
+use dtq_core::types::{
+    Attempt, ErrorKind, Progress, QueueName, RawJson, Record, RequeueInfo, Status, TaskId, Timestamp, attempt_limit,
+    is_workflow,
+};
+use dtq_runtime::workflow::{HistoryEvent, HistoryEventState};
+
+use crate::cli::error::{CliError, CliResult, exit};
+use crate::cli::output::{
+    Cell, Output, Style, Table, ago, instant, name_column, note, number_column, span, text_column,
+};
+use crate::cli::session::Session;
+use crate::common::workflows::task_counts;
+use crate::text::phrases::count;
+use crate::text::times::absolute;
+use crate::views::{HistoryView, RecordView};
+
+/// The default number of history events in the text output.
+const SHOWN_EVENTS: usize = 100;
+
+/// The tasks to show.
+#[derive(Debug, Clone, Args)]
+#[command(group = ArgGroup::new("which").args(["ids", "key"]).required(true).multiple(true))]
+pub(in crate::cli) struct Get {
+    /// Task ids, as printed by `enqueue`
+    #[arg(value_name = "ID")]
+    ids: Vec<TaskId>,
+
+    /// Select the task with this idempotency key
+    #[arg(long, value_name = "KEY")]
+    key: Option<String>,
+
+    /// Search for the key only in this queue; can be repeated
+    #[arg(long, value_name = "QUEUE", requires = "key")]
+    queue: Vec<QueueName>,
+
+    /// Search for the key only among tasks with this name
+    #[arg(long, value_name = "NAME", requires = "key")]
+    task: Option<String>,
+
+    /// Wait up to this long for each task to finish, such as 30s; the exit code is 1 if one does not succeed
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    wait: Option<Duration>,
+
+    /// Show only the latest N events of a workflow's history [default: 100, and all with --json]
+    #[arg(long, value_name = "N")]
+    events: Option<usize>,
+
+    /// Export the arguments and the history of a workflow as JSON, for `TestApp::replay`; secrets are redacted
+    #[arg(long, conflicts_with = "events")]
+    history: bool,
+
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+impl Get {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
+        let mut ids = self.ids.clone();
+        if let Some(key) = &self.key {
+            ids.push(session.id_by_key(key, &self.queue, self.task.as_deref()).await?);
+        }
+
+        let mut all_succeeded = true;
+        for (index, id) in ids.iter().enumerate() {
+            let found = match session.client.get(id).await? {
+                Some(record) => session.client.get_after(record, self.wait.unwrap_or_default()).await?,
+                None => None,
+            };
+            let Some(record) = found else {
+                note(&format!("{id} not found: it never existed, or its retention period has ended"));
+                all_succeeded = false;
+                continue;
+            };
+            all_succeeded &= self.wait.is_none() || record.status == Status::Succeeded;
+            if self.history {
+                all_succeeded &= export(session, &record).await?;
+                continue;
+            }
+
+            let history = session.client.history(id).await?;
+            if self.json {
+                let history = HistoryView::new(history, None, self.events.unwrap_or(usize::MAX));
+                session.out.json(&RecordView::new(&record, history))?;
+            } else {
+                // Read after the wait, so that all times in the record are in the past.
+                let now = session.now().await?;
+                session.out.write(if index > 0 { "\n" } else { "" })?;
+                show(&mut session.out, &record, history.round, now)?;
+                show_history(&mut session.out, &record, &history.events, self.events.unwrap_or(SHOWN_EVENTS), now)?;
+            }
+        }
+        if all_succeeded { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
+    }
+}
+
+/// Prints what a replay of a workflow needs. Returns false if there is no such workflow.
+async fn export(session: &mut Session, record: &Record) -> CliResult<bool> {
+    let id = &record.id;
+    if !is_workflow(record.policy.max_attempts) && session.client.history(id).await?.events.is_empty() {
+        note(&format!("{id}: {} is not a workflow, so it has no history", record.task));
+        return Ok(false);
+    }
+    let Some(history) = session.client.export_history(id).await? else {
+        note(&format!("{id} not found: its retention period has ended"));
+        return Ok(false);
+    };
+    session.out.json(&RawJson::new(&serde_json::to_vec(&history).map_err(CliError::failure)?))?;
+    Ok(true)
+}
+
+/// `round`: how often a workflow has continued as new.
+fn show(out: &mut Output, record: &Record, round: u32, now: Timestamp) -> CliResult {
+    let text = |bytes: &[u8]| Cell::from(redacted_text(bytes));
+    let at = |at: Timestamp| Cell::from(instant(at, now));
+    let cancellation = if record.cancel_requested { ", cancellation requested" } else { "" };
+    // Only a waiting task can expire.
+    let ttl = record.policy.ttl.filter(|_| record.due_at.is_some() || precedes_attempt(record.status));
+    let mut rows = vec![
+        ("id", (&record.id).into()),
+        ("task", (&record.task).into()),
+        ("status", Cell::styled(format!("{}{cancellation}", record.status), style(record.status))),
+        ("attempts", attempts(record).into()),
+        ("priority", record.priority.into()),
+        ("arguments", text(&record.payload)),
+    ];
+    rows.extend((!record.metadata.is_empty()).then(|| ("metadata", record.metadata.to_string().into())));
+    rows.extend(record.idempotency_key.as_ref().map(|key| ("idempotency key", key.into())));
+    rows.extend(record.unique_key.as_ref().map(|key| ("unique key", key.into())));
+    rows.extend(record.group.as_ref().map(|group| ("group", group.into())));
+    rows.extend(record.parent.as_ref().map(|parent| ("step of", parent.into())));
+    rows.push(("enqueued", at(record.enqueued_at)));
+    rows.extend((round > 0).then(|| ("continued as new", count(round.into(), "time").into())));
+    rows.extend(record.requeued.map(|requeue| ("requeued", requeued(requeue, now))));
+    let waits_for = record.waits_for.as_ref().filter(|names| !names.is_empty());
+    rows.extend(waits_for.map(|names| ("waiting for", names.into())));
+    rows.extend(record.due_at.map(|due| ("due", at(due))));
+    rows.extend(record.started_at.map(|started| ("started", at(started))));
+    rows.extend(record.worker.as_ref().map(|worker| ("worker", worker.as_str().into())));
+    rows.extend(record.finished_at.map(|finished| ("finished", at(finished))));
+    rows.extend(record.discarded_at.map(|discarded| ("discarded", at(discarded))));
+    rows.extend(record.policy.timeout.map(|timeout| ("timeout", span(timeout).into())));
+    rows.extend(
+        ttl.map(|ttl| ("expires", at(record.requeued.map_or(record.enqueued_at, |requeue| requeue.at).plus(ttl)))),
+    );
+    rows.extend(record.progress.as_ref().map(|latest| ("progress", progress(latest, now))));
+    rows.extend(record.checkpoint.as_ref().map(|state| ("checkpoint", text(state))));
+    rows.extend(record.result.as_ref().map(|result| ("result", text(result))));
+    for attempt in &record.attempts {
+        let number = attempt.number;
+        let ended = instant(attempt.ended_at, now);
+        let line = if has_started(attempt) {
+            let duration = span(attempt.ended_at.since(attempt.started_at));
+            format!("attempt {number} ended {ended} after {duration}")
+        } else {
+            format!("{ended}, while waiting")
+        };
+        if attempt.failure.kind == ErrorKind::Cancelled {
+            let reason = &attempt.failure.message;
+            rows.push(("cancelled", line.into()));
+            rows.extend((!reason.is_empty()).then(|| ("  reason", reason.into())));
+        } else {
+            rows.push(("failed", Cell::styled(line, Style::Error)));
+            rows.push(("  error", (&attempt.failure).into()));
+        }
+        rows.extend(attempt.worker.as_ref().map(|worker| ("  worker", worker.as_str().into())));
+    }
+    let lines = record.log.iter().map(|line| format!("{} attempt {}: {}", line.at, line.attempt, line.text));
+    rows.extend(lines.map(|line| ("log", line.into())));
+    out.key_values(&rows)
+}
+
+/// Prints the latest `limit` events of a workflow's history.
+fn show_history(out: &mut Output, record: &Record, events: &[HistoryEvent], limit: usize, now: Timestamp) -> CliResult {
+    let earlier = events.len().saturating_sub(limit);
+    if earlier == events.len() {
+        return Ok(());
+    }
+
+    let mut table = Table::new(&[
+        number_column("event"),
+        name_column("kind"),
+        name_column("name"),
+        name_column("state"),
+        name_column("started"),
+        number_column("duration"),
+        name_column("id"),
+        text_column("result or error"),
+    ]);
+    for (number, event) in (1_usize..).zip(events).skip(earlier) {
+        let end = event.ended_at.or(record.finished_at).unwrap_or(now);
+        let style = match event.state {
+            HistoryEventState::Failed | HistoryEventState::Skipped => Style::Error,
+            HistoryEventState::Open | HistoryEventState::Unread => Style::Warning,
+            _ => Style::Plain,
+        };
+        table.row([
+            number.into(),
+            event.kind.as_str().into(),
+            (&event.name).into(),
+            Cell::styled(event.state_name(), style),
+            absolute(event.started_at).into(),
+            span(end.since(event.started_at)).into(),
+            event.task.as_ref().map(ToString::to_string).unwrap_or_default().into(),
+            outcome(event, now).into(),
+        ]);
+    }
+    out.write("\n")?;
+    out.table(&table, "")?;
+    if earlier > 0 {
+        note(&format!(
+            "showing the latest {limit} of {total} events; use --events {total} to show all",
+            total = events.len()
+        ));
+    }
+    Ok(())
+}
+
+/// Formats the error or the value of an event, or the due time of a timer that has not fired.
+fn outcome(event: &HistoryEvent, now: Timestamp) -> String {
+    let error = event.error.as_ref().map(|error| error.message.clone());
+    let value = event.value.clone().filter(|value| value != "null");
+    let due = event.due_at.filter(|_| event.state == HistoryEventState::Open);
+    let due = due.map(|due| format!("due {}", instant(due, now)));
+    let parts: Vec<_> = task_counts(event).into_iter().chain(error.or(value).or(due)).collect();
+    parts.join(": ")
+}
+
+/// Formats the number of started attempts and the maximum. While the task waits, the record's `attempt` is the next
+/// one.
+fn attempts(record: &Record) -> String {
+    let is_started = match record.status {
+        // A workflow waits after it has run, and a task of an ordered group before.
+        Status::Waiting => attempt_limit(record.policy.max_attempts).is_none(),
+        Status::Cancelled => record.attempts.iter().any(|entry| entry.number == record.attempt && has_started(entry)),
+        status => !precedes_attempt(status),
+    };
+    let count = record.attempt.saturating_sub(u32::from(!is_started));
+    attempts_of_max(count, record.policy.max_attempts)
+}
+
+/// Formats a number of attempts and the maximum, which a workflow does not have.
+pub(super) fn attempts_of_max(count: u32, max: u32) -> String {
+    attempt_limit(max).map_or_else(|| count.to_string(), |max| format!("{count} of {max}"))
+}
+
+/// Returns true when the current attempt of a task has not started.
+pub(super) fn precedes_attempt(status: Status) -> bool {
+    matches!(status, Status::Delayed | Status::Queued | Status::Waiting | Status::Expired)
+}
+
+/// Returns false for the entry of a task that was cancelled while it waited.
+fn has_started(attempt: &Attempt) -> bool {
+    attempt.failure.kind != ErrorKind::Cancelled || attempt.worker.is_some()
+}
+
+/// Formats how often the task was requeued, and when it last was.
+fn requeued(requeue: RequeueInfo, now: Timestamp) -> Cell {
+    let times = if requeue.times == 1 { "once".to_owned() } else { format!("{} times", requeue.times) };
+    format!("{times}, {}", instant(requeue.at, now)).into()
+}
+
+fn progress(progress: &Progress, now: Timestamp) -> Cell {
+    let message = if progress.message.is_empty() { String::new() } else { format!(" {}", progress.message) };
+    format!("{}{message} (attempt {}, {})", progress.done, progress.attempt, ago(progress.at, now)).into()
+}
+
+/// Returns the colour of a status.
+pub(super) fn style(status: Status) -> Style {
+    match status {
+        Status::Succeeded => Style::Success,
+        Status::Running | Status::Retrying => Style::Warning,
+        Status::Failed | Status::DeadLettered | Status::Expired => Style::Error,
+        Status::Delayed | Status::Queued | Status::Waiting | Status::Cancelled => Style::Plain,
+    }
+}

@@ -1,0 +1,109 @@
+//! The commands, one file each. A command reads its options, calls the client, and prints a table, or with `--json` one
+//! JSON object per line.
+
+mod actions;
+mod audit;
+mod check;
+pub(super) mod completions;
+mod dlq;
+mod doctor;
+mod enqueue;
+mod events;
+mod get;
+mod list;
+pub(super) mod outbox;
+mod queue;
+mod schedule;
+mod signal;
+mod status;
+pub(super) mod tasks;
+mod workers;
+
+use clap::Subcommand;
+use dtq_runtime::admin::bulk::Action;
+
+use super::error::CliResult;
+use super::session::Session;
+
+/// The commands that use a store.
+#[derive(Debug, Subcommand)]
+pub(super) enum StoreCommand {
+    /// Enqueue one task and print its id
+    Enqueue(enqueue::Enqueue),
+    /// Show a task's status, arguments, result, failed attempts and workflow history
+    Get(get::Get),
+    /// List the tasks that match a filter
+    List(list::List),
+    /// Cancel tasks by id, by key or by filter
+    Cancel(actions::Cancel),
+    /// Queue delayed and retrying tasks now, instead of at their due time
+    RunNow(actions::Selection),
+    /// Requeue finished tasks; their attempt count restarts at 1
+    Requeue(actions::Requeue),
+    /// List, requeue, discard and purge dead letters
+    #[command(subcommand)]
+    Dlq(dlq::DlqCommand),
+    /// List, pause, purge and limit queues
+    #[command(subcommand)]
+    Queue(queue::QueueCommand),
+    /// List and manage schedules
+    #[command(subcommand)]
+    Schedule(schedule::ScheduleCommand),
+    /// Send a signal to a workflow
+    ///
+    /// The workflow checks the type of the value when it reads the signal, and skips a signal of the wrong type. Run
+    /// `get ID` to see whether the signal was received or skipped.
+    Signal(signal::Signal),
+    /// Drop the signals that workflows could not decode or decrypt, instead of keeping them for another version
+    DropSignals(actions::Selection),
+    /// List the live workers
+    Workers(workers::Workers),
+    /// Print or follow task and worker events
+    Events(events::Events),
+    /// Show the audit log: who changed what, when and why
+    Audit(audit::Audit),
+    /// Show queues, workers and their tasks on one screen
+    Status(status::Status),
+    /// Check the store, workers and queues for problems
+    Doctor(doctor::Doctor),
+}
+
+impl StoreCommand {
+    /// Returns the name of the task that the command enqueues, if any.
+    pub(super) fn task(&self) -> Option<&str> {
+        match self {
+            Self::Enqueue(command) => Some(&command.call.task),
+            Self::Schedule(command) => command.task(),
+            _ => None,
+        }
+    }
+
+    /// Returns true for commands that create the store when it does not exist.
+    pub(super) fn creates_store(&self) -> bool {
+        match self {
+            Self::Queue(command) => command.creates_store(),
+            command => command.task().is_some(),
+        }
+    }
+
+    pub(super) async fn run(self, session: &mut Session) -> CliResult {
+        match self {
+            Self::Enqueue(command) => command.run(session).await,
+            Self::Get(command) => command.run(session).await,
+            Self::List(command) => command.run(session).await,
+            Self::Cancel(command) => command.run(session).await,
+            Self::RunNow(selection) => selection.run(session, Action::RunNow).await,
+            Self::Requeue(command) => command.run(session).await,
+            Self::Dlq(command) => command.run(session).await,
+            Self::Queue(command) => command.run(session).await,
+            Self::Schedule(command) => command.run(session).await,
+            Self::Signal(command) => command.run(session).await,
+            Self::DropSignals(selection) => selection.run(session, Action::DropSignals).await,
+            Self::Workers(command) => command.run(session).await,
+            Self::Events(command) => command.run(session).await,
+            Self::Audit(command) => command.run(session).await,
+            Self::Status(command) => command.run(session).await,
+            Self::Doctor(command) => command.run(session).await,
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! The `queue` command: lists and manages queues.
+
+mod limits;
+mod pause;
+mod prune;
+
+use clap::{Args, Subcommand};
+use dtq_core::types::{Actor, PauseInfo, QueueLimits, QueueName, QueueStats, Status, Timestamp};
+
+use crate::cli::error::CliResult;
+use crate::cli::output::{Cell, Style, Table, escape, instant, name_column, number_column, span};
+use crate::cli::session::Session;
+use crate::common::queues::list_stats;
+use crate::views;
+
+/// Commands for queues.
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum QueueCommand {
+    /// List all queues with their counts
+    List(List),
+    /// Show task counts by status for each queue
+    Stats(Stats),
+    /// Pause queues: running tasks finish, but no new tasks start
+    Pause(pause::Pause),
+    /// Resume paused queues
+    Resume(pause::Pause),
+    /// Delete the backlog of a queue (all unfinished tasks that are not running), after a confirmation
+    Purge(super::actions::PurgeQueue),
+    /// Delete the records of finished tasks, except dead letters, to free space, after a confirmation
+    Prune(prune::Prune),
+    /// Show or change the limits of a queue
+    Limits(limits::Limits),
+}
+
+/// Output options.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct List {
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+/// The queues to show.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Stats {
+    /// Queue names [default: all]
+    #[arg(value_name = "QUEUE")]
+    queues: Vec<QueueName>,
+
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+impl QueueCommand {
+    /// Returns true for commands that can be used before the first task is enqueued, and so before the store exists.
+    pub(in crate::cli) fn creates_store(&self) -> bool {
+        match self {
+            Self::Pause(_) => true,
+            Self::Limits(limits) => !limits.changes().is_empty(),
+            _ => false,
+        }
+    }
+
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
+        match self {
+            Self::List(command) => command.run(session).await,
+            Self::Stats(command) => command.run(session).await,
+            Self::Pause(command) => command.run(session, true).await,
+            Self::Resume(command) => command.run(session, false).await,
+            Self::Purge(command) => command.run(session).await,
+            Self::Prune(command) => command.run(session).await,
+            Self::Limits(command) => command.run(session).await,
+        }
+    }
+}
+
+impl List {
+    async fn run(&self, session: &mut Session) -> CliResult {
+        let counts = list_stats(&session.client, &[], &mut session.unavailable).await?;
+        if self.json {
+            return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::QueueView::new(queue, stats)));
+        }
+        session.out.table(&table(&counts), "no queues yet: no task has been enqueued")?;
+        let now = session.now().await?;
+        for (queue, _) in &counts {
+            let limits = session.client.queue(queue).limits().await?;
+            print_pauses(session, queue, &limits, now)?;
+        }
+        Ok(())
+    }
+}
+
+/// Prints why tasks wait: a line if the queue is paused, and one for each task whose calls a service refuses.
+pub(super) fn print_pauses(
+    session: &mut Session,
+    queue: &QueueName,
+    limits: &QueueLimits,
+    now: Timestamp,
+) -> CliResult {
+    if let Some(pause) = &limits.paused {
+        session.out.line(&format!("{queue:?} has been paused {}", since(pause, now)))?;
+    }
+    print_rate_limited(session, queue, limits, now)
+}
+
+fn print_rate_limited(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> CliResult {
+    for task in &limits.tasks {
+        if let Some(until) = task.rate_limited_until.filter(|until| *until > now) {
+            let name = escape(&task.task);
+            let left = span(until.since(now));
+            let line = format!(
+                "{name} in {queue:?} is rate limited for another {left} because a service refused a call; `queue \
+                 resume` lifts the limit"
+            );
+            session.out.line(&line)?;
+        }
+    }
+    Ok(())
+}
+
+/// Formats a pause as `since 2026-11-30 13:22:16Z (3m ago) by ann: the bank is down`.
+fn since(pause: &PauseInfo, now: Timestamp) -> String {
+    let Actor { name, reason, .. } = &pause.actor;
+    let reason = if reason.is_empty() { String::new() } else { format!(": {}", escape(reason)) };
+    format!("since {} by {}{reason}", instant(pause.since, now), escape(name))
+}
+
+pub(super) fn dead_letters(stats: &QueueStats) -> Cell {
+    Cell::styled(stats.dead_letters, if stats.dead_letters > 0 { Style::Error } else { Style::Plain })
+}
+
+/// Formats queues as a table.
+fn table(counts: &[(QueueName, QueueStats)]) -> Table {
+    let mut table = Table::new(&[
+        name_column("queue"),
+        number_column("queued"),
+        number_column("running"),
+        number_column("delayed"),
+        number_column("retrying"),
+        number_column("waiting"),
+        number_column("succeeded"),
+        number_column("failed"),
+        number_column("dead letters"),
+    ]);
+    for (queue, stats) in counts {
+        table.row([
+            queue.into(),
+            stats.queued.into(),
+            stats.running.into(),
+            stats.delayed.into(),
+            stats.retrying.into(),
+            stats.waiting.into(),
+            stats.succeeded.into(),
+            Cell::styled(stats.failed, if stats.failed > 0 { Style::Error } else { Style::Plain }),
+            dead_letters(stats),
+        ]);
+    }
+    table
+}
+
+impl Stats {
+    async fn run(&self, session: &mut Session) -> CliResult {
+        session.check_queues_exist(&self.queues).await?;
+        let counts = list_stats(&session.client, &self.queues, &mut session.unavailable).await?;
+        if self.json {
+            return counts.iter().try_for_each(|(queue, stats)| session.out.json(&views::QueueView::new(queue, stats)));
+        }
+        for (index, (queue, stats)) in counts.iter().enumerate() {
+            session.out.write(if index > 0 { "\n" } else { "" })?;
+            let mut rows = vec![("queue", Cell::from(queue))];
+            rows.extend(
+                Status::ALL.map(|status| (status.as_str(), count(status, stats.of(status), stats.dead_letters).into())),
+            );
+            rows.push(("retries", format!("{} in total", stats.retries).into()));
+            session.out.key_values(&rows)?;
+        }
+        Ok(())
+    }
+}
+
+/// Formats a count: `3` for tasks with this status now, `24 in total` for all tasks that ended with it since the queue
+/// was created.
+fn count(status: Status, count: u64, dead_letters: u64) -> String {
+    match status {
+        Status::DeadLettered => format!("{count} in total, {dead_letters} now"),
+        status if status.is_terminal() => format!("{count} in total"),
+        _ => count.to_string(),
+    }
+}

@@ -1,0 +1,227 @@
+//! The command `queue limits`.
+
+use clap::Args;
+use dtq_core::types::{
+    HeldGroup, Limit, LimitChanges, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp,
+};
+
+use crate::cli::error::CliResult;
+use crate::cli::output::{Cell, Style, Table, escape, name_column, number_column, span};
+use crate::cli::session::Session;
+use crate::text::phrases::{count, count_are};
+use crate::views;
+
+/// The limits to show or to change.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Limits {
+    /// The queue
+    #[arg(value_name = "QUEUE")]
+    queue: QueueName,
+
+    /// The depth limit: the maximum number of queued, delayed, retrying and waiting tasks; `none` removes the limit
+    #[arg(long, value_name = "N|none", value_parser = limit)]
+    max_depth: Option<Limit>,
+
+    /// The concurrency limit: how many of the queue's tasks may run at once, across all workers; `none` removes the
+    /// limit
+    #[arg(long, value_name = "N|none", value_parser = limit)]
+    concurrency: Option<Limit>,
+
+    /// The concurrency limit for one task name; `declared` restores the limit that the workers declare; can be
+    /// repeated
+    #[arg(long, value_name = "NAME=N|none|declared", value_parser = task_limit)]
+    task_concurrency: Vec<(String, Option<Limit>)>,
+
+    /// The rate limit, such as `100/m`, or `100/m,5` for a burst size of 5; `charge=100/m` limits one task name; can be
+    /// repeated
+    #[arg(long, value_name = "[NAME=]RATE|none|declared", value_parser = task_rate)]
+    rate: Vec<(String, Option<Limit<Rate>>)>,
+
+    /// The reason, for the audit log
+    #[arg(long, value_name = "TEXT", default_value = "")]
+    reason: String,
+
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+fn limit(text: &str) -> Result<Limit, String> {
+    match text {
+        "none" => Ok(Limit::Unlimited),
+        number => number.parse().map(Limit::AtMost).map_err(|_| "expected a whole number or `none`".into()),
+    }
+}
+
+fn task_limit(text: &str) -> Result<(String, Option<Limit>), String> {
+    let (name, bound) = text.split_once('=').ok_or("expected NAME=N, NAME=none or NAME=declared")?;
+    let bound = if bound == "declared" { None } else { Some(limit(bound)?) };
+    Ok((name.to_owned(), bound))
+}
+
+/// Parses a rate and its task name, which is empty for that of the queue.
+fn task_rate(text: &str) -> Result<(String, Option<Limit<Rate>>), String> {
+    let (name, rate) = text.split_once('=').unwrap_or(("", text));
+    let rate = match rate {
+        "declared" if !name.is_empty() => None,
+        "none" => Some(Limit::Unlimited),
+        rate => Some(Limit::AtMost(rate.parse()?)),
+    };
+    Ok((name.to_owned(), rate))
+}
+
+impl Limits {
+    /// Changes the given limits, and prints all limits of the queue.
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
+        let changes = self.changes();
+        session.warn_about_queues(std::slice::from_ref(&self.queue)).await?;
+        let names = self.task_concurrency.iter().map(|(name, _)| name).chain(self.rate.iter().map(|(name, _)| name));
+        for name in names.filter(|name| !name.is_empty()) {
+            session.warn_about_task(name).await?;
+        }
+        if !changes.is_empty() {
+            session.client_with_actor().queue(&self.queue).set_limits(changes, &*self.reason).await?;
+        }
+        let limits = session.client.queue(&self.queue).limits().await?;
+        if self.json {
+            session.out.json(&views::LimitsView::new(&self.queue, &limits))
+        } else {
+            let now = session.now().await?;
+            show(session, &self.queue, &limits, now)
+        }
+    }
+
+    pub(in crate::cli) fn changes(&self) -> LimitChanges {
+        let mut changes = LimitChanges::new();
+        changes = match self.max_depth {
+            Some(Limit::AtMost(max)) => changes.depth(max),
+            Some(Limit::Unlimited) => changes.no_depth(),
+            None => changes,
+        };
+        changes = match self.concurrency {
+            Some(Limit::AtMost(max)) => changes.concurrency(max),
+            Some(Limit::Unlimited) => changes.no_concurrency(),
+            None => changes,
+        };
+        let changes = self.task_concurrency.iter().fold(changes, |changes, (name, limit)| match limit {
+            Some(Limit::AtMost(max)) => changes.task_concurrency(name, *max),
+            Some(Limit::Unlimited) => changes.no_task_concurrency(name),
+            None => changes.task_concurrency_as_declared(name),
+        });
+        self.rate.iter().fold(changes, |changes, (name, rate)| match rate {
+            Some(Limit::AtMost(rate)) if name.is_empty() => changes.rate(*rate),
+            _ if name.is_empty() => changes.no_rate(),
+            Some(Limit::AtMost(rate)) => changes.task_rate(name, *rate),
+            Some(Limit::Unlimited) => changes.no_task_rate(name),
+            None => changes.task_rate_as_declared(name),
+        })
+    }
+}
+
+fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> CliResult {
+    let of = |count: u64, bound: Option<u32>| match bound {
+        Some(bound) => format!("{count} of {bound}"),
+        None => format!("{count}, no limit"),
+    };
+    let paused = match &limits.paused {
+        None => Cell::from("no"),
+        Some(pause) => Cell::styled(super::since(pause, now), Style::Warning),
+    };
+    let mut rows = vec![
+        ("queue", queue.into()),
+        ("paused", paused),
+        ("depth", of(limits.depth, limits.max_depth).into()),
+        ("running", of(limits.running, limits.concurrency).into()),
+    ];
+    rows.extend(limits.rate.map(|rate| ("rate", rate.to_string().into())));
+    session.out.key_values(&rows)?;
+    show_task_limits(session, queue, limits, now)?;
+    show_held_groups(session, limits, now)
+}
+
+/// Prints the limits by task, if there are any.
+fn show_task_limits(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> CliResult {
+    if limits.tasks.is_empty() {
+        return Ok(());
+    }
+    let headings = [
+        name_column("task"),
+        number_column("running"),
+        number_column("limit"),
+        number_column("declared"),
+        number_column("override"),
+        number_column("rate"),
+        number_column("queued"),
+    ];
+    let mut table = Table::new(&headings);
+    for task in &limits.tasks {
+        table.row([
+            (&task.task).into(),
+            // The store counts the running tasks of a name only for its own concurrency limit.
+            task.concurrency().bound().map(|_| task.running.to_string()).unwrap_or_default().into(),
+            task.concurrency().into(),
+            task.declared_concurrency.map(|bound| bound.to_string()).unwrap_or_default().into(),
+            task.concurrency_override.map(|bound| bound.to_string()).unwrap_or_default().into(),
+            task.rate().bound().map(|rate| rate.to_string()).unwrap_or_default().into(),
+            task.throttled.into(),
+        ]);
+    }
+    session.out.write("\n")?;
+    session.out.table(&table, "")?;
+    for task in &limits.tasks {
+        let Some(groups) = task.groups else { continue };
+        let concurrency = groups.concurrency.map(|max| format!("concurrency {max}"));
+        let bounds: Vec<_> = concurrency.into_iter().chain(groups.rate.map(|rate| format!("rate {rate}"))).collect();
+        if !bounds.is_empty() {
+            session.out.write(&format!("Each group of {} has {}.\n", escape(&task.task), bounds.join(" and ")))?;
+        }
+    }
+    super::print_rate_limited(session, queue, limits, now)?;
+    limits.tasks.iter().filter(|task| task.queued_groups > 0).try_for_each(|task| show_groups(session, task, now))
+}
+
+/// Prints the ordered groups that dead letters hold, if there are any.
+fn show_held_groups(session: &mut Session, limits: &QueueLimits, now: Timestamp) -> CliResult {
+    if limits.held_groups.is_empty() {
+        return Ok(());
+    }
+    let headings = [
+        name_column("task"),
+        name_column("group"),
+        name_column("dead letter"),
+        name_column("held for"),
+        number_column("waiting"),
+    ];
+    let mut table = Table::new(&headings);
+    for HeldGroup { task, group, dead_letter, since, waiting, .. } in &limits.held_groups {
+        table.row([task.into(), group.into(), dead_letter.into(), span(now.since(*since)).into(), (*waiting).into()]);
+    }
+    session.out.write(&format!("\n{} held by dead letters\n", count_are(limits.held_group_count, "ordered group")))?;
+    session.out.table(&table, "")
+}
+
+/// Prints the groups of a task with the most queued tasks.
+fn show_groups(session: &mut Session, task: &TaskLimit, now: Timestamp) -> CliResult {
+    let mut table = Table::new(&[name_column("group"), number_column("queued"), name_column("rate limited for")]);
+    for QueuedGroup { group, queued, rate_limited_until: held_until, .. } in &task.busiest_groups {
+        let held = held_until.map(|until| span(until.since(now))).unwrap_or_default();
+        table.row([group.into(), (*queued).into(), held.into()]);
+    }
+    let groups = count(task.queued_groups, "group");
+    session.out.write(&format!("\n{} has {groups} with queued tasks\n", escape(&task.task)))?;
+    session.out.table(&table, "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_are_numbers_or_words() {
+        assert_eq!(limit("7"), Ok(Limit::AtMost(7)));
+        assert_eq!(limit("none"), Ok(Limit::Unlimited));
+        assert_eq!(task_limit("charge=declared"), Ok(("charge".into(), None)));
+        assert_eq!(task_limit("billing:charge=0"), Ok(("billing:charge".into(), Some(Limit::AtMost(0)))));
+        assert!(limit("-1").is_err() && limit("many").is_err() && task_limit("charge").is_err());
+    }
+}

@@ -1,0 +1,117 @@
+//! The commands `schedule add` and `schedule change`.
+
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, ValueEnum};
+use dtq_core::internal::times::duration;
+use dtq_core::schedule::Recurrence;
+use dtq_core::types::{MissedRunPolicy, OverlapPolicy, Timing};
+use dtq_runtime::client::NewSchedule;
+
+use super::{print_json, to_cli_error};
+use crate::cli::commands::enqueue::CallArgs;
+use crate::cli::error::{CliError, CliResult};
+use crate::cli::session::Session;
+use crate::text::times::absolute;
+
+/// The schedule to add or to change.
+#[derive(Debug, Clone, Args)]
+#[command(group = ArgGroup::new("timetable").args(["cron", "every"]).required(true))]
+pub(in crate::cli) struct ScheduleArgs {
+    /// The schedule's name, which must be unique in its queue
+    #[arg(value_name = "NAME")]
+    name: String,
+
+    #[command(flatten)]
+    call: CallArgs,
+
+    /// A cron expression: minute, hour, day, month, day of the week, such as "30 2 * * *"
+    #[arg(long, value_name = "EXPRESSION", conflicts_with = "every")]
+    cron: Option<String>,
+
+    /// The time zone of the cron expression, such as Europe/Berlin
+    #[arg(long, value_name = "ZONE", default_value = Timing::UTC, conflicts_with = "every")]
+    tz: String,
+
+    /// An interval such as 15m, instead of a cron expression
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    every: Option<Duration>,
+
+    /// What to do about runs that were missed because no worker was running: skip them, enqueue one task, or one task
+    /// for each
+    #[arg(long, value_enum, default_value_t = MissedArg::Once)]
+    missed: MissedArg,
+
+    /// What to do when a run is due and the previous task is not finished: enqueue a task anyway, or skip the run
+    #[arg(long, value_enum, default_value_t = OverlapArg::Allow)]
+    overlap: OverlapArg,
+
+    /// The reason, for the audit log
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    reason: String,
+
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// The values of [`MissedRunPolicy`]. They have no help texts, so that the help of the command stays short.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum MissedArg {
+    Skip,
+    Once,
+    All,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum OverlapArg {
+    Allow,
+    Skip,
+}
+
+impl ScheduleArgs {
+    /// Returns the name of the schedule's task.
+    pub(super) fn task(&self) -> &str {
+        &self.call.task
+    }
+
+    /// Adds or changes the schedule, and prints its next run.
+    pub(super) async fn run(&self, session: &mut Session, change: bool) -> CliResult {
+        let recurrence = match (&self.cron, self.every) {
+            (Some(expression), _) => Recurrence::cron(expression, &self.tz),
+            (None, every) => Recurrence::every(every.unwrap_or_default()),
+        };
+        let recurrence = recurrence.map_err(CliError::usage)?;
+        let words = recurrence.to_string();
+        let next = recurrence.next_after(session.now().await?);
+        let task = self.call.scheduled(session).await?;
+        let schedule = NewSchedule::from_task(&self.name, recurrence, task).map_err(CliError::usage)?;
+        let schedule = schedule.missed(self.missed()).overlap(self.overlap());
+        let id = schedule.id().clone();
+        let schedules = session.client_with_actor().schedules().reason(&*self.reason);
+        let result = if change { schedules.change(schedule).await } else { schedules.add(schedule).await.map(drop) };
+        if let Err(error) = result {
+            return Err(to_cli_error(session, error).await);
+        }
+        if self.json {
+            return print_json(session, &id).await;
+        }
+        let next = next.map(|at| format!("; next run at {}", absolute(at))).unwrap_or_default();
+        session.out.line(&format!("{id}: {words}{next}"))
+    }
+
+    fn missed(&self) -> MissedRunPolicy {
+        match self.missed {
+            MissedArg::Skip => MissedRunPolicy::Skip,
+            MissedArg::Once => MissedRunPolicy::Once,
+            MissedArg::All => MissedRunPolicy::All,
+        }
+    }
+
+    fn overlap(&self) -> OverlapPolicy {
+        match self.overlap {
+            OverlapArg::Allow => OverlapPolicy::Allow,
+            OverlapArg::Skip => OverlapPolicy::Skip,
+        }
+    }
+}

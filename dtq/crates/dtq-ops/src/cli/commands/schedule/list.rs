@@ -1,0 +1,70 @@
+//! The command `schedule list`.
+
+use clap::Args;
+use dtq_core::types::{QueueName, Timestamp};
+use dtq_runtime::client::ScheduleInfo;
+
+use crate::cli::error::CliResult;
+use crate::cli::output::{Cell, Style, Table, ago, instant, name_column, number_column, text_column};
+use crate::cli::session::Session;
+use crate::common::queues::list_schedules;
+use crate::views;
+
+/// The schedules to list.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct List {
+    /// Only this queue; can be repeated [default: all]
+    #[arg(long, value_name = "QUEUE")]
+    queue: Vec<QueueName>,
+
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+impl List {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
+        session.check_queues_exist(&self.queue).await?;
+        let schedules = list_schedules(&session.client, &self.queue, &mut session.unavailable).await?;
+        if self.json {
+            return schedules.iter().try_for_each(|info| session.out.json(&views::ScheduleView::new(info)));
+        }
+        let table = table(&schedules, session.now().await?);
+        session.out.table(&table, "no schedules")
+    }
+}
+
+fn table(schedules: &[ScheduleInfo], now: Timestamp) -> Table {
+    let headings = [
+        name_column("schedule"),
+        name_column("task"),
+        name_column("next"),
+        name_column("last"),
+        number_column("tasks"),
+        number_column("skipped"),
+        name_column("origin"),
+        text_column("runs"),
+    ];
+    let mut table = Table::new(&headings);
+    for info in schedules {
+        let schedule = &info.schedule;
+        let spec = &info.schedule.spec;
+        let next = match info.next {
+            _ if schedule.paused => Cell::styled("paused", Style::Warning),
+            _ if !schedule.declared => Cell::styled("not declared", Style::Warning),
+            Some(next) => instant(next, now).into(),
+            None => "never".into(),
+        };
+        table.row([
+            (&spec.id).into(),
+            (&spec.task).into(),
+            next,
+            schedule.last_run_at.map(|last| ago(last, now)).unwrap_or_default().into(),
+            schedule.enqueued.into(),
+            schedule.skipped.into(),
+            views::origin_name(schedule.origin).into(),
+            (&info.description).into(),
+        ]);
+    }
+    table
+}

@@ -1,0 +1,78 @@
+//! The `schedule` command: manages schedules.
+
+mod actions;
+mod add;
+mod list;
+
+use clap::Subcommand;
+use dtq_core::types::ScheduleId;
+use dtq_runtime::client::ScheduleError;
+
+use crate::cli::error::{CliError, CliResult};
+use crate::cli::session::{Session, unknown};
+use crate::views::ScheduleView;
+
+/// Commands for schedules.
+#[derive(Debug, Subcommand)]
+pub(in crate::cli) enum ScheduleCommand {
+    /// List schedules with their timing and next run
+    List(list::List),
+    /// Run schedules now, without changing their next run
+    Run(actions::Selection),
+    /// Pause schedules until they are resumed
+    Pause(actions::Selection),
+    /// Resume paused schedules
+    Resume(actions::Selection),
+    /// Add a schedule
+    Add(add::ScheduleArgs),
+    /// Replace the timing, task or options of a schedule that was added at run time
+    Change(add::ScheduleArgs),
+    /// Remove schedules that were added at run time, after a confirmation
+    Remove(actions::Remove),
+}
+
+impl ScheduleCommand {
+    /// Returns the name of the task that the command enqueues, if any.
+    pub(in crate::cli) fn task(&self) -> Option<&str> {
+        match self {
+            Self::Add(command) | Self::Change(command) => Some(command.task()),
+            _ => None,
+        }
+    }
+
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
+        match self {
+            Self::List(command) => command.run(session).await,
+            Self::Run(command) => command.run_now(session).await,
+            Self::Pause(command) => command.set_paused(session, true).await,
+            Self::Resume(command) => command.set_paused(session, false).await,
+            Self::Add(command) => command.run(session, false).await,
+            Self::Change(command) => command.run(session, true).await,
+            Self::Remove(command) => command.run(session).await,
+        }
+    }
+}
+
+/// Converts an error for the command line.
+async fn to_cli_error(session: &Session, error: ScheduleError) -> CliError {
+    match error {
+        ScheduleError::NotFound(id) => not_found(session, &id).await,
+        ScheduleError::Store(_) | ScheduleError::Busy(_) => CliError::failure(error),
+        error => CliError::usage(error),
+    }
+}
+
+async fn not_found(session: &Session, id: &ScheduleId) -> CliError {
+    let known = session.client.schedules().list().await.unwrap_or_default();
+    let known: Vec<_> = known.iter().map(|info| info.schedule.spec.id.to_string()).collect();
+    let known: Vec<_> = known.iter().map(String::as_str).collect();
+    unknown("schedule", &id.to_string(), &known, &format!("Run `{} schedule list` to list them", session.program))
+}
+
+/// Prints a schedule as it is after a change.
+async fn print_json(session: &mut Session, id: &ScheduleId) -> CliResult {
+    match session.client.schedules().get(id).await? {
+        Some(info) => session.out.json(&ScheduleView::new(&info)),
+        None => Err(not_found(session, id).await),
+    }
+}

@@ -1,0 +1,170 @@
+//! The `status` command: shows queues and workers on one screen.
+
+use std::time::Duration;
+
+use clap::Args;
+use dtq_core::internal::times::duration;
+use dtq_core::types::{QueueName, Timestamp, WorkerInfo};
+use dtq_runtime::admin::unavailable::FLEET;
+use dtq_runtime::environment::signals::Signals;
+
+use super::{queue, workers};
+use crate::cli::error::{CliError, CliResult};
+use crate::cli::output::{Table, ago, name_column, number_column, span, text_column};
+use crate::cli::session::Session;
+use crate::common::overview::{CheckDepth, Overview, QueueState};
+use crate::text::phrases::count_are;
+use crate::text::times::absolute;
+use crate::views::OverviewView;
+
+/// Output options.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Status {
+    /// Refresh the output until Ctrl-C
+    #[arg(long, short)]
+    watch: bool,
+
+    /// The refresh interval
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration, requires = "watch")]
+    interval: Duration,
+
+    /// Print one JSON object per refresh
+    #[arg(long)]
+    json: bool,
+}
+
+impl Status {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
+        if !self.watch {
+            return self.show(session).await;
+        }
+        let mut signals = Signals::listen().map_err(CliError::failure)?;
+        let mut refreshes = tokio::time::interval(self.interval.max(Duration::from_millis(100)));
+        loop {
+            tokio::select! {
+                _ = refreshes.tick() => {
+                    if session.out.is_terminal() && !self.json {
+                        // Clears the screen.
+                        session.out.write("\x1b[H\x1b[2J")?;
+                    }
+                    self.show(session).await?;
+                }
+                () = signals.next() => return Ok(()),
+            }
+        }
+    }
+
+    async fn show(&self, session: &mut Session) -> CliResult {
+        let overview = Overview::read(&session.client, CheckDepth::Light).await?;
+        if self.json {
+            session.out.json(&OverviewView::new(&overview))?;
+        } else {
+            Self::print(session, &overview)?;
+            for (name, error) in overview.missing() {
+                let what =
+                    if name == FLEET { "the lists of queues and workers".into() } else { format!("queue {name}") };
+                session.out.line(&format!("{what} cannot be read: {error}"))?;
+            }
+        }
+        match overview.missing().next() {
+            Some((_, error)) if !self.watch => Err(error.clone().into()),
+            _ => Ok(()),
+        }
+    }
+
+    fn print(session: &mut Session, overview: &Overview) -> CliResult {
+        let Overview { store, address, queues, workers, .. } = overview;
+        let running = sum(workers, |worker| worker.running);
+        let slots = sum(workers, |worker| worker.concurrency);
+        session.out.line(&format!("{} {} at {address}, {}", store.product, store.version, absolute(store.now)))?;
+        session.out.write("\n")?;
+        if queues.is_empty() && overview.missing().next().is_none() {
+            session.out.line("no queues yet: no task has been enqueued")?;
+        } else {
+            session.out.table(&queue_table(queues), "")?;
+            for QueueState { name: queue, limits, unknown: tasks, retrying_workflows, .. } in queues {
+                queue::print_pauses(session, queue, limits, store.now)?;
+                if let blocked @ 1.. = retrying_workflows.blocked.len() {
+                    let at_least = if retrying_workflows.is_partial { "at least " } else { "" };
+                    let workflows = count_are(blocked as u64, "workflow");
+                    let program = session.program;
+                    session
+                        .out
+                        .line(&format!("{queue}: {at_least}{workflows} blocked; run `{program} doctor` to see why"))?;
+                }
+                if limits.held_group_count > 0 {
+                    let groups = count_are(limits.held_group_count, "ordered group");
+                    let program = session.program;
+                    session.out.line(&format!("{queue}: {groups} held; run `{program} doctor` to see why"))?;
+                }
+                if tasks.is_empty() {
+                    continue;
+                }
+                let names = tasks.iter().map(|tasks| tasks.line(store.now)).collect::<Vec<_>>().join(", ");
+                session.out.line(&format!("{queue}: no live worker can run {names}"))?;
+            }
+        }
+        if !overview.relays.is_empty() {
+            let is_unusable = overview.relays.iter().any(|relay| relay.database_problem.is_some());
+            let problem = if is_unusable {
+                format!("; a relay cannot use its database: run `{} doctor`", session.program)
+            } else {
+                String::new()
+            };
+            session.out.line(&format!("outbox: {}{problem}", overview.outbox_summary()))?;
+        }
+        session.out.write("\n")?;
+        if workers.is_empty() {
+            return if overview.fleet_error.is_some() { Ok(()) } else { session.out.line("no live workers") };
+        }
+        let fleet = if workers.len() == 1 { "1 worker".into() } else { format!("{} workers", workers.len()) };
+        session.out.line(&format!("{fleet}, {running} of {slots} slots busy"))?;
+        session.out.table(&table(workers, store.now), "")
+    }
+}
+
+fn queue_table(queues: &[QueueState]) -> Table {
+    let mut table = Table::new(&[
+        name_column("queue"),
+        number_column("queued"),
+        number_column("oldest"),
+        number_column("running"),
+        number_column("delayed"),
+        number_column("retrying"),
+        number_column("waiting"),
+        number_column("dead letters"),
+    ]);
+    for QueueState { name, stats, oldest, .. } in queues {
+        table.row([
+            name.into(),
+            stats.queued.into(),
+            oldest.map(span).unwrap_or_default().into(),
+            stats.running.into(),
+            stats.delayed.into(),
+            stats.retrying.into(),
+            stats.waiting.into(),
+            queue::dead_letters(stats),
+        ]);
+    }
+    table
+}
+
+fn sum(workers: &[WorkerInfo], number: impl Fn(&WorkerInfo) -> u32) -> u64 {
+    workers.iter().map(|worker| u64::from(number(worker))).sum()
+}
+
+/// Formats workers as a short table.
+fn table(workers: &[WorkerInfo], now: Timestamp) -> Table {
+    let mut table =
+        Table::new(&[name_column("worker"), name_column("running"), name_column("heartbeat"), text_column("queues")]);
+    for worker in workers {
+        let queues: Vec<_> = worker.queues.iter().map(QueueName::as_str).collect();
+        table.row([
+            (&worker.id).into(),
+            workers::slots(worker).into(),
+            ago(worker.last_heartbeat_at, now).into(),
+            queues.join(", ").into(),
+        ]);
+    }
+    table
+}

@@ -1,0 +1,111 @@
+//! The `tasks` command: lists registered tasks.
+
+use clap::Args;
+use dtq_core::types::{OnDeadLetter, QueueName};
+use dtq_runtime::outbox::Outbox;
+use dtq_runtime::registry::Registry;
+use dtq_runtime::task::definition::TaskDef;
+use dtq_runtime::task::definition_json::{self, DefinitionView};
+
+use super::check;
+use crate::cli::error::CliResult;
+use crate::cli::output::{Output, Table, name_column, number_column, text_column};
+use crate::cli::session::Session;
+
+/// Output options and checks.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Tasks {
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+
+    /// Run the set-up function first, to find the tasks that it registers and the outbox to check (automatic if the
+    /// program has no other tasks)
+    #[arg(long)]
+    pub(in crate::cli) set_up: bool,
+
+    /// Before a deployment, list stored tasks that this program cannot run and workflows that it cannot replay; the
+    /// exit code is 1 if there are any
+    #[arg(long)]
+    pub(in crate::cli) check: bool,
+
+    /// Check this queue; can be repeated [default: the queues of the program's tasks]
+    #[arg(long, value_name = "QUEUE", requires = "check")]
+    queue: Vec<QueueName>,
+}
+
+impl Tasks {
+    /// Lists stored tasks that this program cannot run.
+    pub(in crate::cli) async fn check(
+        &self,
+        session: &mut Session,
+        registry: &Registry,
+        outboxes: &[Outbox],
+    ) -> CliResult {
+        check::run(session, registry, outboxes, &self.queue, self.json).await
+    }
+
+    pub(in crate::cli) fn list(&self, registry: &Registry, out: &mut Output) -> CliResult {
+        if self.json {
+            return registry.iter().try_for_each(|task| out.json(&DefinitionView::new(&task.def)));
+        }
+        let headings = [
+            name_column("task"),
+            name_column("queue"),
+            number_column("priority"),
+            number_column("attempts"),
+            name_column("backoff"),
+            name_column("arguments"),
+            text_column("options"),
+        ];
+        let mut table = Table::new(&headings);
+        for def in registry.iter().map(|task| &task.def) {
+            table.row([
+                def.name.into(),
+                def.queue.into(),
+                def.priority.into(),
+                if def.workflow { "no limit".into() } else { def.max_attempts.into() },
+                definition_json::backoff(def).unwrap_or_default().into(),
+                def.arguments.join(", ").into(),
+                details(def).into(),
+            ]);
+        }
+        out.table(&table, "no tasks are registered")
+    }
+}
+
+/// Formats the kind, schedule, aliases, concurrency limit, keys, order and `on_failure` task of a task.
+fn details(def: &TaskDef) -> String {
+    let workflow = def.workflow.then(|| "workflow".to_owned());
+    let batch = def.batch.map(|batch| format!("batch of up to {}", batch.size));
+    let aliases = (!def.aliases.is_empty()).then(|| format!("alias {}", def.aliases.join(", ")));
+    let limit = def.concurrency.map(|max| format!("concurrency {max}"));
+    let rate = def.rate.map(|rate| format!("rate {rate}"));
+    let group_limit = def.group_concurrency.map(|max| format!("group concurrency {max}"));
+    let group_rate = def.group_rate.map(|rate| format!("group rate {rate}"));
+    let unique = def.unique.map(|key| format!("{} {key:?}", if def.debounced { "debounce" } else { "unique" }));
+    let key = def.idempotency_key.map(|key| format!("idempotency key {key:?}"));
+    let order = def.group.zip(def.ordered).map(|(group, on_dead_letter)| match on_dead_letter {
+        OnDeadLetter::Release => format!("ordered by {group:?}"),
+        OnDeadLetter::Hold => format!("ordered by {group:?}; a dead letter holds its group"),
+    });
+    let on_failure = def.on_failure.map(|handler| format!("on failure {}", handler.name));
+    [
+        workflow,
+        batch,
+        definition_json::recurrence(def),
+        aliases,
+        limit,
+        rate,
+        group_limit,
+        group_rate,
+        unique,
+        key,
+        order,
+        on_failure,
+    ]
+    .into_iter()
+    .flatten()
+    .collect::<Vec<_>>()
+    .join("; ")
+}

@@ -1,0 +1,59 @@
+//! The `workers` command: lists live workers.
+
+use clap::Args;
+use dtq_core::types::{QueueName, Timestamp, WorkerInfo};
+
+use crate::cli::error::CliResult;
+use crate::cli::output::{Table, ago, instant, name_column, text_column};
+use crate::cli::session::Session;
+use crate::views;
+
+/// Output options.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Workers {
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+impl Workers {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
+        let workers = session.client.workers().await?;
+        if self.json {
+            return workers.iter().try_for_each(|worker| session.out.json(&views::WorkerView::new(worker)));
+        }
+        let table = table(&workers, session.now().await?);
+        session.out.table(&table, "no live workers")
+    }
+}
+
+/// Formats workers as a table.
+pub(super) fn table(workers: &[WorkerInfo], now: Timestamp) -> Table {
+    let headings = [
+        name_column("worker"),
+        name_column("running"),
+        name_column("started"),
+        name_column("heartbeat"),
+        text_column("queues"),
+        text_column("tasks"),
+    ];
+    let mut table = Table::new(&headings);
+    for worker in workers {
+        table.row([
+            (&worker.id).into(),
+            slots(worker).into(),
+            instant(worker.started_at, now).into(),
+            ago(worker.last_heartbeat_at, now).into(),
+            worker.queues.iter().map(QueueName::as_str).collect::<Vec<_>>().join(", ").into(),
+            worker.tasks.join(", ").into(),
+        ]);
+    }
+    table
+}
+
+/// Formats the number of used slots, how many of them are blocked by hanging functions, and a stall.
+pub(super) fn slots(worker: &WorkerInfo) -> String {
+    let hanging = if worker.hanging > 0 { format!(", {} hanging", worker.hanging) } else { String::new() };
+    let stalled = if worker.stalled.is_some() { ", stalled" } else { "" };
+    format!("{} of {}{hanging}{stalled}", worker.running, worker.concurrency)
+}

@@ -1,0 +1,53 @@
+//! Errors of a command, with their exit codes.
+
+use dtq_core::types::task_error::BoxError;
+
+/// Exit codes. They are stable for scripts and supervisors, and [`super::args::EXIT_CODES`] documents them.
+pub(super) mod exit {
+    /// The store or the command failed, or a confirmation was declined.
+    pub(in crate::cli) const FAILURE: u8 = 1;
+    /// A setting, an option or a task definition is invalid.
+    pub(in crate::cli) const USAGE: u8 = 2;
+    /// The set-up function failed.
+    pub(in crate::cli) const SET_UP: u8 = 3;
+    /// Some tasks did not finish within the drain timeout and were released.
+    pub(in crate::cli) const NOT_DRAINED: u8 = 4;
+    /// A second signal ended the shutdown early.
+    pub(in crate::cli) const INTERRUPTED: u8 = 130;
+}
+
+/// The result of a command.
+pub(super) type CliResult<T = ()> = Result<T, CliError>;
+
+/// An error with its exit code.
+#[derive(Debug)]
+pub(super) struct CliError {
+    pub(super) code: u8,
+    /// The message; empty when the command has already printed it.
+    pub(super) message: String,
+}
+
+impl CliError {
+    pub(super) fn usage(error: impl ToString) -> Self {
+        Self { code: exit::USAGE, message: error.to_string() }
+    }
+
+    pub(super) fn set_up(error: BoxError) -> Self {
+        Self { code: exit::SET_UP, message: format!("set-up: {error}") }
+    }
+
+    pub(super) fn failure(error: impl ToString) -> Self {
+        Self { code: exit::FAILURE, message: error.to_string() }
+    }
+
+    /// Creates an error that prints nothing.
+    pub(super) fn silent(code: u8) -> Self {
+        Self { code, message: String::new() }
+    }
+}
+
+impl From<dtq_core::store::StoreError> for CliError {
+    fn from(error: dtq_core::store::StoreError) -> Self {
+        Self::failure(error)
+    }
+}

@@ -1,0 +1,94 @@
+//! The set-up function under `#[dtq::main]`.
+
+use std::any::Any;
+use std::future::Future;
+use std::pin::{Pin, pin};
+use std::time::Duration;
+
+use dtq_core::types::task_error::{BoxError, IntoTaskError};
+use dtq_runtime::worker::app::App;
+use tracing::subscriber::NoSubscriber;
+use tracing::{Dispatch, dispatcher};
+
+use super::settings::install_logging;
+
+/// The future of the set-up function.
+pub type SetUp<'a> = Pin<Box<dyn Future<Output = Result<SetUpValue, BoxError>> + 'a>>;
+
+/// The set-up function. It is boxed, because each program would otherwise compile its own copy of the command line and the
+/// worker.
+pub(super) type SetUpFn<'f> = Box<dyn for<'a> FnOnce(&'a mut App) -> SetUp<'a> + 'f>;
+
+/// The value that a set-up function returned. It is dropped when the program ends.
+pub(crate) type SetUpValue = Box<dyn Any>;
+
+/// How long the set-up function may run before a warning is logged.
+const SLOW_SET_UP: Duration = Duration::from_secs(5);
+
+/// Runs the set-up function. Then `logging` becomes the program's `tracing` subscriber, unless the function has installed
+/// one.
+pub(super) async fn run(set_up: SetUp<'_>, logging: Dispatch) -> Result<SetUpValue, BoxError> {
+    let mut set_up = pin!(warn_if_long(set_up));
+    let done = std::future::poll_fn(|cx| {
+        // A global subscriber cannot be replaced, so `logging` is not one yet.
+        let has_own = dispatcher::get_default(|current| !current.is::<NoSubscriber>());
+        if has_own { set_up.as_mut().poll(cx) } else { dispatcher::with_default(&logging, || set_up.as_mut().poll(cx)) }
+    });
+    let done = done.await;
+    install_logging(logging);
+    done
+}
+
+/// Logs a warning when the set-up function delays the worker.
+async fn warn_if_long(mut set_up: SetUp<'_>) -> Result<SetUpValue, BoxError> {
+    if let Ok(done) = tokio::time::timeout(SLOW_SET_UP, &mut set_up).await {
+        return done;
+    }
+    tracing::warn!(
+        after = ?SLOW_SET_UP,
+        "the set-up function is still running, and the worker starts when it returns. Do not wait for results there, and \
+         use `tokio::spawn` for long-running work"
+    );
+    set_up.await
+}
+
+/// Converts the return value of a set-up function.
+///
+/// # Errors
+/// Returns the error of the set-up function.
+pub fn setup_result<R: SetUpResult<M>, M>(returned: R) -> Result<SetUpValue, BoxError> {
+    returned.into_result()
+}
+
+/// Types that a set-up function may return.
+#[diagnostic::on_unimplemented(
+    message = "a set-up function cannot return `{Self}`",
+    label = "not a valid return type for a set-up function",
+    note = "return `()` or `Result<T, E>`, where `E` is any error that a task may return, such as `anyhow::Error`"
+)]
+pub trait SetUpResult<M> {
+    /// Converts the value into a `Result` with boxed types.
+    ///
+    /// # Errors
+    /// Returns the error of the set-up function.
+    fn into_result(self) -> Result<SetUpValue, BoxError>;
+}
+
+/// Marker for a set-up function that cannot fail.
+#[derive(Debug)]
+pub struct Infallible;
+
+impl SetUpResult<Infallible> for () {
+    fn into_result(self) -> Result<SetUpValue, BoxError> {
+        Ok(Box::new(()))
+    }
+}
+
+impl<T: 'static, E: IntoTaskError<M>, M> SetUpResult<M> for Result<T, E> {
+    fn into_result(self) -> Result<SetUpValue, BoxError> {
+        match self {
+            Ok(kept) => Ok(Box::new(kept)),
+            Err(error) => Err(error.into_task_error().to_string().into()),
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! The `worker` command: runs the set-up function, then the worker, until a signal arrives.
+
+use std::process::ExitCode;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use dtq_runtime::client::Client;
+use dtq_runtime::environment::signals::Signals;
+use dtq_runtime::worker::app::App;
+use dtq_runtime::worker::{RunningWorker, ShutdownReport, Worker};
+use tokio::runtime::{Builder, Runtime};
+
+use super::error::{CliError, CliResult, exit};
+use super::ready_file::ReadyFile;
+use super::set_up::SetUpFn;
+use super::settings::Settings;
+use super::web::{Web, observe};
+use super::{set_up, systemd};
+
+/// Signals within this time count as one.
+const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(250);
+
+/// How long the exit waits for blocking work that handlers have spawned, because such work cannot be cancelled.
+const BLOCKING_TIMEOUT: Duration = Duration::from_millis(100);
+
+pub(super) fn run(
+    program: &'static str,
+    settings: Settings,
+    client: impl FnOnce() -> CliResult<Client>,
+    set_up: SetUpFn<'_>,
+) -> CliResult<ExitCode> {
+    let handlers = Runtime::new().map_err(CliError::failure)?;
+    let done = work(&handlers, program, settings, client, set_up);
+    handlers.shutdown_timeout(BLOCKING_TIMEOUT);
+    done
+}
+
+fn work(
+    handlers: &Runtime,
+    program: &'static str,
+    settings: Settings,
+    client: impl FnOnce() -> CliResult<Client>,
+    set_up: SetUpFn<'_>,
+) -> CliResult<ExitCode> {
+    // This comes first: a file that a crashed worker left behind must not report this worker as ready during set-up.
+    let ready_file = settings.ready_file.as_ref().map(ReadyFile::claim).transpose()?;
+    let web = settings.web.as_ref().map(|web| Web::listen(program, web)).transpose()?;
+    let client = client()?;
+    client.make_current();
+    let observed = Arc::new(OnceLock::new());
+    let address = web.as_ref().map(Web::address);
+    // It answers probes from the set-up until the worker has stopped.
+    let _server = web.map(|web| web.start(client.clone(), observed.clone())).transpose()?;
+    let mut app = App::new();
+    // What set-up returned, such as an error reporter, is dropped after the worker, and may need the runtime.
+    let _runtime = handlers.enter();
+    let _kept = handlers.block_on(set_up::run(set_up(&mut app), settings.logging())).map_err(CliError::set_up)?;
+    if let Some(address) = address {
+        tracing::info!("dashboard and HTTP API on http://{address}/");
+    }
+    // Signals and the time limits of the shutdown are handled on this thread. Handlers that block every thread of their
+    // runtime therefore cannot delay the exit.
+    let control = Builder::new_current_thread().enable_all().build().map_err(CliError::failure)?;
+    let mut signals = control.block_on(async { Signals::listen() }).map_err(CliError::failure)?;
+    let worker = Worker::new(client, app, settings.worker).map_err(CliError::usage)?;
+    let starting = handlers.spawn(worker.start());
+    let started = control.block_on(async {
+        tokio::select! {
+            started = starting => Some(started),
+            // No task runs yet, so the program can exit at once.
+            () = signals.next() => None,
+        }
+    });
+    let Some(started) = started else { return Ok(ExitCode::SUCCESS) };
+    let running = started.map_err(CliError::failure)?.map_err(CliError::usage)?;
+    let readiness = running.readiness();
+    let _ = observed.set(observe(&running));
+    control.spawn(systemd::follow(readiness.clone(), running.liveness()));
+    let code = control.block_on(async {
+        let follow = async {
+            if let Some(file) = &ready_file {
+                file.follow(readiness).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            code = run_until_signal(running, signals) => code,
+            code = follow => code,
+        }
+    });
+    Ok(ExitCode::from(code))
+}
+
+/// Runs the worker until a signal arrives, and returns the exit code.
+async fn run_until_signal(running: RunningWorker, mut signals: Signals) -> u8 {
+    signals.next().await;
+    systemd::stopping();
+    let second = async {
+        // A signal to a process and its group arrives twice and must count once.
+        tokio::time::sleep(SIGNAL_DEBOUNCE).await;
+        // A new listener ignores the signals that have arrived by now.
+        Signals::listen().unwrap_or(signals).next().await;
+    };
+    tokio::select! {
+        stopped = running.stop() => match stopped {
+            ShutdownReport { drained: true , ..} => 0,
+            ShutdownReport { drained: false , ..} => exit::NOT_DRAINED,
+        },
+        () = second => {
+            tracing::warn!("second signal: exiting at once; other workers reclaim unfinished tasks within about ten seconds");
+            exit::INTERRUPTED
+        }
+    }
+}

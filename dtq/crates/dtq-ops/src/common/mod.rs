@@ -1,0 +1,12 @@
+//! The queries and actions that the front ends share, and that are not in the Rust API.
+
+#[cfg(feature = "web")]
+pub(crate) mod autoscaling;
+pub(crate) mod events;
+pub(crate) mod overview;
+pub(crate) mod queues;
+pub(crate) mod signals;
+#[cfg(feature = "web")]
+pub(crate) mod submission;
+pub(crate) mod unknown_tasks;
+pub(crate) mod workflows;

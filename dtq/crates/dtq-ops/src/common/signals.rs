@@ -1,0 +1,42 @@
+//! Sends a signal to a task that a person or a remote caller has named.
+
+use dtq_core::types::{Record, stored_secrets};
+use dtq_runtime::admin::enqueue_by_name::Definition;
+use dtq_runtime::client::Client;
+use dtq_runtime::registry::Registry;
+use dtq_runtime::workflow::{Signal, SignalError};
+use serde_json::value::RawValue;
+
+/// Why a signal was not sent.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SendError {
+    #[error("{0} is not a workflow, so it cannot receive signals")]
+    NotAWorkflow(String),
+    #[error(transparent)]
+    NotSent(#[from] SignalError),
+}
+
+/// Parses the value of a signal that a person has typed.
+pub(crate) fn parse_value(text: &str) -> Result<Box<RawValue>, String> {
+    serde_json::from_str(text)
+        .map_err(|error| format!("not valid JSON: {error}; put text in double quotes, as in \"yes\""))
+}
+
+/// Sends a signal, unless the task is known not to be a workflow. `registry` has the tasks of this program.
+pub(crate) async fn send(
+    client: &Client,
+    registry: Option<&Registry>,
+    task: &Record,
+    name: &str,
+    value: Option<&RawValue>,
+) -> Result<(), SendError> {
+    let definition = Definition::find(client, registry, &task.task).await.map_err(SignalError::Store)?;
+    if definition.is_workflow() == Some(false) {
+        return Err(SendError::NotAWorkflow(task.task.clone()));
+    }
+    if let Some(value) = value {
+        stored_secrets::reject(value.get().as_bytes())
+            .map_err(|detail| SignalError::Invalid { name: name.to_owned(), detail })?;
+    }
+    Ok(client.signal(&task.id, Signal::dynamic(name), value).await?)
+}

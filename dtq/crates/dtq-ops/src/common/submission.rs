@@ -1,0 +1,155 @@
+//! Enqueues tasks for remote callers, who may repeat a request and may not trust each other.
+//!
+//! A task without an idempotency key gets one from the token of its request, so a repeated request creates no second task.
+//! Every submitted task therefore has an idempotency key, and the [`Namespace`] of that key identifies its submitter.
+
+use std::time::Duration;
+
+use dtq_core::internal::canonical::payload_hash;
+use dtq_core::store::StoreError;
+use dtq_core::types::{Idempotency, NewTask, OnConflict, Record, TaskId, WorkerInfo};
+use dtq_runtime::admin::enqueue_by_name::{Definition, unknown_task_hint};
+use dtq_runtime::client::validation::RESERVED_KEY_PREFIX;
+use dtq_runtime::client::{Client, EnqueueError, Handle};
+use serde_json::Value;
+
+use super::overview::read_each;
+use crate::views::EnqueuedView;
+
+/// How long a token is remembered after the end of its task.
+const TOKEN_RETENTION: Duration = Duration::from_secs(300);
+
+/// The prefix of one submitter's idempotency keys and unique keys.
+///
+/// Keys of different namespaces never collide, so a submitter cannot find, replace or suppress another caller's task. The
+/// client refuses all other keys with such a prefix, so a task with one was enqueued by that submitter.
+pub(crate) struct Namespace(String);
+
+impl Namespace {
+    pub(crate) fn of(submitter: &str) -> Self {
+        // The encoded name has no colon, so one namespace is never the start of another.
+        let name: String = form_urlencoded::byte_serialize(submitter.as_bytes()).collect();
+        Self(format!("{RESERVED_KEY_PREFIX}{name}:"))
+    }
+
+    /// Returns true if this submitter has enqueued the task.
+    pub(crate) fn contains(&self, task: &Record) -> bool {
+        task.idempotency_key.as_ref().is_some_and(|key| key.starts_with(&self.0))
+    }
+
+    fn add_to_keys(&self, task: &mut NewTask) {
+        if let Some(idempotency) = &mut task.idempotency {
+            idempotency.key.insert_str(0, &self.0);
+        }
+        if let Some(unique) = &mut task.unique {
+            unique.key.insert_str(0, &self.0);
+        }
+    }
+}
+
+/// A task that is valid, and has an idempotency key.
+pub(crate) struct Submission {
+    task: NewTask,
+    /// True if the idempotency key is made from the token.
+    uses_token: bool,
+    has_definition: bool,
+}
+
+/// Why one of the submitted tasks was not enqueued.
+pub(crate) enum SubmitError {
+    /// The `earlier` task has the same key and another payload. `field` is `token` or `idempotency_key`.
+    KeyReused {
+        field: &'static str,
+        earlier: TaskId,
+    },
+    Enqueue(EnqueueError),
+}
+
+type StoreReply = Result<Handle<Value>, EnqueueError>;
+
+impl Submission {
+    /// Checks a task. Without a namespace, it shares its keys with the tasks that programs enqueue.
+    pub(crate) fn new(
+        client: &Client,
+        definition: &Definition,
+        mut task: NewTask,
+        token: &str,
+        namespace: Option<&Namespace>,
+    ) -> Result<Self, EnqueueError> {
+        client.complete_metadata(std::slice::from_mut(&mut task));
+        let uses_token = task.idempotency.is_none();
+        if uses_token {
+            task = task.idempotent(Idempotency::new(format!("http-token:{token}")).keep(TOKEN_RETENTION));
+        }
+        client.limits().check(&task)?;
+        if let Some(namespace) = namespace {
+            namespace.add_to_keys(&mut task);
+        }
+        Ok(Self { task, uses_token, has_definition: !matches!(definition, Definition::Unknown) })
+    }
+
+    /// Returns the earlier task that has this task's key, if its payload differs.
+    async fn key_conflict(&self, client: &Client, reply: &StoreReply) -> Result<Option<TaskId>, StoreError> {
+        let earlier = match reply {
+            // The store also recognises a payload that it has pruned.
+            Ok(handle) if handle.payload_differs() => client.get(handle.id()).await?,
+            Err(EnqueueError::InProgress { id, .. }) => client.get(id).await?,
+            _ => None,
+        };
+        Ok(earlier.filter(|earlier| self.reuses_key_of(earlier)).map(|earlier| earlier.id))
+    }
+
+    /// Returns true if an earlier task has the same idempotency key, but is another call.
+    fn reuses_key_of(&self, earlier: &Record) -> bool {
+        let NewTask { payload, idempotency, unique, .. } = &self.task;
+        let on_conflict = unique.as_ref().map(|unique| unique.on_conflict);
+        let may_be_replaced = matches!(on_conflict, Some(OnConflict::Replace | OnConflict::Debounce { .. }));
+        let is_same_call = may_be_replaced || payload_hash(&earlier.payload) == payload_hash(payload);
+        !is_same_call && earlier.idempotency_key.as_ref() == idempotency.as_ref().map(|idempotency| &idempotency.key)
+    }
+
+    fn outcome(
+        &self,
+        reply: StoreReply,
+        key_conflict: Option<TaskId>,
+        workers: &[WorkerInfo],
+    ) -> Result<EnqueuedView, SubmitError> {
+        if let Some(earlier) = key_conflict {
+            let field = if self.uses_token { "token" } else { "idempotency_key" };
+            return Err(SubmitError::KeyReused { field, earlier });
+        }
+
+        let task = &self.task.task;
+        let mut view = match reply {
+            Ok(handle) => EnqueuedView::new(task, &handle),
+            Err(EnqueueError::InProgress { id, .. }) if self.uses_token => EnqueuedView::existing(task, id),
+            Err(error) => return Err(SubmitError::Enqueue(error)),
+        };
+        if !self.has_definition {
+            let hint = unknown_task_hint(workers, task).unwrap_or_default();
+            view.warnings
+                .push(format!("{task} has no stored definition, so it uses default options and no keys.{hint}"));
+        }
+        Ok(view)
+    }
+}
+
+/// Enqueues tasks, and returns the result of each. Returns an error if the store fails.
+pub(crate) async fn submit(
+    client: &Client,
+    submissions: &[Submission],
+) -> Result<Vec<Result<EnqueuedView, SubmitError>>, EnqueueError> {
+    let store_error = |cause| EnqueueError::Store { tasks: submissions.len(), cause };
+    let mut workers = Vec::new();
+    if submissions.iter().any(|submission| !submission.has_definition) {
+        workers = client.workers_if_available().await.map_err(store_error)?;
+    }
+
+    let tasks = submissions.iter().map(|submission| submission.task.clone()).collect();
+    let replies: Vec<_> = submissions.iter().zip(client.enqueue_checked(tasks).await?).collect();
+    let conflicts = read_each(&replies, |(submission, reply)| submission.key_conflict(client, reply)).await;
+    let conflicts = conflicts.into_iter().collect::<Result<Vec<_>, _>>().map_err(store_error)?;
+
+    let outcomes = replies.into_iter().zip(conflicts);
+    Ok(outcomes.map(|((submission, reply), conflict)| submission.outcome(reply, conflict, &workers)).collect())
+}

@@ -1,0 +1,227 @@
+//! The report of `doctor`: all problems with their remedies, and what is in order.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dtq_core::internal::clock::Clock;
+use dtq_core::store::{StoreError, StoreInfo};
+use dtq_core::types::{Timestamp, WorkerInfo};
+use dtq_runtime::client::Client;
+use dtq_runtime::registry::Registry;
+use tokio::time::Instant;
+
+use crate::common::overview::{CheckDepth, Overview};
+use crate::diagnostics::{self, Finding, Kind};
+use crate::text::times::span;
+
+/// Clock differences above this limit are reported.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
+
+/// `ok` and `note` need no action. A `problem` has a remedy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Level {
+    /// No problem.
+    Ok,
+    /// Information.
+    Note,
+    /// A problem, with a remedy.
+    Problem,
+}
+
+impl Level {
+    #[cfg(feature = "cli")]
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Note => "note",
+            Self::Problem => "problem",
+        }
+    }
+}
+
+/// The result of one check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct CheckResult {
+    pub(crate) level: Level,
+    pub(crate) check: &'static str,
+    pub(crate) message: String,
+    pub(crate) remedy: Option<String>,
+}
+
+impl CheckResult {
+    fn ok(check: &'static str, message: impl Into<String>) -> Self {
+        Self { level: Level::Ok, check, message: message.into(), remedy: None }
+    }
+
+    fn note(check: &'static str, message: impl Into<String>) -> Self {
+        Self { level: Level::Note, ..Self::ok(check, message) }
+    }
+
+    fn problem(check: &'static str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { level: Level::Problem, remedy: Some(remedy.into()), ..Self::ok(check, message) }
+    }
+}
+
+/// Runs all checks. `registry` has the tasks of the program, and `program` is the name of the command in remedies.
+pub(crate) async fn report(client: &Client, registry: Option<&Registry>, program: &str) -> Vec<CheckResult> {
+    match check_all(client, registry, program).await {
+        Ok(results) => results,
+        // The server is loading its data, for example.
+        Err(StoreError::Refused { detail, remedy, .. }) => {
+            let message = format!("The store rejects all calls: {detail}");
+            vec![CheckResult::problem("store", message, remedy.trim_start_matches("; "))]
+        }
+        Err(error) => {
+            let remedy = "check the server and the URL; all other checks were skipped";
+            vec![CheckResult::problem("store", error.to_string(), remedy)]
+        }
+    }
+}
+
+async fn check_all(
+    client: &Client,
+    registry: Option<&Registry>,
+    program: &str,
+) -> Result<Vec<CheckResult>, StoreError> {
+    let began = Instant::now();
+    let overview = Overview::read(client, CheckDepth::Full).await?;
+    let Overview { store, address, latency, workers, queues, .. } = &overview;
+    let mut results = vec![
+        CheckResult::ok("store", format!("{address} replies in {:.1} ms", latency.as_secs_f64() * 1000.0)),
+        CheckResult::ok("version", format!("{} {}", store.product, store.version)),
+        clock(store.now, Clock::System.now(), began.elapsed()),
+    ];
+    results.extend(settings(store));
+
+    let findings = diagnostics::find(client, &overview).await?;
+    results.push(match workers.len() {
+        0 if diagnostics::rejects_all_writes(&findings) => {
+            CheckResult::note("workers", "unknown, because the store rejects worker heartbeats")
+        }
+        0 if overview.fleet_error.is_some() => CheckResult::note("workers", "the list of workers cannot be read"),
+        0 => CheckResult::note("workers", "no live workers"),
+        count => CheckResult::ok("workers", format!("{count} alive")),
+    });
+    results.extend(workers.iter().filter_map(hanging));
+    results.extend(relays(&overview, &findings));
+    results.extend(findings.iter().map(|finding| problem(finding, program)));
+    results.extend(queues.iter().filter(|queue| queue.stats.dead_letters > 0).map(|queue| {
+        let count = queue.stats.dead_letters;
+        let queue = &queue.name;
+        let message =
+            format!("{count} in queue {queue:?}: run `{program} dlq group --queue {queue}` to see the errors");
+        CheckResult::note("dead letters", message)
+    }));
+    let healthy = queues
+        .iter()
+        .filter(|queue| findings.iter().all(|finding| finding.queue.as_ref() != Some(&queue.name)))
+        .count();
+    results.extend((healthy > 0).then(|| CheckResult::ok("queues", format!("{healthy} healthy"))));
+    results.extend(registry.and_then(|registry| undeployed(registry, workers)));
+    Ok(results)
+}
+
+fn problem(finding: &Finding, program: &str) -> CheckResult {
+    let check = match finding.kind {
+        Kind::RejectedWrites => "writes",
+        Kind::Unavailable | Kind::Unreadable | Kind::Memory => "store",
+        Kind::Settings => "settings",
+        Kind::NoWorker | Kind::Failing | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => "queues",
+        Kind::FailingTask | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
+        Kind::HeldGroup => "groups",
+        Kind::MissingKey => "secrets",
+        Kind::BlockedWorkflow | Kind::UnreadableSignal | Kind::StuckWorkflow => "workflows",
+        Kind::Stalled | Kind::BlockedWorker | Kind::StalledWorker | Kind::MixedVersions => "workers",
+        Kind::LateSchedule => "schedules",
+        Kind::OutboxUnusable | Kind::OutboxFailing | Kind::OutboxBehind | Kind::OutboxSlow => "outbox",
+    };
+    let mut message = format!("{} {}", finding.headline, finding.detail);
+    if let Some(cause) = &finding.cause {
+        message += &format!(" Cause: {:?} in {}. Example: {}.", cause.error, cause.tasks, cause.latest);
+    }
+    if let Some(incident) = &finding.incident
+        && let Some(change) = &incident.change
+    {
+        message += &format!(" It began {} {} {}.", change.distance(incident.start), change.subject, change.predicate);
+    }
+    CheckResult::problem(check, message, finding.remedy(program))
+}
+
+/// Compares the clocks of the store and of this machine. Only log lines use the clock of this machine.
+fn clock(store_time: Timestamp, local_time: Timestamp, elapsed: Duration) -> CheckResult {
+    let ahead = store_time.since(local_time);
+    let behind = local_time.since(store_time).saturating_sub(elapsed);
+    match ahead.max(behind) {
+        skew if skew <= MAX_CLOCK_SKEW => CheckResult::ok("clock", "the store's clock matches the local clock"),
+        skew => CheckResult::note(
+            "clock",
+            format!(
+                "the store's clock is {} {} the local clock; this only affects log timestamps",
+                span(skew),
+                if ahead > behind { "ahead of" } else { "behind" }
+            ),
+        ),
+    }
+}
+
+fn relays(overview: &Overview, findings: &[Finding]) -> Option<CheckResult> {
+    if overview.fleet_error.is_some() || diagnostics::rejects_all_writes(findings) {
+        return None;
+    }
+    let has_problem = findings.iter().any(|finding| finding.kind.concerns_outbox());
+    Some(if overview.relays.is_empty() {
+        // Most programs have no outbox, and the store cannot tell.
+        CheckResult::ok("outbox", "0 relays; if you use `in_transaction`, a worker must call `app.outbox(pool)`")
+    } else if has_problem {
+        CheckResult::note("outbox", overview.outbox_summary())
+    } else {
+        CheckResult::ok("outbox", overview.outbox_summary())
+    })
+}
+
+fn settings(store: &StoreInfo) -> Option<CheckResult> {
+    let settings: Vec<_> = store.settings.iter().map(|(name, value)| format!("{name} {value}")).collect();
+    (!settings.is_empty()).then(|| CheckResult::ok("settings", settings.join(", ")))
+}
+
+/// Reports a worker with some slots that are blocked by hanging functions.
+fn hanging(worker: &WorkerInfo) -> Option<CheckResult> {
+    let WorkerInfo { id, hanging, concurrency, .. } = worker;
+    (1..*concurrency).contains(hanging).then(|| {
+        let are = if *hanging == 1 { "is" } else { "are" };
+        let by = "task functions that kept running after their attempt ended; the worker's log names them";
+        CheckResult::note("workers", format!("{hanging} of {concurrency} slots of worker {id} {are} blocked by {by}"))
+    })
+}
+
+/// Reports tasks of this program that no live worker has, if workers report their tasks.
+fn undeployed(registry: &Registry, workers: &[WorkerInfo]) -> Option<CheckResult> {
+    let known: BTreeSet<&str> = workers.iter().flat_map(|worker| &worker.tasks).map(String::as_str).collect();
+    let own = registry.iter().map(|task| task.def.name);
+    let missing: Vec<_> = own.filter(|name| !known.contains(name)).collect();
+    (!known.is_empty() && !missing.is_empty()).then(|| {
+        CheckResult::note(
+            "tasks",
+            format!("this program has tasks that no live worker can run: {}", missing.join(", ")),
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clocks_that_differ_are_a_note_and_no_more() {
+        let at = Timestamp::from_millis;
+        let elapsed = Duration::from_secs(3);
+        assert_eq!(clock(at(10_000), at(9_000), elapsed).level, Level::Ok);
+        assert_eq!(clock(at(10_000), at(14_000), elapsed).level, Level::Ok, "the answer took its time");
+        let ahead = clock(at(100_000), at(10_000), elapsed);
+        assert_eq!((ahead.level, ahead.message.contains("1m 30s ahead of")), (Level::Note, true), "{ahead:?}");
+        let behind = clock(at(10_000), at(103_000), elapsed);
+        assert!(behind.message.contains("1m 30s behind"), "{behind:?}");
+    }
+}

@@ -1,0 +1,366 @@
+//! Finds out when a queue began to fail, with which error, and what changed before.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use dtq_core::store::StoreError;
+use dtq_core::types::{
+    AttemptCounts, ErrorKind, Failure, SeriesPoint, SeriesSpan, Status, TaskId, TaskSummary, Timestamp,
+};
+use dtq_runtime::admin::ErrorGroup;
+use dtq_runtime::client::{Client, Queue};
+
+use super::workflows::FailedWorkflows;
+use crate::common::overview::{Overview, QueueState};
+use crate::text::phrases::{count, duration, percent};
+
+/// A queue fails if, within `WINDOW`, `MIN_FAILURES` attempts and `MIN_FAILURE_PERCENT` percent of all attempts fail.
+const WINDOW: Duration = Duration::from_secs(5 * 60);
+pub(super) const MIN_FAILURES: u64 = 5;
+pub(super) const MIN_FAILURE_PERCENT: u64 = 20;
+
+/// So many successes end an incident early, after a whole minute with few failures.
+const MIN_RECOVERY_SUCCESSES: u64 = 10;
+
+/// A time without failures that does not end an incident.
+const MAX_GAP: Duration = Duration::from_secs(3 * 60);
+
+/// How long before the start a change counts as a possible cause.
+const CHANGE_WINDOW: Duration = Duration::from_secs(15 * 60);
+
+/// How much later than its end an attempt may be counted.
+const MAX_COUNT_DELAY: Duration = Duration::from_secs(15);
+
+/// The number of dead letters, and of manual actions, that are read.
+pub(super) const MAX_SCAN: usize = 200;
+
+/// The number of retries that are read. They are fewer, because Redis reads them with their payloads.
+const MAX_RETRIES_SCANNED: usize = 25;
+
+/// A time in which many attempts of a queue failed.
+#[derive(Debug, Clone)]
+pub(crate) struct Incident {
+    pub(crate) start: Timestamp,
+    /// `None` while it lasts.
+    pub(crate) end: Option<Timestamp>,
+    /// The number of failed attempts.
+    pub(super) failures: u64,
+    /// The number of dead letters since the start.
+    pub(crate) dead_letters: u64,
+    /// Dead letters up to this age are those since the start.
+    #[cfg_attr(not(feature = "web"), allow(dead_code, reason = "only the dashboard shows it"))]
+    pub(crate) age: Duration,
+    pub(super) cause: Option<Cause>,
+    /// The workflows that have failed since the start, because of steps in this queue.
+    pub(super) workflows: Option<FailedWorkflows>,
+    /// True if most of the failures are retries of blocked workflows.
+    pub(super) is_blocked_workflows: bool,
+    /// The last change before the start.
+    pub(crate) change: Option<Change>,
+}
+
+impl Incident {
+    /// Returns the time of its first dead letter at the earliest.
+    pub(super) fn dead_letters_since(&self) -> Timestamp {
+        self.start.minus(MAX_COUNT_DELAY)
+    }
+}
+
+/// The most frequent error of some failed tasks.
+#[derive(Debug, Clone)]
+pub(crate) struct Cause {
+    /// The message, with `#` for each number.
+    pub(crate) error: String,
+    /// Where the error occurs, to follow the word "in": `18 charge tasks and 1 refund task`.
+    pub(crate) tasks: String,
+    /// The latest of them.
+    pub(crate) latest: TaskId,
+    /// A kind of error that most of the failed tasks have, such as `94 % timeouts`.
+    pub(super) main_kind: Option<String>,
+}
+
+/// A new version or a manual action.
+#[derive(Debug, Clone)]
+pub(crate) struct Change {
+    at: Timestamp,
+    /// Such as `version 1.8.0`.
+    pub(crate) subject: String,
+    /// Such as `started on 6 workers`.
+    pub(crate) predicate: String,
+    #[cfg_attr(not(feature = "web"), allow(dead_code, reason = "only the dashboard shows it"))]
+    pub(crate) is_version: bool,
+    /// True for a version that has followed another one.
+    pub(super) can_roll_back: bool,
+}
+
+impl Change {
+    /// Formats the time from the change to the start of an incident, such as `2 min after`.
+    pub(crate) fn distance(&self, start: Timestamp) -> String {
+        match start.since(self.at) {
+            time if time.as_secs() < 60 => "right after".into(),
+            time => format!("{} after", duration(time)),
+        }
+    }
+}
+
+/// A task whose last attempt failed: its id, its name and the error.
+type FailedTask = (TaskId, String, Failure);
+
+/// Returns the incident that lasts, or one of the last 8 hours that left dead letters, here or among workflows.
+pub(super) async fn find(
+    client: &Client,
+    overview: &Overview,
+    state: &QueueState,
+    failed_workflows: &[FailedWorkflows],
+) -> Result<Option<Incident>, StoreError> {
+    let queue = client.queue(&state.name);
+    let Some(period) = latest_period(&queue, state).await? else { return Ok(None) };
+    let Period { start, end, is_ongoing, counts, .. } = extend_start(&queue, period).await?;
+    let from = start.minus(MAX_COUNT_DELAY);
+    let mut letters = queue.dead_letters().newest_first().list(MAX_SCAN).await?;
+    letters.retain(|letter| letter.finished_at >= Some(from));
+    let dead_letters = match letters.len() {
+        MAX_SCAN => many_dead_letters(&queue, state, from, &counts).await?,
+        all => all as u64,
+    };
+    letters.retain(|letter| is_ongoing || letter.finished_at <= Some(end.plus(WINDOW)));
+    let workflows = FailedWorkflows::because_of(failed_workflows, &state.name, None, from);
+    if !is_ongoing && letters.is_empty() && workflows.is_none() {
+        return Ok(None);
+    }
+
+    let failed = failed_tasks(&queue, letters, is_ongoing).await?;
+    let blocked = failed.iter().filter(|(.., failure)| failure.kind == ErrorKind::Blocked).count();
+    let is_blocked_workflows = 2 * blocked > failed.len();
+    let cause = cause(&failed).or_else(|| workflows.as_ref().map(FailedWorkflows::cause));
+    let change = last_change(&queue, overview, start).await?;
+    let end = Some(end).filter(|_| !is_ongoing);
+    let age = overview.now().since(from);
+    let failures = counts.failures();
+    Ok(Some(Incident { start, end, failures, dead_letters, age, cause, workflows, is_blocked_workflows, change }))
+}
+
+/// Returns the number of dead letters since an instant, without reading them. It is an estimate if there are many older ones.
+async fn many_dead_letters(
+    queue: &Queue,
+    state: &QueueState,
+    from: Timestamp,
+    counts: &AttemptCounts,
+) -> Result<u64, StoreError> {
+    let oldest = queue.dead_letters().list(MAX_SCAN).await?;
+    let older = oldest.iter().filter(|letter| letter.finished_at < Some(from)).count();
+    let others = state.stats.dead_letters.saturating_sub(older as u64);
+    Ok(if older < MAX_SCAN { others } else { others.min(counts.failed) })
+}
+
+/// Returns the tasks that show the cause: dead letters, and while there are few of them, retries.
+async fn failed_tasks(
+    queue: &Queue,
+    mut tasks: Vec<TaskSummary>,
+    is_ongoing: bool,
+) -> Result<Vec<FailedTask>, StoreError> {
+    if is_ongoing && tasks.len() < MAX_RETRIES_SCANNED {
+        // Retries that are due wait at the end of the queue.
+        let retries = queue.tasks().status(Status::Retrying).status(Status::Queued).newest_first();
+        tasks.extend(retries.list(MAX_RETRIES_SCANNED).await?);
+    }
+    Ok(tasks.into_iter().filter_map(|task| Some((task.id, task.task, task.last_failure?))).collect())
+}
+
+/// The failing points of one series.
+struct Period {
+    span: SeriesSpan,
+    start: Timestamp,
+    end: Timestamp,
+    /// True if it reaches the last five minutes, and the queue has not recovered since.
+    is_ongoing: bool,
+    /// True if it reaches the beginning of the series.
+    may_start_earlier: bool,
+    counts: AttemptCounts,
+}
+
+impl Period {
+    fn latest(points: &[SeriesPoint], span: SeriesSpan) -> Option<Self> {
+        let (first, last) = latest_run(points, span.step())?.into_inner();
+        let later = &points[last + 1..];
+        let has_recovered =
+            later.len() > 1 && later.iter().map(|point| point.counts.succeeded).sum::<u64>() >= MIN_RECOVERY_SUCCESSES;
+        Some(Self {
+            span,
+            start: points[first].at,
+            end: points[last].at.plus(span.step()),
+            is_ongoing: span == SeriesSpan::Hour && last + steps(WINDOW, span.step()) >= points.len() && !has_recovered,
+            may_start_earlier: first <= steps(MAX_GAP, span.step()),
+            counts: points[first..=last].iter().map(|point| &point.counts).sum(),
+        })
+    }
+}
+
+async fn latest_period(queue: &Queue, state: &QueueState) -> Result<Option<Period>, StoreError> {
+    let recent = Period::latest(&state.minutes, SeriesSpan::Hour);
+    if recent.is_some() || state.stats.dead_letters == 0 {
+        return Ok(recent);
+    }
+    Ok(Period::latest(&queue.series(SeriesSpan::EightHours).await?, SeriesSpan::EightHours))
+}
+
+/// Reads longer series until one contains the start.
+async fn extend_start(queue: &Queue, mut period: Period) -> Result<Period, StoreError> {
+    for span in SeriesSpan::ALL {
+        if span > period.span && period.may_start_earlier {
+            // Sums over longer steps can hide a short period, and show another one.
+            let longer = Period::latest(&queue.series(span).await?, span);
+            let Some(longer) = longer.filter(|longer| (longer.start..=longer.end).contains(&period.start)) else {
+                break;
+            };
+            period = Period { end: period.end, is_ongoing: period.is_ongoing, ..longer };
+        }
+    }
+    Ok(period)
+}
+
+fn steps(time: Duration, step: Duration) -> usize {
+    (time.as_secs() / step.as_secs()) as usize
+}
+
+/// Returns the first and the last point of the latest incident.
+fn latest_run(points: &[SeriesPoint], step: Duration) -> Option<RangeInclusive<usize>> {
+    let have_failures = |points: &[SeriesPoint], at_least: u64| {
+        let failures = points.iter().map(|point| point.counts.failures()).sum();
+        failures >= at_least
+            && percent(failures, points.iter().map(|point| point.counts.attempts()).sum()) >= MIN_FAILURE_PERCENT
+    };
+    let is_failing = |at: &usize| have_failures(&points[*at..=*at], 1);
+    let width = steps(WINDOW, step).max(1);
+    let window = points.windows(width).rposition(|window| have_failures(window, MIN_FAILURES))?;
+    let mut first = (window..window + width).find(is_failing)?;
+    let last = (window..window + width).rfind(is_failing)?;
+    while let Some(earlier) = (first.saturating_sub(steps(MAX_GAP, step) + 1)..first).find(is_failing) {
+        first = earlier;
+    }
+    Some(first..=last)
+}
+
+/// Returns the most frequent error. `failed` has the latest task first.
+fn cause(failed: &[FailedTask]) -> Option<Cause> {
+    let errors: Vec<_> = failed.iter().map(|(.., failure)| ErrorGroup::pattern_of(&failure.message)).collect();
+    let (error, with_error) = *by_frequency(&errors).first()?;
+    let mut alike = failed.iter().zip(&errors).filter(|(_, its)| *its == error).map(|(task, _)| task).peekable();
+    let latest = alike.peek()?.0.clone();
+    let names = by_frequency(alike.map(|(_, name, _)| name));
+    let tasks = describe_tasks(&names, failed.len());
+    let kinds = by_frequency(failed.iter().filter_map(|(.., failure)| plural(failure.kind)));
+    let kinds = kinds.into_iter().chain([("with the same error", with_error)]);
+    let mut shares = kinds.map(|(kind, tasks)| (kind, percent(tasks, failed.len() as u64)));
+    let main_kind = shares.find(|(_, share)| *share > 50).map(|(kind, share)| format!("{share}% {kind}"));
+    Some(Cause { error: error.clone(), tasks, latest, main_kind })
+}
+
+/// Formats the three most frequent task names with their counts, and says when they come from a sample.
+fn describe_tasks(names: &[(&String, u64)], examined: usize) -> String {
+    let counts: Vec<_> = names.iter().take(3).map(|(name, tasks)| count(*tasks, &format!("{name} task"))).collect();
+    let list = match counts.as_slice() {
+        [others @ .., last] if !others.is_empty() => format!("{} and {last}", others.join(", ")),
+        counts => counts.concat(),
+    };
+    if examined < MAX_RETRIES_SCANNED { list } else { format!("{list} (of the last {examined} tasks that failed)") }
+}
+
+/// Counts equal items. Returns the most frequent first.
+pub(super) fn by_frequency<T: Ord>(items: impl IntoIterator<Item = T>) -> Vec<(T, u64)> {
+    let mut counts = BTreeMap::new();
+    items.into_iter().for_each(|item| *counts.entry(item).or_default() += 1);
+    let mut counts: Vec<_> = counts.into_iter().collect();
+    counts.sort_by_key(|(_, count)| Reverse(*count));
+    counts
+}
+
+/// Returns the word for errors of a kind that points to a cause.
+fn plural(kind: ErrorKind) -> Option<&'static str> {
+    match kind {
+        ErrorKind::Timeout => Some("timeouts"),
+        ErrorKind::Panic => Some("panics"),
+        ErrorKind::WorkerLost => Some("from workers that died"),
+        ErrorKind::Undecodable => Some("with undecodable arguments"),
+        _ => None,
+    }
+}
+
+async fn last_change(queue: &Queue, overview: &Overview, start: Timestamp) -> Result<Option<Change>, StoreError> {
+    let actions = queue.audit(None, MAX_SCAN).await?.into_iter().map(|entry| Change {
+        at: entry.at,
+        subject: format!("the action “{}”", entry.action.as_str().replace('_', " ")),
+        predicate: format!("by {}", entry.actor.name),
+        is_version: false,
+        can_roll_back: false,
+    });
+    let versions = overview.versions.iter().map(|version| Change {
+        at: version.since,
+        subject: format!("version {}", version.name),
+        predicate: match overview.workers.iter().filter(|worker| worker.version == version.name).count() {
+            0 => "started (it is no longer running)".into(),
+            workers => format!("started on {}", count(workers as u64, "worker")),
+        },
+        is_version: true,
+        can_roll_back: overview.versions.iter().any(|other| other.since <= version.since && other.name != version.name),
+    });
+    // The start is rounded down to a step of its span. A version within that step may be the cause, while a manual action
+    // there is more likely a response.
+    let step = span_since(start, overview.now()).step();
+    let before =
+        actions.filter(|change| change.at < start).chain(versions.filter(|change| change.at < start.plus(step)));
+    Ok(before.filter(|change| start.since(change.at) <= CHANGE_WINDOW).max_by_key(|change| change.at))
+}
+
+/// Returns the shortest span that contains an instant.
+pub(crate) fn span_since(at: Timestamp, now: Timestamp) -> SeriesSpan {
+    SeriesSpan::ALL
+        .into_iter()
+        .find(|span| steps(now.since(at), span.step()) < span.points())
+        .unwrap_or(SeriesSpan::Week)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each digit is a minute with ten attempts, of which so many failed.
+    fn run(minutes: &str) -> Option<RangeInclusive<usize>> {
+        let point = |digit: u8| {
+            let retried = u64::from(digit - b'0');
+            let counts = AttemptCounts { retried, succeeded: 10 - retried, ..AttemptCounts::default() };
+            SeriesPoint { at: Timestamp::default(), counts, sample: None }
+        };
+        latest_run(&minutes.bytes().map(point).collect::<Vec<_>>(), SeriesSpan::Hour.step())
+    }
+
+    #[test]
+    fn a_cause_names_its_tasks_and_the_size_of_its_sample() {
+        let [charge, refund, ship] = ["charge", "refund", "ship"].map(String::from);
+        assert_eq!(describe_tasks(&[(&charge, 1)], 1), "1 charge task");
+        assert_eq!(describe_tasks(&[(&charge, 40)], 40), "40 charge tasks (of the last 40 tasks that failed)");
+        assert_eq!(
+            describe_tasks(&[(&charge, 7), (&refund, 2), (&ship, 1)], 10),
+            "7 charge tasks, 2 refund tasks and 1 ship task"
+        );
+    }
+
+    #[test]
+    fn few_failures_are_no_incident() {
+        assert_eq!([run("0000000"), run("1111111"), run("0009000")], [None, None, None]);
+    }
+
+    #[test]
+    fn an_incident_starts_in_its_first_failing_minute() {
+        assert_eq!(run("0112999999"), Some(3..=9));
+        assert_eq!(run("0099900000000"), Some(2..=4));
+    }
+
+    #[test]
+    fn three_good_minutes_do_not_end_an_incident_and_four_do() {
+        assert_eq!(run("0990009999"), Some(1..=9));
+        assert_eq!(run("09900009999"), Some(7..=10));
+    }
+}

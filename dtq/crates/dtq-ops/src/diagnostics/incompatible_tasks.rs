@@ -1,0 +1,205 @@
+//! Finds what is stored, and names code or an encryption key that a program lacks, for `tasks --check`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dtq_core::internal::decode_errors::without_values;
+use dtq_core::store::{RowAction, StoreError};
+use dtq_core::types::{
+    ErrorKind, Failure, FailureHandler, QueueName, Record, ScheduleOrigin, Status, TaskId, TaskSummary, is_workflow,
+};
+use dtq_runtime::admin::Tasks;
+use dtq_runtime::client::Client;
+use dtq_runtime::registry::Registry;
+use dtq_runtime::registry::signature::Signature;
+use dtq_runtime::workflow::runtime::Runtime;
+use dtq_runtime::{handler, secret};
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use crate::views::IncompatibleTasksView;
+
+const PAGE_SIZE: usize = 512;
+
+/// The number of payloads or histories that are read at the same time.
+const CONCURRENT_READS: usize = 16;
+
+/// A placeholder for the failed task in the argument of an `on_failure` task.
+const ANY_ID: &str = "default:5-1796025140123-7";
+
+/// The statuses of unfinished tasks, in the order in which most tasks pass through them. A task whose status changes
+/// during the check is then found.
+const UNFINISHED: [Status; 5] = [Status::Retrying, Status::Delayed, Status::Waiting, Status::Queued, Status::Running];
+
+/// Things that a program cannot run, grouped by queue, task name and reason.
+#[derive(Default)]
+pub(crate) struct Groups {
+    groups: BTreeMap<(QueueName, String, String), IncompatibleTasksView>,
+    /// A workflow that changes its status during the check is listed twice.
+    workflows: BTreeSet<TaskId>,
+}
+
+impl Groups {
+    /// Counts a task, a schedule or an outbox row. `example` identifies it.
+    pub(crate) fn add(
+        &mut self,
+        queue: QueueName,
+        task: String,
+        reason: String,
+        example: String,
+    ) -> &mut IncompatibleTasksView {
+        let group = self.groups.entry((queue.clone(), task.clone(), reason.clone()));
+        let group =
+            group.or_insert(IncompatibleTasksView { queue, task, count: 0, reason, example, workflows: Vec::new() });
+        group.count += 1;
+        group
+    }
+
+    fn add_task(&mut self, TaskSummary { id, task, .. }: TaskSummary, is_workflow: bool, reason: String) {
+        if !is_workflow || self.workflows.insert(id.clone()) {
+            self.add(id.queue().clone(), task, reason, id.to_string()).workflows.extend(is_workflow.then_some(id));
+        }
+    }
+
+    pub(crate) fn into_views(self) -> Vec<IncompatibleTasksView> {
+        self.groups.into_values().collect()
+    }
+}
+
+/// The result of a check.
+#[derive(Default)]
+pub(crate) struct Report {
+    /// What would get stuck or fail after the deployment.
+    pub(crate) problems: Groups,
+    /// What the operator should know, although it is no reason to stop the deployment.
+    pub(crate) warnings: Groups,
+}
+
+enum Verdict {
+    Problem(String),
+    Warning(String),
+}
+
+/// Checks stored data against the tasks of a program and the encryption keys of its client.
+pub(crate) struct Checker<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) registry: &'a Registry,
+    /// Replays the workflows.
+    pub(crate) runtime: Runtime,
+}
+
+impl Checker<'_> {
+    /// Checks the unfinished tasks, the dead letters and the schedules of a queue.
+    pub(crate) async fn check_queue(&self, queue: &QueueName, report: &mut Report) -> Result<(), StoreError> {
+        let tasks =
+            UNFINISHED.into_iter().fold(self.client.queue(queue).tasks(), Tasks::status).status(Status::DeadLettered);
+        let mut after = None;
+        loop {
+            let page = tasks.page(after.as_deref(), PAGE_SIZE).await?;
+            let verdicts = stream::iter(&page.tasks).map(|task| self.verdict(&task.id));
+            let verdicts: Vec<_> = verdicts.buffered(CONCURRENT_READS).try_collect().await?;
+            for (task, verdict) in page.tasks.into_iter().zip(verdicts) {
+                let is_workflow = self.is_workflow(&task.task, task.max_attempts);
+                match verdict {
+                    Some(Verdict::Problem(reason)) => report.problems.add_task(task, is_workflow, reason),
+                    Some(Verdict::Warning(reason)) => report.warnings.add_task(task, is_workflow, reason),
+                    None => {}
+                }
+            }
+            after = page.next;
+            if after.is_none() {
+                return self.check_schedules(queue, report).await;
+            }
+        }
+    }
+
+    /// The deployment replaces the schedules that are declared in code, but not those that a client has added.
+    async fn check_schedules(&self, queue: &QueueName, report: &mut Report) -> Result<(), StoreError> {
+        let schedules = self.client.queue(queue).schedules().await?.into_iter().map(|info| info.schedule);
+        for spec in schedules.filter(|schedule| schedule.origin == ScheduleOrigin::Client).map(|schedule| schedule.spec)
+        {
+            if let Some(reason) = self.call_problem(&spec.task, &spec.payload, spec.on_failure.as_deref()) {
+                report.problems.add(queue.clone(), spec.task, format!("in a schedule: {reason}"), spec.id.to_string());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns why the program could not run or read what an outbox row sends.
+    pub(crate) fn row_problem(&self, action: &RowAction) -> Option<String> {
+        match action {
+            RowAction::Enqueue(task) => self.call_problem(&task.task, &task.payload, task.on_failure.as_deref()),
+            RowAction::Signal { value, .. } => self.secret_problem(value.get().as_bytes()),
+            RowAction::Unknown => None,
+        }
+    }
+
+    async fn verdict(&self, id: &TaskId) -> Result<Option<Verdict>, StoreError> {
+        let Some(task) = self.client.get(id).await? else { return Ok(None) };
+        let new_handler = self.registry.get(&task.task).and_then(|function| function.def.failure_handler());
+        Ok(match (self.task_problem(&task).await?, task.status) {
+            (Some(reason), Status::DeadLettered) => {
+                Some(Verdict::Warning(format!("this dead letter could not be requeued: {reason}")))
+            }
+            (_, status) if status.is_terminal() => None,
+            (Some(reason), _) => Some(Verdict::Problem(reason)),
+            (None, _) => new_handler.filter(|_| task.on_failure.is_none()).map(|handler| {
+                Verdict::Warning(format!(
+                    "it was enqueued without `on_failure`, so `{}` will not run if it fails",
+                    handler.task
+                ))
+            }),
+        })
+    }
+
+    async fn task_problem(&self, task: &Record) -> Result<Option<String>, StoreError> {
+        let in_checkpoint = || Some(format!("in its checkpoint: {}", self.secret_problem(task.checkpoint.as_ref()?)?));
+        if let Some(reason) =
+            self.call_problem(&task.task, &task.payload, task.on_failure.as_ref()).or_else(in_checkpoint)
+        {
+            return Ok(Some(reason));
+        }
+
+        let function = self.registry.get(&task.task).filter(|_| self.is_workflow(&task.task, task.policy.max_attempts));
+        let Some(function) = function else { return Ok(None) };
+        let history = if task.status.is_terminal() {
+            self.client.requeued_history(task, None, false).await?
+        } else {
+            self.client.export_history(&task.id).await?
+        };
+        let Some(history) = history else { return Ok(None) };
+        Ok(match self.client.scope(function.replay(history, &self.runtime)).await {
+            Ok(forecast) => forecast.unreadable.map(|error| format!("in its history: {error}")),
+            Err(error) => Some(format!("it would be blocked: {error}")),
+        })
+    }
+
+    /// Returns why the program cannot run a call, or the `on_failure` task that is stored with it.
+    fn call_problem(&self, name: &str, payload: &[u8], on_failure: Option<&FailureHandler>) -> Option<String> {
+        let Some(function) = self.registry.get(name) else {
+            return Some(match Signature::declared(name) {
+                Some(_) => "this program declares the task, but has no function with `#[dtq::implement]` for it".into(),
+                None => "this program has no task with this name; if it was renamed, add the old name to its `aliases`"
+                    .into(),
+            });
+        };
+        if !function.def.arguments.is_empty()
+            && let Err(error) = self.client.with_secrets(|| (function.keys)(payload))
+        {
+            return Some(handler::undecodable_message(&without_values(&error)));
+        }
+
+        let handler = on_failure?.task_for(&ANY_ID.parse().ok()?, payload, &Failure::new(ErrorKind::Error, ""));
+        Some(format!(
+            "its `on_failure` task `{}`: {}",
+            handler.task,
+            self.call_problem(&handler.task, &handler.payload, None)?
+        ))
+    }
+
+    fn secret_problem(&self, json: &[u8]) -> Option<String> {
+        self.client.with_secrets(|| secret::reveal(json).err()).map(|error| error.to_string())
+    }
+
+    fn is_workflow(&self, name: &str, max_attempts: u32) -> bool {
+        is_workflow(max_attempts) || self.registry.get(name).is_some_and(|function| function.def.workflow)
+    }
+}

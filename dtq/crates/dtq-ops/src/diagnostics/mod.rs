@@ -1,0 +1,272 @@
+//! Finds the problems of a store, its queues and its workers. `doctor` and the dashboard show the same ones.
+//! docs/operations/runbook.md has a section for each kind.
+
+pub(crate) mod doctor;
+pub(crate) mod incident;
+#[cfg(feature = "cli")]
+pub(crate) mod incompatible_tasks;
+mod outbox;
+mod queues;
+mod store;
+mod workers;
+pub(crate) mod workflows;
+
+use dtq_core::store::StoreError;
+use dtq_core::types::{QueueName, TaskId};
+use dtq_runtime::client::Client;
+use incident::{Cause, Incident};
+use workflows::FailedWorkflows;
+
+use crate::common::overview::{Overview, read_each};
+
+/// The kinds of problems, the most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    RejectedWrites,
+    /// One queue of a cluster has an outage.
+    Unavailable,
+    Unreadable,
+    /// The statements of a relay fail.
+    OutboxUnusable,
+    NoWorker,
+    /// A worker reports a stall in its heartbeat.
+    StalledWorker,
+    /// Tasks are ready, but idle workers do not start them.
+    Stalled,
+    Failing,
+    /// One task name fails in a queue that works otherwise.
+    FailingTask,
+    /// Workflows cannot be replayed by the workers that run now.
+    BlockedWorkflow,
+    /// Workflows have signals that their workers could not decode or decrypt.
+    UnreadableSignal,
+    /// Dead letters hold ordered groups.
+    HeldGroup,
+    /// Tasks wait for a worker that has the key of their secrets.
+    MissingKey,
+    /// Rows of an outbox cannot be applied.
+    OutboxFailing,
+    /// Rows of an outbox wait for their first delivery.
+    OutboxBehind,
+    Expiring,
+    Behind,
+    Paused,
+    /// The concurrency limit of a queue is zero.
+    Stopped,
+    /// A queue failed earlier, and dead letters are left.
+    Failed,
+    UnknownTask,
+    StuckWorkflow,
+    BlockedWorker,
+    LongRunning,
+    LateSchedule,
+    OutboxSlow,
+    Memory,
+    Settings,
+    MixedVersions,
+}
+
+impl Kind {
+    const fn concerns_outbox(self) -> bool {
+        matches!(self, Self::OutboxUnusable | Self::OutboxFailing | Self::OutboxBehind | Self::OutboxSlow)
+    }
+
+    /// Returns true for problems whose remedy is to start or restart workers.
+    const fn blames_workers(self) -> bool {
+        matches!(self, Self::NoWorker | Self::Stalled | Self::Expiring | Self::Behind | Self::LateSchedule)
+    }
+}
+
+/// A problem that a check found.
+#[derive(Debug, Clone)]
+pub(crate) struct Finding {
+    pub(crate) kind: Kind,
+    pub(crate) queue: Option<QueueName>,
+    /// The task name, if the problem concerns only one.
+    #[cfg_attr(not(feature = "web"), allow(dead_code, reason = "it selects a link of the dashboard"))]
+    pub(crate) task: Option<String>,
+    /// What is wrong, such as `emails has been paused since 01:12`.
+    pub(crate) headline: String,
+    /// The text that follows the headline.
+    pub(crate) detail: String,
+    /// The remedy that the error names, for [`Kind::RejectedWrites`] and [`Kind::OutboxUnusable`].
+    reported_remedy: Option<String>,
+    /// The task that the commands of the remedy name.
+    pub(crate) example: Option<TaskId>,
+    /// The start, for [`Kind::Failing`] and [`Kind::Failed`].
+    pub(crate) incident: Option<Incident>,
+    /// The most frequent error.
+    pub(crate) cause: Option<Cause>,
+    /// The workflows to requeue, if the failing tasks are steps.
+    pub(crate) workflows: Option<FailedWorkflows>,
+}
+
+impl Finding {
+    fn new(kind: Kind, headline: impl Into<String>, detail: impl Into<String>) -> Self {
+        Self {
+            kind,
+            queue: None,
+            task: None,
+            headline: headline.into(),
+            detail: detail.into(),
+            reported_remedy: None,
+            example: None,
+            incident: None,
+            cause: None,
+            workflows: None,
+        }
+    }
+
+    fn in_queue(self, queue: &QueueName) -> Self {
+        Self { queue: Some(queue.clone()), ..self }
+    }
+
+    /// Returns what to do. `program` is the name of the command.
+    pub(crate) fn remedy(&self, program: &str) -> String {
+        let queue = self.queue.as_ref().map_or("", QueueName::as_str);
+        let id = self.example.as_ref().map(TaskId::to_string).unwrap_or_default();
+        let dead_letters = self.incident.as_ref().map_or(0, |incident| incident.dead_letters);
+        let workflows = self.workflows.as_ref().map(|workflows| workflows.requeue_command(program));
+        match self.kind {
+            Kind::RejectedWrites => self
+                .reported_remedy
+                .as_deref()
+                .unwrap_or(
+                    "repair the store: until then, no task can be enqueued \
+                    or run",
+                )
+                .into(),
+            Kind::OutboxUnusable => {
+                format!("{}; no committed row is lost", self.reported_remedy.as_deref().unwrap_or_default())
+            }
+            Kind::OutboxFailing => {
+                "list the rows with `SELECT * FROM dtq_outbox WHERE error IS NOT NULL`, then fix the cause, or \
+                 correct or delete the rows; the relays keep retrying those that have not expired"
+                    .into()
+            }
+            Kind::OutboxBehind => {
+                "the relays are catching up, or the store is rejecting the rows for one queue: check the \
+                 worker logs"
+                    .into()
+            }
+            Kind::OutboxSlow => {
+                "give the relay its own small pool if it shares the application's; otherwise end any long-running transactions in \
+                 the database, because they prevent it from cleaning up deleted rows; on Postgres, then run \
+                 `VACUUM ANALYZE dtq_outbox`"
+                    .into()
+            }
+            Kind::Unavailable => "check the node with CLUSTER NODES; workers resume when it is back".into(),
+            Kind::Unreadable => "check whether a newer version of dtq or another program wrote this data".into(),
+            Kind::NoWorker => format!("start a worker with --queues {queue}"),
+            Kind::Stalled => "check the logs of the idle workers for store errors, then restart them".into(),
+            Kind::Failing => {
+                let change = self.incident.as_ref().and_then(|incident| incident.change.as_ref());
+                let suspect = change.filter(|change| change.can_roll_back);
+                let roll_back = suspect.map(|version| format!("roll back {} or ", version.subject)).unwrap_or_default();
+                let requeue = match workflows {
+                    Some(command) => format!(" and requeue the workflows: {command}"),
+                    None if dead_letters > 0 => " and requeue its dead letters".into(),
+                    None => String::new(),
+                };
+                format!("pause the queue, {roll_back}fix the cause, then resume the queue{requeue}")
+            }
+            Kind::FailingTask => match workflows {
+                Some(command) => format!("fix the task, then requeue the workflows: {command}"),
+                None => "fix the task, then requeue its dead letters".into(),
+            },
+            Kind::BlockedWorkflow => format!(
+                "deploy a version that passes `tasks --check`, then run `{program} run-now --queue {queue} --error-kind blocked`; \
+                 to abandon a workflow, use a command such as `{program} cancel --force {id}`"
+            ),
+            Kind::UnreadableSignal => format!(
+                "`{program} get {id}` shows the error; deploy a version that has the signal's type or encryption key, or run \
+                 `{program} drop-signals {id}` and send a correct one"
+            ),
+            Kind::HeldGroup => format!(
+                "fix the cause, then run `{program} requeue {id}`; to skip the task, run `{program} dlq discard {id}`; \
+                 `{program} queue limits {queue}` lists the groups"
+            ),
+            Kind::MissingKey => {
+                "add the key to DTQ_ENCRYPTION_KEYS on every worker of the queue; the tasks resume within ten \
+                 seconds"
+                    .into()
+            }
+            Kind::Expiring | Kind::Behind => "start more workers, or raise the queue's limits".into(),
+            Kind::Paused => format!("{program} queue resume {queue}"),
+            Kind::Stopped => match &self.task {
+                Some(task) => format!("{program} queue limits {queue} --task-concurrency {task}=declared"),
+                None => format!("{program} queue limits {queue} --concurrency N"),
+            },
+            Kind::Failed => {
+                let since = self.incident.as_ref().map(Incident::dead_letters_since).unwrap_or_default();
+                let own = format!("{program} dlq requeue --queue {queue} --finished-since {since}");
+                let elsewhere = self.workflows.as_ref().is_some_and(|workflows| workflows.queue.as_str() != queue);
+                let commands = [Some(own).filter(|_| dead_letters > 0), workflows.filter(|_| elsewhere)];
+                commands.into_iter().flatten().collect::<Vec<_>>().join("; ")
+            }
+            Kind::UnknownTask => format!(
+                "start a worker that has these task functions; if a task was renamed, add the old name to its \
+                 `aliases`; to abandon a task, run `{program} cancel --force ID` (for a workflow, cancel its steps first)"
+            ),
+            Kind::StuckWorkflow => {
+                "fix the workflow's code; workers retry at least every ten minutes, and nothing is lost".into()
+            }
+            Kind::BlockedWorker => {
+                "restart the worker, and add timeouts to the blocking calls in the task functions that its \
+                 log names"
+                    .into()
+            }
+            Kind::StalledWorker => "restart the worker, and check whether async task functions block their \
+                                    thread"
+                .into(),
+            Kind::LongRunning => "cancel the tasks if they are stuck, and set a `timeout` on the task function".into(),
+            Kind::LateSchedule => format!("start a worker with --queues {queue}: only workers run schedules"),
+            Kind::Memory => {
+                format!(
+                    "run `{program} queue prune`, purge dead letters, shorten the `retention` of tasks, or raise maxmemory; \
+                     `{program} queue purge` deletes a backlog that you do not need"
+                )
+            }
+            Kind::Settings => {
+                "see docs/reference/guarantees.md, and docs/operations/sentinel-and-cluster.md for Sentinel and \
+                 Cluster"
+                    .into()
+            }
+            Kind::MixedVersions => "finish the deployment, or roll it back".into(),
+        }
+    }
+}
+
+/// Returns all problems, the most urgent first. Returns an error if the store does not reply.
+pub(crate) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Finding>, StoreError> {
+    let mut found = store::find(client, overview).await?;
+    found.extend(overview.unreadable.iter().map(|(queue, error)| unreadable(queue, error)));
+    let failed_workflows = workflows::failed(client, overview).await?;
+    let by_queue = read_each(&overview.queues, |queue| queues::find(client, overview, queue, &failed_workflows)).await;
+    for (queue, findings) in overview.queues.iter().zip(by_queue) {
+        match findings {
+            Ok(findings) => found.extend(findings),
+            Err(error) if error.is_transient() => return Err(error),
+            Err(error) => found.push(unreadable(&queue.name, &error)),
+        }
+    }
+    found.extend(workers::find(overview));
+    found.extend(outbox::find(overview));
+    if rejects_all_writes(&found) {
+        found.retain(|finding| !finding.kind.blames_workers());
+    }
+    // Of several failing queues, the one that failed first is the likely cause.
+    found.sort_by_key(|finding| (finding.kind, finding.incident.as_ref().map(|incident| incident.start)));
+    Ok(found)
+}
+
+/// Returns true if the store rejects the writes of all its users. Workers can then neither send heartbeats nor claim tasks,
+/// although they may be running.
+fn rejects_all_writes(findings: &[Finding]) -> bool {
+    findings.iter().any(|finding| finding.kind == Kind::RejectedWrites && finding.reported_remedy.is_some())
+}
+
+fn unreadable(queue: &QueueName, error: &StoreError) -> Finding {
+    let kind = if error.is_transient() { Kind::Unavailable } else { Kind::Unreadable };
+    Finding::new(kind, format!("{queue} cannot be read."), error.to_string()).in_queue(queue)
+}

@@ -1,0 +1,324 @@
+//! Problems of one queue, its tasks and its schedules.
+
+use std::time::Duration;
+
+use dtq_core::store::StoreError;
+use dtq_core::types::{
+    Actor, AttemptCounts, ErrorKind, HeldGroup, Limit, MissedRunPolicy, QueueLimits, SeriesPoint, SeriesSpan, Status,
+    TaskLimit, TaskSummary, Timestamp, WorkerInfo,
+};
+use dtq_runtime::client::Client;
+use dtq_runtime::secret::MISSING_KEY_DELAY;
+
+use super::incident::{self, Cause, Incident, MIN_FAILURE_PERCENT, MIN_FAILURES};
+use super::workflows::{self, FailedWorkflows};
+use super::{Finding, Kind};
+use crate::common::overview::{Overview, QueueState};
+use crate::text::phrases::{count, count_are, duration, minute, number, percent};
+
+/// Shorter waits and attempts are never reported.
+const MIN_REPORTED_WAIT: Duration = Duration::from_secs(60);
+
+/// The number of minutes that the checks examine.
+const RECENT_MINUTES: usize = 5;
+
+/// An attempt is reported if it takes this many times as long as 95 % of the attempts of its task.
+const SLOW_FACTOR: u32 = 10;
+
+/// Fewer attempts do not show how long a task usually takes.
+const MIN_SAMPLE_SIZE: u64 = 10;
+
+pub(super) async fn find(
+    client: &Client,
+    overview: &Overview,
+    queue: &QueueState,
+    failed_workflows: &[FailedWorkflows],
+) -> Result<Vec<Finding>, StoreError> {
+    let now = overview.now();
+    let failure = match incident::find(client, overview, queue, failed_workflows).await? {
+        // They have their own finding if they stay blocked.
+        Some(incident) if incident.is_blocked_workflows && incident.dead_letters == 0 => None,
+        Some(incident) => Some(failure(queue, incident, now)),
+        None => failing_task(client, queue, failed_workflows, now).await?,
+    };
+    let stopped = stopped(client, overview, queue).await?;
+    let found =
+        [no_worker(overview, queue), failure, expiring(queue), paused(queue, now), stopped, unknown(queue, now)];
+    let mut found: Vec<_> = found.into_iter().flatten().collect();
+    let unknown_tasks: usize = queue.unknown.iter().map(|tasks| tasks.count).sum();
+    let explains_backlog = |finding: &Finding| match finding.kind {
+        Kind::Failed | Kind::FailingTask => false,
+        Kind::Stopped => finding.task.is_none(),
+        Kind::UnknownTask => 2 * unknown_tasks >= overview.sample_size.min(queue.stats.queued as usize),
+        _ => true,
+    };
+    if !found.iter().any(explains_backlog) {
+        found.extend(stalled(overview, queue).or_else(|| behind(queue)));
+    }
+    found.extend(held_groups(queue, now));
+    found.extend(missing_key(client, overview, queue).await?);
+    found.extend(workflows::blocked(queue));
+    found.extend(workflows::unreadable_signals(client, overview, queue).await?);
+    found.extend(workflows::stuck(queue));
+    found.extend(long_running(client, overview, queue).await?);
+    found.extend(late_schedules(queue, now));
+    Ok(found.into_iter().map(|finding| finding.in_queue(&queue.name)).collect())
+}
+
+/// Reports ordered groups that dead letters hold.
+fn held_groups(queue: &QueueState, now: Timestamp) -> Option<Finding> {
+    let HeldGroup { task, group, dead_letter, since, waiting, .. } = queue.limits.held_groups.first()?;
+    let headline = format!("{} held in {}.", count_are(queue.limits.held_group_count, "ordered group"), queue.name);
+    let detail = format!(
+        "The dead letter {dead_letter} has held the group {group:?} of {task} since {}, with {} behind it.",
+        minute(*since, now),
+        count(*waiting, "task")
+    );
+    Some(Finding {
+        task: Some(task.clone()),
+        example: Some(dead_letter.clone()),
+        ..Finding::new(Kind::HeldGroup, headline, detail)
+    })
+}
+
+/// Reports tasks that a worker has postponed, because it lacks the key of their secrets. They are among the next delayed tasks.
+async fn missing_key(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
+    let limit =
+        usize::try_from(queue.stats.delayed).map_or(overview.sample_size, |delayed| delayed.min(overview.sample_size));
+    if limit == 0 {
+        return Ok(None);
+    }
+    let mut tasks = client.queue(&queue.name).tasks().status(Status::Delayed).page(None, limit).await?.tasks;
+    tasks.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::MissingKey));
+    // A task that is due much later has found its key, and has snoozed since.
+    tasks.retain(|task| task.due_at.is_some_and(|due| due <= overview.now().plus(6 * MISSING_KEY_DELAY)));
+    let Some(TaskSummary { id, task, last_failure: Some(failure), .. }) = tasks.first() else { return Ok(None) };
+
+    let at_least = if queue.stats.delayed > limit as u64 { "At least " } else { "" };
+    let headline =
+        format!("{at_least}{} waiting for an encryption key in {}.", count_are(tasks.len() as u64, "task"), queue.name);
+    let cause = Cause { error: failure.message.clone(), tasks: task.clone(), latest: id.clone(), main_kind: None };
+    Ok(Some(Finding {
+        cause: Some(cause),
+        ..Finding::new(Kind::MissingKey, headline, "Waiting does not use up attempts, and nothing is lost.")
+    }))
+}
+
+fn waiting(tasks: u64) -> String {
+    format!("{} waiting.", count_are(tasks, "task"))
+}
+
+fn no_worker(overview: &Overview, queue: &QueueState) -> Option<Finding> {
+    let name = &queue.name;
+    let tasks = queue.stats.unfinished();
+    let is_unread =
+        overview.fleet_error.is_none() && !overview.workers.iter().any(|worker| worker.queues.contains(name));
+    (tasks > 0 && is_unread)
+        .then(|| Finding::new(Kind::NoWorker, format!("No worker is serving {name}."), waiting(tasks)))
+}
+
+/// Reports ready tasks that wait beside idle workers, while no task of the queue runs and no limit explains it.
+fn stalled(overview: &Overview, queue: &QueueState) -> Option<Finding> {
+    let oldest = queue.oldest.filter(|oldest| *oldest > MIN_REPORTED_WAIT)?;
+    // Short tasks may not be running at the instant of the check.
+    let has_run_lately = queue.minutes.iter().rev().take(2).any(|point| point.counts.attempts() > 0);
+    if queue.stats.running > 0 || has_run_lately || may_wait_for_limit(&queue.limits, overview.now()) {
+        return None;
+    }
+
+    let is_idle = |worker: &&WorkerInfo| {
+        worker.queues.contains(&queue.name)
+            && worker.running == 0
+            && overview.now().since(worker.started_at) > MIN_REPORTED_WAIT
+    };
+    let idle: Vec<_> = overview.workers.iter().filter(is_idle).collect();
+    let name = &queue.name;
+    let example = &idle.first()?.id;
+    let oldest = duration(oldest);
+    let workers = count_are(idle.len() as u64, "worker");
+    let detail = format!("The oldest has waited {oldest}, although {workers} idle (for example, {example}).");
+    Some(Finding::new(Kind::Stalled, format!("Tasks in {name} are not starting."), detail))
+}
+
+/// Returns true if a limit can keep tasks waiting although none is running.
+fn may_wait_for_limit(limits: &QueueLimits, now: Timestamp) -> bool {
+    let is_limited = |task: &TaskLimit| {
+        let is_held = task.rate_limited_until.is_some_and(|until| until > now);
+        is_held || task.concurrency() == Limit::AtMost(0) || task.rate() != Limit::Unlimited || task.groups.is_some()
+    };
+    limits.rate.is_some() || limits.tasks.iter().any(is_limited)
+}
+
+fn failure(queue: &QueueState, mut incident: Incident, now: Timestamp) -> Finding {
+    let name = &queue.name;
+    let start = minute(incident.start, now);
+    let stats = &queue.stats;
+    let mut finding = if let Some(end) = incident.end {
+        let left = format!("{} left.", count_are(incident.dead_letters, "dead letter"));
+        Finding::new(Kind::Failed, format!("{name} was failing from {start} to {}.", minute(end, now)), left)
+    } else {
+        let damage = match (incident.dead_letters, stats.retrying) {
+            (letters @ 1.., _) => count(letters, "dead letter"),
+            (0, 0) => count(incident.failures, "failed attempt"),
+            (0, retrying) => count(retrying, "retrying task"),
+        };
+        let share = incident.cause.as_ref().and_then(|cause| cause.main_kind.as_ref());
+        let detail = share.map_or_else(|| format!("{damage}."), |share| format!("{damage}, {share}."));
+        Finding::new(Kind::Failing, format!("{name} has been failing since {start}."), detail)
+    };
+    finding.cause = incident.cause.take();
+    if let Some(workflows) = incident.workflows.take() {
+        // The steps are not dead letters, and their workflows may be the dead letters that the detail counts.
+        if incident.dead_letters == 0 || workflows.queue == *name && workflows.count() >= incident.dead_letters {
+            finding.detail = workflows.summary();
+        } else {
+            finding.detail += &format!(" {}", workflows.summary());
+        }
+        finding.workflows = Some(workflows);
+    }
+    Finding { incident: Some(incident), ..finding }
+}
+
+fn recent(queue: &QueueState) -> &[SeriesPoint] {
+    &queue.minutes[queue.minutes.len().saturating_sub(RECENT_MINUTES)..]
+}
+
+/// Reports the task name with the most failures, among those whose attempts mostly fail.
+async fn failing_task(
+    client: &Client,
+    queue: &QueueState,
+    failed_workflows: &[FailedWorkflows],
+    now: Timestamp,
+) -> Result<Option<Finding>, StoreError> {
+    if recent(queue).iter().map(|point| point.counts.failures()).sum::<u64>() < MIN_FAILURES {
+        return Ok(None);
+    }
+    let (time, tasks) = client.queue(&queue.name).task_counts().await?;
+    let is_blocked = |name: &str| queue.retrying_workflows.blocked.iter().any(|workflow| workflow.task == name);
+    let failing = tasks
+        .into_iter()
+        .filter(|(task, _)| !is_blocked(task))
+        .filter(|(_, counts)| counts.failures() >= MIN_FAILURES && 2 * counts.failures() > counts.attempts());
+    Ok(failing.max_by_key(|(_, counts)| counts.failures()).map(|(task, counts)| {
+        let headline = format!("The task {task} is failing in {}.", queue.name);
+        let failures = number(counts.failures());
+        let attempts = number(counts.attempts());
+        let detail = format!("{failures} of {attempts} attempts failed in the last {}.", duration(time));
+        let mut finding = Finding::new(Kind::FailingTask, headline, detail);
+        let from = now.minus(time);
+        if let Some(workflows) = FailedWorkflows::because_of(failed_workflows, &queue.name, Some(&task), from) {
+            finding.detail += &format!(" {}", workflows.summary());
+            finding.cause = Some(workflows.cause());
+            finding.workflows = Some(workflows);
+        }
+        Finding { task: Some(task), ..finding }
+    }))
+}
+
+/// Reports a queue that loses tasks by their time to live. Its wait cannot grow, so it never falls behind.
+fn expiring(queue: &QueueState) -> Option<Finding> {
+    let expired = queue.stats.expired.saturating_sub(recent(queue).iter().find_map(|point| point.sample)?.expired);
+    let others: u64 = recent(queue).iter().map(|point| point.counts.succeeded + point.counts.failed).sum();
+    (expired >= MIN_FAILURES && percent(expired, expired + others) >= MIN_FAILURE_PERCENT).then(|| {
+        let detail = format!("{} did not start in time in the last {RECENT_MINUTES} min.", count(expired, "task"));
+        Finding::new(Kind::Expiring, format!("Tasks are expiring in {}.", queue.name), detail)
+    })
+}
+
+fn paused(queue: &QueueState, now: Timestamp) -> Option<Finding> {
+    let pause = queue.limits.paused.as_ref()?;
+    let Actor { name, reason, .. } = &pause.actor;
+    let reason = if reason.is_empty() { String::new() } else { format!(": “{reason}”") };
+    let headline = format!("{} has been paused since {}", queue.name, minute(pause.since, now));
+    Some(Finding::new(Kind::Paused, headline, format!("by {name}{reason}. {}", waiting(queue.stats.backlog()))))
+}
+
+async fn stopped(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
+    if queue.limits.concurrency == Some(0) && queue.stats.queued > 0 {
+        let headline = format!("The concurrency limit of {} is 0.", queue.name);
+        return Ok(Some(Finding::new(Kind::Stopped, headline, waiting(queue.stats.queued))));
+    }
+    let stopped: Vec<_> = queue.limits.tasks.iter().filter(|limit| limit.concurrency() == Limit::AtMost(0)).collect();
+    if stopped.is_empty() {
+        return Ok(None);
+    }
+
+    // A suspected poison task stays at the front of the queue, and does not count as throttled.
+    let next = client.queue(&queue.name).tasks().status(Status::Queued).page(None, overview.sample_size).await?.tasks;
+    let has_tasks = |limit: &&TaskLimit| {
+        limit.throttled > 0 || limit.queued_groups > 0 || next.iter().any(|task| task.task == limit.task)
+    };
+    Ok(stopped.into_iter().find(has_tasks).map(|TaskLimit { task, .. }| {
+        let headline = format!("The concurrency limit of the task {task} is 0 in {}.", queue.name);
+        Finding {
+            task: Some(task.clone()),
+            ..Finding::new(Kind::Stopped, headline, "None of its queued tasks can start.")
+        }
+    }))
+}
+
+fn unknown(queue: &QueueState, now: Timestamp) -> Option<Finding> {
+    let task = queue.unknown.first()?.task.clone();
+    let headline = format!("No worker can run the task {task}.");
+    let names = queue.unknown.iter().map(|tasks| tasks.line(now)).collect::<Vec<_>>().join(", ");
+    let mut detail = format!("Among the next tasks in {}, no live worker can run {names}.", queue.name);
+    if let steps @ 1.. = queue.unknown.iter().map(|tasks| tasks.steps as u64).sum() {
+        let steps = count(steps, "workflow step");
+        detail += &format!(" This includes {steps}, which can happen after rolling back a version that added a step.");
+    }
+    Some(Finding { task: Some(task), ..Finding::new(Kind::UnknownTask, headline, detail) })
+}
+
+/// Reports a queue whose wait has grown, unless its backlog is shrinking: the tasks of one large import get older, too.
+fn behind(queue: &QueueState) -> Option<Finding> {
+    let oldest = queue.oldest.filter(|oldest| *oldest > MIN_REPORTED_WAIT)?;
+    // One minute may lack its sample.
+    let before = queue.minutes.iter().rev().skip(RECENT_MINUTES).take(2).find_map(|point| point.sample)?;
+    (before.queued > 0 && oldest > before.oldest + MIN_REPORTED_WAIT / 2 && queue.stats.queued >= before.queued).then(
+        || {
+            let detail = format!("The oldest task has waited {}.", duration(oldest));
+            Finding::new(Kind::Behind, format!("{} is falling behind.", queue.name), detail)
+        },
+    )
+}
+
+/// Reports the first task name whose attempts run much longer than on the last day.
+async fn long_running(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
+    let mut running = Vec::new();
+    for task in overview.workers.iter().flat_map(|worker| &worker.longest_running) {
+        let time = overview.now().since(task.since);
+        if time > MIN_REPORTED_WAIT && *task.id.queue() == queue.name {
+            running.push((task.task.as_str(), time));
+        }
+    }
+    running.sort();
+    let by_name: Vec<_> = running.chunk_by(|one, other| one.0 == other.0).collect();
+    for attempts in by_name {
+        let name = attempts[0].0;
+        let day =
+            client.queue(&queue.name).task_series(name, SeriesSpan::Day).await?.iter().map(|point| &point.counts).sum();
+        let Some(usual) = usual_duration(&day) else { continue };
+        let long = &attempts[attempts.partition_point(|(_, time)| *time <= usual * SLOW_FACTOR)..];
+        let Some((_, shortest)) = long.first() else { continue };
+        let tasks = count(long.len() as u64, "task");
+        let have = if long.len() == 1 { "has" } else { "have" };
+        let headline = format!("{tasks} in {} {have} been running for over {}.", queue.name, duration(*shortest));
+        let detail = format!("{name} usually takes up to {}.", duration(usual));
+        return Ok(Some(Finding::new(Kind::LongRunning, headline, detail)));
+    }
+    Ok(None)
+}
+
+/// Returns the time within which 95 % of the attempts ended. The mean stands in for times beyond the last bucket.
+fn usual_duration(counts: &AttemptCounts) -> Option<Duration> {
+    let times = &counts.durations;
+    times.quantile(0.95).max(times.mean()).filter(|_| times.count() >= MIN_SAMPLE_SIZE)
+}
+
+fn late_schedules(queue: &QueueState, now: Timestamp) -> impl Iterator<Item = Finding> {
+    queue.schedules.iter().filter(|_| queue.limits.paused.is_none()).filter_map(move |info| {
+        let due = info.next.filter(|due| now.since(*due) > MissedRunPolicy::GRACE_PERIOD)?;
+        let headline = format!("The schedule {} is {} late.", info.schedule.spec.id.name(), duration(now.since(due)));
+        Some(Finding::new(Kind::LateSchedule, headline, format!("It was due at {}.", minute(due, now))))
+    })
+}

@@ -1,0 +1,94 @@
+//! The results of manual actions on tasks.
+
+use dtq_core::store::OutcomeName;
+use dtq_core::types::{Effect, EffectKind, TaskId};
+use dtq_runtime::admin::bulk::Action;
+use dtq_runtime::admin::{ActionOutcome, BulkReport};
+use serde::Serialize;
+
+/// The result of an action on one task.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Action))]
+pub(crate) struct ActionView {
+    /// The id of the task.
+    pub id: TaskId,
+    /// What happened.
+    pub outcome: OutcomeName,
+    /// A description of the outcome.
+    pub message: String,
+    /// For the outcome `unconfirmed`: what must be confirmed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<EffectView>,
+}
+
+/// Something that may make the requeue of a workflow unsafe.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Effect))]
+pub(crate) struct EffectView {
+    kind: EffectKind,
+    /// The name of the task.
+    task: String,
+    /// Send this in `confirm` to requeue the workflow anyway.
+    confirmation: String,
+}
+
+impl From<&Effect> for EffectView {
+    fn from(effect: &Effect) -> Self {
+        Self { kind: effect.kind, task: effect.task.clone(), confirmation: effect.confirmation() }
+    }
+}
+
+impl ActionView {
+    pub(crate) fn new(id: &TaskId, action: Action, outcome: &ActionOutcome) -> Self {
+        let effects = outcome.unconfirmed_effects().iter().map(EffectView::from).collect();
+        Self { id: id.clone(), outcome: outcome.into(), message: action.describe(outcome), effects }
+    }
+}
+
+/// The result of a bulk action.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = BulkReport))]
+pub(crate) struct BulkReportView {
+    /// The number of tasks to which the action was applied.
+    done: u64,
+    /// The number of running tasks and workflows whose cancellation was requested.
+    requested: u64,
+    /// The number of tasks that the action no longer applied to, usually because their status had changed.
+    skipped: u64,
+    /// The number of workflow steps that were not requeued. Requeue their workflows instead, which rerun the steps they
+    /// need.
+    skipped_steps: u64,
+    /// The tasks that were not requeued because another task holds their unique key.
+    key_conflicts: Vec<KeyConflictView>,
+    /// The workflows that were not requeued because they have unconfirmed effects, or could not continue.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    refused_workflows: Vec<ActionView>,
+}
+
+/// A task that was not requeued because another task holds its unique key.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = KeyConflict))]
+struct KeyConflictView {
+    /// The task that was not requeued.
+    id: TaskId,
+    /// The task that holds the key.
+    holder: TaskId,
+}
+
+impl From<BulkReport> for BulkReportView {
+    fn from(
+        BulkReport { done, requested, skipped, skipped_steps, key_conflicts, refused_workflows, .. }: BulkReport,
+    ) -> Self {
+        let conflicts = key_conflicts.into_iter().map(|task| KeyConflictView { id: task.id, holder: task.holder });
+        let refused =
+            refused_workflows.iter().map(|refused| ActionView::new(&refused.id, Action::Requeue, &refused.outcome));
+        Self {
+            done,
+            requested,
+            skipped,
+            skipped_steps,
+            key_conflicts: conflicts.collect(),
+            refused_workflows: refused.collect(),
+        }
+    }
+}

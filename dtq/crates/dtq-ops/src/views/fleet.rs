@@ -1,0 +1,271 @@
+//! Views of the whole store: its overview, workers, checks, events and audit log.
+
+use dtq_core::types::{AuditEntry, Event, QueueName, RelayInfo, RunningTask, TaskId, Timestamp, WorkerId, WorkerInfo};
+use serde::Serialize;
+
+use super::{QueueView, millis};
+use crate::common::overview::{Overview, QueueState};
+use crate::common::unknown_tasks::UnknownTasks;
+use crate::diagnostics::doctor::{CheckResult, Level};
+
+/// The store with all its queues and workers.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Overview))]
+pub(crate) struct OverviewView {
+    store: StoreView,
+    /// The store's current time.
+    at: Timestamp,
+    queues: Vec<QueueOverviewView>,
+    /// The queues that could not be read. `@fleet` means that the list of queues is unavailable, so others may be missing, too.
+    unavailable: Vec<String>,
+    workers: Vec<WorkerView>,
+    relays: Vec<RelayView>,
+}
+
+/// A live outbox relay. All relays of an outbox count the same rows. The counts are `null` if the relay cannot count
+/// them.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Relay))]
+struct RelayView {
+    id: String,
+    /// The number of rows waiting for a relay or for the store.
+    waiting: Option<u64>,
+    /// The age of the oldest waiting row.
+    oldest_ms: Option<u64>,
+    /// The number of rows that could not be applied.
+    failing: Option<u64>,
+    /// The error of the newest failing row. Always `null` for the `read` role.
+    row_error: Option<String>,
+    /// Why the relay cannot use its database. Always `null` for the `read` role.
+    database_error: Option<String>,
+}
+
+impl RelayView {
+    fn new(relay: &RelayInfo) -> Self {
+        let backlog = relay.backlog.as_ref();
+        Self {
+            id: relay.id.clone(),
+            waiting: backlog.map(|backlog| backlog.waiting),
+            oldest_ms: backlog.map(|backlog| millis(backlog.oldest)),
+            failing: backlog.map(|backlog| backlog.failing),
+            row_error: backlog.and_then(|backlog| backlog.last_error.clone()),
+            database_error: relay.database_problem.as_ref().map(|problem| problem.message.clone()),
+        }
+    }
+}
+
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Store))]
+struct StoreView {
+    /// `null` for the `read` role.
+    address: Option<String>,
+    product: String,
+    version: String,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = QueueOverview))]
+struct QueueOverviewView {
+    #[serde(flatten)]
+    queue: QueueView,
+    /// How long the oldest ready task has waited.
+    oldest_queued_ms: Option<u64>,
+    unknown_tasks: Vec<UnknownTasksView>,
+    /// The number of blocked workflows in a sample of the next retries. They also count as `retrying`.
+    blocked: usize,
+}
+
+/// Unfinished tasks that no live worker can run.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = UnknownTasks))]
+struct UnknownTasksView {
+    task: String,
+    count: usize,
+    /// How long ago the oldest one was enqueued.
+    oldest_ms: u64,
+}
+
+impl OverviewView {
+    pub(crate) fn new(overview: &Overview) -> Self {
+        Self {
+            store: StoreView {
+                address: Some(overview.address.clone()),
+                product: overview.store.product.to_string(),
+                version: overview.store.version.clone(),
+            },
+            at: overview.now(),
+            queues: overview.queues.iter().map(|queue| QueueOverviewView::new(queue, overview.now())).collect(),
+            unavailable: overview.missing().map(|(name, _)| name.to_owned()).collect(),
+            workers: overview.workers.iter().map(WorkerView::new).collect(),
+            relays: overview.relays.iter().map(RelayView::new).collect(),
+        }
+    }
+
+    /// Removes the address of the store, and errors that can quote addresses or payloads.
+    #[cfg(feature = "web")]
+    pub(crate) fn redact(&mut self) {
+        self.store.address = None;
+        for relay in &mut self.relays {
+            relay.row_error = None;
+            relay.database_error = None;
+        }
+    }
+}
+
+impl QueueOverviewView {
+    fn new(queue: &QueueState, now: Timestamp) -> Self {
+        let unknown_tasks = |tasks: &UnknownTasks| UnknownTasksView {
+            task: tasks.task.clone(),
+            count: tasks.count,
+            oldest_ms: millis(tasks.age(now)),
+        };
+        Self {
+            queue: QueueView::new(&queue.name, &queue.stats),
+            oldest_queued_ms: queue.oldest.map(millis),
+            blocked: queue.retrying_workflows.blocked.len(),
+            unknown_tasks: queue.unknown.iter().map(unknown_tasks).collect(),
+        }
+    }
+}
+
+/// A live worker.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Worker))]
+pub(crate) struct WorkerView {
+    id: String,
+    queues: Vec<QueueName>,
+    /// The names and aliases of its task functions.
+    tasks: Vec<String>,
+    concurrency: u32,
+    running: u32,
+    /// The number of slots held by blocking functions that kept running after their attempt ended.
+    hanging: u32,
+    /// If the worker is stalled, the operation that is stuck.
+    stalled: Option<String>,
+    version: String,
+    longest_running: Vec<RunningTask>,
+    started_at: Timestamp,
+    last_heartbeat_at: Timestamp,
+}
+
+impl WorkerView {
+    pub(crate) fn new(worker: &WorkerInfo) -> Self {
+        Self {
+            id: worker.id.to_string(),
+            queues: worker.queues.clone(),
+            tasks: worker.tasks.clone(),
+            concurrency: worker.concurrency,
+            running: worker.running,
+            hanging: worker.hanging,
+            stalled: worker.stalled.clone(),
+            version: worker.version.clone(),
+            longest_running: worker.longest_running.clone(),
+            started_at: worker.started_at,
+            last_heartbeat_at: worker.last_heartbeat_at,
+        }
+    }
+}
+
+/// The result of one `doctor` check.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Check))]
+pub(crate) struct CheckView {
+    level: Level,
+    /// What was checked, such as `store` or `workers`.
+    check: &'static str,
+    message: String,
+    remedy: Option<String>,
+}
+
+impl CheckView {
+    pub(crate) fn new(result: &CheckResult) -> Self {
+        Self {
+            level: result.level,
+            check: result.check,
+            message: result.message.clone(),
+            remedy: result.remedy.clone(),
+        }
+    }
+}
+
+/// A task or worker event.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Event))]
+pub(crate) struct EventView {
+    /// The event name, such as `TASK_SUCCEEDED`.
+    kind: &'static str,
+    at: Timestamp,
+    task_id: Option<TaskId>,
+    queue: Option<QueueName>,
+    attempt: Option<u32>,
+    worker: Option<String>,
+}
+
+impl EventView {
+    pub(crate) fn new(event: &Event) -> Self {
+        Self {
+            kind: event.kind.as_str(),
+            at: event.at,
+            task_id: event.task.clone(),
+            queue: event.task.as_ref().map(|id| id.queue().clone()),
+            attempt: event.task.is_some().then_some(event.attempt),
+            worker: event.worker.as_ref().map(WorkerId::to_string),
+        }
+    }
+}
+
+/// A manual action.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = AuditEntry))]
+pub(crate) struct AuditEntryView {
+    at: Timestamp,
+    queue: QueueName,
+    action: &'static str,
+    /// A task id, a queue, a schedule, or a filter.
+    target: String,
+    /// The number of tasks that the action changed.
+    tasks: u64,
+    actor: String,
+    reason: String,
+}
+
+impl AuditEntryView {
+    pub(crate) fn new(entry: &AuditEntry) -> Self {
+        Self {
+            at: entry.at,
+            queue: entry.queue.clone(),
+            action: entry.action.as_str(),
+            target: entry.target.clone(),
+            tasks: entry.tasks,
+            actor: entry.actor.name.clone(),
+            reason: entry.actor.reason.clone(),
+        }
+    }
+
+    /// Returns the view without the filter of a bulk action, which can quote payloads.
+    #[cfg(feature = "web")]
+    pub(crate) fn redacted(entry: &AuditEntry) -> Self {
+        use dtq_core::types::AuditAction::{Cancel, Discard, Other, PurgeBacklog, PurgeDeadLetters, Requeue, RunNow};
+
+        let may_have_filter =
+            matches!(entry.action, Cancel | Requeue | RunNow | Discard | PurgeDeadLetters | PurgeBacklog | Other);
+        let target =
+            if may_have_filter && entry.task_id().is_none() { "tasks".to_owned() } else { entry.target.clone() };
+        Self { target, ..Self::new(entry) }
+    }
+}
+
+/// Stored tasks that a program cannot run, for the same reason.
+#[cfg(feature = "cli")]
+#[derive(Serialize)]
+pub(crate) struct IncompatibleTasksView {
+    pub(crate) queue: QueueName,
+    pub(crate) task: String,
+    pub(crate) count: u64,
+    pub(crate) reason: String,
+    /// The id of a task or a schedule, or the token of an outbox row.
+    pub(crate) example: String,
+    /// All of them, if they are workflows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) workflows: Vec<TaskId>,
+}

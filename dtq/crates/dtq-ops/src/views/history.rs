@@ -1,0 +1,87 @@
+//! The view of a workflow's history.
+
+use dtq_core::types::{RawJson, TaskId, Timestamp};
+use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState, StepError, WorkflowHistory};
+use serde::Serialize;
+
+/// What a workflow has done since it started, or since it last continued as new.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = History))]
+pub(crate) struct HistoryView {
+    /// How many times the workflow has continued as new.
+    round: u32,
+    /// The number of events in the history, including those that are not in `events`.
+    total: usize,
+    /// Steps, timers, signals and other events, in the order in which they began.
+    events: Vec<HistoryEventView>,
+}
+
+/// A step, timer, signal or other event in the history of a workflow.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = HistoryEvent))]
+struct HistoryEventView {
+    /// The position in the history. The first is 1.
+    number: usize,
+    kind: HistoryEventKind,
+    /// The name of the step, task, timer, signal or patch, or the reason for a cancellation. It may be empty.
+    name: String,
+    state: HistoryEventState,
+    started_at: Timestamp,
+    ended_at: Option<Timestamp>,
+    /// The due time of a timer.
+    due_at: Option<Timestamp>,
+    /// The step's task. For a step with several tasks: the first that failed, otherwise an unfinished one, otherwise
+    /// the first.
+    task_id: Option<TaskId>,
+    /// The number of tasks in the step.
+    tasks: u32,
+    /// The number of the step's tasks that have ended.
+    tasks_ended: u32,
+    /// The number of the step's tasks that ended without succeeding.
+    tasks_failed: u32,
+    /// The result of a step with one task, or the value of a signal. Only the `operate` role can see it.
+    value: Option<RawJson>,
+    /// The error of the first task that has not succeeded.
+    error: Option<StepError>,
+    /// The source file and line of the call.
+    source: Option<String>,
+}
+
+impl HistoryView {
+    /// Returns the latest `limit` events whose number is less than `before`, or `None` if the task has no history.
+    pub(crate) fn new(history: WorkflowHistory, before: Option<usize>, limit: usize) -> Option<Self> {
+        let WorkflowHistory { round, events, .. } = history;
+        let total = events.len();
+        let end = before.map_or(total, |before| before.saturating_sub(1).min(total));
+        let shown = (1..).zip(events).take(end).skip(end.saturating_sub(limit));
+        let events = shown.map(|(number, event)| HistoryEventView::new(number, event)).collect();
+        (total > 0 || round > 0).then_some(Self { round, total, events })
+    }
+
+    /// Removes the results of steps and the values of signals.
+    #[cfg(feature = "web")]
+    pub(crate) fn redact(&mut self) {
+        self.events.iter_mut().for_each(|event| event.value = None);
+    }
+}
+
+impl HistoryEventView {
+    fn new(number: usize, event: HistoryEvent) -> Self {
+        Self {
+            number,
+            kind: event.kind,
+            name: event.name,
+            state: event.state,
+            started_at: event.started_at,
+            ended_at: event.ended_at,
+            due_at: event.due_at,
+            task_id: event.task,
+            tasks: event.tasks,
+            tasks_ended: event.ended,
+            tasks_failed: event.failed,
+            value: event.value.map(|json| RawJson::new(json.as_bytes())),
+            error: event.error,
+            source: event.source,
+        }
+    }
+}

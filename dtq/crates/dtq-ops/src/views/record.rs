@@ -1,0 +1,31 @@
+//! The view of a task's record.
+
+use dtq_core::types::{Record, RecordJson};
+use serde::Serialize;
+
+use super::history::HistoryView;
+
+/// The full record of a task. The `read` role cannot see the payload, result, checkpoint, log, keys or history values.
+/// The `submit` role cannot see worker ids.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Record))]
+pub(crate) struct RecordView {
+    #[serde(flatten)]
+    #[cfg_attr(feature = "web", schema(inline))]
+    pub(crate) record: RecordJson,
+    /// `null` unless the task is a workflow that has started.
+    history: Option<HistoryView>,
+}
+
+impl RecordView {
+    pub(crate) fn new(record: &Record, history: Option<HistoryView>) -> Self {
+        Self { record: RecordJson::new(record), history }
+    }
+
+    /// Removes the application's data.
+    #[cfg(feature = "web")]
+    pub(crate) fn redact(&mut self) {
+        self.record.redact();
+        self.history.iter_mut().for_each(HistoryView::redact);
+    }
+}

@@ -1,0 +1,116 @@
+//! Views of schedules.
+
+use dtq_core::types::{
+    MissedRunPolicy, OverlapPolicy, QueueName, RawJson, ScheduleId, ScheduleOrigin, TaskId, Timestamp, Timing,
+};
+use dtq_runtime::client::ScheduleInfo;
+use serde::Serialize;
+
+use super::millis;
+
+/// A schedule.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Schedule))]
+pub(crate) struct ScheduleView {
+    /// The queue and the name, such as `default:nightly`.
+    id: String,
+    queue: QueueName,
+    task: String,
+    /// `null` for the `read` role.
+    #[cfg_attr(feature = "web", schema(value_type = Option<RawJson>))]
+    payload: RawJson,
+    /// When it runs, such as `every 15 minutes`.
+    description: String,
+    cron: Option<String>,
+    tz: Option<String>,
+    every_ms: Option<u64>,
+    #[cfg_attr(feature = "web", schema(value_type = MissedRunPolicy))]
+    missed: &'static str,
+    #[cfg_attr(feature = "web", schema(value_type = OverlapPolicy))]
+    overlap: &'static str,
+    /// `code` if workers declare it, otherwise `client`.
+    origin: &'static str,
+    paused: bool,
+    /// False for a schedule in code that no worker declares any more.
+    declared: bool,
+    next_run_at: Option<Timestamp>,
+    last_run_at: Option<Timestamp>,
+    last_task_id: Option<TaskId>,
+    /// The number of tasks that it has enqueued.
+    enqueued: u64,
+    /// The number of runs that it has skipped.
+    skipped: u64,
+}
+
+impl ScheduleView {
+    pub(crate) fn new(info: &ScheduleInfo) -> Self {
+        let schedule = &info.schedule;
+        let spec = &schedule.spec;
+        let (cron, tz, every_ms) = match &spec.timing {
+            Timing::Cron { expression, zone } => (Some(expression.clone()), Some(zone.clone()), None),
+            Timing::Every(interval) => (None, None, Some(millis(*interval))),
+        };
+        Self {
+            id: spec.id.to_string(),
+            queue: spec.id.queue().clone(),
+            task: spec.task.clone(),
+            payload: RawJson::new(&spec.payload),
+            description: info.description.clone(),
+            cron,
+            tz,
+            every_ms,
+            missed: MissedRunPolicy::as_str(spec.missed),
+            overlap: OverlapPolicy::as_str(spec.overlap),
+            origin: origin_name(schedule.origin),
+            paused: schedule.paused,
+            declared: schedule.declared,
+            next_run_at: info.next,
+            last_run_at: schedule.last_run_at,
+            last_task_id: schedule.last_task_id.clone(),
+            enqueued: schedule.enqueued,
+            skipped: schedule.skipped,
+        }
+    }
+
+    /// Removes the payload.
+    #[cfg(feature = "web")]
+    pub(crate) fn redact(&mut self) {
+        self.payload = RawJson::null();
+    }
+}
+
+pub(crate) fn origin_name(origin: ScheduleOrigin) -> &'static str {
+    match origin {
+        ScheduleOrigin::Code => "code",
+        ScheduleOrigin::Client => "client",
+    }
+}
+
+/// A manual run of a schedule.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = ScheduleRun))]
+pub(crate) struct ScheduleRunView {
+    id: String,
+    /// The task that was enqueued.
+    task_id: TaskId,
+}
+
+impl ScheduleRunView {
+    pub(crate) fn new(id: &ScheduleId, task_id: &TaskId) -> Self {
+        Self { id: id.to_string(), task_id: task_id.clone() }
+    }
+}
+
+/// A schedule that was removed.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = RemovedSchedule))]
+pub(crate) struct RemovedScheduleView {
+    id: String,
+    removed: bool,
+}
+
+impl RemovedScheduleView {
+    pub(crate) fn new(id: &ScheduleId) -> Self {
+        Self { id: id.to_string(), removed: true }
+    }
+}

@@ -1,0 +1,98 @@
+//! Routes about the whole store: status, workers, task definitions, manual actions and problems.
+
+use axum::extract::State;
+use axum::response::IntoResponse;
+use axum::{Extension, Json};
+use dtq_core::types::QueueName;
+use dtq_runtime::admin::enqueue_by_name::all_definitions;
+use dtq_runtime::admin::unavailable::Unavailable;
+use dtq_runtime::task::definition_json::DefinitionView;
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::lists::{Page, limit, selected_queues};
+use crate::common::queues::list_audit_entries;
+use crate::diagnostics::doctor;
+use crate::views::{AuditEntryView, CheckView, OverviewView, WorkerView};
+use crate::web::extract::{HandlerResult, QueryParams, SiteState};
+use crate::web::{Access, Role};
+
+/// Returns the queues, the workers and the store.
+#[utoipa::path(get, path = "/status", operation_id = "getStatus", responses((status = 200, body = OverviewView)))]
+pub(super) async fn status(State(site): SiteState, Extension(access): Extension<Access>) -> HandlerResult {
+    let overview = site.overview().await?;
+    if let Some((_, damaged)) = overview.missing().find(|(_, error)| !error.is_transient()) {
+        return Err(damaged.clone().into());
+    }
+
+    let mut view = OverviewView::new(&overview);
+    if access.role() == Role::Read {
+        view.redact();
+    }
+    Ok(Json(view).into_response())
+}
+
+/// Lists live workers.
+#[utoipa::path(
+    get,
+    path = "/workers",
+    operation_id = "listWorkers",
+    responses((status = 200, body = Page<WorkerView>))
+)]
+pub(super) async fn workers(State(site): SiteState) -> HandlerResult {
+    let workers = site.client.workers().await?;
+    Ok(Page::new(workers.iter().map(WorkerView::new)).into_response())
+}
+
+/// Lists task definitions.
+#[utoipa::path(
+    get,
+    path = "/definitions",
+    operation_id = "listDefinitions",
+    responses((status = 200, body = Page<DefinitionView>))
+)]
+pub(super) async fn definitions(State(site): SiteState) -> HandlerResult {
+    Ok(Page::new(all_definitions(&site.client, site.registry()).await?).into_response())
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AuditParams {
+    /// Only this queue. Defaults to all queues.
+    #[param(value_type = Option<QueueName>)]
+    queue: Option<String>,
+    #[param(minimum = 1, maximum = 500, default = 50)]
+    limit: Option<usize>,
+}
+
+/// Lists audit log entries, newest first.
+#[utoipa::path(
+    get,
+    path = "/audit",
+    operation_id = "listActions",
+    params(AuditParams),
+    responses((status = 200, body = Page<AuditEntryView>))
+)]
+pub(super) async fn audit(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    QueryParams(params): QueryParams<AuditParams>,
+) -> HandlerResult {
+    let limit = limit(params.limit)?;
+    let mut unavailable = Unavailable::default();
+    let queues = selected_queues(params.queue.as_ref())?;
+    let entries = list_audit_entries(&site.client, &queues, limit, &mut unavailable).await?;
+
+    let view =
+        |entry| if access.role() == Role::Read { AuditEntryView::redacted(entry) } else { AuditEntryView::new(entry) };
+    Ok(Page::new(entries.iter().map(view)).without(&unavailable).into_response())
+}
+
+/// Returns the results of the `doctor` command.
+#[utoipa::path(get, path = "/doctor", operation_id = "listChecks", responses((status = 200, body = Page<CheckView>)))]
+pub(super) async fn doctor(State(site): SiteState) -> HandlerResult {
+    let _scan_guard = site.scan_lock.lock().await;
+    let results = doctor::report(&site.client, None, site.program).await;
+    Ok(Page::new(results.iter().map(CheckView::new)).into_response())
+}

@@ -1,0 +1,311 @@
+//! Routes of schedules.
+
+use axum::extract::State;
+use axum::response::IntoResponse;
+use axum::{Extension, Json};
+use dtq_core::internal::suggest;
+use dtq_core::internal::times::duration;
+use dtq_core::schedule::Recurrence;
+use dtq_core::types::{MissedRunPolicy, OverlapPolicy, QueueName, ScheduleId, Timing};
+use dtq_runtime::admin::enqueue_by_name::NamedCall;
+use dtq_runtime::admin::unavailable::Unavailable;
+use dtq_runtime::client::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
+
+use super::body::Body;
+use super::calls::{self, CallFields};
+use super::fields::{Fields, invalid, parse_field};
+use super::lists::{Page, selected_queues};
+use super::request::{Reason, request_body};
+use crate::common::queues::list_schedules;
+use crate::views::{RemovedScheduleView, ScheduleRunView, ScheduleView};
+use crate::web::errors::HttpError;
+use crate::web::extract::{HandlerResult, PathParams, SiteState};
+use crate::web::{Access, Role, Site};
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+pub(super) struct SchedulePath {
+    /// The queue and the name.
+    #[param(example = "default:nightly")]
+    id: String,
+}
+
+impl SchedulePath {
+    fn id(&self) -> Result<ScheduleId, ScheduleError> {
+        Ok(self.id.parse()?)
+    }
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct ListParams {
+    /// Only this queue. Defaults to all queues.
+    #[param(value_type = Option<QueueName>)]
+    queue: Option<String>,
+}
+
+request_body! {
+    struct AddScheduleRequest {
+        name: NameField,
+        change: ChangeScheduleRequest,
+    }
+}
+
+request_body! {
+    struct ChangeScheduleRequest {
+        call: CallFields,
+        timing: TimingFields,
+        reason: Reason,
+    }
+}
+
+#[derive(Deserialize, ToSchema)]
+struct NameField {
+    /// The schedule's name, which must be unique in its queue.
+    #[schema(pattern = "^[A-Za-z0-9_][A-Za-z0-9_.:-]*$", max_length = 64)]
+    name: String,
+}
+
+#[derive(Deserialize, ToSchema)]
+struct TimingFields {
+    /// A cron expression, such as `30 2 * * *`.
+    cron: Option<String>,
+    /// The time zone of `cron`.
+    tz: Option<String>,
+    /// An interval instead of `cron`.
+    #[schema(examples("10m"))]
+    every: Option<String>,
+    #[schema(value_type = Option<MissedRunPolicy>)]
+    missed: Option<String>,
+    #[schema(value_type = Option<OverlapPolicy>)]
+    overlap: Option<String>,
+}
+
+/// Lists schedules.
+#[utoipa::path(
+    get,
+    path = "/schedules",
+    operation_id = "listSchedules",
+    params(ListParams),
+    responses((status = 200, body = Page<ScheduleView>))
+)]
+pub(super) async fn list(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    params: Fields,
+) -> HandlerResult {
+    let ListParams { queue } = params.into_request()?;
+    let mut unavailable = Unavailable::default();
+    let schedules = list_schedules(&site.client, &selected_queues(queue.as_ref())?, &mut unavailable).await?;
+    Ok(Page::new(schedules.iter().map(|info| view(info, &access))).without(&unavailable).into_response())
+}
+
+/// Returns a schedule.
+#[utoipa::path(
+    get,
+    path = "/schedules/{id}",
+    operation_id = "getSchedule",
+    params(SchedulePath),
+    responses((status = 200, body = ScheduleView))
+)]
+pub(super) async fn one(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    PathParams(path): PathParams<SchedulePath>,
+) -> HandlerResult {
+    show(&site, &access, path.id()?).await
+}
+
+/// Adds a schedule.
+#[utoipa::path(
+    post,
+    path = "/schedules",
+    operation_id = "addSchedule",
+    request_body(
+        content = AddScheduleRequest,
+        example = json!({"name": "nightly", "task": "report", "cron": "30 2 * * *"})
+    ),
+    responses((status = 200, body = ScheduleView), (status = 409, description = "A schedule with this name \
+        already exists."))
+)]
+pub(super) async fn add(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    Body(body): Body,
+) -> HandlerResult {
+    let AddScheduleRequest { name, change: request } = body.into_request()?;
+    let schedule = request.schedule(&site, &name.name, request.call.parse()?).await?;
+    let id = schedules_for(&site, &access, request.reason).add(schedule).await?;
+    show(&site, &access, id).await
+}
+
+/// Replaces a schedule.
+#[utoipa::path(
+    put,
+    path = "/schedules/{id}",
+    operation_id = "changeSchedule",
+    params(SchedulePath),
+    request_body(
+        content = ChangeScheduleRequest,
+        example = json!({"task": "report", "every": "12h"})
+    ),
+    responses(
+        (status = 200, body = ScheduleView),
+        (status = 409, description = "The schedule is declared in code."),
+    )
+)]
+pub(super) async fn change(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    PathParams(path): PathParams<SchedulePath>,
+    Body(body): Body,
+) -> HandlerResult {
+    let id = path.id()?;
+    let request: ChangeScheduleRequest = body.into_request()?;
+    let mut call = request.call.parse()?;
+    if call.queue.get_or_insert_with(|| id.queue().to_string()) != id.queue().as_str() {
+        return Err(invalid("queue", "a schedule cannot move to another queue: remove it and add a new one"));
+    }
+
+    let schedule = request.schedule(&site, id.name(), call).await?;
+    schedules_for(&site, &access, request.reason).change(schedule).await?;
+    show(&site, &access, id).await
+}
+
+/// Removes a schedule.
+#[utoipa::path(
+    delete,
+    path = "/schedules/{id}",
+    operation_id = "removeSchedule",
+    params(SchedulePath, ("reason" = Option<String>, Query, description = "The reason, for the audit log.")),
+    responses(
+        (status = 200, body = RemovedScheduleView),
+        (status = 409, description = "The schedule is declared in code."),
+    )
+)]
+pub(super) async fn remove(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    PathParams(path): PathParams<SchedulePath>,
+    params: Fields,
+) -> HandlerResult {
+    let id = path.id()?;
+    schedules_for(&site, &access, params.into_request()?).remove(&id).await?;
+    Ok(Json(RemovedScheduleView::new(&id)).into_response())
+}
+
+/// Pauses a schedule.
+#[utoipa::path(
+    post,
+    path = "/schedules/{id}/pause",
+    operation_id = "pauseSchedule",
+    params(SchedulePath),
+    request_body = Option<Reason>,
+    responses((status = 200, body = ScheduleView))
+)]
+pub(super) async fn pause(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    PathParams(path): PathParams<SchedulePath>,
+    Body(body): Body,
+) -> HandlerResult {
+    let id = path.id()?;
+    schedules_for(&site, &access, body.into_request()?).pause(&id).await?;
+    show(&site, &access, id).await
+}
+
+/// Resumes a schedule.
+#[utoipa::path(
+    post,
+    path = "/schedules/{id}/resume",
+    operation_id = "resumeSchedule",
+    params(SchedulePath),
+    request_body = Option<Reason>,
+    responses((status = 200, body = ScheduleView))
+)]
+pub(super) async fn resume(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    PathParams(path): PathParams<SchedulePath>,
+    Body(body): Body,
+) -> HandlerResult {
+    let id = path.id()?;
+    schedules_for(&site, &access, body.into_request()?).resume(&id).await?;
+    show(&site, &access, id).await
+}
+
+/// Runs a schedule now, without changing its next run.
+#[utoipa::path(
+    post,
+    path = "/schedules/{id}/run",
+    operation_id = "runSchedule",
+    params(SchedulePath),
+    request_body = Option<Reason>,
+    responses((status = 200, body = ScheduleRunView))
+)]
+pub(super) async fn run(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    PathParams(path): PathParams<SchedulePath>,
+    Body(body): Body,
+) -> HandlerResult {
+    let id = path.id()?;
+    let task = schedules_for(&site, &access, body.into_request()?).run_now(&id).await?;
+    Ok(Json(ScheduleRunView::new(&id, task.id())).into_response())
+}
+
+fn schedules_for(site: &Site, access: &Access, reason: Reason) -> Schedules {
+    site.client_for(access).schedules().reason(reason)
+}
+
+async fn show(site: &Site, access: &Access, id: ScheduleId) -> HandlerResult {
+    let info = site.client.schedules().get(&id).await?.ok_or(ScheduleError::NotFound(id))?;
+    Ok(Json(view(&info, access)).into_response())
+}
+
+fn view(info: &ScheduleInfo, access: &Access) -> ScheduleView {
+    let mut view = ScheduleView::new(info);
+    if access.role() == Role::Read {
+        view.redact();
+    }
+    view
+}
+
+impl ChangeScheduleRequest {
+    async fn schedule(&self, site: &Site, name: &str, call: NamedCall) -> Result<NewSchedule, HttpError> {
+        let TimingFields { missed, overlap, .. } = &self.timing;
+        let missed = parse_field("missed", missed.as_deref(), |text| {
+            one_of(text, MissedRunPolicy::ALL, MissedRunPolicy::as_str)
+        })?;
+        let overlap =
+            parse_field("overlap", overlap.as_deref(), |text| one_of(text, OverlapPolicy::ALL, OverlapPolicy::as_str))?;
+        let recurrence = self.timing.recurrence()?;
+
+        let definition = site.definition(&call.task).await?;
+        let task =
+            definition.scheduled(&site.client, calls::new_task(site, &definition, call)?, self.call.group.clone())?;
+        Ok(NewSchedule::from_task(name, recurrence, task)?
+            .missed(missed.unwrap_or_default())
+            .overlap(overlap.unwrap_or_default()))
+    }
+}
+
+impl TimingFields {
+    fn recurrence(&self) -> Result<Recurrence, HttpError> {
+        match (&self.cron, self.tz.as_deref(), parse_field("every", self.every.as_deref(), duration)?) {
+            (Some(cron), zone, None) => {
+                Recurrence::cron(cron, zone.unwrap_or(Timing::UTC)).map_err(|error| invalid("cron", error))
+            }
+            (None, None, Some(every)) => Recurrence::every(every).map_err(|error| invalid("every", error)),
+            _ => Err(invalid("cron", "send either `cron` with an optional `tz`, or `every`")),
+        }
+    }
+}
+
+fn one_of<T: Copy, const N: usize>(text: &str, all: [T; N], name: fn(T) -> &'static str) -> Result<T, String> {
+    all.into_iter()
+        .find(|value| name(*value) == text)
+        .ok_or_else(|| format!("expected one of {}", suggest::list(&all.map(name))))
+}

@@ -1,0 +1,119 @@
+//! Routes that read one task.
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
+use axum::{Extension, Json};
+use dtq_core::types::{RawJson, Record, Status};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::fields::parse_field;
+use crate::views::{HistoryView, RecordView};
+use crate::web::errors::HttpError;
+use crate::web::extract::{HandlerResult, PathParams, QueryParams, SiteState, TaskPath};
+use crate::web::permits::parse_wait;
+use crate::web::{Access, Role, Site};
+
+/// The maximum number of history events in one response.
+const MAX_EVENTS: usize = 1000;
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RecordParams {
+    /// How long to wait for the task to finish, at most `50s`.
+    wait: Option<String>,
+    /// Pages through the history: returns the latest 1,000 events whose `number` is less than this one.
+    #[param(value_type = Option<usize>)]
+    history_before: Option<String>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WaitParams {
+    /// How long to wait for the task to finish, at most `50s`.
+    wait: Option<String>,
+}
+
+/// A task that has not finished.
+#[derive(Serialize, ToSchema)]
+struct Unfinished {
+    status: Status,
+}
+
+/// Returns a task when it is finished, or after the wait.
+async fn find(site: &Site, access: &Access, path: &TaskPath, wait: Option<&String>) -> Result<Record, HttpError> {
+    let id = path.id()?;
+    let wait = parse_wait(wait)?;
+    // The access is checked before the wait, whose length would reveal that the task exists.
+    let record = site.visible_task(access, &id).await?;
+    if wait.is_zero() || record.status.is_terminal() {
+        return Ok(record);
+    }
+
+    let _permit = site.wait_permits.try_acquire(access)?;
+    site.client.get_after(record, wait).await?.ok_or_else(HttpError::task_not_found)
+}
+
+/// Returns a task's record. With `wait`, first waits for the task to finish.
+#[utoipa::path(
+    get,
+    path = "/tasks/{id}",
+    operation_id = "getTask",
+    params(TaskPath, RecordParams),
+    responses((status = 200, body = RecordView))
+)]
+pub(super) async fn one(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    PathParams(path): PathParams<TaskPath>,
+    QueryParams(params): QueryParams<RecordParams>,
+) -> HandlerResult {
+    let before = parse_field("history_before", params.history_before.as_deref(), str::parse)?;
+    let record = find(&site, &access, &path, params.wait.as_ref()).await?;
+    let mut history = HistoryView::new(site.client.history(&record.id).await?, before, MAX_EVENTS);
+    // A submitter owns the task, but not what its steps return or what others signal.
+    if access.role() == Role::Submit {
+        history.iter_mut().for_each(HistoryView::redact);
+    }
+
+    let mut view = RecordView::new(&record, history);
+    match access.role() {
+        Role::Read => view.redact(),
+        Role::Submit => view.record.redact_workers(),
+        _ => {}
+    }
+    Ok(Json(view).into_response())
+}
+
+/// Returns the result of a task.
+#[utoipa::path(
+    get,
+    path = "/tasks/{id}/result",
+    operation_id = "getResult",
+    params(TaskPath, WaitParams),
+    responses(
+        (status = 200, body = Option<RawJson>, description = "The stored JSON."),
+        (status = 202, body = Unfinished, description = "The task has not finished."),
+        (status = 409, description = "The task finished without succeeding."),
+    )
+)]
+pub(super) async fn result(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    PathParams(path): PathParams<TaskPath>,
+    QueryParams(params): QueryParams<WaitParams>,
+) -> HandlerResult {
+    let record = find(&site, &access, &path, params.wait.as_ref()).await?;
+    match record.status {
+        Status::Succeeded => Ok(Json(record.result.as_deref().map(RawJson::new)).into_response()),
+        status if !status.is_terminal() => Ok((StatusCode::ACCEPTED, Json(Unfinished { status })).into_response()),
+        status => {
+            let failure = record.attempts.last().map(|attempt| format!(": {}", attempt.failure)).unwrap_or_default();
+            Err(HttpError::conflict(format!("the task has no result, because its status is {status}{failure}"))
+                .with(|problem| problem.task_status = Some(status)))
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Applies the forms for a queue, for a schedule, and for tasks with their ids.
+
+use axum::response::{IntoResponse, Redirect, Response};
+use dtq_core::internal::times::duration;
+use dtq_core::schedule::Recurrence;
+use dtq_core::store::{RequeueFrom, TaskAction};
+use dtq_core::types::{Limit, LimitChanges, QueueName, ScheduleId, TaskId};
+use dtq_runtime::admin::bulk::Action;
+use dtq_runtime::admin::{ActionOutcome, BulkReport};
+use dtq_runtime::client::{NewSchedule, ScheduleError};
+
+use super::bulk::Progress;
+use super::confirmation;
+use super::fields::{Fields, task_link};
+use super::visit::Visit;
+use crate::common::signals;
+use crate::web::errors::HttpError;
+
+pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
+    let fields = &visit.fields;
+    let client = visit.client();
+    let reason = fields.text("reason");
+    let queue = || fields.required::<QueueName>("queue").map(|name| client.queue(name));
+    let schedules = client.schedules().reason(reason);
+    let schedule = || fields.required::<ScheduleId>("schedule");
+    let mut back = fields.back();
+    match fields.text("action") {
+        "pause" => _ = queue()?.pause(reason).await?,
+        "resume" => _ = queue()?.resume(reason).await?,
+        "limits" => queue()?.set_limits(changed_limits(fields)?, reason).await?,
+        "run-schedule" => back = task_link(schedules.run_now(&schedule()?).await?.id()),
+        "pause-schedule" => schedules.pause(&schedule()?).await?,
+        "resume-schedule" => schedules.resume(&schedule()?).await?,
+        "change-schedule" => schedules.change(changed_schedule(&visit, schedule()?).await?).await?,
+        "requeue-changed" => return requeue_changed(&visit).await,
+        "signal" => send_signal(&visit).await?,
+        "force-cancel" => {
+            return on_tasks(&visit, Action::Cancel, TaskAction::Cancel { statuses: Vec::new(), force: true }).await;
+        }
+        name @ ("restart" | "compensate") => {
+            let restart = name == "restart";
+            let requeue =
+                TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart, cancel: !restart };
+            return on_tasks(&visit, Action::Requeue, requeue).await;
+        }
+        _ => {
+            let action = fields.action()?;
+            return on_tasks(&visit, action, action.by_id()).await;
+        }
+    }
+    Ok(Redirect::to(&back).into_response())
+}
+
+/// Applies an action to the tasks in the fields `id`. `request` is the action with its options.
+async fn on_tasks(visit: &Visit, action: Action, request: TaskAction) -> Result<Response, HttpError> {
+    let ids: Vec<TaskId> = visit.fields.all("id")?;
+    let outcomes =
+        visit.client().act_on_ids(&ids, &request, &confirmation::guard(visit)?, visit.fields.text("reason")).await?;
+    respond(visit, action, ids, outcomes)
+}
+
+fn respond(
+    visit: &Visit,
+    action: Action,
+    ids: Vec<TaskId>,
+    outcomes: Vec<ActionOutcome>,
+) -> Result<Response, HttpError> {
+    match outcomes.as_slice() {
+        [] => Err(HttpError::invalid("select at least one task")),
+        [outcome] if outcome.unconfirmed_effects().is_empty() => {
+            check_applied(action, outcome).map(|()| Redirect::to(&visit.here).into_response())
+        }
+        _ => {
+            let mut report = BulkReport::default();
+            ids.into_iter().zip(outcomes).for_each(|(id, outcome)| report.add(id, outcome));
+            let mut progress = Progress::so_far(visit, action)?;
+            progress.add(&report);
+            Ok(progress.finished(visit, "act"))
+        }
+    }
+}
+
+fn check_applied(action: Action, outcome: &ActionOutcome) -> Result<(), HttpError> {
+    match outcome {
+        ActionOutcome::Done | ActionOutcome::Requested => Ok(()),
+        ActionOutcome::NotFound => Err(HttpError::task_not_found()),
+        outcome => Err(HttpError::conflict(action.describe(outcome))),
+    }
+}
+
+/// Requeues a task with another payload.
+async fn requeue_changed(visit: &Visit) -> Result<Response, HttpError> {
+    let record = super::pages::task::requested(visit).await?;
+    let payload = visit.fields.text("payload");
+    visit.site.check_edited(&record, payload.as_bytes()).await?;
+    let mut requeue = visit.client().requeue([record.id.clone()]).arguments(payload.to_owned());
+    requeue.guard = confirmation::guard(visit)?;
+    respond(visit, Action::Requeue, vec![record.id], requeue.send(visit.fields.text("reason")).await?)
+}
+
+/// Sends a signal to a workflow. An empty value is `null`.
+async fn send_signal(visit: &Visit) -> Result<(), HttpError> {
+    let task = super::pages::task::requested(visit).await?;
+    let text = Some(visit.fields.text("value")).filter(|text| !text.is_empty());
+    let value = text.map(signals::parse_value).transpose();
+    let value = value.map_err(|error| HttpError::invalid(format!("the value is {error}")))?;
+    let name = visit.fields.text("signal");
+    Ok(signals::send(&visit.client(), visit.site.registry(), &task, name, value.as_deref()).await?)
+}
+
+/// Returns the limits that the visitor has edited. Another person may have changed the others meanwhile.
+fn changed_limits(fields: &Fields) -> Result<LimitChanges, HttpError> {
+    fn edited<T>(fields: &Fields, name: &str, value: Option<T>) -> Option<Limit<T>> {
+        (fields.text(name) != fields.text(&format!("old_{name}")))
+            .then(|| value.map_or(Limit::Unlimited, Limit::AtMost))
+    }
+    Ok(LimitChanges {
+        concurrency: edited(fields, "concurrency", fields.optional("concurrency")?),
+        rate: edited(fields, "rate", fields.optional("rate")?),
+        depth: edited(fields, "depth", fields.optional("depth")?),
+        ..LimitChanges::default()
+    })
+}
+
+/// Returns a schedule with other times.
+async fn changed_schedule(visit: &Visit, id: ScheduleId) -> Result<NewSchedule, HttpError> {
+    let spec = visit.client().schedules().get(&id).await?.ok_or(ScheduleError::NotFound(id))?.schedule.spec;
+    let when = visit.fields.text("when");
+    let recurrence =
+        duration(when).map_or_else(|_| Recurrence::cron(when, visit.fields.text("zone")), Recurrence::every);
+    let schedule = NewSchedule::from_task(spec.id.name(), recurrence.map_err(ScheduleError::from)?, spec.new_task())?;
+    Ok(schedule.missed(spec.missed).overlap(spec.overlap))
+}

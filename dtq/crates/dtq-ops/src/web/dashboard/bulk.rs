@@ -1,0 +1,134 @@
+//! Applies an action to all tasks that match a filter, in parts of a few seconds.
+//!
+//! The server keeps no state. The page after each part has the form for the next one, and the script sends it.
+
+use std::time::Duration;
+
+use axum::response::{IntoResponse, Response};
+use dtq_core::types::Timestamp;
+use dtq_runtime::admin::BulkReport;
+use dtq_runtime::admin::bulk::{Action, BulkAction};
+use maud::html;
+
+use super::confirmation::{self, Unconfirmed};
+use super::fields::parse_filter;
+use super::layout::Page;
+use super::parts::{Severity, next, sentence};
+use super::visit::Visit;
+use crate::text::phrases::number;
+use crate::web::errors::HttpError;
+
+/// How long one request works.
+const TIME_LIMIT: Duration = Duration::from_secs(2);
+
+pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
+    let fields = &visit.fields;
+    if fields.text("confirm") != fields.text("word") {
+        return Err(HttpError::invalid(format!("type “{}” to confirm; nothing was changed", fields.text("word"))));
+    }
+    let action = fields.action()?;
+    let filter = parse_filter(fields.text("filter"))?;
+    let is_selected = |queue| filter.queue.is_empty() || filter.queue.contains(queue);
+    if let Some((queue, _)) = visit.overview().unreadable.iter().find(|(queue, _)| is_selected(queue)) {
+        return Err(HttpError::conflict(format!("{queue} cannot be read; nothing was changed")));
+    }
+    let mut progress = Progress::so_far(&visit, action)?;
+
+    let as_of = visit.site.as_of(Some(Timestamp::from_millis(fields.required("as_of")?))).await?;
+    let mut tasks = visit.client().tasks_matching(filter);
+    tasks.guard = confirmation::guard(&visit)?;
+    let bulk = BulkAction::begin(tasks, action, Some(as_of)).await?;
+    let (report, next) = bulk.run_part(fields.text("reason"), fields.get("after"), TIME_LIMIT).await?;
+    progress.add(&report);
+    Ok(match next {
+        Some(next) => progress.continues(&visit, &next),
+        None => progress.finished(&visit, "bulk"),
+    })
+}
+
+/// The numbers of tasks that an action has reached.
+pub(super) struct Progress {
+    action: Action,
+    done: u64,
+    /// Running tasks and workflows, which end later.
+    requested: u64,
+    skipped: u64,
+    unconfirmed: Unconfirmed,
+}
+
+/// Returns the fields of the request, without those that have the state of an action in several parts.
+fn request(visit: &Visit) -> impl Iterator<Item = (&str, &str)> {
+    visit
+        .fields
+        .iter()
+        .filter(|(name, _)| !["after", "done", "requested", "skipped", confirmation::FOUND].contains(name))
+}
+
+impl Progress {
+    /// Returns the progress of the earlier parts.
+    pub(super) fn so_far(visit: &Visit, action: Action) -> Result<Self, HttpError> {
+        let count = |name| visit.fields.optional::<u32>(name).map(|count| u64::from(count.unwrap_or(0)));
+        let unconfirmed = Unconfirmed::so_far(visit);
+        Ok(Self {
+            action,
+            done: count("done")?,
+            requested: count("requested")?,
+            skipped: count("skipped")?,
+            unconfirmed,
+        })
+    }
+
+    pub(super) fn add(&mut self, report: &BulkReport) {
+        self.done += report.done;
+        self.requested += report.requested;
+        self.skipped += report.skipped
+            + report.skipped_steps
+            + (report.key_conflicts.len() + report.refused_workflows.len()) as u64;
+        self.unconfirmed.add(report);
+    }
+
+    /// Returns the page with the result. `path` is where the request was sent.
+    pub(super) fn finished(&self, visit: &Visit, path: &str) -> Response {
+        let detail = match self.skipped {
+            0 => String::new(),
+            tasks if self.unconfirmed.is_empty() => {
+                format!("{} skipped, because the action does not currently apply.", number(tasks))
+            }
+            tasks => format!(
+                "{} skipped. A workflow is requeued only if you confirm that each of its effects is safe.",
+                number(tasks)
+            ),
+        };
+        let buttons = html! {
+            @if !self.unconfirmed.is_empty() { (self.unconfirmed.form(path, request(visit))) }
+            a.button.primary href=(visit.here) { "Back" }
+        };
+        self.page(visit, &detail, buttons)
+    }
+
+    /// Returns the page with the form for the next part.
+    fn continues(&self, visit: &Visit, cursor: &str) -> Response {
+        let counts = [("done", self.done), ("requested", self.requested), ("skipped", self.skipped)];
+        let state = counts.into_iter().map(|(name, count)| (name, count.to_string())).chain(self.unconfirmed.fields());
+        let buttons = html! {
+            form #next-part method="post" action="bulk" {
+                @for (name, value) in request(visit).chain([("after", cursor)]) { input type="hidden" name=(name) value=(value); }
+                @for (name, value) in state { input type="hidden" name=(name) value=(value); }
+                button.primary { "Continue" }
+            }
+            a.button href=(visit.here) { "Stop" }
+        };
+        self.page(visit, "More tasks remain. Closing this page stops the action.", buttons)
+    }
+
+    fn page(&self, visit: &Visit, detail: &str, buttons: maud::Markup) -> Response {
+        let done = format!("{} {}", number(self.done), self.action.past_participle());
+        let headline = match (self.done, self.requested) {
+            (_, 0) => format!("{done}."),
+            (0, requested) => format!("Cancellation requested for {}.", number(requested)),
+            (_, requested) => format!("{done}, cancellation requested for {}.", number(requested)),
+        };
+        let page = Page::new("", &headline, sentence(Severity::Plain, &headline, detail, next(buttons)));
+        visit.render(Page { is_live: false, ..page }).into_response()
+    }
+}

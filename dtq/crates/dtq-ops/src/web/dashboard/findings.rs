@@ -1,0 +1,180 @@
+//! Shows problems with their cause, their start and the next step.
+
+use dtq_core::types::QueueName;
+use maud::{Markup, html};
+
+use super::fields::{queue_link, task_link, tasks_link};
+use super::forms::{Form, pause_or_resume, requeue_all, requeue_workflows};
+use super::parts::{Severity, excerpt, fact, next, sentence};
+use super::visit::Visit;
+use crate::diagnostics::incident::Incident;
+use crate::diagnostics::{Finding, Kind};
+use crate::text::phrases::minute;
+
+pub(super) fn severity(finding: &Finding) -> Severity {
+    match finding.kind {
+        Kind::RejectedWrites
+        | Kind::Unavailable
+        | Kind::Unreadable
+        | Kind::OutboxUnusable
+        | Kind::OutboxFailing
+        | Kind::NoWorker
+        | Kind::Stalled
+        | Kind::StalledWorker
+        | Kind::BlockedWorkflow
+        | Kind::HeldGroup
+        | Kind::MissingKey
+        | Kind::Failing => Severity::Bad,
+        _ => Severity::Warning,
+    }
+}
+
+/// Returns the first problem of a page.
+pub(super) fn headline(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup {
+    let facts = html! {
+        @if let Some(cause) = &finding.cause { (fact("Cause", html! { code { (cause.error) } " " span { "in " (cause.tasks) } })) }
+        @if let Some(incident) = &finding.incident { (fact("Started", start(visit, incident))) }
+        // The buttons of these kinds are their remedy.
+        @if !matches!(finding.kind, Kind::Paused | Kind::Failed) { (fact("Remedy", finding.remedy(visit.site.program))) }
+        (next(buttons))
+    };
+    sentence(severity(finding), &finding.headline, detail(visit, finding), facts)
+}
+
+/// Returns a further problem, on one line.
+pub(super) fn line(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup {
+    html! {
+        section.problem.(severity(finding).class()) {
+            h2 {
+                b { (finding.headline) } " " (detail(visit, finding))
+                @if let Some(cause) = &finding.cause { " " code { (excerpt(&cause.error)) } }
+            }
+            div.actions { (buttons) }
+        }
+    }
+}
+
+fn detail<'a>(visit: &Visit, finding: &'a Finding) -> &'a str {
+    let may_have_address = matches!(
+        finding.kind,
+        Kind::RejectedWrites | Kind::Unavailable | Kind::Unreadable | Kind::Settings | Kind::OutboxUnusable
+    );
+    let may_have_payload = finding.kind == Kind::OutboxFailing;
+    if (may_have_address || may_have_payload) && !visit.is_operator() {
+        "Only the operate role can see the details."
+    } else {
+        &finding.detail
+    }
+}
+
+fn start(visit: &Visit, incident: &Incident) -> Markup {
+    html! {
+        (minute(incident.start, visit.now())) ", "
+        @if let Some(change) = &incident.change {
+            (change.distance(incident.start)) " "
+            a href=(if change.is_version { "workers" } else { "activity" }) { (change.subject) } " " (change.predicate)
+        } @else {
+            "with no deployment or manual action shortly before"
+        }
+    }
+}
+
+/// Returns the buttons that lead to the tasks or workers of a problem, or that requeue its dead letters.
+pub(super) fn next_steps(visit: &Visit, finding: &Finding) -> Markup {
+    // The button for all dead letters of a queue also requeues its workflows.
+    let is_covered = |queue: &QueueName| finding.kind == Kind::Failed && finding.queue.as_ref() == Some(queue);
+    html! {
+        (buttons_of_kind(visit, finding))
+        @if let Some(workflows) = finding.workflows.as_ref().filter(|workflows| !is_covered(&workflows.queue)) {
+            (requeue_workflows(visit, workflows, finding.kind != Kind::Failed))
+        }
+    }
+}
+
+fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
+    let open = |link: &str, label: &str| html! { a.button href=(link) { (label) } };
+    let queue = finding.queue.as_ref().and_then(|name| visit.queue(name));
+    let latest = finding.cause.as_ref().map(|cause| &cause.latest);
+    match (finding.kind, queue, latest) {
+        (Kind::BlockedWorkflow, Some(queue), _) => {
+            let filter = format!("queue:{} status:retrying error_kind:blocked", queue.name);
+            html! { a.button.primary href=(tasks_link(&filter)) { "Open blocked workflows" } }
+        }
+        (Kind::HeldGroup, Some(queue), _) => html! {
+            @if let Some(oldest) = queue.limits.held_groups.first() {
+                a.button.primary href=(task_link(&oldest.dead_letter)) { "Open dead letter" }
+            }
+        },
+        (Kind::MissingKey, Some(queue), _) => {
+            open(&tasks_link(&format!("queue:{} status:delayed error_kind:missing_key", queue.name)), "Open tasks")
+        }
+        (Kind::Failing | Kind::FailingTask, _, Some(id)) => {
+            html! { a.button.primary href=(task_link(id)) { "Open latest failure" } }
+        }
+        (Kind::Failed, Some(queue), Some(id)) => html! {
+            // The page of the task shows whether the cause is gone.
+            (Form::new(visit).leading_to(&task_link(id)).hidden("id", id).button("requeue", "Requeue one"))
+            @if let Some(incident) = finding.incident.as_ref().filter(|incident| incident.dead_letters > 0) {
+                (requeue_all(visit, &queue.name, incident))
+            }
+        },
+        (Kind::UnknownTask | Kind::FailingTask | Kind::StuckWorkflow, Some(queue), _) => {
+            let task = finding.task.as_ref().map(|name| format!(" task:{name}")).unwrap_or_default();
+            let status = if finding.kind == Kind::UnknownTask { "" } else { " status:retrying,dead_lettered" };
+            open(&tasks_link(&format!("queue:{}{task}{status}", queue.name)), "Open tasks")
+        }
+        (
+            Kind::NoWorker
+            | Kind::Stalled
+            | Kind::BlockedWorker
+            | Kind::StalledWorker
+            | Kind::LongRunning
+            | Kind::MixedVersions,
+            ..,
+        ) => open("workers", "Open workers"),
+        (Kind::UnreadableSignal, ..) => {
+            html! { @if let Some(id) = &finding.example { (open(&task_link(id), "Open workflow")) } }
+        }
+        (Kind::LateSchedule, ..) => open("schedules", "Open schedules"),
+        _ => html! {},
+    }
+}
+
+/// Returns the button for the queue of a problem, on pages that are not about this queue.
+pub(super) fn queue_step(visit: &Visit, finding: &Finding) -> Markup {
+    let Some(queue) = finding.queue.as_ref().and_then(|name| visit.queue(name)) else { return html! {} };
+    match finding.kind {
+        Kind::Failing if queue.limits.paused.is_none() => pause_or_resume(visit, queue),
+        Kind::Paused => pause_or_resume(visit, queue),
+        Kind::Expiring | Kind::Behind | Kind::Stopped | Kind::HeldGroup => {
+            html! { a.button href=(queue_link(&queue.name)) { "Open " (queue.name) } }
+        }
+        _ => html! {},
+    }
+}
+
+/// Returns the problem of a queue in a few words, with its shape.
+pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
+    let pause = finding.queue.as_ref().and_then(|name| visit.queue(name)?.limits.paused.as_ref());
+    let (shape, label, since) = match finding.kind {
+        Kind::Failing => ("failing", "failing", finding.incident.as_ref().map(|incident| incident.start)),
+        Kind::Paused => ("paused", "paused", pause.map(|pause| pause.since)),
+        Kind::NoWorker => ("failing", "no worker", None),
+        Kind::Stalled => ("failing", "stalled", None),
+        Kind::Stopped => ("paused", "limit is 0", None),
+        Kind::BlockedWorkflow => ("failing", "blocked workflows", None),
+        Kind::HeldGroup => ("failing", "held groups", None),
+        Kind::MissingKey => ("failing", "missing key", None),
+        Kind::FailingTask => ("retrying", "failing task", None),
+        Kind::Expiring => ("retrying", "expiring tasks", None),
+        Kind::Behind => ("retrying", "falling behind", None),
+        Kind::Failed => ("retrying", "failed earlier", None),
+        Kind::UnknownTask => ("retrying", "unknown task", None),
+        Kind::LongRunning => ("retrying", "slow tasks", None),
+        Kind::LateSchedule => ("retrying", "late schedule", None),
+        _ => ("retrying", "needs attention", None),
+    };
+    html! {
+        span.status.(shape) { (label) @if let Some(since) = since { span.wide { " since " (minute(since, visit.now())) } } }
+    }
+}

@@ -1,0 +1,150 @@
+//! The header and the footer of all pages.
+
+use axum::http::StatusCode;
+use axum::response::Html;
+use bytes::Bytes;
+use dtq_core::store::StoreError;
+use maud::{DOCTYPE, Markup, html};
+
+use super::parts::{Severity, sentence};
+use crate::common::overview::{Overview, QueueState};
+use crate::text::phrases::{number, percent, time_of_day};
+use crate::web::errors::HttpError;
+use crate::web::snapshot::Snapshot;
+use crate::web::{Role, Site};
+
+const SECTIONS: [&str; 6] = ["Overview", "Failures", "Tasks", "Workers", "Schedules", "Activity"];
+
+/// The content of a page.
+pub(super) struct Page {
+    pub(super) status: StatusCode,
+    /// Whether the script reloads the content every five seconds.
+    pub(super) is_live: bool,
+    /// The link of the header that is marked.
+    pub(super) section: &'static str,
+    pub(super) title: String,
+    pub(super) main: Markup,
+}
+
+impl From<HttpError> for Page {
+    fn from(error: HttpError) -> Self {
+        let (headline, detail) = match error.status() {
+            StatusCode::UNAUTHORIZED => ("Log in first.", "The application decides who may see this page."),
+            StatusCode::FORBIDDEN => ("Not permitted:", error.detail()),
+            StatusCode::NOT_FOUND => ("Not found:", error.detail()),
+            _ => ("That did not work:", error.detail()),
+        };
+        let severity = if error.status().is_server_error() { Severity::Bad } else { Severity::Plain };
+        let main = sentence(severity, headline, detail, html! {});
+        Self { status: error.status(), is_live: error.status().is_server_error(), ..Self::new("", headline, main) }
+    }
+}
+
+impl Page {
+    /// Returns the page for a store whose state cannot be read.
+    pub(super) fn from_store_error(error: &StoreError, role: Role) -> Self {
+        let refuses = matches!(error, StoreError::Refused { .. });
+        let headline = if refuses { "The store is rejecting requests." } else { "The store is not responding." };
+        // The error has the address of the store.
+        let detail = if role == Role::Operate { error.to_string() } else { String::new() };
+        let page = Self::new("", headline, sentence(Severity::Bad, headline, &detail, html! {}));
+        Self { status: StatusCode::SERVICE_UNAVAILABLE, ..page }
+    }
+
+    pub(super) fn new(section: &'static str, title: &str, main: Markup) -> Self {
+        let title = title.trim_end_matches(['.', ':', ',']).to_owned();
+        Self { status: StatusCode::OK, is_live: true, section, title, main }
+    }
+
+    /// Returns the document. `state` is `None` if the visitor may not see the store, or if the store does not reply.
+    pub(super) fn render(self, site: &Site, state: Option<(&Snapshot, Role)>) -> (StatusCode, Html<Bytes>) {
+        let label = &site.dashboard.label;
+        let has_problems =
+            self.status.is_server_error() || state.is_some_and(|(snapshot, _)| !snapshot.findings.is_empty());
+        let document = html! {
+            (DOCTYPE)
+            html lang="en" {
+                head {
+                    meta charset="utf-8";
+                    meta name="viewport" content="width=device-width";
+                    title { (self.title) " · " @if !label.is_empty() { (label) " · " } "dtq" }
+                    link rel="icon" href=(if has_problems { "icon-failing.svg" } else { "icon.svg" });
+                    link rel="stylesheet" href="dtq.css";
+                    script src="dtq.js" defer {}
+                }
+                body {
+                    (header(label, self.section, state.map(|(snapshot, _)| &*snapshot.overview)))
+                    main data-live[self.is_live] {
+                        // The overview has these queues among its problems.
+                        @if let Some((snapshot, _)) = state.filter(|_| self.section != "Overview") { (missing_queues(&snapshot.overview)) }
+                        (self.main)
+                    }
+                    footer {
+                        @if let Some((snapshot, role)) = state {
+                            (about_store(&snapshot.overview, role))
+                            span { "dtq " (env!("CARGO_PKG_VERSION")) }
+                            @if site.authenticator.has_keys() { form method="post" action="logout" { button.plain { "Log out" } } }
+                        }
+                    }
+                    (shortcuts())
+                }
+            }
+        };
+        (self.status, Html(document.into_string().into()))
+    }
+}
+
+fn missing_queues(overview: &Overview) -> Markup {
+    let names: Vec<_> = overview.missing().map(|(name, _)| name).collect();
+    html! {
+        @if !names.is_empty() { p { b { "Some queues cannot be read and are missing from this page: " } (names.join(", ")) } }
+    }
+}
+
+fn header(label: &str, current: &str, overview: Option<&Overview>) -> Markup {
+    let failures: u64 = overview.iter().flat_map(|overview| &overview.queues).map(new_dead_letters).sum();
+    html! {
+        header {
+            a.home href="overview" { b { "dtq" } span { (label) } }
+            nav {
+                @for name in SECTIONS {
+                    // On phones, the name at the left is the link to the overview.
+                    a.wide[name == "Overview"] href=(name.to_lowercase()) aria-current=[(name == current).then_some("page")] {
+                        (name)
+                        @if name == "Failures" && failures > 0 { " " b { (number(failures)) } }
+                    }
+                }
+            }
+            form action="search" {
+                input name="q" type="search" placeholder="Search  /" aria-label="Search by task id, key, queue or task name";
+            }
+            @if let Some(overview) = overview { time datetime=(overview.now()) { (time_of_day(overview.now())) " UTC" } }
+        }
+    }
+}
+
+/// Estimates the number of dead letters from the last hour, without reading them.
+fn new_dead_letters(queue: &QueueState) -> u64 {
+    queue.minutes.iter().map(|point| point.counts.failed).sum::<u64>().min(queue.stats.dead_letters)
+}
+
+fn about_store(overview: &Overview, role: Role) -> Markup {
+    html! {
+        span { (overview.store.product) " " (overview.store.version) }
+        @if role == Role::Operate { span { (overview.address) } }
+        span { (format!("replies in {:.1} ms", overview.latency.as_secs_f64() * 1000.0)) }
+        @if let Some((used, limit)) = overview.memory() {
+            span { "uses " (percent(used, limit)) "% of " (number(limit >> 20)) " MiB" }
+        }
+    }
+}
+
+fn shortcuts() -> Markup {
+    html! {
+        dl #keys popover {
+            dt { "/" } dd { "Search" }
+            @for name in SECTIONS { dt { "g " (name[..1].to_lowercase()) } dd { (name) } }
+            dt { "?" } dd { "This list" }
+        }
+    }
+}

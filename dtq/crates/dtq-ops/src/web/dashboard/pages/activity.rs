@@ -1,0 +1,164 @@
+//! Activity: who changed something, and what happens now?
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use dtq_core::store::{EventQuery, StoreError};
+use dtq_core::types::{AuditAction, AuditEntry, Event, EventCursor, QueueName};
+use dtq_runtime::admin::unavailable::Unavailable;
+use maud::{Markup, html};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::common::queues::audit_logs;
+use crate::text::phrases::{count, minute, time_of_day};
+use crate::text::times::absolute;
+use crate::web::dashboard::fields::task_link;
+use crate::web::dashboard::layout::Page;
+use crate::web::dashboard::parts::{Severity, excerpt, or_notice, sentence};
+use crate::web::dashboard::visit::Visit;
+use crate::web::errors::HttpError;
+
+/// The number of rows of each table.
+const ROWS: usize = 30;
+
+/// The number of entries that are read from the audit logs of all queues together.
+const MAX_AUDIT_ENTRIES: usize = 3000;
+
+/// After this time without a visitor, the list of events starts again.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
+    let queues: Vec<_> = visit.overview().queues.iter().map(|queue| queue.name.clone()).collect();
+    let entries = merged_actions(&visit, &queues, ROWS).await;
+    let (headline, detail) = match entries.as_deref() {
+        Ok([last, ..]) => (
+            format!("The last manual action was at {}.", minute(last.at, visit.now())),
+            format!("{} {}.", last.actor.name, describe(last)),
+        ),
+        Ok([]) => ("No manual actions.".into(), String::new()),
+        Err(_) => ("Activity".into(), String::new()),
+    };
+    let events = visit.site.dashboard.events.read(&visit, queues).await;
+    let main = html! {
+        (sentence(Severity::Plain, &headline, &detail, html! {}))
+        div.two {
+            div { (or_notice("Manual actions", entries.map(|entries| action_table(&visit, &entries)))) }
+            div { (or_notice("Events", events.map(|events| event_table(&events)))) }
+        }
+    };
+    Ok(Page::new("Activity", "Activity", main))
+}
+
+/// Returns the table of the latest manual actions on some queues.
+pub(super) async fn actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Result<Markup, StoreError> {
+    Ok(action_table(visit, &merged_actions(visit, queues, rows).await?))
+}
+
+/// Returns manual actions, newest first. The batches of one bulk action become one entry.
+async fn merged_actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Result<Vec<AuditEntry>, StoreError> {
+    let limit = (MAX_AUDIT_ENTRIES / queues.len().max(1)).clamp(3, 500);
+    let mut entries = audit_logs(&visit.client(), queues, limit, &mut Unavailable::default()).await?;
+    entries.dedup_by(|older, newer| {
+        let is_same = (&older.queue, older.action, &older.target, &older.actor)
+            == (&newer.queue, newer.action, &newer.target, &newer.actor);
+        let is_batch = is_same && older.tasks > 0 && newer.at.since(older.at).as_secs() < 10;
+        if is_batch {
+            newer.at = older.at;
+            newer.tasks += older.tasks;
+        }
+        is_batch
+    });
+    entries.sort_by_key(|entry| Reverse(entry.at));
+    entries.truncate(rows);
+    Ok(entries)
+}
+
+/// Describes an action without its actor: `paused emails: “provider is down”`. Leaves out filters, which can quote
+/// payloads.
+pub(super) fn describe(entry: &AuditEntry) -> String {
+    let AuditEntry { queue, target, .. } = entry;
+    let on_tasks = |verb| format!("{verb} {} in {queue}", count(entry.tasks, "task"));
+    let on_schedule = |verb| format!("{verb} the schedule {target}");
+    let action = match entry.action {
+        AuditAction::Cancel => on_tasks("cancelled"),
+        AuditAction::Requeue => on_tasks("requeued"),
+        AuditAction::RunNow => format!("ran {} in {queue} early", count(entry.tasks, "task")),
+        AuditAction::Discard => on_tasks("discarded"),
+        AuditAction::PurgeDeadLetters | AuditAction::PurgeBacklog => on_tasks("purged"),
+        AuditAction::Prune => on_tasks("pruned the records of"),
+        AuditAction::Pause => format!("paused {queue}"),
+        AuditAction::Resume => format!("resumed {queue}"),
+        AuditAction::SetLimits => format!("changed the limits of {queue} ({target})"),
+        AuditAction::AddSchedule => on_schedule("added"),
+        AuditAction::ChangeSchedule => on_schedule("changed"),
+        AuditAction::PauseSchedule => on_schedule("paused"),
+        AuditAction::ResumeSchedule => on_schedule("resumed"),
+        AuditAction::RemoveSchedule => on_schedule("removed"),
+        AuditAction::RunSchedule => on_schedule("ran"),
+        AuditAction::DropSignals => on_tasks("dropped the unreadable signals of"),
+        _ => format!("changed {queue}"),
+    };
+    if entry.actor.reason.is_empty() { action } else { format!("{action}: “{}”", excerpt(&entry.actor.reason)) }
+}
+
+fn action_table(visit: &Visit, entries: &[AuditEntry]) -> Markup {
+    html! {
+        @if !entries.is_empty() {
+            table.log {
+                thead { tr { th { "Manual actions" } th {} th {} } }
+                tbody { @for entry in entries { tr {
+                    td title=(absolute(entry.at)) { (minute(entry.at, visit.now())) }
+                    td title=(entry.actor.name) { (entry.actor.name) }
+                    td title=[visit.is_operator().then_some(&entry.target)] { (describe(entry)) }
+                } } }
+            }
+        }
+    }
+}
+
+fn event_table(events: &[Event]) -> Markup {
+    html! {
+        table.events {
+            thead { tr { th { "Events" } th {} th {} } }
+            tbody { @for event in events.iter().rev() { tr {
+                td { (time_of_day(event.at)) }
+                td { (event.kind.as_str().trim_start_matches("TASK_").replace('_', " ").to_lowercase()) }
+                td {
+                    @if let Some(id) = &event.task { a href=(task_link(id)) { code { (id) } } }
+                    @if let Some(worker) = &event.worker { (worker.short()) }
+                }
+            } } }
+        }
+        p.more.zero { "New events appear while this page is open, up to " (ROWS) " every five seconds." }
+    }
+}
+
+/// The events since a visitor opened the page. The stores read their logs only forwards.
+#[derive(Default)]
+pub(in crate::web::dashboard) struct LatestEvents(Mutex<Option<Tail>>);
+
+struct Tail {
+    /// Oldest first.
+    events: Vec<Event>,
+    cursor: EventCursor,
+    read_at: Instant,
+}
+
+impl LatestEvents {
+    async fn read(&self, visit: &Visit, queues: Vec<QueueName>) -> Result<Vec<Event>, StoreError> {
+        let mut tail = self.0.lock().await;
+        let watched = tail.take().filter(|tail| tail.read_at.elapsed() < IDLE_TIMEOUT);
+        let (mut events, after) = watched.map_or((Vec::new(), EventCursor::end()), |tail| (tail.events, tail.cursor));
+        let query = EventQuery::new(queues, after).limit(ROWS);
+        let mut page = visit.client().events(query.clone()).await?;
+        if page.events.len() >= ROWS {
+            // Skips the rest, so that the list does not fall behind a busy store.
+            page.next = visit.client().events(EventQuery { after: EventCursor::end(), ..query }).await?.next;
+        }
+        events.extend(page.events);
+        events.drain(..events.len().saturating_sub(ROWS));
+        *tail = Some(Tail { events: events.clone(), cursor: page.next, read_at: Instant::now() });
+        Ok(events)
+    }
+}

@@ -1,0 +1,170 @@
+//! Schedules: did the nightly task run and succeed?
+
+use std::time::Duration;
+
+use dtq_core::schedule::Recurrence;
+use dtq_core::store::StoreError;
+use dtq_core::types::{MissedRunPolicy, Schedule, ScheduleId, ScheduleOrigin, Status, Timestamp, Timing};
+use dtq_runtime::client::ScheduleInfo;
+use maud::{Markup, html};
+
+use crate::common::overview::read_each;
+use crate::diagnostics::Kind;
+use crate::text::phrases::{count, count_are, duration, minute, number};
+use crate::web::dashboard::charts::Row;
+use crate::web::dashboard::fields::{queue_link, schedule_link, task_link};
+use crate::web::dashboard::findings;
+use crate::web::dashboard::forms::Form;
+use crate::web::dashboard::layout::Page;
+use crate::web::dashboard::parts::{Cell, NONE, Severity, fact, heads, next, sentence, status};
+use crate::web::dashboard::timeline::{Timeline, row};
+use crate::web::dashboard::visit::Visit;
+use crate::web::errors::HttpError;
+
+/// The length of the time axis. The current time is in its middle.
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Runs that are closer to each other share a mark.
+const MIN_MARK_DISTANCE: Duration = Duration::from_secs(10 * 60 - 1);
+
+const ROWS: usize = 100;
+
+fn all(visit: &Visit) -> impl Iterator<Item = &ScheduleInfo> {
+    visit.overview().queues.iter().flat_map(|queue| &queue.schedules)
+}
+
+pub(in crate::web::dashboard) async fn show_all(visit: Visit) -> Result<Page, HttpError> {
+    let mut schedules: Vec<_> = all(&visit).collect();
+    schedules.sort_by_key(|info| &info.schedule.spec.id);
+    let first = visit.fields.optional::<usize>("after")?.unwrap_or(0).min(schedules.len());
+    let end = schedules.len().min(first + ROWS);
+    let table = table(&visit, &schedules[first..end]).await;
+    let main = html! {
+        (head(&visit))
+        @if !schedules.is_empty() { (table) }
+        @if end < schedules.len() { p.more { a href=(visit.link_with(&[("after", &end.to_string())])) { "Next " (ROWS) } } }
+    };
+    Ok(Page::new("Schedules", "Schedules", main))
+}
+
+fn head(visit: &Visit) -> Markup {
+    if let Some(late) = visit.snapshot.findings.iter().find(|finding| finding.kind == Kind::LateSchedule) {
+        return findings::headline(visit, late, html! {});
+    }
+    let running = all(visit).filter(|info| pause(visit, &info.schedule).is_none());
+    let runs: Vec<_> = running.filter_map(|info| Some((info.next?, info.schedule.spec.id.name()))).collect();
+    let Some((at, name)) = runs.iter().min() else {
+        let example = fact("In Rust", html! { code { r#"#[dtq::task(cron = "30 2 * * *")]"# } });
+        return sentence(Severity::Plain, "No upcoming runs.", "", example);
+    };
+    let headline = format!("{} on time.", count_are(runs.len() as u64, "schedule"));
+    sentence(Severity::Plain, &headline, &format!("The next run is {name} at {}.", minute(*at, visit.now())), html! {})
+}
+
+/// Returns why a schedule does not run.
+fn pause(visit: &Visit, schedule: &Schedule) -> Option<&'static str> {
+    let is_queue_paused = visit.queue(schedule.spec.id.queue()).is_some_and(|queue| queue.limits.paused.is_some());
+    let reasons = [
+        (schedule.paused, "paused"),
+        (is_queue_paused, "in a paused queue"),
+        (!schedule.declared, "no longer declared"),
+    ];
+    reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+}
+
+pub(in crate::web::dashboard) async fn show_one(visit: Visit) -> Result<Page, HttpError> {
+    let id: ScheduleId = visit.fields.required("id")?;
+    let info = all(&visit).find(|info| info.schedule.spec.id == id);
+    let info = info.ok_or_else(|| HttpError::not_found(format!("there is no schedule {id}")))?;
+    let schedule = &info.schedule;
+    let name = id.name();
+    let (severity, headline, next_run) = match pause(&visit, schedule) {
+        Some(reason) => (Severity::Warning, format!("{name} is {reason}."), None),
+        None => (Severity::Plain, format!("{name} runs {}.", info.description), info.next),
+    };
+    let detail = next_run.map(|at| format!("The next run is at {} UTC.", minute(at, visit.now()))).unwrap_or_default();
+    let table = table(&visit, &[info]).await;
+    let facts = html! {
+        (fact("Task", html! { (schedule.spec.task) " in " a href=(queue_link(id.queue())) { (id.queue()) } }))
+        (fact("So far", format!("{}, {} skipped", count(schedule.enqueued, "run"), number(schedule.skipped))))
+        @if schedule.origin == ScheduleOrigin::Code { (fact("Declared", "in the task's code; change the timing there")) }
+        (next(buttons(&visit, schedule)))
+    };
+    Ok(Page::new("Schedules", name, html! { (sentence(severity, &headline, &detail, facts)) (table) }))
+}
+
+fn buttons(visit: &Visit, schedule: &Schedule) -> Markup {
+    let form = || Form::new(visit).hidden("schedule", &schedule.spec.id);
+    let (when, zone) = match &schedule.spec.timing {
+        Timing::Cron { expression, zone } => (expression.clone(), zone.as_str()),
+        Timing::Every(interval) => (humantime::format_duration(*interval).to_string(), Timing::UTC),
+    };
+    html! {
+        (form().ask("Run now", "Enqueues one task. The next run does not change.", &[("run-schedule", "Run now")]))
+        @if schedule.paused {
+            (form().button("resume-schedule", "Resume"))
+        } @else {
+            (form().ask("Pause", "Runs are skipped until you resume the schedule.", &[("pause-schedule", "Pause")]))
+        }
+        @if schedule.origin == ScheduleOrigin::Client {
+            @let form = form().input("When", "when", &when).input("Time zone", "zone", zone);
+            (form.ask("Change", "Enter a cron expression, or an interval such as 15m.", &[("change-schedule", "Change")]))
+        }
+    }
+}
+
+async fn table(visit: &Visit, schedules: &[&ScheduleInfo]) -> Markup {
+    let results = read_each(schedules, |info| last_result(visit, &info.schedule)).await;
+    let timeline = Timeline::starting(visit.now().minus(DAY / 2), DAY, visit.now());
+    let rows = html! {
+        @for (info, result) in schedules.iter().zip(results) { (schedule_row(visit, &timeline, info, result.ok().flatten())) }
+    };
+    let columns = html! {
+        th.note colspan="2" { "When" } (heads(&["Next run", "Last run"])) th.note { "Result" } (heads(&["Late"]))
+    };
+    timeline.table("Schedule", columns, rows)
+}
+
+async fn last_result(visit: &Visit, schedule: &Schedule) -> Result<Option<Status>, StoreError> {
+    let Some(id) = &schedule.last_task_id else { return Ok(None) };
+    Ok(visit.client().get(id).await?.map(|task| task.status))
+}
+
+fn schedule_row(visit: &Visit, timeline: &Timeline, info: &ScheduleInfo, result: Option<Status>) -> Markup {
+    let schedule = &info.schedule;
+    let now = visit.now();
+    let runs = planned_runs(schedule, now);
+    let pause = pause(visit, schedule);
+    let mark = |at: &Timestamp| format!("M{} 30v-14", timeline.x(*at));
+    let lines = [
+        ("past", runs.iter().filter(|at| Some(**at) <= schedule.last_run_at).map(mark).collect()),
+        ("next", runs.iter().filter(|at| **at > now && pause.is_none()).map(mark).collect()),
+    ];
+    let name = html! {
+        a href=(schedule_link(&schedule.spec.id)) { (schedule.spec.id.name()) }
+        @if let Some(reason) = pause { small { span.status.paused { (reason) } } }
+    };
+    let late = info.next.map(|next| now.since(next)).filter(|late| late.as_secs() > 0);
+    let cells = html! {
+        td.note colspan="2" title=(info.description) { (info.description) }
+        (Cell::time(info.next, now).on_phones("next")) (Cell::time(schedule.last_run_at, now))
+        td.note.key {
+            @if let Some((id, result)) = schedule.last_task_id.as_ref().zip(result) {
+                a href=(task_link(id)) { (status(result)) }
+            } @else {
+                span.zero { (NONE) }
+            }
+        }
+        (Cell::text(late.map_or("0".into(), duration)).amber_if(late > Some(MissedRunPolicy::GRACE_PERIOD)))
+    };
+    let kind = if pause.is_some() { Row::DEEP } else { Row::PLAIN };
+    row(kind, name, timeline.lines(kind, lines), cells)
+}
+
+/// Computes the runs on the time axis. The store keeps only the last one.
+fn planned_runs(schedule: &Schedule, now: Timestamp) -> Vec<Timestamp> {
+    let Ok(recurrence) = Recurrence::from_timing(&schedule.spec.timing) else { return Vec::new() };
+    let first = recurrence.next_after(now.minus(DAY / 2).max(schedule.since));
+    let runs = std::iter::successors(first, |run| recurrence.next_after(run.plus(MIN_MARK_DISTANCE)));
+    runs.take_while(|run| *run < now.plus(DAY / 2)).collect()
+}

@@ -1,0 +1,82 @@
+//! The attempts of a task on a time axis.
+
+use std::time::Duration;
+
+use dtq_core::types::{Attempt, ErrorKind, Record, Status, Timestamp};
+use maud::{Markup, html};
+
+use crate::text::phrases::{duration, time_of_day};
+use crate::web::dashboard::charts::Row;
+use crate::web::dashboard::parts::{Cell, NONE, excerpt, heads, status};
+use crate::web::dashboard::timeline::{Timeline, row};
+use crate::web::dashboard::visit::Visit;
+
+pub(super) fn table(visit: &Visit, task: &Record) -> Markup {
+    let end = task.finished_at.unwrap_or(task.due_at.unwrap_or_default().max(visit.now()));
+    let length = end.since(task.enqueued_at).mul_f64(1.05).max(Duration::from_secs(2));
+    let timeline = Timeline::starting(task.enqueued_at, length, visit.now());
+    // An attempt waits from the end of the one before, or from a requeue between them.
+    let waits_from = |before: Option<&Attempt>, start: Timestamp| {
+        let requeued = task.requeued.map(|requeued| requeued.at).filter(|at| *at <= start);
+        before.map_or(task.enqueued_at, |before| before.ended_at).max(requeued.unwrap_or_default())
+    };
+    let rows = html! {
+        @for (index, attempt) in task.attempts.iter().enumerate() {
+            (failed(&timeline, attempt, waits_from(task.attempts[..index].last(), attempt.started_at)))
+        }
+        @if !task.status.is_terminal() || task.status == Status::Succeeded {
+            (latest(&timeline, task, waits_from(task.attempts.last(), Timestamp::MAX), end))
+        }
+    };
+    timeline.table(
+        "",
+        html! { (heads(&["Started", "Waited", "Duration"])) th.note colspan="3" { "Error and worker" } },
+        rows,
+    )
+}
+
+fn failed(timeline: &Timeline, attempt: &Attempt, waits_from: Timestamp) -> Markup {
+    let Attempt { number, started_at, ended_at, worker, failure, .. } = attempt;
+    let lines =
+        [("wait", timeline.line(waits_from, *started_at, 29.0)), ("down", timeline.line(*started_at, *ended_at, 39.0))];
+    let shape = if failure.kind == ErrorKind::Cancelled { "cancelled" } else { "failed" };
+    let name =
+        html! { "Attempt " (number) small { span.status.(shape) { (failure.kind.as_str().replace('_', " ")) } } };
+    let cells = html! {
+        (times(waits_from, *started_at, *ended_at))
+        td.note colspan="3" title=(failure.message) {
+            code { (excerpt(&failure.message)) }
+            @if let Some(worker) = worker { small title=(worker) { (worker.short()) } }
+        }
+    };
+    row(Row::DEEP, name, timeline.lines(Row::DEEP, lines), cells)
+}
+
+/// Returns the attempt that succeeded, runs, or comes next.
+fn latest(timeline: &Timeline, task: &Record, waits_from: Timestamp, end: Timestamp) -> Markup {
+    let mut lines = vec![("wait", timeline.line(waits_from, task.started_at.unwrap_or(end), 29.0))];
+    lines.extend(task.started_at.map(|start| ("task", timeline.line(start, end, 25.5))));
+    let number = task.attempt.saturating_add((task.status == Status::Retrying).into());
+    let cells = html! {
+        @if let Some(start) = task.started_at {
+            (times(waits_from, start, end))
+        } @else {
+            @for _ in 0..3 { (Cell::text(NONE)) }
+        }
+        td.note colspan="3" { @if let Some(worker) = &task.worker { (worker) } }
+    };
+    row(
+        Row::DEEP,
+        html! { "Attempt " (number) small { (status(task.status)) } },
+        timeline.lines(Row::DEEP, lines),
+        cells,
+    )
+}
+
+fn times(waits_from: Timestamp, start: Timestamp, end: Timestamp) -> Markup {
+    html! {
+        (Cell::text(time_of_day(start)))
+        (Cell::text(duration(start.since(waits_from))))
+        (Cell::text(duration(end.since(start))).on_phones(""))
+    }
+}

@@ -1,0 +1,259 @@
+//! The history of a workflow as a waterfall: one row for each step, timer and signal, on a time axis.
+//!
+//! A long history is folded. A folded row stands for consecutive events, and links to the page with only these events.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use dtq_core::types::{Record, Timestamp};
+use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
+use maud::{Markup, html};
+
+use crate::common::workflows::task_counts;
+use crate::text::phrases::{count, date, duration, is_near, minute, number, time_of_day};
+use crate::text::times::absolute;
+use crate::web::dashboard::charts::{Path, Row};
+use crate::web::dashboard::fields::task_link;
+use crate::web::dashboard::parts::{Cell, NONE, excerpt, heads};
+use crate::web::dashboard::timeline::{Timeline, row};
+use crate::web::dashboard::visit::Visit;
+use crate::web::errors::HttpError;
+
+/// Up to this many events are not folded. A folded row has at most this many events, times a power of ten.
+const MAX_UNFOLDED: usize = 50;
+
+/// The number of parts into which more events are divided at most.
+const MAX_FOLDS: usize = 20;
+
+/// The last events, and the last failed, open and unread ones, always have their own rows.
+const LATEST: usize = 3;
+const NOTABLE: usize = 4;
+
+/// The number of names in a folded row.
+const MAX_NAMES: usize = 3;
+
+/// The y of the bars, which stand on the line of their row.
+const BAR_Y: f64 = 26.0;
+const LINE_Y: f64 = 29.0;
+
+/// Returns the indexes of the events that the fields `from` and `to` select. These count from 1, and include both ends.
+pub(super) fn selected(visit: &Visit, history: &WorkflowHistory) -> Result<Range<usize>, HttpError> {
+    let total = history.events.len();
+    let start = visit.fields.optional::<usize>("from")?.unwrap_or(1).saturating_sub(1);
+    let end = visit.fields.optional::<usize>("to")?.unwrap_or(total).min(total);
+    // The workflow may have continued as new since the link was made.
+    Ok(if start < end { start..end } else { 0..total })
+}
+
+pub(super) fn waterfall(visit: &Visit, task: &Record, history: &WorkflowHistory, range: Range<usize>) -> Markup {
+    let events = &history.events;
+    let now = task.finished_at.unwrap_or(visit.now());
+    let Some((start, end)) = extent(&events[range.clone()], now) else { return html! {} };
+    let length = end.since(start).mul_f64(1.05).max(Duration::from_millis(50));
+    let chart = Waterfall { visit, task, now, timeline: Timeline::starting(start, length, visit.now()) };
+    let rows = html! {
+        @for part in fold(events, range.clone()) {
+            @if let [event] = &events[part.clone()] { (chart.event_row(event)) } @else { (chart.folded_row(events, part)) }
+        }
+    };
+    let heads = html! { (heads(&["Started", "Duration"])) th.note colspan="4" { "Result or error" } };
+    html! {
+        div.history {
+            (chart.timeline.table("History", heads, rows))
+            (navigation(visit, task, events.len(), range))
+        }
+    }
+}
+
+/// Returns when the first event began, and when the last one ended. Open events last until `now`.
+fn extent(events: &[HistoryEvent], now: Timestamp) -> Option<(Timestamp, Timestamp)> {
+    let start = events.first()?.started_at;
+    Some((start, events.iter().map(|event| event.ended_at.unwrap_or(now)).max()?.max(start)))
+}
+
+/// Divides events into rows.
+fn fold(events: &[HistoryEvent], range: Range<usize>) -> Vec<Range<usize>> {
+    if range.len() <= MAX_UNFOLDED {
+        return range.map(|index| index..index + 1).collect();
+    }
+    let mut size = MAX_UNFOLDED;
+    while range.len() / size > MAX_FOLDS {
+        size *= 10;
+    }
+
+    let notable =
+        [HistoryEventState::Failed, HistoryEventState::Open, HistoryEventState::Unread, HistoryEventState::Skipped]
+            .into_iter()
+            .flat_map(|state| range.clone().rev().filter(move |&index| events[index].state == state).take(NOTABLE));
+    let latest = range.clone().filter(|index| index + LATEST >= events.len());
+    // The borders are multiples of the size, so that the rows stay the same while the history grows.
+    let mut borders: BTreeSet<_> = range.clone().filter(|index| index % size == 0).collect();
+    borders.extend(notable.chain(latest).flat_map(|index| [index, index + 1]));
+    borders.extend([range.start, range.end]);
+    borders.iter().zip(borders.iter().skip(1)).map(|(&start, &end)| start..end).collect()
+}
+
+fn link_to(visit: &Visit, range: &Range<usize>) -> String {
+    visit.link_with(&[("from", &(range.start + 1).to_string()), ("to", &range.end.to_string())])
+}
+
+/// Formats `501–1,000`.
+fn numbers(range: &Range<usize>) -> String {
+    format!("{}–{}", number(range.start as u64 + 1), number(range.end as u64))
+}
+
+/// Says which events the table has, with links to the others.
+fn navigation(visit: &Visit, task: &Record, total: usize, range: Range<usize>) -> Markup {
+    let earlier = range.start.saturating_sub(range.len())..range.start;
+    let later = range.end..total.min(range.end + range.len());
+    html! {
+        @if range.len() < total {
+            p.more.pages {
+                span { "Events " (numbers(&range)) " of " (number(total as u64)) }
+                @if !earlier.is_empty() { a href=(link_to(visit, &earlier)) { "Earlier" } }
+                @if !later.is_empty() { a href=(link_to(visit, &later)) { "Later" } }
+                a href=(task_link(&task.id)) { "All events" }
+            }
+        } @else if total > MAX_UNFOLDED {
+            p.more { (count(total as u64, "event")) ". Open a range to see its events." }
+        }
+    }
+}
+
+struct Waterfall<'a> {
+    visit: &'a Visit,
+    task: &'a Record,
+    /// The end of the events that are open.
+    now: Timestamp,
+    timeline: Timeline,
+}
+
+impl Waterfall<'_> {
+    fn event_row(&self, event: &HistoryEvent) -> Markup {
+        let kind = event.kind.as_str();
+        // The name of a cancellation is its reason.
+        let name = if event.kind == HistoryEventKind::Cancellation { "" } else { &event.name };
+        let head = html! {
+            span.status.(self.shape(event)) title=[&event.source] {
+                @match (&event.task, event.kind) {
+                    (Some(id), _) => a href=(task_link(id)) { (excerpt(name)) },
+                    (None, HistoryEventKind::Step) => (excerpt(name)),
+                    (None, _) => { span.kind { (kind) } " " (excerpt(name)) },
+                }
+            }
+        };
+        let end = event.ended_at.unwrap_or(self.now);
+        let has_duration =
+            matches!(event.kind, HistoryEventKind::Step | HistoryEventKind::Timer | HistoryEventKind::Signal)
+                && !matches!(event.state, HistoryEventState::Unread | HistoryEventState::Skipped);
+        let cells = html! {
+            (self.started(event.started_at))
+            @if has_duration { (Cell::text(duration(end.since(event.started_at))).on_phones("")) } @else { (Cell::text(NONE)) }
+            td.note.outcome colspan="4" { (self.outcome(event)) }
+        };
+        row(Row::PLAIN, head, self.timeline.lines(Row::PLAIN, self.bars(event, end)), cells)
+    }
+
+    /// Returns the class of the shape in front of an event's name.
+    fn shape(&self, event: &HistoryEvent) -> &'static str {
+        match event.state {
+            HistoryEventState::Open if self.task.status.is_terminal() => "cancelled",
+            HistoryEventState::Open if event.kind == HistoryEventKind::Step => "running",
+            HistoryEventState::Done => "succeeded",
+            HistoryEventState::Failed | HistoryEventState::Skipped => "failed",
+            HistoryEventState::Cancelled => "cancelled",
+            _ => "waiting",
+        }
+    }
+
+    /// Returns a bar for a step, and a line for a wait. The rest of a timer is dotted.
+    fn bars(&self, event: &HistoryEvent, end: Timestamp) -> Vec<Path> {
+        let line = |y| self.timeline.line(event.started_at, end, y);
+        let mut paths = vec![match (event.kind, event.state) {
+            (HistoryEventKind::Step, HistoryEventState::Failed) => ("step failed", line(BAR_Y)),
+            (HistoryEventKind::Step, HistoryEventState::Open) => ("step task", line(BAR_Y)),
+            (HistoryEventKind::Step, HistoryEventState::Cancelled) => ("step wait", line(BAR_Y)),
+            (_, HistoryEventState::Unread | HistoryEventState::Skipped) => ("step", line(BAR_Y)),
+            (HistoryEventKind::Timer | HistoryEventKind::Signal, _) => ("wait", line(LINE_Y)),
+            _ => ("step", line(BAR_Y)),
+        }];
+        let due = event.due_at.filter(|_| event.state == HistoryEventState::Open);
+        paths.extend(due.map(|due| ("wait next", self.timeline.line(end, due, LINE_Y))));
+        paths
+    }
+
+    /// Returns the error, the value or the state of an event. Only the `operate` role sees values.
+    fn outcome(&self, event: &HistoryEvent) -> Markup {
+        let counts = task_counts(event);
+        let error = event.error.as_ref().filter(|error| !error.message.is_empty());
+        let value = event.value.as_ref().filter(|value| self.visit.is_operator() && *value != "null");
+        let is_obvious = event.kind == HistoryEventKind::Step
+            && matches!(event.state_name(), "succeeded" | "failed")
+            && (error.is_some() || value.is_some());
+        html! {
+            @if let Some(counts) = counts {
+                span { (counts) } " "
+            } @else if !is_obvious {
+                span {
+                    (event.state_name())
+                    @if let Some(due) = event.due_at.filter(|_| event.state == HistoryEventState::Open) {
+                        " until " (minute(due, self.visit.now()))
+                    }
+                }
+                " "
+            }
+            @if let Some(error) = error {
+                code.bad[event.state != HistoryEventState::Cancelled] title=(excerpt(&error.message)) { (excerpt(&error.message)) }
+            } @else if let Some(value) = value {
+                code title=(excerpt(value)) { (excerpt(value)) }
+            } @else if event.kind == HistoryEventKind::Cancellation {
+                (excerpt(&event.name))
+            }
+        }
+    }
+
+    fn folded_row(&self, all: &[HistoryEvent], range: Range<usize>) -> Markup {
+        let events = &all[range.clone()];
+        let Some((start, end)) = extent(events, self.now) else { return html! {} };
+        let with_state = |state| events.iter().filter(|event| event.state == state).count() as u64;
+        let failed = with_state(HistoryEventState::Failed);
+        let open = with_state(HistoryEventState::Open);
+
+        let head = html! { a.fold href=(link_to(self.visit, &range)) { (numbers(&range)) } };
+        let class = if failed > 0 { "step folded failed" } else { "step folded" };
+        let cells = html! {
+            (self.started(start))
+            (Cell::text(duration(end.since(start))).on_phones(""))
+            td.note.outcome colspan="4" {
+                @if failed > 0 { b.bad { (number(failed)) " failed" } " of " }
+                @else if open > 0 { (number(open)) " unfinished of " }
+                span { (names(events)) }
+            }
+        };
+        row(Row::PLAIN, head, self.timeline.lines(Row::PLAIN, [(class, self.timeline.line(start, end, BAR_Y))]), cells)
+    }
+
+    /// Shows `02:41:07`, or `14 Dec` for another day.
+    fn started(&self, at: Timestamp) -> Cell {
+        Cell::text(if is_near(at, self.visit.now()) { time_of_day(at) } else { date(at) }).tooltip(absolute(at))
+    }
+}
+
+/// Counts events by name, such as `250 charge, 250 timer`.
+fn names(events: &[HistoryEvent]) -> String {
+    let mut names: Vec<(&str, u64)> = Vec::new();
+    let mut others = 0;
+    for event in events {
+        let name = if event.kind == HistoryEventKind::Step { &event.name } else { event.kind.as_str() };
+        match names.iter().position(|(other, _)| *other == name) {
+            Some(index) => names[index].1 += 1,
+            None if names.len() < MAX_NAMES => names.push((name, 1)),
+            None => others += 1,
+        }
+    }
+    let mut parts: Vec<_> =
+        names.iter().map(|(name, events)| format!("{} {}", number(*events), excerpt(name))).collect();
+    parts.extend((others > 0).then(|| count(others, "other")));
+    parts.join(", ")
+}

@@ -1,0 +1,301 @@
+//! Task: what happened to one task?
+
+mod attempts;
+mod history;
+mod json;
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::response::{IntoResponse, Response};
+use dtq_core::store::StoreError;
+use dtq_core::types::stored_secrets::redact;
+use dtq_core::types::{ErrorKind, Metadata, Record, Status, Timestamp, attempt_limit, is_workflow};
+use dtq_runtime::admin::TaskFilter;
+use dtq_runtime::admin::bulk::Action;
+use dtq_runtime::workflow::{HistoryEventKind, HistoryEventState, WorkflowHistory};
+use maud::{Markup, html};
+
+use super::activity::describe;
+use crate::text::phrases::{count, duration, minute, number, time_of_day};
+use crate::text::times::absolute;
+use crate::web::Role;
+use crate::web::dashboard::fields::{link, queue_link, task_link, tasks_link};
+use crate::web::dashboard::findings;
+use crate::web::dashboard::forms::Form;
+use crate::web::dashboard::layout::Page;
+use crate::web::dashboard::parts::{Severity, fact, next, or_notice, sentence, status};
+use crate::web::dashboard::visit::Visit;
+use crate::web::errors::HttpError;
+
+/// Longer JSON is a download.
+const SHOWN_BYTES: usize = 16 << 10;
+
+/// The number of signal names that the form suggests.
+const MAX_SUGGESTIONS: usize = 20;
+
+/// Returns the task in the field `id`.
+pub(in crate::web::dashboard) async fn requested(visit: &Visit) -> Result<Record, HttpError> {
+    visit.client().get(&visit.fields.required("id")?).await?.ok_or_else(HttpError::task_not_found)
+}
+
+pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
+    let task = requested(&visit).await?;
+    let (history, unreadable) = match visit.client().history(&task.id).await {
+        Ok(history) => (history, html! {}),
+        Err(error) => (WorkflowHistory::default(), or_notice("The history", Err(error))),
+    };
+    let events = history::selected(&visit, &history)?;
+    let parent = match &task.parent {
+        // The link works without the name of the workflow.
+        Some(id) => visit.client().get(id).await.ok().flatten(),
+        None => None,
+    };
+    let actions = manual_actions(&visit, &task).await;
+    let main = html! {
+        (head(&visit, &task, parent.as_ref(), &history))
+        (unreadable)
+        (history::waterfall(&visit, &task, &history, events))
+        // The attempts of a workflow say something only if they have failed.
+        @if history.events.is_empty() || task.status == Status::Retrying || task.attempts.len() > 1 {
+            (attempts::table(&visit, &task))
+        }
+        (or_notice("Manual actions", actions))
+        (data(&visit, &task))
+    };
+    Ok(Page::new(if task.status == Status::DeadLettered { "Failures" } else { "Tasks" }, &task.task, main))
+}
+
+/// Returns the payload, the result or the checkpoint as a file.
+pub(in crate::web::dashboard) async fn download(visit: &Visit) -> Result<Response, HttpError> {
+    visit.access.require(&[Role::Operate])?;
+    let task = requested(visit).await?;
+    let found = stored_json(&task).find(|(name, _)| *name == visit.fields.text("part"));
+    let (name, json) = found.ok_or_else(|| HttpError::not_found("the task has no such data"))?;
+    let file = format!("attachment; filename={}.json", name.to_lowercase());
+    Ok(([(CONTENT_TYPE, "application/json"), (CONTENT_DISPOSITION, &file)], json.into_owned()).into_response())
+}
+
+/// Returns the payload, the result and the checkpoint, with their secrets redacted.
+fn stored_json(task: &Record) -> impl Iterator<Item = (&'static str, Cow<'_, [u8]>)> {
+    let parts =
+        [("Payload", Some(&task.payload)), ("Result", task.result.as_ref()), ("Checkpoint", task.checkpoint.as_ref())];
+    parts.into_iter().filter_map(|(name, json)| Some((name, redact(json?))))
+}
+
+fn head(visit: &Visit, task: &Record, parent: Option<&Record>, history: &WorkflowHistory) -> Markup {
+    let (severity, state, detail) = state(task, visit.now());
+    let queue = task.id.queue();
+    let facts = html! {
+        @if let Some(failure) = task.last_failure().filter(|_| !matches!(task.status, Status::Succeeded | Status::Waiting)) {
+            @let label = if task.status == Status::Cancelled { "Reason" } else { "Error" };
+            (fact(label, html! { code { (failure.message) } }))
+        }
+        @if let Some(progress) = &task.progress { (fact("Progress", format!("{} {}", progress.done, progress.message))) }
+        @if let Some(id) = &task.parent {
+            (fact("Step of", html! {
+                a href=(task_link(id)) { @if let Some(parent) = parent { (parent.task) } @else { (id) } }
+                @if let Some(parent) = parent { " " (status(parent.status)) }
+            }))
+        }
+        @if history.round > 0 {
+            (fact("History", format!("It has continued as new {}. Only the current round is kept.", count(history.round.into(), "time"))))
+        }
+        (fact("Queue", html! {
+            a href=(queue_link(queue)) { (queue) }
+            @for finding in visit.findings_of(queue).take(2) { " " (findings::hint(visit, finding)) }
+        }))
+        (next(buttons(visit, task, history)))
+    };
+    sentence(severity, &format!("{} {state}.", task.task), &detail, facts)
+}
+
+/// Returns the status in words, and a second sentence.
+fn state(task: &Record, now: Timestamp) -> (Severity, String, String) {
+    let time = |at: Option<Timestamp>| at.map(|at| minute(at, now) + &time_of_day(at)[5..]).unwrap_or_default();
+    let due = time(task.due_at);
+    let finished = time(task.finished_at);
+    let limit = attempt_limit(task.policy.max_attempts).map(|limit| format!(" of {limit}")).unwrap_or_default();
+    let attempts = count(task.total_attempts(), "attempt");
+    let plain = |state: &str, detail: &str| (Severity::Plain, state.to_owned(), detail.to_owned());
+    let is_blocked = task.last_failure().is_some_and(|failure| failure.kind == ErrorKind::Blocked);
+    match (task.status, task.waits_for.as_deref()) {
+        (Status::Retrying, _) if is_blocked => {
+            let cancellation = if task.cancel_requested { " Its cancellation was requested." } else { "" };
+            (Severity::Bad, "is blocked".into(), format!("A worker will retry it at {due}.{cancellation}"))
+        }
+        _ if task.cancel_requested && is_workflow(task.policy.max_attempts) => {
+            plain("is being cancelled", "It will end once its steps and any compensation have finished.")
+        }
+        (Status::Delayed, _) => plain("is delayed", &format!("It starts at {due}.")),
+        (Status::Waiting, None | Some("")) => plain("is waiting", &format!("It continues at {due}.")),
+        (Status::Waiting, Some(waits)) => plain(&format!("is waiting for {waits}"), ""),
+        (Status::Queued, _) => plain("is queued", "It is ready for a worker."),
+        (Status::Running, _) if task.cancel_requested => plain("is running", "Its cancellation was requested."),
+        (Status::Running, _) => plain("is running", &format!("This is attempt {}{limit}.", task.attempt)),
+        (Status::Retrying, _) => {
+            let detail = format!("Attempt {}{limit} starts at {due}.", task.attempt.saturating_add(1));
+            (Severity::Warning, "is retrying".into(), detail)
+        }
+        (Status::Succeeded, _) => plain(&format!("succeeded at {finished}"), &format!("It took {attempts}.")),
+        (Status::Failed | Status::DeadLettered, _) => {
+            let discarded = if task.discarded_at.is_some() { " Its dead letter was discarded." } else { "" };
+            (Severity::Bad, format!("failed permanently at {finished}"), format!("It made {attempts}.{discarded}"))
+        }
+        (Status::Cancelled, _) => plain(&format!("was cancelled at {finished}"), ""),
+        (Status::Expired, _) => plain(&format!("expired at {finished}"), "It did not start within its time to live."),
+    }
+}
+
+fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
+    let form = || Form::new(visit).hidden("id", &task.id);
+    let is_workflow = is_workflow(task.policy.max_attempts) || !history.events.is_empty();
+    let is_dead_letter = task.status == Status::DeadLettered && task.discarded_at.is_none();
+    html! {
+        @if !task.status.is_terminal() {
+            @if Action::RunNow.statuses().contains(&task.status) { (form().button("run-now", "Run now")) }
+            @if is_workflow {
+                (signal_form(form(), task, history))
+                @if history.events.iter().any(|event| event.state == HistoryEventState::Skipped) {
+                    @let effect = "No later version of the workflow will receive the signals that it could not read.";
+                    (form().ask("Drop unreadable signals", effect, &[("drop-signals", "Drop signals")]))
+                }
+                @let effect = "Its steps are cancelled, and it may compensate before it ends. \
+                               A forced cancellation neither compensates nor waits for the steps.";
+                (form().ask("Cancel", effect, &[("cancel", "Cancel workflow"), ("force-cancel", "Force cancellation")]))
+            } @else {
+                (form().ask("Cancel", "The task will not start again. If it is running, its cancellation is requested.", &[("cancel", "Cancel task")]))
+            }
+        } @else if let Some(parent) = task.parent.as_ref().filter(|_| task.status != Status::Succeeded) {
+            // A requeue of the workflow repeats the step. A step that runs by itself returns its result to nobody.
+            a.button.primary href=(task_link(parent)) { "Open workflow" }
+        } @else if task.status != Status::Succeeded {
+            (form().button("requeue", "Requeue"))
+            @if task.payload.len() <= SHOWN_BYTES {
+                @let payload = html! { label { "Payload" textarea name="payload" rows="8" { (json::indent(&redact(&task.payload))) } } };
+                @let effect = "The task runs again with these arguments.";
+                (form().with(payload).ask("Edit and requeue", effect, &[("requeue-changed", "Requeue with this payload")]))
+            }
+            @if is_workflow {
+                @let effect = "The workflow discards its history and runs from the beginning. Steps that have succeeded run again, \
+                               unless they still hold a key.";
+                (form().ask("Restart", effect, &[("restart", "Restart workflow")]))
+                @if is_dead_letter {
+                    @let effect = "The workflow and its failed children are cancelled at their failure, and may compensate.";
+                    (form().ask("Give up", effect, &[("compensate", "Cancel and compensate")]))
+                    (signal_form(form(), task, history))
+                }
+            }
+            @if is_dead_letter && task.group.is_some() {
+                @let effect = "If this dead letter holds an ordered group, the later tasks of the group run without it.";
+                (form().ask("Discard", effect, &[("discard", "Discard dead letter")]))
+            } @else if is_dead_letter {
+                (form().button("discard", "Discard"))
+            }
+        }
+    }
+}
+
+/// Returns the form that sends a signal. It suggests the signals that the workflow waits for.
+fn signal_form(form: Form<'_>, task: &Record, history: &WorkflowHistory) -> Markup {
+    let waits = history.events.iter().filter(|event| event.kind == HistoryEventKind::Signal);
+    let waits = waits.filter(|event| event.state == HistoryEventState::Open);
+    let awaited: BTreeSet<_> = waits.map(|event| &event.name).take(MAX_SUGGESTIONS).collect();
+    // With a default among several, a hasty visitor could approve what they meant to reject.
+    let only = awaited.first().filter(|_| awaited.len() == 1);
+    let inputs = html! {
+        label { "Signal" input name="signal" value=[only] list="signals" required autocomplete="off" autocapitalize="off"; }
+        datalist #signals { @for name in &awaited { option value=(name) {} } }
+        label { "Value as JSON" textarea name="value" rows="3" placeholder="null" autocapitalize="off" {} }
+    };
+    let effect = if task.status.is_terminal() {
+        "The workflow receives the signal once it is requeued."
+    } else {
+        "The workflow keeps the signal until it waits for one with this name."
+    };
+    form.with(inputs).dialog("Send signal", effect, &[("signal", "Send")])
+}
+
+/// Returns the recent manual actions that name the task.
+async fn manual_actions(visit: &Visit, task: &Record) -> Result<Markup, StoreError> {
+    let mut entries = visit.client().queue(task.id.queue()).audit(None, 200).await?;
+    entries.retain(|entry| entry.task_id().as_ref() == Some(&task.id));
+    Ok(html! {
+        @if !entries.is_empty() {
+            section.section {
+                h2 { "Manual actions" }
+                div { @for entry in &entries { p { (minute(entry.at, visit.now())) " " (entry.actor.name) " " (describe(entry)) } } }
+            }
+        }
+    })
+}
+
+/// Returns the payload with the options beside it, then the result, the checkpoint and the log.
+fn data(visit: &Visit, task: &Record) -> Markup {
+    html! {
+        @for (index, (name, json)) in stored_json(task).enumerate() {
+            section.section {
+                h2 { (name) }
+                @if !visit.is_operator() {
+                    p.zero { "Only the operate role can see this." }
+                } @else if json.len() > SHOWN_BYTES {
+                    @let file = link("download", [("id", task.id.to_string().as_str()), ("part", name)]);
+                    p { a href=(file) { "Download " (number(json.len() as u64)) " bytes" } }
+                } @else {
+                    pre { (json::indent(&json)) }
+                }
+                @if index == 0 { (options(visit, task)) }
+            }
+        }
+        @if visit.is_operator() && !task.log.is_empty() {
+            section.section { h2 { "Log" } pre { @for line in &task.log { (time_of_day(line.at)) " " (line.text) "\n" } } }
+        }
+    }
+}
+
+/// Returns a link to the tasks that have this pair of metadata.
+fn same_pair_link(key: &str, value: &str) -> Markup {
+    let filter = TaskFilter { meta: Metadata::from_iter([(key, value)]), ..TaskFilter::default() };
+    html! { a href=(tasks_link(&filter.to_string())) { code { (key) "=" (value) } } }
+}
+
+/// Returns a link to the tasks of the same group that are unfinished or dead letters.
+fn same_group_link(task: &Record, group: &str) -> Markup {
+    let filter = TaskFilter {
+        queue: vec![task.id.queue().clone()],
+        status: [Status::DeadLettered].into_iter().chain(Status::UNFINISHED).collect(),
+        task: Some(task.task.clone()),
+        group: Some(group.to_owned()),
+        ..TaskFilter::default()
+    };
+    html! { a href=(tasks_link(&filter.to_string())) { code { (group) } } }
+}
+
+fn options(visit: &Visit, task: &Record) -> Markup {
+    // Keys are built from arguments.
+    let key = |key: &Option<String>| key.clone().filter(|_| visit.is_operator());
+    let options = [
+        ("Enqueued", Some(absolute(task.enqueued_at))),
+        (
+            "Requeued",
+            task.requeued
+                .map(|requeue| format!("{}, last at {}", count(requeue.times.into(), "time"), absolute(requeue.at))),
+        ),
+        ("Priority", Some(task.priority.to_string())),
+        ("Timeout", task.policy.timeout.map(duration)),
+        ("Time to live", task.policy.ttl.map(duration)),
+        ("Idempotency key", key(&task.idempotency_key)),
+        ("Unique key", key(&task.unique_key)),
+    ];
+    html! {
+        dl {
+            (fact("Id", html! { code { (task.id) } button.plain.copy type="button" { "Copy" } }))
+            @for (name, value) in options { @if let Some(value) = value { (fact(name, value)) } }
+            @if let Some(group) = &task.group { (fact("Group", same_group_link(task, group))) }
+            @if !task.metadata.is_empty() {
+                (fact("Metadata", html! { @for (key, value) in task.metadata.iter() { (same_pair_link(key, value)) " " } }))
+            }
+        }
+    }
+}

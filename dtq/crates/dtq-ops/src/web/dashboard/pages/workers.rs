@@ -1,0 +1,94 @@
+//! Workers: what does each worker do, and what hangs?
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use dtq_core::types::{QueueName, WorkerInfo};
+use maud::{Markup, html};
+
+use crate::diagnostics::Kind;
+use crate::text::phrases::{count, count_are};
+use crate::web::dashboard::charts::Row;
+use crate::web::dashboard::fields::task_link;
+use crate::web::dashboard::findings;
+use crate::web::dashboard::layout::Page;
+use crate::web::dashboard::parts::{Cell, NONE, Severity, excerpt, heads, sentence};
+use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
+use crate::web::dashboard::visit::Visit;
+use crate::web::errors::HttpError;
+
+/// The maximum number of marks for the slots of a worker.
+const MARKS: u64 = 16;
+
+pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
+    let workers = &visit.overview().workers;
+    let timeline = Timeline::of_span(&visit, chosen_span(&visit, visit.snapshot.findings.first())?);
+    let mut sections: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for worker in workers {
+        sections.entry((Reverse(&worker.version), &worker.queues)).or_default().push(worker);
+    }
+    let rows = html! {
+        @for ((Reverse(version), queues), workers) in sections {
+            @let queues = queues.iter().map(QueueName::as_str).collect::<Vec<_>>().join(", ");
+            tr.title { th colspan="8" { (version) span { (excerpt(&queues)) } } }
+            @for worker in workers { (worker_row(&visit, &timeline, worker)) }
+        }
+    };
+    let columns = html! {
+        th.note colspan="2" { "Slots" } th.note colspan="2" { "Longest running" } (heads(&["Started", "Heartbeat"]))
+    };
+    let kinds = [Kind::NoWorker, Kind::BlockedWorker, Kind::StalledWorker, Kind::LongRunning, Kind::MixedVersions];
+    let main = html! {
+        (head(workers))
+        @for finding in visit.snapshot.findings.iter().filter(|finding| kinds.contains(&finding.kind)).take(5) {
+            (findings::line(&visit, finding, html! {}))
+        }
+        @if !workers.is_empty() { (timeline.table("Worker", columns, rows)) }
+    };
+    Ok(Page::new("Workers", "Workers", main))
+}
+
+fn head(workers: &[WorkerInfo]) -> Markup {
+    if workers.is_empty() {
+        return sentence(Severity::Warning, "No live workers.", "Tasks wait until one starts.", html! {});
+    }
+    let busy = workers.iter().map(|worker| u64::from(worker.running)).sum();
+    let free = workers.iter().map(|worker| u64::from(worker.concurrency.saturating_sub(worker.running))).sum();
+    let headline = format!("{} running {}.", count_are(workers.len() as u64, "worker"), count(busy, "task"));
+    sentence(Severity::Plain, &headline, &format!("{} free.", count_are(free, "slot")), html! {})
+}
+
+fn worker_row(visit: &Visit, timeline: &Timeline, worker: &WorkerInfo) -> Markup {
+    let now = visit.now();
+    let longest = worker.longest_running.first();
+    let mut lines = vec![("life", timeline.line(worker.started_at, now, 30.5))];
+    lines.extend(longest.map(|task| ("task", timeline.line(task.since, now, 25.5))));
+    let kind = if worker.hanging > 0 || worker.stalled.is_some() { Row::DEEP } else { Row::PLAIN };
+    let name = html! {
+        span title=(worker.id) { (worker.id.short()) }
+        @if worker.stalled.is_some() { small { span.status.retrying { "stalled" } } }
+        @if worker.hanging > 0 { small { span.status.retrying { (count(worker.hanging.into(), "blocked slot")) } } }
+    };
+    let cells = html! {
+        td.note { (slots(worker)) }
+        (Cell::text(format!("{} of {}", worker.running, worker.concurrency)).on_phones(""))
+        @if let Some(task) = longest {
+            td.note.key { a href=(task_link(&task.id)) title=(task.task) { (task.task) } } (Cell::age(task.since, now).on_phones(""))
+        } @else {
+            td {} (Cell::text(NONE))
+        }
+        (Cell::time(Some(worker.started_at), now))
+        (Cell::text(format!("{} s ago", now.since(worker.last_heartbeat_at).as_secs())))
+    };
+    row(kind, name, timeline.lines(kind, lines), cells)
+}
+
+/// Returns high marks for the busy slots and low marks for the free ones.
+fn slots(worker: &WorkerInfo) -> Markup {
+    let slots = u64::from(worker.concurrency.max(1));
+    let marks = slots.min(MARKS);
+    let busy = (u64::from(worker.running) * marks).div_ceil(slots);
+    let path: String =
+        (0..marks).map(|mark| format!("M{}.5 14V{}", mark * 4 + 1, if mark < busy { 2 } else { 13 })).collect();
+    html! { svg.slots width="64" height="14" aria-hidden="true" { path d=(path) {} } }
+}

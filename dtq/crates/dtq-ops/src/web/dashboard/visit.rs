@@ -1,0 +1,110 @@
+//! A request for a page or an action, after the check of the visitor's role.
+
+use std::sync::Arc;
+
+use axum::extract::{FromRequest, Request};
+use axum::http::{Method, StatusCode};
+use axum::response::{Html, IntoResponse, Redirect, Response};
+use bytes::Bytes;
+use dtq_core::types::{QueueName, Timestamp};
+use dtq_runtime::client::Client;
+
+use super::fields::{Fields, link};
+use super::layout::Page;
+use crate::common::overview::{Overview, QueueState};
+use crate::diagnostics::Finding;
+use crate::web::errors::HttpError;
+use crate::web::snapshot::Snapshot;
+use crate::web::{Access, Role, Site};
+
+/// The maximum size of a form in bytes.
+const MAX_FORM: usize = 4 << 20;
+
+/// A request of a visitor, with the state of the store.
+#[derive(Clone)]
+pub(super) struct Visit {
+    pub(super) site: Arc<Site>,
+    pub(super) access: Access,
+    pub(super) snapshot: Arc<Snapshot>,
+    /// The query of a page, or the content of a form.
+    pub(super) fields: Fields,
+    /// The link to the requested page, or to the page of the form.
+    pub(super) here: String,
+}
+
+impl FromRequest<Arc<Site>> for Visit {
+    type Rejection = Response;
+
+    async fn from_request(request: Request, site: &Arc<Site>) -> Result<Self, Response> {
+        let refuse = |error: HttpError| Page::from(error).render(site, None).into_response();
+        let (request, body) = request.into_parts();
+        let is_form = request.method == Method::POST;
+        let mut fields = Fields::read(request.uri.query().unwrap_or_default().as_bytes());
+        let mut here = link(request.uri.path().trim_start_matches('/'), fields.iter());
+        let access = match site.authenticator.authenticate(&request) {
+            Ok(access) => access,
+            Err(_) if site.authenticator.has_keys() => {
+                // The visitor is still unknown, and so may not see the details of an error.
+                let unchecked = |error| Page::from_store_error(&error, Role::Read).render(site, None).into_response();
+                let to_login = || Redirect::to(&link("login", [("back", here.as_str())])).into_response();
+                site.session_access(&request).await.map_err(unchecked)?.ok_or_else(to_login)?
+            }
+            Err(error) => return Err(refuse(error)),
+        };
+        access.require(if is_form { &[Role::Operate] } else { Role::READERS }).map_err(refuse)?;
+        if is_form {
+            let form = axum::body::to_bytes(body, MAX_FORM).await;
+            fields = Fields::read(
+                &form.map_err(|error| refuse(HttpError::invalid(format!("the form cannot be read: {error}"))))?,
+            );
+            here = fields.back();
+        }
+        // An action must not wait for the search for problems.
+        let without_findings = |overview| Arc::new(Snapshot { overview, findings: Vec::new() });
+        let snapshot = if is_form { site.overview().await.map(without_findings) } else { site.snapshot().await };
+        let snapshot = snapshot
+            .map_err(|error| Page::from_store_error(&error, access.role()).render(site, None).into_response())?;
+        Ok(Self { site: site.clone(), access, snapshot, fields, here })
+    }
+}
+
+impl Visit {
+    /// Returns a client whose actions have the visitor's name in the audit log.
+    pub(super) fn client(&self) -> Client {
+        self.site.client_for(&self.access)
+    }
+
+    /// Returns true if the visitor may see payloads and use buttons.
+    pub(super) fn is_operator(&self) -> bool {
+        self.access.role() == Role::Operate
+    }
+
+    pub(super) fn overview(&self) -> &Overview {
+        &self.snapshot.overview
+    }
+
+    /// Returns the time of the data, by the store's clock.
+    pub(super) fn now(&self) -> Timestamp {
+        self.overview().now()
+    }
+
+    pub(super) fn queue(&self, name: &QueueName) -> Option<&QueueState> {
+        self.overview().queues.iter().find(|queue| queue.name == *name)
+    }
+
+    /// Returns the problems of a queue, the most urgent first.
+    pub(super) fn findings_of<'a>(&'a self, queue: &'a QueueName) -> impl Iterator<Item = &'a Finding> {
+        self.snapshot.findings.iter().filter(move |finding| finding.queue.as_ref() == Some(queue))
+    }
+
+    /// Returns the link to this page with other values of some fields.
+    pub(super) fn link_with(&self, changes: &[(&str, &str)]) -> String {
+        let page = self.here.split('?').next().unwrap_or_default();
+        let unchanged = self.fields.iter().filter(|(name, _)| changes.iter().all(|(changed, _)| changed != name));
+        link(page, unchanged.chain(changes.iter().copied()))
+    }
+
+    pub(super) fn render(&self, page: Page) -> (StatusCode, Html<Bytes>) {
+        page.render(&self.site, Some((&self.snapshot, self.access.role())))
+    }
+}

@@ -1,0 +1,81 @@
+//! Extractors for the parts of a request. Their errors are problems.
+
+use std::sync::Arc;
+
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{FromRequestParts, Path, Query, State};
+use axum::http::request::Parts;
+use axum::response::Response;
+use dtq_core::types::{ParseTaskIdError, QueueName, TaskId};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use utoipa::IntoParams;
+
+use super::Site;
+use super::errors::HttpError;
+
+pub(super) type SiteState = State<Arc<Site>>;
+pub(super) type HandlerResult = Result<Response, HttpError>;
+
+/// The parameters of a request. Unknown ones are an error, because a misspelled filter would show too much.
+pub(super) struct QueryParams<T>(pub(super) T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
+    type Rejection = HttpError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
+        let read = Query::from_request_parts(parts, state).await;
+        read.map(|Query(params)| Self(params)).map_err(|error: QueryRejection| HttpError::invalid(error.body_text()))
+    }
+}
+
+/// A part of the path. An application may have parameters of its own before it.
+pub(super) struct PathParams<T>(pub(super) T);
+
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathParams<T> {
+    type Rejection = HttpError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
+        let read = Path::from_request_parts(parts, state).await;
+        read.map(|Path(part)| Self(part)).map_err(|error: PathRejection| HttpError::invalid(error.body_text()))
+    }
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+pub(super) struct QueuePath {
+    #[param(value_type = QueueName)]
+    pub(super) queue: String,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+pub(super) struct TaskPath {
+    #[param(value_type = TaskId)]
+    pub(super) id: String,
+}
+
+impl QueuePath {
+    pub(super) fn name(&self) -> Result<QueueName, HttpError> {
+        queue_name(&self.queue).map_err(HttpError::invalid)
+    }
+}
+
+impl TaskPath {
+    pub(super) fn id(&self) -> Result<TaskId, HttpError> {
+        self.id.parse().map_err(|error: ParseTaskIdError| HttpError::invalid(error.to_string()))
+    }
+}
+
+/// Parses a parameter that may be missing.
+pub(super) fn parse_param<T>(
+    name: &str,
+    text: Option<&String>,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<Option<T>, HttpError> {
+    text.map(|text| parse(text)).transpose().map_err(|error| HttpError::invalid(format!("{name}: {error}")))
+}
+
+pub(super) fn queue_name(text: &str) -> Result<QueueName, String> {
+    QueueName::new(text).map_err(|error| error.to_string())
+}

@@ -1,0 +1,271 @@
+//! The dashboard, the HTTP API and Prometheus metrics, as an axum router.
+//!
+//! Mount the [`router`] in your own application, behind your own authentication. A `#[dtq::main]` program can serve the
+//! same routes with `--listen ADDRESS` or its `serve` command.
+//!
+//! ```
+//! use dtq::web::{Access, Role};
+//!
+//! /// The extension that your authentication middleware adds to each request.
+//! #[derive(Clone)]
+//! struct User { email: String, is_admin: bool }
+//!
+//! fn app(client: dtq::Client) -> axum::Router {
+//!     let dtq = dtq::web::router(client, |request| {
+//!         let user = request.extensions.get::<User>()?;
+//!         Some(Access::new(&user.email, if user.is_admin { Role::Operate } else { Role::Read }))
+//!     });
+//!     axum::Router::new().nest_service("/dtq", dtq)
+//! }
+//! ```
+//!
+//! | Path | Serves | Access |
+//! |---|---|---|
+//! | `/` | the dashboard | [`Role::Read`] or [`Role::Operate`] |
+//! | `/api/v1` | the JSON API | depends on the route and the [`Role`] |
+//! | `/metrics`, `/metrics/fleet` | Prometheus metrics of this process, and of the whole store | [`Role::Read`] or [`Role::Operate`] |
+//! | `/livez`, `/readyz` | liveness and readiness probes | public |
+//!
+//! Requests time out after 60 s, and cross-site requests that would change anything are rejected. Use [`Site`] for more
+//! options. The "HTTP API" chapter of the dtq book describes each route.
+
+pub(crate) mod access;
+mod api;
+#[cfg(feature = "cli")]
+mod connections;
+mod cross_site;
+mod dashboard;
+mod errors;
+mod extract;
+mod metrics;
+mod permits;
+mod probes;
+#[cfg(feature = "cli")]
+pub(crate) mod server;
+mod sessions;
+mod snapshot;
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use access::Authenticator;
+pub use access::{Access, Role};
+use axum::Router;
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::response::Response;
+use axum::routing::get;
+use dashboard::Dashboard;
+use dtq_core::internal::labels::Labels;
+use dtq_core::store::StoreError;
+use dtq_core::types::{Record, TaskId, Timestamp};
+use dtq_runtime::admin::enqueue_by_name::Definition;
+use dtq_runtime::admin::requeue_guard::RequeueGuard;
+use dtq_runtime::client::{Client, enqueue_counts};
+use dtq_runtime::registry::{Registry, payload_check};
+use dtq_runtime::worker::lifecycle::Observed;
+use errors::HttpError;
+use futures_util::future::{BoxFuture, FutureExt, Shared};
+use permits::Permits;
+use snapshot::{Cache, Snapshot};
+use tokio::sync::Mutex;
+
+use crate::common::overview::Overview;
+
+/// How long a request may take.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Returns a router with the dashboard and the HTTP API of a store. `access` decides what a visitor may do, as in
+/// [`Site::new`].
+///
+/// ```
+/// use dtq::web::{Access, Role};
+///
+/// # fn app(client: dtq::Client) -> axum::Router {
+/// // Anyone who can reach this path sees all tasks and their error messages.
+/// axum::Router::new().nest_service("/dtq", dtq::web::router(client, |_| Some(Access::new("anyone", Role::Read))))
+/// # }
+/// ```
+///
+/// There is no default access:
+///
+/// ```compile_fail,E0061
+/// # fn app(client: dtq::Client) -> axum::Router {
+/// dtq::web::router(client)
+/// # }
+/// ```
+pub fn router<S>(client: Client, access: impl Fn(&Parts) -> Option<Access> + Send + Sync + 'static) -> Router<S> {
+    Site::new(client, access).router()
+}
+
+/// A builder for the router that serves the dashboard and the HTTP API. Use it instead of [`router`] to set a label or
+/// a shutdown signal.
+///
+/// ```
+/// use dtq::web::{Access, Role, Site};
+///
+/// /// What the login of the application adds to a request.
+/// #[derive(Clone)]
+/// struct User { email: String }
+///
+/// # fn app(client: dtq::Client) -> axum::Router {
+/// let site = Site::new(client, |request| {
+///     request.extensions.get::<User>().map(|user| Access::new(&user.email, Role::Operate))
+/// });
+/// axum::Router::new().nest_service("/dtq", site.router())
+/// # }
+/// ```
+pub struct Site {
+    client: Client,
+    authenticator: Authenticator,
+    ready: ReadinessSource,
+    /// The names that metrics have shown.
+    labels: std::sync::Mutex<Labels>,
+    wait_permits: Permits,
+    search_permits: Permits,
+    /// Completes when event streams must end.
+    shutdown: Shared<BoxFuture<'static, ()>>,
+    /// The tasks that are linked into this program.
+    linked: Option<Registry>,
+    /// Held by a request that reads much, so that visitors cannot keep the store busy.
+    scan_lock: Mutex<()>,
+    overviews: Cache<(), Result<Arc<Overview>, StoreError>>,
+    snapshots: Cache<(), Result<Arc<Snapshot>, StoreError>>,
+    dashboard: Dashboard,
+    /// The name of the program in suggested commands. An application that embeds the site may have no command line.
+    program: &'static str,
+}
+
+/// What `/readyz` reports.
+pub(crate) enum ReadinessSource {
+    /// Whether the store answers.
+    Store,
+    /// Whether the worker of this process is ready. It can be observed after its start.
+    Worker(Arc<OnceLock<Observed>>),
+}
+
+impl Site {
+    /// Creates a site for a client's store.
+    ///
+    /// `access` is called for each request, and returns what the visitor may do. If it returns `None`, the response is
+    /// 401 Unauthorized.
+    pub fn new(client: Client, access: impl Fn(&Parts) -> Option<Access> + Send + Sync + 'static) -> Self {
+        Self::with(client, Authenticator::Application(Box::new(access)), ReadinessSource::Store)
+    }
+
+    pub(crate) fn with(client: Client, authenticator: Authenticator, ready: ReadinessSource) -> Self {
+        let linked = Registry::with_linked([]).ok();
+        for task in linked.iter().flat_map(Registry::iter) {
+            enqueue_counts::reserve(task.def.queue, task.def.name);
+        }
+        Self {
+            client,
+            authenticator,
+            ready,
+            labels: Default::default(),
+            wait_permits: Permits::for_waits(),
+            search_permits: Permits::for_searches(),
+            shutdown: std::future::pending().boxed().shared(),
+            linked,
+            scan_lock: Mutex::default(),
+            overviews: Cache::default(),
+            snapshots: Cache::default(),
+            dashboard: Dashboard::default(),
+            program: "dtq",
+        }
+    }
+
+    /// Ends event streams when `signal` completes. Otherwise they delay a graceful shutdown by up to five minutes.
+    #[must_use]
+    pub fn shutdown(mut self, signal: impl Future<Output = ()> + Send + 'static) -> Self {
+        self.shutdown = signal.boxed().shared();
+        self
+    }
+
+    /// Sets a name for the header of the dashboard, such as `production`. The default is none.
+    #[must_use]
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.dashboard.label = label.into();
+        self
+    }
+
+    /// Returns the router. Serve it as it is, or add it to an application with [`Router::nest_service`] or
+    /// [`Router::nest`]. `S` is the state of that application, which the router does not use.
+    pub fn router<S>(self) -> Router<S> {
+        let site = Arc::new(self);
+        let metrics = Router::new()
+            .route("/metrics", get(metrics::process::get))
+            .route("/metrics/fleet", get(metrics::fleet::get));
+        Router::new()
+            .nest("/api/v1", api::routes())
+            .merge(metrics.route_layer(from_fn_with_state(Role::READERS, access::require_role)))
+            .route_layer(from_fn_with_state(site.clone(), access::authenticate))
+            .merge(dashboard::routes())
+            .route("/livez", get(probes::live))
+            .route("/readyz", get(probes::ready))
+            .method_not_allowed_fallback(async || HttpError::not_allowed())
+            .layer(from_fn(enforce_timeout))
+            .layer(from_fn(cross_site::reject_cross_site_writes))
+            .with_state(site)
+    }
+
+    /// Returns a client with the name of the visitor in the audit log.
+    fn client_for(&self, access: &Access) -> Client {
+        self.client.acting_as(if access.name().is_empty() { "http" } else { access.name() })
+    }
+
+    /// Returns the checks of a requeue for which the visitor has confirmed these effects.
+    fn requeue_guard(&self, confirmed: Vec<String>) -> RequeueGuard {
+        RequeueGuard { confirmed: confirmed.into_iter().collect(), registry: self.registry().cloned() }
+    }
+
+    /// Returns a task. A task that the visitor may not see has the same error as one that does not exist.
+    async fn visible_task(&self, access: &Access, id: &TaskId) -> Result<Record, HttpError> {
+        self.client.get(id).await?.filter(|task| access.sees(task)).ok_or_else(HttpError::task_not_found)
+    }
+
+    /// Returns the instant at which a bulk action matches its filter: the requested one, or the time of the store.
+    async fn as_of(&self, requested: Option<Timestamp>) -> Result<Timestamp, HttpError> {
+        let now = self.client.store().now().await?;
+        // With a later instant, a task that fails again would be requeued again.
+        if requested.is_some_and(|as_of| as_of > now) {
+            return Err(HttpError::invalid(format!(
+                "as_of: this time is in the future; the store's current time is {now}"
+            ))
+            .at("as_of"));
+        }
+        Ok(requested.unwrap_or(now))
+    }
+
+    /// Returns the tasks of this program. A worker also has those that its set-up function registered.
+    fn registry(&self) -> Option<&Registry> {
+        let worker = if let ReadinessSource::Worker(worker) = &self.ready { worker.get() } else { None };
+        worker.map(|worker| &worker.registry).or(self.linked.as_ref())
+    }
+
+    async fn definition(&self, task: &str) -> Result<Definition, StoreError> {
+        Definition::find(&self.client, self.registry(), task).await
+    }
+
+    /// Checks the new arguments of a task against what this program or the store knows about it.
+    async fn check_edited(&self, task: &Record, edited: &[u8]) -> Result<(), HttpError> {
+        Ok(match self.definition(&task.task).await? {
+            Definition::Own(own) => payload_check::check_edited(&own, &task.payload, edited),
+            other => other.check_payload(edited),
+        }?)
+    }
+}
+
+async fn enforce_timeout(request: Request, next: Next) -> Result<Response, HttpError> {
+    tokio::time::timeout(TIMEOUT, next.run(request))
+        .await
+        .map_err(|_| HttpError::unavailable("the request timed out after 60 seconds; retry later"))
+}
+
+impl fmt::Debug for Site {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Site").field("client", &self.client).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,78 @@
+//! What the server has read recently. Visitors share it, so that the load of the store does not grow with their number.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use dtq_core::internal::lock;
+use dtq_core::store::StoreError;
+use tokio::sync::OnceCell;
+use tokio::time::Instant;
+
+use super::Site;
+use crate::common::overview::{CheckDepth, Overview};
+use crate::diagnostics::{self, Finding};
+
+/// How long a value is used.
+const CACHE_TTL: Duration = Duration::from_secs(2);
+
+/// The state of the store, and its problems.
+pub(super) struct Snapshot {
+    pub(super) overview: Arc<Overview>,
+    /// The most urgent first.
+    pub(super) findings: Vec<Finding>,
+}
+
+impl Site {
+    /// Returns a state that is at most two seconds old.
+    pub(super) async fn overview(&self) -> Result<Arc<Overview>, StoreError> {
+        let read = async { Overview::read(&self.client, CheckDepth::Light).await.map(Arc::new) };
+        self.overviews.get((), Box::pin(read)).await
+    }
+
+    /// Returns a recent state with its problems.
+    pub(super) async fn snapshot(&self) -> Result<Arc<Snapshot>, StoreError> {
+        let read = async {
+            let overview = self.overview().await?;
+            let findings = diagnostics::find(&self.client, &overview).await?;
+            Ok(Arc::new(Snapshot { overview, findings }))
+        };
+        self.snapshots.get((), Box::pin(read)).await
+    }
+}
+
+/// A value and when it was read. The cell is empty during the read.
+type Entry<V> = Arc<OnceCell<(Instant, V)>>;
+
+/// Keeps values for two seconds. Callers with the same key wait for one read.
+pub(super) struct Cache<K, V>(Mutex<HashMap<K, Entry<V>>>);
+
+impl<K, V> Default for Cache<K, V> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<K: Eq + Hash, V: Clone> Cache<K, V> {
+    pub(super) async fn get(&self, key: K, read: impl Future<Output = V>) -> V {
+        let entry = {
+            let mut entries = lock(&self.0);
+            entries.retain(|_, entry| match entry.get() {
+                Some((read_at, _)) => read_at.elapsed() < CACHE_TTL,
+                None => Arc::strong_count(entry) > 1,
+            });
+            entries.entry(key).or_default().clone()
+        };
+        let timed = async {
+            let value = read.await;
+            (Instant::now(), value)
+        };
+        entry.get_or_init(|| timed).await.1.clone()
+    }
+
+    /// Drops all values, so that the next caller sees a change.
+    pub(super) fn clear(&self) {
+        lock(&self.0).clear();
+    }
+}

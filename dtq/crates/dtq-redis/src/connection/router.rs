@@ -1,0 +1,176 @@
+//! Sends the commands of operations to the server that has their keys.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dtq_core::store::{Result, StoreError};
+use futures_util::future::{join_all, try_join_all};
+use redis::{Arg, Cmd, Pipeline, Value};
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use super::address::Host;
+use super::cluster::Cluster;
+use super::server::{Connections, Settings};
+use super::url::{Servers, Url};
+use crate::library::Function;
+use crate::options::RedisOptions;
+
+/// The connections to all servers of a store.
+pub(crate) struct Router {
+    url: Url,
+    settings: Settings,
+    route: Route,
+}
+
+enum Route {
+    /// A single server, or the primary that the sentinels name.
+    One(Arc<Connections>),
+    Cluster(Box<Cluster>),
+}
+
+impl Router {
+    pub(crate) fn new(url: Url, settings: Settings) -> Arc<Self> {
+        let one = |sentinels| Route::One(Arc::new(Connections::new(url.address.clone(), sentinels, settings.clone())));
+        let route = match url.servers.clone() {
+            Servers::Single => one(None),
+            Servers::Sentinel(sentinels) => one(Some(sentinels)),
+            Servers::Cluster(seeds) => {
+                Route::Cluster(Box::new(Cluster::new(url.address.clone(), seeds, settings.clone())))
+            }
+        };
+        Arc::new(Self { url, settings, route })
+    }
+
+    pub(crate) fn url(&self) -> &Url {
+        &self.url
+    }
+
+    pub(crate) fn options(&self) -> &RedisOptions {
+        &self.settings.options
+    }
+
+    /// Returns the runtime for background tasks.
+    pub(crate) fn runtime(&self) -> Handle {
+        self.settings.runtime()
+    }
+
+    /// Returns the server that has all keys, or `None` on a cluster.
+    pub(crate) fn only_server(&self) -> Option<&Arc<Connections>> {
+        match &self.route {
+            Route::One(server) => Some(server),
+            Route::Cluster(_) => None,
+        }
+    }
+
+    /// Returns true if a command may use the keys of only one queue.
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.only_server().is_none()
+    }
+
+    /// Calls an operation of the library.
+    pub(crate) async fn call(&self, operation: &'static str, function: &Function, call: &Cmd) -> Result<Value> {
+        // The words are FCALL, the name, the number of keys and the root.
+        self.send(operation, word(call, 3), |server| async move { server.call(operation, function, call).await }).await
+    }
+
+    /// Runs a command whose first argument is its key.
+    pub(crate) async fn run(&self, operation: &'static str, command: &Cmd) -> Result<Value> {
+        self.send(operation, word(command, 1), |server| async move { server.run(operation, command).await }).await
+    }
+
+    /// Runs any command on the server that has the keys under `root`.
+    pub(crate) async fn run_at(&self, operation: &'static str, root: &str, command: &Cmd) -> Result<Value> {
+        let call = |server: Arc<Connections>| async move {
+            if self.is_cluster() && word(command, 0) == b"SCAN" {
+                // A node that has lost the slot would find nothing. It replies MOVED only to a command with a key.
+                server.run(operation, redis::cmd("EXISTS").arg(root)).await?;
+            }
+            server.run(operation, command).await
+        };
+        self.send(operation, root.as_bytes(), call).await
+    }
+
+    /// Runs commands as [`Router::run`] does, all at the same time.
+    pub(crate) async fn run_all(&self, operation: &'static str, commands: &Pipeline) -> Result<Vec<Value>> {
+        if let Some(server) = self.only_server() {
+            return server.run_all(operation, commands).await;
+        }
+        let calls: Vec<_> = commands.cmd_iter().map(|command| self.run(operation, command)).collect();
+        try_join_all(calls).await
+    }
+
+    /// Runs a command whose first argument is its key, and which blocks for up to `block`.
+    pub(crate) async fn run_blocking(&self, operation: &'static str, command: &Cmd, block: Duration) -> Result<Value> {
+        let call =
+            |server: Arc<Connections>| async move { server.run_on_own_connection(operation, command, block).await };
+        self.send(operation, word(command, 1), call).await
+    }
+
+    /// Runs `call` on each primary. Returns each reply with its host, if that is a node of a cluster.
+    pub(crate) async fn on_primaries<T, F: Future<Output = Result<T>>>(
+        &self,
+        operation: &'static str,
+        call: impl Fn(Arc<Connections>) -> F,
+    ) -> Result<Vec<(Option<Host>, Result<T>)>> {
+        let nodes = match &self.route {
+            Route::One(server) => return Ok(vec![(None, call(server.clone()).await)]),
+            Route::Cluster(cluster) => cluster.primaries(operation).await?,
+        };
+        let calls: Vec<_> = nodes.iter().map(|node| node.send(operation, &call)).collect();
+        let replies = join_all(calls).await;
+        Ok(nodes.iter().map(|node| Some(node.host.clone())).zip(replies).collect())
+    }
+
+    async fn send<T, F: Future<Output = Result<T>>>(
+        &self,
+        operation: &'static str,
+        key: &[u8],
+        call: impl Fn(Arc<Connections>) -> F,
+    ) -> Result<T> {
+        match &self.route {
+            Route::One(server) => call(server.clone()).await,
+            // Boxed, so that the futures of calls to one server stay small.
+            Route::Cluster(cluster) => Box::pin(cluster.send(operation, key, call)).await,
+        }
+    }
+
+    /// Returns the error for stored data or a reply with an unexpected format.
+    pub(crate) fn corrupt(&self, operation: &'static str, detail: impl Into<String>) -> StoreError {
+        self.url.address.corrupt(operation, detail)
+    }
+}
+
+fn word(command: &Cmd, position: usize) -> &[u8] {
+    match command.args_iter().nth(position) {
+        Some(Arg::Simple(word)) => word,
+        _ => &[],
+    }
+}
+
+/// Repeats `read` until it finds something, or until `wait` is over. This replaces a command that blocks on the keys of
+/// several queues, which a cluster rejects.
+pub(crate) async fn poll<T, F: Future<Output = Result<T>>>(
+    wait: Duration,
+    read: impl Fn() -> F,
+    is_empty: impl Fn(&T) -> bool,
+) -> Result<T> {
+    const MAX_PAUSE: Duration = Duration::from_millis(250);
+    let began = Instant::now();
+    let mut pause = Duration::from_millis(10);
+    loop {
+        let found = read().await?;
+        let left = wait.saturating_sub(began.elapsed());
+        if !is_empty(&found) || left.is_zero() {
+            return Ok(found);
+        }
+        tokio::time::sleep(pause.min(left)).await;
+        pause = MAX_PAUSE.min(pause * 2);
+    }
+}
+
+impl std::fmt::Debug for Router {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Router").field("address", &self.url.address.as_str()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,429 @@
+//! Connections to a server: one that all callers on a runtime share, and others for commands that block.
+//!
+//! A connection works only while its Tokio runtime runs, and closes when that ends. So no runtime uses the connection of
+//! another one, which may be idle or blocked.
+
+use std::collections::HashMap;
+use std::future::Future;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use dtq_core::internal::{failpoint, lock};
+use dtq_core::store::call_counts::counted;
+use dtq_core::store::{Result, StoreError};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared, WeakShared};
+use redis::aio::AsyncPushSender;
+use redis::{Cmd, ErrorKind, Pipeline, RedisError, RedisResult, ServerErrorKind, Value};
+use tokio::runtime::{self, Handle};
+use tokio::time::Instant;
+
+use super::address::Address;
+use super::errors;
+use super::sentinels::Sentinels;
+use super::socket::{Connection, Purpose};
+use crate::library::{Function, LIBRARY};
+use crate::options::RedisOptions;
+use crate::script::Script;
+
+/// What the connections to all servers of a store have in common.
+#[derive(Clone)]
+pub(crate) struct Settings {
+    pub(crate) options: RedisOptions,
+    /// The runtime that runs the connections; `None` for the caller's runtime.
+    pub(crate) home: Option<Handle>,
+    /// How many replicas must confirm each Lua call.
+    pub(crate) replicas: u32,
+}
+
+impl Settings {
+    /// Returns the runtime for background tasks.
+    pub(crate) fn runtime(&self) -> Handle {
+        self.home.clone().unwrap_or_else(Handle::current)
+    }
+}
+
+/// The connections to a server. They are opened when first used, and again after a failure.
+pub(crate) struct Connections {
+    address: Address,
+    /// If there are sentinels, they name the host of each new connection.
+    sentinels: Option<Arc<Sentinels>>,
+    settings: Settings,
+    shared: Arc<Mutex<SharedConnection>>,
+    /// Idle connections for commands that block, each with the runtime that runs it.
+    idle_blocking: Mutex<Vec<(runtime::Id, Connection)>>,
+    /// True if the server cannot load functions: it is older than version 7, or the user has no permission.
+    without_functions: AtomicBool,
+}
+
+/// Returns true if the server does not know the function.
+fn lacks_function(error: &RedisError) -> bool {
+    error.detail().is_some_and(|detail| detail.contains("unction not found"))
+}
+
+/// Returns true if the library was already loaded.
+fn is_loaded(error: &RedisError) -> bool {
+    error.detail().is_some_and(|detail| detail.contains("already exists"))
+}
+
+/// Returns true if the server has no functions, or the user has no permission for them.
+fn has_no_functions(error: &RedisError) -> bool {
+    error.code() == Some("NOPERM") || error.detail().is_some_and(|detail| detail.contains("unknown command"))
+}
+
+/// Adds the file and line of the library to an error.
+fn in_library(error: StoreError) -> StoreError {
+    match error {
+        StoreError::Rejected { operation, store, detail } => {
+            StoreError::Rejected { operation, store, detail: LIBRARY.name_lines(&detail) }
+        }
+        other => other,
+    }
+}
+
+/// An attempt to open the shared connection. It returns the connection and its number.
+type Dial = BoxFuture<'static, RedisResult<(Connection, u64)>>;
+
+#[derive(Default)]
+struct SharedConnection {
+    /// The connections by runtime.
+    connections: HashMap<runtime::Id, (Connection, u64)>,
+    /// The attempts in progress by runtime, so that a blocked runtime does not delay others.
+    dials: HashMap<runtime::Id, WeakShared<Dial>>,
+    /// The number of connections so far. It identifies a connection, so that the failure of an old one does not drop a
+    /// newer one.
+    opened: u64,
+}
+
+impl SharedConnection {
+    fn get(&self, runtime: runtime::Id) -> Option<(Connection, u64)> {
+        self.connections.get(&runtime).filter(|(connection, _)| connection.is_open()).cloned()
+    }
+
+    fn insert(&mut self, runtime: runtime::Id, connection: Connection) -> (Connection, u64) {
+        // This removes the connections of runtimes that have ended.
+        self.connections.retain(|_, (connection, _)| connection.is_open());
+        self.opened += 1;
+        self.connections.insert(runtime, (connection.clone(), self.opened));
+        (connection, self.opened)
+    }
+}
+
+impl Connections {
+    pub(crate) fn new(address: Address, sentinels: Option<Arc<Sentinels>>, settings: Settings) -> Self {
+        let (shared, idle_blocking, without_functions) = Default::default();
+        Self { address, sentinels, settings, shared, idle_blocking, without_functions }
+    }
+
+    /// Returns connections to the same server that run on the runtime `home`.
+    pub(crate) fn driven_by(&self, home: Handle) -> Self {
+        Self::new(self.address.clone(), self.sentinels.clone(), Settings { home: Some(home), ..self.settings.clone() })
+    }
+
+    /// Returns the server's address without the password.
+    pub(crate) fn address(&self) -> &str {
+        self.address.as_str()
+    }
+
+    pub(crate) fn options(&self) -> &RedisOptions {
+        &self.settings.options
+    }
+
+    /// Returns the runtime for background tasks.
+    pub(crate) fn runtime(&self) -> Handle {
+        self.settings.runtime()
+    }
+
+    /// Calls an operation of the library. Loads the library first if the server does not know it, as after a restart, a
+    /// failover or a deployment. If the server does not load functions, the operation is called as a script.
+    pub(crate) async fn call(&self, operation: &'static str, function: &Function, call: &Cmd) -> Result<Value> {
+        if !self.without_functions.load(Ordering::Relaxed) {
+            let answer =
+                self.on_shared(operation, async |connection| self.call_function(operation, call, connection).await);
+            if let Some(answer) = answer.await.map_err(in_library)? {
+                return Ok(answer);
+            }
+        }
+        self.eval(operation, function.script(), &function.as_script(call)).await
+    }
+
+    /// Calls a function. Returns `None` if the server does not load the library, or loses it again immediately.
+    async fn call_function(
+        &self,
+        operation: &'static str,
+        call: &Cmd,
+        mut connection: Connection,
+    ) -> RedisResult<Option<Value>> {
+        match call.query_async(&mut connection).await {
+            Err(error) if lacks_function(&error) => {}
+            Err(error) if has_no_functions(&error) => {
+                self.without_functions.store(true, Ordering::Relaxed);
+                return Ok(None);
+            }
+            // The error for an unknown command quotes the start of its arguments, and can end within a character. That reply
+            // cannot be parsed. The next call uses a script, which works on every server.
+            Err(error) if error.kind() == ErrorKind::Parse => {
+                self.without_functions.store(true, Ordering::Relaxed);
+                return Err(error);
+            }
+            answer => return self.applied(operation, answer?, connection).await.map(Some),
+        }
+        match LIBRARY.load().query_async::<Value>(&mut connection).await {
+            Err(error) if !is_loaded(&error) => {
+                self.without_functions.store(has_no_functions(&error), Ordering::Relaxed);
+                Ok(None)
+            }
+            _ => match call.query_async(&mut connection).await {
+                Err(error) if lacks_function(&error) => Ok(None),
+                answer => self.applied(operation, answer?, connection).await.map(Some),
+            },
+        }
+    }
+
+    /// Returns the reply to a Lua call once the replicas have confirmed it. Drops the reply if a test requests it.
+    async fn applied(&self, operation: &'static str, answer: Value, connection: Connection) -> RedisResult<Value> {
+        if self.settings.replicas > 0 {
+            connection.await_replicas(self.settings.replicas, self.options().response_timeout / 2).await?;
+        }
+        if failpoint::reach(operation, "applied") {
+            Err(io::Error::from(io::ErrorKind::ConnectionReset).into())
+        } else {
+            Ok(answer)
+        }
+    }
+
+    /// Calls a script by its hash, and by its text if the server does not know it.
+    pub(crate) async fn eval(&self, operation: &'static str, script: &Script, call: &Cmd) -> Result<Value> {
+        self.on_shared(operation, async |mut connection| {
+            let answer = match call.query_async(&mut connection).await {
+                Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoScript) => {
+                    script.with_text(call).query_async(&mut connection).await?
+                }
+                outcome => outcome?,
+            };
+            self.applied(operation, answer, connection).await
+        })
+        .await
+    }
+
+    /// Runs one command on the shared connection.
+    pub(crate) async fn run(&self, operation: &'static str, command: &Cmd) -> Result<Value> {
+        self.on_shared(operation, async |mut connection| command.query_async(&mut connection).await).await
+    }
+
+    /// Runs commands in one round trip on the shared connection.
+    pub(crate) async fn run_all(&self, operation: &'static str, commands: &Pipeline) -> Result<Vec<Value>> {
+        self.on_shared(operation, async |mut connection| commands.query_async(&mut connection).await).await
+    }
+
+    async fn on_shared<T, F: Future<Output = RedisResult<T>>>(
+        &self,
+        operation: &'static str,
+        work: impl FnOnce(Connection) -> F,
+    ) -> Result<T> {
+        let began = Instant::now();
+        let (connection, number) =
+            self.shared(operation).await.or_else(|error| counted(operation, began, Err(error)))?;
+
+        let driver = connection.driver();
+        let result = match work(connection).await {
+            Ok(answer) => {
+                driver.record_reply();
+                Ok(answer)
+            }
+            Err(error) => {
+                if errors::breaks_connection(&error) {
+                    self.drop_shared(number);
+                }
+                Err(self.failed(operation, self.options().response_timeout, &error))
+            }
+        };
+        counted(operation, began, result)
+    }
+
+    /// Converts the error of a command. If the server was demoted, no later command uses any of its connections.
+    fn failed(&self, operation: &'static str, limit: Duration, error: &RedisError) -> StoreError {
+        if errors::is_demoted(error) {
+            lock(&self.shared).connections.clear();
+            lock(&self.idle_blocking).clear();
+        }
+        errors::explain(operation, &self.address, limit, error)
+    }
+
+    /// Returns the TLS version of the shared connection, or `None` if it is not encrypted.
+    pub(crate) fn encryption(&self) -> Option<&'static str> {
+        self.present().and_then(|(connection, _)| connection.encryption())
+    }
+
+    async fn shared(&self, operation: &'static str) -> Result<(Connection, u64)> {
+        if let Some((connection, number)) = self.present() {
+            if connection.is_alive(self.options().response_timeout).await {
+                return Ok((connection, number));
+            }
+            self.drop_shared(number);
+        }
+        self.dial_shared().await.map_err(|error| self.explain_dial(operation, &error))
+    }
+
+    /// Starts an attempt to connect, or joins the one in progress.
+    ///
+    /// Every caller drives the attempt. With a lock, a caller that is no longer polled would block all others forever.
+    fn dial_shared(&self) -> Shared<Dial> {
+        let runtime = self.runtime().id();
+        let mut state = lock(&self.shared);
+        if let Some(opened_meanwhile) = state.get(runtime) {
+            return std::future::ready(Ok(opened_meanwhile)).boxed().shared();
+        }
+        if let Some(in_progress) = state.dials.get(&runtime).and_then(WeakShared::upgrade) {
+            return in_progress;
+        }
+
+        let shared = self.shared.clone();
+        let dial = self.dial(Purpose::Commands(self.options().response_timeout)).map(move |dialed| {
+            let mut state = lock(&shared);
+            state.dials.remove(&runtime);
+            Ok(state.insert(runtime, dialed?))
+        });
+        let dial = dial.boxed().shared();
+        state.dials.retain(|_, other| other.upgrade().is_some());
+        state.dials.extend(dial.downgrade().map(|weak| (runtime, weak)));
+        dial
+    }
+
+    fn present(&self) -> Option<(Connection, u64)> {
+        lock(&self.shared).get(self.runtime().id())
+    }
+
+    fn drop_shared(&self, number: u64) {
+        lock(&self.shared).connections.retain(|_, (_, kept)| *kept != number);
+    }
+
+    /// Opens a connection for commands that block.
+    pub(crate) async fn blocking(&self, operation: &'static str) -> Result<Connection> {
+        self.dial(Purpose::Blocking).await.map_err(|error| self.explain_dial(operation, &error))
+    }
+
+    /// Opens a connection on which the server sends messages to `listener`.
+    pub(crate) async fn listening(
+        &self,
+        operation: &'static str,
+        listener: Arc<dyn AsyncPushSender>,
+    ) -> Result<Connection> {
+        let opened = self.dial(Purpose::Listening(listener)).await;
+        opened.map_err(|error| self.explain_dial(operation, &error))
+    }
+
+    /// Runs a command that blocks for up to `block`. After an error, drop the connection.
+    pub(crate) async fn run_blocking(
+        &self,
+        operation: &'static str,
+        connection: &mut Connection,
+        command: &Cmd,
+        block: Duration,
+    ) -> Result<Value> {
+        let limit = block + self.options().response_timeout;
+        match tokio::time::timeout(limit, command.query_async(connection)).await {
+            Ok(outcome) => outcome.map_err(|error| self.failed(operation, limit, &error)),
+            Err(_) => Err(StoreError::Timeout { operation, store: self.address.to_string(), after: limit }),
+        }
+    }
+
+    /// Runs a command that blocks, on its own connection. If the future is dropped, the connection is closed, which
+    /// also ends the command.
+    pub(crate) async fn run_on_own_connection(
+        &self,
+        operation: &'static str,
+        command: &Cmd,
+        block: Duration,
+    ) -> Result<Value> {
+        let runtime = self.runtime().id();
+        let mut connection = match self.take_idle_blocking(runtime) {
+            Some(connection) if connection.is_alive(self.options().response_timeout).await => connection,
+            _ => self.blocking(operation).await?,
+        };
+
+        let answer = self.run_blocking(operation, &mut connection, command, block).await?;
+        connection.driver().record_reply();
+        lock(&self.idle_blocking).push((runtime, connection));
+        Ok(answer)
+    }
+
+    fn take_idle_blocking(&self, runtime: runtime::Id) -> Option<Connection> {
+        let mut idle = lock(&self.idle_blocking);
+        idle.retain(|(_, connection)| connection.is_open());
+        let position = idle.iter().rposition(|(driver, _)| *driver == runtime)?;
+        Some(idle.remove(position).1)
+    }
+
+    fn dial(&self, purpose: Purpose) -> BoxFuture<'static, RedisResult<Connection>> {
+        let address = self.address.clone();
+        let sentinels = self.sentinels.clone();
+        let limit = self.options().connect_timeout;
+        // Boxed, because it is large and each call would contain it.
+        let dial: BoxFuture<'static, _> = Box::pin(async move {
+            match sentinels {
+                Some(sentinels) => sentinels.connect(&address, limit, &purpose).await,
+                None => Connection::open(&address, limit, &purpose).await,
+            }
+        });
+        // The I/O task of a connection runs on the runtime that opens it.
+        match &self.settings.home {
+            None => dial,
+            Some(home) => home.spawn(dial).map(|joined| joined.map_err(io::Error::other)?).boxed(),
+        }
+    }
+
+    fn explain_dial(&self, operation: &'static str, error: &RedisError) -> StoreError {
+        if error.is_timeout() {
+            return self.unreachable(operation, error.to_string(), false);
+        }
+        match errors::explain(operation, &self.address, self.options().connect_timeout, error) {
+            StoreError::Unreachable { detail, .. } => {
+                let remedy = match error {
+                    _ if error.is_connection_refusal() => {
+                        ": nothing is listening there; start the server, or check the URL"
+                    }
+                    // If the server has reached its maximum number of clients, the connection often breaks before the
+                    // error is read.
+                    _ if error.is_connection_dropped() && self.address.tls().is_none() => {
+                        ": a new connection was closed immediately; if this port uses TLS, write rediss://, otherwise \
+                         check the server's maxclients"
+                    }
+                    _ if error.is_connection_dropped() => {
+                        ": a new connection was closed immediately; check the server's maxclients"
+                    }
+                    _ => "",
+                };
+                self.unreachable(operation, detail + remedy, false)
+            }
+            other => other,
+        }
+    }
+
+    /// Returns the error for a connection that broke.
+    pub(crate) fn broken(&self, operation: &'static str) -> StoreError {
+        self.unreachable(operation, "the connection was lost".to_owned(), true)
+    }
+
+    pub(crate) fn unreachable(&self, operation: &'static str, detail: String, sent: bool) -> StoreError {
+        StoreError::Unreachable { operation, store: self.address.to_string(), detail, sent }
+    }
+
+    /// Returns the error for stored data or a reply with an unexpected format.
+    pub(crate) fn corrupt(&self, operation: &'static str, detail: impl Into<String>) -> StoreError {
+        self.address.corrupt(operation, detail)
+    }
+
+    /// Returns the error for a server that dtq cannot use.
+    pub(crate) fn unusable(&self, detail: impl Into<String>) -> StoreError {
+        StoreError::Unusable { store: self.address.to_string(), detail: detail.into() }
+    }
+}
+
+impl std::fmt::Debug for Connections {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connections").field("address", &self.address.to_string()).finish_non_exhaustive()
+    }
+}

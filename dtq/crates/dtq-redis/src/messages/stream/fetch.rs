@@ -1,0 +1,236 @@
+//! Reads the entries of a consumer group: due copies, entries of consumers that are gone, and new entries.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use dtq_core::internal::lock;
+use dtq_core::store::{Result, StoreError};
+use dtq_core::types::{Incoming, SubscriptionForm, header};
+use redis::{Cmd, Value};
+
+use super::group::is_missing;
+use super::{StreamConsumer, StreamState, millis};
+use crate::messages::scripts::SCRIPTS;
+use crate::messages::{message_format, move_due};
+use crate::reply;
+use crate::reply::Entry;
+
+const OPERATION: &str = "read messages";
+
+/// The cursor at which a scan starts.
+pub(super) const FIRST: &str = "0-0";
+
+/// How often to check for entries of consumers that are gone.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Whether the server supports claiming with XREADGROUP; 0 if unknown.
+mod claims {
+    /// Supported: `XREADGROUP .. CLAIM`, since Redis 8.4.
+    pub(super) const NATIVE: u8 = 1;
+    pub(super) const BY_SCRIPT: u8 = 2;
+}
+
+impl StreamConsumer {
+    pub(super) async fn fetch(&self, max: usize, block: Duration) -> Result<Vec<Incoming>> {
+        let found = self.read_available(max, block).await;
+        if let Err(error) = &found {
+            self.shared.reply_lost.store(true, Ordering::Release);
+            if is_missing(error) {
+                self.make_group().await?;
+            }
+        }
+        found
+    }
+
+    async fn read_available(&self, max: usize, block: Duration) -> Result<Vec<Incoming>> {
+        let StreamState { def, delayed, .. } = &*self.shared;
+        let moved = if def.form == SubscriptionForm::Claiming || def.retries_in_process() {
+            Ok(())
+        } else {
+            move_due(&self.connections, delayed, def.source, "XADD").await
+        };
+        let found = match def.min_idle {
+            Some(idle) if def.form == SubscriptionForm::Claiming => {
+                Ok(self.find_suspects(self.claim(max, idle, block).await?).await)
+            }
+            Some(idle) => match self.reclaim(max, idle).await? {
+                found if found.is_empty() => self.new_entries(max, block).await,
+                found => Ok(found),
+            },
+            None => match self.undelivered(max).await? {
+                found if found.is_empty() => self.new_entries(max, block).await,
+                found => Ok(found),
+            },
+        }?;
+        // A problem with the delayed copies does not block new messages.
+        if found.is_empty() { moved.map(|()| found) } else { Ok(found) }
+    }
+
+    /// Reads entries that were not delivered before.
+    async fn new_entries(&self, max: usize, block: Duration) -> Result<Vec<Incoming>> {
+        let read = self.read_command(max, Some(block), None, ">");
+        self.accept(self.answer(&read, block).await?).await
+    }
+
+    /// Reads idle and new entries. Uses XREADGROUP if the server supports it, and a script otherwise.
+    async fn claim(&self, max: usize, idle: Duration, block: Duration) -> Result<Vec<Incoming>> {
+        if self.shared.claims.load(Ordering::Acquire) != claims::BY_SCRIPT {
+            let read = self.read_command(max, Some(block), Some(idle), ">");
+            match self.answer(&read, block).await {
+                Err(StoreError::Rejected { detail, .. }) if detail.contains("syntax error") => {
+                    self.shared.claims.store(claims::BY_SCRIPT, Ordering::Release);
+                }
+                answer => {
+                    let entries = answer?;
+                    self.shared.claims.store(claims::NATIVE, Ordering::Release);
+                    return self.accept(entries).await;
+                }
+            }
+        }
+        match self.by_script(max, idle, "new").await? {
+            found if found.is_empty() => self.new_entries(max, block).await,
+            found => Ok(found),
+        }
+    }
+
+    /// Claims entries of consumers that were idle for longer than `min_idle`.
+    async fn reclaim(&self, max: usize, idle: Duration) -> Result<Vec<Incoming>> {
+        if !self.is_check_due() {
+            return Ok(Vec::new());
+        }
+        let found = self.by_script(max, idle, "").await?;
+        if let Some(first) = found.first() {
+            let stream = self.shared.def.source;
+            let group = self.shared.def.group;
+            let id = &first.id;
+            let more = found.len() - 1;
+            tracing::warn!(
+                stream,
+                group,
+                ?id,
+                more,
+                "stream entries reclaimed from a consumer that was idle for min_idle"
+            );
+        }
+        Ok(found)
+    }
+
+    fn is_check_due(&self) -> bool {
+        let mut last_check = lock(&self.shared.last_check);
+        let due = last_check.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL);
+        if due {
+            *last_check = Some(Instant::now());
+        }
+        due
+    }
+
+    async fn by_script(&self, max: usize, idle: Duration, also: &str) -> Result<Vec<Incoming>> {
+        let StreamState { def, consumer, cursor, .. } = &*self.shared;
+        let from = lock(cursor).clone();
+        let script = &SCRIPTS.claim;
+        let mut call = script.call_on(&[def.source]);
+        call.arg(def.group).arg(consumer).arg(millis(idle)).arg(max).arg(from).arg(also);
+        let mut answer =
+            reply::list(self.connections.eval(OPERATION, script, &call).await?).unwrap_or_default().into_iter();
+        let next = answer.next().and_then(reply::text).unwrap_or_else(|| FIRST.to_owned());
+        *lock(cursor) = next;
+        let entries = answer.next().and_then(reply::list).unwrap_or_default();
+        let entries = entries.into_iter().map(|entry| self.entry(entry, |behind| behind.first().and_then(reply::int)));
+        self.accept(entries.collect::<Result<_>>()?).await
+    }
+
+    /// Returns pending entries that this consumer never received, because a reply was lost.
+    async fn undelivered(&self, max: usize) -> Result<Vec<Incoming>> {
+        if !self.shared.reply_lost.load(Ordering::Acquire) {
+            return Ok(Vec::new());
+        }
+        let mut after = FIRST.to_owned();
+        let mut found = Vec::new();
+        while found.len() < max {
+            let read = self.read_command(max - found.len(), None, None, &after);
+            let entries = self.answer(&read, Duration::ZERO).await?;
+            let Some(last) = entries.last().and_then(|one| one.id.clone()) else {
+                self.shared.reply_lost.store(false, Ordering::Release);
+                break;
+            };
+            after = last;
+            found.extend(self.accept(entries).await?);
+        }
+        Ok(found)
+    }
+
+    fn read_command(&self, max: usize, block: Option<Duration>, claim: Option<Duration>, from: &str) -> Cmd {
+        let StreamState { def, consumer, .. } = &*self.shared;
+        let mut read = redis::cmd("XREADGROUP");
+        read.arg("GROUP").arg(def.group).arg(consumer).arg("COUNT").arg(max);
+        if let Some(block) = block {
+            // Zero would block without a limit.
+            read.arg("BLOCK").arg(millis(block).max(1));
+        }
+        if let Some(idle) = claim {
+            read.arg("CLAIM").arg(millis(idle));
+        }
+        read.arg("STREAMS").arg(def.source).arg(from);
+        read
+    }
+
+    /// Sends a read on the reader's connection.
+    async fn answer(&self, read: &Cmd, block: Duration) -> Result<Vec<Incoming>> {
+        let mut reader = self.shared.reader.lock().await;
+        let answer = reader.run(&self.connections, OPERATION, read, block).await?;
+        drop(reader);
+        let streams = reply::list_or_nil(answer).and_then(|streams| match streams.into_iter().next() {
+            None => Some(Vec::new()),
+            Some(stream) => reply::list(reply::list(stream)?.into_iter().nth(1)?),
+        });
+        let entries =
+            streams.ok_or_else(|| self.connections.corrupt(OPERATION, "an unexpected reply to XREADGROUP"))?;
+        // A claimed entry has two more values after its fields: its idle time and its earlier deliveries.
+        let before = |behind: &[Value]| behind.get(1).and_then(reply::int).map(|count| count.saturating_add(1));
+        entries.into_iter().map(|entry| self.entry(entry, before)).collect()
+    }
+
+    /// Converts an entry to a message. An entry without fields was deleted.
+    fn entry(&self, entry: Value, count: impl Fn(&[Value]) -> Option<i64>) -> Result<Incoming> {
+        let id = match &entry {
+            Value::Array(parts) => parts.first().cloned().and_then(reply::text),
+            _ => None,
+        };
+        let entry: Option<Option<Entry>> = reply::any_entry(entry);
+        match (entry, id) {
+            (Some(Some((id, fields, behind))), _) => {
+                let deliveries = count(&behind).and_then(|count| u32::try_from(count).ok()).unwrap_or(1);
+                Ok(message_format::of_entry(&self.shared.def, id, fields, deliveries))
+            }
+            (Some(None), Some(id)) => Ok(Incoming { id: Some(id), deliveries: 0, ..Incoming::default() }),
+            _ => Err(self.connections.corrupt(OPERATION, "an invalid stream entry")),
+        }
+    }
+
+    /// Acknowledges entries that are deleted or belong to another group, and registers the others as unsettled.
+    async fn accept(&self, entries: Vec<Incoming>) -> Result<Vec<Incoming>> {
+        let mut accepted = Vec::with_capacity(entries.len());
+        let mut done = Vec::new();
+        for message in entries {
+            let Some(id) = message.id.clone() else { continue };
+            let foreign = message.header_text(header::GROUP).is_some_and(|group| group != self.shared.def.group);
+            if message.deliveries == 0 || foreign {
+                done.push(id);
+            } else if !self.shared.unsettled.holds(id.as_bytes()) {
+                self.shared.unsettled.take(Bytes::from(id));
+                accepted.push(message);
+            }
+        }
+        if !done.is_empty() {
+            let mut acknowledge = redis::cmd("XACK");
+            acknowledge.arg(self.shared.def.source).arg(self.shared.def.group).arg(done);
+            // If this fails, the accepted messages are still returned. The others are skipped again when they are
+            // delivered again.
+            if let Err(error) = self.connections.run(OPERATION, &acknowledge).await {
+                tracing::debug!(%error, "retry entries for other groups could not be acknowledged");
+            }
+        }
+        Ok(accepted)
+    }
+}

@@ -1,0 +1,106 @@
+//! Creates a consumer group, and creates it again if it was deleted.
+
+use std::sync::atomic::Ordering;
+
+use dtq_core::internal::lock;
+use dtq_core::store::{Result, StoreError};
+use dtq_core::types::StartPosition;
+use redis::Value;
+
+use super::StreamConsumer;
+use crate::reply;
+
+const OPERATION: &str = "create consumer group";
+const BEGINNING: &str = "0";
+
+impl StreamConsumer {
+    /// Creates the group, and the stream if it is missing. An existing group is not changed.
+    pub(super) async fn make_group(&self) -> Result<()> {
+        let def = &self.shared.def;
+        let has_existed = self.shared.has_existed.load(Ordering::Acquire);
+        let from = self.origin().await?;
+        let mut create = redis::cmd("XGROUP");
+        create.arg("CREATE").arg(def.source).arg(def.group).arg(&from).arg("MKSTREAM");
+        match self.connections.run(OPERATION, &create).await {
+            Err(StoreError::Rejected { detail, .. }) if detail.contains("BUSYGROUP") => {}
+            // A server without free memory rejects the command even if the group exists, and must still be drained.
+            Err(StoreError::Refused { .. }) if self.has_group().await => {}
+            Err(error) => return Err(error),
+            Ok(_) if has_existed => {
+                let stream = def.source;
+                let group = def.group;
+                tracing::warn!(stream, group, from, "consumer group was missing and has been recreated");
+            }
+            Ok(_) => {}
+        }
+        self.shared.has_existed.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    async fn has_group(&self) -> bool {
+        let def = &self.shared.def;
+        self.connections.run(OPERATION, redis::cmd("XPENDING").arg(def.source).arg(def.group)).await.is_ok()
+    }
+
+    /// Returns where the group starts. A group that is created again starts at its first position, so that it skips no
+    /// entries that were added since.
+    async fn origin(&self) -> Result<String> {
+        let def = &self.shared.def;
+        let known = lock(&self.shared.origin).clone();
+        let first = known.is_none();
+        let origin = match (known, def.start) {
+            (_, StartPosition::Beginning) => BEGINNING.to_owned(),
+            (Some(origin), _) => origin,
+            (None, StartPosition::After(id)) => id.to_owned(),
+            (None, StartPosition::New) => self.latest().await?.unwrap_or_else(|| BEGINNING.to_owned()),
+        };
+        *lock(&self.shared.origin) = Some(origin.clone());
+        // The ids of a stream that was deleted and created again may start at a lower value.
+        let behind =
+            !first && origin != BEGINNING && self.latest().await?.is_none_or(|latest| id(&latest) < id(&origin));
+        Ok(if behind { BEGINNING.to_owned() } else { origin })
+    }
+
+    /// Returns the last id of the stream, or `None` if the stream does not exist.
+    async fn latest(&self) -> Result<Option<String>> {
+        let mut query = redis::cmd("XINFO");
+        query.arg("STREAM").arg(self.shared.def.source);
+        let fields = match self.connections.run(OPERATION, &query).await {
+            Err(StoreError::Rejected { detail, .. }) if detail.contains("no such key") => return Ok(None),
+            fields => reply::list(fields?).unwrap_or_default(),
+        };
+        let mut fields = fields.into_iter();
+        while let (Some(name), Some(value)) = (fields.next(), fields.next()) {
+            if matches!(&name, Value::BulkString(name) if name == b"last-generated-id") {
+                return Ok(reply::text(value));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Parses an id, for comparing.
+fn id(text: &str) -> (u64, u64) {
+    let (time, number) = text.split_once('-').unwrap_or((text, "0"));
+    (time.parse().unwrap_or(0), number.parse().unwrap_or(0))
+}
+
+/// Returns true if the error means that the stream or the group does not exist.
+pub(super) fn is_missing(error: &StoreError) -> bool {
+    match error {
+        StoreError::Rejected { detail, .. } | StoreError::Refused { detail, .. } => {
+            detail.contains("NOGROUP") || detail.starts_with("UNBLOCKED") && detail.contains("no longer exists")
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn ids_are_ordered_by_number() {
+        assert!(super::id("9-1") < super::id("10-0"));
+        assert!(super::id("10-9") < super::id("10-10"));
+        assert!(super::id("0") < super::id("0-1"));
+    }
+}

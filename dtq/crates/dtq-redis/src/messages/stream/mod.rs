@@ -1,0 +1,251 @@
+//! Streams with consumer groups. Retries are copies (`stream`), or entries that stay pending (`claiming`).
+
+mod fetch;
+mod group;
+mod parked;
+mod unfinished;
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicU8};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use dtq_core::internal::lock;
+use dtq_core::store::messages::{AckOutcome, CleanupReport, Consumer, Disposition};
+use dtq_core::store::{BATCH, Result};
+use dtq_core::types::{Incoming, SubscriberDef, SubscriptionForm, WorkerId, header};
+use tokio::runtime::Handle;
+
+use self::parked::Parked;
+use super::message_format::{Headers, again, released};
+use super::reader::Reader;
+use super::scripts::SCRIPTS;
+use super::steps::{Fence, Step};
+use super::unsettled::Unsettled;
+use super::{message_format, message_keys, millis, steps};
+use crate::connection::server::Connections;
+use crate::reply;
+
+/// The longest delay of a retry of a pending entry. An instant further away may not exist.
+const MAX_DELAY: Duration = Duration::from_secs(366 * 24 * 3600);
+
+/// A consumer that was idle for this long and owns nothing is removed. This is longer than a running consumer waits
+/// between two reads. If it still reads again, the server creates it again.
+const CONSUMER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The inbox of one consumer in a group.
+pub(super) struct StreamConsumer {
+    connections: Arc<Connections>,
+    shared: Arc<StreamState>,
+}
+
+/// The state that reads and renewals share.
+struct StreamState {
+    def: SubscriberDef,
+    consumer: String,
+    /// The key of the delayed copies.
+    delayed: String,
+    unsettled: Unsettled,
+    parked: Parked,
+    /// Settlements that the server has applied in part, with the number of applied commands, by entry id.
+    partly_applied: Mutex<HashMap<String, (Disposition, usize)>>,
+    reader: tokio::sync::Mutex<Reader>,
+    /// The position from which a deleted group is created again.
+    origin: Mutex<Option<String>>,
+    /// True once this consumer has created or found the group.
+    has_existed: AtomicBool,
+    /// True after a failed read. Its reply may have been lost, so entries may be pending that this consumer never
+    /// received.
+    reply_lost: AtomicBool,
+    /// Whether the server supports claiming with XREADGROUP, see `fetch.rs`.
+    claims: AtomicU8,
+    cursor: Mutex<String>,
+    last_check: Mutex<Option<Instant>>,
+}
+
+impl StreamConsumer {
+    pub(super) fn new(connections: Arc<Connections>, def: SubscriberDef, worker: &WorkerId) -> Self {
+        let shared = StreamState {
+            def,
+            consumer: message_keys::consumer(worker),
+            delayed: message_keys::delayed_of_group(def.source, def.group),
+            unsettled: Unsettled::default(),
+            parked: Parked::default(),
+            partly_applied: Mutex::default(),
+            reader: Default::default(),
+            origin: Mutex::default(),
+            has_existed: AtomicBool::new(false),
+            reply_lost: AtomicBool::new(false),
+            claims: AtomicU8::new(0),
+            cursor: Mutex::new(fetch::FIRST.to_owned()),
+            last_check: Mutex::default(),
+        };
+        Self { connections, shared: Arc::new(shared) }
+    }
+
+    fn acknowledge(&self, id: &str) -> Step {
+        let arguments = [self.shared.def.group, id].map(|word| Bytes::from(word.to_owned()));
+        Step::new("XACK", self.shared.def.source, arguments)
+    }
+
+    /// Returns a copy for another attempt. It is marked for this group, because other groups have received the
+    /// original.
+    fn copy(&self, message: &Incoming, mut headers: Headers) -> Vec<Bytes> {
+        message_format::put(&mut headers, header::GROUP, self.shared.def.group.to_owned());
+        message_format::entry(&self.shared.def, message, &headers)
+    }
+
+    /// Returns the command that makes an entry of a claiming subscription available again, without counting this
+    /// delivery. Its delivery time is set to 1970, which also tells a late renewal to leave it alone.
+    fn release(&self, message: &Incoming, id: &str) -> Step {
+        let StreamState { def, consumer, .. } = &*self.shared;
+        let count = message.deliveries.saturating_sub(1).to_string();
+        let words = [def.group, consumer, "0", id, "TIME", "1", "RETRYCOUNT", &count, "JUSTID"];
+        Step::new("XCLAIM", def.source, words.map(|word| Bytes::from(word.to_owned())))
+    }
+
+    /// Returns the commands that settle a message, in order.
+    fn steps(&self, message: &Incoming, id: &str, disposition: &Disposition) -> Vec<Step> {
+        let StreamState { def, delayed, .. } = &*self.shared;
+        let claiming = def.form == SubscriptionForm::Claiming;
+        let first = match disposition {
+            Disposition::Retry | Disposition::Later { .. } if claiming => return Vec::new(),
+            Disposition::Release if claiming => return vec![self.release(message, id)],
+            Disposition::Ack | Disposition::Drop => None,
+            Disposition::Retry => Some(Step::append(def.source, self.copy(message, again(message, true)))),
+            Disposition::Release => Some(Step::append(def.source, self.copy(message, released(message)))),
+            Disposition::Later { delay, counted } => {
+                let copy = self.copy(message, again(message, *counted));
+                Some(Step::delay(delayed, message_format::delayed(&copy), *delay))
+            }
+            Disposition::Dead { kind, reason } => def.dead_letter.map(|stream| {
+                Step::append(
+                    stream,
+                    message_format::entry(def, message, &message_format::dead(message, kind.as_str(), reason)),
+                )
+            }),
+        };
+        first.into_iter().chain([self.acknowledge(id)]).collect()
+    }
+
+    /// Returns the fence of an entry. Without `min_idle` no other consumer claims entries, so no fence is needed.
+    fn fence(&self, id: &str) -> Fence {
+        let StreamState { def, consumer, .. } = &*self.shared;
+        match def.min_idle {
+            None => Fence::None,
+            Some(_) => Fence::Pending {
+                stream: def.source.to_owned(),
+                group: def.group.to_owned(),
+                id: id.to_owned(),
+                consumer: consumer.clone(),
+            },
+        }
+    }
+
+    /// Runs the commands that the server has not applied yet. A retried settlement therefore does not write its copy
+    /// twice.
+    async fn send(&self, id: &str, disposition: &Disposition, steps: &[Step]) -> Result<AckOutcome> {
+        let partly_applied = || lock(&self.shared.partly_applied);
+        let before = partly_applied().remove(id).filter(|(begun, _)| begun == disposition);
+        let mut taken = before.map_or(0, |(_, taken)| taken);
+        let sent = steps::run(&self.connections, &self.fence(id), steps, &mut taken).await;
+        if sent.is_err() && taken > 0 {
+            partly_applied().insert(id.to_owned(), (disposition.clone(), taken));
+        }
+        sent
+    }
+
+    async fn remove_consumers(&self, except: &str, prefix: &str, gone: Duration, trim: bool) -> Result<CleanupReport> {
+        let def = &self.shared.def;
+        let script = &SCRIPTS.clean_up;
+        let mut call = script.call_on(&[def.source]);
+        call.arg(def.group).arg(except).arg(prefix).arg(millis(gone)).arg(if trim { "trim" } else { "" });
+        let answer = reply::list(self.connections.eval("clean up messages", script, &call).await?).unwrap_or_default();
+        let removed_consumers = super::count(answer.first());
+        let trimmed = super::count(answer.get(1));
+        Ok(CleanupReport { removed_consumers, trimmed, ..CleanupReport::default() })
+    }
+}
+
+#[async_trait]
+impl Consumer for StreamConsumer {
+    async fn prepare(&self) -> Result<()> {
+        self.make_group().await
+    }
+
+    async fn read(&self, max: usize, block: Duration) -> Result<Vec<Incoming>> {
+        self.fetch(max, block).await
+    }
+
+    async fn settle(&self, message: &Incoming, disposition: &Disposition) -> Result<AckOutcome> {
+        let id = message.id.as_deref().unwrap_or_default();
+        let mut steps = self.steps(message, id, disposition);
+        steps.extend(self.unmark(message, id, disposition));
+        let settling = match steps.as_slice() {
+            [] => AckOutcome::Done,
+            steps => self.send(id, disposition, steps).await?,
+        };
+        match (disposition, self.shared.def.min_idle) {
+            // The delay is longer than the idle time after which the entry is claimed. The entry is renewed until the
+            // rest of the delay has passed.
+            (Disposition::Later { delay, .. }, Some(idle))
+                if self.shared.def.form == SubscriptionForm::Claiming && *delay > idle =>
+            {
+                self.shared.parked.park(id, Instant::now() + (*delay - idle).min(MAX_DELAY));
+            }
+            _ => self.shared.unsettled.release(id.as_bytes()),
+        }
+        Ok(settling)
+    }
+
+    async fn requeue(&self, message: &Incoming, counted: bool) -> Result<()> {
+        let step = Step::append(self.shared.def.source, self.copy(message, again(message, counted)));
+        steps::run(&self.connections, &Fence::None, &[step], &mut 0).await.map(drop)
+    }
+
+    async fn renew(&self) -> Result<Vec<String>> {
+        let StreamState { def, consumer, unsettled, parked, .. } = &*self.shared;
+        if def.min_idle.is_none() {
+            return Ok(Vec::new());
+        }
+
+        // Entries whose time is over are renewed once more, so that they are not claimed before their delay ends.
+        let due_entries = parked.take_due(Instant::now());
+        let ids = unsettled.all();
+        let mut lost = Vec::new();
+        let script = &SCRIPTS.renew;
+        for ids in ids.chunks(BATCH) {
+            let mut call = script.call_on(&[def.source]);
+            call.arg(def.group).arg(consumer);
+            ids.iter().for_each(|id| {
+                call.arg(id.as_ref());
+            });
+            let answer = self.connections.eval("renew messages", script, &call).await?;
+            lost.extend(reply::list(answer).unwrap_or_default().into_iter().filter_map(reply::text));
+        }
+
+        due_entries.iter().for_each(|id| unsettled.release(id.as_bytes()));
+        // Entries that were settled in the meantime are not pending either, and are not reported as lost.
+        lost.retain(|id| unsettled.holds(id.as_bytes()));
+        Ok(lost)
+    }
+
+    async fn clean_up(&self) -> Result<CleanupReport> {
+        let def = &self.shared.def;
+        let gone = def.min_idle.unwrap_or_default().max(CONSUMER_TIMEOUT);
+        self.remove_consumers(&self.shared.consumer, message_keys::CONSUMER, gone, def.trim).await
+    }
+
+    async fn deregister(&self) -> Result<()> {
+        self.remove_consumers("", &self.shared.consumer, Duration::ZERO, self.shared.def.trim).await.map(drop)
+    }
+
+    fn dedicated(&self) -> Arc<dyn Consumer> {
+        Arc::new(Self {
+            connections: Arc::new(self.connections.driven_by(Handle::current())),
+            shared: self.shared.clone(),
+        })
+    }
+}

@@ -1,0 +1,50 @@
+//! Splits a request into atomic calls.
+
+use std::collections::HashSet;
+
+use dtq_core::store::BATCH;
+use dtq_core::types::{QueueName, TaskId};
+
+/// The approximate maximum size of the payloads in one call. The server runs no other command during a call.
+pub(super) const CALL_BYTES: usize = 512 << 10;
+
+/// An item of a request.
+pub(super) struct Item<'a> {
+    /// The position of the item in the request.
+    pub(super) index: usize,
+    pub(super) queue: &'a QueueName,
+    /// Set if a call must contain the task only once.
+    pub(super) once: Option<&'a TaskId>,
+    pub(super) bytes: usize,
+}
+
+/// The items of one call. They belong to one queue and are in the order of the request.
+pub(super) struct Call<'a> {
+    pub(super) queue: &'a QueueName,
+    /// The positions of the items in the request.
+    pub(super) items: Vec<usize>,
+    tasks: HashSet<&'a TaskId>,
+    pub(super) bytes: usize,
+}
+
+/// Splits items into calls by queue, [`BATCH`] and [`CALL_BYTES`].
+pub(super) fn split<'a>(items: impl Iterator<Item = Item<'a>>) -> Vec<Call<'a>> {
+    let mut calls: Vec<Call<'_>> = Vec::new();
+    for Item { index, queue, once, bytes } in items {
+        // Only the last call of a queue can take the item, so that the items of a queue stay in order.
+        let open = calls.iter().rposition(|call| call.queue == queue).filter(|&at| {
+            let call = &calls[at];
+            call.items.len() < BATCH
+                && call.bytes + bytes <= CALL_BYTES
+                && once.is_none_or(|task| !call.tasks.contains(task))
+        });
+        let at = open.unwrap_or_else(|| {
+            calls.push(Call { queue, items: Vec::new(), tasks: HashSet::new(), bytes: 0 });
+            calls.len() - 1
+        });
+        calls[at].items.push(index);
+        calls[at].tasks.extend(once);
+        calls[at].bytes += bytes;
+    }
+    calls
+}

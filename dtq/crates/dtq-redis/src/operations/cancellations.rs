@@ -1,0 +1,118 @@
+//! Returns running tasks whose cancellation was requested.
+//!
+//! Each queue has a short stream of such tasks. A reader continues after its last position, so it misses no entry that
+//! is still in the stream. One command blocks until an entry arrives. A worker without running tasks sends no command.
+//! On a cluster, the reader polls each stream.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dtq_core::store::{CancellationQuery, Cancellations, Result};
+use dtq_core::types::{QueueName, TaskId};
+use futures_util::future::join_all;
+use redis::{Cmd, Value};
+
+use crate::connection::router::poll;
+use crate::{RedisStore, reply, task_format};
+
+const OPERATION: &str = "cancellations";
+/// The number of entries in each stream, see `lua/operations/cancel.lua`.
+const MAX_REQUESTS: usize = 1024;
+
+pub(super) async fn cancellations(store: &RedisStore, query: &CancellationQuery) -> Result<Cancellations> {
+    let mut places = read_positions(query.after.as_deref().unwrap_or_default());
+    let logs = match store.router.only_server() {
+        Some(server) => {
+            let command = command(store, &query.queues, &places, query.wait);
+            logs(store, server.run_on_own_connection(OPERATION, &command, query.wait).await?)?
+        }
+        None => poll(query.wait, || read_each(store, &query.queues, &places), Vec::is_empty).await?,
+    };
+    let read = read(store, &query.queues, logs, &mut places);
+    let (tasks, incomplete) =
+        read.ok_or_else(|| store.router.corrupt(OPERATION, "a cancellation log cannot be read"))?;
+    Ok(Cancellations { tasks, incomplete, next: Some(write_positions(&places)) })
+}
+
+fn command(store: &RedisStore, queues: &[QueueName], places: &BTreeMap<String, String>, wait: Duration) -> Cmd {
+    let mut command = redis::cmd("XREAD");
+    if !wait.is_zero() {
+        // Zero would block without a limit.
+        command.arg("BLOCK").arg(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1));
+    }
+    command.arg("STREAMS");
+    for queue in queues {
+        command.arg(store.keys.cancelled(queue));
+    }
+    for queue in queues {
+        command.arg(places.get(queue.as_str()).map_or("0", String::as_str));
+    }
+    command
+}
+
+fn logs(store: &RedisStore, answer: Value) -> Result<Vec<Value>> {
+    reply::list_or_nil(answer).ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply to XREAD"))
+}
+
+/// Reads the stream of each queue of a cluster. Skips queues with an outage, which their heartbeats report.
+async fn read_each(store: &RedisStore, queues: &[QueueName], places: &BTreeMap<String, String>) -> Result<Vec<Value>> {
+    let reads = queues.chunks(1).map(|queue| async move {
+        let command = command(store, queue, places, Duration::ZERO);
+        store.router.run_at(OPERATION, &store.keys.root(&queue[0]), &command).await
+    });
+    let mut found = Vec::new();
+    for answer in join_all(reads).await {
+        match answer {
+            Err(error) if error.is_transient() => {}
+            answer => found.extend(logs(store, answer?)?),
+        }
+    }
+    Ok(found)
+}
+
+/// Parses the position in each queue's stream: `name=id;name=id`.
+fn read_positions(cursor: &str) -> BTreeMap<String, String> {
+    let words = cursor.split(';').filter_map(|word| word.split_once('='));
+    words.map(|(name, id)| (name.to_owned(), id.to_owned())).collect()
+}
+
+fn write_positions(places: &BTreeMap<String, String>) -> String {
+    places.iter().map(|(name, id)| format!("{name}={id}")).collect::<Vec<_>>().join(";")
+}
+
+fn read(
+    store: &RedisStore,
+    queues: &[QueueName],
+    logs: Vec<Value>,
+    places: &mut BTreeMap<String, String>,
+) -> Option<(Vec<TaskId>, bool)> {
+    let mut tasks = Vec::new();
+    let mut incomplete = false;
+    for log in logs {
+        let mut log = reply::list(log)?.into_iter();
+        let key = reply::text(log.next()?)?;
+        let queue = queues.iter().find(|queue| store.keys.cancelled(queue) == key)?;
+        let entries = reply::list(log.next()?)?;
+        // The stream keeps no more entries, so older ones may have been dropped.
+        incomplete |= entries.len() >= MAX_REQUESTS;
+        for entry in entries {
+            let (id, fields) = reply::entry(entry)?;
+            tasks.push(task_format::task_id(queue, &reply::field(&fields, "id")?)?);
+            places.insert(queue.to_string(), id);
+        }
+    }
+    Some((tasks, incomplete))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_read_back() {
+        let places = read_positions("a=1-2;b=3-4");
+        assert_eq!(places.len(), 2);
+        assert_eq!(write_positions(&places), "a=1-2;b=3-4");
+        assert!(read_positions("").is_empty());
+    }
+}

@@ -1,0 +1,182 @@
+//! Claims tasks for a worker.
+
+use std::time::Duration;
+
+use dtq_core::store::{BATCH, Claim, ClaimKind, ClaimReply, LostAttempt, Result, WorkQuery};
+use dtq_core::types::{Delivery, Lease, QueueName, Timestamp};
+use redis::Value;
+use serde::Serialize;
+
+use super::schedules;
+use crate::lease_token::Token;
+use crate::library::LIBRARY;
+use crate::task_format::Options;
+use crate::{RedisStore, lease_token, reply, task_format};
+
+pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<ClaimReply> {
+    let mut call = LIBRARY.claim.call(&store.keys.root(&claim.queue));
+    call.arg(store.router.options().event_log_size)
+        .arg(claim.worker.as_str())
+        .arg(lease_token::consumer(&claim.worker, claim.lease))
+        .arg(claim.max.min(BATCH))
+        .arg(task_format::millis(claim.heartbeat_timeout).max(1))
+        .arg(claim.reclaim_until.map_or(0, task_format::instant))
+        .arg(match claim.kind {
+            ClaimKind::Resumptions => "resumptions",
+            ClaimKind::Tasks if claim.accepts_suspect => "suspect",
+            ClaimKind::Tasks => "",
+        });
+    let rare = RareArguments::of(claim);
+    if rare != RareArguments::default() {
+        call.arg(task_format::json(&rare));
+    }
+
+    let answer = store.router.call(claim.kind.operation(), &LIBRARY.claim, &call).await?;
+    let (claimed, only_others) = read(claim, answer).ok_or_else(|| {
+        let detail = format!("the tasks of queue {:?} cannot be read", claim.queue);
+        store.router.corrupt(claim.kind.operation(), detail)
+    })?;
+    if only_others {
+        store.waiting.ignore_unknown(&claim.queue);
+    }
+    Ok(claimed)
+}
+
+/// Returns for each queue the time until a claim has work.
+pub(super) async fn next_work(store: &RedisStore, query: &WorkQuery) -> Result<Vec<Option<Duration>>> {
+    const OPERATION: &str = "next_work";
+    let WorkQuery { kind, queues, unknown } = query;
+    if store.router.is_cluster() {
+        // Each queue would need its own call, so its claim may as well find out.
+        return Ok(vec![Some(Duration::ZERO); queues.len()]);
+    }
+
+    let skipped = format!("\n{}\n", unknown.join("\n"));
+    let mut times = Vec::with_capacity(queues.len());
+    for queues in queues.chunks(BATCH) {
+        let roots: Vec<_> = queues.iter().map(|queue| store.keys.root(queue)).collect();
+        let mut call = LIBRARY.next_work.call(&roots[0]);
+        call.arg(if *kind == ClaimKind::Resumptions { "resumptions" } else { "" }).arg(&skipped).arg(&roots);
+        let answer = store.router.call(OPERATION, &LIBRARY.next_work, &call).await?;
+        let millis = redis::from_redis_value::<Vec<i64>>(answer).ok().filter(|millis| millis.len() == queues.len());
+        let millis = millis.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
+        times.extend(millis.into_iter().map(|millis| u64::try_from(millis).ok().map(Duration::from_millis)));
+    }
+    Ok(times)
+}
+
+/// The arguments that most claims do not have, see `lua/operations/claim.lua`.
+#[derive(Default, PartialEq, Serialize)]
+struct RareArguments<'a> {
+    sweep: bool,
+    unknown: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    functions: Option<&'a [String]>,
+    threads: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    running: Option<Vec<&'a str>>,
+}
+
+impl<'a> RareArguments<'a> {
+    fn of(claim: &'a Claim) -> Self {
+        let entries = |leases: &'a Vec<Lease>| leases.iter().filter_map(Token::of).map(|token| token.entry).collect();
+        Self {
+            sweep: claim.sweep,
+            unknown: &claim.unknown,
+            functions: claim.functions.as_ref().map(|limit| &*limit.names),
+            threads: claim.functions.as_ref().map_or(0, |limit| limit.threads),
+            running: claim.holding.as_ref().map(entries),
+        }
+    }
+}
+
+/// Parses the reply. Also returns whether the only ready tasks are such that the worker does not know.
+fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
+    let mut values = reply::list(answer)?.into_iter();
+    let now = Timestamp::from_millis(reply::int(&values.next()?)?);
+    let state = reply::text(values.next()?)?;
+    let mut time = || Some(u64::try_from(reply::int(&values.next()?)?).ok().map(Duration::from_millis));
+    let next_due = time()?;
+    let next_upkeep = time()?;
+    let next_due = next_due.filter(|due| now.plus(*due) < Timestamp::NEVER);
+
+    let due_schedules = schedules::due_schedules(&claim.queue, now, values.next()?);
+    let lost = lost(&claim.queue, reply::list_or_nil(values.next()?)?)?;
+    let has_suspects = values.next()? != Value::Nil;
+    let needs_threads = values.next()? != Value::Nil;
+
+    let mut deliveries = Vec::with_capacity(values.len() / 3);
+    while let Some(entry) = values.next() {
+        let entry = reply::text(entry)?;
+        match delivery(claim, now, &entry, values.next()?, values.next()?) {
+            Some(delivery) => deliveries.push(delivery),
+            None => tracing::error!(
+                queue = %claim.queue, entry,
+                "stream entry is not a valid task; it loses an attempt each time its lease expires"
+            ),
+        }
+    }
+
+    let claimed = ClaimReply {
+        deliveries,
+        more: state == "more",
+        has_suspects,
+        next_due,
+        next_upkeep,
+        needs_threads,
+        due_schedules,
+        paused: state == "paused",
+        lost,
+    };
+    Some((claimed, state == "others"))
+}
+
+fn lost(queue: &QueueName, values: Vec<Value>) -> Option<Vec<LostAttempt>> {
+    let mut values = values.into_iter();
+    let mut lost = Vec::new();
+    while let Some(id) = values.next() {
+        lost.push(LostAttempt {
+            task: task_format::task_id(queue, &reply::text(id)?)?,
+            name: reply::lossy_text(values.next()?)?,
+            attempt: u32::try_from(reply::int(&values.next()?)?).ok()?,
+            status: task_format::status(&reply::text(values.next()?)?)?,
+            reason: reply::text(values.next()?)?,
+            metadata: serde_json::from_slice(&reply::bytes(values.next()?)?).unwrap_or_default(),
+        });
+    }
+    Some(lost)
+}
+
+fn delivery(claim: &Claim, now: Timestamp, entry: &str, head: Value, payload: Value) -> Option<Delivery> {
+    let mut head = reply::lossy_text(head)?;
+    let (name, text) = task_format::split_head(&head);
+    let payload = reply::bytes(payload)?;
+    let options = Options::read(text.as_bytes())?;
+    let id = task_format::task_id(&claim.queue, options.id.as_deref().unwrap_or(entry))?;
+    let attempt = options.attempt();
+    let token = Token {
+        entry,
+        task: options.id.as_deref().unwrap_or(entry),
+        attempt,
+        started: now,
+        worker: claim.worker.as_str(),
+        options: if options.id.is_none() { text } else { "" },
+    }
+    .write();
+    head.truncate(name.len());
+    Some(Delivery {
+        task: head,
+        payload,
+        priority: id.priority(),
+        policy: options.policy(),
+        enqueued_at: options.enqueued_at(&id),
+        expires_at: options.expires_at(options.enqueued_at(&id)),
+        ready_at: if options.reclaimed { now } else { options.ready_at(entry)? },
+        claimed_at: now,
+        reclaimed: options.reclaimed,
+        suspect: options.suspect,
+        resumes: options.checkpoint,
+        metadata: options.meta,
+        lease: Lease { task_id: id, attempt, token },
+    })
+}

@@ -1,0 +1,181 @@
+//! Stores new tasks.
+
+use std::sync::Mutex;
+
+use dtq_core::internal::lock;
+use dtq_core::store::{EnqueueOutcome, QueueFull, Refusal, Result, StoreError};
+use dtq_core::types::{NewTask, QueueName};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesOrdered;
+use redis::Cmd;
+use uuid::Uuid;
+
+use super::calls::{self, Call, Item};
+use crate::connection::errors::is_out_of_memory;
+use crate::library::LIBRARY;
+use crate::{RedisStore, reply, task_format};
+
+const OPERATION: &str = "enqueue";
+/// The maximum number of concurrent calls.
+const CONCURRENT_CALLS: usize = 4;
+
+/// Numbers the calls, so that the server detects a repeated one. A sender has at most one call in progress.
+#[derive(Debug)]
+pub(super) struct Sender {
+    name: String,
+    calls: u64,
+}
+
+/// Senders without a call in progress.
+#[derive(Debug, Default)]
+pub(crate) struct Senders(Mutex<Vec<Sender>>);
+
+impl Senders {
+    fn take(&self) -> Sender {
+        let idle = lock(&self.0).pop();
+        idle.unwrap_or_else(|| Sender { name: Uuid::new_v4().simple().to_string(), calls: 0 })
+    }
+
+    fn release(&self, sender: Sender) {
+        lock(&self.0).push(sender);
+    }
+}
+
+/// Repeats a call once on a new connection if its connection broke. The call must be safe to apply twice.
+pub(super) async fn repeat_once<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
+    match call().await {
+        Err(StoreError::Unreachable { sent: true, .. }) => call().await.map_err(partially_applied),
+        reply => reply,
+    }
+}
+
+/// Returns the error of a call that may have been applied in part.
+pub(super) fn partially_applied(error: StoreError) -> StoreError {
+    StoreError::PartiallyApplied(Box::new(error))
+}
+
+pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>> {
+    let items = tasks.iter().enumerate();
+    let calls = calls::split(items.map(|(index, task)| Item {
+        index,
+        queue: &task.queue,
+        once: None,
+        bytes: task.payload.len(),
+    }));
+    for call in &calls {
+        list_queue_once(store, call.queue).await?;
+    }
+
+    let mut replies: Vec<Option<EnqueueOutcome>> = tasks.iter().map(|_| None).collect();
+    // The calls are sent in order on one connection, without waiting for replies. Only the first call is awaited,
+    // because it may have to load the library. Two calls that both load the library could be applied in the wrong
+    // order.
+    let mut next = calls.iter();
+    let mut in_progress = FuturesOrdered::new();
+    // Calls that are repeated after a broken connection may overtake each other, which ordered tasks must not.
+    let concurrent_calls = if tasks.iter().any(|task| task.ordered.is_some()) { 1 } else { CONCURRENT_CALLS };
+    let mut is_first = true;
+    loop {
+        let limit = if is_first { 1 } else { concurrent_calls };
+        let free = limit - in_progress.len();
+        in_progress.extend(next.by_ref().take(free).map(|call| send(store, &tasks, call)));
+        let Some(answered) = in_progress.next().await else { break };
+        // If a later call fails, earlier ones were already applied.
+        let answered = if is_first { answered? } else { answered.map_err(partially_applied)? };
+        is_first = false;
+        for (index, reply) in answered {
+            replies[index] = Some(reply);
+        }
+    }
+
+    drop(in_progress);
+    let all: Option<Vec<_>> = replies.into_iter().collect();
+    all.ok_or_else(|| store.router.corrupt(OPERATION, "a reply is missing"))
+}
+
+/// Adds a queue to the set of queues, unless this store has done so.
+pub(super) async fn list_queue_once(store: &RedisStore, queue: &QueueName) -> Result<()> {
+    if lock(&store.listed).contains(queue) {
+        return Ok(());
+    }
+    repeat_once(|| list_queue(store, queue)).await
+}
+
+/// Adds the queue to the set of queues before its first task, so that every queue with tasks is listed.
+pub(super) async fn list_queue(store: &RedisStore, queue: &QueueName) -> Result<()> {
+    let mut command = redis::cmd("SADD");
+    command.arg(store.keys.queues()).arg(queue.as_str());
+    match store.router.run(OPERATION, &command).await {
+        Ok(_) => {}
+        // Workflows must still start their steps on a full server, and its queues must still be paused and limited.
+        Err(error) if is_out_of_memory(&error) => {
+            let mut call = LIBRARY.list_queue.call(&store.keys.fleet());
+            store.router.call(OPERATION, &LIBRARY.list_queue, call.arg(queue.as_str())).await?;
+        }
+        // The set may be on another node, whose outage must not stop a queue that was listed before.
+        Err(error) if store.router.is_cluster() && error.is_transient() && has_held_tasks(store, queue).await? => {}
+        Err(error) => return Err(error),
+    }
+    lock(&store.listed).insert(queue.clone());
+    Ok(())
+}
+
+async fn has_held_tasks(store: &RedisStore, queue: &QueueName) -> Result<bool> {
+    let exists = store.router.run(OPERATION, redis::cmd("EXISTS").arg(store.keys.priorities(queue))).await?;
+    Ok(reply::int(&exists) == Some(1))
+}
+
+async fn send(store: &RedisStore, tasks: &[NewTask], call: &Call<'_>) -> Result<Vec<(usize, EnqueueOutcome)>> {
+    // After an error the sender is not reused, because the server may still receive its call.
+    let mut sender = store.senders.take();
+    sender.calls += 1;
+    let mut command = LIBRARY.enqueue.call_with(&store.keys.root(call.queue), call.bytes);
+    command.arg(store.router.options().event_log_size).arg(&sender.name).arg(sender.calls);
+    write_runs(&mut command, call.items.iter().map(|&index| &tasks[index]));
+
+    let answer = repeat_once(|| store.replicated.call(OPERATION, &LIBRARY.enqueue, &command)).await?;
+    store.senders.release(sender);
+
+    let unexpected = || store.router.corrupt(OPERATION, "an unexpected reply");
+    let text = reply::text(answer).ok_or_else(unexpected)?;
+    let mut lines = text.lines();
+    if lines.next() == Some("new") {
+        // This is the queue's first task, or the server's data was deleted.
+        list_queue(store, call.queue).await.map_err(partially_applied)?;
+    }
+    let replies: Option<Vec<_>> = lines.map(|line| read(call.queue, line)).collect();
+    Ok(call.items.iter().copied().zip(replies.ok_or_else(unexpected)?).collect())
+}
+
+/// Writes tasks in runs that differ only in their payloads.
+fn write_runs<'a>(command: &mut Cmd, tasks: impl Iterator<Item = &'a NewTask>) {
+    let header = |task: &'a NewTask| (task.priority.level(), &task.task, task_format::enqueue_arguments(task));
+    let tasks: Vec<_> = tasks.map(|task| (header(task), &task.payload[..])).collect();
+    for run in tasks.chunk_by(|(one, _), (other, _)| one == other) {
+        let ((priority, name, (options, how)), _) = &run[0];
+        command.arg(priority).arg(name).arg(options).arg(&**how).arg(run.len());
+        for (_, payload) in run {
+            command.arg(payload);
+        }
+    }
+}
+
+/// Parses the line of one task in a reply.
+pub(super) fn read(queue: &QueueName, text: &str) -> Option<EnqueueOutcome> {
+    let Some((word, rest)) = text.split_once(' ') else {
+        return Some(EnqueueOutcome::New(task_format::task_id(queue, text)?));
+    };
+    if word == "full" {
+        let (depth, limit) = rest.split_once(' ')?;
+        let full = QueueFull { queue: queue.clone(), depth: depth.parse().ok()?, limit: limit.parse().ok()? };
+        return Some(EnqueueOutcome::Refused(Refusal::Full(full)));
+    }
+    let id = task_format::task_id(queue, rest)?;
+    let (word, other_arguments) = word.strip_suffix("_other").map_or((word, false), |word| (word, true));
+    Some(match word {
+        "existing" => EnqueueOutcome::Existing { id, other_arguments },
+        "in_progress" => EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }),
+        "unique" => EnqueueOutcome::Refused(Refusal::Unique(id)),
+        _ => return None,
+    })
+}

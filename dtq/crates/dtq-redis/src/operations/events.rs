@@ -1,0 +1,275 @@
+//! Reads the event logs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtq_core::store::{EventQuery, Result};
+use dtq_core::types::{Event, EventCursor, EventKind, EventPage, NonExhaustive, QueueName, Timestamp, WorkerId};
+use redis::Value;
+
+use crate::connection::router::poll;
+use crate::connection::server::Connections;
+use crate::{RedisStore, reply, task_format};
+
+const OPERATION: &str = "events";
+/// The number of entries read from one log at a time. Each may hold the events of a whole batch.
+const PAGE: usize = 256;
+/// The name of the log of worker events in a cursor.
+const FLEET: &str = "@";
+
+pub(super) async fn events(store: &RedisStore, query: &EventQuery) -> Result<EventPage> {
+    let mut cursor = cursor(query)?;
+    let logs = logs(store, &query.queues);
+    resolve_end(store, &logs, &mut cursor).await?;
+    let Some(server) = store.router.only_server() else {
+        return poll(query.wait, || page(store, query, &logs, cursor.clone()), |page| page.events.is_empty()).await;
+    };
+    let page = page(store, query, &logs, cursor.clone()).await?;
+    if !page.events.is_empty() || query.wait.is_zero() {
+        return Ok(page);
+    }
+    block(server, &logs, &cursor, query.wait).await?;
+    self::page(store, query, &logs, cursor).await
+}
+
+pub(super) async fn has_gap(store: &RedisStore, query: &EventQuery) -> Result<bool> {
+    let cursor = cursor(query)?;
+    let mut commands = redis::pipe();
+    for log in logs(store, &query.queues) {
+        // `0-0` is the position in an empty log.
+        if let Some(id) = cursor.of(&log).filter(|id| id != "0-0") {
+            commands.cmd("XRANGE").arg(&log.key).arg(&id).arg(&id);
+        }
+    }
+    if commands.is_empty() {
+        return Ok(false);
+    }
+    let answers = store.router.run_all(OPERATION, &commands).await?;
+    Ok(answers.into_iter().filter_map(reply::list_or_nil).any(|entries| entries.is_empty()))
+}
+
+fn cursor(query: &EventQuery) -> Result<Cursor> {
+    Cursor::read(&query.after)
+        .ok_or_else(|| dtq_core::store::StoreError::InvalidCursor(query.after.as_str().to_owned()))
+}
+
+/// An event log: of a queue, or of the workers.
+struct Log {
+    queue: Option<QueueName>,
+    key: String,
+}
+
+impl Log {
+    fn name(&self) -> &str {
+        self.queue.as_ref().map_or(FLEET, QueueName::as_str)
+    }
+}
+
+fn logs(store: &RedisStore, queues: &[QueueName]) -> Vec<Log> {
+    let mut logs = vec![Log { queue: None, key: store.keys.fleet_events() }];
+    for queue in queues {
+        if !logs.iter().any(|log| log.queue.as_ref() == Some(queue)) {
+            logs.push(Log { queue: Some(queue.clone()), key: store.keys.events(queue) });
+        }
+    }
+    logs
+}
+
+/// The position in each log: `name=id;name=id`. A log that is not listed is read from its start, or from its end if the
+/// cursor contains `$`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Cursor {
+    places: BTreeMap<String, (u64, u64)>,
+    from_end: bool,
+}
+
+impl Cursor {
+    fn read(cursor: &EventCursor) -> Option<Self> {
+        let mut read = Self::default();
+        for word in cursor.as_str().split(';').filter(|word| !word.is_empty()) {
+            if word == EventCursor::END {
+                read.from_end = true;
+            } else {
+                let (name, id) = word.split_once('=')?;
+                read.places.insert(name.to_owned(), entry_id(id)?);
+            }
+        }
+        Some(read)
+    }
+
+    fn write(&self) -> EventCursor {
+        let end = self.from_end.then(|| EventCursor::END.to_owned());
+        let places = self.places.iter().map(|(name, (time, sequence))| format!("{name}={time}-{sequence}"));
+        EventCursor::from_text(end.into_iter().chain(places).collect::<Vec<_>>().join(";"))
+    }
+
+    fn of(&self, log: &Log) -> Option<String> {
+        self.places.get(log.name()).map(|(time, sequence)| format!("{time}-{sequence}"))
+    }
+}
+
+fn entry_id(text: &str) -> Option<(u64, u64)> {
+    let (time, sequence) = text.split_once('-')?;
+    Some((time.parse().ok()?, sequence.parse().ok()?))
+}
+
+/// Finds the last entry of each log that is read from its end.
+async fn resolve_end(store: &RedisStore, logs: &[Log], cursor: &mut Cursor) -> Result<()> {
+    let unplaced: Vec<_> = logs.iter().filter(|log| cursor.from_end && cursor.of(log).is_none()).collect();
+    if unplaced.is_empty() {
+        return Ok(());
+    }
+    let mut commands = redis::pipe();
+    for log in &unplaced {
+        commands.cmd("XREVRANGE").arg(&log.key).arg("+").arg("-").arg("COUNT").arg(1);
+    }
+    let answers = store.router.run_all(OPERATION, &commands).await?;
+    for (log, answer) in unplaced.into_iter().zip(answers) {
+        let last = reply::list_or_nil(answer).and_then(|mut entries| reply::entry(entries.pop()?));
+        let place = last.and_then(|(id, _)| entry_id(&id)).unwrap_or_default();
+        cursor.places.insert(log.name().to_owned(), place);
+    }
+    Ok(())
+}
+
+/// An entry of a log.
+struct Entry {
+    id: (u64, u64),
+    log: usize,
+    events: Vec<Event>,
+}
+
+async fn page(store: &RedisStore, query: &EventQuery, logs: &[Log], mut cursor: Cursor) -> Result<EventPage> {
+    let limit = query.limit.max(1);
+    let count = limit.min(PAGE);
+    let mut commands = redis::pipe();
+    for log in logs {
+        let from = cursor.of(log).map_or_else(|| "-".to_owned(), |id| format!("({id}"));
+        commands.cmd("XRANGE").arg(&log.key).arg(from).arg("+").arg("COUNT").arg(count);
+    }
+
+    let answers = store.router.run_all(OPERATION, &commands).await?;
+    let mut entries = merge(logs, answers, count)
+        .ok_or_else(|| store.router.corrupt(OPERATION, "an entry of an event log cannot be read"))?
+        .into_iter();
+
+    let mut events = Vec::new();
+    while events.len() < limit
+        && let Some(entry) = entries.next()
+    {
+        cursor.places.insert(logs[entry.log].name().to_owned(), entry.id);
+        events.extend(entry.events);
+    }
+    Ok(EventPage { events, next: cursor.write(), _non_exhaustive: NonExhaustive })
+}
+
+/// Merges the entries of all logs by time. If a log has more entries than were read, later entries of the others are
+/// left for the next page.
+fn merge(logs: &[Log], answers: Vec<Value>, count: usize) -> Option<Vec<Entry>> {
+    let mut all = Vec::new();
+    let mut horizon = u64::MAX;
+    for (place, (log, answer)) in logs.iter().zip(answers).enumerate() {
+        let entries = reply::list_or_nil(answer)?;
+        let cut = entries.len() == count;
+        for value in entries {
+            all.push(read_entry(place, log, value)?);
+        }
+        if let Some(last) = all.last().filter(|_| cut) {
+            horizon = horizon.min(last.id.0);
+        }
+    }
+    all.retain(|entry| entry.id.0 <= horizon);
+    all.sort_by_key(|entry| (entry.id.0, entry.log, entry.id.1));
+    Some(all)
+}
+
+/// Parses an entry. Events that this version cannot read, such as those of a newer version, are left out, so that they
+/// do not block the reader.
+fn read_entry(place: usize, log: &Log, value: Value) -> Option<Entry> {
+    let (id, fields) = reply::entry(value)?;
+    let at = task_format::entry_time(&id)?;
+    let events = match &log.queue {
+        Some(queue) => task_events(queue, at, &fields),
+        None => worker_event(at, &fields).into_iter().collect(),
+    };
+    Some(Entry { id: entry_id(&id)?, log: place, events })
+}
+
+/// Parses pairs of an event kind and the ids of its tasks, see `lua/queue.lua`.
+fn task_events(queue: &QueueName, at: Timestamp, fields: &[(String, Bytes)]) -> Vec<Event> {
+    let mut events = Vec::new();
+    for (name, ids) in fields {
+        let Some(kind) = kind(name) else { continue };
+        events.extend(std::str::from_utf8(ids).unwrap_or_default().split(' ').filter_map(|word| {
+            let (place, attempt) = word.split_once('/').unwrap_or((word, "1"));
+            let task = Some(task_format::task_id(queue, place)?);
+            Some(Event { kind, at, task, attempt: attempt.parse().ok()?, worker: None, _non_exhaustive: NonExhaustive })
+        }));
+    }
+    events
+}
+
+/// Returns the event kind with a name such as `retry_scheduled`.
+fn kind(name: &str) -> Option<EventKind> {
+    EventKind::ALL.into_iter().find(|kind| {
+        let stored = kind.as_str();
+        stored.strip_prefix("TASK_").unwrap_or(stored).eq_ignore_ascii_case(name)
+    })
+}
+
+fn worker_event(at: Timestamp, fields: &[(String, Bytes)]) -> Option<Event> {
+    let (name, worker) = fields.first()?;
+    let worker = Some(WorkerId::named(String::from_utf8(worker.to_vec()).ok()?));
+    Some(Event { kind: kind(name)?, at, task: None, attempt: 0, worker, _non_exhaustive: NonExhaustive })
+}
+
+/// Waits for the first entry after the cursor. Uses its own connection, because the command blocks.
+async fn block(server: &Connections, logs: &[Log], cursor: &Cursor, wait: Duration) -> Result<()> {
+    let mut command = redis::cmd("XREAD");
+    // Zero would block without a limit.
+    command.arg("COUNT").arg(1).arg("BLOCK").arg(task_format::millis(wait).max(1)).arg("STREAMS");
+    for log in logs {
+        command.arg(&log.key);
+    }
+    for log in logs {
+        command.arg(cursor.of(log).unwrap_or_else(|| "0-0".to_owned()));
+    }
+    server.run_on_own_connection(OPERATION, &command, wait).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_survives_its_text() {
+        let text = "$;@=7-0;default=1796025140123-4";
+        let cursor = Cursor::read(&EventCursor::from_text(text)).unwrap();
+        assert_eq!(cursor.write().as_str(), text);
+        assert_eq!(Cursor::read(&EventCursor::start()), Some(Cursor::default()));
+        assert_eq!(Cursor::read(&EventCursor::from_text("nonsense")), None);
+    }
+
+    #[test]
+    fn an_entry_holds_the_events_of_a_call() {
+        let fields = [
+            ("reclaimed", "5-17-0"),
+            ("started", "5-17-0/2 5-17-1"),
+            ("of_a_newer_version", "5-17-0"),
+            ("duplicate_absorbed", "torn 5-17-2"),
+        ];
+        let fields = fields.map(|(name, ids)| (name.to_owned(), Bytes::from_static(ids.as_bytes())));
+        let events = task_events(&QueueName::default(), Timestamp::from_millis(17), &fields);
+        let found: Vec<_> =
+            events.iter().map(|event| (event.kind, event.attempt, event.task.as_ref().unwrap().number())).collect();
+        let expected = [
+            (EventKind::Reclaimed, 1, 0),
+            (EventKind::Started, 2, 0),
+            (EventKind::Started, 1, 1),
+            (EventKind::DuplicateAbsorbed, 1, 2),
+        ];
+        assert_eq!(found, expected);
+        assert_eq!(events[0].at.as_millis(), 17);
+    }
+}

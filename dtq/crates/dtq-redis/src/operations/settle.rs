@@ -1,0 +1,182 @@
+//! Settles attempts.
+
+use dtq_core::store::{Result, SettleOutcome, Settlement, Suspension, Transition};
+use dtq_core::types::{QueueName, Timestamp};
+use redis::{Cmd, Value};
+
+use super::calls::{self, Call, Item};
+use crate::lease_token::Token;
+use crate::library::LIBRARY;
+use crate::task_format::{self, SimpleOptions};
+use crate::{RedisStore, reply};
+
+const OPERATION: &str = "settle";
+
+/// The largest payload that a worker sends back to the server as part of a record. The server reads larger ones from its stream.
+const MAX_RESENT_PAYLOAD: usize = 8192;
+
+pub(super) async fn settle(store: &RedisStore, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>> {
+    let attempts: Vec<_> = settlements.iter().enumerate().filter_map(Attempt::new).collect();
+    // A lease of another store is stale.
+    let mut outcomes = vec![SettleOutcome::Stale; settlements.len()];
+    for Attempt { index, settlement, .. } in &attempts {
+        outcomes[*index] = SettleOutcome::Applied(settlement.transition.status(settlement.delivery.policy.dead_letter));
+    }
+
+    for call in calls::split(attempts.iter().enumerate().map(|(position, attempt)| attempt.item(position))) {
+        let of_call = call.items.iter().map(|&position| &attempts[position]).collect();
+        for (index, outcome) in send(store, &call, of_call).await? {
+            outcomes[index] = outcome;
+        }
+    }
+    Ok(outcomes)
+}
+
+/// A settlement with its parsed lease.
+struct Attempt<'a> {
+    /// Its position in the request.
+    index: usize,
+    settlement: &'a Settlement,
+    token: Token<'a>,
+    /// The priority, time and number of its entry.
+    entry: [u64; 3],
+    /// `None` if it needs the general path.
+    run: Option<Run<'a>>,
+}
+
+/// What the successes in one run of the fast path have in common, see `lua/successes.lua`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Run<'a> {
+    worker: &'a str,
+    priority: u64,
+    options: SimpleOptions,
+}
+
+impl<'a> Attempt<'a> {
+    fn new((index, settlement): (usize, &'a Settlement)) -> Option<Self> {
+        let token = Token::of(&settlement.delivery.lease)?;
+        let entry = numbers(token.entry);
+        let is_first_success =
+            matches!(settlement.transition, Transition::Succeeded { .. }) && token.entry == token.task;
+        let is_small = settlement.delivery.payload.len() <= MAX_RESENT_PAYLOAD;
+        let options = if is_first_success && is_small { SimpleOptions::read(token.options) } else { None };
+        let run = options.map(|options| Run { worker: token.worker, priority: entry[0], options });
+        Some(Self { index, settlement, token, entry, run })
+    }
+
+    fn result(&self) -> Option<&'a [u8]> {
+        match &self.settlement.transition {
+            Transition::Succeeded { result } => result.as_deref(),
+            _ => None,
+        }
+    }
+
+    fn item(&self, position: usize) -> Item<'a> {
+        let task = &self.settlement.delivery.lease.task_id;
+        let bytes = self.settlement.delivery.payload.len() + self.result().map_or(0, <[u8]>::len);
+        // A call reads the records of several tasks before it writes any.
+        Item { index: position, queue: task.queue(), once: Some(task), bytes }
+    }
+}
+
+/// Sends one call. Returns the replies that differ from the requested status.
+async fn send(
+    store: &RedisStore,
+    call: &Call<'_>,
+    mut attempts: Vec<&Attempt<'_>>,
+) -> Result<Vec<(usize, SettleOutcome)>> {
+    // The library reads consecutive entries with one command.
+    attempts.sort_unstable_by_key(|attempt| (attempt.run, attempt.entry));
+    let (general, successes) = attempts.split_at(attempts.partition_point(|attempt| attempt.run.is_none()));
+
+    let mut command = LIBRARY.settle.call(&store.keys.root(call.queue));
+    command.arg(store.router.options().event_log_size).arg(general.len());
+    for Attempt { token, settlement, .. } in general {
+        command.arg(token.entry).arg(token.task).arg(token.attempt).arg(token.started.as_millis()).arg(token.worker);
+        write_transition(&mut command, &settlement.transition);
+    }
+    for run in successes.chunk_by(|one, other| one.run == other.run) {
+        write_run(&mut command, run);
+    }
+
+    let answer = store.router.call(OPERATION, &LIBRARY.settle, &command).await?;
+    let Reply { exceptions, peers } =
+        read(&attempts, answer).ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
+    peers.iter().for_each(|peer| store.exchanges.start(call.queue, peer));
+    Ok(exceptions)
+}
+
+/// Returns the priority, time and number of an entry, for sorting.
+fn numbers(entry: &str) -> [u64; 3] {
+    let mut parts = entry.split('-').map(|part| part.parse().unwrap_or_default());
+    std::array::from_fn(|_| parts.next().unwrap_or_default())
+}
+
+/// Writes a run of successes.
+fn write_run(command: &mut Cmd, attempts: &[&Attempt<'_>]) {
+    let Some(Run { worker, priority, options }) = attempts.first().and_then(|attempt| attempt.run) else { return };
+    command.arg(worker).arg(priority).arg(options.retention);
+    command.arg(if options.has_key { "keys" } else { "" }).arg(attempts.len());
+    for attempt in attempts {
+        command.arg(attempt.token.entry.split_once('-').map_or("", |(_, id)| id));
+    }
+    let mut buffer = Vec::new();
+    for attempt in attempts {
+        let delivery = &attempt.settlement.delivery;
+        command.arg(task_format::success_record(&mut buffer, delivery, &attempt.token, options, attempt.result()));
+    }
+}
+
+/// Writes the outcome, delay, kind of failure and text.
+fn write_transition(command: &mut Cmd, transition: &Transition) {
+    match transition {
+        Transition::Succeeded { result: None } => command.arg("succeeded").arg("").arg("").arg(""),
+        Transition::Succeeded { result: Some(result) } => {
+            // The prefix distinguishes an empty result from no result.
+            command.arg("succeeded").arg("").arg("").arg([b"=", &result[..]].concat())
+        }
+        Transition::Retry { delay, failure } | Transition::RateLimited { delay, failure } => command
+            .arg(if matches!(transition, Transition::Retry { .. }) { "retry" } else { "rate_limited" })
+            .arg(task_format::millis(*delay))
+            .arg(failure.kind.as_str())
+            .arg(&failure.message),
+        Transition::Snooze { delay } => command.arg("snooze").arg(task_format::millis(*delay)).arg("").arg(""),
+        Transition::Postpone { delay, failure } => {
+            command.arg("snooze").arg(task_format::millis(*delay)).arg(failure.kind.as_str()).arg(&failure.message)
+        }
+        Transition::Suspend(Suspension { until, wakes, writes, waits_for }) => command
+            .arg("suspend")
+            .arg(task_format::instant(until.unwrap_or(Timestamp::NEVER)))
+            .arg("")
+            .arg(format!("{wakes} {writes} {waits_for}")),
+        Transition::Failed { failure } => {
+            command.arg("failed").arg("").arg(failure.kind.as_str()).arg(&failure.message)
+        }
+        Transition::Cancelled { reason } => command.arg("cancelled").arg("").arg("").arg(reason),
+        Transition::Release => command.arg("release").arg("").arg("").arg(""),
+    };
+}
+
+#[derive(Default)]
+struct Reply {
+    /// The settlements whose result is not the requested status, by their position in the request.
+    exceptions: Vec<(usize, SettleOutcome)>,
+    /// The queues for which the call stored transfers.
+    peers: Vec<QueueName>,
+}
+
+fn read(attempts: &[&Attempt<'_>], answer: Value) -> Option<Reply> {
+    let mut values = reply::list_or_nil(answer)?.into_iter();
+    let mut found = Reply::default();
+    while let (Some(number), Some(word)) = (values.next(), values.next()) {
+        let word = reply::text(word)?;
+        let Some(item) = usize::try_from(reply::int(&number)?).ok()?.checked_sub(1) else {
+            found.peers.push(QueueName::new(&word).ok()?);
+            continue;
+        };
+        let settled =
+            if word == "stale" { SettleOutcome::Stale } else { SettleOutcome::Applied(task_format::status(&word)?) };
+        found.exceptions.push((attempts.get(item)?.index, settled));
+    }
+    Some(found)
+}

@@ -1,0 +1,631 @@
+//! The stored format of tasks, described in `lua/tasks.lua`. Only this file parses records and ids.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtq_core::internal::canonical;
+pub(crate) use dtq_core::internal::codec::json;
+use dtq_core::types::{
+    Attempt, Delay, Delivery, ErrorKind, Failure, FailureHandler, Idempotency, Metadata, NewTask, NonExhaustive,
+    OnConflict, OnDeadLetter, Policy, Priority, QueueName, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary,
+    Timestamp, Unique, Until, WorkerId, WorkflowStep,
+};
+use redis::Value;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::lease_token::Token;
+use super::reply;
+
+/// The maximum duration that can be stored: a hundred years.
+const MAX_MILLIS: u64 = 100 * 366 * 24 * 3600 * 1000;
+/// The maximum instant that can be stored. Lua writes numbers with up to 14 digits exactly.
+const LAST: i64 = Timestamp::NEVER.as_millis();
+/// The number of attempts of a task without stored options. This is part of the format and does not depend on the
+/// default policy.
+const MAX_ATTEMPTS: u32 = 5;
+const RETENTION: u64 = 3_600_000;
+
+/// Converts to milliseconds, rounded up, so that a short duration does not become zero.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    dtq_core::types::millis(duration).min(MAX_MILLIS)
+}
+
+/// Converts to an instant that can be stored.
+pub(crate) fn instant(at: Timestamp) -> i64 {
+    at.as_millis().clamp(0, LAST)
+}
+
+/// Returns the part of an id that identifies the task within its queue, such as `5-1796025140123-7`.
+pub(crate) fn place(id: &TaskId) -> String {
+    format!("{}-{}-{}", id.priority().level(), id.time(), id.number())
+}
+
+/// Parses that part of an id.
+pub(crate) fn task_id(queue: &QueueName, place: &str) -> Option<TaskId> {
+    let mut parts = place.splitn(3, '-');
+    let priority = Priority::new(parts.next()?.parse().ok()?).ok()?;
+    Some(TaskId::new(queue.clone(), priority, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
+}
+
+/// Returns the hash by which the server compares calls with the same key, so that it need not parse their arguments.
+pub(crate) fn payload_hash(payload: &[u8]) -> String {
+    format!("{:016x}", canonical::payload_hash(payload))
+}
+
+/// Splits the head of a task into its name and its options, which may be empty. See `lua/ready.lua`.
+pub(crate) fn split_head(head: &str) -> (&str, &str) {
+    head.find('{')
+        .map_or((head, ""), |brace| (head[..brace].strip_suffix(' ').unwrap_or(&head[..brace]), &head[brace..]))
+}
+
+/// Returns the time in the id of a stream entry.
+pub(crate) fn entry_time(id: &str) -> Option<Timestamp> {
+    id.split('-').next()?.parse().ok().map(Timestamp::from_millis)
+}
+
+/// The options of a task. Fields with default values are left out. Times are in milliseconds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Options {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attempt: Option<u32>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) reclaimed: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) suspect: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) checkpoint: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ready: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    enqueued: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_attempts: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timeout: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retention: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dead_letter: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_from: Option<i64>,
+    /// The number of requeues, the earlier attempts, and the time of the latest requeue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    requeued: Option<(u32, u32, i64)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    idempotency_key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_retention: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unique_key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unique_until: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unique_period: Option<u64>,
+    /// Only for a task with a key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload_hash: Option<String>,
+    /// Only for a task with a key or an order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    aliases: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    step: Option<Step>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    was_step: Option<Step>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ordered: Option<OnDeadLetter>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    on_failure: Option<Box<Handler>>,
+    #[serde(skip_serializing_if = "Metadata::is_empty")]
+    pub(crate) meta: Metadata,
+}
+
+/// The task to enqueue after a permanent failure, see `lua/on_failure.lua`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Handler {
+    name: String,
+    argument: String,
+    priority: u8,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    options: Option<Options>,
+}
+
+impl Handler {
+    fn of(handler: &FailureHandler) -> Box<Self> {
+        Box::new(Self {
+            name: handler.task.clone(),
+            argument: handler.argument.clone(),
+            priority: handler.priority.level(),
+            options: Some(Options::of_policy(&handler.policy)).filter(|options| *options != Options::default()),
+        })
+    }
+
+    fn read(self) -> FailureHandler {
+        let priority = Priority::new(self.priority).unwrap_or_default();
+        let policy = self.options.unwrap_or_default().policy();
+        FailureHandler { task: self.name, argument: self.argument, priority, policy, _non_exhaustive: NonExhaustive }
+    }
+}
+
+/// The queue and the id of the workflow, the number of the step, and the position of one of many tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Step {
+    Of(String, String, u32),
+    PartOf(String, String, u32, u32),
+}
+
+impl Step {
+    fn of(step: &WorkflowStep) -> Self {
+        let queue = step.workflow.queue().to_string();
+        let id = place(&step.workflow);
+        match step.part {
+            None => Self::Of(queue, id, step.number),
+            Some(part) => Self::PartOf(queue, id, step.number, part),
+        }
+    }
+
+    fn workflow(&self) -> Option<TaskId> {
+        let (Self::Of(queue, id, _) | Self::PartOf(queue, id, ..)) = self;
+        task_id(&QueueName::new(queue).ok()?, id)
+    }
+}
+
+impl Options {
+    fn of_policy(policy: &Policy) -> Self {
+        let retention = millis(policy.retention);
+        Self {
+            max_attempts: Some(policy.max_attempts).filter(|&attempts| attempts != MAX_ATTEMPTS),
+            timeout: policy.timeout.map(millis),
+            retention: Some(retention).filter(|&retention| retention != RETENTION),
+            dead_letter: (!policy.dead_letter).then_some(false),
+            ttl: policy.ttl.map(millis),
+            ..Self::default()
+        }
+    }
+
+    fn with_keys(mut self, idempotency: Option<&Idempotency>, unique: Option<&Unique>) -> Self {
+        if let Some(Idempotency { key, keep, .. }) = idempotency {
+            self.idempotency_key = Some(key.clone());
+            self.key_retention = Some(millis(*keep).max(1));
+        }
+        if let Some(Unique { key, until, .. }) = unique {
+            self.unique_key = Some(key.clone());
+            match until {
+                Until::Started => self.unique_until = Some("started".to_owned()),
+                Until::Finished => {}
+                Until::Period(period) => self.unique_period = Some(millis(*period).max(1)),
+            }
+        }
+        self
+    }
+
+    /// Returns true if the store has nothing to decide about a task with these options until an attempt fails. Such a task
+    /// takes the fast path, see `lua/successes.lua`.
+    fn is_simple(&self) -> bool {
+        // Names every field, so that a new option needs a decision.
+        matches!(
+            self,
+            Self {
+                max_attempts: _,
+                timeout: _,
+                retention: _,
+                dead_letter: _,
+                idempotency_key: _,
+                key_retention: _,
+                payload_hash: _,
+                aliases: _,
+                group: _,
+                on_failure: _,
+                meta: _,
+                ordered: None,
+                id: None,
+                attempt: None,
+                reclaimed: false,
+                suspect: false,
+                checkpoint: false,
+                ready: None,
+                enqueued: None,
+                ttl: None,
+                ttl_from: None,
+                requeued: None,
+                unique_key: None,
+                unique_until: None,
+                unique_period: None,
+                step: None,
+                was_step: None,
+            }
+        )
+    }
+
+    fn of_task(task: &NewTask) -> Self {
+        let options = Self::of_policy(&task.policy).with_keys(task.idempotency.as_ref(), task.unique.as_ref());
+        Self {
+            payload_hash: task.has_keys().then(|| payload_hash(&task.payload)),
+            aliases: if task.uses_aliases() { task.aliases.clone() } else { Vec::new() },
+            group: task.group.clone(),
+            step: task.step.as_ref().map(Step::of),
+            ordered: task.ordered,
+            on_failure: task.on_failure.as_deref().map(Handler::of),
+            meta: task.metadata.clone(),
+            ..options
+        }
+    }
+
+    /// Serializes the options. Returns an empty string if all have default values.
+    fn write(&self) -> String {
+        if *self == Self::default() { String::new() } else { json(self) }
+    }
+
+    /// Parses the options. Returns `None` if the text is invalid.
+    pub(crate) fn read(text: &[u8]) -> Option<Self> {
+        if text.is_empty() { Some(Self::default()) } else { serde_json::from_slice(text).ok() }
+    }
+
+    pub(crate) fn attempt(&self) -> u32 {
+        self.attempt.unwrap_or(1)
+    }
+
+    /// Returns when the task with this id was enqueued.
+    pub(crate) fn enqueued_at(&self, id: &TaskId) -> Timestamp {
+        Timestamp::from_millis(self.enqueued.unwrap_or_else(|| i64::try_from(id.time()).unwrap_or(i64::MAX)))
+    }
+
+    /// Returns when the task at this stream entry became ready.
+    pub(crate) fn ready_at(&self, entry: &str) -> Option<Timestamp> {
+        self.ready.or_else(|| entry.split('-').nth(1)?.parse().ok()).map(Timestamp::from_millis)
+    }
+
+    pub(crate) fn policy(&self) -> Policy {
+        Policy {
+            max_attempts: self.max_attempts.unwrap_or(MAX_ATTEMPTS),
+            timeout: self.timeout.map(Duration::from_millis),
+            retention: Duration::from_millis(self.retention.unwrap_or(RETENTION)),
+            dead_letter: self.dead_letter.unwrap_or(true),
+            ttl: self.ttl.map(Duration::from_millis),
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+
+    /// Returns when the time to live ends. A requeue or a merged call starts it again.
+    pub(crate) fn expires_at(&self, enqueued_at: Timestamp) -> Option<Timestamp> {
+        let requeued_at = self.requeued().map(|requeued| requeued.at);
+        let began = self.ttl_from.map(Timestamp::from_millis).or(requeued_at).unwrap_or(enqueued_at);
+        self.ttl.map(|ttl| began.plus(Duration::from_millis(ttl)))
+    }
+
+    fn requeued(&self) -> Option<RequeueInfo> {
+        let (times, attempts, at) = self.requeued?;
+        Some(RequeueInfo { times, attempts, at: Timestamp::from_millis(at), _non_exhaustive: NonExhaustive })
+    }
+}
+
+/// Returns the options of a new task.
+pub(crate) fn options(task: &NewTask) -> String {
+    Options::of_task(task).write()
+}
+
+/// Returns the options of a new task and how it is enqueued, see `lua/operations/enqueue.lua`.
+pub(crate) fn enqueue_arguments(task: &NewTask) -> (String, Cow<'static, str>) {
+    let options = Options::of_task(task);
+    let how = enqueue_options(task);
+    let how = if !options.is_simple() || !how.is_empty() {
+        how.into()
+    } else if task.idempotency.is_some() {
+        "keyed".into()
+    } else {
+        "simple".into()
+    };
+    (options.write(), how)
+}
+
+/// The options of a simple task that the store needs beside its record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SimpleOptions {
+    /// In milliseconds.
+    pub(crate) retention: u64,
+    pub(crate) has_key: bool,
+}
+
+impl SimpleOptions {
+    /// Parses stored options. Returns `None` unless the task is simple.
+    pub(crate) fn read(text: &str) -> Option<Self> {
+        // If the text differs, it may have an option of a newer version.
+        let options =
+            Options::read(text.as_bytes()).filter(|options| options.is_simple() && options.write() == text)?;
+        Some(Self { retention: options.retention.unwrap_or(RETENTION), has_key: options.idempotency_key.is_some() })
+    }
+}
+
+/// The JSON object in the record of a first attempt that succeeded, without `ended`.
+#[derive(Serialize)]
+struct StoredSuccess<'a> {
+    name: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    options: Option<&'a RawValue>,
+    started: i64,
+    worker: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result: Option<usize>,
+}
+
+/// Encodes the record of a simple task whose first attempt succeeded, and returns it from the field after `ended`. `buffer`
+/// is overwritten.
+pub(crate) fn success_record<'a>(
+    buffer: &'a mut Vec<u8>,
+    delivery: &Delivery,
+    token: &Token<'_>,
+    options: SimpleOptions,
+    result: Option<&[u8]>,
+) -> &'a [u8] {
+    let fields = StoredSuccess {
+        name: &delivery.task,
+        options: Some(token.options).filter(|text| !text.is_empty()).and_then(|text| serde_json::from_str(text).ok()),
+        started: token.started.as_millis(),
+        worker: token.worker,
+        result: result.map(<[u8]>::len),
+    };
+    buffer.clear();
+    // Cannot fail, like `json`.
+    let _ = serde_json::to_writer(&mut *buffer, &fields);
+    buffer.push(b'\n');
+    if options.retention > 0 {
+        buffer.extend_from_slice(&delivery.payload);
+    }
+    buffer.extend_from_slice(result.unwrap_or_default());
+    // The store writes the opening brace.
+    &buffer[1..]
+}
+
+/// The delay and the conflict rule of a new task, see `lua/operations/enqueue.lua`.
+#[derive(Default, PartialEq, Serialize)]
+struct EnqueueOptions {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    delay: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    at: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    age: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    on_conflict: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_wait: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    previous: Option<(String, String)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first_after_requeue: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    step_kind: Option<&'static str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    transfer: bool,
+}
+
+/// Serializes the delay and the conflict rule of a new task. Returns an empty string if there are none.
+pub(crate) fn enqueue_options(task: &NewTask) -> String {
+    let how = options_of(task);
+    if how == EnqueueOptions::default() { String::new() } else { json(&how) }
+}
+
+/// The same for a task that a workflow in the queue `caller` enqueues on a cluster.
+pub(crate) fn enqueue_options_on_cluster(task: &NewTask, caller: &QueueName) -> String {
+    let how = options_of(task);
+    // If a deployment changed the queue of a failed step, one call cannot use both queues. The step is a new task then.
+    let previous = how.previous.filter(|(queue, _)| queue == task.queue.as_str());
+    json(&EnqueueOptions { previous, transfer: task.queue != *caller, ..how })
+}
+
+fn options_of(task: &NewTask) -> EnqueueOptions {
+    let (delay, at) = match task.delay() {
+        Delay::None => (None, None),
+        Delay::After(delay) => (Some(millis(delay)), None),
+        Delay::At(at) => (None, Some(instant(at))),
+    };
+    let on_conflict = task.unique.as_ref().and_then(|unique| match unique.on_conflict {
+        OnConflict::Skip => None,
+        OnConflict::Replace => Some("replace"),
+        OnConflict::Reschedule => Some("reschedule"),
+        OnConflict::Error => Some("error"),
+        OnConflict::Debounce { .. } => Some("debounce"),
+    });
+    let max_wait = task.unique.as_ref().and_then(|unique| match unique.on_conflict {
+        OnConflict::Debounce { max_wait, .. } => Some(millis(max_wait)),
+        _ => None,
+    });
+    let step = task.step.as_ref();
+    let previous = step.and_then(|step| step.previous.as_ref()).map(|id| (id.queue().to_string(), place(id)));
+    let first_after_requeue = step.map(|step| step.first_after_requeue).filter(|&number| number > 0);
+    let step_kind = step.and_then(|step| match step.kind {
+        StepKind::Run => None,
+        StepKind::Detach => Some("detach"),
+        StepKind::Compensate => Some("compensate"),
+    });
+    let age = (task.policy.ttl.is_some() && !task.age.is_zero()).then(|| millis(task.age));
+    EnqueueOptions { delay, at, age, on_conflict, max_wait, previous, first_after_requeue, step_kind, transfer: false }
+}
+
+/// `[attempt, start, end, kind, message, worker]`
+#[derive(Deserialize)]
+struct StoredFailure(u32, i64, i64, String, String, #[serde(default)] Option<String>);
+
+impl From<StoredFailure> for Attempt {
+    fn from(StoredFailure(number, started, ended, kind, message, worker): StoredFailure) -> Self {
+        Self {
+            number,
+            started_at: Timestamp::from_millis(started),
+            ended_at: Timestamp::from_millis(ended),
+            worker: worker.map(WorkerId::named),
+            failure: Failure { kind: ErrorKind::from_name(&kind), message, _non_exhaustive: NonExhaustive },
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+}
+
+/// The fields of a record that Rust reads.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct StoredFields {
+    due: Option<i64>,
+    started: Option<i64>,
+    worker: Option<String>,
+    ended: Option<i64>,
+    cancel: Option<String>,
+    discarded: Option<i64>,
+    suspended: Option<String>,
+    /// See `lua/reports.lua`.
+    reports: String,
+    failures: Vec<StoredFailure>,
+}
+
+/// The status, name, options and record of a task.
+struct Parts {
+    status: Status,
+    name: String,
+    options: Options,
+    known: StoredFields,
+}
+
+impl Parts {
+    fn record(self, id: &TaskId, payload: Bytes, result: Option<Bytes>) -> Record {
+        let Self { status, name, options, known } = self;
+        let instant = |millis: Option<i64>| millis.map(Timestamp::from_millis);
+        let mut policy = options.policy();
+        if known.reports.contains('h') {
+            // The caller of a declared task did not know that it is a workflow.
+            policy.max_attempts = u32::MAX;
+        }
+        policy.dead_letter |= known.reports.contains('d');
+        let waits_for_group = status == Status::Waiting && options.ordered.is_some() && known.suspended.is_none();
+        let waits_for = if waits_for_group { Some(Record::WAITS_FOR_GROUP.to_owned()) } else { known.suspended };
+        Record {
+            id: id.clone(),
+            task: name,
+            status,
+            attempt: options.attempt(),
+            priority: id.priority(),
+            policy,
+            payload,
+            result,
+            enqueued_at: options.enqueued_at(id),
+            due_at: instant(known.due)
+                .filter(|_| status.has_due_time())
+                .filter(|due| waits_for.is_none() || *due < Timestamp::NEVER),
+            waits_for,
+            parent: options.step.as_ref().or(options.was_step.as_ref()).and_then(Step::workflow),
+            is_shared: known.reports.contains('w'),
+            started_at: instant(known.started).filter(|_| known.worker.is_some()),
+            worker: known.worker.map(WorkerId::named),
+            finished_at: instant(known.ended),
+            attempts: known.failures.into_iter().map(Attempt::from).collect(),
+            cancel_requested: !status.is_terminal() && known.cancel.is_some(),
+            requeued: options.requeued(),
+            idempotency_key: options.idempotency_key,
+            unique_key: options.unique_key,
+            group: options.group,
+            on_failure: options.on_failure.map(|handler| handler.read()),
+            metadata: options.meta,
+            progress: None,
+            log: Vec::new(),
+            checkpoint: None,
+            discarded_at: instant(known.discarded),
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+}
+
+/// Parses the name of a status.
+pub(crate) fn status(name: &str) -> Option<Status> {
+    Status::ALL.into_iter().find(|status| status.as_str() == name)
+}
+
+/// Parses the reply of `lua/operations/get.lua`, except for the reported data.
+pub(crate) fn record(id: &TaskId, values: &mut impl Iterator<Item = Value>) -> Option<Record> {
+    let parts = Parts {
+        status: status(&reply::text(values.next()?)?)?,
+        name: reply::lossy_text(values.next()?)?,
+        options: Options::read(reply::lossy_text(values.next()?)?.as_bytes())?,
+        known: serde_json::from_str(&reply::lossy_text(values.next()?)?).ok()?,
+    };
+    let payload = reply::bytes(values.next()?)?;
+    Some(parts.record(id, payload, values.next().and_then(reply::bytes)))
+}
+
+/// A task in a list, see `tasks.summary` in `lua/tasks.lua`.
+#[derive(Deserialize)]
+struct Listed {
+    status: String,
+    name: String,
+    options: Options,
+    record: StoredFields,
+    since: Option<i64>,
+    #[serde(default)]
+    is_step: bool,
+}
+
+/// Parses a summary. Also returns the task's retention.
+pub(crate) fn summary(id: &TaskId, text: &[u8]) -> Option<(TaskSummary, Duration)> {
+    let mut lines = text.splitn(2, |byte| *byte == b'\n');
+    let Listed { status: name, name: task, options, record: known, since, is_step } =
+        serde_json::from_str(&String::from_utf8_lossy(lines.next()?)).ok()?;
+    let status_since = since.map(Timestamp::from_millis);
+    let payload_preview = TaskSummary::start_of(lines.next()?);
+    let record = Parts { status: status(&name)?, name: task, options, known }.record(id, Bytes::new(), None);
+    Some((
+        TaskSummary { status_since, is_step, payload_preview, ..TaskSummary::from(&record) },
+        record.policy.retention,
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_survive_and_usual_ones_take_no_room() {
+        let policy = Policy {
+            max_attempts: 7,
+            timeout: Some(Duration::from_millis(1500)),
+            retention: Duration::ZERO,
+            dead_letter: false,
+            ttl: Some(Duration::from_secs(9)),
+        };
+        let text = Options::of_policy(&policy).write();
+        assert_eq!(text, r#"{"max_attempts":7,"timeout":1500,"retention":0,"dead_letter":false,"ttl":9000}"#);
+        assert_eq!(Options::read(text.as_bytes()).unwrap().policy(), policy);
+        assert_eq!(Options::of_policy(&Policy::DEFAULT).write(), "");
+        assert_eq!(Options::read(b"").unwrap().policy(), Policy::DEFAULT);
+        assert!(Options::read(br#"{"of_a_newer_version":1}"#).is_some());
+        assert!(Options::read(b"{").is_none());
+    }
+
+    #[test]
+    fn only_known_options_without_effect_on_a_success_are_simple() {
+        let simple = |retention, has_key| Some(SimpleOptions { retention, has_key });
+        assert_eq!(SimpleOptions::read(""), simple(RETENTION, false));
+        assert_eq!(SimpleOptions::read(r#"{"timeout":1,"retention":0,"group":"g"}"#), simple(0, false));
+        assert_eq!(SimpleOptions::read(r#"{"idempotency_key":"k","key_retention":9}"#), simple(RETENTION, true));
+        for text in [r#"{"unique_key":"k"}"#, r#"{"timeout":1,"of_a_newer_version":1}"#, "{\n\"timeout\":1}", "[]"] {
+            assert_eq!(SimpleOptions::read(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_id_survives() {
+        let id: TaskId = "high:5-1796025140123-7".parse().unwrap();
+        assert_eq!(place(&id), "5-1796025140123-7");
+        assert_eq!(task_id(id.queue(), &place(&id)), Some(id));
+        assert_eq!(task_id(&QueueName::default(), "5-7"), None);
+    }
+
+    #[test]
+    fn durations_are_rounded_up_and_bounded() {
+        assert_eq!((millis(Duration::from_nanos(1)), millis(Duration::MAX)), (1, MAX_MILLIS));
+    }
+}

@@ -1,0 +1,593 @@
+//! Applies an action to all tasks that match a filter. Every front end uses [`BulkAction`].
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dtq_core::internal::counts::count;
+use dtq_core::store::{
+    ActionOutcome, ActionRequest, ListOrder, RequeueFrom, StoreError, Target, TaskAction, TaskQuery,
+};
+use dtq_core::types::{Status, TaskId, TaskSummary, Timestamp, is_workflow};
+use serde::Deserialize;
+use tokio::time::Instant;
+
+use super::filter::TaskFilter;
+use super::scan::Scan;
+use super::tasks::Tasks;
+use crate::client::Client;
+
+/// How many tasks an action reads at once.
+const PAGE_SIZE: usize = 512;
+
+/// A manual action on tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    /// Cancels unfinished tasks.
+    Cancel,
+    /// Queues delayed and retrying tasks at once.
+    RunNow,
+    /// Runs finished tasks again.
+    Requeue,
+    /// Removes dead letters from their list.
+    Discard,
+    /// Deletes dead letters.
+    Purge,
+    /// Cancels tasks and deletes their records.
+    PurgeBacklog,
+    /// Drops the unreadable signals of workflows.
+    DropSignals,
+}
+
+impl Action {
+    /// Returns the name of its command and of its route.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Cancel => "cancel",
+            Self::RunNow => "run-now",
+            Self::Requeue => "requeue",
+            Self::Discard => "discard",
+            Self::Purge => "purge",
+            Self::PurgeBacklog => "purge-backlog",
+            Self::DropSignals => "drop-signals",
+        }
+    }
+
+    const fn cancels(self) -> bool {
+        matches!(self, Self::Cancel | Self::PurgeBacklog)
+    }
+
+    /// Returns the statuses to which the action applies, in the order in which it reads them. Workflows come before
+    /// their steps, and a task that changes its status meanwhile usually moves to one that is read later.
+    pub const fn statuses(self) -> &'static [Status] {
+        match self {
+            Self::Cancel | Self::PurgeBacklog | Self::DropSignals => {
+                &[Status::Waiting, Status::Retrying, Status::Delayed, Status::Queued, Status::Running]
+            }
+            Self::RunNow => &[Status::Retrying, Status::Delayed],
+            Self::Requeue => &[Status::DeadLettered, Status::Failed, Status::Cancelled, Status::Expired],
+            Self::Discard | Self::Purge => &[Status::DeadLettered],
+        }
+    }
+
+    /// Returns the store's action for tasks that were selected by id.
+    pub const fn by_id(self) -> TaskAction {
+        match self {
+            Self::Cancel => TaskAction::Cancel { statuses: Vec::new(), force: false },
+            Self::RunNow => TaskAction::RunNow,
+            Self::Requeue => {
+                TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false }
+            }
+            Self::DropSignals => TaskAction::DropSignals,
+            Self::Discard => TaskAction::Discard,
+            Self::Purge => TaskAction::Purge,
+            Self::PurgeBacklog => TaskAction::PurgeBacklog { statuses: Vec::new() },
+        }
+    }
+
+    /// Returns what has happened to a task afterwards, as in "3 requeued".
+    pub const fn past_participle(self) -> &'static str {
+        match self {
+            Self::Cancel => "cancelled",
+            Self::RunNow => "queued",
+            Self::Requeue => "requeued",
+            Self::Discard => "discarded",
+            Self::Purge | Self::PurgeBacklog => "purged",
+            Self::DropSignals => "cleared of unreadable signals",
+        }
+    }
+
+    /// Describes the outcome for one task, with a remedy if another action would apply.
+    pub fn describe(self, outcome: &ActionOutcome) -> String {
+        match (self, outcome) {
+            (_, ActionOutcome::Done) => self.past_participle().to_owned(),
+            (Self::RunNow, ActionOutcome::InvalidStatus(Status::Waiting)) => {
+                format!(
+                    "{outcome}; a workflow has to wait for its step, signal or timer, and an ordered task for the \
+                     earlier tasks in its group"
+                )
+            }
+            (Self::Cancel, ActionOutcome::InvalidStatus(Status::DeadLettered)) => {
+                format!("{outcome}; to remove a dead letter, discard it")
+            }
+            (Self::RunNow, ActionOutcome::InvalidStatus(status)) if status.is_terminal() => {
+                format!("not queued: it is {status}; use requeue to run a finished task again")
+            }
+            (Self::Requeue, ActionOutcome::InvalidStatus(Status::Delayed | Status::Retrying)) => {
+                format!("{outcome}; use run-now to run it before it is due")
+            }
+            _ => outcome.to_string(),
+        }
+    }
+
+    /// Returns the action with a name.
+    pub fn from_name(name: &str) -> Option<Self> {
+        [Self::Cancel, Self::RunNow, Self::Requeue, Self::Discard, Self::Purge, Self::PurgeBacklog, Self::DropSignals]
+            .into_iter()
+            .find(|action| action.name() == name)
+    }
+}
+
+/// The result of a bulk action.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct BulkReport {
+    /// The number of tasks to which the action was applied.
+    pub done: u64,
+    /// The number of running tasks and of workflows whose cancellation was requested.
+    pub requested: u64,
+    /// The number of tasks that the action no longer applied to, usually because their status had changed.
+    pub skipped: u64,
+    /// The number of workflow steps that were not requeued. Requeue their workflows, which repeat the steps that they
+    /// need.
+    pub skipped_steps: u64,
+    /// The tasks that were not requeued because another task holds their unique key.
+    pub key_conflicts: Vec<KeyConflict>,
+    /// The workflows that were not requeued because they have unconfirmed effects, or could not continue.
+    pub refused_workflows: Vec<RefusedWorkflow>,
+}
+
+/// A workflow that was not requeued.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RefusedWorkflow {
+    /// The workflow.
+    pub id: TaskId,
+    /// [`ActionOutcome::Unconfirmed`] or [`ActionOutcome::CannotContinue`].
+    pub outcome: ActionOutcome,
+}
+
+/// A task that was not requeued because another task holds its unique key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyConflict {
+    /// The task that was not requeued.
+    pub id: TaskId,
+    /// The task that holds the key.
+    pub holder: TaskId,
+}
+
+impl BulkReport {
+    #[doc(hidden)]
+    pub fn add(&mut self, id: TaskId, outcome: ActionOutcome) {
+        match outcome {
+            ActionOutcome::Done => self.done += 1,
+            ActionOutcome::Requested => self.requested += 1,
+            ActionOutcome::KeyConflict(holder) => self.key_conflicts.push(KeyConflict { id, holder }),
+            ActionOutcome::Unconfirmed(_) | ActionOutcome::CannotContinue(_) => {
+                self.refused_workflows.push(RefusedWorkflow { id, outcome });
+            }
+            _ => self.skipped += 1,
+        }
+    }
+
+    /// Describes the result in one line, such as `309 requeued, 3 skipped`.
+    #[doc(hidden)]
+    pub fn summary(&self, action: Action) -> String {
+        let mut parts = vec![format!("{} {}", self.done, action.past_participle())];
+        if self.requested > 0 {
+            parts.push(format!("cancellation requested for {}", self.requested));
+        }
+        if self.skipped > 0 {
+            parts.push(format!("{} skipped", self.skipped));
+        }
+        if self.skipped_steps > 0 {
+            parts
+                .push(format!("{} skipped (requeue the workflow instead)", count(self.skipped_steps, "workflow step")));
+        }
+        if !self.key_conflicts.is_empty() {
+            parts.push(format!("{} skipped (unique key in use)", self.key_conflicts.len()));
+        }
+        if !self.refused_workflows.is_empty() {
+            parts.push(format!("{} refused", count(self.refused_workflows.len() as u64, "workflow")));
+        }
+        parts.join(", ")
+    }
+}
+
+/// The error returned by a [bulk action](crate::admin::Tasks#bulk-actions).
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum BulkError {
+    /// The selection names a status to which the action does not apply, or the action needs a status and there is none.
+    /// Nothing was changed.
+    #[error(fmt = invalid_status)]
+    #[non_exhaustive]
+    InvalidStatus {
+        /// The name of the action, such as `requeue`.
+        action: &'static str,
+        /// The selected status, or `None` if none was selected.
+        selected: Option<Status>,
+        /// The statuses to which the action applies.
+        allowed: &'static [Status],
+    },
+    /// The store failed. The batches before the error stay applied.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+fn invalid_status(
+    action: &str,
+    selected: &Option<Status>,
+    allowed: &[Status],
+    f: &mut fmt::Formatter<'_>,
+) -> fmt::Result {
+    let allowed = allowed.iter().map(|status| status.as_str()).collect::<Vec<_>>().join(" or ");
+    match selected {
+        Some(status) => write!(f, "{action} does not apply to {status} tasks: select the status {allowed}"),
+        None => write!(f, "{action} needs a status: select {allowed}"),
+    }
+}
+
+/// An action on the tasks that matched a filter at one instant.
+///
+/// It keeps no state between calls, so that an HTTP client can run it in parts.
+pub struct BulkAction {
+    /// The selection. Its statuses are never empty, and are in the order of [`Action::statuses`].
+    tasks: Tasks,
+    action: Action,
+    as_of: Timestamp,
+}
+
+impl BulkAction {
+    /// Checks the selection. The action applies to the tasks that matched at `as_of`, by default now.
+    pub async fn begin(mut tasks: Tasks, action: Action, as_of: Option<Timestamp>) -> Result<Self, BulkError> {
+        let allowed = action.statuses();
+        let selected = &tasks.filter.status;
+        let invalid = |selected| BulkError::InvalidStatus { action: action.name(), selected, allowed };
+        if let Some(&status) = selected.iter().find(|status| !allowed.contains(status)) {
+            return Err(invalid(Some(status)));
+        }
+        // A purge of "all tasks" that deletes only the dead letters would be a surprise.
+        if selected.is_empty() && allowed.contains(&Status::DeadLettered) {
+            return Err(invalid(None));
+        }
+        let statuses = allowed.iter().copied().filter(|status| selected.is_empty() || selected.contains(status));
+        tasks.filter.status = statuses.collect();
+
+        // Workers take the oldest tasks, so a cancellation starts with the newest. The other actions keep the order.
+        tasks.order = if action.cancels() { ListOrder::NewestFirst } else { ListOrder::Any };
+        let as_of = match as_of {
+            Some(as_of) => as_of,
+            None => store_time(&tasks).await?,
+        };
+        Ok(Self { tasks, action, as_of })
+    }
+
+    /// Applies the action to all tasks.
+    pub async fn run(&self, reason: &str) -> Result<BulkReport, StoreError> {
+        Ok(self.run_part(reason, None, Duration::MAX).await?.0)
+    }
+
+    /// Applies the action from a cursor on, page by page until `time_limit` has passed.
+    /// Returns the cursor of the next part, if there is one.
+    pub async fn run_part(
+        &self,
+        reason: &str,
+        after: Option<&str>,
+        time_limit: Duration,
+    ) -> Result<(BulkReport, Option<String>), StoreError> {
+        let started = Instant::now();
+        let mut report = BulkReport::default();
+        let (mut passes, after) = match after {
+            Some(cursor) => Passes::split_off(cursor).ok_or_else(|| StoreError::InvalidCursor(cursor.to_owned()))?,
+            None => (Passes::new(self.needs_repeating()), None),
+        };
+
+        let mut scan = self.scan().await?.resume(after)?;
+        loop {
+            let tasks = self.next_page(&mut scan).await?.unwrap_or_default();
+            if self.apply(tasks, reason, &mut report).await? > 0 && self.needs_repeating() {
+                passes.extend();
+            }
+            if scan.cursor().is_none() {
+                if !passes.advance() {
+                    return Ok((report, None));
+                }
+                scan = self.scan().await?;
+            }
+            if started.elapsed() >= time_limit {
+                return Ok((report, Some(format!("{passes} {}", scan.cursor().unwrap_or_default()))));
+            }
+        }
+    }
+
+    /// Returns true if workers can move a task from a status that is read later to one that was already read.
+    fn needs_repeating(&self) -> bool {
+        self.action.cancels() && self.tasks.filter.status.len() > 1
+    }
+
+    async fn scan(&self) -> Result<Scan<'_>, StoreError> {
+        let mut statuses = self.tasks.filter.status.clone();
+        if self.includes_batches() {
+            statuses.push(Status::Running);
+        }
+        let snapshot = Snapshot::new(&self.tasks.filter, self.action, self.as_of);
+        let scan =
+            Scan::with_predicate(&self.tasks, &statuses, move |task, now| snapshot.contains(task, now), None).await?;
+        // On a clock that is behind `as_of`, new tasks would look as if they had been there from the start.
+        Ok(scan.not_before(self.as_of))
+    }
+
+    /// Returns true if the action also applies to running tasks that may still be waiting for their batch.
+    fn includes_batches(&self) -> bool {
+        let selected = &self.tasks.filter.status;
+        selected.contains(&Status::Queued) && !selected.contains(&Status::Running)
+    }
+
+    /// Returns the next tasks to act on, or `None` at the end.
+    async fn next_page(&self, scan: &mut Scan<'_>) -> Result<Option<Vec<TaskSummary>>, StoreError> {
+        let Some(mut tasks) = scan.next(PAGE_SIZE).await? else { return Ok(None) };
+        if self.includes_batches() && tasks.first().is_some_and(|task| task.status == Status::Running) {
+            let names = batch_task_names(&self.tasks.client).await;
+            tasks.retain(|task| names.contains(&task.task));
+        }
+        Ok(Some(tasks))
+    }
+
+    /// Applies the action to tasks that have the same status and queue. Returns how many have changed.
+    async fn apply(
+        &self,
+        mut tasks: Vec<TaskSummary>,
+        reason: &str,
+        report: &mut BulkReport,
+    ) -> Result<usize, StoreError> {
+        report.skipped_steps += self.remove_steps(&mut tasks).await?;
+        let Some(first) = tasks.first() else { return Ok(0) };
+        let client = &self.tasks.client;
+        let request = ActionRequest {
+            queue: first.id.queue().clone(),
+            targets: tasks.iter().map(|task| Target { id: task.id.clone(), finished_at: task.finished_at }).collect(),
+            action: self.store_action(first.status),
+            description: TaskFilter { queue: Vec::new(), ..self.tasks.filter.clone() }.to_string(),
+            actor: client.actor(reason),
+            dry_run: false,
+        };
+
+        let outcomes = self.tasks.guard.act(client, request, &tasks).await?;
+        let changed = outcomes.iter().filter(|outcome| outcome.is_applied()).count();
+        self.tasks.progress.changed.fetch_add(changed as u64, Ordering::Relaxed);
+        for (task, outcome) in tasks.into_iter().zip(outcomes) {
+            report.add(task.id, outcome);
+        }
+        Ok(changed)
+    }
+
+    /// Removes the steps that the action leaves out, and returns their number.
+    async fn remove_steps(&self, tasks: &mut Vec<TaskSummary>) -> Result<u64, StoreError> {
+        let mut removed = 0;
+        for task in std::mem::take(tasks) {
+            // A step that runs by itself would make its requeued workflow fail again.
+            if self.action == Action::Requeue && task.is_step && !self.stands_alone(&task).await? {
+                removed += 1;
+            } else {
+                tasks.push(task);
+            }
+        }
+        Ok(removed)
+    }
+
+    /// Returns true for a step that is a dead letter, although its workflow has not failed: it is a failed compensation, or another
+    /// caller has joined it.
+    async fn stands_alone(&self, step: &TaskSummary) -> Result<bool, StoreError> {
+        if step.status != Status::DeadLettered || !is_workflow(step.max_attempts) && step.key().is_none() {
+            return Ok(false);
+        }
+        let client = &self.tasks.client;
+        let Some(parent) = client.get(&step.id).await?.and_then(|step| step.parent) else { return Ok(false) };
+        Ok(client
+            .get(&parent)
+            .await?
+            .is_none_or(|parent| !matches!(parent.status, Status::DeadLettered | Status::Failed)))
+    }
+
+    /// Returns the store's action for tasks that were listed with a status. The store skips those that have left the
+    /// selection since.
+    fn store_action(&self, listed: Status) -> TaskAction {
+        let selected = &self.tasks.filter.status;
+        match self.action {
+            Action::Cancel if selected.contains(&listed) => {
+                TaskAction::Cancel { statuses: selected.clone(), force: false }
+            }
+            Action::PurgeBacklog if selected.contains(&listed) => {
+                TaskAction::PurgeBacklog { statuses: selected.clone() }
+            }
+            Action::Requeue if listed == Status::DeadLettered => {
+                TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false, cancel: false }
+            }
+            action => action.by_id(),
+        }
+    }
+}
+
+/// Counts the passes of a bulk action over its selection. A pass reads one status after the other, so it can miss a
+/// task that a worker moves meanwhile.
+struct Passes {
+    current: u32,
+    last: u32,
+}
+
+impl Passes {
+    /// Ends an action that keeps finding tasks, as it would if the store's clock stood still while tasks are enqueued.
+    const MAX: u32 = 20;
+
+    fn new(needs_repeating: bool) -> Self {
+        Self { current: 0, last: needs_repeating.into() }
+    }
+
+    /// Records that this pass has changed a task. If an earlier pass had missed that task, two more passes must find
+    /// nothing.
+    fn extend(&mut self) {
+        if self.current > 0 {
+            self.last = self.current.saturating_add(2).min(Self::MAX).max(self.current);
+        }
+    }
+
+    /// Moves on to the next pass. Returns false if this was the last one.
+    fn advance(&mut self) -> bool {
+        let has_next = self.current < self.last;
+        self.current += u32::from(has_next);
+        has_next
+    }
+
+    /// Splits the cursor of a bulk action into its passes and the cursor of its scan.
+    fn split_off(cursor: &str) -> Option<(Self, Option<&str>)> {
+        let (passes, scan) = cursor.split_once(' ')?;
+        let (current, left) = passes.split_once('+')?;
+        let current: u32 = current.parse().ok()?;
+        let left = left.parse().ok().filter(|&left| left <= 2)?;
+        Some((Self { current, last: current.checked_add(left)? }, Some(scan).filter(|scan| !scan.is_empty())))
+    }
+}
+
+impl fmt::Display for Passes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}+{}", self.current, self.last - self.current)
+    }
+}
+
+/// What a bulk action would change.
+pub struct Preview {
+    /// The number of tasks in each queue that has any.
+    pub counts: std::collections::BTreeMap<dtq_core::types::QueueName, u64>,
+    /// Their last errors.
+    pub errors: super::ErrorGroups,
+    /// The matching tasks that it would leave out.
+    pub skipped: BulkReport,
+}
+
+impl BulkAction {
+    /// Reads the tasks to which the action would apply.
+    pub async fn preview(&self) -> Result<Preview, StoreError> {
+        let mut counts = std::collections::BTreeMap::new();
+        let mut errors = super::error_groups::Grouper::default();
+        let mut scan = self.scan().await?;
+        let mut skipped = BulkReport::default();
+        let mut dry_run = super::dry_run::DryRun::new(&self.tasks.client, self.action == Action::Requeue).await?;
+        while let Some(mut tasks) = self.next_page(&mut scan).await? {
+            skipped.skipped_steps += self.remove_steps(&mut tasks).await?;
+            // The other actions apply to every task that has the status.
+            if let (Action::Requeue | Action::RunNow | Action::DropSignals, Some(first)) = (self.action, tasks.first())
+            {
+                tasks = dry_run
+                    .filter(
+                        &self.tasks.client,
+                        &self.store_action(first.status),
+                        &self.tasks.guard,
+                        tasks,
+                        &mut skipped,
+                    )
+                    .await?;
+            }
+            for task in tasks {
+                *counts.entry(task.id.queue().clone()).or_default() += 1;
+                errors.add(task);
+            }
+        }
+        Ok(Preview { counts, errors: errors.finish(), skipped })
+    }
+
+    /// Returns the selection, with the statuses that the action implies.
+    pub fn tasks(&self) -> &Tasks {
+        &self.tasks
+    }
+}
+
+/// Returns the time of the store. On a cluster, it is the time of the first selected queue's node.
+async fn store_time(tasks: &Tasks) -> Result<Timestamp, StoreError> {
+    let store = tasks.client.store();
+    match tasks.filter.queue.first() {
+        Some(queue) => Ok(store.list(TaskQuery::new(queue.clone(), Status::Queued, 1)).await?.now),
+        None => store.now().await,
+    }
+}
+
+/// Returns the names of the tasks that have the `batch` option.
+async fn batch_task_names(client: &Client) -> BTreeSet<String> {
+    #[derive(Deserialize)]
+    struct Definition {
+        batch: bool,
+    }
+
+    // On a cluster, the definitions are on another node, whose outage must not prevent the purge of this queue.
+    let definitions = client.store().definitions(None).await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "the task definitions cannot be read; tasks that wait for their batch are not cancelled");
+        Default::default()
+    });
+    let is_batch = |json: &str| serde_json::from_str(json).is_ok_and(|definition: Definition| definition.batch);
+    definitions.into_iter().filter(|(_, json)| is_batch(json)).map(|(name, _)| name).collect()
+}
+
+/// Decides whether a task matched a filter when a bulk action began. Without this, an action would also reach tasks
+/// that nobody has confirmed, and a requeue would never end if its tasks failed again at once.
+struct Snapshot {
+    /// The filter without its statuses.
+    conditions: TaskFilter,
+    /// True if the action cancels the whole backlog. It then follows a task from one status to the next.
+    follows_tasks: bool,
+    action: Action,
+    as_of: Timestamp,
+}
+
+impl Snapshot {
+    /// How far the times in a page can be ahead of its `now`, because a page may take several reads.
+    const MARGIN: Duration = Duration::from_secs(10);
+
+    fn new(filter: &TaskFilter, action: Action, as_of: Timestamp) -> Self {
+        let conditions = TaskFilter { status: Vec::new(), ..filter.clone() };
+        let has_backlog = Status::BACKLOG.iter().all(|status| filter.status.contains(status));
+        Self { conditions, follows_tasks: action.cancels() && has_backlog, action, as_of }
+    }
+
+    fn contains(&self, task: &TaskSummary, now: Timestamp) -> bool {
+        // A time in the future was recorded earlier, before the store's clock was set back.
+        let is_later = |time: Timestamp| self.as_of < time && time <= now.plus(Self::MARGIN);
+        let is_new = is_later(task.enqueued_at) || task.requeued_at.is_some_and(is_later);
+        let has_moved_on = !self.follows_tasks && task.status_since.is_some_and(is_later);
+        let is_done = task.cancel_requested && self.action.cancels();
+
+        self.conditions.matches(task, self.as_of) && !(is_new || has_moved_on || is_done)
+    }
+}
+
+#[cfg(all(test, feature = "sqlite"))]
+mod tests {
+    use dtq_core::internal::clock::Clock;
+    use dtq_core::types::{NewTask, QueueName};
+
+    use super::*;
+    use crate::environment::connect::in_memory;
+
+    #[tokio::test]
+    async fn an_action_spares_new_tasks_if_the_clock_is_set_back_after_its_selection() {
+        let client = Client::with_store(in_memory(Clock::default()).unwrap());
+        let as_of = client.store().now().await.unwrap().plus(Duration::from_secs(3600));
+        let action = BulkAction::begin(client.tasks(), Action::Cancel, Some(as_of)).await.unwrap();
+        client.enqueue_raw(vec![NewTask::new(QueueName::default(), "new".to_owned(), "{}")]).await.unwrap();
+
+        let error = action.run("test").await.unwrap_err();
+        assert!(matches!(error, StoreError::ClockBehind(_)), "{error}");
+        assert_eq!(client.queue("default").stats().await.unwrap().queued, 1);
+    }
+}

@@ -1,0 +1,301 @@
+//! Actions on tasks that are selected by id.
+
+use bytes::Bytes;
+use dtq_core::store::{ActionOutcome, ActionRequest, RequeueFrom, StoreError, TaskAction};
+use dtq_core::types::TaskId;
+use serde::de::IgnoredAny;
+
+use super::key_arguments;
+use super::requeue_guard::RequeueGuard;
+use crate::admin::edited_arguments;
+use crate::client::Client;
+use crate::client::validation::{TOO_DEEP, is_too_deep};
+
+/// The error returned by [`Requeue::send`]. Tasks that were requeued before the error stay requeued.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum RequeueError {
+    /// The new arguments are not JSON.
+    #[error("the new arguments are not valid JSON: {0}")]
+    NotJson(String),
+    /// The new arguments are too large.
+    #[error(
+        "the new arguments are {size} bytes, but the limit is {limit}; make them smaller, or raise \
+         ClientLimits::max_payload"
+    )]
+    TooLarge {
+        /// The size of the new arguments in bytes.
+        size: usize,
+        /// The limit in bytes.
+        limit: usize,
+    },
+    /// The new arguments are nested more than 127 levels deep.
+    #[error("the new arguments cannot be used: {TOO_DEEP}")]
+    TooDeep,
+    /// The new arguments would give the task another idempotency key, unique key or group.
+    #[error(
+        "task {id} was not requeued: its {part} is built from the argument `{argument}`, so that argument cannot change; \
+         enqueue a new task with these arguments instead"
+    )]
+    ChangesKey {
+        /// The task.
+        id: TaskId,
+        /// What would change: `idempotency key`, `unique key` or `group`.
+        part: &'static str,
+        /// The name of the argument that differs.
+        argument: String,
+    },
+    /// A [secret](crate::Secret) in the new arguments cannot be stored.
+    #[error("task {id} was not requeued: {detail}")]
+    Secret {
+        /// The task.
+        id: TaskId,
+        /// The problem and its remedy.
+        detail: String,
+    },
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// A request to requeue finished tasks: see [`Client::requeue`].
+#[derive(Debug, Clone)]
+#[must_use = "nothing is requeued before `send`"]
+pub struct Requeue {
+    client: Client,
+    ids: Vec<TaskId>,
+    from: RequeueFrom,
+    payload: Option<Bytes>,
+    restart: bool,
+    cancel: bool,
+    #[doc(hidden)]
+    pub guard: RequeueGuard,
+}
+
+impl Requeue {
+    /// Replaces the arguments with a JSON object by argument name, which is stored byte for byte. Only the worker
+    /// checks whether the arguments fit the task function. The `requeue ID --arguments` command of a program
+    /// that has the task function checks them first.
+    ///
+    /// The task loses its checkpoint, which describes work on the old arguments.
+    ///
+    /// It keeps its keys and its group, so the arguments in their templates must stay the same:
+    /// [`RequeueError::ChangesKey`].
+    ///
+    /// To keep a [secret](crate::Secret), write its argument as the CLI and the dashboard show it, with `"[redacted]"`.
+    /// Only a program with the task function can set a new one. Arguments with secrets are encoded again.
+    pub fn arguments(mut self, json: impl Into<Bytes>) -> Self {
+        self.payload = Some(json.into());
+        self
+    }
+
+    /// Makes the tasks start from the beginning. An ordinary task loses its [checkpoint](crate::Context::checkpoint).
+    ///
+    /// A [workflow](crate::Flow) discards its history, so that all steps run again. Unread signals are kept. A step
+    /// with an idempotency key does not run again while a succeeded task holds that key, which you must
+    /// [confirm](Requeue::confirm).
+    pub fn restart(mut self) -> Self {
+        self.restart = true;
+        self
+    }
+
+    /// Cancels the tasks as they are requeued. A failed [workflow](crate::Flow) then
+    /// [compensates](crate::Flow::cancelled) as if it had been cancelled before the failure, and no failed step runs
+    /// again. Its failed child workflows compensate first.
+    pub fn cancel(mut self) -> Self {
+        self.cancel = true;
+        self
+    }
+
+    /// Confirms [effects](dtq_core::types::Effect) that may make the requeue of a [workflow](crate::Flow) or a step unsafe, each as
+    /// `ran:TASK`, `skip:TASK`, `shared:TASK` or `unknown:TASK`. If there is any other, the outcome is
+    /// [`ActionOutcome::Unconfirmed`], which lists them all, and nothing changes.
+    ///
+    /// ```
+    /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {
+    /// // An alert does no harm. A workflow that has also sent a refund stays a dead letter.
+    /// let outcomes = client.requeue([id]).confirm(["ran:alert"]).send("the carrier is back").await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn confirm(mut self, effects: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.guard.confirmed.extend(effects.into_iter().map(Into::into));
+        self
+    }
+
+    /// Also requeues tasks that succeeded. They run again, and their result is deleted.
+    pub fn include_succeeded(mut self) -> Self {
+        self.from = RequeueFrom::Finished;
+        self
+    }
+
+    /// Requeues the tasks, and returns the outcome of each in the order of the ids.
+    ///
+    /// # Errors
+    /// Returns [`RequeueError::Store`] if the store fails. Every other variant means that the new
+    /// [arguments](Requeue::arguments) are invalid and nothing was requeued. A task that cannot be requeued is not an
+    /// error: check its [`ActionOutcome`].
+    pub async fn send(self, reason: impl Into<String>) -> Result<Vec<ActionOutcome>, RequeueError> {
+        let reason = reason.into();
+        let payloads = self.payloads().await?;
+        let mut outcomes = Vec::with_capacity(self.ids.len());
+        // Tasks with secrets have their own payloads. All others share one action.
+        for same in payloads.chunk_by(|one, other| one == other) {
+            let ids = &self.ids[outcomes.len()..][..same.len()];
+            let payload = same[0].clone();
+            let action = TaskAction::Requeue { from: self.from, payload, restart: self.restart, cancel: self.cancel };
+            outcomes.extend(self.client.act_on_ids(ids, &action, &self.guard, &reason).await?);
+        }
+        Ok(outcomes)
+    }
+
+    /// Checks the new arguments, and returns the new payload of each task.
+    async fn payloads(&self) -> Result<Vec<Option<Bytes>>, RequeueError> {
+        let Some(edited) = &self.payload else { return Ok(vec![None; self.ids.len()]) };
+        self.client.check_arguments(edited)?;
+
+        let mut payloads = Vec::with_capacity(self.ids.len());
+        for id in &self.ids {
+            let mut payload = edited.clone();
+            if let Some(task) = self.client.get(id).await? {
+                let known = key_arguments::KnownTask::find(&self.client, &task.task).await?;
+                payload = edited_arguments::merge_secrets(&self.client, &known, &task.payload, edited)
+                    .map_err(|detail| RequeueError::Secret { id: id.clone(), detail })?;
+                self.client.with_secrets(|| key_arguments::check_unchanged(&known, &task, &payload))?;
+            }
+            payloads.push(Some(payload));
+        }
+        Ok(payloads)
+    }
+}
+
+impl Client {
+    /// Requeues finished tasks that did not succeed: dead letters, discarded ones included, and failed, cancelled and
+    /// expired tasks whose record is still kept.
+    ///
+    /// Each task is queued behind the others of its priority, and starts again at attempt 1 with its full time to live.
+    /// It keeps its id, its priority and its history. The depth limit of the queue does not apply. A task whose unique
+    /// key another task holds is not requeued: [`ActionOutcome::KeyConflict`] names the other task.
+    ///
+    /// A [workflow](crate::Flow) continues from its last failure. Whatever it has started since must be
+    /// [confirmed](Requeue::confirm).
+    ///
+    /// ```
+    /// # async fn example(client: &dtq::Client, id: dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {
+    /// let outcomes = client.requeue([id]).arguments(r#"{"order": 17, "cents": 500}"#).send("amount corrected").await?;
+    /// println!("{}", outcomes[0]);
+    /// # Ok(()) }
+    /// ```
+    pub fn requeue(&self, ids: impl IntoIterator<Item = TaskId>) -> Requeue {
+        let ids = ids.into_iter().collect();
+        Requeue {
+            client: self.clone(),
+            ids,
+            from: RequeueFrom::Unsuccessful,
+            payload: None,
+            restart: false,
+            cancel: false,
+            guard: RequeueGuard::default(),
+        }
+    }
+
+    /// Queues a delayed or retrying task now, instead of at its due time. A retrying task starts its next attempt.
+    ///
+    /// Pauses and limits still apply. For any other status the outcome is [`ActionOutcome::InvalidStatus`]: send a
+    /// waiting workflow a signal instead, and [requeue](Client::requeue) a finished task.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn run_now(&self, id: &TaskId, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
+        self.act_on(id, TaskAction::RunNow, reason).await
+    }
+
+    /// Drops the signals of an unfinished [workflow](crate::Flow) that its workers could not decode or decrypt. They are otherwise
+    /// kept for a version that can. The next worker that resumes the workflow removes them, and notes that in its log.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn drop_unreadable_signals(
+        &self,
+        workflow: &TaskId,
+        reason: impl Into<String>,
+    ) -> Result<ActionOutcome, StoreError> {
+        self.act_on(workflow, TaskAction::DropSignals, reason).await
+    }
+
+    /// Removes a dead letter from the list of dead letters. The record is kept until the retention of the dead letter
+    /// ends, with [`discarded_at`](dtq_core::types::Record::discarded_at). [`Client::requeue`] still works.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn discard(&self, id: &TaskId, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
+        self.act_on(id, TaskAction::Discard, reason).await
+    }
+
+    /// Deletes a dead letter and its record.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn purge_dead_letter(&self, id: &TaskId, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
+        self.act_on(id, TaskAction::Purge, reason).await
+    }
+
+    #[doc(hidden)]
+    pub async fn act_on(
+        &self,
+        id: &TaskId,
+        action: TaskAction,
+        reason: impl Into<String>,
+    ) -> Result<ActionOutcome, StoreError> {
+        let outcomes =
+            self.act_on_ids(std::slice::from_ref(id), &action, &RequeueGuard::default(), &reason.into()).await?;
+        Ok(outcomes.into_iter().next().unwrap_or(ActionOutcome::NotFound))
+    }
+
+    /// Applies an action to tasks, queue by queue. Returns the outcomes in the order of the ids.
+    #[doc(hidden)]
+    pub async fn act_on_ids(
+        &self,
+        ids: &[TaskId],
+        action: &TaskAction,
+        guard: &RequeueGuard,
+        reason: &str,
+    ) -> Result<Vec<ActionOutcome>, StoreError> {
+        let mut outcomes = vec![ActionOutcome::NotFound; ids.len()];
+        let mut indexes: Vec<usize> = (0..ids.len()).collect();
+        indexes.sort_by_key(|&index| ids[index].queue());
+        for indexes in indexes.chunk_by(|&a, &b| ids[a].queue() == ids[b].queue()) {
+            let first = &ids[indexes[0]];
+            let request = ActionRequest {
+                queue: first.queue().clone(),
+                targets: indexes.iter().map(|&index| ids[index].clone().into()).collect(),
+                action: action.clone(),
+                description: if indexes.len() == 1 {
+                    first.to_string()
+                } else {
+                    format!("{} tasks by id", indexes.len())
+                },
+                actor: self.actor(reason),
+                dry_run: false,
+            };
+            for (&index, outcome) in indexes.iter().zip(guard.act(self, request, &[]).await?) {
+                outcomes[index] = outcome;
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// Checks arguments that were given as JSON text.
+    fn check_arguments(&self, payload: &Bytes) -> Result<(), RequeueError> {
+        let limit = self.limits().max_payload;
+        if payload.len() > limit {
+            return Err(RequeueError::TooLarge { size: payload.len(), limit });
+        }
+        if is_too_deep(payload) {
+            return Err(RequeueError::TooDeep);
+        }
+        match serde_json::from_slice::<IgnoredAny>(payload) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(RequeueError::NotJson(error.to_string())),
+        }
+    }
+}

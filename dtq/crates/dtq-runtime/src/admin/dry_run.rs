@@ -1,0 +1,118 @@
+//! Counts the tasks to which an action would apply. The store decides, with the checks that it makes before the action.
+
+use std::collections::BTreeMap;
+
+use dtq_core::store::{ActionOutcome, ActionRequest, StoreError, Target, TaskAction};
+use dtq_core::types::{Actor, QueueName, TaskId, TaskSummary};
+
+use super::BulkReport;
+use super::requeue_guard::RequeueGuard;
+use super::unavailable::{FLEET, Unavailable};
+use crate::client::Client;
+use crate::task::definition_json::DefinitionView;
+
+/// A dry run of one action, over any number of calls.
+pub(super) struct DryRun {
+    is_requeue: bool,
+    /// The requeued tasks that would hold a unique key by now, by queue, task name and key.
+    holders: BTreeMap<(QueueName, String, String), TaskId>,
+    /// The name of the task that each alias stands for. A task shares its keys with its aliases.
+    names: BTreeMap<String, String>,
+}
+
+impl DryRun {
+    pub(super) async fn new(client: &Client, is_requeue: bool) -> Result<Self, StoreError> {
+        let definitions = if is_requeue { client.store().definitions(None).await } else { Ok(BTreeMap::new()) };
+        // On a cluster, a requeue must work while the node with the definitions is down.
+        let definitions = Unavailable::default().skip(client, FLEET, definitions)?.unwrap_or_default();
+        let mut names = BTreeMap::new();
+        for definition in definitions.values().filter_map(|text| serde_json::from_str::<DefinitionView>(text).ok()) {
+            names.extend(definition.aliases.into_iter().map(|alias| (alias, definition.name.clone())));
+        }
+        Ok(Self { is_requeue, holders: BTreeMap::new(), names })
+    }
+
+    /// Returns those tasks to which the action would apply, and adds the others to `skipped`. All are in one queue.
+    pub(super) async fn filter(
+        &mut self,
+        client: &Client,
+        action: &TaskAction,
+        guard: &RequeueGuard,
+        tasks: Vec<TaskSummary>,
+        skipped: &mut BulkReport,
+    ) -> Result<Vec<TaskSummary>, StoreError> {
+        let targets = tasks.iter().map(|task| Target { id: task.id.clone(), finished_at: task.finished_at });
+        let outcomes = outcomes(client, action, guard, targets.collect(), &tasks).await?;
+        let mut applicable = Vec::new();
+        for (task, outcome) in tasks.into_iter().zip(outcomes) {
+            match self.after_earlier_tasks(outcome, &task.id, &task.task, task.unique_key.as_deref()) {
+                ActionOutcome::Done => applicable.push(task),
+                refusal => skipped.add(task.id, refusal),
+            }
+        }
+        Ok(applicable)
+    }
+
+    /// Takes the outcome that a task would have alone. Returns a conflict instead if an earlier task would have taken its unique key.
+    fn after_earlier_tasks(
+        &mut self,
+        alone: ActionOutcome,
+        id: &TaskId,
+        name: &str,
+        key: Option<&str>,
+    ) -> ActionOutcome {
+        let Some(key) = key.filter(|_| self.is_requeue && alone == ActionOutcome::Done) else { return alone };
+        let name = self.names.get(name).map_or(name, String::as_str);
+        let holder =
+            self.holders.entry((id.queue().clone(), name.to_owned(), key.to_owned())).or_insert_with(|| id.clone());
+        if holder == id { alone } else { ActionOutcome::KeyConflict(holder.clone()) }
+    }
+}
+
+impl Client {
+    /// Returns the outcome that an action would have for each of these tasks.
+    #[doc(hidden)]
+    pub async fn dry_run_on_ids(
+        &self,
+        ids: &[TaskId],
+        action: &TaskAction,
+        guard: &RequeueGuard,
+    ) -> Result<BTreeMap<TaskId, ActionOutcome>, StoreError> {
+        let mut dry_run = DryRun::new(self, matches!(action, TaskAction::Requeue { .. })).await?;
+        let mut all = BTreeMap::new();
+        for id in ids {
+            let mut outcome = outcomes(self, action, guard, vec![id.clone().into()], &[])
+                .await?
+                .pop()
+                .unwrap_or(ActionOutcome::NotFound);
+            if dry_run.is_requeue
+                && outcome == ActionOutcome::Done
+                && let Some(task) = self.get(id).await?
+            {
+                outcome = dry_run.after_earlier_tasks(outcome, id, &task.task, task.unique_key.as_deref());
+            }
+            all.insert(id.clone(), outcome);
+        }
+        Ok(all)
+    }
+}
+
+/// Returns for each task of one queue the outcome that the action would have for it alone.
+async fn outcomes(
+    client: &Client,
+    action: &TaskAction,
+    guard: &RequeueGuard,
+    targets: Vec<Target>,
+    listed: &[TaskSummary],
+) -> Result<Vec<ActionOutcome>, StoreError> {
+    let Some(first) = targets.first() else { return Ok(Vec::new()) };
+    let request = ActionRequest {
+        queue: first.id.queue().clone(),
+        targets,
+        action: action.clone(),
+        description: String::new(),
+        actor: Actor::new("", ""),
+        dry_run: true,
+    };
+    guard.act(client, request, listed).await
+}

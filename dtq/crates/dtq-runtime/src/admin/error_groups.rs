@@ -1,0 +1,166 @@
+//! Groups tasks by their last error.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use dtq_core::types::{ErrorKind, QueueName, TaskId, TaskSummary, Timestamp, cut};
+
+/// Tasks grouped by their last error: see [`Tasks::error_groups`](super::Tasks::error_groups).
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ErrorGroups {
+    /// The groups, largest first. There are at most [`ErrorGroups::MAX_GROUPS`].
+    pub groups: Vec<ErrorGroup>,
+    /// The number of tasks that are in no group because there were too many groups.
+    pub others: u64,
+}
+
+impl ErrorGroups {
+    /// The maximum number of groups.
+    pub const MAX_GROUPS: usize = 1000;
+}
+
+/// Tasks with the same queue and name, whose last errors are of the same kind and differ only in numbers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ErrorGroup {
+    /// The queue.
+    pub queue: QueueName,
+    /// The task name.
+    pub task: String,
+    /// The kind of the errors.
+    pub error_kind: ErrorKind,
+    /// What the error messages have in common, such as `order # not found`: see [`ErrorGroup::pattern_of`].
+    pub error_pattern: String,
+    /// The number of tasks.
+    pub count: u64,
+    /// When the first of them got its status. For a dead letter, that is the time of its failure.
+    pub first_at: Timestamp,
+    /// When the latest of them got its status.
+    pub last_at: Timestamp,
+    /// The latest task, as an example.
+    pub example: TaskId,
+}
+
+/// Builds [`ErrorGroups`] from one task at a time.
+#[derive(Default)]
+pub(super) struct Grouper {
+    groups: HashMap<(QueueName, String, ErrorKind, String), ErrorGroup>,
+    others: u64,
+}
+
+impl Grouper {
+    /// Adds a task to its group, if it has an error.
+    pub(super) fn add(&mut self, task: TaskSummary) {
+        let Some(failure) = task.last_failure else { return };
+        let at = task.status_since.unwrap_or(task.enqueued_at);
+        let is_full = self.groups.len() >= ErrorGroups::MAX_GROUPS;
+        let key = (task.id.queue().clone(), task.task, failure.kind, ErrorGroup::pattern_of(&failure.message));
+        match self.groups.entry(key) {
+            Entry::Occupied(entry) => {
+                let group = entry.into_mut();
+                group.count += 1;
+                group.first_at = group.first_at.min(at);
+                if at >= group.last_at {
+                    group.last_at = at;
+                    group.example = task.id;
+                }
+            }
+            Entry::Vacant(_) if is_full => self.others += 1,
+            Entry::Vacant(entry) => {
+                let (queue, name, kind, pattern) = entry.key().clone();
+                let example = task.id;
+                entry.insert(ErrorGroup {
+                    queue,
+                    task: name,
+                    error_kind: kind,
+                    error_pattern: pattern,
+                    count: 1,
+                    first_at: at,
+                    last_at: at,
+                    example,
+                });
+            }
+        }
+    }
+
+    pub(super) fn finish(self) -> ErrorGroups {
+        let mut groups: Vec<_> = self.groups.into_values().collect();
+        groups.sort_by_cached_key(|group| {
+            (
+                Reverse(group.count),
+                group.queue.clone(),
+                group.task.clone(),
+                group.error_pattern.clone(),
+                group.error_kind.as_str(),
+            )
+        });
+        ErrorGroups { groups, others: self.others }
+    }
+}
+
+impl ErrorGroup {
+    /// The maximum length of a pattern in bytes.
+    pub const MAX_PATTERN: usize = 200;
+
+    /// Returns true if a message has a pattern, or the same pattern as another message.
+    pub(super) fn is_alike(message: &str, other: &str) -> bool {
+        let pattern = Self::pattern_of(message);
+        pattern == other || pattern == Self::pattern_of(other)
+    }
+
+    /// Returns the first line of a message with `#` in place of each number and each word of hexadecimal digits, such
+    /// as ids, hashes and addresses. The text is truncated to [`ErrorGroup::MAX_PATTERN`] bytes.
+    pub fn pattern_of(message: &str) -> String {
+        let mut out = String::new();
+        let mut rest = message.lines().next().unwrap_or_default();
+        while let Some(first) = rest.chars().next() {
+            let word = rest.find(|c: char| !c.is_ascii_alphanumeric()).unwrap_or(rest.len());
+            if word == 0 {
+                out.push(first);
+                rest = &rest[first.len_utf8()..];
+                continue;
+            }
+            without_numbers(&rest[..word], &mut out);
+            rest = &rest[word..];
+        }
+        cut(out, Self::MAX_PATTERN)
+    }
+}
+
+fn without_numbers(word: &str, out: &mut String) {
+    let digits = word.strip_prefix("0x").unwrap_or(word);
+    let hexadecimal =
+        digits.bytes().all(|byte| byte.is_ascii_hexdigit()) && digits.bytes().any(|byte| byte.is_ascii_digit());
+    if hexadecimal && !digits.is_empty() {
+        out.push('#');
+        return;
+    }
+    let mut in_number = false;
+    for letter in word.chars() {
+        if !letter.is_ascii_digit() {
+            out.push(letter);
+        } else if !in_number {
+            out.push('#');
+        }
+        in_number = letter.is_ascii_digit();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_that_differ_in_numbers_are_alike() {
+        let pattern = ErrorGroup::pattern_of;
+        assert_eq!(pattern("order 17 of 3 failed after 2.5s"), "order # of # failed after #.#s");
+        assert_eq!(pattern("id 0192e4a0-7b1c-7c3e-9d52-3f1a2b4c5d6e gone"), "id #-#-#-#-# gone");
+        assert_eq!(pattern("at 0xdeadbeef1: a bad fee"), "at #: a bad fee");
+        assert_eq!(pattern("one\ntwo"), "one");
+        assert_eq!(pattern("é 1 \u{2028}2"), "é # \u{2028}#");
+        assert_eq!(pattern(""), "");
+        assert!(pattern(&"é".repeat(5000)).len() <= ErrorGroup::MAX_PATTERN);
+    }
+}

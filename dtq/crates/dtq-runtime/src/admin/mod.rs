@@ -1,0 +1,24 @@
+//! Lists tasks and applies actions to them. `dtq::admin` exports the public part.
+
+pub mod bulk;
+mod by_id;
+mod dry_run;
+mod edited_arguments;
+pub mod enqueue_by_name;
+mod error_groups;
+pub mod filter;
+mod key_arguments;
+pub mod requeue_guard;
+pub mod scan;
+mod series;
+mod tasks;
+pub mod unavailable;
+
+pub use bulk::{BulkError, BulkReport, KeyConflict, RefusedWorkflow};
+pub use by_id::{Requeue, RequeueError};
+pub use dtq_core::internal::times::TimeBound;
+pub use dtq_core::store::ActionOutcome;
+pub use error_groups::{ErrorGroup, ErrorGroups};
+pub use filter::{ParseFilterError, TaskFilter};
+pub use scan::TaskPage;
+pub use tasks::Tasks;

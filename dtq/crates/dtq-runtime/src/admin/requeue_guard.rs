@@ -1,0 +1,183 @@
+//! Refuses the requeue of a workflow or a step, unless the workflow can continue and the operator has confirmed its effects.
+
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
+
+use bytes::Bytes;
+use dtq_core::store::{ActionOutcome, ActionRequest, StoreError, Target, TaskAction};
+use dtq_core::types::{Actor, Record, Status, TaskId, TaskSummary, cut, is_workflow};
+use futures_util::future::try_join_all;
+
+use crate::client::Client;
+use crate::registry::{Registration, Registry, linked};
+use crate::workflow::effects::{RequeueMode, Survey};
+use crate::workflow::runtime::{Host, Runtime};
+
+/// The number of tasks that are examined at the same time.
+const CONCURRENT_READS: usize = 16;
+
+/// Why a requeue cannot both restart and cancel a workflow.
+const NOTHING_TO_COMPENSATE: &str = "a restart, like any requeue after a success, discards the history, so a cancellation would \
+                                     compensate for nothing; leave out the restart, or undo its steps with separate tasks";
+
+/// What the checks of a requeue know about its caller.
+#[derive(Debug, Clone, Default)]
+pub struct RequeueGuard {
+    /// See [`Effect::confirmation`](dtq_core::types::Effect::confirmation).
+    pub confirmed: BTreeSet<String>,
+    /// The tasks of the program. The default is the linked ones.
+    pub registry: Option<Registry>,
+}
+
+impl RequeueGuard {
+    /// Applies any action. `listed` has those targets whose summary the caller has read, so that ordinary tasks without
+    /// a key cost no further read.
+    pub(super) async fn act(
+        &self,
+        client: &Client,
+        request: ActionRequest,
+        listed: &[TaskSummary],
+    ) -> Result<Vec<ActionOutcome>, StoreError> {
+        let TaskAction::Requeue { ref payload, restart, cancel, .. } = request.action else {
+            return client.store().act(request).await;
+        };
+        let ordinary =
+            listed.iter().filter(|task| !task.is_step && task.key().is_none() && !is_workflow(task.max_attempts));
+        let ordinary: BTreeSet<&TaskId> = ordinary.map(|task| &task.id).collect();
+        let needs_review = |target: &Target| !ordinary.contains(&target.id);
+        let review =
+            Review { guard: self, client, request: &request, payload, restart, cancel, runtime: OnceLock::new() };
+
+        let mut verdicts = Vec::with_capacity(request.targets.len());
+        for targets in request.targets.chunks(CONCURRENT_READS) {
+            let reviews: Vec<_> =
+                targets.iter().map(|target| review.of(target.clone(), needs_review(target))).collect();
+            verdicts.extend(try_join_all(reviews).await?);
+        }
+        let targets = verdicts.iter().flatten().cloned().collect();
+        let accepted = ActionRequest { targets, description: review.description(), ..request.clone() };
+        let mut outcomes = client.store().act(accepted).await?.into_iter();
+        Ok(verdicts.into_iter().filter_map(|verdict| verdict.err().or_else(|| outcomes.next())).collect())
+    }
+
+    fn function(&self, name: &str) -> Option<Registration> {
+        match &self.registry {
+            Some(registry) => registry.get(name).copied(),
+            None => linked::tasks().find(|function| function.def.has_name(name)),
+        }
+    }
+}
+
+/// The checks of one request.
+struct Review<'a> {
+    guard: &'a RequeueGuard,
+    client: &'a Client,
+    request: &'a ActionRequest,
+    payload: &'a Option<Bytes>,
+    restart: bool,
+    cancel: bool,
+    /// `None` if its threads cannot be started.
+    runtime: OnceLock<Option<Runtime>>,
+}
+
+impl Review<'_> {
+    /// Adds the operator's choices to the target in the audit log: `ID (restart, confirmed ran:refund)`.
+    fn description(&self) -> String {
+        let modes = [self.restart.then_some("restart"), self.cancel.then_some("cancel")];
+        let confirmed = self.guard.confirmed.iter().map(|effect| format!("confirmed {effect}"));
+        let choices = Vec::from_iter(modes.into_iter().flatten().map(str::to_owned).chain(confirmed)).join(", ");
+        let target = &self.request.description;
+        if choices.is_empty() { target.clone() } else { format!("{target} ({})", cut(choices, Actor::MAX_REASON)) }
+    }
+
+    /// Returns the target to requeue, or the refusal.
+    async fn of(&self, target: Target, is_needed: bool) -> Result<Result<Target, ActionOutcome>, StoreError> {
+        if !is_needed {
+            return Ok(Ok(target));
+        }
+        let Some(task) = self.client.get(&target.id).await? else { return Ok(Err(ActionOutcome::NotFound)) };
+        if !task.status.is_terminal() {
+            return Ok(Err(ActionOutcome::InvalidStatus(task.status)));
+        }
+        if task.parent.is_none() && !task.is_shared && !is_workflow(task.policy.max_attempts) {
+            return Ok(Ok(target));
+        }
+
+        // The store refuses the requeue if the task runs and fails again after its history was read.
+        let target = Target { finished_at: target.finished_at.or(task.finished_at), ..target };
+        Ok(self.refusal(&target, &task).await?.map_or(Ok(target), Err))
+    }
+
+    async fn refusal(&self, target: &Target, task: &Record) -> Result<Option<ActionOutcome>, StoreError> {
+        let store = &**self.client.store();
+        // Among other things, this shows that all steps have ended, so the history is complete.
+        let dry_run = ActionRequest { targets: vec![target.clone()], dry_run: true, ..self.request.clone() };
+        if let Some(refusal) = store.act(dry_run).await?.pop().filter(|outcome| !outcome.is_applied()) {
+            return Ok(Some(refusal));
+        }
+
+        let mode = match (self.restart || task.status == Status::Succeeded, self.cancel) {
+            (true, true) => return Ok(Some(ActionOutcome::CannotContinue(NOTHING_TO_COMPENSATE.to_owned()))),
+            (true, false) => RequeueMode::Restart,
+            (false, true) => RequeueMode::Cancel,
+            (false, false) => RequeueMode::Continue,
+        };
+        let Survey { effects, has_unfinished_steps, failed_holder, cannot_compensate } =
+            Survey::read(store, task, mode).await?;
+        if has_unfinished_steps {
+            return Ok(Some(ActionOutcome::HasSteps));
+        }
+        if let Some(workflow) = cannot_compensate {
+            return Ok(Some(ActionOutcome::CannotContinue(no_compensation(&workflow))));
+        }
+        // Other arguments may give the step another key.
+        if let Some(Record { id, task, parent, .. }) = failed_holder.filter(|_| self.payload.is_none()) {
+            let or_parent = parent.map(|parent| format!(" or its workflow {parent}")).unwrap_or_default();
+            return Ok(Some(ActionOutcome::CannotContinue(format!(
+                "the step `{task}` would again share the failure of task {id}, which holds its key; if that task should run, \
+                 first requeue it{or_parent}"
+            ))));
+        }
+        if mode != RequeueMode::Restart
+            && let Some(obstacle) = self.obstacle(task).await?
+        {
+            return Ok(Some(ActionOutcome::CannotContinue(obstacle)));
+        }
+        let is_confirmed = effects.iter().all(|effect| self.guard.confirmed.contains(&effect.confirmation()));
+        Ok((!is_confirmed).then(|| ActionOutcome::Unconfirmed(effects.into_iter().collect())))
+    }
+
+    /// Tries the requeue with this program's function, and returns why the workflow would not continue.
+    async fn obstacle(&self, task: &Record) -> Result<Option<String>, StoreError> {
+        let function = self.guard.function(&task.task);
+        let arguments = self.payload.as_ref().filter(|payload| **payload != task.payload);
+        if function.is_none() && arguments.is_none() {
+            return Ok(None);
+        }
+        let Some(history) = self.client.requeued_history(task, arguments, self.cancel).await? else { return Ok(None) };
+        let Some((function, runtime)) =
+            function.zip(self.runtime.get_or_init(|| Runtime::new(0, Host::Check).ok()).as_ref())
+        else {
+            let remedy = "only a program with the workflow's function can check new arguments against its history; requeue it there";
+            return Ok(arguments.map(|_| remedy.to_owned()));
+        };
+
+        Ok(match self.client.scope(function.replay(history, runtime)).await {
+            Ok(forecast) if self.cancel => forecast.fails.then(|| no_compensation(&task.id)),
+            Ok(forecast) => forecast.fails.then(|| {
+                "its function would fail again before running any step; correct its arguments, requeue it with a version of the \
+                 program that fixes the cause, or restart it"
+                    .to_owned()
+            }),
+            // With the same arguments, the workers may have a version that can replay it.
+            Err(error) => arguments.map(|_| format!("the new arguments do not fit its history: {error}")),
+        })
+    }
+}
+
+fn no_compensation(workflow: &TaskId) -> String {
+    format!(
+        "workflow {workflow} returns its own error before it can receive a cancellation; undo its steps with separate tasks, or \
+         deploy a version that compensates for that error, and requeue without cancelling"
+    )
+}

@@ -1,0 +1,60 @@
+//! The time series of a queue.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dtq_core::store::{SeriesQuery, SeriesSelector, StoreError, StoredPoints};
+use dtq_core::types::{AttemptCounts, SeriesPoint, SeriesSpan, check_task_name};
+
+use crate::client::Queue;
+
+impl Queue {
+    /// Returns the attempts and the size of the queue over time: [`SeriesSpan::points`] points, oldest first. Each
+    /// starts at a multiple of [`SeriesSpan::step`]. The last point is the current one, which is incomplete.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
+    pub async fn series(&self, span: SeriesSpan) -> Result<Vec<SeriesPoint>, StoreError> {
+        self.points(SeriesSelector::Queue, span, span.points()).await
+    }
+
+    /// Returns the attempts of one task name, like [`Queue::series`] but without samples. The steps are 5 min for spans
+    /// up to eight hours, and 2 h for longer ones.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Name`] if the queue name or the task name is invalid, or another [`StoreError`] if the
+    /// store fails.
+    pub async fn task_series(&self, task: &str, span: SeriesSpan) -> Result<Vec<SeriesPoint>, StoreError> {
+        check_task_name(task)?;
+        let steps = span.length().as_secs() / span.of_tasks().step().as_secs();
+        self.points(SeriesSelector::Task(task.to_owned()), span.of_tasks(), steps as usize).await
+    }
+
+    /// Returns the length of a recent window, between 10 and 15 min, and the attempts in that window by task name.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
+    pub async fn task_counts(&self) -> Result<(Duration, BTreeMap<String, AttemptCounts>), StoreError> {
+        let query = SeriesQuery {
+            queue: self.name()?.clone(),
+            of: SeriesSelector::EachTask,
+            span: SeriesSpan::EightHours,
+            steps: 3,
+        };
+        let StoredPoints { points, now } = self.client.store().series(query.clone()).await?;
+        let mut tasks = BTreeMap::<_, AttemptCounts>::new();
+        points.into_iter().for_each(|(task, point)| tasks.entry(task).or_default().add(&point.counts));
+        Ok((now.since(query.start(now)), tasks))
+    }
+
+    /// Returns the latest steps of one series, also those without data.
+    async fn points(&self, of: SeriesSelector, span: SeriesSpan, steps: usize) -> Result<Vec<SeriesPoint>, StoreError> {
+        let query = SeriesQuery { queue: self.name()?.clone(), of, span, steps };
+        let StoredPoints { points, now } = self.client.store().series(query).await?;
+        let mut stored: BTreeMap<_, _> = points.into_iter().map(|(_, point)| (point.at, point)).collect();
+        let starts = (0..steps).rev().map(|back| span.step_start(now, back));
+        Ok(starts
+            .map(|at| stored.remove(&at).unwrap_or_else(|| SeriesPoint { at, ..SeriesPoint::default() }))
+            .collect())
+    }
+}

@@ -1,0 +1,176 @@
+//! Batches concurrent single-task enqueue calls: calls made while another call is in flight share the next round trip.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::{Arc, Mutex};
+
+use dtq_core::internal::lock;
+use dtq_core::internal::simulation::in_process;
+use dtq_core::store::{BATCH, EnqueueOutcome, Result, Store, StoreError};
+use dtq_core::types::{NewTask, QueueName};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use tokio::runtime::{Handle, Id};
+use tokio::sync::oneshot;
+
+/// Collects the enqueue calls of a client into batches.
+pub(super) struct Batcher {
+    store: Arc<dyn Store>,
+    /// Has an entry while a call is in flight.
+    backlogs: Mutex<HashMap<BatchKey, Backlog>>,
+}
+
+/// What the calls of a batch have in common. A call must not depend on a runtime that is blocked or shuts down before its
+/// own, or on another queue, whose node may be down.
+type BatchKey = (Id, QueueName);
+
+/// A call that was sent at once. Its caller polls it, and so does the [`Sender`] if other calls wait for it.
+type FirstCall = Shared<BoxFuture<'static, Result<Vec<EnqueueOutcome>>>>;
+
+struct Backlog {
+    /// The call in flight, or `None` once a [`Sender`] has taken over.
+    first: Option<FirstCall>,
+    waiting: Vec<WaitingCall>,
+}
+
+/// An enqueue call that waits for the next batch.
+struct WaitingCall {
+    task: NewTask,
+    reply: oneshot::Sender<Result<EnqueueOutcome>>,
+}
+
+impl Batcher {
+    pub(super) fn new(store: Arc<dyn Store>) -> Arc<Self> {
+        Arc::new(Self { store, backlogs: Mutex::default() })
+    }
+
+    /// Enqueues tasks. A call of several tasks is sent alone, so that the store keeps them together. A call of one task is
+    /// sent at once when no other one is in flight. Otherwise it waits and joins the next batch. A call that is dropped
+    /// while it waits is not sent.
+    pub(super) async fn enqueue(self: &Arc<Self>, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>> {
+        let task = match <[NewTask; 1]>::try_from(tasks) {
+            Ok([task]) => task,
+            Err(tasks) => return self.store.enqueue(tasks).await,
+        };
+        let key = (Handle::current().id(), task.queue.clone());
+        match self.join(&key, task) {
+            Turn::Now(call) => {
+                let guard = FirstCallGuard { batcher: self, key, call };
+                guard.call.clone().await
+            }
+            Turn::Later(reply) => {
+                let reply = reply.await.unwrap_or_else(|_| {
+                    let store = self.store.address().to_owned();
+                    let detail = "the Tokio runtime of this call has shut down".into();
+                    Err(StoreError::Unreachable { operation: "enqueue", store, detail, sent: true })
+                });
+                Ok(vec![reply?])
+            }
+        }
+    }
+
+    /// Makes a task the first call, or adds it to the next batch. The first task that has to wait starts the sender.
+    fn join(self: &Arc<Self>, key: &BatchKey, task: NewTask) -> Turn {
+        let mut backlogs = lock(&self.backlogs);
+        let backlog = match backlogs.entry(key.clone()) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let store = self.store.clone();
+                let call = async move { store.enqueue(vec![task]).await }.boxed().shared();
+                entry.insert(Backlog { first: Some(call.clone()), waiting: Vec::new() });
+                return Turn::Now(call);
+            }
+        };
+        let (reply, receiver) = oneshot::channel();
+        backlog.waiting.push(WaitingCall { task, reply });
+        let first = backlog.first.take();
+        drop(backlogs);
+
+        if let Some(first) = first {
+            tokio::spawn(in_process(Sender { batcher: self.clone(), key: key.clone(), is_done: false }.run(first)));
+        }
+        Turn::Later(receiver)
+    }
+
+    /// Takes the calls of the next batch. If there are none, removes the backlog, and the sender must stop.
+    fn next(&self, key: &BatchKey) -> Vec<WaitingCall> {
+        let mut backlogs = lock(&self.backlogs);
+        let Some(Backlog { waiting, .. }) = backlogs.get_mut(key) else { return Vec::new() };
+        // Calls that were dropped are not sent.
+        waiting.retain(|call| !call.reply.is_closed());
+        let next: Vec<_> = waiting.drain(..waiting.len().min(BATCH)).collect();
+        if next.is_empty() {
+            backlogs.remove(key);
+        }
+        next
+    }
+
+    /// Sends the tasks of several calls in one round trip, and returns the store's reply to each call.
+    async fn send_batch(&self, calls: Vec<WaitingCall>) {
+        let (tasks, replies): (Vec<_>, Vec<_>) = calls.into_iter().map(|call| (call.task, call.reply)).unzip();
+        let mut sent = self.store.enqueue(tasks).await.map(Vec::into_iter);
+        for reply in replies {
+            let answer = match &mut sent {
+                Ok(accepted) => accepted.next().map(Ok),
+                Err(error) => Some(Err(error.clone())),
+            };
+            // The call may have been dropped meanwhile.
+            let _ = answer.map(|answer| reply.send(answer));
+        }
+    }
+}
+
+/// When a call is sent.
+enum Turn {
+    Now(FirstCall),
+    Later(oneshot::Receiver<Result<EnqueueOutcome>>),
+}
+
+/// Removes the backlog when its first call ends or is dropped, unless a sender has taken over.
+struct FirstCallGuard<'a> {
+    batcher: &'a Batcher,
+    key: BatchKey,
+    call: FirstCall,
+}
+
+impl Drop for FirstCallGuard<'_> {
+    fn drop(&mut self) {
+        let mut backlogs = lock(&self.batcher.backlogs);
+        let first = backlogs.get(&self.key).and_then(|backlog| backlog.first.as_ref());
+        if first.is_some_and(|first| first.ptr_eq(&self.call)) {
+            backlogs.remove(&self.key);
+        }
+    }
+}
+
+/// Completes the first call, and then sends the batches. It must not rely on the first caller, who may stop polling its call
+/// without dropping it, as a buffered stream does.
+struct Sender {
+    batcher: Arc<Batcher>,
+    key: BatchKey,
+    is_done: bool,
+}
+
+impl Sender {
+    async fn run(mut self, first: FirstCall) {
+        // The first caller gets this reply, too.
+        let _ = first.await;
+        loop {
+            let calls = self.batcher.next(&self.key);
+            if calls.is_empty() {
+                self.is_done = true;
+                return;
+            }
+            self.batcher.send_batch(calls).await;
+        }
+    }
+}
+
+impl Drop for Sender {
+    /// Fails the waiting calls if the runtime shuts down.
+    fn drop(&mut self) {
+        if !self.is_done {
+            lock(&self.batcher.backlogs).remove(&self.key);
+        }
+    }
+}

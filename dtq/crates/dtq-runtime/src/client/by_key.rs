@@ -1,0 +1,105 @@
+//! Finds a task by its idempotency key.
+
+use std::fmt;
+use std::future::Future;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use dtq_core::internal::poll_or_keep;
+use dtq_core::store::StoreError;
+
+use super::{Client, Handle, current};
+use crate::task::definition::{Task, TaskDef};
+
+/// A lookup in flight. It is not generic over the task, so that it is compiled once.
+type Lookup = Pin<Box<dyn Future<Output = Result<Option<Handle<()>>, StoreError>> + Send>>;
+
+/// A lookup of a task by its idempotency key, returned by the task's generated `by_key` function.
+///
+/// Awaiting it returns a [`Handle`] to the task, finished or not, or `None` if no task has the key or the key has
+/// expired. It does not find a task by its unique key.
+///
+/// ```
+/// #[dtq::task(idempotency_key = "order-{order}")]
+/// async fn charge(order: u64) {}
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// if let Some(task) = charge::by_key("order-17").await? {
+///     task.cancel("the order was withdrawn").await?;
+/// }
+/// # Ok(()) }
+/// ```
+///
+/// # Errors
+/// Awaiting it returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
+#[must_use = "a lookup does nothing until it is awaited"]
+pub struct KeyLookup<T: Task> {
+    query: KeyQuery,
+    lookup: Option<Lookup>,
+    task: PhantomData<fn() -> T>,
+}
+
+/// A lookup without the type of its task.
+#[derive(Debug, Clone)]
+pub(crate) struct KeyQuery {
+    pub(crate) def: &'static TaskDef,
+    pub(crate) key: String,
+    pub(crate) queue: String,
+    pub(crate) client: Option<Client>,
+}
+
+impl<T: Task> KeyLookup<T> {
+    /// Creates a lookup in the task's own queue.
+    pub fn new(key: impl Into<String>) -> Self {
+        let query = KeyQuery { def: const { &T::DEF }, key: key.into(), queue: T::DEF.queue.to_owned(), client: None };
+        Self { query, lookup: None, task: PhantomData }
+    }
+
+    /// Searches this queue instead of the task's own.
+    pub fn queue(mut self, name: impl Into<String>) -> Self {
+        self.query.queue = name.into();
+        self
+    }
+
+    /// Uses this client instead of the current one.
+    pub fn on(mut self, client: &Client) -> Self {
+        self.query.client = Some(client.clone());
+        self
+    }
+
+    pub(crate) fn query(&self) -> &KeyQuery {
+        &self.query
+    }
+}
+
+impl KeyQuery {
+    /// Names the task and the key, for error messages.
+    pub(crate) fn describe(&self) -> String {
+        format!("`{}` with the idempotency key {:?}", self.def.name, self.key)
+    }
+
+    pub(crate) fn start(self) -> Lookup {
+        let mut names = self.def.names();
+        Box::pin(async move {
+            let client = self.client.map_or_else(|| current::get(false), Ok)?;
+            let mut found = client.store().find_by_key(client.queue(self.queue).name()?, &self.key).await?;
+            Ok(names.find_map(|name| found.remove(name)).map(|id| client.handle(id)))
+        })
+    }
+}
+
+impl<T: Task> Future for KeyLookup<T> {
+    type Output = Result<Option<Handle<T::Output>>, StoreError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let lookup = self.lookup.take().unwrap_or_else(|| self.query.clone().start());
+        poll_or_keep(lookup, &mut self.lookup, cx).map_ok(|found| found.map(Handle::of))
+    }
+}
+
+impl<T: Task> fmt::Debug for KeyLookup<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyLookup").field("task", &T::DEF.name).field("key", &self.query.key).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,499 @@
+//! Calls as values: options are set on a call, and awaiting the call enqueues the task.
+
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::atomic::Ordering;
+use std::task::{self, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtq_core::internal::poll_or_keep;
+use dtq_core::types::{Delay, Idempotency, Metadata, NewTask, Policy, Priority, QueueName, Timestamp, Unique};
+use tokio::time::Instant;
+
+use super::payloads::Payloads;
+use super::request::{Request, enqueue, handles, only_handle};
+use super::validation::check_order_overrides;
+use super::{Client, Encoder, EnqueueError, Handle, current};
+use crate::context::Context;
+use crate::task::arguments::Fields;
+use crate::task::definition::{Task, TaskDef};
+
+/// The options of a call, which start as those of its task.
+#[derive(Debug, Clone)]
+struct Options {
+    def: &'static TaskDef,
+    queue: Option<String>,
+    priority: u8,
+    policy: Policy,
+    delay: Delay,
+    idempotency: Option<Idempotency>,
+    unique: Option<Unique>,
+    group: Option<String>,
+    metadata: Metadata,
+    client: Option<Client>,
+    /// The deadline of the attempt that makes the call, from `within`.
+    deadline: Option<Instant>,
+}
+
+impl Options {
+    fn of(def: &'static TaskDef) -> Self {
+        Self {
+            def,
+            queue: None,
+            priority: def.priority,
+            policy: def.policy(),
+            delay: Delay::None,
+            idempotency: None,
+            unique: None,
+            group: None,
+            metadata: Metadata::new(),
+            client: None,
+            deadline: None,
+        }
+    }
+
+    /// Returns the task to enqueue. `limit` is the maximum size of the arguments in bytes.
+    fn new_task<T: Task>(&self, args: &T, limit: usize) -> Result<NewTask, EnqueueError> {
+        let template = self.template()?;
+        let payload = args.append_payload(Vec::with_capacity(Fields::CAPACITY), limit);
+        let payload = payload.map_err(|error| unencodable(self.def, &error, limit))?.into();
+        Ok(self.with_keys(NewTask { payload, ..template }, args))
+    }
+
+    /// Returns the tasks of many calls. They share the options, and their arguments share buffers.
+    fn new_tasks<T: Task>(&self, calls: &[T], limit: usize) -> Result<Vec<NewTask>, EnqueueError> {
+        if calls.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let template = self.template()?;
+        let mut tasks = Vec::with_capacity(calls.len());
+        let mut payloads = Payloads::default();
+        for (index, args) in calls.iter().enumerate() {
+            let added = payloads.add(args, limit);
+            added.map_err(|error| unencodable(self.def, &error, limit).of_many(index, calls.len()))?;
+            tasks.push(self.with_keys(template.clone(), args));
+            if payloads.is_buffer_full() {
+                payloads.assign_to(&mut tasks);
+            }
+        }
+        payloads.assign_to(&mut tasks);
+        Ok(tasks)
+    }
+
+    /// Returns the task without its arguments and the keys derived from them.
+    fn template(&self) -> Result<NewTask, EnqueueError> {
+        let mut policy = Policy { ttl: self.ttl()?, ..self.policy.clone() };
+        if self.def.workflow {
+            policy.max_attempts = self.def.policy().max_attempts;
+        }
+        let queue = self.queue.as_deref().unwrap_or(self.def.queue);
+        let task = new_task(self.def.name, queue, self.priority, policy, Bytes::new())?;
+        let task = NewTask {
+            delay: self.delay,
+            ordered: self.def.ordered,
+            on_failure: self.def.failure_handler(),
+            metadata: self.metadata.clone(),
+            ..task
+        };
+        check_order_overrides(&task, self.def.queue, self.def.priority)?;
+        Ok(task)
+    }
+
+    fn with_keys<T: Task>(&self, mut task: NewTask, args: &T) -> NewTask {
+        task.unique = self.unique.clone().or_else(|| args.unique());
+        task.group = self.group.clone().or_else(|| args.group());
+        if let Some(key) = self.idempotency.clone().or_else(|| args.idempotency()) {
+            task = task.idempotent(key);
+        }
+        if task.uses_aliases() {
+            task.aliases = self.def.aliases.iter().map(|&alias| alias.to_owned()).collect();
+        }
+        task
+    }
+
+    /// Returns the time to live: the option `ttl` or the time left until the deadline, whichever is shorter.
+    fn ttl(&self) -> Result<Option<Duration>, EnqueueError> {
+        let Some(deadline) = self.deadline else { return Ok(self.policy.ttl) };
+        let left = deadline.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return Err(EnqueueError::DeadlineExceeded { task: self.def.name.to_owned() });
+        }
+        Ok(Some(self.policy.ttl.map_or(left, |ttl| ttl.min(left))))
+    }
+
+    /// Returns the complete and checked tasks of calls. Opens no store.
+    fn for_outbox<T: Task>(&self, calls: &[T]) -> Result<Vec<NewTask>, EnqueueError> {
+        let encoder = Encoder::of(self.client.as_ref());
+        let encoder = encoder.map_err(|detail| EnqueueError::Unencodable { task: self.def.name.to_owned(), detail })?;
+        let mut tasks = encoder.with_secrets(|| self.new_tasks(calls, encoder.limits.max_payload))?;
+        encoder.prepare(&mut tasks)?;
+        if let Some(flag) = &encoder.needs_relay {
+            flag.store(true, Ordering::Relaxed);
+        }
+        Ok(tasks)
+    }
+
+    fn client(&self) -> Result<Client, EnqueueError> {
+        match &self.client {
+            Some(client) => Ok(client.clone()),
+            None => current::get(true).map_err(|cause| EnqueueError::Store { tasks: 1, cause }),
+        }
+    }
+}
+
+macro_rules! option_methods {
+    () => {
+        /// Enqueues the task in this queue instead of the task's own.
+        pub fn queue(mut self, name: impl Into<String>) -> Self {
+            self.options.queue = Some(name.into());
+            self
+        }
+
+        /// Sets the priority within the queue, from 0 (claimed last) to 9 (claimed first). The default is 5.
+        pub fn priority(mut self, level: u8) -> Self {
+            self.options.priority = level;
+            self
+        }
+
+        /// Delays the task: it becomes ready this long after the store accepts it.
+        ///
+        /// The delay can be at most [`ClientLimits::max_delay`](crate::ClientLimits::max_delay), 366 days by default.
+        pub fn delay(mut self, delay: Duration) -> Self {
+            self.options.delay = Delay::After(delay);
+            self
+        }
+
+        /// Delays the task until the given time on the store's clock. A time in the past means no delay.
+        pub fn at(mut self, instant: impl Into<Timestamp>) -> Self {
+            self.options.delay = Delay::At(instant.into());
+            self
+        }
+
+        /// Sets the maximum number of attempts, including the first. It must be at least 1; the default is 5.
+        ///
+        /// This has no effect on a workflow.
+        pub fn max_attempts(mut self, attempts: u32) -> Self {
+            self.options.policy.max_attempts = dtq_core::types::finite_attempts(attempts);
+            self
+        }
+
+        /// Sets the time limit of each attempt, which must not be zero. By default there is none.
+        pub fn timeout(mut self, timeout: Duration) -> Self {
+            self.options.policy.timeout = Some(timeout);
+            self
+        }
+
+        /// Sets how long the record and the result are kept after the task finishes. The default is one hour, and zero
+        /// keeps nothing. A dead letter is always kept for 30 days.
+        pub fn retention(mut self, retention: Duration) -> Self {
+            self.options.policy.retention = retention;
+            self
+        }
+
+        /// Sets the time to live: the task expires if it has not started this long after it was enqueued.
+        ///
+        /// No retry starts after that time either. By default a task never expires.
+        pub fn ttl(mut self, ttl: Duration) -> Self {
+            self.options.policy.ttl = Some(ttl);
+            self
+        }
+
+        /// Propagates the [deadline](Context::deadline) of the current attempt, by capping the new task's time to live
+        /// at the time that remains.
+        ///
+        /// This has no effect if the attempt has no deadline. If the deadline has passed, the call fails with
+        /// [`EnqueueError::DeadlineExceeded`] and nothing is sent.
+        pub fn within(mut self, ctx: &Context) -> Self {
+            self.options.deadline = self.options.deadline.into_iter().chain(ctx.runtime_deadline()).min();
+            self
+        }
+
+        /// Sets whether the task is kept as a dead letter if it fails permanently. The default is true.
+        pub fn dead_letter(mut self, keep: bool) -> Self {
+            self.options.policy.dead_letter = keep;
+            self
+        }
+
+        /// Sets the idempotency key, so that repeating the call does not create a second task.
+        ///
+        /// While the key's task is unfinished, a repeated call fails with [`EnqueueError::InProgress`]. Afterwards it
+        /// returns a handle to that task, for 24 hours by default. Pass a string of 1 to 512 bytes, or an
+        /// [`Idempotency`] to change that time. Keys are scoped to the queue and the task name. This overrides the
+        /// task's `idempotency_key` option.
+        pub fn idempotency_key(mut self, key: impl Into<Idempotency>) -> Self {
+            self.options.idempotency = Some(key.into());
+            self
+        }
+
+        /// Sets the unique key, which only one task can hold at a time.
+        ///
+        /// By default a task holds the key until it finishes, and another call with the key returns a handle to that
+        /// task. Pass a string of 1 to 512 bytes, or a [`Unique`] to change this. This overrides the task's `unique`
+        /// option.
+        pub fn unique(mut self, key: impl Into<Unique>) -> Self {
+            self.options.unique = Some(key.into());
+            self
+        }
+
+        /// Overrides the group that the task's `group` option derives from the arguments.
+        ///
+        /// For example, put a large import in its own group so that it does not delay the tenant's other tasks. This
+        /// has no effect on a task without the `group` option.
+        pub fn group(mut self, group: impl Into<String>) -> Self {
+            self.options.group = Some(group.into());
+            self
+        }
+
+        /// Adds a pair to the task's [`Metadata`]. It replaces an inherited pair with the same key. The enqueue fails
+        /// with [`EnqueueError::Invalid`] if the metadata exceeds its limits.
+        pub fn meta(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+            self.options.metadata.insert(key, value);
+            self
+        }
+
+        /// Enqueues the task through this client instead of the current one.
+        pub fn on(mut self, client: &Client) -> Self {
+            self.options.client = Some(client.clone());
+            self
+        }
+
+        /// Replaces the definition of the task, and resets all options. The simulator generates definitions at run time.
+        #[cfg(feature = "simulation")]
+        #[doc(hidden)]
+        pub fn defined_as(self, def: &'static TaskDef) -> Self {
+            Self { options: Options::of(def), ..self }
+        }
+
+        pub(crate) const fn def(&self) -> &'static TaskDef {
+            self.options.def
+        }
+    };
+}
+
+/// One call of a task that has not been enqueued yet.
+///
+/// The `enqueue` function that [`#[dtq::task]`](https://docs.rs/dtq/latest/dtq/attr.task.html) generates returns a `Call`. It starts with the
+/// options in the task's attribute, and its methods override them for this call. Awaiting the call stores the task and
+/// returns a [`Handle`]. It does not wait for the task to run.
+///
+/// Instead of awaiting a call, you can pass it to [`Flow::run`](crate::Flow::run) as a workflow step, enqueue it with
+/// [`Call::in_transaction`], combine it with others in [`Client::enqueue_all`], or repeat it with a
+/// [`NewSchedule`](crate::NewSchedule).
+///
+/// # Examples
+/// ```
+/// use dtq::prelude::*;
+/// use std::time::Duration;
+///
+/// #[dtq::task(queue = "mail")]
+/// async fn remind(user: u64) {}
+///
+/// async fn remind_tomorrow(user: u64) -> Result<TaskId, EnqueueError> {
+///     let call = remind::enqueue(user)
+///         .delay(Duration::from_secs(86_400))
+///         .max_attempts(3)
+///         .idempotency_key(format!("reminder-{user}"));
+///     match call.await {
+///         Ok(handle) => Ok(handle.id().clone()),
+///         // An earlier call with this key has already created the task.
+///         Err(EnqueueError::InProgress { id, .. }) => Ok(id),
+///         Err(error) => Err(error),
+///     }
+/// }
+/// ```
+///
+/// # Errors
+/// Options are validated when the call is awaited, which returns an [`EnqueueError`]:
+///
+/// - [`Store`](EnqueueError::Store) if the store fails or does not reply in time. If only the reply was lost, the task
+///   has been stored, and enqueuing it again creates a duplicate unless it has an [idempotency
+///   key](Call::idempotency_key).
+/// - [`QueueFull`](EnqueueError::QueueFull) if the queue has reached its depth limit.
+/// - [`InProgress`](EnqueueError::InProgress) or [`Unique`](EnqueueError::Unique) if another task holds the call's key.
+/// - Another variant if the call is invalid, for example because it exceeds the [`ClientLimits`](crate::ClientLimits).
+///   Nothing was sent.
+///
+/// `(&mut call).await` does not consume the call, so you can await it again after an error.
+///
+/// # Cancel safety
+/// Awaiting a call is not cancel safe. If you drop it after it was first polled, for example in `tokio::select!`, the
+/// task may or may not have been stored. Use an idempotency key if you will enqueue it again.
+#[must_use = "a call does nothing until it is awaited"]
+pub struct Call<T: Task> {
+    args: T,
+    options: Options,
+    /// The request in flight.
+    request: Option<Request>,
+}
+
+impl<T: Task> Call<T> {
+    /// Creates a call with these arguments and the task's own options.
+    pub fn new(args: T) -> Self {
+        Self { args, options: Options::of(const { &T::DEF }), request: None }
+    }
+
+    option_methods!();
+
+    /// Returns the task to enqueue. `limit` is the maximum size of the arguments in bytes.
+    pub(super) fn new_task(&self, limit: usize) -> Result<NewTask, EnqueueError> {
+        self.options.new_task(&self.args, limit)
+    }
+
+    /// Returns the complete and checked task, as a list of one. Opens no store.
+    pub(crate) fn for_outbox(&self) -> Result<Vec<NewTask>, EnqueueError> {
+        self.options.for_outbox(std::slice::from_ref(&self.args))
+    }
+
+    /// Returns the arguments.
+    pub fn args(&self) -> &T {
+        &self.args
+    }
+
+    fn enqueue(&self) -> Request {
+        let call = || {
+            let client = self.options.client()?;
+            let task = client.with_secrets(|| self.new_task(client.limits().max_payload))?;
+            Ok((vec![task], client))
+        };
+        enqueue(call())
+    }
+}
+
+// The arguments are never pinned.
+impl<T: Task> Unpin for Call<T> {}
+
+impl<T: Task> Future for Call<T> {
+    type Output = Result<Handle<T::Output>, EnqueueError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Self::Output> {
+        let request = self.request.take().unwrap_or_else(|| self.enqueue());
+        poll_or_keep(request, &mut self.request, cx)
+            .map(|results| results.and_then(|results| only_handle(&mut results.into_iter())))
+    }
+}
+
+impl<T: Task> fmt::Debug for Call<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Call").field("task", &self.options.def.name).finish_non_exhaustive()
+    }
+}
+
+/// Many calls of one task that share their options and have not been enqueued yet.
+///
+/// The generated `enqueue_many` function returns a `CallMany`. Awaiting it enqueues the tasks in batches, with one
+/// round trip for each batch, and returns their handles in order.
+///
+/// ```
+/// # use dtq::prelude::*;
+/// #[dtq::task]
+/// async fn resize(photo: u64, width: u32) {}
+///
+/// # async fn example() -> Result<(), EnqueueError> {
+/// let handles = resize::enqueue_many((1..=1000).map(|photo| (photo, 640))).priority(2).await?;
+/// # Ok(()) }
+/// ```
+///
+/// # Errors
+/// Awaiting it returns the same errors as a [`Call`]. If one call is invalid, nothing is sent. Otherwise the operation
+/// is not atomic: if the store fails, any of the tasks may have been stored, and if a key or a full queue rejects some
+/// calls, the others are stored. [`CallMany::enqueue_each`] returns the result of each call.
+///
+/// # Cancel safety
+/// Awaiting it is not cancel safe. If you drop it after it was first polled, any of the tasks may have been stored.
+#[must_use = "calls do nothing until they are awaited"]
+pub struct CallMany<T: Task> {
+    calls: Vec<T>,
+    options: Options,
+    /// The request in flight.
+    request: Option<Request>,
+}
+
+impl<T: Task> CallMany<T> {
+    /// Creates one call for each item; `make` returns its arguments.
+    pub fn new<I: IntoIterator>(items: I, make: impl Fn(I::Item) -> T) -> Self {
+        Self { calls: items.into_iter().map(make).collect(), options: Options::of(const { &T::DEF }), request: None }
+    }
+
+    option_methods!();
+
+    /// Enqueues the tasks and returns a result for each call, in order.
+    ///
+    /// # Errors
+    /// The outer error means that a call is invalid and nothing was sent, or that the store failed
+    /// ([`EnqueueError::Store`]). An inner error ([`EnqueueError::InProgress`], [`EnqueueError::Unique`] or
+    /// [`EnqueueError::QueueFull`]) concerns one call and does not affect the others.
+    pub async fn enqueue_each(self) -> Result<Vec<Result<Handle<T::Output>, EnqueueError>>, EnqueueError> {
+        Ok(handles(self.enqueue().await?).collect())
+    }
+
+    pub(super) fn new_tasks(&self, max_payload: usize) -> Result<Vec<NewTask>, EnqueueError> {
+        self.options.new_tasks(&self.calls, max_payload)
+    }
+
+    /// Returns the complete and checked tasks. Opens no store.
+    pub(crate) fn for_outbox(&self) -> Result<Vec<NewTask>, EnqueueError> {
+        self.options.for_outbox(&self.calls)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.calls.len()
+    }
+
+    fn enqueue(&self) -> Request {
+        let calls = || {
+            let client = self.options.client()?;
+            let tasks = client.with_secrets(|| self.new_tasks(client.limits().max_payload))?;
+            Ok((tasks, client))
+        };
+        enqueue(calls())
+    }
+}
+
+impl<T: Task> Unpin for CallMany<T> {}
+
+impl<T: Task> Future for CallMany<T> {
+    type Output = Result<Vec<Handle<T::Output>>, EnqueueError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Self::Output> {
+        let request = self.request.take().unwrap_or_else(|| self.enqueue());
+        poll_or_keep(request, &mut self.request, cx)
+            .map(|results| results.and_then(|results| handles(results).collect()))
+    }
+}
+
+impl<T: Task> fmt::Debug for CallMany<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CallMany")
+            .field("task", &self.options.def.name)
+            .field("calls", &self.calls.len())
+            .finish_non_exhaustive()
+    }
+}
+
+/// Returns a task without delay and keys.
+pub(crate) fn new_task(
+    task: &str,
+    queue: &str,
+    priority: u8,
+    policy: Policy,
+    payload: impl Into<Bytes>,
+) -> Result<NewTask, EnqueueError> {
+    let priority = Priority::new(priority).map_err(|_| EnqueueError::Invalid {
+        task: task.to_owned(),
+        option: "priority",
+        rule: "priorities range from 0 (lowest) to 9 (highest)",
+    })?;
+    Ok(NewTask { priority, policy, ..NewTask::new(QueueName::new(queue)?, task, payload) })
+}
+
+fn unencodable(def: &TaskDef, error: &serde_json::Error, limit: usize) -> EnqueueError {
+    let task = def.name.to_owned();
+    if error.is_io() {
+        EnqueueError::PayloadTooLarge { task, limit }
+    } else {
+        EnqueueError::Unencodable { task, detail: error.to_string() }
+    }
+}

@@ -1,0 +1,244 @@
+//! Waits for tasks to finish. One reader of the event log serves all waiters of a client on one Tokio runtime. A reader on
+//! another runtime would not do, because that runtime may idle or end.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use dtq_core::internal::simulation::in_process;
+use dtq_core::internal::{backoff, lock};
+use dtq_core::store::{EventQuery, Store};
+use dtq_core::types::{Event, EventCursor, EventKind, QueueName, Status, TaskId};
+use tokio::runtime::{self, Handle};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+use tokio::time::error::Elapsed;
+
+/// How often a waiter reads the task's record without an event: first after 20 s, then less and less often. This limits
+/// the delay when an event is lost, which happens only when the log is trimmed faster than it is read.
+const FIRST_CHECK_INTERVAL: Duration = Duration::from_secs(20);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How long the reader pauses after it failed to read the event log.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// How long one read of the event log waits for events.
+const READ_WAIT: Duration = Duration::from_secs(2);
+
+/// What the reader reports to a waiter: how its task ended, and how often the waiter had to check the record.
+#[derive(Debug, Clone, Copy, Default)]
+struct Notice {
+    ended: Option<Status>,
+    checks: u64,
+}
+
+type Waiters = HashMap<TaskId, watch::Sender<Notice>>;
+
+pub(super) struct CompletionWatcher {
+    store: Arc<dyn Store>,
+    by_runtime: Mutex<HashMap<runtime::Id, Weak<WatcherState>>>,
+}
+
+/// The state of one runtime, which its waiters and its reader own.
+struct WatcherState {
+    store: Arc<dyn Store>,
+    state: Mutex<State>,
+    /// Notified when a waiter subscribes to a queue that the reader does not cover yet.
+    queue_added: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    waiters: Waiters,
+    /// The queues that the reader is reading. Interrupting it for another one closes its connection.
+    queues: Vec<QueueName>,
+    /// The number of the running reader; 0 when there is none.
+    reader: u64,
+    readers_started: u64,
+}
+
+impl CompletionWatcher {
+    pub(super) fn new(store: Arc<dyn Store>) -> Self {
+        Self { store, by_runtime: Mutex::default() }
+    }
+
+    fn of_this_runtime(&self) -> Arc<WatcherState> {
+        let runtime = Handle::current().id();
+        let mut states = lock(&self.by_runtime);
+        if let Some(shared) = states.get(&runtime).and_then(Weak::upgrade) {
+            return shared;
+        }
+        let store = self.store.clone();
+        let shared = Arc::new(WatcherState { store, state: Mutex::default(), queue_added: Notify::new() });
+        states.retain(|_, other| other.strong_count() > 0);
+        states.insert(runtime, Arc::downgrade(&shared));
+        shared
+    }
+
+    /// Subscribes to the end of a task. Must be called within a tokio runtime.
+    pub(super) fn subscribe(&self, id: &TaskId) -> Waiter {
+        let shared = self.of_this_runtime();
+        let mut state = lock(&shared.state);
+        let is_new_queue = !state.queues.contains(id.queue());
+        let sender = state.waiters.entry(id.clone()).or_insert_with(|| watch::channel(Notice::default()).0);
+        let receiver = sender.subscribe();
+        if state.reader == 0 {
+            state.readers_started += 1;
+            state.reader = state.readers_started;
+            let guard = ReaderGuard { shared: shared.clone(), number: state.reader };
+            // A runtime that is shutting down drops the task at once, and the guard then takes the lock.
+            drop(state);
+            tokio::spawn(in_process(async move { read(&guard.shared).await }));
+        } else {
+            drop(state);
+            if is_new_queue {
+                shared.queue_added.notify_one();
+            }
+        }
+        Waiter { receiver, id: id.clone(), shared, own_checks: 0 }
+    }
+}
+
+impl WatcherState {
+    /// Returns the queues with waiters. When there are none, the reader ends.
+    fn watched(&self) -> Vec<QueueName> {
+        let mut state = lock(&self.state);
+        let mut queues: Vec<_> = state.waiters.keys().map(|id| id.queue().clone()).collect();
+        queues.sort();
+        queues.dedup();
+        if queues.is_empty() {
+            state.reader = 0;
+        }
+        state.queues.clone_from(&queues);
+        queues
+    }
+
+    fn notify(&self, events: &[Event]) {
+        let state = lock(&self.state);
+        for event in events {
+            if let (Some(id), Some(status)) = (&event.task, terminal_status(event.kind))
+                && let Some(waiter) = state.waiters.get(id)
+            {
+                waiter.send_modify(|notice| notice.ended = Some(status));
+            }
+        }
+    }
+
+    /// Makes every waiter check its task's record: tasks that ended before the first read are in no later event.
+    fn request_checks(&self) {
+        for waiter in lock(&self.state).waiters.values() {
+            waiter.send_modify(|notice| notice.checks += 1);
+        }
+    }
+}
+
+/// Marks the reader as ended, also when its runtime is shut down during a read. Another reader may run by then.
+struct ReaderGuard {
+    shared: Arc<WatcherState>,
+    number: u64,
+}
+
+impl Drop for ReaderGuard {
+    fn drop(&mut self) {
+        let mut state = lock(&self.shared.state);
+        if state.reader == self.number {
+            state.reader = 0;
+        }
+    }
+}
+
+async fn read(shared: &WatcherState) {
+    let mut after = EventCursor::end();
+    let mut covered = Vec::new();
+    loop {
+        let queues = shared.watched();
+        if queues.is_empty() {
+            return;
+        }
+        // The first read of a queue only finds the end of its event log.
+        let begins = queues != covered;
+        let wait = if begins { Duration::ZERO } else { READ_WAIT };
+        let query = EventQuery::new(queues.clone(), after.clone()).wait(wait);
+        let page = tokio::select! {
+            biased;
+            page = shared.store.events(query) => page,
+            () = shared.queue_added.notified() => continue,
+        };
+        match page {
+            Ok(page) => {
+                shared.notify(&page.events);
+                after = page.next;
+                if begins {
+                    covered = queues;
+                    shared.request_checks();
+                }
+            }
+            Err(_) => {
+                // The waiters report the outage when they check the record. The next successful read makes them check
+                // again.
+                covered.clear();
+                shared.request_checks();
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+fn terminal_status(kind: EventKind) -> Option<Status> {
+    match kind {
+        EventKind::Succeeded => Some(Status::Succeeded),
+        EventKind::Failed => Some(Status::Failed),
+        EventKind::DeadLettered => Some(Status::DeadLettered),
+        EventKind::Cancelled => Some(Status::Cancelled),
+        EventKind::Expired => Some(Status::Expired),
+        _ => None,
+    }
+}
+
+/// The subscription of one waiter.
+pub(super) struct Waiter {
+    receiver: watch::Receiver<Notice>,
+    id: TaskId,
+    shared: Arc<WatcherState>,
+    /// How often the waiter checked the record without an event.
+    own_checks: u32,
+}
+
+impl Waiter {
+    /// Returns how the task ended, if an event reported it.
+    pub(super) fn status(&mut self) -> Option<Status> {
+        self.receiver.borrow_and_update().ended
+    }
+
+    /// Waits until an event reports the end of the task, the next check is due, or the deadline passes.
+    pub(super) async fn changed(&mut self, deadline: Option<Instant>) {
+        let pause =
+            backoff::exponential_pause(FIRST_CHECK_INTERVAL, MAX_CHECK_INTERVAL, self.own_checks, fastrand::f64());
+        if self.changed_within(pause, deadline).await.is_err() {
+            self.own_checks = self.own_checks.saturating_add(1);
+        }
+    }
+
+    /// Waits like [`Waiter::changed`], but one second at most, for an event that is about to arrive.
+    pub(super) async fn changed_soon(&mut self, deadline: Option<Instant>) {
+        // The caller checks the record in either case.
+        let _ = self.changed_within(PAUSE, deadline).await;
+    }
+
+    async fn changed_within(&mut self, pause: Duration, deadline: Option<Instant>) -> Result<(), Elapsed> {
+        let again = Instant::now() + pause;
+        let until = deadline.map_or(again, |deadline| deadline.min(again));
+        // The caller checks the record in either case. An inner error means that the sender is gone.
+        tokio::time::timeout_at(until, self.receiver.changed()).await.map(drop)
+    }
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        let mut state = lock(&self.shared.state);
+        // This receiver is still counted: a count of one means that there is no other waiter.
+        if state.waiters.get(&self.id).is_some_and(|sender| sender.receiver_count() <= 1) {
+            state.waiters.remove(&self.id);
+        }
+    }
+}

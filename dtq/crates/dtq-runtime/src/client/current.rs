@@ -1,0 +1,52 @@
+//! The client that `enqueue` uses when the call names none.
+
+use dtq_core::store::StoreError;
+use dtq_core::types::Metadata;
+use tokio::task::futures::TaskLocalFuture;
+
+use super::{Client, defaults};
+use crate::secret::{KEY_RING, KeyRing};
+
+tokio::task_local! {
+    static SCOPED: Client;
+}
+
+/// The future of [`Client::scope`].
+pub type ClientScope<F> = TaskLocalFuture<Client, TaskLocalFuture<KeyRing, F>>;
+
+/// Returns the client of the surrounding scope, or else the default. `enqueues`: the caller enqueues a task.
+pub(super) fn get(enqueues: bool) -> Result<Client, StoreError> {
+    SCOPED.try_with(Client::clone).or_else(|_| defaults::get(enqueues))
+}
+
+/// Returns the current client for a call in a database transaction, unless it would have to be created.
+pub(super) fn for_encoding() -> Result<Option<Client>, StoreError> {
+    SCOPED.try_with(|client| Some(client.clone())).or_else(|_| defaults::for_encoding())
+}
+
+/// Returns the function with the client of the surrounding scope, if any, so that it can run on another thread.
+pub(super) fn propagate_scope<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
+    let scoped = SCOPED.try_with(Client::clone).ok();
+    move || match scoped {
+        Some(client) => client.with_secrets(|| SCOPED.sync_scope(client.clone(), function)),
+        None => function(),
+    }
+}
+
+pub(super) fn scope<F: Future>(client: Client, future: F) -> ClientScope<F> {
+    let future = KEY_RING.scope(client.key_ring().clone(), future);
+    SCOPED.scope(client, future)
+}
+
+/// Returns the metadata that tasks inherit from the surrounding scope, whichever client enqueues them.
+pub(super) fn scoped_metadata() -> Metadata {
+    SCOPED.try_with(|client| client.encoder.metadata.clone()).unwrap_or_default()
+}
+
+impl Client {
+    /// Returns the name and the aliases of the task or subscriber that is running, if any.
+    pub(crate) fn handler_names() -> impl Iterator<Item = &'static str> {
+        let handler = SCOPED.try_with(|client| client.handler).ok().flatten();
+        handler.into_iter().flat_map(|(name, aliases)| aliases.iter().copied().chain([name]))
+    }
+}

@@ -1,0 +1,233 @@
+//! The client of a call that names none and runs outside of any scope.
+//!
+//! A future that a handler or a test spawns leaves its scope, but stays on its Tokio runtime. So each runtime remembers the
+//! clients of its workers and tests. A call for which several stores are possible fails, because a guess could run a task in
+//! the wrong store.
+
+use std::sync::Mutex;
+
+use dtq_core::internal::lock;
+use dtq_core::store::StoreError;
+use tokio::runtime::{Handle, Id};
+
+use super::Client;
+use crate::environment::connect;
+use crate::secret::KeyRing;
+
+static DEFAULTS: Mutex<Defaults> = Mutex::new(Defaults::NONE);
+
+/// What runs on a runtime with a client of its own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RuntimeUser {
+    Worker,
+    #[cfg_attr(not(feature = "sqlite"), allow(dead_code))]
+    Test,
+}
+
+struct Defaults {
+    /// The client of `make_current`, or the one that the first call has created from the settings.
+    process: Option<Candidates>,
+    /// True if `process` is the client of `make_current`.
+    is_chosen: bool,
+    /// The clients of all workers that were started. A worker that has stopped still counts, because the futures that its
+    /// handlers spawned may outlive it.
+    workers: Option<Candidates>,
+    runtimes: Vec<Runtime>,
+    /// True once a `TestApp` was created.
+    has_tests: bool,
+}
+
+struct Runtime {
+    id: Id,
+    clients: Candidates,
+    has_test: bool,
+}
+
+/// The first of several clients, and whether the others use the same store.
+#[derive(Clone)]
+struct Candidates {
+    first: Client,
+    location: String,
+    other_location: Option<String>,
+    /// True if any of them encrypts secrets.
+    has_keys: bool,
+}
+
+impl Candidates {
+    fn of(client: &Client) -> Self {
+        Self {
+            first: client.clone(),
+            location: client.store().location(),
+            other_location: None,
+            has_keys: client.encoder.key_ring.has_keys(),
+        }
+    }
+
+    fn merge(&mut self, more: Self) {
+        self.has_keys |= more.has_keys;
+        let other = if more.location == self.location { more.other_location } else { Some(more.location) };
+        self.other_location = other.or(self.other_location.take());
+    }
+
+    fn only(&self) -> Result<&Client, StoreError> {
+        self.other_location.as_ref().map_or(Ok(&self.first), |other| Err(ambiguous(&self.location, other)))
+    }
+}
+
+fn ambiguous(one: &str, other: &str) -> StoreError {
+    StoreError::NoCurrentClient(format!("this process uses several stores ({one} and {other})"))
+}
+
+impl Defaults {
+    const NONE: Self = Self { process: None, is_chosen: false, workers: None, runtimes: Vec::new(), has_tests: false };
+
+    /// Returns the client of the workers or the test on a runtime, if there are any.
+    fn of_runtime(&self, id: Option<Id>) -> Result<Option<&Client>, StoreError> {
+        let Some(runtime) = self.runtimes.iter().find(|runtime| Some(runtime.id) == id) else { return Ok(None) };
+        let client = runtime.clients.only()?;
+        match self.process.as_ref().filter(|_| !runtime.has_test) {
+            None => Ok(Some(client)),
+            Some(process) if process.location == runtime.clients.location => Ok(Some(&process.first)),
+            // The caller may be the application, or a future that a handler has spawned.
+            Some(process) => Err(ambiguous(&process.location, &runtime.clients.location)),
+        }
+    }
+
+    /// Returns the client for a call on any other runtime; `None` if it has to be created.
+    fn of_process(&self) -> Result<Option<Client>, StoreError> {
+        if self.has_tests && !self.is_chosen {
+            let reason = "it is not on the runtime of a `TestApp`, although this process runs tests";
+            return Err(StoreError::NoCurrentClient(reason.to_owned()));
+        }
+        self.process_candidates().map(|candidates| candidates.only().cloned()).transpose()
+    }
+
+    /// Returns the clients that a call on any other runtime could mean. Its caller may be a thread that a handler has spawned.
+    fn process_candidates(&self) -> Option<Candidates> {
+        let workers = self.workers.iter().filter(|_| !self.is_chosen);
+        self.process.iter().chain(workers).cloned().reduce(|mut all, more| {
+            all.merge(more);
+            all
+        })
+    }
+}
+
+fn current_runtime() -> Option<Id> {
+    Handle::try_current().ok().map(|runtime| runtime.id())
+}
+
+/// `enqueues`: the caller enqueues a task. If this creates a store, the program may not be in the folder of its workers.
+pub(super) fn get(enqueues: bool) -> Result<Client, StoreError> {
+    // Locked while the client is created, so that concurrent first uses share one client. This does no network I/O.
+    let mut defaults = lock(&DEFAULTS);
+    if let Some(client) = defaults.of_runtime(current_runtime())? {
+        return Ok(client.clone());
+    }
+    if let Some(client) = defaults.of_process()? {
+        return Ok(client);
+    }
+
+    let client = connect_as_configured(enqueues)?;
+    defaults.process = Some(Candidates::of(&client));
+    Ok(client)
+}
+
+fn connect_as_configured(enqueues: bool) -> Result<Client, StoreError> {
+    let url = connect::configured_url()?;
+    let is_new = enqueues && connect::missing_file(&url).is_some();
+    let client = Client::connect(&url)?;
+    let store = client.store().address();
+    if is_new {
+        tracing::warn!(
+            store,
+            "created a new store; workers that use a different file will not see its tasks, so set the same {} for \
+             all programs",
+            connect::URL_VARIABLE
+        );
+    } else {
+        tracing::info!(store, "store opened");
+    }
+    Ok(client)
+}
+
+/// Returns the client whose settings apply to a call in a database transaction, unless it would have to be created. The relay
+/// chooses the store for such a call, so workers on other runtimes make it ambiguous only if it has a secret to encrypt.
+pub(super) fn for_encoding() -> Result<Option<Client>, StoreError> {
+    let defaults = lock(&DEFAULTS);
+    if let Some(client) = defaults.of_runtime(current_runtime())? {
+        return Ok(Some(client.clone()));
+    }
+    let Some(candidates) = defaults.process_candidates() else { return Ok(None) };
+    let mut client = candidates.first;
+    if candidates.has_keys && candidates.other_location.is_some() {
+        client.encoder.key_ring = KeyRing::ambiguous();
+    }
+    Ok(Some(client))
+}
+
+/// Sets the client of the process. Returns false if it has one.
+pub(super) fn choose(client: &Client) -> bool {
+    let mut defaults = lock(&DEFAULTS);
+    let is_free = defaults.process.is_none();
+    if is_free {
+        defaults.process = Some(Candidates::of(client));
+        defaults.is_chosen = true;
+    }
+    is_free
+}
+
+/// From now on, a call reaches a real store only if the program has chosen that store.
+#[cfg(feature = "sqlite")]
+pub(super) fn expect_tests() {
+    lock(&DEFAULTS).has_tests = true;
+}
+
+/// Records that a worker or a test uses a client on the current runtime, until that runtime shuts down.
+pub(super) fn use_on_runtime(client: &Client, user: RuntimeUser) {
+    let Ok(handle) = Handle::try_current() else { return };
+    let has_test = user == RuntimeUser::Test;
+    let mut defaults = lock(&DEFAULTS);
+    if !has_test {
+        defaults.workers.get_or_insert_with(|| Candidates::of(client)).merge(Candidates::of(client));
+    }
+    if let Some(runtime) = defaults.runtimes.iter_mut().find(|runtime| runtime.id == handle.id()) {
+        runtime.clients.merge(Candidates::of(client));
+        runtime.has_test |= has_test;
+        return;
+    }
+    defaults.runtimes.push(Runtime { id: handle.id(), clients: Candidates::of(client), has_test });
+    // A runtime that is shutting down drops the task at once, which needs the lock.
+    drop(defaults);
+
+    let forget = ForgetRuntime(handle.id());
+    handle.spawn(async move {
+        let _forget = forget;
+        std::future::pending::<()>().await;
+    });
+}
+
+/// Removes a runtime when it drops its tasks.
+struct ForgetRuntime(Id);
+
+impl Drop for ForgetRuntime {
+    fn drop(&mut self) {
+        let removed: Vec<_> = lock(&DEFAULTS).runtimes.extract_if(.., |runtime| runtime.id == self.0).collect();
+        // Closing a store can take a while, so it happens without the lock.
+        drop(removed);
+    }
+}
+
+#[cfg(all(test, feature = "sqlite"))]
+mod tests {
+    use dtq_core::internal::clock::Clock;
+
+    use super::*;
+
+    #[test]
+    fn only_a_chosen_client_takes_precedence_over_a_worker_with_another_store() {
+        let candidates = || Some(Candidates::of(&Client::with_store(connect::in_memory(Clock::default()).unwrap())));
+        let defaults = Defaults { process: candidates(), workers: candidates(), ..Defaults::NONE };
+        assert!(matches!(defaults.of_process(), Err(StoreError::NoCurrentClient(_))));
+        assert!(Defaults { is_chosen: true, ..defaults }.of_process().unwrap().is_some());
+    }
+}

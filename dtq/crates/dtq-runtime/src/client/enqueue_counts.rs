@@ -1,0 +1,63 @@
+//! Counts the tasks that the clients of this process have enqueued, for `/metrics`.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex};
+
+use dtq_core::internal::labels::Labels;
+use dtq_core::internal::lock;
+use dtq_core::store::EnqueueOutcome;
+use dtq_core::types::NewTask;
+
+static COUNTS: LazyLock<Mutex<State>> = LazyLock::new(Mutex::default);
+
+#[derive(Default)]
+struct State {
+    /// Limits the memory, because names may come from requests.
+    labels: Labels,
+    /// By queue and task name.
+    counters: BTreeMap<String, BTreeMap<String, Arc<AtomicU64>>>,
+}
+
+/// The counter of each task of a call. A call with one task needs no allocation.
+pub(super) struct Counters {
+    first: Option<Arc<AtomicU64>>,
+    others: Vec<Arc<AtomicU64>>,
+}
+
+impl Counters {
+    pub(super) fn of(tasks: &[NewTask]) -> Self {
+        let State { labels, counters } = &mut *lock(&COUNTS);
+        let counter = |task: &NewTask| {
+            let queue = labels.queues.value(task.queue.as_str());
+            let task = labels.tasks.value(&task.task);
+            let known = counters.get(queue).and_then(|tasks| tasks.get(task)).cloned();
+            known.unwrap_or_else(|| counters.entry(queue.into()).or_default().entry(task.into()).or_default().clone())
+        };
+        let mut all = tasks.iter().map(counter);
+        Self { first: all.next(), others: all.collect() }
+    }
+
+    /// Counts the tasks that the store has created.
+    pub(super) fn count(self, replies: &[EnqueueOutcome]) {
+        for (counter, reply) in self.first.iter().chain(&self.others).zip(replies) {
+            counter.fetch_add(matches!(reply, EnqueueOutcome::New(_)).into(), Ordering::Relaxed);
+        }
+    }
+}
+
+/// Reserves label values for a task of this program and its queue.
+pub fn reserve(queue: &str, task: &str) {
+    let labels = &mut lock(&COUNTS).labels;
+    labels.queues.reserve(queue);
+    labels.tasks.reserve(task);
+}
+
+/// Returns the queue, the task name and the value of each counter.
+pub fn all() -> Vec<(String, String, u64)> {
+    let mut all = Vec::new();
+    for (queue, tasks) in &lock(&COUNTS).counters {
+        all.extend(tasks.iter().map(|(task, count)| (queue.clone(), task.clone(), count.load(Ordering::Relaxed))));
+    }
+    all
+}

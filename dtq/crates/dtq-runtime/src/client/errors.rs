@@ -1,0 +1,280 @@
+//! Errors of a client's calls.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dtq_core::store::StoreError;
+use dtq_core::types::{DatabaseError, ErrorKind, Failure, NameError, QueueName, Status, TaskId};
+
+/// The error returned when a task cannot be enqueued.
+///
+/// [`Store`](Self::Store), [`InProgress`](Self::InProgress), [`Unique`](Self::Unique) and
+/// [`QueueFull`](Self::QueueFull) come from the store, and [`Database`](Self::Database) comes from the application's
+/// database. Every other variant means that the call is invalid and nothing was sent.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum EnqueueError {
+    /// A queue name or task name is invalid.
+    #[error(transparent)]
+    Name(#[from] NameError),
+    /// An option has an invalid value.
+    #[error("task {task:?}: {option} is invalid: {rule}")]
+    Invalid {
+        /// The task.
+        task: String,
+        /// The option.
+        option: &'static str,
+        /// The rule that the value breaks.
+        rule: &'static str,
+    },
+    /// The encoded arguments are too large.
+    #[error(
+        "task {task:?}: its arguments exceed the limit of {limit} bytes; store large data elsewhere and pass a \
+         reference, or raise ClientLimits::max_payload"
+    )]
+    PayloadTooLarge {
+        /// The task.
+        task: String,
+        /// The limit in bytes.
+        limit: usize,
+    },
+    /// A key is too long.
+    #[error("task {task:?}: {option} is {size} bytes long, but the limit is {limit}; build it from ids, or use a hash")]
+    KeyTooLong {
+        /// The task.
+        task: String,
+        /// The option that sets the key.
+        option: &'static str,
+        /// The length of the key in bytes.
+        size: usize,
+        /// The limit in bytes.
+        limit: usize,
+    },
+    /// The delay is too long.
+    #[error(
+        "task {task:?}: a delay of {} is longer than the limit of {} (ClientLimits::max_delay)",
+        days(*.delay), days(*.limit)
+    )]
+    DelayTooLong {
+        /// The task.
+        task: String,
+        /// The requested delay.
+        delay: Duration,
+        /// The longest permitted delay.
+        limit: Duration,
+    },
+    /// One of many calls is invalid. None of them was sent.
+    #[error("call at index {index} of {count}: {cause}")]
+    InvalidCall {
+        /// The index of the call, from 0.
+        index: usize,
+        /// How many calls there are.
+        count: usize,
+        /// The error of that call. It is part of this error's text, so it is not its `source` as well.
+        cause: Box<Self>,
+    },
+    /// The arguments cannot be encoded as JSON, or are nested too deeply for a worker to decode.
+    #[error("task {task:?}: its arguments cannot be encoded: {detail}")]
+    Unencodable {
+        /// The task.
+        task: String,
+        /// The encoder's message.
+        detail: String,
+    },
+    /// The queue has reached its depth limit. This is backpressure: slow down and try again later.
+    #[error(
+        "queue {queue:?} is full: its backlog is {depth} and its depth limit is {limit}; try again later, or raise \
+         the limit with Queue::set_limits{}",
+        match .accepted.len() { 0 => String::new(), some => format!(" (this call enqueued {some} of its tasks)") }
+    )]
+    QueueFull {
+        /// The full queue.
+        queue: QueueName,
+        /// The number of delayed, queued, retrying and waiting tasks in the queue.
+        depth: u64,
+        /// The depth limit.
+        limit: u32,
+        /// The tasks of this call that are stored, in order: new ones, and existing ones with the same key. Enqueue
+        /// only the others again: [`CallMany::enqueue_each`](super::CallMany::enqueue_each) returns the result of each
+        /// call.
+        accepted: Arc<[TaskId]>,
+    },
+    /// The task with this idempotency key is not finished.
+    #[error(
+        "task {task:?}: the idempotency key {key:?} is in use by task {id}, which has not finished; wait for that \
+         task, or use another key"
+    )]
+    InProgress {
+        /// The task that was to be enqueued.
+        task: String,
+        /// The key.
+        key: String,
+        /// The task that is in progress.
+        id: TaskId,
+    },
+    /// Another task holds the unique key, and the conflict policy rejects the call. See
+    /// [`OnConflict`](dtq_core::types::OnConflict).
+    #[error("task {task:?}: the unique key {key:?} is held by task {holder}")]
+    Unique {
+        /// The task that was to be enqueued.
+        task: String,
+        /// The key.
+        key: String,
+        /// The task that holds it.
+        holder: TaskId,
+    },
+    /// The attempt that makes the call has no time left, see [`Context::deadline`](crate::Context::deadline).
+    #[error("task {task:?}: the attempt that enqueues it has run out of time (Call::within)")]
+    DeadlineExceeded {
+        /// The task.
+        task: String,
+    },
+    /// The store failed or did not reply in time.
+    ///
+    /// Some of the tasks may have been stored, in which case the message says so. Enqueuing them again creates
+    /// duplicates, unless they have an [idempotency key](super::Call::idempotency_key).
+    #[error("{cause}{}", if may_be_stored(.cause) { again(*.tasks) } else { String::new() })]
+    Store {
+        /// How many tasks were sent.
+        tasks: usize,
+        /// The store's error. It is part of this error's text, so it is not its `source` as well.
+        cause: StoreError,
+    },
+    /// The application's database did not accept the rows of [`Call::in_transaction`](super::Call::in_transaction).
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+}
+
+impl EnqueueError {
+    /// Adds the index of the invalid call when there are several.
+    pub(super) fn of_many(self, index: usize, count: usize) -> Self {
+        if count == 1 { self } else { Self::InvalidCall { index, count, cause: Box::new(self) } }
+    }
+}
+
+/// Returns true when the store may have stored tasks in spite of this error. An unreadable reply counts, too.
+fn may_be_stored(cause: &StoreError) -> bool {
+    cause.may_be_applied() || matches!(cause, StoreError::Corrupt { .. })
+}
+
+/// Returns a note that tasks may have been stored.
+fn again(tasks: usize) -> String {
+    let what = if tasks > 1 { format!("any of the {tasks} tasks") } else { "the task".to_owned() };
+    format!(" ({what} may have been stored; without an idempotency key, enqueuing again may create a duplicate)")
+}
+
+/// The error returned by [`Handle::result`](crate::Handle::result).
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum ResultError {
+    /// The task failed permanently, was cancelled or expired.
+    #[error("task {id} ended as {status}{}", .failure.as_ref().map(|failure| format!(": {failure}")).unwrap_or_default())]
+    NotSucceeded {
+        /// The task.
+        id: TaskId,
+        /// The task's final status.
+        status: Status,
+        /// The last error or the cancellation reason, if it is known.
+        failure: Option<Failure>,
+    },
+    /// The task did not end in time. It is not cancelled.
+    #[error("task {id} did not finish within {}{}", humantime::format_duration(*.after), unfinished(*.status))]
+    Timeout {
+        /// The task.
+        id: TaskId,
+        /// The timeout of the call.
+        after: Duration,
+        /// The task's last known status.
+        status: Option<Status>,
+    },
+    /// The task never existed, or it is finished and its retention is over.
+    #[error("task {id} is unknown: it never existed, or its `retention` period has ended")]
+    NotFound {
+        /// The task.
+        id: TaskId,
+    },
+    /// No task has the idempotency key.
+    #[error("task {task} is unknown: it never existed, or the `keep` period of its key has ended")]
+    KeyNotFound {
+        /// The name of the task, and the key.
+        task: String,
+    },
+    /// The task succeeded, but its result is not kept. With a retention of zero it is deleted at once.
+    #[error("task {id} succeeded, but its result is not available: its `retention` period has ended or is zero")]
+    ResultExpired {
+        /// The task.
+        id: TaskId,
+    },
+    /// The stored result cannot be decoded as the requested type.
+    #[error("the result of task {id} cannot be decoded: {detail}")]
+    Undecodable {
+        /// The task.
+        id: TaskId,
+        /// The decoder's message.
+        detail: String,
+    },
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl ResultError {
+    /// Returns the task's final status, or `None` if this error does not reveal it.
+    pub fn status(&self) -> Option<Status> {
+        match self {
+            Self::NotSucceeded { status, .. } => Some(*status),
+            Self::ResultExpired { .. } | Self::Undecodable { .. } => Some(Status::Succeeded),
+            _ => None,
+        }
+    }
+
+    /// Returns why the task did not succeed: the error of its last attempt, or the reason of its cancellation.
+    pub fn failure(&self) -> Option<&Failure> {
+        match self {
+            Self::NotSucceeded { failure, .. } => failure.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// Returns the kind of the task's last failure, such as [`ErrorKind::Panic`] or [`ErrorKind::Timeout`].
+    pub fn kind(&self) -> Option<ErrorKind> {
+        self.failure().map(|failure| failure.kind)
+    }
+}
+
+/// Explains why a task has no result yet.
+fn unfinished(status: Option<Status>) -> String {
+    match status {
+        None => String::new(),
+        Some(Status::Delayed) => ": it is not due yet".into(),
+        Some(Status::Queued) => {
+            ": it is waiting for a worker. Is one running for its queue, with the same DTQ_URL? In a `#[dtq::main]` \
+             program, the worker starts only after the set-up function returns, so do not wait for results there"
+                .into()
+        }
+        Some(status) => format!(": it is {status}"),
+    }
+}
+
+/// Formats a duration in days, as on the command line, not in years and months.
+fn days(duration: Duration) -> String {
+    const DAY: u64 = 86_400;
+    let days = duration.as_secs() / DAY;
+    let rest = Duration::from_secs(duration.as_secs() % DAY);
+    match (days, rest.is_zero()) {
+        (0, _) => humantime::format_duration(duration).to_string(),
+        (days, true) => format!("{days}d"),
+        (days, false) => format!("{days}d {}", humantime::format_duration(rest)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_says_how_many_tasks_may_have_been_stored() {
+        assert!(again(1).contains("the task may have been stored"));
+        assert!(again(300).contains("any of the 300 tasks may have been stored"));
+    }
+}

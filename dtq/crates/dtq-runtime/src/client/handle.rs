@@ -1,0 +1,249 @@
+//! Handles to enqueued tasks.
+
+use std::fmt;
+use std::future::Future;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use dtq_core::internal::codec;
+use dtq_core::store::{CancelOutcome, StoreError};
+use dtq_core::types::{Progress, Record, Status, TaskId};
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use super::{Client, ResultError};
+
+/// A handle to an enqueued task whose result type is `T`.
+///
+/// Awaiting a [`Call`](crate::Call) returns a handle. Use it to wait for the result, read the task's status and
+/// progress, or cancel the task. Dropping a handle has no effect on the task. To use the task in another process, pass
+/// on its [`id`](Handle::id) and call [`Client::handle`] there.
+///
+/// A handle is not a future, because every wait needs a timeout: call [`Handle::result`].
+///
+/// # Examples
+/// ```
+/// use dtq::ResultError;
+/// use dtq::prelude::*;
+/// use std::time::Duration;
+///
+/// #[dtq::task]
+/// async fn export(account: u64) -> String {
+///     format!("exports/{account}.csv")
+/// }
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let handle: Handle<String> = export::enqueue(7).await?;
+/// match handle.result(Duration::from_secs(30)).await {
+///     Ok(path) => println!("exported to {path}"),
+///     Err(ResultError::Timeout { .. }) => {
+///         handle.cancel("took too long").await?;
+///     }
+///     Err(error) => return Err(error.into()),
+/// }
+/// # Ok(()) }
+/// ```
+pub struct Handle<T> {
+    client: Client,
+    id: TaskId,
+    created: bool,
+    other_arguments: bool,
+    result: PhantomData<fn() -> T>,
+}
+
+impl<T> Handle<T> {
+    pub(super) fn new(client: Client, id: TaskId, created: bool) -> Self {
+        Self { client, id, created, other_arguments: false, result: PhantomData }
+    }
+
+    /// Returns a handle to the existing task that has a key of the call.
+    pub(super) fn existing(client: Client, id: TaskId, other_arguments: bool) -> Self {
+        if other_arguments {
+            tracing::warn!(task = %id, "enqueue returned an existing task with different arguments");
+        }
+        Self { other_arguments, ..Self::new(client, id, false) }
+    }
+
+    /// Changes the result type.
+    pub(super) fn of<U>(self) -> Handle<U> {
+        let Self { client, id, created, other_arguments, .. } = self;
+        Handle { client, id, created, other_arguments, result: PhantomData }
+    }
+
+    /// Returns the task's id.
+    pub fn id(&self) -> &TaskId {
+        &self.id
+    }
+
+    /// Returns true if the call found an existing task with the same key instead of creating one.
+    ///
+    /// That task may have finished. This is also true for a handle from [`Client::handle`] or a `by_key` lookup.
+    pub fn is_duplicate(&self) -> bool {
+        !self.created
+    }
+
+    /// Returns true if the call found an existing task with the same key but different arguments.
+    ///
+    /// The call's own arguments were discarded, and the client has logged a warning. The encoded arguments are compared
+    /// byte by byte, so a type without a stable order, such as `HashMap`, can differ even if the values are equal.
+    pub fn payload_differs(&self) -> bool {
+        self.other_arguments
+    }
+
+    /// Returns the task's record, or `None` if the task has finished and its retention has ended.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn record(&self) -> Result<Option<Record>, StoreError> {
+        self.client.get(&self.id).await
+    }
+
+    /// Returns the task's status, or `None` if the task has finished and its retention has ended.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn status(&self) -> Result<Option<Status>, StoreError> {
+        Ok(self.record().await?.map(|record| record.status))
+    }
+
+    /// Returns the latest progress that the task reported with [`Context::progress`](crate::Context::progress), if any.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn progress(&self) -> Result<Option<Progress>, StoreError> {
+        Ok(self.record().await?.and_then(|record| record.progress))
+    }
+
+    /// Cancels the task, or requests its cancellation if it is running. See [`Client::cancel`].
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn cancel(&self, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
+        self.client.cancel(&self.id, reason).await
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+}
+
+impl<T: DeserializeOwned> Handle<T> {
+    /// Waits up to `timeout` for the task to finish, and returns its result.
+    ///
+    /// The wait covers all retries, and continues through an outage of the store. All waiters of a client on one
+    /// Tokio runtime share a reader of the store's event log, so waiting for many tasks at once is cheap.
+    ///
+    /// # Errors
+    /// - [`ResultError::NotSucceeded`] if the task failed permanently, was cancelled or expired.
+    /// - [`ResultError::Timeout`] if the task has not finished in time. The task is not cancelled.
+    /// - [`ResultError::NotFound`] or [`ResultError::ResultExpired`] if the store no longer has the result.
+    /// - [`ResultError::Undecodable`] if the stored result is not a `T`.
+    /// - [`ResultError::Store`] if the store returns a permanent error, or is still failing at the timeout.
+    ///
+    /// # Panics
+    /// Panics if it is polled outside a Tokio runtime with timers enabled.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. Dropping the future does not affect the task, and you can wait again for as long as
+    /// the result is retained.
+    pub async fn result(&self, timeout: Duration) -> Result<T, ResultError> {
+        // Subscribes before the first read of the record, so that no end is missed in between.
+        let mut waiter = self.client.inner.watch.subscribe(&self.id);
+        let deadline = Instant::now().checked_add(timeout);
+        let mut missed = false;
+        let mut status = None;
+        loop {
+            let seen = waiter.status();
+            let is_past_deadline = deadline.is_some_and(|deadline| Instant::now() >= deadline);
+            let record = self.record_by(deadline).await;
+            if let Some(Ok(Some(record))) = &record {
+                status = Some(record.status);
+            }
+            match record {
+                Some(Ok(Some(record))) if record.status.is_terminal() => return self.result_of(record),
+                // With a retention of zero the record is deleted when the task ends. The event of the end may still be
+                // in flight.
+                Some(Ok(None)) if seen.is_none() && !is_past_deadline && !std::mem::replace(&mut missed, true) => {
+                    waiter.changed_soon(deadline).await;
+                }
+                Some(Ok(None)) => return self.result_without_record(seen),
+                // A transient error may pass before the deadline.
+                Some(Err(error)) if is_past_deadline || !error.is_transient() => return Err(error.into()),
+                None => return Err(ResultError::Timeout { id: self.id.clone(), after: timeout, status }),
+                Some(_) if is_past_deadline => {
+                    return Err(ResultError::Timeout { id: self.id.clone(), after: timeout, status });
+                }
+                Some(_) => waiter.changed(deadline).await,
+            }
+        }
+    }
+
+    /// Reads the record; returns `None` when the store did not reply in time. The first read has at least 250 ms.
+    async fn record_by(&self, deadline: Option<Instant>) -> Option<Result<Option<Record>, StoreError>> {
+        const MIN_READ_TIME: Duration = Duration::from_millis(250);
+        match deadline.map(|deadline| deadline.max(Instant::now() + MIN_READ_TIME)) {
+            Some(deadline) => tokio::time::timeout_at(deadline, self.record()).await.ok(),
+            None => Some(self.record().await),
+        }
+    }
+
+    fn result_of(&self, record: Record) -> Result<T, ResultError> {
+        let id = || self.id.clone();
+        if record.status != Status::Succeeded {
+            let failure = record.last_failure().cloned();
+            return Err(ResultError::NotSucceeded { id: id(), status: record.status, failure });
+        }
+        let decoded = self.client.with_secrets(|| codec::decode_result(record.result.as_ref()));
+        decoded.map_err(|detail| ResultError::Undecodable { id: id(), detail })
+    }
+
+    /// Returns the result of a task whose record is gone. With a retention of zero only the event shows how it ended.
+    fn result_without_record(&self, seen: Option<Status>) -> Result<T, ResultError> {
+        let not_kept = || ResultError::NotFound { id: self.id.clone() };
+        match seen {
+            Some(Status::Succeeded) => {
+                codec::decode_result(None).map_err(|_| ResultError::ResultExpired { id: self.id.clone() })
+            }
+            Some(status) => Err(ResultError::NotSucceeded { id: self.id.clone(), status, failure: None }),
+            None => Err(not_kept()),
+        }
+    }
+}
+
+/// No type implements this trait. Its message is the compiler's error where a program awaits a handle.
+// The bound is on `T`: for a bound on the handle, the compiler reports the standard library's message.
+#[diagnostic::on_unimplemented(
+    message = "a `Handle` is not a future: wait for the result with `handle.result(timeout).await`",
+    label = "write `.result(timeout).await`"
+)]
+pub trait AwaitedHandle {}
+
+#[doc(hidden)]
+impl<T: AwaitedHandle> Future for Handle<T> {
+    type Output = Result<T, ResultError>;
+
+    fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Self::Output> {
+        Poll::Pending
+    }
+}
+
+impl<T> Clone for Handle<T> {
+    fn clone(&self) -> Self {
+        let Self { client, id, created, other_arguments, .. } = self;
+        Self {
+            client: client.clone(),
+            id: id.clone(),
+            created: *created,
+            other_arguments: *other_arguments,
+            result: PhantomData,
+        }
+    }
+}
+
+impl<T> fmt::Debug for Handle<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Handle").field(&self.id).finish()
+    }
+}

@@ -1,0 +1,461 @@
+//! The client: enqueues tasks, reads and cancels them, and manages queues. It uses the store only through the [`Store`]
+//! trait.
+
+mod actor;
+mod batching;
+mod by_key;
+mod call;
+mod completion;
+mod current;
+mod defaults;
+mod encoder;
+mod enqueue_all;
+pub mod enqueue_counts;
+mod errors;
+mod handle;
+mod metadata;
+mod payloads;
+mod queue;
+mod replies;
+mod request;
+mod schedules;
+pub mod validation;
+
+use std::fmt;
+#[cfg(feature = "sqlite")]
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use batching::Batcher;
+pub use by_key::KeyLookup;
+pub(crate) use by_key::KeyQuery;
+pub(crate) use call::new_task;
+pub use call::{Call, CallMany};
+use completion::CompletionWatcher;
+pub use current::ClientScope;
+pub(crate) use defaults::RuntimeUser;
+use dtq_core::internal::failpoint;
+use dtq_core::store::{CancelOutcome, CancelRequest, EnqueueOutcome, EventQuery, Store, StoreError, StoreWarning};
+use dtq_core::types::{Actor, EventPage, NewTask, ProgramVersion, QueueName, Record, RelayInfo, TaskId, WorkerInfo};
+pub(crate) use encoder::Encoder;
+pub use enqueue_all::Calls;
+pub use errors::{EnqueueError, ResultError};
+pub use handle::Handle;
+pub use queue::Queue;
+pub(crate) use request::CallGuard;
+pub use schedules::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
+use tokio::time::Instant;
+pub use validation::ClientLimits;
+
+use crate::environment::connect;
+#[cfg(feature = "redis")]
+use crate::environment::connect::RedisOptions;
+#[cfg(feature = "sqlite")]
+use crate::environment::connect::SqliteOptions;
+use crate::secret::KeyRing;
+
+/// A connection to a store, for enqueuing, inspecting and managing tasks.
+///
+/// A client is cheap to clone, and clones share their connections, so create one and pass it around. It reconnects by
+/// itself after an outage. Its async methods need a Tokio runtime.
+///
+/// Many programs never name a client, because `enqueue` uses the [current client](Client::current), which is configured
+/// by the `DTQ_URL` environment variable. To use your own, make it the default with [`Client::make_current`], set it
+/// for one future with [`Client::scope`], or pass it to one call with [`Call::on`].
+///
+/// # Examples
+/// ```
+/// use dtq::prelude::*;
+/// use dtq::types::Status;
+///
+/// #[dtq::task]
+/// async fn resize(photo: u64) {}
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let client = Client::connect("sqlite::memory:")?;
+/// let handle = resize::enqueue(7).on(&client).await?;
+///
+/// // The id is all that a client needs to find the task again.
+/// let record = client.get(handle.id()).await?.expect("unfinished tasks are always kept");
+/// assert_eq!(record.status, Status::Queued);
+/// client.cancel(handle.id(), "the photo was deleted").await?;
+/// # Ok(()) }
+/// ```
+///
+/// # Finding the right method
+/// | To | Use |
+/// |---|---|
+/// | read, wait for or cancel one task | [`get`](Self::get), [`handle`](Self::handle), [`cancel`](Self::cancel) |
+/// | search tasks and act on them in bulk | [`tasks`](Self::tasks), [`requeue`](Self::requeue) |
+/// | pause, limit or inspect a queue | [`queue`](Self::queue) |
+/// | manage schedules at run time | [`schedules`](Self::schedules) |
+/// | signal or inspect a workflow | [`signal`](Self::signal), [`history`](Self::history) |
+/// | monitor the system | [`workers`](Self::workers), [`events`](Self::events), [`check`](Self::check) |
+#[derive(Clone)]
+pub struct Client {
+    inner: Arc<Inner>,
+    /// The name of the client's user in the audit log.
+    actor: Arc<str>,
+    encoder: Encoder,
+    /// For the client of an attempt: the name and the aliases of its task or subscriber.
+    handler: Option<(&'static str, &'static [&'static str])>,
+}
+
+struct Inner {
+    store: Arc<dyn Store>,
+    batcher: Arc<Batcher>,
+    watch: CompletionWatcher,
+    /// Callback for the store's reply to each enqueued task.
+    recorder: Option<Recorder>,
+}
+
+/// Callback invoked for each enqueued task with the store's reply.
+pub(crate) type Recorder = Arc<dyn Fn(NewTask, &EnqueueOutcome) + Send + Sync>;
+
+impl Client {
+    /// Creates a client for the store at `url`, with default options.
+    ///
+    /// | URL | Store | Cargo feature |
+    /// |---|---|---|
+    /// | `sqlite:FILE`, `sqlite::memory:` | SQLite; a missing file is created | `sqlite` |
+    /// | `redis://[USER:PASSWORD@]HOST:PORT[/DB]`, `unix:PATH` | Redis or Valkey | `redis` |
+    /// | `rediss://..` | the same, over TLS | `tls` |
+    /// | `redis+sentinel://HOST,HOST/NAME` | Redis with Sentinel | `redis` |
+    /// | `redis+cluster://HOST,HOST` | Redis Cluster | `redis` |
+    ///
+    /// A Redis client connects lazily, on its first call. Use [`Client::check`] to test the connection. Every new
+    /// client reads its [`KeyRing`] from the `DTQ_ENCRYPTION_KEYS` environment variable, if that is set.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the URL or `DTQ_ENCRYPTION_KEYS` is invalid, the store's Cargo feature is disabled,
+    /// or the SQLite file cannot be opened.
+    pub fn connect(url: &str) -> Result<Self, StoreError> {
+        Self::with_configured_keys(connect::open(url)?)
+    }
+
+    /// Opens a SQLite file, or `:memory:`, with the given options.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the file cannot be opened or `DTQ_ENCRYPTION_KEYS` is invalid.
+    #[cfg(feature = "sqlite")]
+    pub fn sqlite(file: impl AsRef<Path>, options: SqliteOptions) -> Result<Self, StoreError> {
+        Self::with_configured_keys(connect::sqlite(file.as_ref(), options)?)
+    }
+
+    /// Creates a client for the Redis or Valkey server at `url`, with the given options. It connects on its first call.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Unusable`] if the URL or an option is invalid, and [`StoreError::InvalidKeyRing`] if
+    /// `DTQ_ENCRYPTION_KEYS` is.
+    #[cfg(feature = "redis")]
+    pub fn redis(url: &str, options: RedisOptions) -> Result<Self, StoreError> {
+        Self::with_configured_keys(connect::redis(url, options)?)
+    }
+
+    fn with_configured_keys(store: Arc<dyn Store>) -> Result<Self, StoreError> {
+        let key_ring = KeyRing::from_env().map_err(StoreError::InvalidKeyRing)?;
+        Ok(Self::with_store(store).with_key_ring(key_ring))
+    }
+
+    #[doc(hidden)]
+    pub fn with_store(store: Arc<dyn Store>) -> Self {
+        Self::new(store, None)
+    }
+
+    /// Returns a clone of this client that applies the given limits when it enqueues.
+    #[must_use]
+    pub fn with_limits(&self, limits: ClientLimits) -> Self {
+        let mut client = self.clone();
+        client.encoder.limits = limits;
+        client
+    }
+
+    /// Returns the same client with another connection to its store.
+    #[cfg(all(feature = "cli", feature = "web"))]
+    #[doc(hidden)]
+    pub async fn dedicated(&self) -> Result<Self, StoreError> {
+        let Inner { store, recorder, .. } = &*self.inner;
+        Ok(Self { inner: Self::new(store.dedicated().await?, recorder.clone()).inner, ..self.clone() })
+    }
+
+    /// Returns a clone of this client that uses these keys for [secrets](crate::Secret), instead of those in
+    /// `DTQ_ENCRYPTION_KEYS`.
+    ///
+    /// A worker uses the keys of its client. Without the `encryption` feature, a client that has keys refuses to store
+    /// secrets.
+    #[must_use]
+    pub fn with_key_ring(&self, key_ring: KeyRing) -> Self {
+        let mut client = self.clone();
+        client.encoder.key_ring = key_ring;
+        client
+    }
+
+    pub(crate) fn key_ring(&self) -> &KeyRing {
+        &self.encoder.key_ring
+    }
+
+    /// Runs a function that encodes or decodes values, whose secrets use the keys of this client.
+    #[doc(hidden)]
+    pub fn with_secrets<R>(&self, function: impl FnOnce() -> R) -> R {
+        self.encoder.with_secrets(function)
+    }
+
+    /// Creates the client of a test. It invokes a callback for each enqueued task, and sets a flag for each call in a
+    /// transaction.
+    #[cfg(feature = "sqlite")]
+    pub(crate) fn recorded(
+        store: Arc<dyn Store>,
+        recorder: Recorder,
+        needs_relay: Arc<std::sync::atomic::AtomicBool>,
+    ) -> Self {
+        defaults::expect_tests();
+        let mut client = Self::new(store, Some(recorder));
+        client.encoder.needs_relay = Some(needs_relay);
+        client
+    }
+
+    fn new(store: Arc<dyn Store>, recorder: Option<Recorder>) -> Self {
+        let batcher = Batcher::new(store.clone());
+        let watch = CompletionWatcher::new(store.clone());
+        Self {
+            inner: Arc::new(Inner { store, batcher, watch, recorder }),
+            actor: actor::default(),
+            handler: None,
+            encoder: Encoder::new(KeyRing::empty()),
+        }
+    }
+
+    /// Returns a clone of this client whose actions appear under the name `actor` in the audit log.
+    ///
+    /// The default is the value of the `DTQ_ACTOR` environment variable, or else the program's name.
+    #[must_use]
+    pub fn acting_as(&self, actor: impl Into<String>) -> Self {
+        Self { actor: actor.into().into(), ..self.clone() }
+    }
+
+    pub(crate) fn actor(&self, reason: impl Into<String>) -> Actor {
+        Actor::new(&*self.actor, reason)
+    }
+
+    /// Returns the client that `enqueue` uses by default.
+    ///
+    /// The first of these applies:
+    ///
+    /// 1. Inside a task function or a [`Client::scope`], it is the client of that worker or scope.
+    /// 2. On a Tokio runtime on which a worker or a `TestApp` has been started, it is their client. This covers the
+    ///    futures that handlers and tests spawn.
+    /// 3. It is the process-wide client of [`Client::make_current`], or else the client of the process's workers.
+    /// 4. A process-wide client is created from `DTQ_URL`, or else from `url` in the settings file (`DTQ_CONFIG` or
+    ///    `dtq.toml`), or else for the file `dtq.db` in the working directory.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::NoCurrentClient`] instead of guessing: if these workers use different stores, or if a worker
+    /// uses a different store from the process-wide client. After `make_current`, only the workers on this runtime count.
+    /// Once a process has created a `TestApp`, a call outside of any scope, worker or test fails unless `make_current` has
+    /// set a client, so that a test cannot reach a real store by accident.
+    ///
+    /// Returns the errors of [`Client::connect`] if the client has to be created, and [`StoreError::Unusable`] if
+    /// `dtq.toml` is needed but cannot be read.
+    pub fn current() -> Result<Self, StoreError> {
+        current::get(false)
+    }
+
+    /// Makes this client the process-wide default, see [`Client::current`]. Returns false, and changes nothing, if there
+    /// already is one.
+    pub fn make_current(&self) -> bool {
+        defaults::choose(self)
+    }
+
+    /// Wraps a future so that [`Client::current`] returns this client inside it, and every `enqueue` there uses it.
+    ///
+    /// The scope is task-local: futures that are started with `tokio::spawn` leave it, unless you wrap them too.
+    pub fn scope<F: Future>(&self, future: F) -> ClientScope<F> {
+        self.clone().into_scope(future)
+    }
+
+    pub(crate) fn into_scope<F: Future>(self, future: F) -> ClientScope<F> {
+        current::scope(self, future)
+    }
+
+    /// Lets the futures that a worker or a test spawns on the current runtime find this client.
+    pub(crate) fn use_on_runtime(&self, user: RuntimeUser) {
+        defaults::use_on_runtime(self, user);
+    }
+
+    pub(crate) fn propagate_scope<R>(function: impl FnOnce() -> R) -> impl FnOnce() -> R {
+        current::propagate_scope(function)
+    }
+
+    #[doc(hidden)]
+    pub fn store(&self) -> &Arc<dyn Store> {
+        &self.inner.store
+    }
+
+    #[doc(hidden)]
+    pub fn limits(&self) -> &ClientLimits {
+        &self.encoder.limits
+    }
+
+    /// Connects to the store and returns a warning for each setting that can lose tasks.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Unusable`] if the store's configuration does not work with dtq, or a
+    /// [transient](StoreError::is_transient) error if the store is unavailable.
+    pub async fn check(&self) -> Result<Vec<StoreWarning>, StoreError> {
+        self.inner.store.probe().await
+    }
+
+    /// Enqueues tasks by name, without their Rust types, and returns a result for each.
+    ///
+    /// Prefer the task's generated `enqueue` function where it is available.
+    ///
+    /// # Errors
+    /// The outer error means that a task is invalid and nothing was sent, or that the store failed
+    /// ([`EnqueueError::Store`]). An inner error ([`EnqueueError::InProgress`], [`EnqueueError::Unique`] or
+    /// [`EnqueueError::QueueFull`]) concerns one task and does not affect the others.
+    pub async fn enqueue_raw(
+        &self,
+        mut tasks: Vec<NewTask>,
+    ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
+        self.encoder.prepare(&mut tasks)?;
+        self.enqueue_checked(tasks).await
+    }
+
+    /// Enqueues tasks whose metadata is complete, and that the caller has checked against the client's limits.
+    #[doc(hidden)]
+    pub async fn enqueue_checked(
+        &self,
+        tasks: Vec<NewTask>,
+    ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
+        failpoint::reach("enqueue", "before");
+        let count = tasks.len();
+        let names = replies::Names::of(&tasks);
+        let counters = enqueue_counts::Counters::of(&tasks);
+        let recorded = self.inner.recorder.as_ref().map(|recorder| (recorder, tasks.clone()));
+
+        let store = &self.inner.store;
+        let after = self.limits().time_for(count);
+        let too_late = || Err(StoreError::Timeout { operation: "enqueue", store: store.address().to_owned(), after });
+        let replies = within(after, self.inner.batcher.enqueue(tasks)).await.unwrap_or_else(too_late);
+        let replies = replies.map_err(|cause| EnqueueError::Store { tasks: count, cause })?;
+
+        counters.count(&replies);
+        if let Some((recorder, tasks)) = recorded {
+            tasks.into_iter().zip(&replies).for_each(|(task, reply)| recorder(task, reply));
+        }
+        Ok(replies::into_results(self, replies, names.as_ref()))
+    }
+
+    /// Returns the record of a task, or `None` if the task never existed or its retention has ended.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn get(&self, id: &TaskId) -> Result<Option<Record>, StoreError> {
+        self.inner.store.get(id).await
+    }
+
+    /// Returns the record of a task when it is finished, or after `wait`. If the task ends without success and is deleted at once,
+    /// as in a purge, returns its earlier record with the final status.
+    #[doc(hidden)]
+    pub async fn get_after(&self, earlier: Record, wait: Duration) -> Result<Option<Record>, StoreError> {
+        if wait.is_zero() || earlier.status.is_terminal() {
+            return Ok(Some(earlier));
+        }
+        let ended = self.handle::<serde_json::Value>(earlier.id.clone()).result(wait).await;
+        Ok(match (self.get(&earlier.id).await?, ended) {
+            (None, Err(ResultError::NotSucceeded { status, .. })) => {
+                Some(Record { status, due_at: None, waits_for: None, ..earlier })
+            }
+            (record, _) => record,
+        })
+    }
+
+    /// Cancels a task, or requests its cancellation if it is running.
+    ///
+    /// A running task sees the request through [`Context::cancelled`](crate::Context::cancelled), and may still
+    /// succeed. If it is still running after the [grace period](crate::WorkerConfig::cancel_grace), the worker drops
+    /// its future. The reason is stored in the task's record and in the audit log.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn cancel(&self, id: &TaskId, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
+        self.inner.store.cancel(CancelRequest { id: id.clone(), actor: self.actor(reason) }).await
+    }
+
+    /// Returns a handle to the task with this id, whose result type is `T`. This does not contact the store.
+    pub fn handle<T>(&self, id: TaskId) -> Handle<T> {
+        Handle::new(self.clone(), id, false)
+    }
+
+    /// Returns the names of all queues in the store, including empty ones.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn queues(&self) -> Result<Vec<QueueName>, StoreError> {
+        self.inner.store.queues().await
+    }
+
+    /// Returns the live workers.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn workers(&self) -> Result<Vec<WorkerInfo>, StoreError> {
+        self.inner.store.workers().await
+    }
+
+    /// Returns the live relays of [outboxes](crate::outbox), with the backlog that each one last reported.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn relays(&self) -> Result<Vec<RelayInfo>, StoreError> {
+        self.inner.store.relays().await
+    }
+
+    /// Returns the program versions that workers have run and when each one started, oldest first.
+    ///
+    /// A version appears again after a rollback. The store keeps [`ProgramVersion::MAX_KEPT`] entries.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn versions(&self) -> Result<Vec<ProgramVersion>, StoreError> {
+        self.inner.store.versions().await
+    }
+
+    /// Returns a page of the event log, starting after the query's cursor.
+    ///
+    /// To follow the log live, set [`EventQuery::wait`] and call this method in a loop with [`EventPage::next`]. The
+    /// log has a fixed size, so a reader that falls far behind misses events.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::InvalidCursor`] if the cursor is not valid for this store, or another [`StoreError`] if
+    /// the store fails.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. Reading does not consume events, so you can repeat the query with the same cursor.
+    pub async fn events(&self, query: EventQuery) -> Result<EventPage, StoreError> {
+        self.inner.store.events(query).await
+    }
+}
+
+/// Returns the future's value, or `None` after `limit`. It measures real time: when a test pauses tokio's clock, a
+/// tokio timer fires as soon as the runtime is idle.
+async fn within<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
+    let began = Instant::now();
+    let mut future = std::pin::pin!(future);
+    loop {
+        let left = limit.saturating_sub(began.elapsed());
+        match tokio::time::timeout(left, &mut future).await {
+            Ok(value) => return Some(value),
+            Err(_) if began.elapsed() >= limit => return None,
+            Err(_) => {}
+        }
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").field("limits", self.limits()).finish_non_exhaustive()
+    }
+}

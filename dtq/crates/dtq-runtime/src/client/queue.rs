@@ -1,0 +1,180 @@
+//! One queue: its counts, limits, keys, schedules and audit log.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dtq_core::store::{AuditQuery, LimitsRequest, PauseRequest, PruneReport, PruneRequest, StoreError};
+use dtq_core::types::{
+    AuditEntry, LimitChanges, NameError, QueueLimits, QueueName, QueueStats, TaskId, Timestamp, check_task_name,
+};
+
+use super::{Client, ScheduleInfo};
+
+/// A handle to one queue, for reading its statistics, pausing it and changing its limits.
+///
+/// [`Client::queue`] returns it. Queues need not be declared: a queue exists from its first task, or from the first
+/// time that it is paused or limited. Changes apply to all workers, and are recorded with their `reason` in the queue's
+/// [audit log](Queue::audit).
+///
+/// # Examples
+/// ```
+/// use dtq::types::limits::{LimitChanges, Rate};
+///
+/// # async fn example(client: &dtq::Client) -> Result<(), dtq::StoreError> {
+/// let mail = client.queue("mail");
+/// println!("{} tasks in the backlog", mail.stats().await?.backlog());
+///
+/// let limits = LimitChanges::new().rate(Rate::per_second(50)).depth(100_000);
+/// mail.set_limits(limits, "the provider lowered our quota").await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+pub struct Queue {
+    pub(crate) client: Client,
+    pub(crate) name: Result<QueueName, NameError>,
+}
+
+impl Client {
+    /// Returns a handle to the queue with this name, which need not exist yet.
+    ///
+    /// If the name is invalid, every call on the handle fails with [`StoreError::Name`].
+    ///
+    /// ```
+    /// # async fn example(client: &dtq::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// client.queue("high").pause("the gateway is down").await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn queue(&self, name: impl AsRef<str>) -> Queue {
+        Queue { client: self.clone(), name: QueueName::new(name.as_ref()) }
+    }
+}
+
+impl Queue {
+    pub(crate) fn name(&self) -> Result<&QueueName, StoreError> {
+        self.name.as_ref().map_err(|error| error.clone().into())
+    }
+
+    /// Pauses the queue, so that workers start none of its tasks.
+    ///
+    /// Running tasks finish, and new tasks can still be enqueued. Returns false, and keeps the first reason, if the
+    /// queue was already paused.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
+    pub async fn pause(&self, reason: impl Into<String>) -> Result<bool, StoreError> {
+        self.set_paused(true, reason.into()).await
+    }
+
+    /// Resumes the queue and notifies its workers.
+    ///
+    /// This also lifts any delay imposed by [`TaskError::rate_limited`](crate::TaskError::rate_limited). Returns false
+    /// if the queue was neither paused nor delayed in this way.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
+    pub async fn resume(&self, reason: impl Into<String>) -> Result<bool, StoreError> {
+        self.set_paused(false, reason.into()).await
+    }
+
+    async fn set_paused(&self, pause: bool, reason: String) -> Result<bool, StoreError> {
+        let request = PauseRequest { queue: self.name()?.clone(), pause, actor: self.client.actor(reason) };
+        self.client.store().pause(request).await
+    }
+
+    /// Returns the number of tasks by status.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
+    pub async fn stats(&self) -> Result<QueueStats, StoreError> {
+        self.client.store().stats(self.name()?).await
+    }
+
+    /// Returns the time at which the longest-waiting ready task became ready, or `None` if no task is ready.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
+    pub async fn oldest_ready(&self) -> Result<Option<Timestamp>, StoreError> {
+        self.client.store().oldest_ready(self.name()?).await
+    }
+
+    /// Returns the limits of the queue, their current use, and whether the queue is paused.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
+    pub async fn limits(&self) -> Result<QueueLimits, StoreError> {
+        self.client.store().limits(self.name()?).await
+    }
+
+    /// Changes the limits of the queue, with immediate effect on all workers.
+    ///
+    /// Limits that `changes` does not mention keep their values. Lowering a limit does not interrupt running tasks.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Name`] if the queue name or a task name is invalid, or another [`StoreError`] if the store
+    /// fails.
+    pub async fn set_limits(&self, changes: LimitChanges, reason: impl Into<String>) -> Result<(), StoreError> {
+        changes.task_names().try_for_each(check_task_name)?;
+        let request = LimitsRequest { queue: self.name()?.clone(), changes, actor: self.client.actor(reason) };
+        self.client.store().set_limits(request).await
+    }
+
+    /// Deletes the records of finished tasks, with their payloads and results, until about `keep` bytes of them
+    /// remain.
+    ///
+    /// The records that expire soonest are deleted first. Workers also prune automatically: see
+    /// [`WorkerConfig::retention_size`](crate::WorkerConfig::retention_size).
+    ///
+    /// A task that has an idempotency key or a unique key loses only its payload, so that duplicate calls still find
+    /// it. Dead letters, tasks that were requeued, and child workflows that did not succeed are not affected.
+    ///
+    /// ```
+    /// # async fn example(client: &dtq::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let pruned = client.queue("default").prune(10 << 20, "the server is nearly full").await?;
+    /// println!("{} records pruned", pruned.tasks);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails. Records
+    /// that were deleted before the error stay deleted.
+    pub async fn prune(&self, keep: u64, reason: impl Into<String>) -> Result<PruneReport, StoreError> {
+        let request = PruneRequest {
+            queue: self.name()?.clone(),
+            keep,
+            min_age: Duration::ZERO,
+            actor: Some(self.client.actor(reason)),
+        };
+        request.complete(&**self.client.store()).await
+    }
+
+    /// Returns the schedules of the queue, ordered by name. [`Client::schedules`] changes them.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
+    pub async fn schedules(&self) -> Result<Vec<ScheduleInfo>, StoreError> {
+        let found = self.client.store().schedules(self.name()?).await?;
+        Ok(found.schedules.into_iter().map(ScheduleInfo::of).collect())
+    }
+
+    /// Returns up to `limit` entries of the queue's audit log, newest first.
+    ///
+    /// To read older entries, pass the `position` of the last entry as `before`.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::InvalidCursor`] if `before` is not a position in the log, [`StoreError::Name`] if the
+    /// queue name is invalid, or another [`StoreError`] if the store fails.
+    pub async fn audit(&self, before: Option<String>, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
+        self.client.store().audit(AuditQuery { queue: self.name()?.clone(), before, limit }).await
+    }
+
+    /// Returns the tasks with an idempotency key, finished or not, ordered by id. Each task name has its own keys, so
+    /// there can be several. A program that has the task function can use its [`by_key`](super::KeyLookup) instead.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
+    pub async fn find_by_key(&self, key: &str) -> Result<Vec<TaskId>, StoreError> {
+        let by_name = self.client.store().find_by_key(self.name()?, key).await?;
+        // A task holds its key under each of its aliases, too.
+        Ok(Vec::from_iter(BTreeSet::from_iter(by_name.into_values())))
+    }
+}

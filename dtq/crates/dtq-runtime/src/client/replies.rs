@@ -1,0 +1,74 @@
+//! Turns the store's replies to an enqueue call into handles and errors.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use dtq_core::store::{EnqueueOutcome, QueueFull, Refusal};
+use dtq_core::types::{NewTask, TaskId};
+
+use super::errors::EnqueueError;
+use super::{Client, Handle};
+
+/// The names and keys of the tasks of one call, for error messages.
+pub(super) struct Names(Vec<Named>);
+
+#[derive(Clone, Default)]
+struct Named {
+    task: String,
+    idempotency_key: String,
+    unique_key: String,
+}
+
+impl Names {
+    /// Returns `None` when no task has a key, so that none can be refused for its key.
+    pub(super) fn of(tasks: &[NewTask]) -> Option<Self> {
+        let named = |task: &NewTask| Named {
+            task: task.task.clone(),
+            idempotency_key: task.idempotency.as_ref().map(|key| key.key.clone()).unwrap_or_default(),
+            unique_key: task.unique.as_ref().map(|key| key.key.clone()).unwrap_or_default(),
+        };
+        tasks.iter().any(NewTask::has_keys).then(|| Self(tasks.iter().map(named).collect()))
+    }
+}
+
+/// Returns a handle or an error for each reply, in order.
+pub(super) fn into_results(
+    client: &Client,
+    replies: Vec<EnqueueOutcome>,
+    names: Option<&Names>,
+) -> Vec<Result<Handle<serde_json::Value>, EnqueueError>> {
+    let refused = replies.iter().any(|reply| matches!(reply, EnqueueOutcome::Refused(_)));
+    let stored: Arc<[TaskId]> = if refused { replies.iter().filter_map(stored).collect() } else { Arc::default() };
+    let known: HashSet<&TaskId> = stored.iter().collect();
+    let results = replies.into_iter().enumerate().map(|(index, reply)| match reply {
+        EnqueueOutcome::New(id) => Ok(Handle::new(client.clone(), id, true)),
+        EnqueueOutcome::Existing { id, other_arguments } => Ok(Handle::existing(client.clone(), id, other_arguments)),
+        // Two tasks of one call with the same idempotency key are one task, not an error.
+        EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }) if known.contains(&id) => {
+            Ok(Handle::existing(client.clone(), id, other_arguments))
+        }
+        EnqueueOutcome::Refused(refusal) => {
+            let named = names.and_then(|names| names.0.get(index)).cloned().unwrap_or_default();
+            Err(error(refusal, named, &stored))
+        }
+    });
+    results.collect()
+}
+
+fn stored(reply: &EnqueueOutcome) -> Option<TaskId> {
+    match reply {
+        EnqueueOutcome::New(id) | EnqueueOutcome::Existing { id, .. } => Some(id.clone()),
+        EnqueueOutcome::Refused(_) => None,
+    }
+}
+
+fn error(refusal: Refusal, named: Named, stored: &Arc<[TaskId]>) -> EnqueueError {
+    let Named { task, idempotency_key, unique_key } = named;
+    match refusal {
+        Refusal::InProgress { id, .. } => EnqueueError::InProgress { task, key: idempotency_key, id },
+        Refusal::Unique(holder) => EnqueueError::Unique { task, key: unique_key, holder },
+        Refusal::Full(QueueFull { queue, depth, limit }) => {
+            EnqueueError::QueueFull { queue, depth, limit, accepted: stored.clone() }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The request of a call. This code is not generic over the task: it is compiled once, and an error in a task's result
+//! type is not reported for its calls as well.
+
+use std::cell::RefCell;
+use std::future::Future;
+use std::pin::Pin;
+
+use dtq_core::store::StoreError;
+use dtq_core::types::NewTask;
+use serde_json::Value;
+
+use super::{Client, EnqueueError, Handle};
+
+/// The handle or the error of each task.
+type Results = Vec<Result<Handle<Value>, EnqueueError>>;
+
+/// The request of a call in flight.
+pub(super) type Request = Pin<Box<dyn Future<Output = Result<Results, EnqueueError>> + Send>>;
+
+thread_local! {
+    /// The callback of this thread's [`CallGuard`].
+    static ON_CALL: RefCell<Option<Box<dyn Fn()>>> = const { RefCell::new(None) };
+}
+
+/// Forbids calls on this thread until it is dropped. A call that is awaited meanwhile enqueues nothing and never completes.
+pub(crate) struct CallGuard(());
+
+impl CallGuard {
+    /// Creates the guard. `on_call` runs for each forbidden call.
+    pub(crate) fn new(on_call: impl Fn() + 'static) -> Self {
+        ON_CALL.set(Some(Box::new(on_call)));
+        Self(())
+    }
+
+    /// Reports a call to the guard of this thread. Returns false if there is none.
+    pub(crate) fn intercept() -> bool {
+        ON_CALL.with_borrow(|on_call| on_call.as_ref().map(|on_call| on_call()).is_some())
+    }
+}
+
+impl Drop for CallGuard {
+    fn drop(&mut self) {
+        ON_CALL.take();
+    }
+}
+
+/// Enqueues the tasks of a call, unless the call is invalid.
+pub(super) fn enqueue(call: Result<(Vec<NewTask>, Client), EnqueueError>) -> Request {
+    Box::pin(async {
+        if CallGuard::intercept() {
+            return std::future::pending().await;
+        }
+        let (tasks, client) = call?;
+        client.enqueue_raw(tasks).await
+    })
+}
+
+/// Takes the handle of the next task.
+pub(super) fn only_handle<T>(
+    results: &mut impl Iterator<Item = Result<Handle<Value>, EnqueueError>>,
+) -> Result<Handle<T>, EnqueueError> {
+    Ok(results.next().ok_or_else(missing_reply)??.of())
+}
+
+pub(super) fn handles<T>(
+    results: impl IntoIterator<Item = Result<Handle<Value>, EnqueueError>>,
+) -> impl Iterator<Item = Result<Handle<T>, EnqueueError>> {
+    results.into_iter().map(|result| result.map(Handle::of))
+}
+
+/// The error for a store that returned too few replies.
+fn missing_reply() -> EnqueueError {
+    let detail = "the store returned no reply for a task".into();
+    let cause = StoreError::Corrupt { operation: "enqueue", store: "-".into(), detail };
+    EnqueueError::Store { tasks: 1, cause }
+}

@@ -1,0 +1,323 @@
+//! Management of schedules at run time: add, change, pause, resume, remove, run now, list.
+
+use std::fmt;
+
+use dtq_core::schedule::{Recurrence, RecurrenceError};
+use dtq_core::store::{RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun, StoreError};
+use dtq_core::types::{
+    Delay, MissedRunPolicy, NameError, NewTask, OverlapPolicy, Schedule, ScheduleId, ScheduleSpec, Timestamp,
+    stored_secrets,
+};
+
+use super::{Call, Client, EnqueueError, Handle};
+use crate::secret::{KEY_RING, KeyRing};
+use crate::task::definition::Task;
+
+/// The maximum number of attempts to run a schedule now, when its regular runs interfere.
+const MAX_TRIES: usize = 10;
+
+/// The error returned when a schedule cannot be created, changed or run.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum ScheduleError {
+    /// The schedule's name is invalid.
+    #[error(transparent)]
+    Name(#[from] NameError),
+    /// The schedule's times are invalid, or it would never run.
+    #[error(transparent)]
+    Recurrence(#[from] RecurrenceError),
+    /// The schedule's call is invalid.
+    #[error(transparent)]
+    Enqueue(#[from] EnqueueError),
+    /// There is no schedule with this name.
+    #[error("schedule {0} does not exist")]
+    NotFound(ScheduleId),
+    /// There is another schedule with this name.
+    #[error("schedule {0} already exists: change it, or choose another name")]
+    Exists(ScheduleId),
+    /// The schedule is declared in the code of a task.
+    #[error(
+        "schedule {0} is declared in code, so it can only be paused, resumed and run here: change it in the task's \
+         attribute"
+    )]
+    DeclaredInCode(ScheduleId),
+    /// The queue already has the maximum of 1,000 schedules.
+    #[error("the queue of {0} already has the maximum of 1000 schedules: remove one, or use another queue")]
+    Full(ScheduleId),
+    /// The schedule changed during each attempt to run it.
+    #[error("schedule {0} kept changing while its run was being started: try again")]
+    Busy(ScheduleId),
+    /// The store failed. The action may have been applied; it is safe to repeat.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// A schedule to add: its name, its times, and the call that each run makes.
+///
+/// ```no_run
+/// use dtq::prelude::*;
+/// use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
+/// use dtq::{NewSchedule, Recurrence};
+///
+/// #[dtq::task]
+/// async fn report(customer: u64) {}
+///
+/// # async fn example(client: &Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let nightly = Recurrence::cron("30 2 * * *", "Europe/Berlin")?;
+/// let schedule = NewSchedule::new("report-17", nightly, &report::enqueue(17))?
+///     .overlap(OverlapPolicy::Skip)
+///     .missed(MissedRunPolicy::Skip);
+/// let id = client.schedules().add(schedule).await?;
+/// client.schedules().reason("the rates are wrong").pause(&id).await?;
+/// # Ok(()) }
+/// ```
+#[derive(Debug, Clone)]
+pub struct NewSchedule {
+    spec: ScheduleSpec,
+}
+
+impl NewSchedule {
+    /// Creates a schedule that enqueues `call` at each run.
+    ///
+    /// The schedule belongs to the call's queue, and the call's options apply to each of its tasks.
+    ///
+    /// # Errors
+    /// Returns [`ScheduleError::Name`] if the name is invalid. Returns [`ScheduleError::Enqueue`] if the call cannot be
+    /// encoded, is `ordered`, or has a delay, a key or a secret.
+    pub fn new<T: Task>(name: &str, recurrence: Recurrence, call: &Call<T>) -> Result<Self, ScheduleError> {
+        // No key is needed, because a task with a secret is rejected.
+        let task = KEY_RING.sync_scope(KeyRing::empty(), || call.new_task(usize::MAX))?;
+        Self::from_task(name, recurrence, task)
+    }
+
+    /// Creates a schedule from a task name and encoded arguments, without the task's Rust type.
+    ///
+    /// # Errors
+    /// Returns [`ScheduleError::Name`] if the name is invalid. Returns [`ScheduleError::Enqueue`] if the task is
+    /// ordered, or has a delay, a key or a secret.
+    pub fn from_task(name: &str, recurrence: Recurrence, task: NewTask) -> Result<Self, ScheduleError> {
+        if task.delay != Delay::None {
+            let rule = "the schedule determines when its tasks are enqueued";
+            return Err(EnqueueError::Invalid { task: task.task, option: "delay", rule }.into());
+        }
+        for (option, is_given) in [("unique", task.unique.is_some()), ("idempotency_key", task.idempotency.is_some())] {
+            if is_given {
+                let rule = "scheduled tasks cannot have keys; use OverlapPolicy::Skip to prevent overlapping runs";
+                return Err(EnqueueError::Invalid { task: task.task, option, rule }.into());
+            }
+        }
+        if task.ordered.is_some() {
+            let rule = "a scheduled task cannot be ordered: schedule a task that enqueues this one";
+            return Err(EnqueueError::Invalid { task: task.task, option: "ordered", rule }.into());
+        }
+        if stored_secrets::any(&task.payload) {
+            let rule =
+                "a schedule would keep a secret under one encryption key forever: pass an id, and look the secret up";
+            return Err(EnqueueError::Invalid { task: task.task, option: "arguments", rule }.into());
+        }
+        Ok(Self { spec: ScheduleSpec::new(name, recurrence.timing().clone(), task)? })
+    }
+
+    /// Sets what happens to runs that were missed because no worker was running. The default is one task for all of
+    /// them.
+    #[must_use]
+    pub fn missed(mut self, missed: MissedRunPolicy) -> Self {
+        self.spec.missed = missed;
+        self
+    }
+
+    /// Sets what happens if a run is due while the previous task is unfinished. By default a new task is enqueued
+    /// anyway.
+    #[must_use]
+    pub fn overlap(mut self, overlap: OverlapPolicy) -> Self {
+        self.spec.overlap = overlap;
+        self
+    }
+
+    /// Returns the schedule's id.
+    pub fn id(&self) -> &ScheduleId {
+        &self.spec.id
+    }
+}
+
+/// A schedule with its next run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScheduleInfo {
+    /// The stored schedule.
+    pub schedule: Schedule,
+    /// The schedule's times in words, such as `every 5 minutes`.
+    pub description: String,
+    /// The next run; `None` while the schedule is paused or no worker declares it.
+    pub next: Option<Timestamp>,
+}
+
+impl ScheduleInfo {
+    pub(super) fn of(schedule: Schedule) -> Self {
+        let recurrence = Recurrence::from_timing(&schedule.spec.timing);
+        let first = |recurrence: &Recurrence| schedule.next_run_at.or_else(|| recurrence.next_after(schedule.since));
+        let next = recurrence.as_ref().ok().filter(|_| !schedule.paused && schedule.declared).and_then(first);
+        // The schedule may be from a program with more features, or from a newer version.
+        let description = recurrence.map_or_else(|error| error.to_string(), |recurrence| recurrence.to_string());
+        Self { schedule, description, next }
+    }
+}
+
+/// `default:nightly: report, at 02:30, Europe/Berlin; next 2026-05-01T00:30:00.000Z`.
+impl fmt::Display for ScheduleInfo {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Schedule { spec, paused, declared, .. } = &self.schedule;
+        write!(f, "{}: {}, {}; ", spec.id, spec.task, self.description)?;
+        match self.next {
+            _ if *paused => f.write_str("paused"),
+            _ if !declared => f.write_str("no worker declares it any more"),
+            Some(next) => write!(f, "next {next}"),
+            None => f.write_str("no next run"),
+        }
+    }
+}
+
+/// Adds, changes and inspects schedules at run time. [`Client::schedules`] returns it.
+///
+/// Schedules that are declared with a task's `cron` or `every` option can be paused, resumed and run here, but only
+/// their code can change or remove them. [`NewSchedule`] has an example.
+#[derive(Debug, Clone)]
+pub struct Schedules {
+    client: Client,
+    /// The reason in the audit log.
+    reason: String,
+}
+
+impl Client {
+    /// Returns a handle for managing schedules at run time.
+    pub fn schedules(&self) -> Schedules {
+        Schedules { client: self.clone(), reason: String::new() }
+    }
+}
+
+impl Schedules {
+    /// Sets the reason that the audit log records for the following calls. It is empty by default.
+    #[must_use]
+    pub fn reason(mut self, reason: impl Into<String>) -> Self {
+        self.reason = reason.into();
+        self
+    }
+
+    /// Adds a schedule and returns its id. This is idempotent: adding an identical schedule again changes nothing.
+    ///
+    /// # Errors
+    /// Returns [`ScheduleError::Exists`] if a different schedule has this name, [`ScheduleError::Full`] if the queue
+    /// has 1,000 schedules, [`ScheduleError::Enqueue`] if the call exceeds the client's limits, or
+    /// [`ScheduleError::Store`] if the store fails.
+    pub async fn add(&self, schedule: NewSchedule) -> Result<ScheduleId, ScheduleError> {
+        let id = schedule.spec.id.clone();
+        self.client.limits().check(&schedule.spec.new_task())?;
+        self.act(&id, ScheduleAction::Add(schedule.spec)).await?;
+        Ok(id)
+    }
+
+    /// Replaces the times, the task or the options of a schedule that was added at run time.
+    ///
+    /// The next run is computed from the new times. A paused schedule stays paused.
+    ///
+    /// # Errors
+    /// Returns [`ScheduleError::NotFound`] if there is no such schedule, [`ScheduleError::DeclaredInCode`] if a task
+    /// declares it, [`ScheduleError::Enqueue`] if the call exceeds the client's limits, or [`ScheduleError::Store`] if
+    /// the store fails.
+    pub async fn change(&self, schedule: NewSchedule) -> Result<(), ScheduleError> {
+        let id = schedule.spec.id.clone();
+        self.client.limits().check(&schedule.spec.new_task())?;
+        self.act(&id, ScheduleAction::Change(schedule.spec)).await
+    }
+
+    /// Pauses a schedule until it is resumed. A schedule that is declared in code stays paused when its workers
+    /// restart. Tasks that are already enqueued are not affected.
+    ///
+    /// # Errors
+    /// Returns [`ScheduleError::NotFound`] if there is no such schedule, or [`ScheduleError::Store`] if the store
+    /// fails.
+    pub async fn pause(&self, id: &ScheduleId) -> Result<(), ScheduleError> {
+        self.act(id, ScheduleAction::Pause).await
+    }
+
+    /// Resumes a paused schedule. Runs that were due during the pause are skipped.
+    ///
+    /// # Errors
+    /// Returns [`ScheduleError::NotFound`] if there is no such schedule, or [`ScheduleError::Store`] if the store
+    /// fails.
+    pub async fn resume(&self, id: &ScheduleId) -> Result<(), ScheduleError> {
+        self.act(id, ScheduleAction::Resume).await
+    }
+
+    /// Removes a schedule that was added at run time. Tasks that are already enqueued are not affected.
+    ///
+    /// # Errors
+    /// Returns [`ScheduleError::NotFound`] if there is no such schedule, [`ScheduleError::DeclaredInCode`] if a task
+    /// declares it, or [`ScheduleError::Store`] if the store fails.
+    pub async fn remove(&self, id: &ScheduleId) -> Result<(), ScheduleError> {
+        self.act(id, ScheduleAction::Remove).await
+    }
+
+    /// Enqueues the schedule's task now, even if the schedule is paused or its last task is unfinished. The next run
+    /// does not change.
+    ///
+    /// # Errors
+    /// Returns [`ScheduleError::NotFound`] if there is no such schedule, [`ScheduleError::Busy`] if concurrent changes
+    /// keep interfering, or [`ScheduleError::Store`] if the store fails.
+    pub async fn run_now(&self, id: &ScheduleId) -> Result<Handle<serde_json::Value>, ScheduleError> {
+        for _ in 0..MAX_TRIES {
+            let info = self.get(id).await?.ok_or_else(|| ScheduleError::NotFound(id.clone()))?;
+            let schedule = info.schedule;
+            // At least the time from now to the next run, without reading a clock.
+            let next_run = info.next.unwrap_or(Timestamp::MAX).since(schedule.last_run_at.unwrap_or(schedule.since));
+            let run = ScheduleRun {
+                id: id.clone(),
+                revision: schedule.revision,
+                from: schedule.next_run_at,
+                next: None,
+                latest: None,
+                missed: 0,
+                tasks: vec![schedule.spec.task_before(next_run)],
+                requested_by: Some(self.client.actor(&*self.reason)),
+            };
+            if let RunOutcome::Applied(mut tasks) = self.client.store().run_schedule(run).await?
+                && let Some(id) = tasks.pop()
+            {
+                return Ok(Handle::new(self.client.clone(), id, true));
+            }
+        }
+        Err(ScheduleError::Busy(id.clone()))
+    }
+
+    /// Returns all schedules, ordered by queue and name.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn list(&self) -> Result<Vec<ScheduleInfo>, StoreError> {
+        let mut all = Vec::new();
+        for queue in self.client.queues().await? {
+            all.extend(self.client.queue(queue).schedules().await?);
+        }
+        Ok(all)
+    }
+
+    /// Returns one schedule; `None` when there is no such schedule.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn get(&self, id: &ScheduleId) -> Result<Option<ScheduleInfo>, StoreError> {
+        let all = self.client.queue(id.queue()).schedules().await?;
+        Ok(all.into_iter().find(|info| info.schedule.spec.id == *id))
+    }
+
+    async fn act(&self, id: &ScheduleId, action: ScheduleAction) -> Result<(), ScheduleError> {
+        let actor = self.client.actor(&*self.reason);
+        match self.client.store().change_schedule(ScheduleRequest { id: id.clone(), action, actor }).await? {
+            ScheduleOutcome::Done => Ok(()),
+            ScheduleOutcome::NotFound => Err(ScheduleError::NotFound(id.clone())),
+            ScheduleOutcome::Exists => Err(ScheduleError::Exists(id.clone())),
+            ScheduleOutcome::InCode => Err(ScheduleError::DeclaredInCode(id.clone())),
+            ScheduleOutcome::Full => Err(ScheduleError::Full(id.clone())),
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Checks of tasks before they are sent.
+
+use std::time::Duration;
+
+use dtq_core::internal::codec;
+use dtq_core::store::BATCH;
+use dtq_core::types::{
+    Delay, MAX_KEY_LEN, NewTask, OnConflict, OnDeadLetter, Timestamp, Unique, Until, check_task_name,
+};
+
+use super::EnqueueError;
+
+/// The start of the keys that identify who has submitted a task over HTTP. A key that is built from untrusted arguments
+/// must not give a submitter access to the task, so no caller may choose such a key.
+pub const RESERVED_KEY_PREFIX: &str = "dtq-submitter:";
+
+/// The error message for arguments that are nested more deeply.
+pub(crate) const TOO_DEEP: &str = "they are nested more than 127 levels deep, and no worker could decode them";
+
+/// The limits that a client applies when it enqueues tasks.
+///
+/// Start with `ClientLimits::default()`, and pass the result to [`Client::with_limits`](crate::Client::with_limits).
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ClientLimits {
+    /// The maximum size of the encoded arguments in bytes; 1 MiB by default.
+    pub max_payload: usize,
+    /// The longest delay; 366 days by default.
+    pub max_delay: Duration,
+    /// The time limit for enqueuing up to 128 tasks; 10 s by default. It grows in proportion for larger calls.
+    /// When a store is unreachable, its own time limits usually end the call earlier.
+    pub enqueue_timeout: Duration,
+}
+
+impl Default for ClientLimits {
+    fn default() -> Self {
+        Self {
+            max_payload: 1024 * 1024,
+            max_delay: Duration::from_secs(366 * 24 * 3600),
+            enqueue_timeout: Duration::from_secs(10),
+        }
+    }
+}
+
+impl ClientLimits {
+    /// Sets [`ClientLimits::max_payload`](#structfield.max_payload).
+    #[must_use]
+    pub fn max_payload(mut self, bytes: usize) -> Self {
+        self.max_payload = bytes;
+        self
+    }
+
+    /// Sets [`ClientLimits::max_delay`](#structfield.max_delay).
+    #[must_use]
+    pub fn max_delay(mut self, delay: Duration) -> Self {
+        self.max_delay = delay;
+        self
+    }
+
+    /// Sets [`ClientLimits::enqueue_timeout`](#structfield.enqueue_timeout).
+    #[must_use]
+    pub fn enqueue_timeout(mut self, timeout: Duration) -> Self {
+        self.enqueue_timeout = timeout;
+        self
+    }
+
+    /// Returns the time limit for enqueuing this many tasks.
+    pub(super) fn time_for(&self, tasks: usize) -> Duration {
+        let steps = tasks.div_ceil(BATCH).max(1);
+        self.enqueue_timeout.saturating_mul(u32::try_from(steps).unwrap_or(u32::MAX))
+    }
+
+    #[doc(hidden)]
+    pub fn check(&self, task: &NewTask) -> Result<(), EnqueueError> {
+        check_task_name(&task.task)?;
+        let invalid = |option, rule| Err(EnqueueError::Invalid { task: task.task.clone(), option, rule });
+        if task.policy.max_attempts == 0 {
+            return invalid("max_attempts", "it must be at least 1");
+        }
+        if task.policy.timeout.is_some_and(|timeout| timeout.is_zero()) {
+            return invalid("timeout", "it must be longer than zero");
+        }
+
+        if let Some(key) = &task.idempotency {
+            check_key(&task.task, "idempotency_key", &key.key)?;
+            if key.keep.is_zero() {
+                return invalid("idempotency_key", "its `keep` period must be longer than zero");
+            }
+        }
+        if let Some(key) = &task.unique {
+            check_key(&task.task, "unique", &key.key)?;
+            if key.until == Until::Period(Duration::ZERO) {
+                return invalid("unique", "its period must be longer than zero");
+            }
+            if let OnConflict::Debounce { wait, max_wait } = key.on_conflict
+                && (wait.is_zero() || max_wait < wait)
+            {
+                return invalid(
+                    "debounce",
+                    "`wait` must be longer than zero, and `max_wait` must not be shorter than `wait`",
+                );
+            }
+        }
+        if let Some(group) = &task.group {
+            check_key(&task.task, "group", group)?;
+        }
+        if let Some((option, rule)) = order_conflict(task) {
+            return invalid(option, rule);
+        }
+        if let Some(rule) = task.metadata.validation_error() {
+            return invalid("meta", rule);
+        }
+        if let Some(handler) = &task.on_failure {
+            check_task_name(&handler.task)?;
+        }
+
+        if task.payload.len() > self.max_payload {
+            return Err(EnqueueError::PayloadTooLarge { task: task.task.clone(), limit: self.max_payload });
+        }
+        if is_too_deep(&task.payload) {
+            return Err(EnqueueError::Unencodable { task: task.task.clone(), detail: TOO_DEEP.into() });
+        }
+        match task.delay {
+            // `max_delay` does not apply to instants: checking it would need the client's clock.
+            Delay::At(at) if at > Timestamp::NEVER => invalid("at", "it is later than the year 5138"),
+            Delay::After(delay) if delay > self.max_delay => {
+                Err(EnqueueError::DelayTooLong { task: task.task.clone(), delay, limit: self.max_delay })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns an option of an ordered task that contradicts its order, and the rule.
+fn order_conflict(task: &NewTask) -> Option<(&'static str, &'static str)> {
+    let on_dead_letter = task.ordered?;
+    if task.group.is_none() {
+        Some(("ordered", "tasks are ordered within a group: give the task a group"))
+    } else if task.unique.as_ref().is_some_and(Unique::merges_calls) {
+        Some(("unique", "an ordered task cannot be changed by a later call: use `skip` or `error` on a conflict"))
+    } else if task.delay != Delay::None {
+        Some(("delay", "a delayed task would block its whole ordered group: delay another task that enqueues this one"))
+    } else if on_dead_letter == OnDeadLetter::Hold && !task.policy.dead_letter {
+        Some(("dead_letter", "only a dead letter can hold an ordered group: keep dead letters, or release the group"))
+    } else {
+        None
+    }
+}
+
+/// Rejects a call of an ordered task that overrides the queue or the priority in the task's definition.
+pub(crate) fn check_order_overrides(task: &NewTask, queue: &str, priority: u8) -> Result<(), EnqueueError> {
+    let (option, rule) = match task.ordered {
+        Some(_) if task.queue.as_str() != queue => {
+            ("queue", "an ordered group exists in only one queue: leave out this option")
+        }
+        Some(_) if task.priority.level() != priority => {
+            ("priority", "an ordered task cannot overtake earlier tasks in its group: leave out this option")
+        }
+        _ => return Ok(()),
+    };
+    Err(EnqueueError::Invalid { task: task.task.clone(), option, rule })
+}
+
+/// Returns true when an argument in this JSON object is nested too deeply to be decoded.
+pub(crate) fn is_too_deep(payload: &[u8]) -> bool {
+    // The object that holds the arguments adds one level.
+    codec::is_deeper_than(payload, codec::MAX_DEPTH + 1)
+}
+
+fn check_key(task: &str, option: &'static str, key: &str) -> Result<(), EnqueueError> {
+    match key.len() {
+        0 => Err(EnqueueError::Invalid {
+            task: task.to_owned(),
+            option,
+            rule: "the key is empty, or an argument in it could not be formatted",
+        }),
+        size if size > MAX_KEY_LEN => {
+            Err(EnqueueError::KeyTooLong { task: task.to_owned(), option, size, limit: MAX_KEY_LEN })
+        }
+        _ if key.starts_with(RESERVED_KEY_PREFIX) => Err(EnqueueError::Invalid {
+            task: task.to_owned(),
+            option,
+            rule: "keys that start with `dtq-submitter:` are reserved",
+        }),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,360 @@
+//! The context of an attempt: its number, deadline, cancellation, progress and checkpoints.
+
+pub(crate) mod once;
+pub(crate) mod progress;
+pub(crate) mod shared_state;
+
+use std::fmt;
+use std::future::Future;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtq_core::store::Store;
+use dtq_core::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
+use dtq_core::types::{Delivery, Lease, Metadata, Priority, QueueName, TaskId, Timestamp};
+use once::{OnceFuture, OnceResults, OnceValue};
+use progress::{PendingReports, Reporting, SendResult};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use shared_state::States;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// Information about the current attempt, and the task's channel back to its worker.
+///
+/// A task function receives it by declaring a `ctx: &Context` parameter, which is not part of the payload. Use it to:
+///
+/// - identify the attempt: [`task_id`](Self::task_id), [`attempt`](Self::attempt), [`meta`](Self::meta);
+/// - stop in time: [`cancelled`](Self::cancelled), [`is_cancelled`](Self::is_cancelled), [`deadline`](Self::deadline);
+/// - report to clients and operators: [`progress`](Self::progress), [`log`](Self::log);
+/// - avoid repeating work in a retry: [`checkpoint`](Self::checkpoint), [`once`](Self::once).
+///
+/// A context is cheap to clone. To call a task function directly in a unit test, pass [`Context::detached`].
+///
+/// # Examples
+/// ```
+/// use dtq::prelude::*;
+/// # async fn render(page: u32) -> std::io::Result<()> { Ok(()) }
+///
+/// #[dtq::task(timeout = "10m")]
+/// async fn render_report(ctx: &Context, pages: u32) -> Result<(), TaskError> {
+///     for page in 1..=pages {
+///         tokio::select! {
+///             rendered = render(page) => rendered?,
+///             () = ctx.cancelled() => return Err("interrupted".into()),
+///         }
+///         ctx.progress(f64::from(page) / f64::from(pages), format!("page {page}"));
+///     }
+///     Ok(())
+/// }
+/// ```
+#[derive(Clone)]
+pub struct Context {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    task: &'static str,
+    lease: Lease,
+    metadata: Metadata,
+    max_attempts: u32,
+    enqueued_at: Timestamp,
+    timeout: Option<Duration>,
+    started: Instant,
+    cancellation: CancellationToken,
+    states: Arc<States>,
+    once: OnceResults,
+    reporting: Reporting,
+    /// The end of the task's time to live.
+    expires: Option<Instant>,
+}
+
+impl fmt::Debug for Context {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Context").field("lease", &self.inner.lease).finish_non_exhaustive()
+    }
+}
+
+impl Context {
+    pub(crate) fn of(
+        task: &'static str,
+        delivery: &Delivery,
+        cancellation: CancellationToken,
+        states: Arc<States>,
+        store: Arc<dyn Store>,
+        pending_reports: Arc<PendingReports>,
+        checkpoint: Option<Bytes>,
+    ) -> Self {
+        // Both times are the store's, so this machine's clock does not matter.
+        let left = delivery.expires_at.map(|end| end.since(delivery.claimed_at));
+        let inner = Inner {
+            task,
+            lease: delivery.lease.clone(),
+            metadata: delivery.metadata.clone(),
+            max_attempts: delivery.policy.max_attempts,
+            enqueued_at: delivery.enqueued_at,
+            timeout: delivery.policy.timeout,
+            started: Instant::now(),
+            cancellation,
+            states,
+            once: OnceResults { store: Some(store), keys: Mutex::default() },
+            reporting: Reporting::new(Some(pending_reports), checkpoint, delivery.metadata.clone()),
+            expires: left.and_then(|left| Instant::now().checked_add(left)),
+        };
+        Self { inner: Arc::new(inner) }
+    }
+
+    /// Creates a context without a worker, for unit tests that call a task's function directly.
+    ///
+    /// It is the first and only attempt, without a deadline, and it is never cancelled. [`Context::once`]
+    /// keeps its results in the context.
+    pub fn detached() -> Self {
+        let task_id = TaskId::new(QueueName::default(), Priority::default(), 0, fastrand::u64(..));
+        let inner = Inner {
+            task: "detached",
+            lease: Lease { task_id, attempt: 1, token: String::new() },
+            metadata: Metadata::new(),
+            max_attempts: 1,
+            enqueued_at: Timestamp::default(),
+            timeout: None,
+            started: Instant::now(),
+            cancellation: CancellationToken::new(),
+            states: Arc::default(),
+            once: OnceResults { store: None, keys: Mutex::default() },
+            reporting: Reporting::new(None, None, Metadata::new()),
+            expires: None,
+        };
+        Self { inner: Arc::new(inner) }
+    }
+
+    /// Returns the task's name.
+    pub fn task(&self) -> &'static str {
+        self.inner.task
+    }
+
+    /// Returns the task's id.
+    pub fn task_id(&self) -> &TaskId {
+        &self.inner.lease.task_id
+    }
+
+    /// Returns the value of a key in the task's [`Metadata`].
+    pub fn meta(&self, key: &str) -> Option<&str> {
+        self.inner.metadata.get(key)
+    }
+
+    /// Returns all of the task's metadata.
+    pub fn metadata(&self) -> &Metadata {
+        &self.inner.metadata
+    }
+
+    /// Returns the number of this attempt; the first is 1. It increases with each retry, and when the task of
+    /// a lost worker is reclaimed.
+    pub fn attempt(&self) -> u32 {
+        self.inner.lease.attempt
+    }
+
+    /// Returns the maximum number of attempts, including the first.
+    pub fn max_attempts(&self) -> u32 {
+        self.inner.max_attempts
+    }
+
+    /// Returns true if this is the last attempt, so that an error fails the task.
+    pub fn is_last_attempt(&self) -> bool {
+        self.inner.lease.attempt >= self.inner.max_attempts
+    }
+
+    /// Returns when the task was enqueued, by the store's clock.
+    pub fn enqueued_at(&self) -> Timestamp {
+        self.inner.enqueued_at
+    }
+
+    /// Returns the time until the attempt's timeout, or `None` if it has none.
+    pub fn time_until_timeout(&self) -> Option<Duration> {
+        self.inner.timeout.map(|timeout| timeout.saturating_sub(self.inner.started.elapsed()))
+    }
+
+    /// Returns the end of the attempt's timeout or of the task's time to live, whichever is first. Returns
+    /// `None` if the task has neither.
+    ///
+    /// The time to live only limits the start of an attempt, so a running attempt may continue after it.
+    /// [`Call::within`](crate::Call::within) passes this limit to the tasks that the handler enqueues.
+    pub fn deadline(&self) -> Option<std::time::Instant> {
+        self.runtime_deadline().map(Instant::into_std)
+    }
+
+    /// Returns the deadline by the clock of the Tokio runtime.
+    pub(crate) fn runtime_deadline(&self) -> Option<Instant> {
+        let timeout = self.time_until_timeout().and_then(|left| Instant::now().checked_add(left));
+        timeout.into_iter().chain(self.inner.expires).min()
+    }
+
+    /// Returns the time until the [deadline](Context::deadline): zero if it has passed, or `None` if there is none.
+    pub fn remaining(&self) -> Option<Duration> {
+        self.runtime_deadline().map(|deadline| deadline.saturating_duration_since(Instant::now()))
+    }
+
+    /// Reports progress as a fraction from 0.0 to 1.0 and a message.
+    ///
+    /// The fraction is clamped, and the message is truncated to 256 bytes. Clients read them with
+    /// [`Handle::progress`](crate::Handle::progress).
+    ///
+    /// A call only writes to memory, so it may be used in a hot loop. The worker sends the last value at most
+    /// four times a second, and always before the attempt ends.
+    pub fn progress(&self, fraction: f64, message: impl Into<String>) {
+        self.inner.reporting.progress(&self.inner.lease, fraction, message.into());
+    }
+
+    /// Adds a line to the task's log, which is stored in [`Record::log`](dtq_core::types::Record::log).
+    ///
+    /// The worker sends the line together with the progress. The log keeps the latest 100 lines, each truncated to 512
+    /// bytes.
+    pub fn log(&self, line: impl Into<String>) {
+        self.inner.reporting.log(&self.inner.lease, line.into());
+    }
+
+    /// Saves a checkpoint, from which the next attempt can continue after a retry or a crash. It replaces the
+    /// previous checkpoint.
+    ///
+    /// The worker sends it together with the progress. Call [`Context::flush`] to wait until it is stored.
+    ///
+    /// ```
+    /// use dtq::prelude::*;
+    /// # async fn import(row: u64) -> Result<(), std::io::Error> { Ok(()) }
+    ///
+    /// #[dtq::task]
+    /// async fn import_all(ctx: &Context, rows: u64) -> Result<(), TaskError> {
+    ///     let begin: u64 = ctx.last_checkpoint()?.unwrap_or(0);
+    ///     for row in begin..rows {
+    ///         import(row).await?;
+    ///         ctx.checkpoint(&(row + 1))?;
+    ///         ctx.progress(row as f64 / rows as f64, "importing");
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns a permanent error if the state cannot be encoded, or is larger than 64 KiB.
+    pub fn checkpoint<T: Serialize + ?Sized>(&self, state: &T) -> Result<(), ClassifiedError> {
+        self.inner.reporting.checkpoint(&self.inner.lease, state)
+    }
+
+    /// Returns the task's last checkpoint, from this or an earlier attempt. Returns `None` if there is none.
+    ///
+    /// # Errors
+    /// Returns a permanent error if the checkpoint has another type, for example after a deployment. To start
+    /// from the beginning instead, use `ctx.last_checkpoint().unwrap_or_default()`. If the worker lacks the key for a
+    /// [secret](crate::Secret) in the checkpoint, returning the error makes the task wait for a worker that has it.
+    pub fn last_checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, ClassifiedError> {
+        self.inner.reporting.last_checkpoint()
+    }
+
+    /// Waits until the store has all progress, log lines and checkpoints that were reported so far.
+    ///
+    /// # Errors
+    /// Returns an error if this attempt lost its lease, or if the store rejects the report.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. The worker sends the reports whether or not you wait for them.
+    pub async fn flush(&self) -> Result<(), ClassifiedError> {
+        match self.inner.reporting.written().await {
+            SendResult::Stored => Ok(()),
+            SendResult::Lost => {
+                Err(TaskError::new("this attempt lost its lease, so the store no longer accepts its reports").into())
+            }
+            SendResult::Refused(why) => Err(TaskError::new(why).into()),
+        }
+    }
+
+    /// Waits until no report is pending.
+    pub(crate) async fn reports_written(&self) {
+        self.inner.reporting.written().await;
+    }
+
+    /// Waits until the attempt should stop.
+    ///
+    /// That is the case when the task's cancellation is requested, the attempt times out, the worker loses the lease,
+    /// or the drain timeout of a shutdown ends. After a cancellation or a lost lease, an async function has the [grace
+    /// period](crate::WorkerConfig::cancel_grace), 10 s by default, before the worker drops it.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe, and is meant to be used in `tokio::select!`.
+    pub async fn cancelled(&self) {
+        self.inner.cancellation.cancelled().await;
+    }
+
+    /// Returns true if the attempt should stop. See [`Context::cancelled`].
+    ///
+    /// The worker cannot interrupt a plain function, so a long one should check this regularly.
+    pub fn is_cancelled(&self) -> bool {
+        self.inner.cancellation.is_cancelled()
+    }
+
+    /// Runs `work` and stores its result, or returns the result that is already stored for this key.
+    ///
+    /// Use it for a side effect that a retry must not repeat. All attempts and all tasks of a queue share the same
+    /// keys.
+    ///
+    /// The result is stored for `ttl`. An error is not stored, so the next attempt runs `work` again.
+    ///
+    /// While one attempt runs `work`, others with the same key wait. If that attempt loses its lease, one of
+    /// them runs `work`. The wait ends with the attempt's timeout at the latest. There is no deadlock
+    /// detection: do not nest calls with the same key, and use the same order for nested keys.
+    ///
+    /// `work` can run twice only if it is interrupted before its result is stored, for example by a crash. To
+    /// prevent duplicate effects in this case, pass the same key to the external service.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use dtq::prelude::*;
+    /// # async fn pay(order: u64, cents: u64) -> Result<String, std::io::Error> { Ok(format!("{order}-{cents}")) }
+    /// # async fn mail(receipt: &str) -> Result<(), std::io::Error> { Ok(()) }
+    ///
+    /// #[dtq::task]
+    /// async fn charge(ctx: &Context, order: u64, cents: u64) -> Result<(), TaskError> {
+    ///     const MONTH: Duration = Duration::from_secs(30 * 86_400);
+    ///     let receipt = ctx.once(format!("charge-{order}"), MONTH, || pay(order, cents)).await?;
+    ///     mail(&receipt).await?; // when this fails, the next attempt does not pay again
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns the error of `work`. Returns a permanent error if the key is empty or longer than 512 bytes, the result
+    /// cannot be encoded, or the stored result has a different type. Returns a retryable error if this attempt has lost
+    /// its lease.
+    ///
+    /// # Cancel safety
+    /// This method is not cancel safe. If the future is dropped before the result is stored, a later attempt runs
+    /// `work` again.
+    // Not an `async fn`, because the compiler would report a type error three times: at the call, at its
+    // future and at the `.await`.
+    pub fn once<'a, T, E, M, F>(
+        &'a self,
+        key: impl Into<String>,
+        ttl: Duration,
+        work: impl FnOnce() -> F + Send + 'a,
+    ) -> OnceFuture<'a, T>
+    where
+        T: OnceValue + Send + 'a,
+        E: IntoTaskError<M> + 'a,
+        M: 'a,
+        F: Future<Output = Result<T, E>> + Send + 'a,
+    {
+        Box::pin(self.inner.once.once(&self.inner.lease, key.into(), ttl, work))
+    }
+
+    pub(crate) fn lease(&self) -> &Lease {
+        &self.inner.lease
+    }
+
+    /// Returns the worker's store, or `None` for a detached context.
+    pub(crate) fn store(&self) -> Option<Arc<dyn Store>> {
+        self.inner.once.store.clone()
+    }
+
+    pub(crate) fn state<T: ?Sized + Send + Sync + 'static>(&self) -> Option<&T> {
+        self.inner.states.get()
+    }
+}

@@ -1,0 +1,167 @@
+//! `Context::once`: runs a part of a handler at most once per key.
+
+use std::collections::HashMap;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtq_core::internal::{backoff, codec, lock};
+use dtq_core::store::{BeginOnceRequest, EndOnceRequest, OnceState, Result as StoreResult, Store};
+use dtq_core::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
+use dtq_core::types::{Lease, MAX_KEY_LEN};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::secret::decoding::decode_in_handler;
+
+/// The future of [`Context::once`](crate::Context::once).
+pub type OnceFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, ClassifiedError>> + Send + 'a>>;
+
+/// A result that [`Context::once`](crate::Context::once) can store.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be the result of `ctx.once`: it must be `Serialize` and `Deserialize`",
+    label = "the result is stored for the next attempt, so this type and all its fields must be serializable and \
+         deserializable",
+    note = "derive it where the type is defined: `#[derive(serde::Serialize, serde::Deserialize)]`",
+    note = "return `()` if the result is not needed"
+)]
+pub trait OnceValue: Sized {
+    /// Encodes the result.
+    ///
+    /// # Errors
+    /// Returns the error of the type's `Serialize`, or a description of what JSON cannot represent.
+    fn to_stored(&self) -> Result<Bytes, String>;
+
+    /// Decodes a stored result.
+    ///
+    /// # Errors
+    /// Returns an error if the stored result has another type.
+    fn from_stored(stored: &[u8]) -> Result<Self, String>;
+}
+
+// Serde's traits are not supertraits, because the compiler would then report an error for each of them
+// instead.
+#[diagnostic::do_not_recommend]
+impl<T: Serialize + DeserializeOwned> OnceValue for T {
+    fn to_stored(&self) -> Result<Bytes, String> {
+        codec::encode(self)
+    }
+
+    fn from_stored(stored: &[u8]) -> Result<T, String> {
+        codec::decode(stored)
+    }
+}
+
+/// The shortest and the longest pause between two requests while another attempt runs the work, or the store
+/// is unreachable.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// The results of `once`, as one attempt sees them.
+pub(crate) struct OnceResults {
+    /// `None` for a context without a worker, which has its results in `keys`.
+    pub(crate) store: Option<Arc<dyn Store>>,
+    /// One lock per key. Two futures of one attempt share a lease, so the store cannot distinguish them.
+    pub(crate) keys: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Option<Bytes>>>>>,
+}
+
+impl OnceResults {
+    pub(crate) async fn once<T, E, M, F>(
+        &self,
+        lease: &Lease,
+        key: String,
+        ttl: Duration,
+        work: impl FnOnce() -> F,
+    ) -> Result<T, ClassifiedError>
+    where
+        T: OnceValue,
+        E: IntoTaskError<M>,
+        F: Future<Output = Result<T, E>>,
+    {
+        if key.is_empty() || key.len() > MAX_KEY_LEN {
+            let length = key.len();
+            return Err(permanent(format!(
+                "the ctx.once key is {length} bytes long, but must be 1 to {MAX_KEY_LEN} bytes"
+            )));
+        }
+
+        let own = lock(&self.keys).entry(key.clone()).or_default().clone();
+        let mut own = own.lock().await;
+        let request = BeginOnceRequest { lease: lease.clone(), key, run: fastrand::u64(..) };
+        let found = match &self.store {
+            Some(store) => begin(&**store, &request).await?,
+            None => own.clone(),
+        };
+        let BeginOnceRequest { lease, key, run } = request;
+        if let Some(result) = found {
+            let describe = |error| format!("the stored result of {key:?} has a different type: {error}");
+            return decode_in_handler(|| T::from_stored(&result), describe);
+        }
+
+        let (done, returned) = match work().await.map_err(IntoTaskError::into_task_error) {
+            Err(error) => (None, Err(error.into())),
+            Ok(value) => match value.to_stored() {
+                Ok(result) => (Some((result, ttl)), Ok(value)),
+                Err(error) => (None, Err(permanent(format!("the result of {key:?} cannot be encoded: {error}")))),
+            },
+        };
+
+        let Some(store) = &self.store else {
+            *own = done.map(|(result, _)| result);
+            return returned;
+        };
+        let end = EndOnceRequest { lease, key, run, done };
+        let ended = until_answered(|| store.end_once(end.clone())).await;
+        // The error of the work is returned even if the lease is lost.
+        if returned.is_ok() && !ended.map_err(TaskError::new)? { Err(lost(&end.key)) } else { returned }
+    }
+}
+
+/// Returns the stored result, or `None` if this attempt must run the work.
+async fn begin(store: &dyn Store, request: &BeginOnceRequest) -> Result<Option<Bytes>, ClassifiedError> {
+    let mut tries = 0;
+    loop {
+        match until_answered(|| store.begin_once(request.clone())).await.map_err(TaskError::new)? {
+            OnceState::Begun => return Ok(None),
+            OnceState::Done(result) => return Ok(Some(result)),
+            OnceState::Lost => return Err(lost(&request.key)),
+            // Another attempt runs the work. Wait until it ends or loses its lease.
+            OnceState::Busy => pause(&mut tries).await,
+        }
+    }
+}
+
+/// Repeats a store call until the store applies or rejects it. A finished result must not be lost because the
+/// store is unreachable or needs an operator. The attempt's timeout and cancellation also end the retries.
+async fn until_answered<T, F>(mut call: impl FnMut() -> F) -> StoreResult<T>
+where
+    F: Future<Output = StoreResult<T>>,
+{
+    let mut tries = 0;
+    loop {
+        match call().await {
+            Err(error) if !error.is_call_specific() => {
+                tracing::debug!(%error, "running task could not reach the store; retrying");
+                pause(&mut tries).await;
+            }
+            reply => return reply,
+        }
+    }
+}
+
+/// Pauses before the next request. The pause grows with the number of tries.
+async fn pause(tries: &mut u32) {
+    let pause = backoff::exponential_pause(FIRST_PAUSE, MAX_PAUSE, *tries, fastrand::f64());
+    *tries = tries.saturating_add(1);
+    tokio::time::sleep(pause).await;
+}
+
+fn permanent(message: String) -> ClassifiedError {
+    TaskError::permanent(message).into()
+}
+
+fn lost(key: &str) -> ClassifiedError {
+    TaskError::new(format!("this attempt lost its lease; another attempt may repeat the work for {key:?}")).into()
+}

@@ -1,0 +1,215 @@
+//! Opens the store that a URL names.
+
+use std::path::Path;
+use std::sync::Arc;
+
+#[cfg(feature = "subscribers")]
+use dtq_core::store::messages::Broker;
+use dtq_core::store::{Store, StoreError};
+#[cfg(feature = "redis")]
+use dtq_redis::RedisStore;
+#[cfg(feature = "redis")]
+pub use dtq_redis::{Credentials, CredentialsProvider, RedisOptions};
+#[cfg(feature = "sqlite")]
+pub use dtq_sql::SqliteOptions;
+#[cfg(feature = "sqlite")]
+use dtq_sql::SqliteStore;
+#[cfg(feature = "sqlite")]
+pub use dtq_sql::Synchronous;
+
+/// Default store URL.
+pub const DEFAULT_URL: &str = "sqlite:dtq.db";
+
+/// The environment variable that names the store.
+pub const URL_VARIABLE: &str = "DTQ_URL";
+
+/// Returns the configured store URL: `DTQ_URL`, then the `url` of the settings file (with the `cli` feature), then
+/// [`DEFAULT_URL`].
+///
+/// # Errors
+/// Returns an error if the settings file cannot be read.
+pub fn configured_url() -> Result<String, StoreError> {
+    match std::env::var(URL_VARIABLE).ok().filter(|url| !url.is_empty()) {
+        Some(url) => Ok(url),
+        None => Ok(url_from_file()?.unwrap_or_else(|| DEFAULT_URL.into())),
+    }
+}
+
+/// Returns the settings file that `DTQ_CONFIG` names in place of dtq.toml.
+pub fn named_config_file() -> Option<std::path::PathBuf> {
+    std::env::var_os("DTQ_CONFIG").filter(|name| !name.is_empty()).map(Into::into)
+}
+
+#[cfg(feature = "cli")]
+fn url_from_file() -> Result<Option<String>, StoreError> {
+    let read = crate::environment::config_file::ConfigFile::read(named_config_file().as_deref());
+    read.map(|(file, _)| file.url().map(str::to_owned))
+        .map_err(|error| unusable("the URL in the settings file", &error))
+}
+
+/// Without the `cli` feature, the program cannot read the file. It must not use a different store from its workers.
+#[cfg(not(feature = "cli"))]
+fn url_from_file() -> Result<Option<String>, StoreError> {
+    if named_config_file().is_some() || Path::new("dtq.toml").exists() {
+        let reason =
+            format!("this program was built without the `cli` feature, which reads that file: set {URL_VARIABLE}");
+        return Err(unusable("the URL in the settings file", &reason));
+    }
+    Ok(None)
+}
+
+/// Opens the store at a URL.
+///
+/// # Errors
+/// When the URL is invalid, or its file cannot be opened. The error does not contain an invalid URL, which may hold a
+/// password.
+pub fn open(url: &str) -> Result<Arc<dyn Store>, StoreError> {
+    match url.split_once(':').map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest)) {
+        Some((scheme, rest)) if scheme == "sqlite" => sqlite_url(rest),
+        // The Redis store reads what follows a '+'.
+        Some((scheme, _))
+            if matches!(scheme.split('+').next(), Some("redis" | "rediss" | "valkey" | "valkeys" | "unix")) =>
+        {
+            redis_url(url)
+        }
+        _ => Err(unusable("that URL", UNKNOWN)),
+    }
+}
+
+/// Returns the file of a SQLite URL if that file does not exist.
+pub fn missing_file(url: &str) -> Option<std::path::PathBuf> {
+    let (scheme, rest) = url.split_once(':')?;
+    let path = sqlite_path(rest, cfg!(windows)).ok()?;
+    let is_file = scheme.eq_ignore_ascii_case("sqlite") && path != ":memory:";
+    (is_file && !Path::new(path).exists()).then(|| path.into())
+}
+
+/// Returns the path in a SQLite URL, given the text after `sqlite:`. The error says why there is none.
+fn sqlite_path(rest: &str, is_windows: bool) -> Result<&str, String> {
+    // `canonicalize` returns paths with this prefix on Windows. Its question mark starts no option.
+    let without_verbatim_prefix =
+        |path| [r"\\?\", "//?/"].into_iter().find_map(|prefix| str::strip_prefix(path, prefix));
+    let mut path = rest.strip_prefix("//").unwrap_or(rest);
+    if is_windows {
+        path = match path.as_bytes() {
+            _ if without_verbatim_prefix(rest).is_some() => rest,
+            // As in `file:///C:/..`, the slash before a drive is not part of the path.
+            [b'/', drive, b':', ..] if drive.is_ascii_alphabetic() => &path[1..],
+            _ => path,
+        };
+    }
+
+    let file = without_verbatim_prefix(path).filter(|_| is_windows).unwrap_or(path);
+    match file.split_once('?') {
+        None if file.is_empty() => Err("the URL names no file; use sqlite:FILE or sqlite::memory:".to_owned()),
+        None => Ok(path),
+        // A question mark is more often meant as an option than as a part of the name.
+        Some((_, query)) => Err(format!(
+            "its URL has the unknown option {:?}; SQLite URLs take no options: write sqlite:FILE, or use SqliteOptions",
+            query.split(['=', '&']).next().unwrap_or_default()
+        )),
+    }
+}
+
+/// Opens a SQLite file, or `:memory:`.
+#[cfg(feature = "sqlite")]
+pub(crate) fn sqlite(file: &Path, options: SqliteOptions) -> Result<Arc<dyn Store>, StoreError> {
+    Ok(Arc::new(SqliteStore::open(file, options)?))
+}
+
+/// Opens a store in this process's memory that uses the given clock.
+#[cfg(feature = "sqlite")]
+pub(crate) fn in_memory(clock: dtq_core::internal::clock::Clock) -> Result<Arc<dyn Store>, StoreError> {
+    sqlite(":memory:".as_ref(), SqliteOptions::default().clock(clock))
+}
+
+/// Creates a store on the server at a URL.
+#[cfg(feature = "redis")]
+pub(crate) fn redis(url: &str, options: RedisOptions) -> Result<Arc<dyn Store>, StoreError> {
+    if url == DEFAULT_URL {
+        return Err(unusable(url, &format!("this program needs a Redis server: set {URL_VARIABLE} to its URL")));
+    }
+    Ok(Arc::new(RedisStore::connect(url, options)?))
+}
+
+/// Opens the server at a URL for messages that dtq did not write.
+///
+/// # Errors
+/// When the URL is invalid, or its store has no such messages.
+#[cfg(feature = "subscribers")]
+pub fn broker(url: &str) -> Result<Arc<dyn Broker>, StoreError> {
+    let store = open(url)?;
+    store.broker().ok_or_else(|| {
+        unusable(
+            store.address(),
+            "subscribers and publishers need a Redis or Valkey server; use redis://HOST:PORT or redis+sentinel://",
+        )
+    })
+}
+
+const UNKNOWN: &str = "the URL scheme is not supported; use sqlite:FILE, sqlite::memory:, redis://HOST:PORT/DB, \
+     redis+sentinel://HOST,HOST/NAME, redis+cluster://HOST,HOST or unix:PATH";
+
+fn unusable(store: &str, detail: &str) -> StoreError {
+    StoreError::Unusable { store: store.into(), detail: detail.into() }
+}
+
+#[cfg(feature = "sqlite")]
+fn sqlite_url(rest: &str) -> Result<Arc<dyn Store>, StoreError> {
+    let path = sqlite_path(rest, cfg!(windows)).map_err(|problem| unusable("sqlite", &problem))?;
+    sqlite(path.as_ref(), SqliteOptions::default())
+}
+
+#[cfg(not(feature = "sqlite"))]
+fn sqlite_url(_rest: &str) -> Result<Arc<dyn Store>, StoreError> {
+    Err(unusable("sqlite", "this program was built without dtq's `sqlite` feature"))
+}
+
+#[cfg(feature = "redis")]
+fn redis_url(url: &str) -> Result<Arc<dyn Store>, StoreError> {
+    redis(url, RedisOptions::default())
+}
+
+#[cfg(not(feature = "redis"))]
+fn redis_url(_url: &str) -> Result<Arc<dyn Store>, StoreError> {
+    Err(unusable("redis", "this program was built without dtq's `redis` feature"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sqlite_url_can_have_a_windows_path() {
+        for (rest, path) in [
+            ("///C:/data/dtq.db", "C:/data/dtq.db"),
+            ("//C:/data/dtq.db", "C:/data/dtq.db"),
+            ("/c:/dtq.db", "c:/dtq.db"),
+            (r"C:\data\dtq.db", r"C:\data\dtq.db"),
+            (r"\\?\C:\data\dtq.db", r"\\?\C:\data\dtq.db"),
+            (r"//\\?\C:\data\dtq.db", r"\\?\C:\data\dtq.db"),
+            ("//?/C:/data/dtq.db", "//?/C:/data/dtq.db"),
+            ("///data/dtq.db", "/data/dtq.db"),
+            (":memory:", ":memory:"),
+        ] {
+            assert_eq!(sqlite_path(rest, true), Ok(path));
+        }
+        assert!(sqlite_path(r"\\?\C:\dtq.db?mode=rwc", true).unwrap_err().contains("unknown option \"mode\""));
+        assert!(sqlite_path(r"\\?\", true).unwrap_err().contains("names no file"));
+    }
+
+    #[test]
+    fn other_systems_have_no_drives() {
+        assert_eq!(sqlite_path("///C:/dtq.db", false), Ok("/C:/dtq.db"));
+        assert!(sqlite_path(r"\\?\C:\dtq.db", false).unwrap_err().contains("unknown option"));
+    }
+
+    #[test]
+    fn a_url_that_is_not_understood_is_not_repeated() {
+        for url in ["amqp://u:hunter2@h", "hunter2", "hunter2:x@y z", ""] {
+            let error = open(url).err().unwrap().to_string();
+            assert!(!error.contains("hunter2"), "{error}");
+            assert!(error.contains("sqlite:FILE"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! What a process takes from its surroundings: its store, its settings file, its shutdown signals and its traces.
+
+#[cfg(feature = "cli")]
+pub mod config_file;
+pub mod connect;
+pub mod signals;
+#[cfg_attr(not(feature = "otel"), path = "no_traces.rs")]
+pub(crate) mod traces;

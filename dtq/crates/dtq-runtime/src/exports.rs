@@ -1,0 +1,42 @@
+//! The items at the root of `dtq`.
+
+pub use bytes::Bytes;
+pub use dtq_core::schedule::{Recurrence, RecurrenceError};
+pub use dtq_core::store::{CancelOutcome, EventQuery, PruneReport, StoreError, StoreWarning};
+pub use dtq_core::types::task_error::{BoxError, ClassifiedError, IntoTaskError, ResultExt, TaskError};
+pub use dtq_core::types::{Idempotency, OnConflict, Unique, Until};
+
+pub use crate::client::{
+    Call, CallMany, Calls, Client, ClientLimits, ClientScope, EnqueueError, Handle, KeyLookup, NewSchedule, Queue,
+    ResultError, ScheduleError, ScheduleInfo, Schedules,
+};
+pub use crate::context::Context;
+pub use crate::context::once::{OnceFuture, OnceValue};
+#[cfg(feature = "redis")]
+pub use crate::environment::connect::{Credentials, CredentialsProvider, RedisOptions};
+#[cfg(feature = "sqlite")]
+pub use crate::environment::connect::{SqliteOptions, Synchronous};
+pub use crate::environment::signals::shutdown_signal;
+pub use crate::registry::RegistryError;
+pub use crate::registry::middleware::Next;
+pub use crate::secret::{KeyRing, KeyRingError, Secret};
+#[cfg(feature = "subscribers")]
+pub use crate::subscriber::publisher as publish;
+#[cfg(feature = "subscribers")]
+pub use crate::subscriber::{
+    AckError, Fields, FromJson, FromMessage, Json, Message, Subscriber, SubscriberError, SubscriberOutput,
+};
+pub use crate::task::definition::{BatchOptions, StepTask, Task, TaskDef};
+pub use crate::task::failed_task::FailedTask;
+pub use crate::task::implementation::Implementation;
+pub use crate::task::outcome::{AttemptOutcome, IntoOutcome, NoError, Outcome, Storable, TaskOutput};
+#[cfg(feature = "sqlite")]
+pub use crate::testing::TestApp;
+pub use crate::worker::app::App;
+pub use crate::worker::{
+    Liveness, QueueOrder, Readiness, RunningWorker, ShutdownReport, SubscriberStats, Worker, WorkerConfig, WorkerError,
+};
+pub use crate::workflow::{
+    Flow, FlowFuture, HistoryEvent, HistoryEventKind, HistoryEventState, HistoryExport, ReplayError, Signal,
+    SignalCall, SignalError, StepError, WorkflowHistory,
+};

@@ -1,0 +1,26 @@
+//! Clients, workers, workflows, the outbox, subscribers and the test kit.
+//!
+//! This crate is an internal part of [dtq](https://docs.rs/dtq), and has no stable API. Depend on `dtq` instead.
+
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
+#[doc(hidden)]
+pub mod __private;
+pub mod admin;
+pub mod client;
+mod context;
+pub mod environment;
+pub mod exports;
+pub mod handler;
+pub mod outbox;
+pub mod registry;
+pub mod secret;
+#[cfg(feature = "subscribers")]
+mod subscriber;
+pub mod task;
+#[cfg(feature = "sqlite")]
+pub mod testing;
+pub mod worker;
+pub mod workflow;
+
+pub use exports::*;

@@ -1,0 +1,206 @@
+//! The SQL of each supported database.
+
+/// The kind of the application's database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Dialect {
+    /// PostgreSQL 13 or later.
+    Postgres,
+    /// SQLite 3.38 or later.
+    Sqlite,
+}
+
+impl Dialect {
+    /// Returns the statements that create the `dtq_outbox`, `dtq_outbox_owner` and `dtq_inbox` tables unless they exist.
+    /// Put them in a migration of the application, because dtq never changes the schema of its database.
+    pub const fn schema(self) -> &'static str {
+        match self {
+            Self::Postgres => include_str!("postgres.sql"),
+            Self::Sqlite => include_str!("sqlite.sql"),
+        }
+    }
+
+    pub(super) const fn statements(self) -> &'static Statements {
+        match self {
+            Self::Postgres => &POSTGRES,
+            Self::Sqlite => &SQLITE,
+        }
+    }
+}
+
+/// Each statement has one parameter, a JSON text, and returns at most one text column. So a driver needs to know no
+/// other types. Durations are in seconds.
+pub(super) struct Statements {
+    /// Takes a list of `[queue, task, payload, options]`, and inserts these rows in order.
+    pub(super) insert: &'static str,
+    /// Takes `{queues: [name], tokens: {token: null}, row_size, batch_size}`. Returns the first due rows, except for
+    /// these queues and tokens, until there are 128 or they have `batch_size` bytes. Each is
+    /// `[token, seq, whether any row has an order key, age, error, queue, task, payload, options]`, without the last three if it
+    /// exceeds `row_size` bytes. The result is hexadecimal, because some databases accept text that is not UTF-8, and a driver
+    /// would reject the whole batch for it.
+    pub(super) read_due: &'static str,
+    /// Takes `{after, row_size}`. Returns the next rows by `seq` that the store has not accepted, like [`Statements::read_due`].
+    pub(super) read_waiting: &'static str,
+    /// Takes `{keys: [order key], tokens: [token]}`. Returns `[order key, seq, token]` for the first failing row of each key,
+    /// ignoring these tokens.
+    pub(super) first_failing: &'static str,
+    /// Takes any value. Returns the owner as `[store, location]`, if there is one.
+    pub(super) read_owner: &'static str,
+    /// Takes `[store, location]`, and makes that store the owner unless there is one.
+    pub(super) insert_owner: &'static str,
+    /// Takes `{token: [delay, error, order key]}`. Sets these columns, and returns the tokens. A row without an error is due after
+    /// the delay, and any other at the next multiple of it.
+    pub(super) postpone: &'static str,
+    /// Takes a list of tokens. Deletes these rows, and returns their tokens.
+    pub(super) delete: &'static str,
+    /// Takes any value. Returns `[waiting, age of the oldest waiting row, failing, error of the newest failing row]`, in
+    /// hexadecimal like [`Statements::read_due`].
+    pub(super) count: &'static str,
+    /// Takes any value. Returns rows if statements are waiting for a lock on the outbox or the inbox. Needs no lock
+    /// itself.
+    pub(super) find_lock_waits: &'static str,
+    /// Takes any value. Returns a row if row-level security applies to the relay's statements on the outbox.
+    pub(super) find_row_security: &'static str,
+    /// Takes `[keys, retention]`, and inserts the keys that are not in the inbox.
+    pub(super) insert_key: &'static str,
+    /// Takes a number. Deletes at most that many expired keys, and returns a row for each.
+    pub(super) delete_expired_keys: &'static str,
+}
+
+// Relays skip locked rows, so that they neither wait for each other nor deadlock. A subquery around the parameter parses it only
+// once. With `<> ALL` instead of `jsonb_exists`, the planner may choose a full scan.
+const POSTGRES: Statements = Statements {
+    insert: "INSERT INTO dtq_outbox (queue, task, payload, options)
+        SELECT r->>0, r->>1, r->>2, r->>3 FROM json_array_elements($1::text::json) WITH ORDINALITY AS a (r, n) ORDER BY n",
+    read_due: "WITH due AS (
+            SELECT *, least(greatest(extract(epoch FROM now()) - extract(epoch FROM created_at), 0), 1e10) AS age,
+                octet_length(task)::bigint + octet_length(payload) + octet_length(options) AS size
+            FROM dtq_outbox WHERE due_at <= now() AND NOT jsonb_exists((SELECT $1::text::jsonb -> 'queues'), queue)
+                AND NOT jsonb_exists((SELECT $1::text::jsonb -> 'tokens'), token::text)
+            ORDER BY due_at, seq LIMIT 128
+        ), sized AS (
+            SELECT *, size <= (SELECT ($1::text::jsonb ->> 'row_size')::numeric) AS fits,
+                (SELECT min(order_key) FROM dtq_outbox WHERE order_key IS NOT NULL) IS NOT NULL AS may_wait FROM due
+        )
+        SELECT encode(convert_to(
+            CASE WHEN fits THEN json_build_array(token, seq, may_wait::int, age, error, left(queue, 100), task, payload, options)
+                ELSE json_build_array(token, seq, may_wait::int, age, error, left(queue, 100)) END::text,
+            CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
+        FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - size * fits::int AS bytes_before FROM sized) AS batch
+        WHERE bytes_before < (SELECT ($1::text::jsonb ->> 'batch_size')::numeric)
+        ORDER BY due_at, seq",
+    read_waiting: "SELECT encode(convert_to(json_build_array(token, seq, 0, 0, error, left(queue, 100), task, payload, options)::text,
+            CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
+        FROM (SELECT * FROM dtq_outbox WHERE seq > ($1::text::jsonb ->> 'after')::bigint AND (due_at = '-infinity' OR error IS NOT NULL)
+                AND octet_length(task)::bigint + octet_length(payload) + octet_length(options) <= ($1::text::jsonb ->> 'row_size')::numeric
+            ORDER BY seq LIMIT 128) AS page
+        ORDER BY seq",
+    first_failing: "SELECT json_build_array(key, seq, token)::text FROM jsonb_array_elements_text($1::text::jsonb -> 'keys') AS key,
+        LATERAL (SELECT seq, token FROM dtq_outbox
+            WHERE order_key = key AND NOT jsonb_exists((SELECT $1::text::jsonb -> 'tokens'), token::text)
+            ORDER BY seq LIMIT 1) AS failing",
+    read_owner: "SELECT json_build_array(store, location)::text FROM dtq_outbox_owner WHERE $1::text IS NOT NULL",
+    insert_owner: "INSERT INTO dtq_outbox_owner VALUES (1, $1::text::json ->> 0, $1::text::json ->> 1)
+        ON CONFLICT DO NOTHING RETURNING store",
+    postpone: "UPDATE dtq_outbox
+        SET order_key = (SELECT $1::text::jsonb) -> token::text ->> 2, (due_at, error) = (
+            SELECT CASE WHEN reason IS NULL THEN now() + delay * interval '1 second'
+                ELSE to_timestamp((floor(extract(epoch FROM now()) / delay) + 1) * delay) END, reason
+            FROM (SELECT ((SELECT $1::text::jsonb) -> token::text ->> 0)::float8 AS delay,
+                (SELECT $1::text::jsonb) -> token::text ->> 1 AS reason) AS change)
+        WHERE token = ANY (ARRAY(SELECT token FROM dtq_outbox
+            WHERE token = ANY (ARRAY(SELECT jsonb_object_keys($1::text::jsonb)::uuid)) FOR UPDATE SKIP LOCKED))
+        RETURNING token::text",
+    delete: "DELETE FROM dtq_outbox
+        WHERE token = ANY (ARRAY(SELECT token FROM dtq_outbox
+            WHERE token = ANY (ARRAY(SELECT jsonb_array_elements_text($1::text::jsonb)::uuid)) FOR UPDATE SKIP LOCKED))
+        RETURNING token::text",
+    count: "SELECT encode(convert_to(
+            json_build_array(waiting, least(greatest(extract(epoch FROM now()) - extract(epoch FROM oldest), 0), 1e10),
+                failing, CASE WHEN failing > 0 THEN (SELECT error FROM dtq_outbox WHERE seq = newest LIMIT 1) END)::text,
+            CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
+        FROM (SELECT count(*) FILTER (WHERE due_at = '-infinity') AS waiting,
+                min(created_at) FILTER (WHERE due_at = '-infinity') AS oldest,
+                count(error) AS failing, max(seq) FILTER (WHERE error IS NOT NULL) AS newest
+            FROM dtq_outbox) AS counts
+        WHERE $1::text IS NOT NULL",
+    find_lock_waits: "SELECT $1::text FROM pg_locks
+        WHERE NOT granted AND relation IN (to_regclass('dtq_outbox'), to_regclass('dtq_inbox')) LIMIT 1",
+    find_row_security: "SELECT $1::text WHERE row_security_active('dtq_outbox')",
+    insert_key: "INSERT INTO dtq_inbox (key, expires_at)
+        SELECT json_array_elements_text($1::text::json -> 0), now() + ($1::text::json ->> 1)::float8 * interval '1 second'
+        ON CONFLICT DO NOTHING",
+    delete_expired_keys: "DELETE FROM dtq_inbox
+        WHERE key = ANY (ARRAY(SELECT key FROM dtq_inbox WHERE expires_at <= now()
+            ORDER BY expires_at LIMIT $1::text::int FOR UPDATE SKIP LOCKED))
+        RETURNING ''::text",
+};
+
+/// Joins the parts of a statement with the current time in seconds between them. `unixepoch('subsec')` would need
+/// SQLite 3.42.
+macro_rules! with_now {
+    ($first:literal $(NOW $rest:literal)+) => {
+        concat!($first $(, " ((julianday('now') - 2440587.5) * 86400) ", $rest)+)
+    };
+}
+
+// SQLite has no row locks, so no token needs to be omitted. A statement waits for a lock only up to the busy timeout.
+const SQLITE: Statements = Statements {
+    insert: "INSERT INTO dtq_outbox (queue, task, payload, options)
+        SELECT value ->> 0, value ->> 1, value ->> 2, value ->> 3 FROM json_each(?1) ORDER BY key",
+    read_due: with_now!(
+        "WITH due AS (
+            SELECT seq, due_at, length(CAST(task || payload || options AS BLOB)) AS size
+            FROM dtq_outbox WHERE due_at <=" NOW "AND queue NOT IN (SELECT value FROM json_each(?1, '$.queues'))
+            ORDER BY due_at, seq LIMIT 128
+        ), sized AS (
+            SELECT *, size <= ?1 ->> 'row_size' AS fits,
+                (SELECT min(order_key) FROM dtq_outbox WHERE order_key IS NOT NULL) IS NOT NULL AS may_wait FROM due
+        ), batch AS (
+            SELECT seq, fits, may_wait, sum(size * fits) OVER (ORDER BY due_at, seq) - size * fits AS bytes_before FROM sized
+        )
+        SELECT hex(CASE WHEN fits THEN json_array(token, seq, may_wait, age, error, substr(queue, 1, 100), task, payload, options)
+            ELSE json_array(token, seq, may_wait, age, error, substr(queue, 1, 100)) END)
+        FROM batch CROSS JOIN (SELECT *, min(max(" NOW "- created_at, 0), 1e10) AS age FROM dtq_outbox) USING (seq)
+        WHERE bytes_before < ?1 ->> 'batch_size'
+        ORDER BY due_at, seq"
+    ),
+    read_waiting: "SELECT hex(json_array(token, seq, 0, 0, error, substr(queue, 1, 100), task, payload, options)) FROM dtq_outbox
+        WHERE seq > ?1 ->> 'after' AND (due_at = 0 OR error IS NOT NULL)
+            AND length(CAST(task || payload || options AS BLOB)) <= ?1 ->> 'row_size'
+        ORDER BY seq LIMIT 128",
+    first_failing: "SELECT json_array(keys.value, seq, token) FROM json_each(?1, '$.keys') AS keys CROSS JOIN dtq_outbox
+        WHERE seq = (SELECT seq FROM dtq_outbox
+            WHERE order_key = keys.value AND token NOT IN (SELECT value FROM json_each(?1, '$.tokens')) ORDER BY seq LIMIT 1)",
+    read_owner: "SELECT json_array(store, location) FROM dtq_outbox_owner WHERE ?1 IS NOT NULL",
+    insert_owner: "INSERT INTO dtq_outbox_owner VALUES (1, ?1 ->> 0, ?1 ->> 1) ON CONFLICT DO NOTHING RETURNING store",
+    postpone: with_now!(
+        "UPDATE dtq_outbox SET error = reason, order_key = new_key,
+            due_at = CASE WHEN reason IS NULL THEN" NOW "+ delay ELSE (CAST(" NOW "/ delay AS INTEGER) + 1) * delay END
+        FROM (SELECT key, value ->> 0 AS delay, value ->> 1 AS reason, value ->> 2 AS new_key FROM json_each(?1))
+        WHERE token = key RETURNING token"
+    ),
+    delete: "DELETE FROM dtq_outbox WHERE token IN (SELECT value FROM json_each(?1)) RETURNING token",
+    count: with_now!(
+        "SELECT hex(json_array(waiting, min(max(coalesce(" NOW "- oldest, 0), 0), 1e10),
+            failing, (SELECT error FROM dtq_outbox WHERE seq = newest)))
+        FROM (SELECT count(*) FILTER (WHERE due_at = 0) AS waiting, min(created_at) FILTER (WHERE due_at = 0) AS oldest,
+                count(error) AS failing, max(seq) FILTER (WHERE error IS NOT NULL) AS newest
+            FROM dtq_outbox)
+        WHERE ?1 IS NOT NULL"
+    ),
+    find_lock_waits: "SELECT ?1 WHERE false",
+    find_row_security: "SELECT ?1 WHERE false",
+    insert_key: with_now!(
+        "INSERT INTO dtq_inbox (key, expires_at) SELECT value," NOW "+ (?1 ->> 1) FROM json_each(?1, '$[0]') WHERE true
+        ON CONFLICT DO NOTHING"
+    ),
+    delete_expired_keys: with_now!(
+        "DELETE FROM dtq_inbox
+        WHERE key IN (SELECT key FROM dtq_inbox WHERE expires_at <=" NOW "ORDER BY expires_at LIMIT CAST(?1 AS INTEGER))
+        RETURNING ''"
+    ),
+};
+
+// The limit in `read_due`. With a parameter in its place, Postgres would plan for a tenth of the table.
+const _: () = assert!(dtq_core::store::BATCH == 128);

@@ -1,0 +1,136 @@
+//! Lets a handler apply its database writes only once.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dtq_core::types::{DatabaseError, MAX_KEY_LEN};
+use futures_util::future::BoxFuture;
+
+use super::drivers::{BlockingTransaction, Transaction};
+use crate::client::Client;
+
+/// Longer retentions count as this one, which every database can add to the current time.
+const MAX_RETENTION: Duration = Duration::from_secs(1000 * 365 * 24 * 3600);
+
+/// An error of [`first_time`].
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum InboxError {
+    /// The key is empty, is too long or contains a NUL character. No statement was run.
+    #[error(
+        "an inbox key must be 1 to {MAX_KEY_LEN} bytes long and contain no NUL character; build it from ids, or \
+         use a hash"
+    )]
+    InvalidKey,
+    /// The key was created outside of a task or subscriber, and is not [shared](InboxKey::shared). No statement was run.
+    #[error(
+        "an inbox key belongs to the running task, but this code runs outside of one; create the key with `InboxKey::new` before \
+         you spawn a thread or a Tokio task, or use `InboxKey::shared`"
+    )]
+    NoTask,
+    /// The retention is zero. No statement was run.
+    #[error(
+        "an inbox key must be kept for longer than zero; choose a time that covers all retries and requeues of the task"
+    )]
+    ZeroRetention,
+    /// The statement failed.
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+}
+
+/// The key of [`first_time`]. A string converts to it with [`InboxKey::new`].
+#[derive(Debug, Clone)]
+pub struct InboxKey {
+    key: String,
+    /// The name and the aliases of its task. A shared key has the empty name.
+    scopes: BTreeSet<&'static str>,
+}
+
+impl InboxKey {
+    /// Creates a key that belongs to the running task function or subscriber, so that others can use the same text. It stays valid
+    /// if the task is renamed with an alias.
+    pub fn new(key: impl Into<String>) -> Self {
+        Self { key: key.into(), scopes: Client::handler_names().collect() }
+    }
+
+    /// Creates a key that all tasks share. It also works outside of a task.
+    pub fn shared(key: impl Into<String>) -> Self {
+        Self { key: key.into(), scopes: BTreeSet::from([""]) }
+    }
+
+    /// Returns true if a statement has inserted a row for each scope.
+    fn is_new(&self, inserted: u64) -> bool {
+        inserted == self.scopes.len() as u64
+    }
+}
+
+impl<T: AsRef<str>> From<T> for InboxKey {
+    fn from(key: T) -> Self {
+        Self::new(key.as_ref())
+    }
+}
+
+/// Records a key in the `dtq_inbox` table, inside a transaction. Returns false if a committed transaction has recorded
+/// it before.
+///
+/// A task runs at least once. If its handler writes only when this function returns true, and in the same transaction,
+/// those writes happen exactly once. A concurrent attempt with the same key waits until that transaction ends.
+///
+/// Build the key from the arguments, such as an order id, and not from the task's id: a task that is restored after a
+/// failover has a new id. Each task function has its own keys, unless you pass [`InboxKey::shared`]. The key is
+/// remembered for at least `keep`, and then a relay deletes it.
+///
+/// ```
+/// use std::time::Duration;
+/// use dtq::outbox::{self, InboxError, Transaction};
+///
+/// const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
+///
+/// async fn must_credit<M>(tx: impl Transaction<M>, order: u64) -> Result<bool, InboxError> {
+///     outbox::first_time(tx, order.to_string(), MONTH).await
+/// }
+/// ```
+///
+/// # Errors
+/// - [`InboxError::InvalidKey`] if the key is empty, is longer than 512 bytes or contains a NUL character.
+/// - [`InboxError::NoTask`] if a key that is not shared was created outside of a task or subscriber.
+/// - [`InboxError::ZeroRetention`] if `keep` is zero.
+/// - [`InboxError::Database`] if the connection is not in a transaction, or the statement fails.
+pub fn first_time<'a, M>(
+    transaction: impl Transaction<M> + 'a,
+    key: impl Into<InboxKey>,
+    keep: Duration,
+) -> BoxFuture<'a, Result<bool, InboxError>> {
+    let sql = transaction.dialect().statements().insert_key;
+    let key = key.into();
+    let inserted = parameter(&key, keep).map(|parameter| transaction.execute(sql, parameter));
+    Box::pin(async move { Ok(key.is_new(inserted?.await.map_err(DatabaseError::new)?)) })
+}
+
+/// Like [`first_time`], for a synchronous driver.
+///
+/// # Errors
+/// See [`first_time`].
+pub fn first_time_blocking<M>(
+    transaction: impl BlockingTransaction<M>,
+    key: impl Into<InboxKey>,
+    keep: Duration,
+) -> Result<bool, InboxError> {
+    let sql = transaction.dialect().statements().insert_key;
+    let key = key.into();
+    Ok(key.is_new(transaction.execute(sql, parameter(&key, keep)?).map_err(DatabaseError::new)?))
+}
+
+fn parameter(InboxKey { key, scopes }: &InboxKey, keep: Duration) -> Result<String, InboxError> {
+    if !(1..=MAX_KEY_LEN).contains(&key.len()) || key.contains('\0') {
+        return Err(InboxError::InvalidKey);
+    }
+    if keep.is_zero() {
+        return Err(InboxError::ZeroRetention);
+    }
+    if scopes.is_empty() {
+        return Err(InboxError::NoTask);
+    }
+    let keys: Vec<_> = scopes.iter().map(|scope| format!("{scope}/{key}")).collect();
+    Ok(serde_json::json!([keys, keep.min(MAX_RETENTION).as_secs_f64()]).to_string())
+}

@@ -1,0 +1,64 @@
+//! Enqueues tasks inside a transaction of the application's database, with the transactional outbox pattern.
+//!
+//! [`Call::in_transaction`](crate::Call::in_transaction) inserts a row into the *outbox*, the `dtq_outbox` table in
+//! your Postgres or SQLite database. A [`Relay`] in the workers enqueues the committed rows. So a commit creates
+//! exactly one task, and a rollback creates none. In the other direction, [`first_time`] lets a handler apply its
+//! database writes only once.
+//!
+//! 1. Create the tables with your own migration. `dtq outbox schema postgres` and [`Dialect::schema`] have the
+//!    statements.
+//! 2. Name your database driver once in the program, with [`driver!`](crate::driver).
+//! 3. Give the worker a small connection pool of its own, with [`App::outbox`](crate::App::outbox).
+//!
+//! ```
+//! use dtq::outbox::Transaction;
+//! use dtq::prelude::*;
+//!
+//! #[dtq::task]
+//! async fn welcome(user: u64) {}
+//!
+//! /// With sqlx, the type of `tx` is `&mut sqlx::Transaction<'_, Postgres>`.
+//! async fn after_insert<M>(tx: impl Transaction<M>, user: u64) -> Result<(), EnqueueError> {
+//!     welcome::enqueue(user).in_transaction(tx).await
+//! }
+//! ```
+//!
+//! With sqlx and Postgres, step 2 is `dtq::driver!(sqlx::Postgres);` and step 3 is `app.outbox(relay_pool)`. Without
+//! a relay, committed rows wait in the table. An idle relay polls every 100 ms by default, and the task then runs at
+//! least once, like any other.
+//!
+//! The "Database transactions" chapter of the dtq book has a complete program, and explains how to write outbox rows
+//! from other languages.
+
+// In the application's transaction.
+mod dialect;
+pub(crate) mod drivers;
+mod inbox;
+mod insert;
+mod row_format;
+
+// The relay.
+mod delivery;
+mod expiry;
+mod in_flight;
+mod locked_rows;
+mod order;
+mod ownership;
+mod relay;
+mod resolve;
+mod status;
+mod table;
+#[cfg(feature = "sqlite")]
+mod test_relay;
+mod waiting_rows;
+
+pub use dialect::Dialect;
+pub use drivers::{BlockingTransaction, Database, DatabaseFuture, Transaction};
+pub use dtq_core::types::outbox::{Backlog, DatabaseError, DatabaseProblem, RelayInfo};
+pub use inbox::{InboxError, InboxKey, first_time, first_time_blocking};
+pub(crate) use ownership::find_other_owner;
+pub use relay::Relay;
+#[doc(hidden)]
+pub use table::Outbox;
+#[cfg(feature = "sqlite")]
+pub(crate) use test_relay::relay_for_test;

@@ -1,0 +1,104 @@
+//! An outbox belongs to one store, because that store has its receipts and the workers for its tasks.
+//!
+//! The first relay records the store's random id in the database. A store that has lost its data, and with it the id, gets the id
+//! back from a relay that is still running, or from one that finds it at the recorded location on its own host. The address of
+//! another host proves nothing, because a name such as `redis` means different servers in different networks.
+
+use std::time::Duration;
+
+use dtq_core::internal::ids::unique_id;
+use dtq_core::store::Store;
+use dtq_core::types::{DatabaseError, DatabaseProblem, NonExhaustive};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::status::{Activity, RETRY_PAUSE, Status};
+use super::table::{Outbox, Owner};
+
+/// The time between two checks of a running relay.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long a check waits for the store, and how long a starting worker waits for its check.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// To whom an outbox belongs, as one relay sees it.
+enum Ownership {
+    /// To its own store, which has this id.
+    Own(String),
+    Foreign(DatabaseProblem),
+    /// The store does not reply.
+    Unknown,
+}
+
+/// Returns the problem if an outbox belongs to another store. During an outage, the relay finds that out later.
+pub(crate) async fn find_other_owner(outbox: &Outbox, store: &dyn Store) -> Option<DatabaseProblem> {
+    match timeout(TIMEOUT, check(outbox, store, None)).await {
+        Ok(Ok(Ownership::Foreign(problem))) => Some(problem),
+        _ => None,
+    }
+}
+
+/// Keeps `is_owner` up to date, and reports another owner as a problem. Never returns.
+pub(super) async fn keep_checking(outbox: &Outbox, store: &dyn Store, status: &Status, is_owner: watch::Sender<bool>) {
+    let mut own_id = None;
+    loop {
+        match status.observe(Activity::Ownership, check(outbox, store, own_id.as_deref())).await {
+            Some(Ownership::Own(id)) => {
+                own_id = Some(id);
+                status.set_other_owner(None);
+                is_owner.send_replace(true);
+                sleep(INTERVAL - RETRY_PAUSE).await;
+            }
+            Some(Ownership::Foreign(problem)) => {
+                status.set_other_owner(Some(problem));
+                is_owner.send_replace(false);
+            }
+            Some(Ownership::Unknown) | None => {}
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// `own_id`: the id that the store had at an earlier check.
+async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Result<Ownership, DatabaseError> {
+    let location = location(store);
+    let owner = outbox.owner().await?;
+    let local_owner = owner.as_ref().filter(|owner| owner.location == location && is_local(store));
+    let former_id = own_id.or(local_owner.map(|owner| owner.store.as_str()));
+    let proposed = former_id.map_or_else(|| unique_id().simple().to_string(), str::to_owned);
+    let id = match timeout(TIMEOUT, store.identity(&proposed)).await {
+        Ok(Ok(id)) => id,
+        // On a cluster, the other nodes may still accept rows.
+        _ if former_id.is_some() => proposed,
+        _ => return Ok(Ownership::Unknown),
+    };
+
+    let own = Owner { store: id, location };
+    let owner = match owner {
+        Some(owner) => owner,
+        None => outbox.claim(&own).await?,
+    };
+    if owner.store == own.store || own_id == Some(&owner.store) {
+        return Ok(Ownership::Own(owner.store));
+    }
+    Ok(Ownership::Foreign(DatabaseProblem {
+        message: format!("the outbox belongs to another store ({}), not to this one ({})", owner.location, own.location),
+        remedy: "give each store its own outbox, in another database or schema; if the other store is retired or has lost its \
+                 data, stop its relays, then run `DELETE FROM dtq_outbox_owner`"
+            .to_owned(), _non_exhaustive: NonExhaustive }))
+}
+
+/// Returns true if a store is on this host.
+fn is_local(store: &dyn Store) -> bool {
+    let location = store.location();
+    !location.starts_with("redis") || ["localhost", "127.0.0.1", "[::1]"].iter().any(|host| location.contains(host))
+}
+
+/// Returns the location of a store in ASCII, with the name of this host if it is local.
+fn location(store: &dyn Store) -> String {
+    let mut location = store.location();
+    if is_local(store) {
+        location += &format!(" on {}", hostname::get().unwrap_or_default().to_string_lossy());
+    }
+    location.escape_default().to_string()
+}

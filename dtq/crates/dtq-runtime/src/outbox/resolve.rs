@@ -1,0 +1,264 @@
+//! Checks the content of a row, and turns it into a task or a signal.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use dtq_core::internal::decode_errors::without_values;
+use dtq_core::internal::suggest;
+use dtq_core::internal::times::{duration, rfc3339};
+use dtq_core::store::{RowAction, StoreError, WorkflowRef};
+use dtq_core::types::{Delay, Idempotency, NewTask, QueueName, TaskId, Unique, stored_secrets};
+use serde_json::value::RawValue;
+
+use super::expiry::{self, SIGNAL_TTL};
+use super::row_format::{CallOptions, Options, Resolved, SignalOptions, check_conflict_rule, field_names};
+use super::table::Content;
+use crate::admin::enqueue_by_name::{Definition, NamedCall};
+use crate::client::{Client, EnqueueError};
+use crate::registry::{PayloadError, Registry};
+use crate::workflow::signals;
+
+/// Why a row was not resolved.
+#[derive(Debug)]
+pub(super) enum ResolveError {
+    /// The row cannot be applied, for this reason.
+    Invalid(String),
+    /// The store is unavailable. Later rows of the queue must wait, too.
+    Store(StoreError),
+}
+
+impl From<StoreError> for ResolveError {
+    fn from(error: StoreError) -> Self {
+        if error.is_call_specific() { invalid(error) } else { Self::Store(error) }
+    }
+}
+
+impl From<EnqueueError> for ResolveError {
+    fn from(error: EnqueueError) -> Self {
+        invalid(error)
+    }
+}
+
+fn invalid(reason: impl ToString) -> ResolveError {
+    ResolveError::Invalid(reason.to_string())
+}
+
+/// The name and the idempotency key of a task.
+type Recipient = (String, Option<String>);
+
+/// Resolves the rows of one batch. It looks up each definition and each recipient only once.
+pub(super) struct Resolver<'a> {
+    client: &'a Client,
+    pub(super) registry: &'a Registry,
+    definitions: HashMap<String, Definition>,
+    recipients: HashMap<TaskId, Option<Recipient>>,
+    /// By the names and the idempotency key of the workflow.
+    workflow_ages: HashMap<(Vec<String>, String), Option<Duration>>,
+}
+
+impl<'a> Resolver<'a> {
+    pub(super) fn new(client: &'a Client, registry: &'a Registry) -> Self {
+        Self {
+            client,
+            registry,
+            definitions: HashMap::new(),
+            recipients: HashMap::new(),
+            workflow_ages: HashMap::new(),
+        }
+    }
+
+    /// Returns what a row of this age does.
+    pub(super) async fn resolve(
+        &mut self,
+        queue: &QueueName,
+        content: &Result<Content, String>,
+        age: Duration,
+    ) -> Result<RowAction, ResolveError> {
+        let Content { name, payload, options } = content.clone().map_err(invalid)?;
+        match Options::read(&options).map_err(invalid)? {
+            Options::Resolved(Resolved::Task(stored)) => {
+                field_names("payload", &payload).map_err(invalid)?;
+                self.enqueue(stored.into_task(queue, &name, payload)?, age)
+            }
+            Options::Resolved(Resolved::SignalById(id)) => signal(queue, WorkflowRef::Id(id), name, &payload, age),
+            Options::Resolved(Resolved::SignalByKey { names, key }) => {
+                signal(queue, WorkflowRef::Key { names, key }, name, &payload, age)
+            }
+            Options::Call(options) => {
+                let call = NamedCall { task: name, payload, queue: Some(queue.to_string()), ..NamedCall::default() };
+                let task = self.complete_call(call, options).await?;
+                self.enqueue(task, age)
+            }
+            Options::Signal(options) => {
+                let action = signal(queue, self.workflow(options).await?, name, &payload, age)?;
+                stored_secrets::reject(payload.as_bytes()).map_err(invalid)?;
+                Ok(action)
+            }
+        }
+    }
+
+    /// Checks a task, and lets its delay and its time to live count from the insert.
+    fn enqueue(&self, mut task: NewTask, age: Duration) -> Result<RowAction, ResolveError> {
+        self.client.limits().check(&task)?;
+        check_conflict_rule(&task)?;
+        if let Delay::After(delay) = &mut task.delay {
+            *delay = delay.saturating_sub(age);
+        }
+        task.age = age;
+        if self.registry.get(&task.task).is_none_or(|function| function.def.workflow) {
+            expiry::record_delay(&mut task);
+        }
+        if task.policy.ttl.is_some_and(|ttl| ttl <= age) {
+            // The task will only expire. It must neither absorb later calls, nor pass its end on to the holder of its key.
+            task.unique = None;
+        }
+        Ok(RowAction::Enqueue(Box::new(task)))
+    }
+
+    /// Gives a call the options and the keys of its task.
+    async fn complete_call(&mut self, call: NamedCall, options: CallOptions) -> Result<NewTask, ResolveError> {
+        let CallOptions { queue, priority, max_attempts, ttl, delay, at, idempotency_key, unique, group, meta } =
+            options;
+        let delay = match (parse("delay", delay, duration)?, parse("at", at, rfc3339)?) {
+            (Some(_), Some(_)) => return Err(invalid("`options` has both `delay` and `at`: remove one of them")),
+            (delay, at) => delay.map(Delay::After).or(at.map(Delay::At)).unwrap_or_default(),
+        };
+        let ttl = parse("ttl", ttl, duration)?;
+        let call = NamedCall { priority, max_attempts, ttl, delay, metadata: meta.unwrap_or_default(), ..call };
+        let keys = (idempotency_key.map(Idempotency::new), unique.map(Unique::new), group);
+
+        let client = self.client;
+        let definition = self.definition(&call.task).await?;
+        check_queue(&call, queue.as_deref(), definition)?;
+        let complete = || {
+            let name = call.task.clone();
+            let of_task = |error: &dyn std::fmt::Display| invalid(format!("task {name:?}: {error}"));
+            definition.check_payload(call.payload.as_bytes()).map_err(|error| of_task(&without_value(error)))?;
+            let task = definition.new_task(client, call)?;
+            let mut task = definition.with_keys(client, task, keys).map_err(|error| of_task(&error))?;
+            client.complete_metadata(std::slice::from_mut(&mut task));
+            Ok(task)
+        };
+        // This runs code of the application, and its panic must not stop other rows.
+        catch_unwind(AssertUnwindSafe(complete))
+            .unwrap_or_else(|_| Err(invalid("the program panicked while it decoded the arguments or built the keys")))
+    }
+
+    async fn workflow(&mut self, options: SignalOptions) -> Result<WorkflowRef, ResolveError> {
+        match options {
+            SignalOptions { workflow: Some(name), workflow_key: Some(key), workflow_id: None } => {
+                let aliases = self.workflow_definition(&name).await?.other_names(&name);
+                Ok(WorkflowRef::Key { names: [vec![name], aliases].concat(), key })
+            }
+            SignalOptions { workflow: None, workflow_key: None, workflow_id: Some(id) } => {
+                // Without a record, the store decides, because the row may have a receipt.
+                if let Some((name, _)) = self.recipient(&id).await? {
+                    self.workflow_definition(&name).await?;
+                }
+                Ok(WorkflowRef::Id(id))
+            }
+            _ => Err(invalid(
+                "the `options` of a signal must have either `workflow` and `workflow_key`, or only `workflow_id`",
+            )),
+        }
+    }
+
+    async fn workflow_definition(&mut self, name: &str) -> Result<&Definition, ResolveError> {
+        let definition = self.definition(name).await?;
+        if definition.is_workflow() == Some(false) {
+            return Err(invalid(format!("{name} is not a workflow, so it cannot receive signals")));
+        }
+        Ok(definition)
+    }
+
+    /// Returns true for a signal whose workflow has started too long after it.
+    pub(super) async fn precedes_workflow(
+        &mut self,
+        queue: &QueueName,
+        action: &RowAction,
+    ) -> Result<bool, ResolveError> {
+        let RowAction::Signal { workflow: WorkflowRef::Key { names, key }, age, .. } = action else { return Ok(false) };
+        let Some(min_age) = age.checked_sub(SIGNAL_TTL) else { return Ok(false) };
+        let workflow_age = match self.workflow_ages.entry((names.clone(), key.clone())) {
+            Entry::Occupied(entry) => *entry.get(),
+            Entry::Vacant(entry) => {
+                *entry.insert(expiry::workflow_age(&**self.client.store(), queue, names, key).await?)
+            }
+        };
+        Ok(workflow_age.is_some_and(|age| age < min_age))
+    }
+
+    pub(super) async fn recipient(&mut self, id: &TaskId) -> Result<Option<Recipient>, ResolveError> {
+        if !self.recipients.contains_key(id) {
+            let recipient = self.client.get(id).await?.map(|record| (record.task, record.idempotency_key));
+            self.recipients.insert(id.clone(), recipient);
+        }
+        Ok(self.recipients.get(id).cloned().flatten())
+    }
+
+    pub(super) async fn definition(&mut self, name: &str) -> Result<&Definition, ResolveError> {
+        if !self.definitions.contains_key(name) {
+            let definition = Definition::find(self.client, Some(self.registry), name).await?;
+            self.definitions.insert(name.to_owned(), definition);
+        }
+        self.definitions.get(name).filter(|definition| !matches!(definition, Definition::Unknown)).ok_or_else(|| {
+            let names: Vec<_> = self.registry.all_names().collect();
+            let remedy = suggest::nearest(name, &names)
+                .map_or("correct the name, or deploy a worker that has the task".into(), |name| {
+                    format!("did you mean {name:?}?")
+                });
+            invalid(format!("no worker has a task named {name:?}: {remedy}"))
+        })
+    }
+}
+
+/// Rejects a row in another queue than that of its task, unless its options confirm that. A misspelled queue has no worker, and keys
+/// apply only within a queue.
+fn check_queue(call: &NamedCall, confirmed: Option<&str>, definition: &Definition) -> Result<(), ResolveError> {
+    let queue = call.queue.as_deref().unwrap_or_default();
+    let expected = confirmed.unwrap_or(definition.queue());
+    if queue == expected {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "task {:?}: set `queue` to {expected:?}; to use {queue:?} on purpose, also put {{\"queue\": {queue:?}}} in `options`",
+        call.task
+    )))
+}
+
+/// Removes the value that a decoder has quoted. It may contain a secret, and the error is logged and reported to the store.
+fn without_value(error: PayloadError) -> PayloadError {
+    match error {
+        PayloadError::Type { name, detail } => PayloadError::Type { name, detail: without_values(&detail) },
+        other => other,
+    }
+}
+
+fn signal(
+    queue: &QueueName,
+    workflow: WorkflowRef,
+    name: String,
+    value: &str,
+    age: Duration,
+) -> Result<RowAction, ResolveError> {
+    if let WorkflowRef::Id(id) = &workflow
+        && id.queue() != queue
+    {
+        return Err(invalid(format!("workflow {id} is not in the row's queue: set `queue` to {}", id.queue())));
+    }
+    let value = serde_json::from_str::<&RawValue>(value)
+        .map_err(|error| format!("its value is not JSON ({error}); put text in double quotes, as in \"yes\""))
+        .and_then(|value| signals::encode(&name, &value))
+        .map_err(|detail| invalid(format!("signal {name:?}: {detail}")))?;
+    Ok(RowAction::Signal { workflow, name, value, age })
+}
+
+fn parse<T>(
+    option: &str,
+    text: Option<String>,
+    parse: fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, ResolveError> {
+    text.map(|text| parse(&text)).transpose().map_err(|error| invalid(format!("the `{option}` option: {error}")))
+}

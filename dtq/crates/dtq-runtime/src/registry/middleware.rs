@@ -1,0 +1,91 @@
+//! Middleware: functions of the program that run around every attempt.
+
+use std::fmt;
+use std::future::Future;
+use std::sync::Arc;
+
+use super::registration::Registration;
+use crate::context::Context;
+use crate::handler::{ExecutionCall, HandlerFuture, panics};
+use crate::task::outcome::AttemptOutcome;
+
+type Function = dyn Fn(Context, Next) -> HandlerFuture + Send + Sync;
+
+/// The middleware of a program, the outermost first.
+#[derive(Clone, Default)]
+pub(crate) struct Middleware(Vec<Arc<Function>>);
+
+impl Middleware {
+    pub(crate) fn add<F: Future<Output = AttemptOutcome> + Send + 'static>(
+        &mut self,
+        function: impl Fn(Context, Next) -> F + Send + Sync + 'static,
+    ) {
+        self.0.push(Arc::new(move |ctx, next| Box::pin(function(ctx, next))));
+    }
+
+    /// Runs an attempt of a task.
+    pub(crate) fn run(this: &Arc<Self>, task: &Registration, call: ExecutionCall) -> HandlerFuture {
+        if this.0.is_empty() {
+            return (task.handler)(call);
+        }
+        let middleware = Arc::clone(this);
+        let handler = task.handler;
+        Next { middleware, position: 0, handler, call }.start()
+    }
+}
+
+impl fmt::Debug for Middleware {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Middleware").field(&self.0.len()).finish()
+    }
+}
+
+/// The rest of an attempt: the remaining middleware, and then the task function. See
+/// [`App::middleware`](crate::App::middleware).
+pub struct Next {
+    middleware: Arc<Middleware>,
+    /// The position of the next function in `middleware`.
+    position: usize,
+    handler: fn(ExecutionCall) -> HandlerFuture,
+    call: ExecutionCall,
+}
+
+impl Next {
+    /// Returns the arguments of the task: a JSON object by argument name.
+    pub fn arguments(&self) -> &[u8] {
+        &self.call.payload
+    }
+
+    /// Returns the arguments of each task in a batch.
+    #[cfg(feature = "sqlite")]
+    pub(crate) fn arguments_of_each(&self) -> impl Iterator<Item = &[u8]> {
+        std::iter::once(self.arguments()).chain(self.call.others.iter().map(|payload| &payload[..]))
+    }
+
+    /// Runs the rest of the attempt, and returns how it ended. A panic counts as a failure.
+    pub async fn run(self) -> AttemptOutcome {
+        self.start().await
+    }
+
+    /// Makes the rest of the chain end in the function of another task.
+    #[cfg(feature = "sqlite")]
+    pub(crate) fn redirect(&mut self, task: &Registration) {
+        self.handler = task.handler;
+    }
+
+    fn start(mut self) -> HandlerFuture {
+        let function = self.middleware.0.get(self.position).cloned();
+        self.position += 1;
+        // A panic also counts as a failure for the middleware around it.
+        Box::pin(panics::catch_handler(move || match function {
+            Some(function) => function(self.call.ctx.clone(), self),
+            None => (self.handler)(self.call),
+        }))
+    }
+}
+
+impl fmt::Debug for Next {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Next").field("ctx", &self.call.ctx).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,371 @@
+//! The tasks of a program by name. Invalid definitions are reported when the program starts.
+
+pub(crate) mod linked;
+pub(crate) mod middleware;
+pub mod payload_check;
+pub(crate) mod redaction;
+mod registration;
+pub mod signature;
+
+use std::collections::BTreeMap;
+use std::panic::Location;
+use std::sync::Arc;
+
+use dtq_core::schedule::RecurrenceError;
+use dtq_core::types::{NameError, NewTask, Priority, PriorityError, QueueName, ScheduleSpec, check_task_name};
+
+use self::middleware::Middleware;
+pub use self::payload_check::PayloadError;
+use self::redaction::ErrorRedaction;
+pub use self::registration::Registration;
+use crate::client::new_task;
+pub use crate::context::shared_state::StateType;
+use crate::context::shared_state::States;
+pub use crate::handler::{ExecutionCall, HandlerFuture};
+use crate::task::definition::TaskDef;
+use crate::task::definition_json::DefinitionView;
+pub use crate::task::keys::Keys;
+
+/// A problem with the registered tasks that prevents a worker from starting.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RegistryError {
+    /// No task is registered.
+    #[error(
+        "no tasks are registered: add #[dtq::task] to a function in a crate that this program uses, or register it \
+         with App::register (a library crate is linked only if the program refers to it: `use` one of its items)"
+    )]
+    Empty,
+    /// Two tasks have the same name.
+    #[error(
+        "two tasks are named {name:?}: one at {first}, one at {second}; give one of them #[dtq::task(name = \"..\")]"
+    )]
+    Duplicate {
+        /// The name.
+        name: &'static str,
+        /// The location of the first task.
+        first: &'static Location<'static>,
+        /// The location of the second task.
+        second: &'static Location<'static>,
+    },
+    /// A declared task has two implementations.
+    #[error("task {name:?} has two implementations: one at {first}, one at {second}; remove one of them")]
+    TwoImplementations {
+        /// The name of the task.
+        name: &'static str,
+        /// The location of the first implementation.
+        first: &'static Location<'static>,
+        /// The location of the second implementation.
+        second: &'static Location<'static>,
+    },
+    /// A task takes shared state that the program does not provide.
+    #[error(
+        "task {task:?} takes #[state] of type {state}, but none was provided: call app.state(..) in the set-up \
+         function (for `&dyn Trait`, pass an `Arc<dyn Trait>`)"
+    )]
+    MissingState {
+        /// The task.
+        task: &'static str,
+        /// The type's name.
+        state: &'static str,
+    },
+    /// A name is invalid.
+    #[error("the task at {location}: {source}")]
+    Name {
+        /// The location of the task.
+        location: &'static Location<'static>,
+        /// The error of the name.
+        source: NameError,
+    },
+    /// The schedule is invalid, or it would never run.
+    #[error("the task at {location}: {source}")]
+    Schedule {
+        /// The location of the task.
+        location: &'static Location<'static>,
+        /// The error of the schedule.
+        source: RecurrenceError,
+    },
+    /// The priority is invalid.
+    #[error("the task at {location}: {source}")]
+    Priority {
+        /// The location of the task.
+        location: &'static Location<'static>,
+        /// The error of the priority.
+        source: PriorityError,
+    },
+}
+
+/// The tasks of a program by name.
+#[derive(Debug, Clone)]
+pub struct Registry {
+    tasks: BTreeMap<&'static str, Registration>,
+    /// The names in `tasks` by alias.
+    aliases: BTreeMap<&'static str, &'static str>,
+    middleware: Arc<Middleware>,
+    redaction: ErrorRedaction,
+}
+
+impl Registry {
+    /// Collects all linked tasks and the `explicit` ones. A task that is registered twice is kept once.
+    ///
+    /// # Errors
+    /// See [`Registry::of`].
+    pub fn with_linked(explicit: impl IntoIterator<Item = Registration>) -> Result<Self, RegistryError> {
+        Self::of(linked::tasks().chain(explicit))
+    }
+
+    /// Creates a registry without tasks, for programs that only subscribe, and for tests.
+    pub(crate) fn empty() -> Self {
+        Self {
+            tasks: BTreeMap::new(),
+            aliases: BTreeMap::new(),
+            middleware: Arc::default(),
+            redaction: ErrorRedaction::default(),
+        }
+    }
+
+    /// Creates a registry of these tasks only. A task that is registered twice is kept once.
+    ///
+    /// # Errors
+    /// Returns an error when there are no tasks, when two have the same name, or when a name or an option is invalid.
+    pub fn of(all: impl IntoIterator<Item = Registration>) -> Result<Self, RegistryError> {
+        let mut tasks: BTreeMap<&'static str, Registration> = BTreeMap::new();
+        for registration in all {
+            check(&registration.def)?;
+            let name = registration.def.name;
+            if let Some(earlier) = tasks.insert(name, registration)
+                && (earlier.identity)() != (registration.identity)()
+            {
+                let first = earlier.def.location;
+                let second = registration.def.location;
+                return Err(if (earlier.task_identity)() == (registration.task_identity)() {
+                    RegistryError::TwoImplementations { name, first, second }
+                } else {
+                    RegistryError::Duplicate { name, first, second }
+                });
+            }
+        }
+        if tasks.is_empty() {
+            return Err(RegistryError::Empty);
+        }
+        let aliases = aliases(&tasks)?;
+        Ok(Self { tasks, aliases, ..Self::empty() })
+    }
+
+    pub(crate) fn with_hooks(self, middleware: &Middleware, redaction: &ErrorRedaction) -> Self {
+        Self { middleware: Arc::new(middleware.clone()), redaction: redaction.clone(), ..self }
+    }
+
+    pub(crate) fn redaction(&self) -> &ErrorRedaction {
+        &self.redaction
+    }
+
+    /// Runs an attempt of one of the tasks, with the middleware around it.
+    pub(crate) fn run(&self, task: &Registration, call: ExecutionCall) -> HandlerFuture {
+        Middleware::run(&self.middleware, task, call)
+    }
+
+    /// Returns the task with that name or alias.
+    pub fn get(&self, name: &str) -> Option<&Registration> {
+        self.tasks.get(self.aliases.get(name).copied().unwrap_or(name))
+    }
+
+    /// Returns all tasks, ordered by name.
+    pub fn iter(&self) -> impl Iterator<Item = &Registration> {
+        self.tasks.values()
+    }
+
+    /// Returns the names and aliases of all tasks.
+    pub(crate) fn all_names(&self) -> impl Iterator<Item = &'static str> {
+        self.tasks.keys().chain(self.aliases.keys()).copied()
+    }
+
+    /// Returns the names and aliases of the declared tasks in these queues that have no implementation here.
+    pub(crate) fn unimplemented(&self, queues: &[QueueName]) -> Vec<String> {
+        let declared = linked::declarations()
+            .map(|declared| &declared.def)
+            .filter(|def| queues.iter().any(|queue| queue.as_str() == def.queue));
+        declared.flat_map(TaskDef::names).filter(|name| self.get(name).is_none()).map(str::to_owned).collect()
+    }
+
+    /// Returns the definitions as JSON, by name and by alias.
+    pub(crate) fn definitions(&self) -> BTreeMap<String, String> {
+        let entry = |name: &str| {
+            let json = serde_json::to_string(&DefinitionView::new(&self.get(name)?.def)).ok()?;
+            Some((name.to_owned(), json))
+        };
+        self.all_names().filter_map(entry).collect()
+    }
+
+    /// Returns the names of up to `max` tasks for a log line.
+    pub(crate) fn names(&self, max: usize) -> String {
+        let names: Vec<_> = self.tasks.keys().copied().take(max).collect();
+        match self.tasks.len() - names.len() {
+            0 => names.join(", "),
+            more => format!("{} and {more} more", names.join(", ")),
+        }
+    }
+
+    /// Returns the queues of the tasks, sorted.
+    pub fn queues(&self) -> Vec<QueueName> {
+        let mut queues: Vec<_> = self.iter().filter_map(|task| QueueName::new(task.def.queue).ok()).collect();
+        queues.sort();
+        queues.dedup();
+        queues
+    }
+
+    /// Returns true if one of the tasks is a workflow.
+    pub(crate) fn has_workflows(&self) -> bool {
+        self.iter().any(|task| task.def.workflow)
+    }
+
+    /// Returns true if the queue has tasks, and all of them are plain functions.
+    pub(crate) fn has_only_functions(&self, queue: &str) -> bool {
+        let mut tasks = self.iter().filter(|task| task.def.queue == queue).peekable();
+        tasks.peek().is_some() && tasks.all(|task| task.def.blocking)
+    }
+
+    /// Returns the schedules in the options of the tasks, sorted by queue.
+    pub(crate) fn schedules(&self) -> Vec<ScheduleSpec> {
+        let mut specs: Vec<_> = self.iter().filter_map(|task| declared(&task.def)).collect();
+        specs.sort_by(|a, b| a.id.cmp(&b.id));
+        specs
+    }
+
+    /// Checks that the program provides the shared state of every task.
+    pub(crate) fn check_state(&self, states: &States) -> Result<(), RegistryError> {
+        for registration in self.iter() {
+            if let Some(missing) = registration.state.iter().find(|state| !states.holds(state)) {
+                return Err(RegistryError::MissingState { task: registration.def.name, state: missing.name() });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the aliases of all tasks. An alias must not be the name or the alias of another task.
+fn aliases(
+    tasks: &BTreeMap<&'static str, Registration>,
+) -> Result<BTreeMap<&'static str, &'static str>, RegistryError> {
+    let mut aliases: BTreeMap<&'static str, &'static str> = BTreeMap::new();
+    for Registration { def, .. } in tasks.values() {
+        for name in def.aliases.iter().copied() {
+            let claimed = aliases.insert(name, def.name).unwrap_or(name);
+            if let Some(other) = tasks.get(claimed) {
+                return Err(RegistryError::Duplicate { name, first: other.def.location, second: def.location });
+            }
+        }
+    }
+    Ok(aliases)
+}
+
+fn check(def: &TaskDef) -> Result<(), RegistryError> {
+    let location = def.location;
+    let name = |source| RegistryError::Name { location, source };
+    def.names().try_for_each(check_task_name).map_err(name)?;
+    QueueName::new(def.queue).map_err(name)?;
+    Priority::new(def.priority).map_err(|source| RegistryError::Priority { location, source })?;
+    def.recurrence().map_err(|source| RegistryError::Schedule { location, source })?;
+    Ok(())
+}
+
+/// Returns the schedule in a task's options. The registry has already checked the options.
+fn declared(def: &TaskDef) -> Option<ScheduleSpec> {
+    // All arguments have a default, so that the payload can be empty.
+    let task = new_task(def.name, def.queue, def.priority, def.policy(), "{}").ok()?;
+    let task = NewTask { on_failure: def.failure_handler(), ..task };
+    let spec = ScheduleSpec::new(def.name, def.recurrence().ok()??.timing().clone(), task).ok()?;
+    Some(ScheduleSpec { missed: def.missed, overlap: def.overlap, ..spec })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::any::TypeId;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::task::outcome::AttemptOutcome;
+
+    /// Creates the registration of a task whose type is `T`.
+    #[track_caller]
+    fn task<T: 'static>(name: &'static str) -> Registration {
+        Registration {
+            workflow: None,
+            def: TaskDef::new(name),
+            state: &[],
+            handler: |_| Box::pin(async { AttemptOutcome::Succeeded(None) }),
+            keys: |_| Ok(Keys::default()),
+            reencode: |_| Ok(bytes::Bytes::new()),
+            identity: TypeId::of::<T>,
+            task_identity: TypeId::of::<T>,
+        }
+    }
+
+    #[test]
+    fn two_tasks_of_one_name_are_refused_naming_both_places() {
+        let tasks = [task::<u8>("a"), task::<u16>("a")];
+        let places = tasks.map(|task| task.def.location);
+        let error = Registry::of(tasks).unwrap_err();
+        assert!(places[0] != places[1], "{places:?}");
+        assert_eq!(error, RegistryError::Duplicate { name: "a", first: places[0], second: places[1] });
+    }
+
+    #[test]
+    fn the_same_task_registered_twice_is_one() {
+        assert_eq!(Registry::of([task::<u8>("a"), task::<u8>("a")]).unwrap().iter().count(), 1);
+    }
+
+    #[test]
+    fn names_are_listed_in_order_and_within_bounds() {
+        let registry = Registry::of([task::<u8>("b"), task::<u16>("a"), task::<u32>("c")]).unwrap();
+        assert_eq!(registry.names(3), "a, b, c");
+        assert_eq!(registry.names(2), "a, b and 1 more");
+    }
+
+    #[test]
+    fn a_task_answers_to_its_aliases_which_no_other_task_may_have() {
+        let mut renamed = task::<u8>("new");
+        renamed.def.aliases = &["old", "older"];
+        let registry = Registry::of([renamed, task::<u16>("a")]).unwrap();
+        for name in ["new", "old", "older"] {
+            assert_eq!(registry.get(name).map(|task| task.def.name), Some("new"), "{name}");
+        }
+        assert!(registry.get("oldest").is_none());
+        assert_eq!(registry.iter().count(), 2);
+        let mut twin = task::<u32>("b");
+        twin.def.aliases = &["old"];
+        for other in [task::<u16>("old"), twin] {
+            let error = Registry::of([renamed, other]).unwrap_err();
+            assert!(matches!(error, RegistryError::Duplicate { name: "old", .. }), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_schedule_that_cannot_fire_is_refused_naming_the_place() {
+        let scheduled = task::<u8>("a").def;
+        for def in [
+            TaskDef { cron: Some("0 0 30 2 *"), ..scheduled },
+            TaskDef { cron: Some("0 0 * * *"), tz: "Mars/Olympus", ..scheduled },
+            TaskDef { every: Some(Duration::ZERO), ..scheduled },
+        ] {
+            let error = Registry::of([Registration { def, ..task::<u8>("a") }]).unwrap_err();
+            assert!(
+                matches!(error, RegistryError::Schedule { location, .. } if location == scheduled.location),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_empty_registry_says_what_to_do() {
+        assert_eq!(Registry::of([]).unwrap_err(), RegistryError::Empty);
+    }
+
+    #[test]
+    fn missing_state_names_task_and_type() {
+        let mut needy = task::<u8>("a");
+        needy.state = const { &[StateType::of::<String>()] };
+        let error = Registry::of([needy]).unwrap().check_state(&States::default()).unwrap_err();
+        assert_eq!(error, RegistryError::MissingState { task: "a", state: "alloc::string::String" });
+    }
+}

@@ -1,0 +1,76 @@
+//! Registrations: tasks as a program registers them.
+
+use std::any::TypeId;
+
+use bytes::Bytes;
+
+use super::signature::{self, Signature};
+use crate::context::shared_state::StateType;
+use crate::handler::{ExecutionCall, HandlerFuture, batch};
+use crate::task::definition::TaskDef;
+use crate::task::implementation::Implementation;
+use crate::task::keys;
+use crate::task::keys::Keys;
+use crate::workflow::function::EntryPoint;
+use crate::workflow::runtime::Runtime;
+use crate::workflow::{Forecast, HistoryExport, ReplayError};
+use crate::{handler, workflow};
+
+/// A registered task. The linker collects registrations, and an app can add some.
+#[derive(Debug, Clone, Copy)]
+pub struct Registration {
+    /// The name, the options and the location.
+    pub def: TaskDef,
+    /// The types of shared state that it takes.
+    pub state: &'static [StateType],
+    /// The function that runs an attempt.
+    pub handler: fn(ExecutionCall) -> HandlerFuture,
+    /// The function of a workflow, for replays outside of an attempt.
+    pub(crate) workflow: Option<EntryPoint>,
+    /// Decodes a payload like an attempt, and returns the keys of the call, built by the task's options.
+    pub keys: fn(&[u8]) -> Result<Keys, String>,
+    /// Decodes a payload and encodes it again, which gives plain values of secrets their stored form.
+    pub(crate) reencode: fn(&[u8]) -> Result<Bytes, String>,
+    /// Returns the id of the implementation's type.
+    pub identity: fn() -> TypeId,
+    /// Returns the id of the task's type.
+    pub(crate) task_identity: fn() -> TypeId,
+}
+
+impl Registration {
+    /// Returns the registration of a task.
+    pub const fn of<T: Implementation>() -> Self {
+        Self {
+            def: T::DEFINITION,
+            state: T::STATE,
+            // The function that is not selected is not compiled.
+            handler: match T::DEFINITION {
+                TaskDef { workflow: true, .. } => workflow::attempt::run::<T>,
+                TaskDef { batch: Some(_), .. } => batch::run::<T>,
+                TaskDef { blocking: true, .. } => handler::run_blocking::<T>,
+                _ => handler::run::<T>,
+            },
+            workflow: if T::DEFINITION.workflow { Some(handler::call_async::<T>) } else { None },
+            keys: keys::of_payload::<T::Task>,
+            reencode: signature::reencode::<T::Task>,
+            identity: TypeId::of::<T>,
+            task_identity: TypeId::of::<T::Task>,
+        }
+    }
+
+    pub(crate) const fn signature(&self) -> Signature {
+        Signature { def: self.def, keys: self.keys, reencode: self.reencode }
+    }
+
+    /// Replays a history with the function of this task. Writes nothing.
+    pub async fn replay(&self, history: HistoryExport, runtime: &Runtime) -> Result<Forecast, ReplayError> {
+        let name = self.def.name;
+        let Some(entry_point) = self.workflow else {
+            let message = format!(
+                "`{name}` is no longer a workflow: keep it as a workflow until all its instances have finished"
+            );
+            return Err(ReplayError { message });
+        };
+        history.replay(name, entry_point, runtime).await
+    }
+}

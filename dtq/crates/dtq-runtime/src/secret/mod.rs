@@ -1,0 +1,198 @@
+//! Secrets: values that are never shown, and that are stored encrypted if the client has a key ring.
+//!
+//! A secret encrypts itself while it is serialized, so its plaintext never reaches an encoded payload. It finds the key
+//! ring in a task-local variable, which the client sets for its calls and the worker for its attempts.
+//! `types/stored_secrets.rs` describes the stored form.
+
+#[cfg_attr(not(feature = "encryption"), path = "no_cipher.rs")]
+mod cipher;
+pub(crate) mod decoding;
+mod key_ring;
+
+use std::borrow::Cow;
+use std::fmt;
+use std::time::Duration;
+
+use dtq_core::internal::codec;
+use dtq_core::types::stored_secrets::{self, FIELD, REDACTED};
+use serde::de::{self, DeserializeOwned};
+use serde::ser::{self, SerializeMap};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::Value;
+
+pub(crate) use self::key_ring::OpenError;
+pub use self::key_ring::{KeyRing, KeyRingError};
+
+/// How long a task waits for a worker that has the key of its secrets.
+pub const MISSING_KEY_DELAY: Duration = Duration::from_secs(10);
+
+tokio::task_local! {
+    /// The key ring of the current client.
+    pub(crate) static KEY_RING: KeyRing;
+}
+
+/// A wrapper that keeps a value, such as a token or personal data, out of logs and operator tools.
+///
+/// A secret can be a task's argument or result, the value of a signal, a checkpoint, or a field at any depth within
+/// these. `Debug`, logs, decode errors, the CLI, the HTTP API and the dashboard show `[redacted]` instead of its value.
+///
+/// With the `encryption` feature and a [`KeyRing`], the value is encrypted with XChaCha20-Poly1305 before it leaves the
+/// process. **Without a key ring it is only Base64-encoded**, and anyone with direct access to the store can read it.
+/// The "Secrets and encryption" chapter of the dtq book lists what is not protected.
+///
+/// ```
+/// use dtq::prelude::*;
+/// # async fn post(url: &str, token: &str) -> Result<(), std::io::Error> { Ok(()) }
+///
+/// #[dtq::task]
+/// async fn notify(url: String, token: Secret<String>) -> Result<(), TaskError> {
+///     assert_eq!(format!("{token:?}"), "Secret([redacted])");
+///     Ok(post(&url, token.expose()).await?)
+/// }
+///
+/// # async fn example() -> Result<(), EnqueueError> {
+/// notify::enqueue("https://example.com/hook".into(), Secret::new("t0ps3cret".into())).await?;
+/// # Ok(()) }
+/// ```
+///
+/// A secret serializes to its stored form. That works only while dtq encodes a call, inside a task function, or in a
+/// [`Client::scope`](crate::Client::scope), and is an error elsewhere. It deserializes from a plain `T`, so it can be a
+/// field of a request, and an argument can become a secret while tasks are queued. Only dtq itself decodes the stored
+/// form.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Secret<T>(T);
+
+impl<T> Secret<T> {
+    /// Wraps a value.
+    pub const fn new(value: T) -> Self {
+        Self(value)
+    }
+
+    /// Returns a reference to the value.
+    pub const fn expose(&self) -> &T {
+        &self.0
+    }
+
+    /// Returns the value.
+    pub fn into_inner(self) -> T {
+        self.0
+    }
+}
+
+impl<T> From<T> for Secret<T> {
+    fn from(value: T) -> Self {
+        Self(value)
+    }
+}
+
+impl<T> fmt::Debug for Secret<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Secret({REDACTED})")
+    }
+}
+
+// The errors of `T` are replaced in both directions, because they may quote the value.
+impl<T: Serialize> Serialize for Secret<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let json =
+            codec::encode(&self.0).map_err(|_| ser::Error::custom("JSON cannot represent the value of a secret"))?;
+        let stored = seal(&json).map_err(ser::Error::custom)?;
+        let mut object = serializer.serialize_map(Some(1))?;
+        object.serialize_entry(FIELD, &stored)?;
+        object.end()
+    }
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Secret<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let json = plaintext(&Value::deserialize(deserializer)?).map_err(de::Error::custom)?;
+        let has_other_type = |_| {
+            de::Error::custom(format_args!("the value of a secret is not a valid `{}`", std::any::type_name::<T>()))
+        };
+        serde_json::from_slice(&json).map(Self).map_err(has_other_type)
+    }
+}
+
+/// Returns the stored text of a secret, encrypted with the current key ring.
+fn seal(json: &[u8]) -> Result<String, &'static str> {
+    const NO_CLIENT: &str = "a `Secret` can be serialized only inside a dtq call, a handler or `Client::scope`: to \
+         write its value elsewhere, call `expose()`";
+    KEY_RING.try_with(|key_ring| key_ring.seal(json)).unwrap_or(Err(NO_CLIENT))
+}
+
+/// Returns the JSON of a secret's value, given its stored form or a plain value.
+fn plaintext(value: &Value) -> Result<Vec<u8>, String> {
+    let stored = value.as_object().filter(|fields| fields.len() == 1).and_then(|fields| fields.get(FIELD)?.as_str());
+    match stored {
+        Some(_) if !codec::is_decoding_stored() => {
+            Err(format!("only dtq decodes a secret from `{FIELD}`: give its plain value"))
+        }
+        Some(stored) => open(stored).inspect_err(decoding::record_error).map_err(|error| error.to_string()),
+        None if value == REDACTED => Err(format!("a secret is {REDACTED:?}: give its value instead")),
+        None => {
+            decoding::record_plain_value();
+            Ok(value.to_string().into_bytes())
+        }
+    }
+}
+
+/// Replaces the secrets in stored JSON with their values, including secrets within secrets. Uses the key ring of the scope.
+pub fn reveal(json: &[u8]) -> Result<Cow<'_, [u8]>, OpenError> {
+    let mut error = None;
+    let revealed = stored_secrets::replace(json, |stored| {
+        let value = open(stored).and_then(|value| Ok(String::from_utf8_lossy(&reveal(&value)?).into_owned()));
+        value.map_err(|found| error = Some(found)).unwrap_or_default()
+    });
+    error.map_or(Ok(revealed), Err)
+}
+
+fn open(stored: &str) -> Result<Vec<u8>, OpenError> {
+    KEY_RING.try_get().unwrap_or_else(|_| KeyRing::empty()).open(stored)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn encode(value: &impl Serialize) -> String {
+        KEY_RING.sync_scope(KeyRing::empty(), || serde_json::to_string(value).unwrap())
+    }
+
+    #[test]
+    fn a_secret_keeps_its_exact_value() {
+        let secret = Secret::new((u128::MAX, "a\"b".to_owned()));
+        assert_eq!(codec::decode::<Secret<(u128, String)>>(encode(&secret).as_bytes()).unwrap(), secret);
+    }
+
+    #[test]
+    fn the_stored_form_is_rejected_in_other_input() {
+        let stored = encode(&Secret::new(1));
+        let decoded = KEY_RING.sync_scope(KeyRing::empty(), || serde_json::from_str::<Secret<u8>>(&stored));
+        assert!(decoded.unwrap_err().to_string().contains("give its plain value"));
+    }
+
+    #[test]
+    fn a_secret_is_not_serialized_without_a_client() {
+        let error = serde_json::to_string(&Secret::new(1)).unwrap_err().to_string();
+        assert!(error.contains("call `expose()`"), "{error}");
+    }
+
+    #[test]
+    fn a_plain_value_is_accepted_unless_it_is_the_placeholder() {
+        assert_eq!(serde_json::from_str::<Secret<String>>(r#""abc""#).unwrap().expose(), "abc");
+        assert!(serde_json::from_str::<Secret<String>>(r#""[redacted]""#).is_err());
+    }
+
+    #[test]
+    fn no_decode_error_quotes_the_value() {
+        let stored = encode(&Secret::new("marker"));
+        let errors = [
+            codec::decode::<Secret<u8>>(stored.as_bytes()).unwrap_err(),
+            codec::decode::<Secret<u8>>(br#""marker""#).unwrap_err(),
+            codec::decode::<String>(stored.as_bytes()).unwrap_err(),
+        ];
+        for error in errors {
+            assert!(!error.contains("marker") && !error.contains("Im1hcmtlciI"), "{error}");
+        }
+    }
+}

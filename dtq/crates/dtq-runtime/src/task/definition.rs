@@ -1,0 +1,315 @@
+//! The trait `Task`, which `#[dtq::task]` implements, and its options.
+
+use std::panic::Location;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtq_core::internal::codec;
+use dtq_core::internal::decode_errors::without_values;
+use dtq_core::schedule::{Recurrence, RecurrenceError};
+use dtq_core::types::{
+    Backoff, FailureHandler, Idempotency, MissedRunPolicy, NonExhaustive, OnDeadLetter, OverlapPolicy, Policy,
+    Priority, QueueName, Rate, Unique, finite_attempts,
+};
+
+use super::arguments::{Fields, Payload};
+
+/// The definition and arguments of a task. [`#[dtq::task]`](https://docs.rs/dtq/latest/dtq/attr.task.html) implements this trait.
+///
+/// The macro generates a struct with the function's name, whose fields are the payload arguments, so one value
+/// represents one call. Use the trait as a bound to write code that is generic over tasks.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a task",
+    label = "not a task",
+    note = "write `#[dtq::task]` above the function"
+)]
+pub trait Task: Sized + 'static {
+    /// The result type.
+    type Output: Send + 'static;
+
+    /// The name, the options and the location of the task.
+    const DEF: TaskDef;
+
+    /// Returns the idempotency key of this call, built from its arguments by the option `idempotency_key`.
+    fn idempotency(&self) -> Option<Idempotency> {
+        None
+    }
+
+    /// Returns the unique key of this call, built from its arguments by the option `unique`.
+    fn unique(&self) -> Option<Unique> {
+        None
+    }
+
+    /// Returns the group of this call, built from its arguments by the option `group`.
+    fn group(&self) -> Option<String> {
+        None
+    }
+
+    /// Writes the arguments as fields.
+    ///
+    /// # Errors
+    /// Returns the error of an argument's `Serialize`, or an error when JSON cannot represent a value.
+    #[doc(hidden)]
+    fn write(&self, to: &mut Fields) -> Result<(), serde_json::Error>;
+
+    /// Reads the arguments from the fields of a payload.
+    ///
+    /// # Errors
+    /// Returns an error when an argument is missing, given twice, or of another type.
+    #[doc(hidden)]
+    fn read(from: &mut Payload<'_>) -> Result<Self, serde_json::Error>;
+
+    /// Encodes the arguments as a JSON object by argument name.
+    ///
+    /// # Errors
+    /// Returns the error of an argument's `Serialize`, or an error when JSON cannot represent a value.
+    fn to_payload(&self) -> Result<Bytes, String> {
+        let encoded = self.append_payload(Vec::with_capacity(Fields::CAPACITY), usize::MAX);
+        encoded.map(Bytes::from).map_err(|error| error.to_string())
+    }
+
+    /// Appends the encoded arguments to `to`.
+    ///
+    /// # Errors
+    /// Returns the error of an argument's `Serialize`, or an error when JSON cannot represent a value. Returns an I/O
+    /// error when the arguments take more than `limit` bytes.
+    #[doc(hidden)]
+    fn append_payload(&self, to: Vec<u8>, limit: usize) -> Result<Vec<u8>, serde_json::Error> {
+        let mut fields = Fields::append_to(to, limit);
+        self.write(&mut fields)?;
+        Ok(fields.finish())
+    }
+
+    /// Decodes the arguments.
+    ///
+    /// # Errors
+    /// Returns an error when the payload is not a JSON object, or when an argument cannot be decoded. The error names
+    /// the argument, but does not quote its value.
+    fn from_payload(payload: &[u8]) -> Result<Self, String> {
+        decode_verbosely(payload).map_err(|error| without_values(&error))
+    }
+}
+
+/// Decodes the arguments of a task. The error may quote a value.
+pub(super) fn decode_verbosely<T: Task>(payload: &[u8]) -> Result<T, String> {
+    codec::decoding_stored(|| T::read(&mut Payload::parse(payload)?)).map_err(|error| error.to_string())
+}
+
+/// A task that a [workflow](crate::Flow) can await as a step. `#[dtq::task]` implements it unless the task has
+/// `debounce`, a unique key with `replace` or `reschedule`, or an ordered group that a dead letter holds.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be awaited as a step",
+    label = "this task must be detached: write `flow.enqueue(..)`",
+    note = "`debounce`, `on_conflict = \"replace\"` and `\"reschedule\"` merge calls, so the result could belong to a \
+         call with different arguments",
+    note = "`on_dead_letter = \"hold\"` needs a dead letter, but a failed step returns its error to the workflow"
+)]
+pub trait StepTask: Task {}
+
+/// How the tasks of a batch are collected.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct BatchOptions {
+    /// The maximum number of tasks in a batch.
+    pub size: u32,
+    /// How long the first task of a batch waits for more tasks.
+    pub wait: Duration,
+    /// The name of the argument that is collected, and its aliases.
+    pub each: &'static [&'static str],
+}
+
+impl BatchOptions {
+    /// Creates the options of `batch(size, wait)`. `each` has the name of the collected argument and its aliases.
+    pub const fn new(size: u32, wait: Duration, each: &'static [&'static str]) -> Self {
+        Self { size, wait, each }
+    }
+}
+
+/// The name, options and source location of a task, available as [`Task::DEF`].
+///
+/// [`#[dtq::task]`](https://docs.rs/dtq/latest/dtq/attr.task.html#options) lists the options and their defaults.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct TaskDef {
+    /// The stored name.
+    pub name: &'static str,
+    /// The queue.
+    pub queue: &'static str,
+    /// The priority, 0 to 9.
+    pub priority: u8,
+    /// The maximum number of attempts.
+    pub max_attempts: u32,
+    /// The timeout of one attempt.
+    pub timeout: Option<Duration>,
+    /// How long the record and the result of a finished task are kept.
+    pub retention: Duration,
+    /// The time to live: how long after the enqueue an attempt may still start.
+    pub ttl: Option<Duration>,
+    /// Whether a task that failed permanently is kept as a dead letter.
+    pub dead_letter: bool,
+    /// The concurrency limit in its queue, across all workers.
+    pub concurrency: Option<u32>,
+    /// The rate limit in its queue, across all workers.
+    pub rate: Option<Rate>,
+    /// The burst size, see [`Rate::burst`].
+    pub burst: Option<u32>,
+    /// The template of the group.
+    pub group: Option<&'static str>,
+    /// The concurrency limit of each group.
+    pub group_concurrency: Option<u32>,
+    /// The rate limit of each group.
+    pub group_rate: Option<Rate>,
+    /// Set if each task of a group starts only after the previous one has finished.
+    pub ordered: Option<OnDeadLetter>,
+    /// The task to enqueue when this one fails permanently.
+    pub on_failure: Option<&'static TaskDef>,
+    /// How its tasks are collected, if its function takes many at once.
+    pub batch: Option<BatchOptions>,
+    /// The delay between attempts.
+    pub backoff: Backoff,
+    /// The template of the idempotency key.
+    pub idempotency_key: Option<&'static str>,
+    /// The template of the unique key.
+    pub unique: Option<&'static str>,
+    /// True if `unique` is the key of the `debounce` option.
+    pub debounced: bool,
+    /// The names of the payload arguments.
+    pub arguments: &'static [&'static str],
+    /// Other names of payload arguments, such as their former names.
+    pub argument_aliases: &'static [&'static str],
+    /// The names and aliases of the arguments whose written types mention [`Secret`](crate::Secret).
+    pub secret_arguments: &'static [&'static str],
+    /// Other stored names of the task, such as its former names.
+    pub aliases: &'static [&'static str],
+    /// The cron expression of the schedule that its workers declare. The schedule has the name and the queue of the
+    /// task, and its payload is empty.
+    pub cron: Option<&'static str>,
+    /// The time zone of `cron`: a name from the IANA database.
+    pub tz: &'static str,
+    /// The interval of the schedule, instead of `cron`.
+    pub every: Option<Duration>,
+    /// What happens to missed runs of the schedule.
+    pub missed: MissedRunPolicy,
+    /// What happens when the task of the previous run is not finished.
+    pub overlap: OverlapPolicy,
+    /// True for a plain function, which runs on a thread of its own.
+    pub blocking: bool,
+    /// True for a [workflow](crate::Flow).
+    pub workflow: bool,
+    /// True for a task without a body. Only its implementation knows whether it is a plain function or a workflow.
+    pub is_declaration: bool,
+    /// The location of the definition.
+    pub location: &'static Location<'static>,
+}
+
+impl TaskDef {
+    /// Returns the name of the task, and then its aliases.
+    #[doc(hidden)]
+    pub fn names(&self) -> impl Iterator<Item = &'static str> + use<> {
+        std::iter::once(self.name).chain(self.aliases.iter().copied())
+    }
+
+    /// Returns true if this is the name of the task or one of its aliases.
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        self.names().any(|own| own == name)
+    }
+
+    /// Returns what is stored with each task for the `on_failure` option.
+    #[doc(hidden)]
+    pub fn failure_handler(&self) -> Option<Arc<FailureHandler>> {
+        let handler = self.on_failure?;
+        Some(Arc::new(FailureHandler {
+            priority: Priority::new(handler.priority).unwrap_or_default(),
+            policy: handler.policy(),
+            ..FailureHandler::new(handler.name, *handler.arguments.first()?)
+        }))
+    }
+
+    /// Returns the definition of this declared task for an implementation at the caller's location.
+    #[doc(hidden)]
+    #[must_use]
+    #[track_caller]
+    pub const fn implemented(self, blocking: bool, workflow: bool) -> Self {
+        Self { blocking, workflow, is_declaration: false, location: Location::caller(), ..self }
+    }
+
+    /// Creates the definition of a task with every option at its default.
+    #[track_caller]
+    pub const fn new(name: &'static str) -> Self {
+        Self {
+            name,
+            queue: QueueName::DEFAULT,
+            priority: 5,
+            max_attempts: Policy::DEFAULT.max_attempts,
+            timeout: None,
+            retention: Policy::DEFAULT.retention,
+            ttl: None,
+            dead_letter: Policy::DEFAULT.dead_letter,
+            concurrency: None,
+            rate: None,
+            burst: None,
+            group: None,
+            group_concurrency: None,
+            group_rate: None,
+            ordered: None,
+            on_failure: None,
+            batch: None,
+            backoff: Backoff::DEFAULT,
+            idempotency_key: None,
+            unique: None,
+            debounced: false,
+            arguments: &[],
+            argument_aliases: &[],
+            secret_arguments: &[],
+            aliases: &[],
+            cron: None,
+            tz: "UTC",
+            every: None,
+            missed: MissedRunPolicy::Once,
+            overlap: OverlapPolicy::Allow,
+            blocking: false,
+            workflow: false,
+            is_declaration: false,
+            location: Location::caller(),
+        }
+    }
+
+    /// Returns the recurrence of the schedule, or `None` if the task has none.
+    ///
+    /// # Errors
+    /// Returns a [`RecurrenceError`] if the cron expression, the time zone or the interval is invalid.
+    pub fn recurrence(&self) -> Result<Option<Recurrence>, RecurrenceError> {
+        match (self.cron, self.every) {
+            (Some(expression), _) => Recurrence::cron(expression, self.tz).map(Some),
+            (None, Some(interval)) => Recurrence::every(interval).map(Some),
+            (None, None) => Ok(None),
+        }
+    }
+
+    /// Returns the options that are stored with a task, for a call that overrides none.
+    pub const fn policy(&self) -> Policy {
+        Policy {
+            // Only what its function returns ends a workflow.
+            max_attempts: if self.workflow { u32::MAX } else { finite_attempts(self.max_attempts) },
+            timeout: self.timeout,
+            retention: self.retention,
+            dead_letter: self.dead_letter,
+            ttl: self.ttl,
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+}
+
+/// Compares two texts in a constant.
+pub(super) const fn is_same_text(one: &str, other: &str) -> bool {
+    let mut one = one.as_bytes();
+    let mut other = other.as_bytes();
+    while let ([first, rest @ ..], [other_first, other_rest @ ..]) = (one, other)
+        && *first == *other_first
+    {
+        one = rest;
+        other = other_rest;
+    }
+    one.is_empty() && other.is_empty()
+}

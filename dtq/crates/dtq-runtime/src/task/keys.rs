@@ -1,0 +1,76 @@
+//! Idempotency keys and unique keys, built from arguments by the templates of `#[dtq::task(..)]`.
+
+use std::fmt::{Display, Write};
+
+use dtq_core::types::{Idempotency, Unique};
+
+use super::definition::Task;
+
+/// The idempotency key, the unique key and the group of a call.
+pub type Keys = (Option<Idempotency>, Option<Unique>, Option<String>);
+
+/// Returns the key of a template such as `order-{order}`. `arguments` are the values of the names in braces, in order.
+/// The macros check the template.
+///
+/// Different arguments give different keys: an argument ends at the first character of the text that follows it in the
+/// template, so a backslash is inserted before that character, and before a backslash, in the argument. The last argument
+/// is not escaped, so a key with one argument has no escapes.
+///
+/// The key is empty when an argument's `Display` failed, because a truncated key could equal that of another call. The
+/// client rejects an empty key.
+pub fn key(template: &str, arguments: &[&dyn Display]) -> String {
+    let mut texts = template.split(['{', '}']).step_by(2);
+    let mut key = texts.next().unwrap_or_default().to_owned();
+    for (n, (argument, text)) in arguments.iter().zip(texts).enumerate() {
+        let begin = key.len();
+        if write!(key, "{argument}").is_err() {
+            return String::new();
+        }
+        if n + 1 < arguments.len() {
+            let special = |char| char == '\\' || text.starts_with(char);
+            let escape = |char| special(char).then_some('\\').into_iter().chain([char]);
+            let escaped: String = key[begin..].chars().flat_map(escape).collect();
+            key.replace_range(begin.., &escaped);
+        }
+        key.push_str(text);
+    }
+    key
+}
+
+/// Returns the keys of a stored call. The error may quote a value.
+pub(crate) fn of_payload<T: Task>(payload: &[u8]) -> Result<Keys, String> {
+    let call = super::definition::decode_verbosely::<T>(payload)?;
+    Ok((call.idempotency(), call.unique(), call.group()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fmt;
+
+    use super::*;
+
+    struct Fails;
+
+    impl Display for Fails {
+        fn fmt(&self, _: &mut fmt::Formatter<'_>) -> fmt::Result {
+            Err(fmt::Error)
+        }
+    }
+
+    #[test]
+    fn an_argument_ends_where_the_text_behind_it_begins() {
+        let of = |a: &str, b: &str| key("{a}::{b}:", &[&a, &b]);
+        assert_eq!(of("a", "b"), "a::b:");
+        assert_eq!(of("a:", r"b:\"), r"a\:::b:\:");
+        assert_eq!(of(r"a\", ""), r"a\\:::");
+        let parts = ["", ":", "::", r"\", r"\:", r":\", "a"];
+        let keys: std::collections::HashSet<_> = parts.iter().flat_map(|a| parts.iter().map(|b| of(a, b))).collect();
+        assert_eq!(keys.len(), parts.len() * parts.len());
+    }
+
+    #[test]
+    fn a_key_with_an_argument_that_has_no_text_is_empty() {
+        assert_eq!(key("order-{order}", &[&17]), "order-17");
+        assert_eq!(key("order-{order}", &[&Fails]), "");
+    }
+}

@@ -1,0 +1,294 @@
+//! Outcomes: what a handler returns, and how the attempt ends.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use dtq_core::internal::codec;
+use dtq_core::store::Suspension;
+use dtq_core::types::task_error::{Directive, IntoTaskError, TaskError};
+use dtq_core::types::{ErrorKind, Failure};
+use serde::Serialize;
+
+use crate::secret::Secret;
+
+/// How an attempt ended, as [middleware](crate::App::middleware) sees it. A [`TaskError`](crate::TaskError) converts
+/// into it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AttemptOutcome {
+    /// Succeeded, with the result as JSON; `None` for a result without data.
+    Succeeded(Option<Bytes>),
+    /// Failed or requested a retry, after the backoff or a delay of its own.
+    Retry {
+        /// The delay that the handler set, which the cap of the backoff does not limit.
+        after: Option<Duration>,
+        /// The error.
+        failure: Failure,
+    },
+    /// Snoozed: the task runs again without using an attempt.
+    Snooze(Duration),
+    /// An external service rate-limited the task. See [`TaskError::rate_limited`].
+    RateLimited {
+        /// How long tasks with this name, or of this group, are held back.
+        delay: Duration,
+        /// The error.
+        failure: Failure,
+    },
+    /// A [workflow](crate::Flow) is waiting for a step, a signal or a timer.
+    Suspend(#[doc(hidden)] Suspension),
+    /// Dropped by the handler, with the reason.
+    Drop(String),
+    /// Failed permanently, without a retry.
+    Failed(Failure),
+    /// How each task of a batch ended, in their order.
+    Batch(Vec<Self>),
+}
+
+impl AttemptOutcome {
+    /// Returns the error of a failed attempt. The task may run again.
+    pub fn failure(&self) -> Option<&Failure> {
+        match self {
+            Self::Retry { failure, .. } | Self::RateLimited { failure, .. } | Self::Failed(failure) => Some(failure),
+            Self::Succeeded(_) | Self::Snooze(_) | Self::Suspend(_) | Self::Drop(_) | Self::Batch(_) => None,
+        }
+    }
+
+    /// Replaces each error message with the text that `change` returns for it.
+    pub(crate) fn map_errors(&mut self, change: &impl Fn(&str) -> String) {
+        match self {
+            Self::Retry { failure, .. } | Self::RateLimited { failure, .. } | Self::Failed(failure) => {
+                *failure = Failure::new(failure.kind, change(&failure.message));
+            }
+            Self::Drop(reason) => *reason = change(reason),
+            Self::Batch(each) => each.iter_mut().for_each(|outcome| outcome.map_errors(change)),
+            Self::Succeeded(_) | Self::Snooze(_) | Self::Suspend(_) => {}
+        }
+    }
+}
+
+/// A return type with which a task or a subscriber decides what happens next, without returning an error.
+///
+/// Most tasks return a plain value or a `Result`. Return an `Outcome` if a retry, a snooze or dropping the task is a
+/// normal result. A task that also needs `?` should return `Result<T, TaskError>` and use the constructors of
+/// [`TaskError`], because a task treats whatever is inside `Ok` as its result. A subscriber can return
+/// `Result<Outcome, E>`.
+///
+/// # Examples
+/// ```
+/// use dtq::prelude::*;
+/// use std::time::Duration;
+/// # enum Export { Done(String), Pending, Deleted }
+/// # async fn look_up(export: u64) -> Export { Export::Pending }
+///
+/// #[dtq::task]
+/// async fn wait_for_export(export: u64) -> Outcome<String> {
+///     match look_up(export).await {
+///         Export::Done(url) => Outcome::Ack(url),
+///         Export::Pending => Outcome::Snooze(Duration::from_secs(30)),
+///         Export::Deleted => Outcome::Drop,
+///     }
+/// }
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Outcome<T = ()> {
+    /// The task succeeded, with a result.
+    Ack(T),
+    /// Retry the task after the backoff, while attempts are left.
+    Retry,
+    /// Retry the task after this delay, while attempts are left.
+    RetryAfter(Duration),
+    /// Drop the task: no retry, no dead letter. Its status becomes `cancelled`.
+    Drop,
+    /// Snooze the task: run it again after this delay, without using an attempt.
+    Snooze(Duration),
+}
+
+/// Types that a handler may return.
+///
+/// The trait is implemented for `()`, [`Result`], [`Outcome`], common standard types, and every type that implements
+/// [`TaskOutput`].
+#[diagnostic::on_unimplemented(
+    message = "a task cannot return `{Self}` directly",
+    label = "not a valid return type for a task",
+    note = "return it in a `Result`, such as `Result<{Self}, TaskError>`, or in `dtq::Outcome<{Self}>`",
+    note = "or mark your own type: `impl dtq::TaskOutput for {Self} {{}}`"
+)]
+pub trait IntoOutcome {
+    /// The result type, which [`Handle::result`](crate::Handle::result) returns.
+    type Output;
+    /// The error type. It must implement [`IntoTaskError`](crate::IntoTaskError).
+    type Error;
+
+    /// Converts the returned value into an outcome or an error.
+    ///
+    /// # Errors
+    /// Returns the error that the handler returned.
+    fn into_outcome(self) -> Result<Outcome<Self::Output>, Self::Error>;
+}
+
+/// Marks a type that a task may return directly, without `Result` or [`Outcome`] around it.
+///
+/// ```
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Summary { lines: u64 }
+/// impl dtq::TaskOutput for Summary {}
+///
+/// #[dtq::task]
+/// fn summarise(text: String) -> Summary {
+///     Summary { lines: text.lines().count() as u64 }
+/// }
+/// ```
+// The messages equal those of `IntoOutcome`, because the compiler may report either trait for the same mistake.
+#[diagnostic::on_unimplemented(
+    message = "a task cannot return `{Self}` directly",
+    label = "not a valid return type for a task",
+    note = "return it in a `Result`, such as `Result<{Self}, TaskError>`, or in `dtq::Outcome<{Self}>`",
+    note = "or mark your own type: `impl dtq::TaskOutput for {Self} {{}}`"
+)]
+pub trait TaskOutput: Serialize + Send + 'static {}
+
+/// The error type of a task that returns no `Result`.
+#[derive(Debug, thiserror::Error)]
+pub enum NoError {}
+
+#[diagnostic::do_not_recommend]
+impl<T: TaskOutput> IntoOutcome for T {
+    type Output = T;
+    type Error = NoError;
+
+    fn into_outcome(self) -> Result<Outcome<T>, NoError> {
+        Ok(Outcome::Ack(self))
+    }
+}
+
+impl<T> IntoOutcome for Outcome<T> {
+    type Output = T;
+    type Error = NoError;
+
+    fn into_outcome(self) -> Result<Self, NoError> {
+        Ok(self)
+    }
+}
+
+impl<T, E> IntoOutcome for Result<T, E> {
+    type Output = T;
+    type Error = E;
+
+    fn into_outcome(self) -> Result<Outcome<T>, E> {
+        self.map(Outcome::Ack)
+    }
+}
+
+/// The error for a handler written by hand that awaits although it is a plain function.
+pub(crate) fn not_ready() -> AttemptOutcome {
+    AttemptOutcome::Failed(Failure::new(ErrorKind::Error, "a handler whose definition is `blocking` must not await"))
+}
+
+/// Converts the return value of a handler into the end of the attempt.
+pub fn settled<T: Storable, E: IntoTaskError<M>, M>(outcome: Result<Outcome<T>, E>) -> AttemptOutcome {
+    ended(outcome.map_err(IntoTaskError::into_task_error))
+}
+
+/// Converts the return value of a handler for a task with `permanent_if = rule`. When `rule` returns true, the error is
+/// permanent, whatever directive the handler gave it.
+pub fn permanent_if<T, E, M>(outcome: Result<Outcome<T>, E>, rule: fn(&E) -> bool) -> AttemptOutcome
+where
+    T: Storable,
+    E: IntoTaskError<M>,
+{
+    ended(outcome.map_err(|error| {
+        let permanent = rule(&error);
+        let error = error.into_task_error();
+        if permanent { error.into_permanent() } else { error }
+    }))
+}
+
+fn ended<T: Storable>(returned: Result<Outcome<T>, TaskError>) -> AttemptOutcome {
+    match returned {
+        Ok(outcome) => acknowledged(outcome),
+        Err(error) => error.into(),
+    }
+}
+
+fn acknowledged<T: Storable>(outcome: Outcome<T>) -> AttemptOutcome {
+    match outcome {
+        Outcome::Ack(value) => match value.stored() {
+            Ok(bytes) => AttemptOutcome::Succeeded(bytes),
+            Err(error) => AttemptOutcome::Failed(Failure::new(ErrorKind::Unencodable, format!("result: {error}"))),
+        },
+        Outcome::Retry => AttemptOutcome::Retry { after: None, failure: requested() },
+        Outcome::RetryAfter(delay) => AttemptOutcome::Retry { after: Some(delay), failure: requested() },
+        Outcome::Drop => AttemptOutcome::Drop("dropped by its handler".into()),
+        Outcome::Snooze(delay) => AttemptOutcome::Snooze(delay),
+    }
+}
+
+fn requested() -> Failure {
+    Failure::new(ErrorKind::Retry, "the handler requested a retry")
+}
+
+/// Ends an attempt with an error.
+impl From<TaskError> for AttemptOutcome {
+    fn from(error: TaskError) -> Self {
+        let failure = |kind| Failure::new(kind, error.to_string());
+        match error.directive() {
+            Directive::Permanent => Self::Failed(failure(ErrorKind::Permanent)),
+            Directive::Retry => Self::Retry { after: None, failure: failure(ErrorKind::Error) },
+            Directive::RetryAfter(delay) => Self::Retry { after: Some(delay), failure: failure(ErrorKind::Error) },
+            Directive::MissingKey => Self::Retry { after: None, failure: failure(ErrorKind::MissingKey) },
+            Directive::Snooze(delay) => Self::Snooze(delay),
+            Directive::RateLimited(delay) => Self::RateLimited { delay, failure: failure(ErrorKind::RateLimited) },
+        }
+    }
+}
+
+/// A result that can be stored.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be the result of a task: it is not `Serialize`",
+    label = "a task's result is stored, so this type and all its fields must be `Serialize`",
+    note = "derive it where the type is defined: `#[derive(serde::Serialize, serde::Deserialize)]`",
+    note = "return `()` when the result is not needed"
+)]
+pub trait Storable {
+    /// Encodes the result; `None` for a result without data.
+    ///
+    /// # Errors
+    /// Returns the error of the type's `Serialize`, or an error when JSON cannot represent the value.
+    fn stored(&self) -> Result<Option<Bytes>, String>;
+}
+
+// `Serialize` is not a supertrait, because the compiler would then report it instead of this trait's message.
+#[diagnostic::do_not_recommend]
+impl<T: Serialize> Storable for T {
+    fn stored(&self) -> Result<Option<Bytes>, String> {
+        codec::encode_result(self)
+    }
+}
+
+macro_rules! plain_outputs {
+    ($($type:ty),* $(,)?) => { $(impl TaskOutput for $type {})* };
+}
+
+plain_outputs! {
+    (), bool, char, String, PathBuf, SystemTime, u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize, f32, f64, Duration,
+    serde_json::Value,
+}
+
+impl<T: Serialize + Send + 'static> TaskOutput for Secret<T> {}
+impl<T: TaskOutput> TaskOutput for Option<T> {}
+impl<T: TaskOutput> TaskOutput for Box<T> {}
+impl<T: TaskOutput> TaskOutput for Vec<T> {}
+impl<T: TaskOutput> TaskOutput for VecDeque<T> {}
+impl<T: TaskOutput> TaskOutput for BTreeSet<T> {}
+impl<T: TaskOutput, S: Send + 'static> TaskOutput for HashSet<T, S> {}
+impl<K: TaskOutput, V: TaskOutput> TaskOutput for BTreeMap<K, V> {}
+impl<K: TaskOutput, V: TaskOutput, S: Send + 'static> TaskOutput for HashMap<K, V, S> {}
+
+macro_rules! tuple_outputs {
+    ($(($($name:ident)*))*) => { $(impl<$($name: TaskOutput),*> TaskOutput for ($($name,)*) {})* };
+}
+
+tuple_outputs! { (A) (A B) (A B C) (A B C D) (A B C D E) (A B C D E F) (A B C D E F G) (A B C D E F G H) }

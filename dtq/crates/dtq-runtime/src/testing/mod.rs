@@ -1,0 +1,351 @@
+//! Tools for testing tasks and workflows without a server.
+//!
+//! [`#[dtq::test]`](https://docs.rs/dtq/latest/dtq/attr.test.html) gives each test a [`TestApp`], which has an in-memory store, a clock that the
+//! test advances, and a worker that runs only on request. Running tasks returns a [`DrainReport`] to make assertions
+//! on.
+//!
+//! ```test_harness
+//! use dtq::prelude::*;
+//!
+//! #[dtq::task(backoff = fixed("1m"))]
+//! async fn flaky(ctx: &Context) -> Result<(), TaskError> {
+//!     if ctx.attempt() < 3 { Err("not yet".into()) } else { Ok(()) }
+//! }
+//!
+//! #[dtq::test]
+//! async fn succeeds_on_the_third_attempt(t: &TestApp) {
+//!     flaky::enqueue().await.unwrap();
+//!     // Advances the clock from one retry to the next, without sleeping.
+//!     t.run_to_end().await.assert_all_succeeded().assert_ran::<flaky>(3);
+//! }
+//! ```
+//!
+//! To test only a task's logic, call its function directly with [`Context::detached`]. This module needs the `sqlite`
+//! feature, which you can enable for tests alone in `[dev-dependencies]`.
+
+mod drain;
+mod duration;
+mod enqueued;
+mod harness;
+mod outbox;
+mod replay;
+mod report;
+mod schedules;
+
+use std::collections::HashMap;
+use std::fmt;
+use std::future::Future;
+use std::marker::PhantomData;
+use std::panic::Location;
+use std::pin::Pin;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use dtq_core::internal::clock::{Clock, ManualClock};
+use dtq_core::internal::lock;
+use dtq_core::types::Timestamp;
+use dtq_core::types::task_error::TaskError;
+pub use duration::IntoDuration;
+use enqueued::CallLog;
+pub use enqueued::EnqueuedCall;
+#[doc(hidden)]
+pub use harness::{TestReturn, run};
+pub use report::{AttemptReport, DrainReport};
+use schedules::Schedules;
+
+use crate::client::{Client, RuntimeUser};
+use crate::context::Context;
+use crate::environment::connect;
+use crate::registry::Registration;
+use crate::task::definition::Task;
+use crate::task::implementation::Implementation;
+use crate::task::outcome::{AttemptOutcome, Outcome, Storable, settled};
+use crate::worker::app::App;
+
+/// The environment of one test: an in-memory store, a manual clock, and the program's tasks with their shared state.
+///
+/// [`#[dtq::test]`](https://docs.rs/dtq/latest/dtq/attr.test.html) creates one for each test, and everything that the test enqueues goes to its
+/// store. Tasks run only when you call [`drain`](Self::drain) or [`run_to_end`](Self::run_to_end), with the same
+/// decoding, retries, limits and panic handling as on a worker. The store's clock moves only with
+/// [`advance`](Self::advance) and `run_to_end`. Timeouts and sleeps inside a task use real time.
+///
+/// # Examples
+/// ```test_harness
+/// use dtq::prelude::*;
+/// use std::time::Duration;
+///
+/// struct Fee(u64);
+///
+/// #[dtq::task]
+/// async fn charge(#[state] fee: &Fee, cents: u64) -> u64 {
+///     cents + fee.0
+/// }
+///
+/// #[dtq::test]
+/// async fn the_fee_is_added(t: &TestApp) {
+///     t.state(Fee(2));
+///     charge::enqueue(500).delay(Duration::from_secs(600)).await.unwrap();
+///     t.assert_enqueued::<charge>(|call| call.cents == 500);
+///     t.drain().await.assert_nothing_ran();
+///
+///     t.advance("10m").await;
+///     assert_eq!(t.drain().await.results::<charge>(), [502]);
+/// }
+/// ```
+///
+/// A test that has its own runtime uses [`TestApp::new`] and [`TestApp::scope`]:
+///
+/// ```standalone_crate
+/// use dtq::prelude::*;
+///
+/// #[dtq::task]
+/// async fn charge(order: u64) -> Result<String, TaskError> {
+///     Ok(format!("receipt {order}"))
+/// }
+///
+/// # async fn by_hand() {
+/// let t = TestApp::new();
+/// t.scope(async {
+///     charge::enqueue(17).await.unwrap();
+///     t.assert_enqueued::<charge>(|call| call.order == 17);
+///     t.drain().await.assert_all_succeeded();
+/// })
+/// .await;
+/// # }
+/// # tokio::runtime::Runtime::new().unwrap().block_on(by_hand());
+/// ```
+pub struct TestApp {
+    client: Client,
+    clock: ManualClock,
+    app: Mutex<App>,
+    /// The tasks whose functions the test replaces, and how often it has done so.
+    mocks: Arc<Mutex<HashMap<&'static str, u32>>>,
+    call_log: Arc<Mutex<CallLog>>,
+    /// True if a task was enqueued in a transaction since the last relay.
+    needs_relay: Arc<AtomicBool>,
+    schedules: Schedules,
+    /// Locked while tasks are claimed and leases are renewed. The clock advances only before or after that, so that
+    /// expired leases are detected.
+    step: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl TestApp {
+    /// Creates an app with an empty store. Its clock starts at the current time and changes only when it is advanced.
+    ///
+    /// # Panics
+    /// Panics when there is not enough memory, or no thread can be started.
+    #[allow(clippy::panic, reason = "a test fails by panicking")]
+    #[allow(clippy::new_without_default, reason = "a default is cheap and cannot fail")]
+    pub fn new() -> Self {
+        let clock = ManualClock::new();
+        let store = connect::in_memory(Clock::Manual(clock.clone()))
+            .unwrap_or_else(|error| panic!("the in-memory store could not be opened: {error}"));
+        let call_log: Arc<Mutex<CallLog>> = Arc::default();
+        let notes = Arc::clone(&call_log);
+        let needs_relay = Arc::<AtomicBool>::default();
+        let client =
+            Client::recorded(store, Arc::new(move |task, reply| lock(&notes).record(task, reply)), needs_relay.clone());
+        Self {
+            client,
+            clock,
+            app: Mutex::default(),
+            mocks: Arc::default(),
+            call_log,
+            needs_relay,
+            schedules: Schedules::default(),
+            step: Arc::default(),
+        }
+    }
+
+    /// Provides shared state for all handlers that take `#[state]` of this type, like [`App::state`]. A second value of
+    /// the same type replaces the first one for later attempts.
+    pub fn state<T: Send + Sync + 'static>(&self, value: T) -> &Self {
+        lock(&self.app).state(value);
+        self
+    }
+
+    /// Runs the program's set-up function, or a variant for tests.
+    ///
+    /// ```
+    /// # use dtq::prelude::*;
+    /// fn setup(app: &mut App) {
+    ///     app.state(String::from("Hello"));
+    /// }
+    ///
+    /// # fn test(t: &TestApp) {
+    /// t.setup(setup);
+    /// # }
+    /// # test(&TestApp::new());
+    /// ```
+    pub fn setup(&self, setup: impl FnOnce(&mut App)) -> &Self {
+        setup(&mut lock(&self.app));
+        self
+    }
+
+    /// Replaces the function of a task. Its calls are enqueued and run as usual, but `function` returns the result. It
+    /// needs no shared state, and a declared task needs no implementation. A later mock replaces an earlier one.
+    ///
+    /// ```standalone_crate
+    /// # use dtq::prelude::*;
+    /// #[dtq::task]
+    /// async fn charge(order: u64) -> Result<String, TaskError> { Err("no test may charge".into()) }
+    ///
+    /// # async fn test(t: &TestApp) {
+    /// t.mock::<charge>(|call| Ok(format!("receipt {}", call.order)));
+    /// # t.scope(async { charge::enqueue(17).await }).await.unwrap();
+    /// # assert_eq!(t.drain().await.results::<charge>(), ["receipt 17"]);
+    /// # }
+    /// # tokio::runtime::Runtime::new().unwrap().block_on(test(&TestApp::new()));
+    /// ```
+    pub fn mock<T: Task>(&self, function: impl Fn(T) -> Result<T::Output, TaskError> + Send + Sync + 'static) -> &Self
+    where
+        T::Output: Storable,
+    {
+        let mocks = self.mocks.clone();
+        let number = *lock(&mocks).entry(T::DEF.name).and_modify(|count| *count += 1).or_default();
+        lock(&self.app).register_fallback::<Stub<T>>();
+        lock(&self.app).middleware(move |ctx, next| {
+            let is_mocked = ctx.task() == T::DEF.name && lock(&mocks).get(T::DEF.name) == Some(&number);
+            let ended = is_mocked.then(|| {
+                let run = |payload| {
+                    let args = T::from_payload(payload).map_err(TaskError::permanent);
+                    settled(args.and_then(&function).map(Outcome::Ack))
+                };
+                AttemptOutcome::Batch(next.arguments_of_each().map(run).collect())
+            });
+            async move {
+                match ended {
+                    Some(ended) => ended,
+                    None => next.run().await,
+                }
+            }
+        });
+        self
+    }
+
+    /// Runs the function of `V` for all calls of the task `T`, until the next call of this method. `V` must accept the
+    /// stored arguments of `T`.
+    ///
+    /// This tests a deployment while [workflows](crate::Flow) are running: keep the previous version as a task of the
+    /// test, start the workflows with it, and then call `t.replace::<checkout, checkout>()`.
+    ///
+    /// ```standalone_crate
+    /// # use dtq::prelude::*;
+    /// #[dtq::task]
+    /// async fn greet() -> String { "Hello".into() }
+    ///
+    /// #[dtq::task]
+    /// async fn previous_greet() -> String { "Hi".into() }
+    ///
+    /// # async fn test(t: &TestApp) {
+    /// t.replace::<greet, previous_greet>();
+    /// # t.scope(async { greet::enqueue().await }).await.unwrap();
+    /// # assert_eq!(t.drain().await.results::<greet>(), ["Hi"]);
+    /// # }
+    /// # tokio::runtime::Runtime::new().unwrap().block_on(test(&TestApp::new()));
+    /// ```
+    pub fn replace<T: Task, V: Implementation>(&self) -> &Self {
+        lock(&self.app).middleware(|ctx, mut next| {
+            if ctx.task() == T::DEF.name {
+                next.redirect(&Registration::of::<V>());
+            }
+            next.run()
+        });
+        self
+    }
+
+    /// Registers a task. This is only needed for tasks that are not linked, see [`App::register`].
+    pub fn register<T: Implementation>(&self) -> &Self {
+        lock(&self.app).register::<T>();
+        self
+    }
+
+    /// Returns the client of the test's store. `enqueue` uses it by default.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Returns the time of the test's clock.
+    pub fn now(&self) -> Timestamp {
+        self.clock.now()
+    }
+
+    /// Advances the clock of the store, which affects delays, backoff, rates, times to live, retention and leases. It
+    /// does not run any task: call [`TestApp::drain`]. The `timeout` option and sleeps in handlers use real time. An
+    /// outbox is [relayed](TestApp::relay) first.
+    ///
+    /// ```
+    /// # use dtq::prelude::*;
+    /// # async fn test(t: &TestApp) {
+    /// t.advance("10m").await;
+    /// t.advance(std::time::Duration::from_millis(1)).await;
+    /// # }
+    /// # tokio::runtime::Runtime::new().unwrap().block_on(test(&TestApp::new()));
+    /// ```
+    ///
+    /// # Panics
+    /// Panics if `by` is a string that is not a duration such as `"1h30m"`.
+    #[track_caller]
+    pub fn advance<S: IntoDuration>(&self, by: S) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        let clock = self.clock.clone();
+        let by = by.into_duration();
+        let step = Arc::clone(&self.step);
+        let schedules = self.schedules.clone();
+        let store = self.client.store().clone();
+        let caller = Location::caller();
+        let relay = self.relay_outboxes(caller);
+        // The returned type does not contain `S`, so that the compiler reports a wrong `S` only once.
+        Box::pin(async move {
+            // The delays of committed rows begin before the clock moves. A drain reports the rows that fail.
+            relay.await;
+            let _step = step.lock().await;
+            schedules.advance(&*store, &clock, by, caller).await;
+            // Lets futures continue that wait for the time that was reached.
+            tokio::task::yield_now().await;
+        })
+    }
+
+    /// Runs a future in which everything that is enqueued goes to this app's store, see [`Client::scope`].
+    ///
+    /// Futures that it spawns on the same runtime use this store too. If several apps share a runtime, their calls fail
+    /// instead, unless they name a client.
+    pub fn scope<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
+        let client = self.client.clone();
+        async move {
+            client.use_on_runtime(RuntimeUser::Test);
+            client.into_scope(future).await
+        }
+    }
+
+    fn app(&self) -> MutexGuard<'_, App> {
+        lock(&self.app)
+    }
+
+    fn call_log(&self) -> MutexGuard<'_, CallLog> {
+        lock(&self.call_log)
+    }
+}
+
+/// Stands in for the missing implementation of a mocked task.
+struct Stub<T>(PhantomData<T>);
+
+impl<T: Task> Implementation for Stub<T> {
+    type Task = T;
+
+    fn handler(_: Context, _: T) -> impl Future<Output = AttemptOutcome> + Send {
+        // The middleware of the mock returns before it gets here.
+        std::future::ready(TaskError::permanent("the task has no implementation").into())
+    }
+}
+
+impl fmt::Debug for TestApp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TestApp").field("now", &self.now()).finish_non_exhaustive()
+    }
+}
+
+/// Formats a duration as text.
+fn format_duration(duration: Duration) -> String {
+    humantime::format_duration(duration).to_string()
+}

@@ -1,0 +1,69 @@
+//! Relays the application's outbox, in a test.
+
+use std::panic::Location;
+use std::sync::atomic::Ordering;
+
+use dtq_core::internal::lock;
+
+use super::TestApp;
+use super::drain::Caller;
+use crate::outbox::relay_for_test;
+
+const NO_OUTBOX: &str = "the test has no outbox: call `t.setup(|app| { app.outbox(pool.clone()); })` first";
+
+#[allow(clippy::panic, reason = "a test fails by panicking")]
+impl TestApp {
+    /// Enqueues the committed rows of the [outbox](crate::outbox) without running any task.
+    ///
+    /// After enqueuing in a transaction, call this before assertions such as [`TestApp::assert_enqueued`], which
+    /// otherwise panic. [`TestApp::drain`] and [`TestApp::advance`] relay automatically.
+    ///
+    /// The outbox comes from [`App::outbox`](crate::App::outbox) in [`TestApp::setup`]. Each test needs its own
+    /// database or schema. Rows count as just inserted, and are deleted at once.
+    ///
+    /// # Panics
+    /// Panics if the test has no outbox, if a row cannot be applied, or if the database fails.
+    #[track_caller]
+    pub fn relay(&self) -> impl Future<Output = ()> + '_ {
+        let caller = Location::caller();
+        async move {
+            assert!(!self.app().outboxes().is_empty(), "{caller}: {NO_OUTBOX}");
+            assert_no_row_fails(&self.relay_outboxes(caller).await, caller);
+        }
+    }
+
+    /// Relays all outboxes, and returns the errors of the rows that are left.
+    pub(super) fn relay_outboxes(&self, caller: Caller) -> impl Future<Output = Vec<String>> + Send + use<> {
+        let outboxes = self.app().outboxes();
+        let needs_relay = self.needs_relay.swap(false, Ordering::Relaxed);
+        assert!(
+            !(needs_relay && outboxes.is_empty()),
+            "{caller}: a task was enqueued in a transaction, but {NO_OUTBOX}"
+        );
+
+        let registry = (!outboxes.is_empty()).then(|| self.registry(caller));
+        let client = self.client.clone();
+        let call_log = self.call_log.clone();
+        async move {
+            let mut errors = Vec::new();
+            let Some(registry) = registry else { return errors };
+            for outbox in outboxes {
+                let relayed =
+                    relay_for_test(&outbox, &client, &registry, |task, outcome| lock(&call_log).record(task, outcome));
+                errors.extend(relayed.await.unwrap_or_else(|error| panic!("{caller}: {error}")));
+            }
+            errors
+        }
+    }
+
+    /// Fails if calls may still be in the outbox, where no assertion sees them.
+    #[track_caller]
+    pub(super) fn assert_relayed(&self) {
+        let remedy = "call `t.relay().await` after its commit or rollback, and before this assertion";
+        assert!(!self.needs_relay.load(Ordering::Relaxed), "a task was enqueued in a transaction: {remedy}");
+    }
+}
+
+pub(super) fn assert_no_row_fails(errors: &[String], caller: Caller) {
+    assert!(errors.is_empty(), "{caller}: outbox rows cannot be applied:\n  {}", errors.join("\n  "));
+}

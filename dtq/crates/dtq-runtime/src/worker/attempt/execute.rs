@@ -1,0 +1,369 @@
+//! Runs one attempt of a task and decides the next status of the task.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtq_core::internal::lock;
+use dtq_core::internal::simulation::in_process;
+use dtq_core::store::{Settlement, Transition};
+use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Metadata, attempt_limit};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+use tracing::field::Empty;
+
+use super::batches::{Batches, Member};
+use super::blocking::Handler;
+use super::settle::Finished;
+use super::{policy, run_handler};
+use crate::context::Context;
+use crate::environment::traces;
+use crate::handler::{ExecutionCall, panics};
+use crate::registry::Registration;
+use crate::task::definition::BatchOptions;
+use crate::task::outcome::AttemptOutcome;
+use crate::worker::health::outage::format_millis;
+use crate::worker::state::WorkerState;
+use crate::worker::state::capacity::{FunctionPermit, Permits, RunningPermit, UnsettledPermit};
+use crate::worker::state::slots::Slot;
+use crate::workflow::attempt::cancel_all_steps;
+
+/// Runs the attempts of a worker.
+#[derive(Clone)]
+pub(crate) struct Executor {
+    pub(crate) worker: Arc<WorkerState>,
+    /// Receives finished attempts. The settler ends when all senders are dropped.
+    finished: mpsc::UnboundedSender<Finished>,
+    batches: Arc<Batches>,
+}
+
+impl Executor {
+    /// `max_batch_wait` limits how long the tasks of a batch wait for others.
+    pub(crate) fn new(
+        worker: Arc<WorkerState>,
+        finished: mpsc::UnboundedSender<Finished>,
+        max_batch_wait: Duration,
+    ) -> Self {
+        let batches = Arc::new(Batches::new(worker.config.concurrency, max_batch_wait));
+        Self { worker, finished, batches }
+    }
+
+    /// Starts an attempt in a new tokio task. `permits` are the worker's capacity for this task.
+    pub(crate) fn start(&self, mut delivery: Delivery, permits: Permits) {
+        let def = self.worker.registry.get(&delivery.task).map(|task| &task.def);
+        let may_be_workflow = def.is_none_or(|def| def.workflow);
+        if let Some(workflow) = def.filter(|def| def.workflow) {
+            // A caller without its definition has stored the default, but a blocked workflow must not run out of attempts.
+            delivery.policy.max_attempts = workflow.policy().max_attempts;
+        }
+        let started = def.map(|def| (def.name, delivery.claimed_at));
+        let isolation = self.worker.isolation.guard(&delivery);
+        let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
+
+        if delivery.suspect {
+            tracing::info!(id = %delivery.lease.task_id, task = %delivery.task, attempt = delivery.lease.attempt,
+                meta = delivery.metadata.log_field(),
+                "suspected poison task started; this worker starts no other suspect until it ends or has run for ten \
+                 minutes");
+        }
+        if let Some(batch) = def.and_then(|def| def.batch) {
+            return self.join_batch(batch, delivery, token, permits);
+        }
+
+        let Permits { running, unsettled, functions } = permits;
+        let this = self.clone();
+        // Boxed, because a spawned future is moved several times.
+        self.worker.tracker.spawn(in_process(Box::pin(async move {
+            let attempt = panics::catch(this.attempt(&delivery, token, running, functions)).await;
+            // After a panic outside of the handler, such as in a backoff function or in a destructor, the task's own
+            // backoff is not used. Without a transition the worker would renew the lease forever.
+            let mut transition = attempt.unwrap_or_else(|panicked| this.decide(&delivery, &Backoff::DEFAULT, panicked));
+            if may_be_workflow && transition.status(true).is_terminal() {
+                transition = Box::pin(this.end_workflow(&delivery, transition)).await;
+            }
+            // The receiver outlives the executor. If it did not, the lease would expire and the task would
+            // run again.
+            this.finish(delivery, transition, Some(unsettled));
+        })));
+    }
+
+    /// Cancels the steps of a workflow, whatever ends it. Returns the transition that ends it, or another one if its steps could
+    /// not be cancelled.
+    async fn end_workflow(&self, delivery: &Delivery, end: Transition) -> Transition {
+        let mut outage = self.worker.outage("cancel the steps of a workflow");
+        let cancel = outage.until_answered(|| cancel_all_steps(self.worker.store(), &delivery.lease));
+        match self.worker.abort.run_until_cancelled(cancel).await {
+            Some(Ok(())) => end,
+            Some(Err(error)) => {
+                let failure = Failure::new(ErrorKind::Error, format!("its steps could not be cancelled: {error}"));
+                self.decide(delivery, &Backoff::DEFAULT, AttemptOutcome::Retry { after: None, failure })
+            }
+            None => Transition::Release,
+        }
+    }
+
+    fn finish(&self, delivery: Delivery, transition: Transition, unsettled: Option<UnsettledPermit>) {
+        if let Some(task) = self.worker.registry.get(&delivery.task) {
+            self.worker.counts.ended(&delivery, task.def.name, &transition);
+        }
+        let _ = self.finished.send(Finished { settlement: Settlement { delivery, transition }, unsettled });
+    }
+
+    /// Adds a task to its batch. The first task of a batch starts it.
+    fn join_batch(&self, batch: BatchOptions, delivery: Delivery, token: CancellationToken, permits: Permits) {
+        drop(permits);
+        let Some(opened) = self.batches.add(&batch, delivery, token, self.worker.client.key_ring()) else { return };
+        let this = self.clone();
+        self.worker.tracker.spawn(in_process(Box::pin(async move {
+            let leave = |member: Member| this.release(member.delivery);
+            let members = this.batches.members(&batch, opened, &this.worker, leave).await;
+            this.run_batch(members).await;
+        })));
+    }
+
+    /// Returns a task that did not run to its queue, unless it was cancelled.
+    fn release(&self, delivery: Delivery) {
+        let transition = self.cancelled(&delivery).unwrap_or(Transition::Release);
+        self.finish(delivery, transition, None);
+    }
+
+    /// Asks the store which of these tasks may still start after they waited. None may if the worker stops first.
+    async fn may_start(&self, deliveries: Vec<Delivery>) -> Vec<bool> {
+        let mut outage = self.worker.outage("check tasks before starting them");
+        let check = outage.until_answered(|| self.worker.store().may_start(deliveries.clone()));
+        match self.worker.stopping.run_until_cancelled(check).await {
+            Some(Ok(replies)) => replies,
+            Some(Err(error)) => {
+                // Released tasks would be claimed and rejected again without end.
+                tracing::error!(%error, tasks = deliveries.len(), "tasks could not be checked before starting; starting them anyway");
+                vec![true; deliveries.len()]
+            }
+            None => vec![false; deliveries.len()],
+        }
+    }
+
+    /// Returns the tasks of a batch that may still start, and releases the others.
+    async fn startable(&self, members: Vec<Member>) -> Vec<Member> {
+        let deliveries = members.iter().map(|member| member.delivery.clone()).collect();
+        let mut replies = self.may_start(deliveries).await.into_iter();
+        let may_start = |member: &Member| replies.next() == Some(true) && !member.token.is_cancelled();
+        let (members, refused): (Vec<_>, Vec<_>) = members.into_iter().partition(may_start);
+        refused.into_iter().for_each(|member| self.release(member.delivery));
+        members
+    }
+
+    /// Waits for a slot, and runs one attempt of each task in a batch.
+    async fn run_batch(&self, members: Vec<Member>) {
+        let worker = &*self.worker;
+        let Some(registration) = members.first().and_then(|member| worker.registry.get(&member.delivery.task)) else {
+            return;
+        };
+        let Some(Some(slot)) =
+            worker.stopping.run_until_cancelled(worker.slots.acquire(registration.def.blocking)).await
+        else {
+            return members.into_iter().for_each(|member| self.release(member.delivery));
+        };
+
+        let members = self.startable(members).await;
+        let Some(mut first) = members.first().map(|member| member.delivery.clone()) else { return };
+        // The longest time limit applies, so that a short one of one call does not end the others.
+        let timeouts = members.iter().map(|member| member.delivery.policy.timeout);
+        first.policy.timeout = timeouts.reduce(|one, other| Some(one?.max(other?))).flatten();
+        // What the function logs and enqueues gets the pairs that all tasks share, and the trace context of the first.
+        let is_shared =
+            |key: &str, value: &str| members.iter().all(|member| member.delivery.metadata.get(key) == Some(value));
+        first.metadata.retain(|key, value| key == Metadata::TRACEPARENT || is_shared(key, value));
+        let others = members[1..].iter().map(|member| member.delivery.payload.clone()).collect();
+        // The others continue if one of them is cancelled.
+        let attempt = self.run(&first, others, registration, CancellationToken::new(), slot);
+        let ended = panics::catch(attempt).await.unwrap_or_else(Some);
+        let mut each = match ended {
+            Some(AttemptOutcome::Batch(each)) => each.into_iter().map(Some).collect(),
+            ended => vec![ended; members.len()],
+        }
+        .into_iter();
+        for Member { delivery, .. } in members {
+            let Some(ended) = each.next().flatten() else {
+                self.release(delivery);
+                continue;
+            };
+            let decided = panics::catch(async { self.decide(&delivery, &registration.def.backoff, ended) }).await;
+            let transition = decided.unwrap_or_else(|panicked| self.decide(&delivery, &Backoff::DEFAULT, panicked));
+            self.finish(delivery, transition, None);
+        }
+    }
+
+    /// Runs one attempt and returns its transition.
+    async fn attempt(
+        &self,
+        delivery: &Delivery,
+        token: CancellationToken,
+        permit: RunningPermit,
+        function: Option<FunctionPermit>,
+    ) -> Transition {
+        let Some(registration) = self.worker.registry.get(&delivery.task) else {
+            // Boxed to keep the future of other attempts small.
+            return Box::pin(self.worker.unknown_tasks.transition(self.worker.store(), delivery)).await;
+        };
+        let slot = if registration.def.workflow {
+            Some(self.worker.slots.for_workflow(permit))
+        } else {
+            self.worker.slots.occupy(permit, registration.def.blocking, function)
+        };
+        // Only a redelivery after a lost reply can bring more plain functions than the claim has threads for.
+        let Some(slot) = slot else { return Transition::Release };
+        match self.run(delivery, Vec::new(), registration, token, slot).await {
+            Some(ended) => self.decide(delivery, &registration.def.backoff, ended),
+            // If the lease is lost, the store rejects this settlement.
+            None => self.cancelled(delivery).unwrap_or(Transition::Release),
+        }
+    }
+
+    /// Returns how the attempt ended. Returns `None` if it was cancelled or the worker stopped, so that the handler did
+    /// not start or was dropped. `others`: the encoded arguments of the other tasks in the batch.
+    async fn run(
+        &self,
+        delivery: &Delivery,
+        others: Vec<Bytes>,
+        registration: &Registration,
+        token: CancellationToken,
+        slot: Slot<'_>,
+    ) -> Option<AttemptOutcome> {
+        let worker = &*self.worker;
+        if worker.stopping.is_cancelled() || token.is_cancelled() {
+            return None;
+        }
+
+        let mut checkpoint = None;
+        if delivery.resumes {
+            // Boxed to keep the future of an attempt without a checkpoint small. Nearly all attempts have
+            // none.
+            checkpoint = match Box::pin(self.checkpoint(delivery, &token)).await? {
+                Ok(checkpoint) => checkpoint,
+                Err(failure) => return Some(AttemptOutcome::Retry { after: None, failure }),
+            };
+        }
+
+        let states = worker.states.clone();
+        let store = worker.client.store().clone();
+        let reports = worker.pending_reports.clone();
+        let ctx = Context::of(registration.def.name, delivery, token.clone(), states, store, reports, checkpoint);
+        let returned = registration.def.blocking.then(CancellationToken::new);
+        let thread = worker.slots.threads.thread(returned.as_ref());
+        let call = ExecutionCall { ctx: ctx.clone(), payload: delivery.payload.clone(), others, thread };
+
+        let lease = &delivery.lease;
+        // At the level `ERROR`, so that filters keep it.
+        let span = tracing::error_span!(target: "dtq::attempt", "attempt", task = registration.def.name,
+            id = %lease.task_id, attempt = lease.attempt, queue = %lease.task_id.queue(),
+            meta = delivery.metadata.log_field(), otel.name = Empty, otel.kind = Empty);
+        traces::attempt_begins(&span, registration.def.name, delivery);
+        tracing::debug!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt,
+            meta = delivery.metadata.log_field(), "started");
+
+        let handler = || worker.registry.run(registration, call).instrument(span.clone());
+        let began = Instant::now();
+        let identity = Handler {
+            function: registration.def.name,
+            aliases: registration.def.aliases,
+            id: &lease.task_id,
+            metadata: &delivery.metadata,
+        };
+        let ended = run_handler(worker, identity, &token, delivery.policy.timeout, handler).await;
+        traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
+        worker.counts.ran(delivery, registration.def.name, began.elapsed());
+
+        match returned.filter(|returned| !returned.is_cancelled()) {
+            Some(returned) => {
+                let id = lease.task_id.to_string();
+                worker.slots.keep_while_hanging(slot, returned, delivery.task.clone(), id, delivery.metadata.clone());
+            }
+            None => drop(slot),
+        }
+        // The store rejects reports of a settled attempt.
+        ctx.reports_written().await;
+        ended
+    }
+
+    /// Reads the checkpoint of an earlier attempt. An attempt without it would start from the beginning and overwrite
+    /// the saved state. Returns `None` if the lease is lost, or if the task may no longer start.
+    async fn checkpoint(
+        &self,
+        delivery: &Delivery,
+        token: &CancellationToken,
+    ) -> Option<Result<Option<Bytes>, Failure>> {
+        let mut outage = self.worker.outage("read a checkpoint");
+        let read = outage.until_answered(|| self.worker.store().get(&delivery.lease.task_id));
+        let read = self.worker.abort.run_until_cancelled(token.run_until_cancelled(read)).await??;
+        // The read lasts as long as an outage does.
+        if self.may_start(vec![delivery.clone()]).await != [true] {
+            return None;
+        }
+        match read {
+            Ok(record) => Some(Ok(record?.checkpoint)),
+            Err(error) => {
+                Some(Err(Failure::new(ErrorKind::Error, format!("the last checkpoint cannot be read: {error}"))))
+            }
+        }
+    }
+
+    /// Decides the next status of a task whose attempt ended. A task whose cancellation was requested is
+    /// cancelled, unless it succeeded.
+    fn decide(&self, delivery: &Delivery, backoff: &Backoff, ended: AttemptOutcome) -> Transition {
+        let ended = self.check_result_size(ended);
+        let lease = &delivery.lease;
+        if !matches!(ended, AttemptOutcome::Succeeded(_))
+            && let Some(cancelled) = self.cancelled(delivery)
+        {
+            return cancelled;
+        }
+
+        let failure = ended.failure().cloned();
+        let transition = policy::decide(ended, lease.attempt, &delivery.policy, backoff, fastrand::f64());
+        if let Some(failure) = failure {
+            if failure.kind == ErrorKind::Blocked {
+                *lock(&self.worker.blocked_at) = Some(Instant::now());
+            }
+            let retry_in = match &transition {
+                Transition::Retry { delay, .. }
+                | Transition::RateLimited { delay, .. }
+                | Transition::Postpone { delay, .. } => Some(format_millis(*delay).to_string()),
+                _ => None,
+            };
+            let event = match (failure.kind, &transition) {
+                (ErrorKind::MissingKey, _) => "task postponed: an encryption key is missing",
+                (_, Transition::RateLimited { .. }) => "task postponed: it was rate limited",
+                _ => "attempt failed",
+            };
+            tracing::warn!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt, error = ?failure.message,
+                kind = failure.kind.as_str(), max_attempts = attempt_limit(delivery.policy.max_attempts), retry_in,
+                meta = delivery.metadata.log_field(), "{event}");
+        }
+        transition
+    }
+
+    /// Turns a result above `max_result` into a permanent failure, because the store might reject it.
+    fn check_result_size(&self, ended: AttemptOutcome) -> AttemptOutcome {
+        let limit = self.worker.config.max_result;
+        match ended {
+            AttemptOutcome::Succeeded(Some(result)) if result.len() > limit => {
+                let size = result.len();
+                let message =
+                    format!("the result is {size} bytes, but the limit is {limit} (WorkerConfig::max_result)");
+                AttemptOutcome::Failed(Failure::new(ErrorKind::Unencodable, message))
+            }
+            ended => ended,
+        }
+    }
+
+    /// Returns the transition for a task whose cancellation was requested. A workflow decides itself, because it may
+    /// compensate first.
+    fn cancelled(&self, delivery: &Delivery) -> Option<Transition> {
+        if self.worker.registry.get(&delivery.task).is_some_and(|task| task.def.workflow) {
+            return None;
+        }
+        self.worker.leases.cancellation(&delivery.lease).map(|reason| Transition::Cancelled { reason })
+    }
+}

@@ -1,0 +1,193 @@
+//! Settles finished attempts in batches. Attempts that end during a store call are settled by the next call,
+//! so no timer is needed.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dtq_core::internal::failpoint;
+use dtq_core::store::{BATCH, Result, SettleOutcome, Settlement, Transition};
+use dtq_core::types::Status;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::mpsc;
+
+use crate::worker::by_queue::by_queue;
+use crate::worker::health::outage::Outage;
+use crate::worker::health::supervise::catch_panic;
+use crate::worker::state::WorkerState;
+use crate::worker::state::capacity::{self, UnsettledPermit};
+
+/// A finished attempt and its share of the worker's capacity, which is free once the store has settled the
+/// attempt. Tasks of a batch have none, so the limit on unsettled tasks does not apply to them.
+pub(crate) struct Finished {
+    pub(crate) settlement: Settlement,
+    pub(crate) unsettled: Option<UnsettledPermit>,
+}
+
+/// The maximum number of concurrent store calls for one queue. Only full batches are sent concurrently.
+const MAX_CALLS: usize = 4;
+
+/// On a cluster, the finished attempts of a queue free their capacity after this time without progress. Otherwise the outage
+/// of their queue could stop the claims from all others.
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Settles finished attempts until all senders are dropped.
+pub(crate) async fn run(worker: &WorkerState, finished: &mut mpsc::UnboundedReceiver<Finished>) {
+    by_queue(
+        finished,
+        |attempt| attempt.settlement.delivery.lease.task_id.queue(),
+        |of_queue| run_queue(worker, of_queue),
+    )
+    .await;
+}
+
+async fn run_queue(worker: &WorkerState, mut finished: mpsc::UnboundedReceiver<Finished>) {
+    let is_cluster = worker.store().cluster().is_some();
+    let mut backlog = Backlog::default();
+    let mut calls = FuturesUnordered::new();
+    let mut received = Vec::new();
+
+    while !backlog.is_done() {
+        let may_stall = is_cluster && backlog.holds_capacity();
+        tokio::select! {
+            biased;
+            Some(count) = calls.next() => backlog.mark_settled(count),
+            count = finished.recv_many(&mut received, BATCH), if !backlog.is_closed => backlog.is_closed = count == 0,
+            () = async { tokio::time::sleep(STALL_TIMEOUT).await }, if may_stall => backlog.free_capacity(),
+        }
+        backlog.extend(received.drain(..));
+
+        if calls.is_empty() && backlog.has_partial_batch() {
+            // Tasks that were claimed together often end together. Yield once, so that they share a batch.
+            tokio::task::yield_now().await;
+            backlog.extend(std::iter::from_fn(|| finished.try_recv().ok()));
+        }
+
+        while let Some(batch) = backlog.next_batch(calls.len()) {
+            calls.push(settle(worker, batch));
+        }
+    }
+}
+
+/// The finished attempts of one queue that the store has not settled yet.
+#[derive(Default)]
+struct Backlog {
+    /// The settlements that were not sent yet.
+    unsent: Vec<Settlement>,
+    /// The number of settlements that are unsent or in flight.
+    unsettled: usize,
+    /// The capacity that these attempts still use. Permits are interchangeable.
+    permits: Vec<UnsettledPermit>,
+    /// True when no more attempts can arrive.
+    is_closed: bool,
+}
+
+impl Backlog {
+    fn extend(&mut self, attempts: impl Iterator<Item = Finished>) {
+        for attempt in attempts {
+            self.unsent.push(attempt.settlement);
+            self.unsettled += 1;
+            self.permits.extend(attempt.unsettled);
+        }
+    }
+
+    fn has_partial_batch(&self) -> bool {
+        (1..BATCH).contains(&self.unsent.len())
+    }
+
+    /// Takes the batch to send next. A partial batch is sent only when no call is in flight.
+    fn next_batch(&mut self, calls_in_flight: usize) -> Option<Vec<Settlement>> {
+        let size = self.unsent.len().min(BATCH);
+        let max_calls = if size == BATCH { MAX_CALLS } else { 1 };
+        (size > 0 && calls_in_flight < max_calls).then(|| self.unsent.drain(..size).collect())
+    }
+
+    /// Records that a call has settled `count` attempts, and frees their capacity.
+    fn mark_settled(&mut self, count: usize) {
+        self.unsettled -= count;
+        let kept = self.permits.len().min(self.unsettled);
+        capacity::free(self.permits.drain(kept..));
+    }
+
+    fn holds_capacity(&self) -> bool {
+        !self.permits.is_empty()
+    }
+
+    fn free_capacity(&mut self) {
+        self.permits.clear();
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_closed && self.unsettled == 0
+    }
+}
+
+/// Settles a batch, and returns its length.
+async fn settle(worker: &WorkerState, settlements: Vec<Settlement>) -> usize {
+    let mut outage = worker.outage("settle");
+    if !try_send(worker, &settlements, &mut outage).await {
+        // One rejected settlement must not affect the others. A batch of one was already rejected.
+        for settlement in &settlements {
+            let rejected =
+                settlements.len() == 1 || !try_send(worker, std::slice::from_ref(settlement), &mut outage).await;
+            worker.settlement_failed.fetch_or(rejected, Ordering::AcqRel);
+        }
+    }
+    settlements.iter().for_each(|settlement| worker.leases.remove(&settlement.delivery.lease));
+    settlements.len()
+}
+
+/// Returns true if the store has applied the settlements. A panic counts as a rejection.
+async fn try_send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Outage) -> bool {
+    matches!(catch_panic("settle", send(worker, settlements, outage)).await, Some(Ok(())))
+}
+
+/// Sends settlements until the store applies or rejects them. A retry is safe, because an applied settlement has no
+/// effect the second time. The leases are renewed meanwhile.
+async fn send(worker: &WorkerState, settlements: &[Settlement], outage: &mut Outage) -> Result<()> {
+    failpoint::reach("settle", "before");
+    let call = || async {
+        let _pending = worker.liveness.call("settle tasks");
+        let settle = |current| worker.store().settle(current);
+        worker.leases.unless_superseded(settlements, |one| &one.delivery.lease, SettleOutcome::Stale, settle).await
+    };
+    let replies = outage.until_answered(call).await.inspect_err(|error| {
+        let tasks: Vec<_> = settlements.iter().map(|settlement| &settlement.delivery.lease.task_id).collect();
+        tracing::error!(%error, ?tasks, "attempts could not be settled together; any that cannot be settled \
+             individually will run again when their leases expire");
+    })?;
+
+    worker.pruner.count(settlements);
+    // The settlements are applied, even if the program's log subscriber panics.
+    catch_panic("settle", async {
+        settlements.iter().zip(replies).for_each(|(settlement, reply)| log(settlement, reply));
+    })
+    .await;
+    Ok(())
+}
+
+fn log(settlement: &Settlement, reply: SettleOutcome) {
+    let id = &settlement.delivery.lease.task_id;
+    let attempt = settlement.delivery.lease.attempt;
+    let task = settlement.delivery.task.as_str();
+    let meta = settlement.delivery.metadata.log_field();
+    match reply {
+        SettleOutcome::Stale => tracing::warn!(
+            %id, task, attempt, meta,
+            "lease lost: this attempt's settlement was rejected (was the worker paused longer than its lease?)"
+        ),
+        SettleOutcome::Applied(status @ (Status::Failed | Status::DeadLettered)) => {
+            let failure = match &settlement.transition {
+                Transition::Failed { failure } => Some(failure),
+                _ => None,
+            };
+            let error = failure.map(|failure| tracing::field::debug(&failure.message));
+            let kind = failure.map(|failure| failure.kind.as_str());
+            tracing::error!(%id, task, attempt, meta, %status, error, kind, "task failed");
+        }
+        SettleOutcome::Applied(Status::Queued) if settlement.transition == Transition::Release => {
+            tracing::info!(%id, task, attempt, meta, "unfinished task released; the attempt does not count");
+        }
+        SettleOutcome::Applied(status) => tracing::debug!(%id, task, attempt, meta, %status, "settled"),
+    }
+}

@@ -1,0 +1,56 @@
+//! Claims of zero tasks, for a worker without capacity. Such a *check* starts the runs of due schedules, and notifies another
+//! worker if tasks are ready.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dtq_core::store::DueSchedule;
+use futures_util::future::join_all;
+
+use super::queue::{Queue, SCHEDULE_INTERVAL};
+use super::round::ClaimOptions;
+use super::{ClaimLoop, schedule_runs};
+
+/// The minimum time between two passes over the queues, so that those that are due at about the same time share a lookup.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+
+impl ClaimLoop {
+    /// Checks the schedules of the queues that no round has reached lately, for example because there is no capacity.
+    pub(super) async fn watch_schedules(&self) {
+        loop {
+            let positions = 0..self.queues.len();
+            let overdue: Vec<_> = positions.filter(|&position| self.queues[position].take_schedule_check()).collect();
+            if !overdue.is_empty() && !self.idle.load(Ordering::Relaxed) {
+                let with_work =
+                    self.look_up(overdue, false).await.into_iter().filter(|(_, time)| *time == Some(Duration::ZERO));
+                self.check_all(with_work.map(|(position, _)| position).collect()).await;
+            }
+
+            // A round may find the first schedule of a queue meanwhile, which shortens its interval.
+            let next = self.queues.iter().map(Queue::next_schedule_check).fold(SCHEDULE_INTERVAL, Duration::min);
+            tokio::time::sleep(next.max(MIN_PAUSE)).await;
+        }
+    }
+
+    /// Checks the queues at these positions.
+    pub(super) async fn check_all(&self, positions: Vec<usize>) {
+        let check = |position: usize| async move {
+            let queue = &self.queues[position];
+            match self.claim(queue, ClaimOptions::default()).await {
+                Ok(claimed) => self.start_runs(&claimed.due_schedules).await,
+                // The claims of the main loop report outages.
+                Err(error) => tracing::debug!(queue = %queue.name, %error, "queue could not be checked"),
+            }
+        };
+        join_all(positions.into_iter().map(check)).await;
+    }
+
+    /// Starts the runs of due schedules.
+    pub(super) async fn start_runs(&self, due: &[DueSchedule]) {
+        let worker = self.worker();
+        for schedule in due {
+            let _pending = worker.liveness.call("start scheduled runs");
+            schedule_runs::start(worker.store(), schedule, &self.failed_runs).await;
+        }
+    }
+}

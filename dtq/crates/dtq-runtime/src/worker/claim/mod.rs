@@ -1,0 +1,302 @@
+//! The claim loop. It claims at most as many tasks as the worker has capacity for.
+
+mod activity;
+mod checks;
+mod functions;
+pub(crate) mod queue;
+mod round;
+pub(crate) mod schedule_runs;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use activity::Activity;
+use dtq_core::internal::lock;
+use dtq_core::store::{BATCH, Claim, ClaimKind, Result, WaitRequest};
+use dtq_core::types::{QueueName, WorkerId};
+use functions::{Functions, ThreadRequest};
+use futures_util::StreamExt;
+use futures_util::future::OptionFuture;
+use futures_util::stream::FuturesUnordered;
+use queue::Queue;
+use round::Round;
+use schedule_runs::FailedRuns;
+use tokio::time::Instant;
+
+use super::attempt::execute::Executor;
+use super::config::{QueueOrder, WorkerConfig};
+use super::health::outage::Outage;
+use super::health::readiness::LoopMonitor;
+use super::state::WorkerState;
+use super::state::capacity::Capacity;
+
+pub(crate) struct ClaimLoop {
+    kind: ClaimKind,
+    executor: Executor,
+    monitor: LoopMonitor,
+    capacity: Capacity,
+    functions: Functions,
+    queues: Vec<Queue>,
+    failed_runs: FailedRuns,
+    /// True while the loop has capacity, but no ready tasks. It then claims by itself when a schedule is due.
+    idle: AtomicBool,
+    /// True if the latest claim failed.
+    is_failing: AtomicBool,
+}
+
+/// The maximum number of concurrent claim rounds while the queues are long.
+const MAX_ROUNDS: usize = 4;
+
+/// How long a stopping worker tries to notify another one.
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// An idle worker that has just blocked a workflow gives the others a head start. One of them may have the right version for its
+/// quick retry.
+const RECENTLY_BLOCKED: Duration = Duration::from_millis(500);
+const HEAD_START: Duration = Duration::from_millis(50);
+
+impl ClaimLoop {
+    /// Creates the claim loops of a worker: one for the queues that have only plain functions, and one for the others. The
+    /// first claims only when a thread is free, so that the store need not skip any task. A worker with workflows has a third
+    /// loop for their resumptions, which must not wait for a slot.
+    pub(crate) fn all(executor: &Executor, monitor: &LoopMonitor, capacity: Capacity) -> Vec<Self> {
+        let WorkerState { config, registry, .. } = &*executor.worker;
+        let queues = || config.queues.iter().map(|(name, weight)| Queue::new(name.clone(), *weight, registry));
+        let (functions, others): (Vec<_>, Vec<_>) =
+            queues().partition(|queue| registry.has_only_functions(queue.name.as_str()));
+        let for_functions = capacity.for_functions(executor.worker.slots.functions.clone());
+        let with_workflows = queues().filter(|_| registry.has_workflows()).collect();
+        let loops = [
+            (ClaimKind::Tasks, functions, for_functions),
+            (ClaimKind::Tasks, others, capacity),
+            (ClaimKind::Resumptions, with_workflows, Capacity::for_resumptions()),
+        ];
+        let used = loops.into_iter().filter(|(_, queues, _)| !queues.is_empty());
+
+        let claim_loop = |(kind, queues, capacity)| Self {
+            kind,
+            executor: executor.clone(),
+            monitor: monitor.for_another_loop(),
+            capacity,
+            functions: Functions::new(kind, registry, executor.worker.slots.functions.clone()),
+            queues,
+            failed_runs: FailedRuns::default(),
+            idle: AtomicBool::new(false),
+            is_failing: AtomicBool::new(false),
+        };
+        used.map(claim_loop).collect()
+    }
+
+    fn worker(&self) -> &WorkerState {
+        &self.executor.worker
+    }
+
+    /// Returns false for the loop that claims resumptions. It leaves schedules, limits, threads and lost tasks to the others.
+    fn claims_tasks(&self) -> bool {
+        self.kind == ClaimKind::Tasks
+    }
+
+    /// Returns the names of the tasks that a claim would skip now.
+    fn skipped_names(&self, lacks_threads: bool) -> Vec<String> {
+        let mut names = self.worker().unknown_tasks.names();
+        if lacks_threads {
+            names.extend_from_slice(&self.functions.names);
+        }
+        names
+    }
+
+    /// Claims tasks and starts the runs of schedules until the worker stops.
+    pub(crate) async fn run(&self) {
+        let schedules = OptionFuture::from(self.claims_tasks().then(|| self.watch_schedules()));
+        tokio::join!(self.claim_tasks(), self.worker().stopping.run_until_cancelled(schedules));
+    }
+
+    /// Claims tasks until the worker stops.
+    ///
+    /// A round claims once from each queue that may have work. Finished tasks free capacity for the next round meanwhile. If
+    /// the queues are long, several rounds run concurrently to hide the round trip time. A pending claim is never
+    /// dropped, because its tasks would wait until their leases expire. For the same reason, this loop awaits
+    /// nothing outside of its `select!` while a round is pending.
+    async fn claim_tasks(&self) {
+        let stopping = &self.worker().stopping;
+        let mut state = LoopState::new(self);
+        let mut rounds = FuturesUnordered::new();
+
+        loop {
+            self.idle.store(false, Ordering::Relaxed);
+            let redeliver = self.plan_redelivery(&mut state);
+
+            let sizes = self.capacity.overlapping_claims();
+            let min_permits = if rounds.is_empty() { 1 } else { *sizes.start() };
+            let max_permits = if state.max_rounds == 1 { BATCH } else { *sizes.end() };
+            let round = tokio::select! {
+                biased;
+                () = stopping.cancelled() => break,
+                Some(round) = rounds.next() => round,
+                Some(mut permits) = self.capacity.acquire(min_permits, max_permits), if rounds.len() < state.max_rounds => {
+                    self.functions.reserve(&mut permits, &mut state.thread, &self.capacity);
+                    let visits = state.activity.plan_round(std::mem::take(&mut state.follows_wait));
+                    rounds.push(self.round(permits, visits, redeliver));
+                    continue;
+                }
+            };
+            self.finish_round(&mut state, round, rounds.is_empty()).await;
+        }
+
+        while let Some(round) = rounds.next().await {
+            state.record(&round);
+        }
+        let _ = tokio::time::timeout(NOTIFY_TIMEOUT, self.hand_over(&mut state)).await;
+    }
+
+    /// Returns true if the next round must request tasks whose delivery was lost.
+    fn plan_redelivery(&self, state: &mut LoopState) -> bool {
+        let now = Instant::now();
+        let mut is_due = false;
+        for (position, _) in self.queues.iter().enumerate().filter(|(_, queue)| queue.redelivery_is_due(now)) {
+            is_due = true;
+            state.activity.mark_ready(position);
+            // Such a round runs alone.
+            state.max_rounds = 1;
+        }
+        is_due
+    }
+
+    /// Records the result of a round. If it was the last pending one and the queues are empty, waits for new tasks, or pauses
+    /// after a failure.
+    async fn finish_round(&self, state: &mut LoopState, round: Round, is_last: bool) {
+        state.record(&round);
+        if round.is_exhausted {
+            self.hand_over(state).await;
+        }
+        state.notified = None;
+
+        let idle = is_last && !state.activity.has_ready();
+        self.idle.store(idle, Ordering::Relaxed);
+        let result = match round.failed {
+            Some(error) => Err(error),
+            None if idle => self.wait(state).await,
+            None => Ok(()),
+        };
+        match result {
+            Ok(()) => state.outage.record_success(),
+            Err(error) => {
+                let pause = state.outage.record_failure(&error);
+                // A failing queue must not delay the others.
+                if idle {
+                    // The loop receives no notifications during the pause.
+                    state.activity.look_up_all();
+                    self.worker().stopping.run_until_cancelled(tokio::time::sleep(pause)).await;
+                }
+            }
+        }
+    }
+
+    /// Called when the worker stops or has no capacity left. If it has just been idle, it passes its unused notifications and
+    /// its due times on to other workers. No round is pending then.
+    async fn hand_over(&self, state: &mut LoopState) {
+        let Some(mut queues) = state.notified.take() else { return };
+        queues.extend(state.activity.take_watched());
+        self.check_all(queues).await;
+    }
+
+    /// Waits for a notification, a due time, a poll or the requested thread, or until the worker can claim a suspect or stops.
+    async fn wait(&self, state: &mut LoopState) -> Result<()> {
+        let worker = self.worker();
+        let timeout = state.activity.max_wait();
+        let queues = self.queues.iter().map(|queue| queue.name.clone()).collect();
+        let wait =
+            WaitRequest { kind: self.kind, queues, timeout, unknown: self.skipped_names(state.thread.is_started()) };
+
+        // `None` if the store's wait has not returned. It may not even have begun.
+        let woken = async {
+            tokio::select! {
+                biased;
+                () = state.thread.granted() => Ok(None),
+                () = worker.isolation.free(), if state.activity.has_suspects() => Ok(None),
+                waited = worker.store().wait(wait) => waited.map(Some),
+            }
+        };
+
+        self.monitor.call_started(Instant::now() + timeout);
+        let _pending = worker.liveness.blocking_call("wait for tasks", timeout);
+        let waited = worker.stopping.run_until_cancelled(woken).await.transpose()?;
+        self.monitor.call_succeeded();
+        let Some(names) = waited else { return Ok(()) };
+
+        let positions =
+            names.iter().flatten().filter_map(|name| self.queues.iter().position(|queue| queue.name == *name));
+        state.record_wake_up(positions.collect(), names.is_some() && self.capacity.free() > 0);
+        if !self.claims_tasks() && lock(&worker.blocked_at).is_some_and(|at| at.elapsed() < RECENTLY_BLOCKED) {
+            tokio::time::sleep(HEAD_START).await;
+        }
+        Ok(())
+    }
+}
+
+/// Returns a request to claim up to `max` tasks. It reclaims none.
+pub(crate) fn claim_request(config: &WorkerConfig, worker: &WorkerId, queue: &QueueName, max: usize) -> Claim {
+    Claim {
+        kind: ClaimKind::Tasks,
+        queue: queue.clone(),
+        worker: worker.clone(),
+        max,
+        lease: config.lease,
+        heartbeat_timeout: config.heartbeat_timeout(),
+        reclaim_until: None,
+        sweep: false,
+        holding: None,
+        unknown: Vec::new(),
+        accepts_suspect: false,
+        functions: None,
+    }
+}
+
+/// What the claim loop carries from one round to the next.
+struct LoopState {
+    outage: Outage,
+    /// How many rounds may be pending.
+    max_rounds: usize,
+    activity: Activity,
+    /// From the end of a wait to the end of the next round: the notified queues that the round has not reached.
+    notified: Option<Vec<usize>>,
+    /// True if the next round starts as soon as the store's wait has returned.
+    follows_wait: bool,
+    thread: ThreadRequest,
+}
+
+impl LoopState {
+    fn new(claim_loop: &ClaimLoop) -> Self {
+        let worker = claim_loop.worker();
+        let is_strict = claim_loop.claims_tasks() && worker.config.order == QueueOrder::Strict;
+        Self {
+            outage: worker.outage("claim tasks"),
+            max_rounds: 1,
+            activity: Activity::new(claim_loop.queues.len(), is_strict, worker.config.poll_interval()),
+            notified: None,
+            follows_wait: false,
+            thread: claim_loop.functions.request(),
+        }
+    }
+
+    fn record(&mut self, round: &Round) {
+        self.max_rounds = if round.has_backlog { MAX_ROUNDS } else { 1 };
+        if round.needs_threads {
+            self.thread.start();
+        }
+        for &(position, next_work) in &round.lookups {
+            self.activity.record_lookup(position, next_work);
+        }
+        for &(position, queue) in &round.claims {
+            self.activity.record_claim(position, queue);
+            self.notified.iter_mut().for_each(|notified| notified.retain(|&other| other != position));
+        }
+    }
+
+    fn record_wake_up(&mut self, notified: Vec<usize>, follows_wait: bool) {
+        notified.iter().for_each(|&position| self.activity.mark_ready(position));
+        self.notified = Some(notified);
+        self.follows_wait = follows_wait;
+        self.max_rounds = 1;
+    }
+}

@@ -1,0 +1,249 @@
+//! A claim round: claims from the queues that may have work, in the configured order, until the permits are used up.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dtq_core::internal::failpoint;
+use dtq_core::store::{Claim, ClaimReply, FunctionLimit, LostAttempt, Result, StoreError, WorkQuery};
+use dtq_core::types::{Delivery, Status};
+use tokio::time::Instant;
+
+use super::activity::{QueueActivity, Visit};
+use super::functions::needs_thread;
+use super::queue::Queue;
+use super::{ClaimLoop, claim_request};
+use crate::worker::config::QueueOrder;
+use crate::worker::state::capacity::Permits;
+
+/// The result of a claim round.
+#[derive(Default)]
+pub(super) struct Round {
+    /// The queues that the round claimed from, by their positions.
+    pub(super) claims: Vec<(usize, QueueActivity)>,
+    /// The queues in which its lookup found no work for now, each with the time until there is some.
+    pub(super) lookups: Vec<(usize, Option<Duration>)>,
+    /// The round used all its permits.
+    pub(super) is_exhausted: bool,
+    /// A claim returned many tasks, and more are ready.
+    pub(super) has_backlog: bool,
+    /// Plain functions were skipped, because no thread was free.
+    pub(super) needs_threads: bool,
+    /// The error of the last claim that failed.
+    pub(super) failed: Option<StoreError>,
+}
+
+/// The tasks that one claim asks for; none by default. [`Claim`] describes the fields.
+#[derive(Default)]
+pub(super) struct ClaimOptions {
+    max: usize,
+    functions: Option<FunctionLimit>,
+    accepts_suspect: bool,
+    /// Also requests the tasks whose delivery was lost.
+    redeliver: bool,
+}
+
+impl ClaimLoop {
+    /// Claims from the queues in `visits` until `permits` are used up, which are at most a batch.
+    ///
+    /// `redeliver`: also requests tasks whose delivery was lost. No other round may be pending then, because
+    /// the store compares the leases that the worker holds.
+    pub(super) async fn round(&self, mut permits: Permits, mut visits: Vec<Visit>, redeliver: bool) -> Round {
+        self.sort(&mut visits);
+        let mut round = Round::default();
+        let mut next_work = HashMap::new();
+        for visit in &visits {
+            let can_use_thread = visit.needs_threads && permits.threads() > 0;
+            if !visit.has_work && !can_use_thread {
+                round.needs_threads |= visit.needs_threads;
+                if !visit.needs_lookup {
+                    continue;
+                }
+                // Not before now, because the queues with a backlog often use up the permits.
+                if next_work.is_empty() {
+                    let idle = visits.iter().filter(|visit| visit.needs_lookup).map(|visit| visit.queue).collect();
+                    // Plain functions can be ignored only if the loop requests a thread, because it then looks again.
+                    let lacks_threads = permits.threads() == 0 && visits.iter().any(|visit| visit.needs_threads);
+                    next_work.extend(self.look_up(idle, lacks_threads).await);
+                }
+                if let Some(&later) = next_work.get(&visit.queue).filter(|time| **time != Some(Duration::ZERO)) {
+                    round.lookups.push((visit.queue, later));
+                    continue;
+                }
+            }
+
+            let activity = self.claim_and_start(&self.queues[visit.queue], &mut permits, redeliver, &mut round).await;
+            round.claims.push((visit.queue, activity));
+            if round.is_exhausted {
+                break;
+            }
+        }
+        round
+    }
+
+    /// Returns each of these queues with the time until it has work. If the store fails, all may have work. Only their claims
+    /// show whether it works again, because a store that rejects writes still answers a lookup.
+    pub(super) async fn look_up(&self, positions: Vec<usize>, lacks_threads: bool) -> Vec<(usize, Option<Duration>)> {
+        let mut times = vec![Some(Duration::ZERO); positions.len()];
+        if !self.is_failing.load(Ordering::Relaxed) {
+            let worker = self.worker();
+            self.monitor.call_started(Instant::now());
+            let _pending = worker.liveness.call("claim tasks");
+            let queues = positions.iter().map(|&position| self.queues[position].name.clone()).collect();
+            let query = WorkQuery { kind: self.kind, queues, unknown: self.skipped_names(lacks_threads) };
+            match worker.store().next_work(query).await {
+                Ok(found) => {
+                    self.monitor.call_succeeded();
+                    times = found;
+                }
+                Err(error) => tracing::debug!(%error, "idle queues could not be identified; claiming from every queue"),
+            }
+        }
+        positions.into_iter().zip(times).collect()
+    }
+
+    /// Claims from one queue, and starts its tasks and the runs of its due schedules.
+    async fn claim_and_start(
+        &self,
+        queue: &Queue,
+        permits: &mut Permits,
+        redeliver: bool,
+        round: &mut Round,
+    ) -> QueueActivity {
+        // A redelivery may return a suspect, too. The guard lasts until the claimed tasks have guards of their own.
+        let redeliver = redeliver && queue.redelivery_is_due(Instant::now());
+        let isolation = if redeliver || !self.claims_tasks() { None } else { self.worker().isolation.try_claim() };
+        let accepts_suspect = isolation.is_some();
+        let options =
+            ClaimOptions { max: permits.count(), functions: self.functions.limit(permits), accepts_suspect, redeliver };
+        let mut claimed = match self.claim(queue, options).await {
+            Ok(claimed) => claimed,
+            Err(error) => {
+                round.failed = Some(error);
+                return QueueActivity::after_failure();
+            }
+        };
+
+        // If the claim accepted a suspect and got no reclaimed task, the suspects wait for a limit.
+        let is_limited = accepts_suspect && !claimed.deliveries.iter().any(|delivery| delivery.reclaimed);
+        round.needs_threads |= claimed.needs_threads;
+        round.has_backlog |= claimed.more && claimed.deliveries.len() >= *self.capacity.overlapping_claims().start();
+        self.start(std::mem::take(&mut claimed.deliveries), permits);
+        drop(isolation);
+        self.start_runs(&claimed.due_schedules).await;
+
+        // A worker without capacity must not wait: it would take notifications that it cannot use. A run of a schedule creates
+        // a ready task, which this worker may claim next.
+        round.is_exhausted = permits.count() == 0;
+        let has_more = round.is_exhausted || !claimed.due_schedules.is_empty();
+        QueueActivity::after_claim(&claimed, has_more, claimed.has_suspects && !is_limited)
+    }
+
+    fn start(&self, deliveries: Vec<Delivery>, permits: &mut Permits) {
+        for delivery in deliveries {
+            let is_function = self.worker().registry.get(&delivery.task).is_some_and(|task| needs_thread(&task.def));
+            // The store must not deliver more than requested. If it does, the lease of the rest expires, and
+            // it is reclaimed.
+            let Some(one) = permits.split(is_function) else { break };
+            self.executor.start(delivery, one);
+        }
+    }
+
+    pub(super) async fn claim(&self, queue: &Queue, options: ClaimOptions) -> Result<ClaimReply> {
+        let ClaimOptions { max, functions, accepts_suspect, redeliver } = options;
+        let worker = self.worker();
+        self.monitor.call_started(Instant::now());
+        let _pending = worker.liveness.call("claim tasks");
+        if self.claims_tasks() {
+            queue
+                .declare_limits(worker.store())
+                .await
+                .inspect_err(|_| self.is_failing.store(true, Ordering::Relaxed))?;
+            failpoint::reach("claim", "before");
+        }
+
+        // A worker without capacity could not run what it reclaims, and the owner may still come back.
+        let reclaim_until = worker.contact.reclaims_until(&queue.name).filter(|_| max > 0 && self.claims_tasks());
+        let claim = Claim {
+            kind: self.kind,
+            reclaim_until,
+            holding: redeliver.then(|| worker.leases.of_queue(&queue.name)),
+            unknown: worker.unknown_tasks.names(),
+            accepts_suspect,
+            functions,
+            ..claim_request(&worker.config, &worker.id, &queue.name, max)
+        };
+        let claimed = worker.store().claim(claim).await;
+        if reclaim_until.is_some() {
+            failpoint::reach("reclaim", "applied");
+        }
+
+        self.is_failing.store(claimed.is_err(), Ordering::Relaxed);
+        match &claimed {
+            Ok(claimed) => {
+                self.monitor.call_succeeded();
+                if self.claims_tasks() {
+                    queue.claimed(claimed);
+                }
+                log_lost(&claimed.lost);
+                claimed.lost.iter().for_each(|attempt| worker.counts.lost(attempt));
+                if redeliver {
+                    queue.redelivered(Instant::now());
+                }
+            }
+            Err(error) if error.may_be_applied() => queue.reply_lost(worker.config.lease, Instant::now()),
+            Err(_) => {}
+        }
+        claimed
+    }
+
+    /// Sorts the queues of a round.
+    fn sort(&self, visits: &mut Vec<Visit>) {
+        match self.worker().config.order {
+            // A busy queue must not starve the workflows of the others.
+            _ if !self.claims_tasks() => fastrand::shuffle(visits),
+            QueueOrder::Strict => {}
+            QueueOrder::Weighted => weighted_shuffle(visits, |visit| self.queues[visit.queue].weight, fastrand::f64),
+        }
+    }
+}
+
+/// Logs attempts whose worker is gone: one line for all tasks that run again, and one for each that does not.
+fn log_lost(lost: &[LostAttempt]) {
+    let (again, ended): (Vec<_>, Vec<_>) = lost.iter().partition(|attempt| attempt.status == Status::Queued);
+    if let Some(LostAttempt { task: id, name: task, attempt, reason, metadata, .. }) = again.first() {
+        tracing::warn!(%id, task, attempt, reason, tasks = again.len(), meta = metadata.log_field(),
+            "attempt lost; the task will run again");
+    }
+    for LostAttempt { task: id, name: task, attempt, status, reason, metadata } in ended {
+        tracing::error!(%id, task, attempt, %status, reason, meta = metadata.log_field(),
+            "attempt lost; the task will not run again");
+    }
+}
+
+/// Shuffles items so that each one's chance to be next is its share of the remaining weights. The algorithm is from Efraimidis
+/// and Spirakis, "Weighted random sampling with a reservoir" (2006).
+fn weighted_shuffle<T>(items: &mut Vec<T>, weight: impl Fn(&T) -> u32, mut random: impl FnMut() -> f64) {
+    let mut keyed: Vec<_> = items.drain(..).map(|item| (-random().ln() / f64::from(weight(&item)), item)).collect();
+    keyed.sort_by(|(one, _), (other, _)| one.total_cmp(other));
+    items.extend(keyed.into_iter().map(|(_, item)| item));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_weighted_order_has_every_queue_once_and_follows_the_weights() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut firsts = [0; 3];
+        for _ in 0..10_000 {
+            let mut queues = vec![0, 1, 2];
+            weighted_shuffle(&mut queues, |&queue| [1, 3, 6][queue], || random.f64());
+            firsts[queues[0]] += 1;
+            queues.sort_unstable();
+            assert_eq!(queues, [0, 1, 2]);
+        }
+        assert_eq!(firsts.map(|count| (count + 250) / 500), [2, 6, 12], "{firsts:?}");
+    }
+}

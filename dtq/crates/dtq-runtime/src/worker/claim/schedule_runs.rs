@@ -1,0 +1,204 @@
+//! Starts the runs of schedules that are due, and computes the next run.
+
+use std::collections::HashSet;
+use std::sync::Mutex;
+
+use dtq_core::internal::{failpoint, lock};
+use dtq_core::schedule::{Due, Recurrence, RecurrenceError, due, first_run};
+use dtq_core::store::{DueSchedule, RunOutcome, ScheduleRun, Store};
+use dtq_core::types::{MissedRunPolicy, OverlapPolicy, ScheduleId, ScheduleSpec, Timestamp};
+
+/// Schedules whose last run failed to start. The failure is logged once.
+pub(crate) type FailedRuns = Mutex<HashSet<ScheduleId>>;
+
+/// Starts the due runs of a schedule, and logs a failure. The next claim of any worker then returns the schedule again.
+pub(crate) async fn start(store: &dyn Store, due: &DueSchedule, failed: &FailedRuns) {
+    let id = &due.schedule.spec.id;
+    match try_start(store, due).await {
+        Ok(()) => drop(lock(failed).remove(id)),
+        Err(error) if lock(failed).insert(id.clone()) => {
+            tracing::warn!(schedule = %id, error, "scheduled run could not be started; retrying");
+        }
+        Err(_) => {}
+    }
+}
+
+async fn try_start(store: &dyn Store, due: &DueSchedule) -> Result<(), String> {
+    let id = &due.schedule.spec.id;
+    // This worker may be older than the worker that declared the schedule, or lack the `time-zones` feature.
+    let run = compute(due).map_err(|error| error.to_string())?;
+    failpoint::reach("run_schedule", "before");
+    let missed = run.missed;
+    let outcome = store.run_schedule(run).await.map_err(|error| error.to_string())?;
+
+    if missed > 0 && outcome != RunOutcome::Stale {
+        tracing::warn!(schedule = %id, missed, "scheduled runs missed: no worker could start them in time");
+    }
+    match outcome {
+        RunOutcome::Applied(tasks) if !tasks.is_empty() => {
+            tracing::debug!(schedule = %id, count = tasks.len(), "scheduled run started");
+        }
+        RunOutcome::Skipped => {
+            tracing::warn!(schedule = %id, "scheduled run skipped: the previous run has not finished");
+        }
+        RunOutcome::Applied(_) | RunOutcome::Stale => {}
+    }
+    Ok(())
+}
+
+/// Computes which runs of a schedule to start now, and its next run.
+fn compute(due_schedule: &DueSchedule) -> Result<ScheduleRun, RecurrenceError> {
+    let DueSchedule { schedule, now } = due_schedule;
+    let recurrence = Recurrence::from_timing(&schedule.spec.timing)?;
+    let spec = &schedule.spec;
+
+    let first = match schedule.next_run_at {
+        Some(next) if next <= *now => Some(next),
+        // The store returns a schedule before its next run if the clock was set back.
+        Some(_) => first_run(&recurrence, *now, schedule.last_run_at),
+        None => first_run(&recurrence, schedule.since.min(*now), schedule.last_run_at),
+    };
+    let Due { runs, count, next } = match first {
+        Some(first) if first <= *now => due(&recurrence, first, *now, max_runs(spec)),
+        next => Due { runs: Vec::new(), count: 0, next },
+    };
+    let runs: Vec<_> = runs.into_iter().filter(|run| !is_skipped(spec, *run, *now)).collect();
+
+    Ok(ScheduleRun {
+        id: spec.id.clone(),
+        revision: schedule.revision,
+        from: schedule.next_run_at,
+        next,
+        latest: runs.last().copied(),
+        missed: count.saturating_sub(runs.len()).try_into().unwrap_or(u32::MAX),
+        tasks: runs.iter().map(|_| spec.task_before(next.unwrap_or(Timestamp::MAX).since(*now))).collect(),
+        requested_by: None,
+    })
+}
+
+/// Returns how many runs may start in one step. It is 1 for `OverlapPolicy::Skip`, because tasks of one step run
+/// concurrently.
+fn max_runs(spec: &ScheduleSpec) -> usize {
+    if spec.missed == MissedRunPolicy::All && spec.overlap == OverlapPolicy::Allow {
+        MissedRunPolicy::MAX_RUNS
+    } else {
+        1
+    }
+}
+
+fn is_skipped(spec: &ScheduleSpec, run: Timestamp, now: Timestamp) -> bool {
+    spec.missed == MissedRunPolicy::Skip && now.since(run) > MissedRunPolicy::GRACE_PERIOD
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use dtq_core::types::{Policy, Priority, Schedule, ScheduleOrigin, Timing};
+
+    use super::*;
+
+    const HOUR: i64 = 3_600_000;
+
+    /// An hourly schedule with the next run at 01:00, `minutes` after midnight.
+    fn hourly(missed: MissedRunPolicy, overlap: OverlapPolicy, minutes: i64) -> DueSchedule {
+        let spec = ScheduleSpec {
+            id: "a".parse().unwrap(),
+            timing: Timing::Cron { expression: "0 * * * *".into(), zone: "UTC".into() },
+            missed,
+            overlap,
+            task: "a".into(),
+            payload: Bytes::new(),
+            priority: Priority::default(),
+            group: None,
+            on_failure: None,
+            metadata: dtq_core::types::Metadata::new(),
+            policy: Policy::DEFAULT,
+        };
+        let next = Some(Timestamp::from_millis(HOUR));
+        let schedule = Schedule {
+            spec,
+            origin: ScheduleOrigin::Client,
+            revision: 3,
+            paused: false,
+            declared: true,
+            since: Timestamp::default(),
+            next_run_at: next,
+            last_run_at: None,
+            last_task_id: None,
+            enqueued: 0,
+            skipped: 0,
+        };
+        DueSchedule { schedule, now: Timestamp::from_millis(minutes * 60_000) }
+    }
+
+    fn computed(due: &DueSchedule) -> (usize, Option<i64>, Option<i64>) {
+        let run = compute(due).unwrap();
+        assert_eq!((run.revision, run.from), (due.schedule.revision, due.schedule.next_run_at));
+        (run.tasks.len(), run.latest.map(|run| run.as_millis() / HOUR), run.next.map(|next| next.as_millis() / HOUR))
+    }
+
+    #[test]
+    fn a_run_in_time_starts_one_task_with_every_policy() {
+        for missed in [MissedRunPolicy::Skip, MissedRunPolicy::Once, MissedRunPolicy::All] {
+            assert_eq!(computed(&hourly(missed, OverlapPolicy::Allow, 60)), (1, Some(1), Some(2)));
+            assert_eq!(computed(&hourly(missed, OverlapPolicy::Allow, 61)), (1, Some(1), Some(2)));
+        }
+    }
+
+    #[test]
+    fn the_policy_decides_how_many_missed_runs_start() {
+        // At 05:30.
+        assert_eq!(computed(&hourly(MissedRunPolicy::Skip, OverlapPolicy::Allow, 330)), (0, None, Some(6)));
+        assert_eq!(computed(&hourly(MissedRunPolicy::Once, OverlapPolicy::Allow, 330)), (1, Some(5), Some(6)));
+        assert_eq!(computed(&hourly(MissedRunPolicy::All, OverlapPolicy::Allow, 330)), (5, Some(5), Some(6)));
+        assert_eq!(computed(&hourly(MissedRunPolicy::All, OverlapPolicy::Skip, 330)), (1, Some(5), Some(6)));
+        // At 05:00 the run of that time is not missed.
+        assert_eq!(computed(&hourly(MissedRunPolicy::Skip, OverlapPolicy::Allow, 300)), (1, Some(5), Some(6)));
+        let year = 365 * 24 * 60;
+        assert_eq!(computed(&hourly(MissedRunPolicy::All, OverlapPolicy::Allow, year)).0, MissedRunPolicy::MAX_RUNS);
+    }
+
+    #[test]
+    fn a_task_with_the_default_retention_is_kept_until_the_next_run() {
+        let hours_kept = |expression: &str, retention| {
+            let mut due = hourly(MissedRunPolicy::Once, OverlapPolicy::Allow, 60);
+            due.schedule.spec.timing = Timing::Cron { expression: expression.into(), zone: "UTC".into() };
+            due.schedule.spec.policy.retention = retention;
+            compute(&due).unwrap().tasks[0].policy.retention.as_secs() / 3600
+        };
+        let by_default = |expression| hours_kept(expression, Policy::DEFAULT.retention);
+        assert_eq!(["* * * * *", "0 1 * * *", "0 1 1 * *"].map(by_default), [1, 24, 7 * 24]);
+        assert_eq!(hours_kept("0 1 * * *", std::time::Duration::ZERO), 0);
+    }
+
+    /// Returns the minute of the next run after the clock was set back to `minute`. The latest run was at 05:00.
+    fn next_after_step(timing: &Timing, minute: i64) -> i64 {
+        let mut due = hourly(MissedRunPolicy::All, OverlapPolicy::Allow, minute);
+        let last = Timestamp::from_millis(5 * HOUR);
+        due.schedule.spec.timing = timing.clone();
+        due.schedule.last_run_at = Some(last);
+        due.schedule.next_run_at = Recurrence::from_timing(timing).unwrap().next_after(last);
+
+        let run = compute(&due).unwrap();
+        assert_eq!((run.tasks.len(), run.missed), (0, 0));
+        run.next.unwrap().as_millis() / 60_000
+    }
+
+    #[test]
+    fn a_small_step_back_repeats_no_run_and_a_large_one_stops_no_schedule() {
+        let cron = |expression: &str| Timing::Cron { expression: expression.into(), zone: "UTC".into() };
+        let next_runs = |timing: Timing| [300, 299, 295, 294, 240, 120].map(|minute| next_after_step(&timing, minute));
+        assert_eq!(next_runs(cron("* * * * *")), [301, 301, 301, 295, 241, 121]);
+        assert_eq!(next_runs(cron("0 * * * *")), [360, 360, 360, 360, 360, 180]);
+        assert_eq!(next_runs(cron("0 5 * * *")), [29 * 60; 6]);
+        assert_eq!(next_runs(Timing::Every(std::time::Duration::from_secs(60))), [301, 301, 296, 295, 241, 121]);
+    }
+
+    #[test]
+    fn the_first_run_is_after_the_creation() {
+        let mut fresh = hourly(MissedRunPolicy::All, OverlapPolicy::Allow, 60);
+        fresh.schedule.next_run_at = None;
+        fresh.schedule.since = Timestamp::from_millis(HOUR);
+        assert_eq!(computed(&fresh), (0, None, Some(2)));
+    }
+}

@@ -1,0 +1,330 @@
+//! The settings of a worker.
+
+use std::fmt;
+use std::num::NonZero;
+use std::time::Duration;
+
+use dtq_core::types::QueueName;
+
+use crate::outbox::Relay;
+
+/// The number of missed heartbeats after which other workers reclaim a worker's tasks.
+const MISSED_HEARTBEATS: u32 = 4;
+
+/// The settings of a [`Worker`](crate::Worker).
+///
+/// Start with [`WorkerConfig::new`] and chain the setters, or assign to the fields. [`Worker::new`](crate::Worker::new)
+/// validates the result. A [`#[dtq::main]`](https://docs.rs/dtq/latest/dtq/attr.main.html) program builds its settings from flags, environment
+/// variables and `dtq.toml` instead.
+///
+/// # Examples
+/// ```
+/// use dtq::WorkerConfig;
+/// use dtq::types::QueueName;
+/// use std::time::Duration;
+///
+/// let config = WorkerConfig::new()
+///     .weighted_queues([(QueueName::new("mail")?, 3), (QueueName::new("default")?, 1)])
+///     .concurrency(16)
+///     .drain_timeout(Duration::from_secs(60));
+/// # Ok::<(), dtq::types::NameError>(())
+/// ```
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct WorkerConfig {
+    /// The queues to claim from, with their weights. If empty, the worker uses every queue that a registered
+    /// task names, with equal weights so that none of them starves.
+    pub queues: Vec<(QueueName, u32)>,
+    /// How the worker chooses between the queues in `queues`; [`QueueOrder::Strict`] by default.
+    pub order: QueueOrder,
+    /// The maximum number of tasks that run at the same time; 64 by default.
+    pub concurrency: usize,
+    /// The maximum number of plain functions that run at the same time; the number of CPU cores by default. Raise it
+    /// for functions that mostly wait, such as for a database.
+    pub threads: usize,
+    /// The duration of a lease; 30 s by default. The worker renews it after a third of this time, so it does not limit
+    /// how long a task may run.
+    ///
+    /// Each lease carries a fencing token (Kleppmann, *Designing Data-Intensive Applications*, chapter 8). Once a task
+    /// has been reclaimed, the store rejects results and reports that carry the old token. Give all workers of a queue
+    /// the same lease.
+    pub lease: Duration,
+    /// How long a shutdown waits for running tasks; 30 s by default.
+    pub drain_timeout: Duration,
+    /// How long an async function may keep running after its task is cancelled or its lease is lost, before the worker
+    /// drops it; 10 s by default.
+    pub cancel_grace: Duration,
+    /// The time between heartbeats; 2 s by default, and at most a quarter of the lease.
+    ///
+    /// The heartbeat timeout is four times as long. If a worker sends no heartbeat for that time, other
+    /// workers reclaim its tasks. A worker reclaims tasks only after a whole heartbeat timeout of contact
+    /// with the store. This also applies after its start and after an outage.
+    pub heartbeat: Duration,
+    /// The largest encoded result in bytes; 16 MiB by default. A larger result fails its task.
+    pub max_result: usize,
+    /// The size of the cache of suspended [workflows](crate::Flow) in bytes; 16 MiB by default, or about 1,500
+    /// workflows. The worker replays the whole history of a workflow that is not cached. Zero turns the cache off.
+    pub workflow_cache: usize,
+    /// How long an idle worker waits before it polls the store; 3 s by default. The interval is shorter if
+    /// leases or heartbeats are short.
+    ///
+    /// New tasks and due tasks wake a worker without polling. Polling finds the tasks of workers that died.
+    pub poll: Duration,
+    /// The time between two reads of an [outbox](crate::App::outbox) without due rows; 100 ms by default.
+    pub outbox_poll: Duration,
+    /// How long store calls may fail before the worker is not ready; 10 s by default. See
+    /// [`Readiness`](crate::Readiness).
+    pub ready_threshold: Duration,
+    /// How long a loop of the worker may be stuck before the worker is stalled; 2 min by default. See
+    /// [`Liveness`](crate::Liveness).
+    pub stall_timeout: Duration,
+    /// The approximate number of bytes that the records of finished tasks may use in each queue. Beyond that, the
+    /// worker [prunes](crate::Queue::prune) the records that would expire soonest.
+    ///
+    /// The default (`None`) is 512 MiB. On a Redis server with `maxmemory`, it is a tenth of that memory, or a
+    /// hundredth while the server is over 80 % full.
+    pub retention_size: Option<u64>,
+    /// How long a task may wait for a worker that has its task function; 24 h by default. After that it
+    /// becomes a dead letter, unless a live worker of its queue has the function.
+    pub unknown_task_timeout: Duration,
+    /// The version of the program, which the dashboard shows. The default is the value of `DTQ_VERSION`. Without it,
+    /// `#[dtq::main]` uses the version of its package.
+    pub version: String,
+    /// The server that subscribers read from; the store's server by default.
+    pub(crate) subscribe_url: Option<ServerUrl>,
+}
+
+/// A URL that may contain a password. `Debug` does not show it.
+#[derive(Clone)]
+pub(crate) struct ServerUrl(pub(crate) String);
+
+impl fmt::Debug for ServerUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("(not shown)")
+    }
+}
+
+/// How a worker chooses between its queues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum QueueOrder {
+    /// Claims from a queue only while all queues before it are empty.
+    ///
+    /// Before each claim, a worker checks up to 32 earlier queues that were empty. It checks any others round-robin, so
+    /// a new task in one of those may start after a few claims from later queues.
+    #[default]
+    Strict,
+    /// Chooses a random order for each claim round, in proportion to the weights. No queue starves.
+    Weighted,
+}
+
+impl Default for WorkerConfig {
+    fn default() -> Self {
+        Self {
+            queues: Vec::new(),
+            order: QueueOrder::Strict,
+            concurrency: 64,
+            threads: std::thread::available_parallelism().map_or(1, NonZero::get),
+            lease: Duration::from_secs(30),
+            drain_timeout: Duration::from_secs(30),
+            cancel_grace: Duration::from_secs(10),
+            heartbeat: Duration::from_secs(2),
+            max_result: 16 * 1024 * 1024,
+            workflow_cache: 16 * 1024 * 1024,
+            poll: Duration::from_secs(3),
+            outbox_poll: Relay::DEFAULT_POLL_INTERVAL,
+            ready_threshold: Duration::from_secs(10),
+            stall_timeout: Duration::from_secs(120),
+            retention_size: None,
+            unknown_task_timeout: Duration::from_secs(24 * 3600),
+            version: std::env::var("DTQ_VERSION").unwrap_or_default(),
+            subscribe_url: None,
+        }
+    }
+}
+
+impl WorkerConfig {
+    /// Creates the default settings.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Claims from these queues, in this order. See [`QueueOrder::Strict`].
+    pub fn queues(mut self, queues: impl IntoIterator<Item = QueueName>) -> Self {
+        self.queues = queues.into_iter().map(|queue| (queue, 1)).collect();
+        self.order = QueueOrder::Strict;
+        self
+    }
+
+    /// Claims from these queues in proportion to their weights. See [`QueueOrder::Weighted`].
+    pub fn weighted_queues(mut self, queues: impl IntoIterator<Item = (QueueName, u32)>) -> Self {
+        self.queues = queues.into_iter().collect();
+        self.order = QueueOrder::Weighted;
+        self
+    }
+
+    /// Sets the maximum number of tasks that run at once. It must be at least 1; the default is 64.
+    pub fn concurrency(mut self, tasks: usize) -> Self {
+        self.concurrency = tasks;
+        self
+    }
+
+    /// Sets the maximum number of plain functions that run at once. It must be at least 1; the default is the number of
+    /// CPU cores.
+    pub fn threads(mut self, functions: usize) -> Self {
+        self.threads = functions;
+        self
+    }
+
+    /// Sets the [largest encoded result](#structfield.max_result) in bytes. The default is 16 MiB.
+    pub fn max_result(mut self, bytes: usize) -> Self {
+        self.max_result = bytes;
+        self
+    }
+
+    /// Sets the [size of the workflow cache](#structfield.workflow_cache) in bytes. The default is 16 MiB.
+    pub fn workflow_cache(mut self, bytes: usize) -> Self {
+        self.workflow_cache = bytes;
+        self
+    }
+
+    /// Sets the [lease duration](#structfield.lease), from 100 ms to 24 h. The default is 30 s.
+    pub fn lease(mut self, lease: Duration) -> Self {
+        self.lease = lease;
+        self
+    }
+
+    /// Sets the [heartbeat interval](#structfield.heartbeat), from 100 ms to 24 h. The default is 2 s.
+    pub fn heartbeat(mut self, interval: Duration) -> Self {
+        self.heartbeat = interval;
+        self
+    }
+
+    /// Sets how long a graceful shutdown waits for running tasks. The default is 30 s.
+    pub fn drain_timeout(mut self, timeout: Duration) -> Self {
+        self.drain_timeout = timeout;
+        self
+    }
+
+    /// Sets how long an async function may keep running after its task is cancelled or its lease is lost. The default
+    /// is 10 s.
+    pub fn cancel_grace(mut self, grace: Duration) -> Self {
+        self.cancel_grace = grace;
+        self
+    }
+
+    /// Sets the polling interval of an idle outbox relay, from 1 ms to 24 h. The default is 100 ms.
+    pub fn outbox_poll(mut self, interval: Duration) -> Self {
+        self.outbox_poll = interval;
+        self
+    }
+
+    /// Sets how long store calls may fail before the worker is no longer [ready](crate::Readiness), from 100 ms to
+    /// 24 h. The default is 10 s.
+    pub fn ready_threshold(mut self, threshold: Duration) -> Self {
+        self.ready_threshold = threshold;
+        self
+    }
+
+    /// Sets how long the worker may be stuck before it counts as [stalled](crate::Liveness), from 100 ms to 24 h. The
+    /// default is 2 min.
+    pub fn stall_timeout(mut self, timeout: Duration) -> Self {
+        self.stall_timeout = timeout;
+        self
+    }
+
+    /// Sets the [space for records of finished tasks](#structfield.retention_size) in each queue, in bytes. The
+    /// default is 512 MiB, or a tenth of Redis's `maxmemory` if that is set.
+    pub fn retention_size(mut self, bytes: u64) -> Self {
+        self.retention_size = Some(bytes);
+        self
+    }
+
+    /// Sets how long a task may wait for a worker that has its function, before it becomes a dead letter. The default
+    /// is 24 h.
+    pub fn unknown_task_timeout(mut self, timeout: Duration) -> Self {
+        self.unknown_task_timeout = timeout;
+        self
+    }
+
+    /// Sets the program version that the dashboard shows. The default is the value of `DTQ_VERSION`.
+    pub fn version(mut self, version: impl Into<String>) -> Self {
+        self.version = version.into();
+        self
+    }
+
+    /// Sets the server that subscribers read from, as `redis://[USER:PASSWORD@]HOST:PORT[/DB]`. An empty URL
+    /// means the store's server, which is the default.
+    pub fn subscribe_url(mut self, url: impl Into<String>) -> Self {
+        self.subscribe_url = Some(ServerUrl(url.into())).filter(|url| !url.0.is_empty());
+        self
+    }
+
+    pub(crate) fn queue_names(&self) -> Vec<QueueName> {
+        self.queues.iter().map(|(queue, _)| queue.clone()).collect()
+    }
+
+    /// Formats the queues as the setting is written: `high, default`, or `high=3, default=1`.
+    pub(crate) fn queue_list(&self) -> String {
+        let weighted = self.order == QueueOrder::Weighted && self.queues.len() > 1;
+        let show =
+            |(name, weight): &(QueueName, u32)| if weighted { format!("{name}={weight}") } else { name.to_string() };
+        self.queues.iter().map(show).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Returns the time between heartbeats. A lease lasts at least four heartbeats. So an outage that is too
+    /// short to miss a heartbeat does not end a lease.
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
+        const MIN_INTERVAL: Duration = Duration::from_millis(100);
+        self.heartbeat.min((self.lease / MISSED_HEARTBEATS).max(MIN_INTERVAL))
+    }
+
+    /// Returns the heartbeat timeout: other workers reclaim this worker's tasks if it sends no heartbeat for
+    /// that time.
+    pub(crate) fn heartbeat_timeout(&self) -> Duration {
+        self.heartbeat_interval().saturating_mul(MISSED_HEARTBEATS)
+    }
+
+    /// Returns how long an idle worker waits before it claims without a notification. No worker sends a
+    /// notification for the tasks of a dead worker.
+    pub(crate) fn poll_interval(&self) -> Duration {
+        self.poll.min(self.heartbeat_interval() * 3 / 2)
+    }
+
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), String> {
+        const MIN_LEASE: Duration = Duration::from_millis(100);
+        const MIN_POLL: Duration = Duration::from_millis(1);
+        const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
+
+        if self.concurrency == 0 {
+            return Err("concurrency is 0: a worker must run at least 1 task at once".into());
+        }
+        if self.threads == 0 {
+            return Err("threads is 0: a worker must run at least 1 plain function at once".into());
+        }
+
+        for (name, value, min) in [
+            ("lease", self.lease, MIN_LEASE),
+            ("heartbeat", self.heartbeat, MIN_LEASE),
+            ("poll", self.poll, MIN_POLL),
+            ("outbox_poll", self.outbox_poll, MIN_POLL),
+            ("ready_threshold", self.ready_threshold, MIN_LEASE),
+            ("stall_timeout", self.stall_timeout, MIN_LEASE),
+        ] {
+            if value < min || value > MAX_DURATION {
+                let show = humantime::format_duration;
+                let min = show(min);
+                let max = show(MAX_DURATION);
+                return Err(format!("{name} is {}: it must be between {min} and {max}", show(value)));
+            }
+        }
+
+        match self.queues.iter().find(|(_, weight)| *weight == 0) {
+            Some((queue, _)) => {
+                Err(format!("queue {queue:?} has weight 0, so the worker would never claim from it: remove it"))
+            }
+            None => Ok(()),
+        }
+    }
+}

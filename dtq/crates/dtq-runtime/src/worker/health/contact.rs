@@ -1,0 +1,114 @@
+//! Measures how long this worker has been in contact with the store without a gap.
+//!
+//! During an outage no worker can renew a lease or send a heartbeat. The first worker that claims afterwards
+//! must not conclude that the others died. So a worker reclaims tasks only after a heartbeat timeout of
+//! contact without a gap. By then every live worker has renewed its leases.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use dtq_core::internal::lock;
+use dtq_core::types::{QueueName, Timestamp};
+
+/// The minimum contact time if heartbeat timeouts are shorter. Every live worker reconnects within this time.
+const RECONNECT_TIME: Duration = Duration::from_secs(2);
+
+/// The period of successful heartbeats without a gap, in the store's time. Each queue has its own, because the nodes of a
+/// cluster have their own outages and clocks.
+#[derive(Debug)]
+pub(crate) struct StoreContact {
+    heartbeat_timeout: Duration,
+    spans: Mutex<HashMap<QueueName, Span>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Span {
+    first: Timestamp,
+    latest: Timestamp,
+}
+
+impl StoreContact {
+    /// Creates the state of a worker that has not reached the store yet.
+    pub(crate) fn new(heartbeat_timeout: Duration) -> Self {
+        Self { heartbeat_timeout, spans: Mutex::default() }
+    }
+
+    /// Records a successful heartbeat at this time of the store. Returns true if a new contact begins. The
+    /// caller then renews the queue's leases, because some may have expired during the outage.
+    pub(crate) fn heartbeat_at(&self, queue: &QueueName, at: Timestamp) -> bool {
+        let mut spans = lock(&self.spans);
+        // If the store's clock went back, this is another server.
+        let continues = |span: &Span| span.latest <= at && at <= span.latest.plus(self.longest_gap());
+        let before = spans.get(queue).copied().filter(continues);
+        spans.insert(queue.clone(), Span { first: before.map_or(at, |span| span.first), latest: at });
+        before.is_none()
+    }
+
+    /// Returns the store's time until which this worker may reclaim tasks, or `None` if the contact is too
+    /// short. A claim that arrives later may have been delayed by an outage.
+    pub(crate) fn reclaims_until(&self, queue: &QueueName) -> Option<Timestamp> {
+        let Span { first, latest } = *lock(&self.spans).get(queue)?;
+        let long_enough = latest.since(first) >= self.heartbeat_timeout.max(RECONNECT_TIME);
+        long_enough.then(|| latest.plus(self.longest_gap()))
+    }
+
+    /// Returns the longest gap between two heartbeats of one contact. After a longer gap, leases and
+    /// heartbeats of other workers may have expired.
+    fn longest_gap(&self) -> Duration {
+        self.heartbeat_timeout / 2
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn second(second: i64) -> Timestamp {
+        Timestamp::from_millis(second * 1000)
+    }
+
+    /// The contact of a worker with default settings, after heartbeats at these seconds.
+    fn after(heartbeats: impl IntoIterator<Item = i64>) -> StoreContact {
+        let contact = StoreContact::new(Duration::from_secs(8));
+        for at in heartbeats {
+            contact.heartbeat_at(&QueueName::default(), second(at));
+        }
+        contact
+    }
+
+    #[test]
+    fn a_worker_reclaims_after_a_heartbeat_timeout_of_contact_and_until_its_heartbeats_stop() {
+        assert_eq!(after([]).reclaims_until(&QueueName::default()), None);
+        assert_eq!(after([100, 102, 104, 106]).reclaims_until(&QueueName::default()), None);
+        assert_eq!(after([100, 102, 104, 106, 108]).reclaims_until(&QueueName::default()), Some(second(112)));
+    }
+
+    #[test]
+    fn contact_begins_again_after_an_outage_and_on_a_server_whose_clock_shows_less() {
+        let long = || (100..200).step_by(2);
+        for back in [225, 260, 50] {
+            assert_eq!(
+                after(long().chain((back..=back + 6).step_by(2))).reclaims_until(&QueueName::default()),
+                None,
+                "{back}"
+            );
+            assert_eq!(
+                after(long().chain((back..=back + 8).step_by(2))).reclaims_until(&QueueName::default()),
+                Some(second(back + 12)),
+                "{back}"
+            );
+        }
+    }
+
+    #[test]
+    fn with_short_timeouts_other_workers_have_two_seconds_to_reconnect() {
+        let contact = StoreContact::new(Duration::from_millis(400));
+        for tenth in 0..=19 {
+            assert_eq!(contact.heartbeat_at(&QueueName::default(), Timestamp::from_millis(tenth * 100)), tenth == 0);
+            assert_eq!(contact.reclaims_until(&QueueName::default()), None);
+        }
+        assert!(!contact.heartbeat_at(&QueueName::default(), second(2)));
+        assert_eq!(contact.reclaims_until(&QueueName::default()), Some(Timestamp::from_millis(2200)));
+    }
+}

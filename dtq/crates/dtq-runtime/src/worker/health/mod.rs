@@ -1,0 +1,9 @@
+//! The worker's connection to its store: outages, readiness, and permission to reclaim. Counts of its attempts.
+
+pub(crate) mod contact;
+pub mod counts;
+pub(crate) mod liveness;
+pub(crate) mod outage;
+pub(crate) mod readiness;
+pub(crate) mod subscriber_stats;
+pub(crate) mod supervise;

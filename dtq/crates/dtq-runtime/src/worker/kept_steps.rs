@@ -1,0 +1,59 @@
+//! Deletes the [kept steps](KeptStep) that no workflow needs any more.
+//!
+//! A step and its workflow can be on different nodes of a cluster, so a worker compares them instead of the store. That needs no
+//! transaction: once a workflow has succeeded, has started over or is gone, it never needs its earlier steps again.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dtq_core::store::{HistoryCursor, KeptStep, Result, Store};
+use dtq_core::types::{QueueName, Status, TaskId};
+use futures_util::future::join_all;
+
+use crate::workflow;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// Checks the kept steps of some queues at intervals. The outage of one queue does not delay the others. Never returns.
+pub(super) async fn keep_checking(store: &dyn Store, queues: &[QueueName]) {
+    join_all(queues.iter().map(|queue| keep_checking_queue(store, queue))).await;
+}
+
+async fn keep_checking_queue(store: &dyn Store, queue: &QueueName) {
+    loop {
+        // The heartbeat reports an outage.
+        if let Err(error) = check(store, queue).await {
+            tracing::debug!(%queue, %error, "the records of finished steps could not be checked; retrying");
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+async fn check(store: &dyn Store, queue: &QueueName) -> Result<()> {
+    loop {
+        let mut steps: Vec<KeptStep> = store.due_kept_steps(queue).await?;
+        if steps.is_empty() {
+            return Ok(());
+        }
+        let workflows: BTreeSet<_> = steps.iter().map(|step| step.workflow.clone()).collect();
+        for id in workflows {
+            let first_needed = match first_needed_step(store, &id).await {
+                Err(error) if error.is_transient() => return Err(error),
+                // A damaged workflow keeps all of its steps.
+                found => found.unwrap_or(Some(0)),
+            };
+            steps.retain(|step| step.workflow != id || first_needed.is_none_or(|first| step.number < first));
+        }
+        if !steps.is_empty() {
+            store.delete_kept_steps(queue, steps).await?;
+        }
+    }
+}
+
+/// Returns the number of the first step that a requeue of a workflow could continue, or `None` if it needs none of its steps.
+async fn first_needed_step(store: &dyn Store, id: &TaskId) -> Result<Option<u32>> {
+    if store.get(id).await?.is_none_or(|workflow| workflow.status == Status::Succeeded) {
+        return Ok(None);
+    }
+    Ok(Some(workflow::first_number(&store.history(id, &HistoryCursor::default()).await?)))
+}

@@ -1,0 +1,244 @@
+//! Renews leases and sends heartbeats and counts in a thread of its own.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dtq_core::internal::simulation::in_process;
+use dtq_core::store::{
+    BATCH, CancellationQuery, Heartbeat, HeartbeatScope, RenewOutcome, Renewal, Result, Store, sampling,
+};
+use dtq_core::types::{Lease, QueueName};
+use futures_util::future::join_all;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::reports;
+use crate::worker::attempt::blocking;
+use crate::worker::declared_schedules::DeclaredSchedules;
+use crate::worker::health::outage::Outage;
+use crate::worker::health::readiness::Readiness;
+use crate::worker::health::supervise::{on_own_thread, supervise};
+use crate::worker::state::WorkerState;
+use crate::worker::{kept_steps, unreadable_workflows};
+
+/// How long one request for cancellations waits. A worker with running tasks repeats it at this interval.
+const CANCELLATION_WAIT: Duration = Duration::from_secs(10);
+
+/// Starts the renewal thread. The returned receiver resolves when the thread has ended.
+pub(crate) fn start(worker: Arc<WorkerState>, readiness: Readiness) -> std::io::Result<oneshot::Receiver<()>> {
+    on_own_thread("dtq-renew", async move {
+        // Logged by this thread, because handlers may block the main runtime.
+        let _watchers = [
+            tokio::spawn(in_process(readiness.log_changes())),
+            tokio::spawn(in_process(worker.liveness.clone().log_stalls())),
+            tokio::spawn(in_process(supervise("watch threads", blocking::watch_threads))),
+        ]
+        .map(AbortOnDropHandle::new);
+        supervise("renew", || run(&worker)).await;
+        worker.pending_reports.close();
+    })
+}
+
+async fn run(worker: &WorkerState) {
+    let Some(store) = own_connection(worker).await else { return };
+    let queues = worker.config.queue_names();
+    let workflow_queues = if worker.registry.has_workflows() { &queues[..] } else { &[] };
+    tokio::join!(
+        renew(worker, &*store),
+        watch_cancellations(worker, &*store),
+        send_heartbeats(worker, &*store),
+        declare_schedules(worker, &*store),
+        worker.leaving.run_until_cancelled(store_definitions(worker, &*store)),
+        worker.counts.keep_sending(&*store, &worker.leaving),
+        worker.leaving.run_until_cancelled(sampling::keep_sampling(&*store)),
+        worker.leaving.run_until_cancelled(worker.pruner.run(&*store)),
+        worker.leaving.run_until_cancelled(kept_steps::keep_checking(&*store, &queues)),
+        worker.leaving.run_until_cancelled(unreadable_workflows::resume(&*store, workflow_queues)),
+        worker.leaving.run_until_cancelled(reports::run(worker, &*store)),
+    );
+}
+
+async fn own_connection(worker: &WorkerState) -> Option<Arc<dyn Store>> {
+    let mut outage = worker.outage("connect for renewal");
+    loop {
+        match worker.store().dedicated().await {
+            Ok(store) => {
+                outage.record_success();
+                return Some(store);
+            }
+            Err(error) => pause(worker, outage.record_failure(&error)).await?,
+        }
+    }
+}
+
+/// Renews leases after a third of their duration, so two renewals may fail before a lease expires. They are checked
+/// three times as often, so that no renewal is late.
+async fn renew(worker: &WorkerState, store: &dyn Store) {
+    let age = worker.config.lease / 3;
+    let mut outage = worker.outage("renew leases");
+    let next = || tokio::time::timeout(age / 3, worker.leases.urgent());
+    while worker.leaving.run_until_cancelled(next()).await.is_some() {
+        match worker.renew_leases(store, age).await {
+            Ok(()) => outage.record_success(),
+            Err(error) => {
+                pause(worker, outage.record_failure(&error)).await;
+            }
+        }
+    }
+}
+
+/// Waits for cancellation requests while tasks are running. Sends no request while the worker is idle.
+async fn watch_cancellations(worker: &WorkerState, store: &dyn Store) {
+    let leases = &worker.leases;
+    let leaving = &worker.leaving;
+    let mut outage = worker.outage("watch for cancellations");
+    let mut after = None;
+    let mut wait = CANCELLATION_WAIT;
+    loop {
+        if leases.count() == 0 {
+            // This loop calls the store only while tasks are running.
+            outage.record_success();
+        }
+        let Some(()) = leaving.run_until_cancelled(leases.wait_for_any()).await else { return };
+        let query = CancellationQuery { queues: worker.config.queue_names(), after: after.clone(), wait };
+        let Some(answer) = leaving.run_until_cancelled(store.cancellations(query)).await else { return };
+        match answer {
+            Ok(cancellations) => {
+                outage.record_success();
+                after = cancellations.next;
+                wait = CANCELLATION_WAIT;
+                leases.cancel_requested(cancellations.tasks);
+                if cancellations.incomplete {
+                    leases.renew_at_once(|_| true);
+                }
+            }
+            Err(error) => {
+                // After a failure, request all known cancellations again rather than miss one. Do not
+                // wait for new ones, so that the end of the outage is noticed at once.
+                after = None;
+                wait = Duration::ZERO;
+                pause(worker, outage.record_failure(&error)).await;
+            }
+        }
+    }
+}
+
+/// Sends heartbeats until the worker leaves, and then deregisters it.
+async fn send_heartbeats(worker: &WorkerState, store: &dyn Store) {
+    let scopes = store.heartbeat_scopes(&worker.config.queue_names());
+    join_all(scopes.iter().map(|scope| keep_contact(worker, store, scope))).await;
+
+    // Optional: without it, the heartbeat expires.
+    let deregistration = tokio::time::timeout(worker.config.heartbeat_interval(), store.deregister_worker(&worker.id));
+    if let Ok(Err(error)) = deregistration.await {
+        tracing::debug!(%error, "worker could not be deregistered; its heartbeat will expire");
+    }
+}
+
+/// Returns the worker's next heartbeat in a scope.
+fn heartbeat(worker: &WorkerState, scope: &HeartbeatScope) -> Heartbeat {
+    Heartbeat {
+        worker: worker.id.clone(),
+        ttl: worker.config.heartbeat_timeout(),
+        info: scope.has_registry.then(|| worker.info()),
+        queues: scope.queues.clone(),
+        holding: worker.leases.queues().into_iter().filter(|queue| scope.queues.contains(queue)).collect(),
+    }
+}
+
+/// Repeats the heartbeat of a scope, and records each reply as contact with its queues.
+async fn keep_contact(worker: &WorkerState, store: &dyn Store, scope: &HeartbeatScope) {
+    let mut outage = worker.outage("send a heartbeat");
+    let mut failed = false;
+    loop {
+        let pending = worker.liveness.call("send a heartbeat");
+        let sent = store.heartbeat(heartbeat(worker, scope)).await.map(|at| {
+            for queue in &scope.queues {
+                // The store may be reachable only for a moment: renew the leases now.
+                if worker.contact.heartbeat_at(queue, at) || failed {
+                    worker.leases.renew_at_once(|lease| lease.task_id.queue() == queue);
+                }
+            }
+        });
+        drop(pending);
+        failed = sent.is_err();
+        if pause_after(worker, sent, &mut outage).await.is_none() {
+            return;
+        }
+    }
+}
+
+/// Declares the schedules with each heartbeat. This restores them soon after a store lost its data.
+async fn declare_schedules(worker: &WorkerState, store: &dyn Store) {
+    let mut declarations = DeclaredSchedules::new(&worker.registry.schedules(), &worker.config.queue_names());
+    let mut outage = worker.outage("declare schedules");
+    while !declarations.is_empty() {
+        if pause_after(worker, declarations.declare(store).await, &mut outage).await.is_none() {
+            break;
+        }
+    }
+}
+
+/// Stores the definitions of the tasks. The repetition restores them after a loss of data, and after a worker of another
+/// version replaced them.
+async fn store_definitions(worker: &WorkerState, store: &dyn Store) {
+    const INTERVAL: Duration = Duration::from_secs(300);
+    let definitions = worker.registry.definitions();
+    while !definitions.is_empty() {
+        let stored = store.store_definitions(definitions.clone()).await;
+        // The heartbeat reports an outage.
+        let stored = stored.inspect_err(|error| tracing::debug!(%error, "task definitions could not be stored"));
+        tokio::time::sleep(if stored.is_ok() { INTERVAL } else { worker.config.heartbeat_interval() }).await;
+    }
+}
+
+/// Waits for the next heartbeat, or for the next retry after a failure.
+async fn pause_after(worker: &WorkerState, outcome: Result<()>, outage: &mut Outage) -> Option<()> {
+    let duration = match outcome {
+        Ok(()) => {
+            outage.record_success();
+            worker.config.heartbeat_interval()
+        }
+        Err(error) => outage.record_failure(&error),
+    };
+    pause(worker, duration).await
+}
+
+/// Waits for this duration. Returns `None` if the thread must stop.
+async fn pause(worker: &WorkerState, duration: Duration) -> Option<()> {
+    worker.leaving.run_until_cancelled(tokio::time::sleep(duration)).await
+}
+
+impl WorkerState {
+    /// Renews the leases that were not renewed for `age`, and those of cancelled tasks. Cancels the handlers of
+    /// cancelled and lost tasks.
+    pub(crate) async fn renew_leases(&self, store: &dyn Store, age: Duration) -> Result<()> {
+        let mut due: BTreeMap<QueueName, Vec<Lease>> = BTreeMap::new();
+        for lease in self.leases.take_due(age, Instant::now()) {
+            due.entry(lease.task_id.queue().clone()).or_default().push(lease);
+        }
+        // The outage of one queue must not let the leases of others expire.
+        let renewals: Vec<_> = due.iter().map(|(queue, leases)| self.renew_in(store, queue, leases)).collect();
+        join_all(renewals).await.into_iter().collect()
+    }
+
+    async fn renew_in(&self, store: &dyn Store, queue: &QueueName, leases: &[Lease]) -> Result<()> {
+        let renew_again = || self.leases.renew_at_once(|lease| lease.task_id.queue() == queue);
+        for leases in leases.chunks(BATCH) {
+            let renewal = Renewal { worker: self.id.clone(), leases: leases.to_vec(), lease: self.config.lease };
+            let _pending = self.liveness.call("renew leases");
+            let answers = store.renew(renewal).await.inspect_err(|_| renew_again())?;
+            for (lease, answer) in leases.iter().zip(answers) {
+                match answer {
+                    RenewOutcome::Renewed => {}
+                    RenewOutcome::CancelRequested(reason) => self.leases.cancel(lease, reason),
+                    // Usually the task was just settled. The lease is lost only if this worker still holds it.
+                    RenewOutcome::Lost => self.leases.lost(lease),
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,345 @@
+//! Starts and stops a worker.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use dtq_core::internal::lock;
+use dtq_core::internal::simulation::in_process;
+use dtq_core::store::StoreError;
+use dtq_core::types::WorkerId;
+use futures_util::future::{join, join_all};
+use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::task::JoinHandle;
+
+use super::app::App;
+use super::attempt::execute::Executor;
+use super::attempt::settle;
+use super::claim::ClaimLoop;
+use super::config::WorkerConfig;
+use super::errors::WorkerError;
+use super::health::liveness::Liveness;
+use super::health::readiness::{LoopMonitor, Readiness};
+use super::health::subscriber_stats::SubscriberStats;
+use super::health::supervise::supervise;
+use super::leases::renewal;
+use super::state::WorkerState;
+use super::state::capacity::Capacity;
+use super::subscriptions::{self, Subscriptions};
+use crate::client::{Client, RuntimeUser};
+use crate::context::shared_state::States;
+use crate::handler::panics;
+use crate::outbox::{self, Outbox, Relay};
+use crate::registry::Registry;
+use crate::workflow::relay_progress::RelayProgress;
+use crate::workflow::runtime::Host;
+
+/// The maximum number of task names in the first log line of a worker.
+const MAX_LOGGED_NAMES: usize = 100;
+
+/// A worker that is configured but not yet running.
+///
+/// A worker claims tasks from its queues, runs them, and stores their outcomes. It holds a lease on each running task
+/// and sends heartbeats, so that other workers can reclaim its tasks if it dies. It keeps running through an outage of
+/// the store.
+///
+/// Use this type to embed a worker in your own program. It installs no signal handlers and no `tracing` subscriber. For
+/// a standalone worker program, use [`#[dtq::main]`](https://docs.rs/dtq/latest/dtq/attr.main.html).
+///
+/// # Examples
+/// ```no_run
+/// use dtq::{App, Client, Worker, WorkerConfig};
+///
+/// #[dtq::task]
+/// async fn greet(#[state] greeting: &String, name: String) {
+///     println!("{greeting}, {name}!");
+/// }
+///
+/// #[tokio::main]
+/// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+///     let client = Client::connect("sqlite:tasks.db")?;
+///     let mut app = App::new();
+///     app.state(String::from("Hello"));
+///     let worker = Worker::new(client, app, WorkerConfig::new())?.start().await?;
+///
+///     // The worker runs in the background, and its client is now the default.
+///     greet::enqueue("Ada".into()).await?;
+///
+///     dtq::shutdown_signal().await;
+///     if !worker.stop().await.drained {
+///         eprintln!("some tasks were interrupted and will run again");
+///     }
+///     Ok(())
+/// }
+/// ```
+#[derive(Debug)]
+pub struct Worker {
+    client: Client,
+    registry: Registry,
+    subscriptions: Subscriptions,
+    outboxes: Vec<Outbox>,
+    states: States,
+    config: WorkerConfig,
+}
+
+impl Worker {
+    /// Creates a worker and validates its tasks, state and settings. This does not contact the store.
+    ///
+    /// # Errors
+    /// - [`WorkerError::Registry`] if there is nothing to run, two tasks have the same name, a schedule is invalid, or
+    ///   a task needs state that `app` lacks.
+    /// - [`WorkerError::Config`] if a setting is out of range.
+    /// - `WorkerError::Subscriber` if a subscriber is invalid or has no server to read from.
+    /// - [`WorkerError::Store`] if the [URL for subscribers](WorkerConfig::subscribe_url) is invalid.
+    pub fn new(client: Client, app: App, mut config: WorkerConfig) -> Result<Self, WorkerError> {
+        let outboxes = app.outboxes();
+        let (registry, subscribers, states) = app.checked()?;
+        if config.queues.is_empty() {
+            config = config.weighted_queues(registry.queues().into_iter().map(|queue| (queue, 1)));
+        }
+        config.check().map_err(WorkerError::Config)?;
+        let subscriptions = Subscriptions::new(subscribers, &states, &client, &config)?;
+        Ok(Self { client, registry, subscriptions, outboxes, states, config })
+    }
+
+    /// Returns the tasks that this worker runs.
+    #[doc(hidden)]
+    pub fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    /// Starts the worker in the background on the current Tokio runtime.
+    ///
+    /// If the store is unreachable, the worker still starts and keeps retrying: see [`RunningWorker::readiness`].
+    /// Calls that name no client now use the worker's store. If the process has several stores, see [`Client::current`].
+    ///
+    /// # Errors
+    /// Returns [`WorkerError::Store`] if the store returns a permanent error, for example because its configuration
+    /// does not work with dtq. Returns [`WorkerError::Thread`] if a thread cannot be spawned, and
+    /// [`WorkerError::ForeignOutbox`] if an outbox belongs to another store.
+    ///
+    /// # Panics
+    /// Panics if it is polled outside a Tokio runtime.
+    pub async fn start(self) -> Result<RunningWorker, WorkerError> {
+        self.probe().await?;
+        for outbox in &self.outboxes {
+            if let Some(problem) = outbox::find_other_owner(outbox, &**self.client.store()).await {
+                return Err(WorkerError::ForeignOutbox(problem));
+            }
+        }
+        if cfg!(panic = "abort") {
+            tracing::warn!(
+                "built with panic = \"abort\": a panic in one task aborts this process and all its running tasks"
+            );
+        }
+        panics::install_hook();
+        // Futures that a handler spawns leave its scope, and must not use another store.
+        self.client.use_on_runtime(RuntimeUser::Worker);
+        let outboxes: Vec<_> =
+            self.outboxes.into_iter().map(|outbox| (outbox, Arc::<RelayProgress>::default())).collect();
+        let host = Host::Worker(outboxes.iter().map(|(_, progress)| progress.clone()).collect());
+        let worker = WorkerState::new(self.client, self.registry, self.states, self.config, host)?;
+        tracing::info!(worker = %worker.id, store = worker.store().address(), tasks = worker.registry.names(MAX_LOGGED_NAMES),
+            queues = worker.config.queue_list(), concurrency = worker.config.concurrency,
+            threads = worker.config.threads, "worker started");
+        Ok(RunningWorker::launch(worker, &self.subscriptions, outboxes)?)
+    }
+
+    async fn probe(&self) -> Result<(), StoreError> {
+        self.subscriptions.probe().await?;
+        match self.client.check().await {
+            Ok(warnings) => {
+                warnings.iter().for_each(|warning| tracing::warn!("{}", warning.message));
+                Ok(())
+            }
+            Err(error) if error.is_transient() => {
+                // The worker loops log a warning about the outage.
+                tracing::info!(%error, "store not ready; the worker will wait for it");
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// The result of [`RunningWorker::stop`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShutdownReport {
+    /// True if all running tasks finished and were settled. False if some tasks were released unfinished, or
+    /// could not be settled.
+    pub drained: bool,
+}
+
+/// A handle to a running worker, returned by [`Worker::start`].
+///
+/// Dropping the handle does not stop the worker. Call [`RunningWorker::stop`] for a graceful shutdown.
+#[derive(Debug)]
+pub struct RunningWorker {
+    worker: Arc<WorkerState>,
+    claim: JoinHandle<()>,
+    settle: JoinHandle<()>,
+    relays: Vec<JoinHandle<()>>,
+    /// Resolves when the renewal thread has ended.
+    renewal_ended: oneshot::Receiver<()>,
+    readiness: Readiness,
+    running_subscriptions: subscriptions::Running,
+}
+
+/// What can be observed of a worker, also after it has stopped.
+#[allow(missing_docs, reason = "the types of the fields describe them")]
+pub struct Observed {
+    pub registry: Registry,
+    pub readiness: Readiness,
+    pub liveness: Liveness,
+    pub counts: Arc<super::health::counts::AttemptMetrics>,
+    pub subscribers: Vec<Arc<std::sync::Mutex<SubscriberStats>>>,
+    pub slots: Arc<super::state::slots::Slots>,
+    pub concurrency: usize,
+}
+
+/// How long the last settlements may take after the drain, so that an unreachable store does not delay the
+/// exit.
+const FINAL_SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Relays an outbox until the worker stops.
+async fn relay(worker: Arc<WorkerState>, (outbox, progress): (Outbox, Arc<RelayProgress>)) {
+    let relay = Relay::with_registry(outbox, worker.client.clone(), worker.registry.clone(), progress);
+    let relay = relay.poll_interval(worker.config.outbox_poll);
+    supervise("relay", || relay.clone().run_until(worker.stopping.cancelled())).await;
+}
+
+impl RunningWorker {
+    fn launch(
+        worker: Arc<WorkerState>,
+        subscriptions: &Subscriptions,
+        outboxes: Vec<(Outbox, Arc<RelayProgress>)>,
+    ) -> std::io::Result<Self> {
+        let monitor = LoopMonitor::new(worker.config.ready_threshold);
+        let readiness = monitor.readiness();
+        let renewal_ended = renewal::start(worker.clone(), readiness.clone())?;
+        // Without this guard, the renewal thread would continue after a runtime shutdown, and renew the
+        // leases of tasks that no longer run.
+        let ends_renewal = worker.leaving.clone().drop_guard();
+
+        // Created before a message can take a slot. One round of finished tasks is being settled, and the next waits for that.
+        let capacity = Capacity::new(worker.slots.free.clone(), worker.config.concurrency.saturating_mul(2));
+        let running_subscriptions = subscriptions.launch(&worker, &monitor)?;
+
+        let (finished, when_finished) = mpsc::unbounded_channel();
+        let executor = Executor::new(worker.clone(), finished, Duration::MAX);
+        let claim_loops = ClaimLoop::all(&executor, &monitor, capacity.shared(!subscriptions.is_empty()));
+        let claim = tokio::spawn(in_process(async move {
+            // The settler ends when the last executor is dropped, and a worker that only has subscribers has no claim loop.
+            let executor = executor;
+            join_all(claim_loops.iter().map(|claim_loop| supervise("claim", || claim_loop.run()))).await;
+            executor.worker.stopping.cancelled().await;
+        }));
+
+        let watching = worker.clone();
+        worker.tracker.spawn(in_process(async move {
+            let watch = join(watching.slots.watch(monitor, &watching.liveness), watching.liveness.watch_runtime());
+            watching.stopping.run_until_cancelled(watch).await;
+        }));
+
+        let settling = worker.clone();
+        let settle = tokio::spawn(in_process(async move {
+            let _ends_renewal = ends_renewal;
+            let when_finished = Mutex::new(when_finished);
+            supervise("settle", || async { settle::run(&settling, &mut *when_finished.lock().await).await }).await;
+            // Messages are settled by their own tokio tasks, and need heartbeats until then.
+            settling.tracker.close();
+            settling.tracker.wait().await;
+        }));
+
+        let relays =
+            outboxes.into_iter().map(|outbox| tokio::spawn(in_process(relay(worker.clone(), outbox)))).collect();
+        Ok(Self { worker, claim, settle, relays, renewal_ended, readiness, running_subscriptions })
+    }
+
+    /// Returns the worker's id, which is random for each start.
+    pub fn id(&self) -> &WorkerId {
+        &self.worker.id
+    }
+
+    /// Returns a handle that reports whether the worker is ready. The handle remains valid after the worker
+    /// has stopped.
+    pub fn readiness(&self) -> Readiness {
+        self.readiness.clone()
+    }
+
+    /// Returns a handle that reports whether the worker is stalled.
+    pub fn liveness(&self) -> Liveness {
+        self.worker.liveness.clone()
+    }
+
+    /// Returns what the HTTP API shows of the worker.
+    #[doc(hidden)]
+    pub fn observed(&self) -> Observed {
+        let counts = self.worker.counts.clone();
+        let slots = self.worker.slots.clone();
+        Observed {
+            registry: self.worker.registry.clone(),
+            readiness: self.readiness(),
+            liveness: self.liveness(),
+            subscribers: self.running_subscriptions.counters(),
+            counts,
+            slots,
+            concurrency: self.worker.config.concurrency,
+        }
+    }
+
+    /// Returns the message counters of each subscriber since the worker started.
+    pub fn subscriber_stats(&self) -> Vec<SubscriberStats> {
+        self.running_subscriptions.counters().iter().map(|counters| *lock(counters)).collect()
+    }
+
+    /// Shuts the worker down gracefully.
+    ///
+    /// The worker stops claiming, and waits for its running tasks for up to the [drain
+    /// timeout](WorkerConfig::drain_timeout), 30 s by default. It returns unfinished tasks to their queues without
+    /// using up an attempt, and then removes itself from the store. These last two steps take at most four seconds,
+    /// even if the store is unreachable.
+    ///
+    /// # Cancel safety
+    /// This method is not cancel safe. If you drop the future early, the worker stops claiming but may not release its
+    /// running tasks. To limit the wait, set the drain timeout.
+    pub async fn stop(mut self) -> ShutdownReport {
+        let worker = &self.worker;
+        tracing::info!(worker = %worker.id, "worker stopping; waiting for running tasks");
+        worker.stopping.cancel();
+
+        let drain = async {
+            let _ = (&mut self.claim).await;
+            worker.tracker.close();
+            worker.tracker.wait().await;
+        };
+        let drained = tokio::time::timeout(worker.config.drain_timeout, drain).await.is_ok();
+
+        worker.tracker.close();
+        worker.abort.cancel();
+        self.claim.abort();
+        let last = async {
+            // The settler ends when the claim loops and all attempts have dropped their senders.
+            worker.tracker.wait().await;
+            let _ = (&mut self.settle).await;
+        };
+        let settled = tokio::time::timeout(FINAL_SETTLE_TIMEOUT, last).await.is_ok();
+        if !settled {
+            tracing::warn!(worker = %worker.id, "some attempts were not settled before shutdown; other workers will reclaim their tasks");
+        }
+        self.settle.abort();
+
+        worker.leaving.cancel();
+        // The renewal thread removes the worker from the store. Do not wait longer than this.
+        let left = async {
+            (&mut self.renewal_ended).await.ok();
+            self.running_subscriptions.left().await;
+            join_all(self.relays).await;
+        };
+        let _ = tokio::time::timeout(FINAL_SETTLE_TIMEOUT, left).await;
+
+        tracing::info!(worker = %worker.id, drained, "worker stopped");
+        ShutdownReport { drained: drained && settled && !worker.settlement_failed.load(Ordering::Acquire) }
+    }
+}

@@ -1,0 +1,178 @@
+//! A worker without background loops, for tests. The caller decides when it claims, settles and renews.
+//! Attempts run the same code as in other workers.
+
+use std::collections::HashSet;
+use std::io;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use dtq_core::internal::lock;
+use dtq_core::internal::simulation::in_process;
+use dtq_core::store::{BATCH, Claim, ClaimKind, Result, SettleOutcome, Settlement, Store};
+use dtq_core::types::{Delivery, QueueName, ScheduleSpec, Timestamp, WorkerId};
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::attempt::execute::Executor;
+use super::attempt::settle::Finished;
+use super::claim::claim_request;
+use super::claim::queue::Queue;
+use super::claim::schedule_runs::{self, FailedRuns};
+use super::config::WorkerConfig;
+use super::declared_schedules::DeclaredSchedules;
+use super::leases::reports;
+use super::state::WorkerState;
+use super::state::capacity::{Capacity, Permits};
+use crate::client::Client;
+use crate::context::shared_state::States;
+use crate::registry::Registry;
+use crate::workflow::runtime::Host;
+
+/// A worker that the caller drives step by step.
+pub(crate) struct ManualWorker {
+    executor: Executor,
+    finished: mpsc::UnboundedReceiver<Finished>,
+    capacity: Capacity,
+    resumptions: Capacity,
+    /// The queues whose limits this worker has declared.
+    declared: Mutex<HashSet<QueueName>>,
+    /// Sends the reports of attempts to the store.
+    _reporter: AbortOnDropHandle<()>,
+}
+
+/// The result of claims.
+#[derive(Default)]
+pub(crate) struct Claimed {
+    /// Each task keeps its permits, so that later claims cannot give its slot away.
+    pub(crate) tasks: Vec<(Delivery, Permits)>,
+    /// True if more tasks may be ready.
+    pub(crate) more: bool,
+    /// The time until the next task is due.
+    pub(crate) next_due: Option<Duration>,
+}
+
+impl ManualWorker {
+    /// Creates a worker. Returns an error if the operating system cannot start its threads.
+    pub(crate) fn new(client: Client, registry: Registry, states: States, config: WorkerConfig) -> io::Result<Self> {
+        let worker = WorkerState::new(client, registry, states, config, Host::Check)?;
+        let (sender, finished) = mpsc::unbounded_channel();
+        let reporting = worker.clone();
+        let reporter = tokio::spawn(in_process(async move { reports::run(&reporting, reporting.store()).await }));
+        // The caller settles explicitly, so a finished task keeps its capacity until then.
+        let capacity = Capacity::new(worker.slots.free.clone(), 0);
+        // A batch takes the tasks that were claimed together.
+        let executor = Executor::new(worker, sender, Duration::ZERO);
+        Ok(Self {
+            executor,
+            finished,
+            capacity,
+            resumptions: Capacity::for_resumptions(),
+            declared: Mutex::default(),
+            _reporter: AbortOnDropHandle::new(reporter),
+        })
+    }
+
+    fn worker(&self) -> &WorkerState {
+        &self.executor.worker
+    }
+
+    /// Claims ready tasks and resumptions, up to the free capacity. Starts none of them.
+    pub(crate) async fn claim(&self, queues: &[QueueName]) -> Result<Claimed> {
+        let worker = self.worker();
+        let mut claimed = Claimed::default();
+        for queue in queues {
+            if lock(&self.declared).insert(queue.clone()) {
+                Queue::new(queue.clone(), 1, &worker.registry).declare_limits(worker.store()).await?;
+            }
+            self.claim_from(queue, ClaimKind::Tasks, &self.capacity, &mut claimed).await?;
+            self.claim_from(queue, ClaimKind::Resumptions, &self.resumptions, &mut claimed).await?;
+        }
+        Ok(claimed)
+    }
+
+    async fn claim_from(
+        &self,
+        queue: &QueueName,
+        kind: ClaimKind,
+        capacity: &Capacity,
+        all: &mut Claimed,
+    ) -> Result<()> {
+        let worker = self.worker();
+        let Some(mut permits) = capacity.try_acquire(BATCH) else {
+            all.more = true;
+            return Ok(());
+        };
+        let claim = Claim {
+            kind,
+            // Each claim looks for lost tasks, because a test does not wait for the next one.
+            reclaim_until: Some(Timestamp::MAX),
+            sweep: true,
+            unknown: worker.unknown_tasks.names(),
+            accepts_suspect: true,
+            ..claim_request(&worker.config, &worker.id, queue, permits.count())
+        };
+        let reply = worker.store().claim(claim).await?;
+        all.more |= reply.more;
+        all.next_due = all.next_due.into_iter().chain(reply.next_due).min();
+        all.tasks.extend(reply.deliveries.into_iter().zip(std::iter::from_fn(|| permits.split(false))));
+        Ok(())
+    }
+
+    /// Starts a claimed task.
+    pub(crate) fn start(&self, delivery: Delivery, permits: Permits) {
+        self.executor.start(delivery, permits);
+    }
+
+    /// Waits up to `longest` for a finished attempt, and settles all that have finished.
+    pub(crate) async fn settle(&mut self, longest: Duration) -> Result<Vec<(Settlement, SettleOutcome)>> {
+        let mut batch = Vec::new();
+        // Only the wait may time out. Received attempts must be settled.
+        let _ = tokio::time::timeout(longest, self.finished.recv_many(&mut batch, BATCH)).await;
+        let settlements: Vec<_> = batch.iter().map(|one| one.settlement.clone()).collect();
+        let answers = self.worker().store().settle(settlements).await?;
+        let settled = batch.into_iter().zip(answers).map(|(one, answer)| {
+            self.worker().leases.remove(&one.settlement.delivery.lease);
+            (one.settlement, answer)
+        });
+        Ok(settled.collect())
+    }
+
+    /// Renews all leases, and cancels the handlers of cancelled and lost tasks.
+    pub(crate) async fn renew(&self) -> Result<()> {
+        self.worker().renew_leases(self.worker().store(), Duration::ZERO).await
+    }
+}
+
+/// The maximum number of rounds in one call of `run_due_schedules`. The next call starts the remaining runs.
+const MAX_ROUNDS: usize = 100;
+
+/// Declares schedules, and starts the due runs of all schedules. Returns the time until the next task or run in their queues
+/// is due.
+pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSpec]) -> Result<Option<Duration>> {
+    let mut queues: Vec<_> = schedules.iter().map(|spec| spec.id.queue().clone()).collect();
+    queues.dedup();
+    DeclaredSchedules::new(schedules, &queues).declare(store).await?;
+    for queue in store.queues().await? {
+        if !queues.contains(&queue) && !store.schedules(&queue).await?.schedules.is_empty() {
+            queues.push(queue);
+        }
+    }
+
+    let worker = WorkerId::random();
+    let config = WorkerConfig::new();
+    let failed = FailedRuns::default();
+    let mut next_due = None;
+    for queue in queues {
+        for _ in 0..MAX_ROUNDS {
+            let claimed = store.claim(claim_request(&config, &worker, &queue, 0)).await?;
+            if claimed.due_schedules.is_empty() {
+                next_due = [next_due, claimed.next_due].into_iter().flatten().min();
+                break;
+            }
+            for schedule in &claimed.due_schedules {
+                schedule_runs::start(store, schedule, &failed).await;
+            }
+        }
+    }
+    Ok(next_due)
+}

@@ -1,0 +1,30 @@
+//! The worker: claims tasks, runs them, renews their leases and settles them. It uses the store only through
+//! the `Store` trait.
+
+pub mod app;
+pub(crate) mod attempt;
+mod by_queue;
+mod claim;
+pub(crate) mod config;
+mod declared_schedules;
+pub(crate) mod errors;
+pub mod health;
+mod kept_steps;
+mod leases;
+pub mod lifecycle;
+#[cfg(feature = "sqlite")]
+mod manual;
+mod pruning;
+pub(crate) mod state;
+#[cfg_attr(not(feature = "subscribers"), path = "no_subscriptions.rs")]
+mod subscriptions;
+mod unreadable_workflows;
+
+pub use config::{QueueOrder, WorkerConfig};
+pub use errors::WorkerError;
+pub use health::liveness::Liveness;
+pub use health::readiness::Readiness;
+pub use health::subscriber_stats::SubscriberStats;
+pub use lifecycle::{RunningWorker, ShutdownReport, Worker};
+#[cfg(feature = "sqlite")]
+pub(crate) use manual::{Claimed, ManualWorker, run_due_schedules};

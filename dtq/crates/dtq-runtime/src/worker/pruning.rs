@@ -1,0 +1,98 @@
+//! Keeps the records of finished tasks within [`WorkerConfig::retention_size`](super::WorkerConfig::retention_size).
+//!
+//! A worker prunes a queue each time it has added some records to it. So the cost grows with the work, and not with the
+//! number of workers.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtq_core::internal::lock;
+use dtq_core::store::{PruneRequest, RECORD_OVERHEAD, Result, Settlement, Store, Transition};
+use dtq_core::types::QueueName;
+use tokio::sync::Notify;
+
+/// How many bytes of records a worker adds to a queue before it prunes it, unless the limit is small.
+const STEP: u64 = 256 << 10;
+
+/// The minimum time between two rounds.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// How long a new record is kept in any case, so that a waiting caller can read its result.
+const MIN_AGE: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(crate) struct Pruner {
+    /// `None` for the default of the store.
+    limit: Option<u64>,
+    step: u64,
+    /// The bytes that this worker has added to each queue since it last pruned it.
+    added: Mutex<HashMap<QueueName, u64>>,
+    due: Notify,
+}
+
+impl Pruner {
+    pub(crate) fn new(limit: Option<u64>) -> Self {
+        let step = limit.map_or(STEP, |limit| STEP.min(limit / 4));
+        Self { limit, step, added: Mutex::default(), due: Notify::new() }
+    }
+
+    /// Counts the records that settlements of one queue have added.
+    pub(crate) fn count(&self, settlements: &[Settlement]) {
+        let size = |Settlement { delivery, transition }: &Settlement| {
+            let result = match transition {
+                _ if delivery.policy.retention.is_zero() => return 0,
+                Transition::Succeeded { result } => result.as_ref().map_or(0, Bytes::len),
+                Transition::Failed { .. } if !delivery.policy.dead_letter => 0,
+                Transition::Cancelled { .. } => 0,
+                _ => return 0,
+            };
+            (delivery.payload.len() + result) as u64 + RECORD_OVERHEAD
+        };
+        if let Some(first) = settlements.first() {
+            self.add(first.delivery.lease.task_id.queue(), settlements.iter().map(size).sum());
+        }
+    }
+
+    fn add(&self, queue: &QueueName, bytes: u64) {
+        let mut added = lock(&self.added);
+        let total = added.entry(queue.clone()).or_default();
+        *total += bytes;
+        if *total > self.step {
+            self.due.notify_one();
+        }
+    }
+
+    /// Prunes each queue when it is due. Never returns.
+    pub(crate) async fn run(&self, store: &dyn Store) {
+        loop {
+            self.due.notified().await;
+            let due: BTreeMap<_, _> = lock(&self.added).extract_if(|_, added| *added > self.step).collect();
+            for (queue, added) in due {
+                // The heartbeat reports an outage.
+                let fits = self.prune(store, &queue).await.unwrap_or_else(|error| {
+                    tracing::debug!(%queue, %error, "records could not be pruned; retrying");
+                    false
+                });
+                if !fits {
+                    self.add(&queue, added);
+                }
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Returns true if the records are within the limit afterwards.
+    async fn prune(&self, store: &dyn Store, queue: &QueueName) -> Result<bool> {
+        let keep = match self.limit {
+            Some(limit) => limit,
+            None => store.default_retention_size(queue).await?,
+        };
+        let pruned = PruneRequest { queue: queue.clone(), keep, min_age: MIN_AGE, actor: None }.complete(store).await?;
+        if pruned.tasks > 0 {
+            tracing::debug!(%queue, tasks = pruned.tasks, keep, "records pruned before the end of their retention period");
+        }
+        Ok(pruned.kept_bytes <= keep)
+    }
+}

@@ -1,0 +1,137 @@
+//! The state that all loops and attempts of a worker share.
+
+pub(crate) mod capacity;
+pub(crate) mod isolation;
+pub(crate) mod leases;
+pub(crate) mod slots;
+mod unknown_tasks;
+
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+
+use dtq_core::store::Store;
+use dtq_core::types::{NonExhaustive, Timestamp, WorkerId, WorkerInfo};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use self::isolation::Isolation;
+use self::leases::HeldLeases;
+use self::slots::Slots;
+use self::unknown_tasks::UnknownTasks;
+use super::config::WorkerConfig;
+use super::health::contact::StoreContact;
+use super::health::counts::AttemptMetrics;
+use super::health::liveness::Liveness;
+use super::health::outage::{Outage, SharedOutage};
+use super::pruning::Pruner;
+use crate::client::Client;
+use crate::context::progress::PendingReports;
+use crate::context::shared_state::States;
+use crate::registry::Registry;
+use crate::workflow::runtime::{Host, Runtime};
+
+#[derive(Debug)]
+pub(crate) struct WorkerState {
+    /// Random for each start.
+    pub(crate) id: WorkerId,
+    pub(crate) config: WorkerConfig,
+    /// The client that handlers enqueue through, unless they name another.
+    pub(crate) client: Client,
+    pub(crate) registry: Registry,
+    pub(crate) states: Arc<States>,
+    pub(crate) leases: HeldLeases,
+    pub(crate) isolation: Isolation,
+    pub(crate) slots: Arc<Slots>,
+    pub(crate) pending_reports: Arc<PendingReports>,
+    pub(crate) unknown_tasks: UnknownTasks,
+    pub(crate) contact: StoreContact,
+    pub(crate) counts: Arc<AttemptMetrics>,
+    pub(crate) shared_outage: Arc<SharedOutage>,
+    pub(crate) liveness: Liveness,
+    pub(crate) pruner: Pruner,
+    /// When an attempt of a workflow was last blocked.
+    pub(crate) blocked_at: Mutex<Option<Instant>>,
+    /// Attempts, and other work that a shutdown waits for.
+    pub(crate) tracker: TaskTracker,
+    /// Fires when shutdown begins. Attempts that have not started release their tasks.
+    pub(crate) stopping: CancellationToken,
+    /// Fires when the drain timeout is over. Running handlers are dropped, and their tasks are released.
+    pub(crate) abort: CancellationToken,
+    /// Fires at the end of the shutdown. The worker then removes itself from the store.
+    pub(crate) leaving: CancellationToken,
+    /// Set when an attempt or a message could not be settled.
+    pub(crate) settlement_failed: AtomicBool,
+}
+
+impl WorkerState {
+    /// Returns an error if the operating system cannot start threads for plain functions.
+    pub(crate) fn new(
+        client: Client,
+        registry: Registry,
+        mut states: States,
+        mut config: WorkerConfig,
+        host: Host,
+    ) -> io::Result<Arc<Self>> {
+        config.concurrency = config.concurrency.min(Semaphore::MAX_PERMITS);
+        config.threads = config.threads.min(config.concurrency);
+        if registry.has_workflows() {
+            states.put(Runtime::new(config.workflow_cache, host)?);
+        }
+        let unknown_tasks =
+            UnknownTasks::new(config.unknown_task_timeout, registry.unimplemented(&config.queue_names()));
+        Ok(Arc::new(Self {
+            id: WorkerId::random(),
+            client,
+            registry,
+            states: Arc::new(states),
+            leases: HeldLeases::default(),
+            isolation: Isolation::default(),
+            slots: Slots::new(config.concurrency, config.threads)?,
+            pending_reports: Arc::default(),
+            unknown_tasks,
+            contact: StoreContact::new(config.heartbeat_timeout()),
+            counts: Arc::default(),
+            shared_outage: Arc::default(),
+            liveness: Liveness::new(config.stall_timeout),
+            pruner: Pruner::new(config.retention_size),
+            blocked_at: Mutex::default(),
+            tracker: TaskTracker::new(),
+            stopping: CancellationToken::new(),
+            abort: CancellationToken::new(),
+            leaving: CancellationToken::new(),
+            settlement_failed: AtomicBool::new(false),
+            config,
+        }))
+    }
+
+    pub(crate) fn store(&self) -> &dyn Store {
+        &**self.client.store()
+    }
+
+    /// Returns what the next heartbeat reports.
+    pub(crate) fn info(&self) -> WorkerInfo {
+        let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
+        WorkerInfo {
+            id: self.id.clone(),
+            queues: self.config.queue_names(),
+            tasks: self.registry.all_names().take(WorkerInfo::MAX_TASKS).map(str::to_owned).collect(),
+            concurrency: count(self.config.concurrency),
+            running: count(self.slots.taken()),
+            hanging: count(self.slots.hanging()),
+            stalled: self.liveness.stalled().map(str::to_owned),
+            version: self.config.version.clone(),
+            longest_running: self.leases.longest(),
+            started_at: Timestamp::default(),
+            last_heartbeat_at: Timestamp::default(),
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+
+    /// Returns the outage state of one loop. `what` names its store call in log lines.
+    pub(crate) fn outage(&self, what: &'static str) -> Outage {
+        Outage::new(what, &self.shared_outage)
+    }
+}

@@ -1,0 +1,181 @@
+//! The slots of a worker. Each slot runs the handler of one task or message at a time. A plain function also needs a permit:
+//! by default, there are as many as the machine has cores.
+//!
+//! A plain function *hangs* if it still runs after its attempt has ended. Its thread cannot be stopped, so it
+//! keeps its slot until it returns, but another function may start in its place. A worker claims nothing while hanging
+//! functions use all slots.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use dtq_core::internal::simulation::in_process;
+use dtq_core::types::Metadata;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::handler::threads::Threads;
+use crate::worker::health::liveness::Liveness;
+use crate::worker::health::readiness::LoopMonitor;
+use crate::worker::state::capacity::{FunctionPermit, RunningPermit};
+
+/// How long a function may continue after its attempt has ended, before the worker logs that it hangs.
+const HANG_THRESHOLD: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub struct Slots {
+    count: usize,
+    /// Permits for slots. A pending claim reserves those that its tasks may need.
+    pub(crate) free: Arc<Semaphore>,
+    /// The number of slots that run a handler.
+    busy: AtomicUsize,
+    /// Permits for plain functions.
+    pub(crate) functions: Arc<Semaphore>,
+    /// The number of slots that hanging functions use.
+    hanging: watch::Sender<usize>,
+    /// Threads for plain functions, one for each slot, because a hanging function keeps its thread.
+    pub(crate) threads: Threads,
+}
+
+/// A slot that runs a handler.
+#[derive(Debug)]
+pub(crate) struct Slot<'a> {
+    permit: RunningPermit,
+    _function: Option<FunctionPermit>,
+    _busy: Option<Busy<'a>>,
+}
+
+/// Counts a slot as busy until it is dropped.
+#[derive(Debug)]
+struct Busy<'a>(&'a AtomicUsize);
+
+impl Drop for Busy<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Slots {
+    /// Creates `count` slots, `functions` of which may run plain functions at the same time.
+    pub(crate) fn new(count: usize, functions: usize) -> io::Result<Arc<Self>> {
+        Ok(Arc::new(Self {
+            count,
+            free: Arc::new(Semaphore::new(count)),
+            busy: AtomicUsize::new(0),
+            functions: Arc::new(Semaphore::new(functions)),
+            hanging: watch::Sender::new(0),
+            threads: Threads::new(count)?,
+        }))
+    }
+
+    /// Returns the number of used slots.
+    pub fn taken(&self) -> usize {
+        (self.busy.load(Ordering::Relaxed) + self.hanging()).min(self.count)
+    }
+
+    /// The number of slots that hanging functions use.
+    pub(crate) fn hanging(&self) -> usize {
+        *self.hanging.borrow()
+    }
+
+    /// Waits for a free slot and takes it, for a message or a batch. Returns `None` if hanging functions use all slots.
+    pub(crate) async fn acquire(&self, for_function: bool) -> Option<Slot<'_>> {
+        let acquire = async {
+            let function = if for_function { Some(self.functions.clone().acquire_owned().await.ok()?) } else { None };
+            let permit = self.free.clone().acquire_owned().await.ok()?;
+            self.occupy(permit, for_function, function)
+        };
+        tokio::select! {
+            biased;
+            slot = acquire => slot,
+            () = self.wait_until_all_hang() => None,
+        }
+    }
+
+    /// Occupies a reserved slot. Returns `None` if a plain function has no `function` permit, and none is free.
+    pub(crate) fn occupy(
+        &self,
+        permit: RunningPermit,
+        for_function: bool,
+        function: Option<FunctionPermit>,
+    ) -> Option<Slot<'_>> {
+        let function = match function {
+            None if for_function => Some(self.functions.clone().try_acquire_owned().ok()?),
+            function => function,
+        };
+        self.busy.fetch_add(1, Ordering::Relaxed);
+        Some(Slot { permit, _function: function, _busy: Some(Busy(&self.busy)) })
+    }
+
+    /// Returns the slot of a workflow, which does not count as busy: the permit of a resumption is not one of these slots.
+    pub(crate) fn for_workflow(&self, permit: RunningPermit) -> Slot<'_> {
+        Slot { permit, _function: None, _busy: None }
+    }
+
+    /// Waits until a slot is free, and returns the number of free slots. Takes none.
+    #[cfg(feature = "subscribers")]
+    pub(crate) async fn wait_for_free(&self) -> usize {
+        drop(self.free.acquire().await);
+        self.free.available_permits()
+    }
+
+    /// Waits until hanging functions use all slots.
+    async fn wait_until_all_hang(&self) {
+        let _ = self.hanging.subscribe().wait_for(|&hanging| hanging >= self.count).await;
+    }
+
+    /// Waits while hanging functions use all slots.
+    async fn usable(&self) {
+        if self.hanging() >= self.count {
+            let _ = self.hanging.subscribe().wait_for(|&hanging| hanging < self.count).await;
+        }
+    }
+
+    /// Makes the worker not ready, and later stalled, while hanging functions use all slots.
+    pub(crate) async fn watch(&self, monitor: LoopMonitor, liveness: &Liveness) {
+        loop {
+            monitor.call_succeeded();
+            self.wait_until_all_hang().await;
+            monitor.call_started(Instant::now());
+            let _pending = liveness.expect_within("free a slot from hanging functions", Duration::ZERO);
+            self.usable().await;
+        }
+    }
+
+    /// Keeps the slot of a hanging function until `returned` fires.
+    pub(crate) fn keep_while_hanging(
+        self: &Arc<Self>,
+        Slot { permit, .. }: Slot<'_>,
+        returned: CancellationToken,
+        function: String,
+        id: String,
+        metadata: Metadata,
+    ) {
+        self.hanging.send_modify(|hanging| *hanging += 1);
+        let this = self.clone();
+        tokio::spawn(in_process(async move {
+            if tokio::time::timeout(HANG_THRESHOLD, returned.cancelled()).await.is_err() {
+                tracing::warn!(
+                    id,
+                    function,
+                    hanging = this.hanging(),
+                    slots = this.count,
+                    meta = metadata.log_field(),
+                    "function is hanging: it is still running after its attempt ended, and keeps its slot until it \
+                     returns"
+                );
+                returned.cancelled().await;
+                tracing::info!(
+                    id,
+                    function,
+                    meta = metadata.log_field(),
+                    "hanging function returned; its slot is free"
+                );
+            }
+            this.hanging.send_modify(|hanging| *hanging -= 1);
+            drop(permit);
+        }));
+    }
+}

@@ -1,0 +1,178 @@
+//! Settles messages, and keeps copies for delayed retries in this process.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use dtq_core::internal::lock;
+use dtq_core::internal::simulation::in_process;
+use dtq_core::store::messages::{AckOutcome, Disposition};
+use dtq_core::store::{Result, StoreError};
+use dtq_core::types::{ErrorKind, Incoming, SubscriptionForm};
+
+use super::subscription::Subscription;
+use crate::subscriber::Settle;
+use crate::worker::health::subscriber_stats::SubscriberStats;
+
+/// Settles a message. Retries until the server applies it or the worker has stopped.
+pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming, ending: Disposition) {
+    if ending == Disposition::Release && subscription.worker.stopping.is_cancelled() {
+        subscription.reader_stopped.cancelled().await;
+    }
+
+    let def = subscription.def();
+    let delayed_copy = match &ending {
+        Disposition::Later { delay, counted } if def.retries_in_process() && def.form != SubscriptionForm::Claiming => {
+            Some((*delay, *counted))
+        }
+        _ => None,
+    };
+
+    // A copy in this process is lost in a crash, so the original is acknowledged first. The worker logs this
+    // risk when it starts.
+    let sent = if delayed_copy.is_some() { Disposition::Ack } else { ending.clone() };
+    match persist(subscription, message, Sent::Ending(&sent)).await {
+        Some(AckOutcome::Done) => done(subscription, message, &ending),
+        Some(AckOutcome::Lost) => {
+            lost(subscription, message);
+            return;
+        }
+        None => {
+            subscription.worker.settlement_failed.store(true, Ordering::Release);
+            return;
+        }
+    }
+
+    if let Some((delay, counted)) = delayed_copy {
+        keep_copy(subscription.clone(), message.clone(), delay, counted);
+    }
+}
+
+/// Returns a suspect to its source before its handler has started. Its attempt does not count.
+pub(super) async fn release_suspect(subscription: &Subscription, message: &Incoming) {
+    if persist(subscription, message, Sent::Ending(&Disposition::Release)).await.is_none() {
+        subscription.worker.settlement_failed.store(true, Ordering::Release);
+    }
+}
+
+/// Keeps a copy until its delay is over. If the worker stops first, the copy is sent early rather than lost.
+fn keep_copy(subscription: Arc<Subscription>, message: Incoming, delay: Duration, counted: bool) {
+    let tracker = subscription.worker.tracker.clone();
+    tracker.spawn(in_process(async move {
+        subscription.reader_stopped.run_until_cancelled(tokio::time::sleep(delay)).await;
+        if persist(&subscription, &message, Sent::Copy { counted }).await.is_none() {
+            subscription.worker.settlement_failed.store(true, Ordering::Release);
+        }
+    }));
+}
+
+/// What to send to the server.
+#[derive(Clone, Copy)]
+enum Sent<'a> {
+    Ending(&'a Disposition),
+    Copy { counted: bool },
+}
+
+/// Sends an ending or a copy, and retries until the server applies it. Returns `None` if the worker stopped
+/// first. A retry is safe, because it can only create a duplicate.
+async fn persist(subscription: &Subscription, message: &Incoming, sent: Sent<'_>) -> Option<AckOutcome> {
+    let mut outage = subscription.outage("settle messages");
+    let mut may_be_applied = false;
+    loop {
+        let reply = match sent {
+            Sent::Ending(ending) => subscription.inbox.settle(message, ending).await,
+            Sent::Copy { counted } => subscription.inbox.requeue(message, counted).await.map(|()| AckOutcome::Done),
+        };
+        let pause = match reply {
+            Ok(reply) => {
+                outage.record_success();
+                // The fence also rejects the repetition of an ending that was applied. Its copy must still be kept.
+                return Some(if may_be_applied { AckOutcome::Done } else { reply });
+            }
+            // Also retry rejected calls. An operator can solve the problem, such as a dead letter destination
+            // of the wrong type, and the message must not be lost.
+            Err(error) => {
+                may_be_applied |= error.may_be_applied();
+                outage.record_failure(&error)
+            }
+        };
+        subscription.worker.leaving.run_until_cancelled(tokio::time::sleep(pause)).await?;
+    }
+}
+
+fn done(subscription: &Subscription, message: &Incoming, ending: &Disposition) {
+    let def = subscription.def();
+    count(&mut lock(&subscription.stats), ending, def.dead_letter.is_some());
+
+    let subscriber = def.name;
+    let source = &message.source;
+    let id = message.id.as_deref();
+    let attempt = message.attempt();
+    match ending {
+        Disposition::Dead { kind, reason } => {
+            let kind = kind.as_str();
+            match def.dead_letter {
+                Some(to) => {
+                    tracing::error!(subscriber, source, id, attempt, kind, reason, to, "message dead-lettered");
+                }
+                None => tracing::error!(
+                    subscriber,
+                    source,
+                    id,
+                    attempt,
+                    kind,
+                    reason,
+                    "failed message dropped: no dead_letter is set"
+                ),
+            }
+        }
+        Disposition::Release => {
+            tracing::info!(subscriber, source, id, attempt, "unfinished message released; the attempt does not count");
+        }
+        ending => tracing::debug!(subscriber, source, id, attempt, ?ending, "settled"),
+    }
+}
+
+/// Counts an ending that the server applied.
+fn count(stats: &mut SubscriberStats, ending: &Disposition, keeps_dead_letters: bool) {
+    match ending {
+        Disposition::Ack => stats.acked += 1,
+        Disposition::Retry | Disposition::Later { .. } => stats.retried += 1,
+        Disposition::Dead { .. } if keeps_dead_letters => stats.dead_lettered += 1,
+        Disposition::Dead { .. } | Disposition::Drop => stats.dropped += 1,
+        Disposition::Release => {}
+    }
+}
+
+fn lost(subscription: &Subscription, message: &Incoming) {
+    lock(&subscription.stats).lost += 1;
+    tracing::warn!(
+        subscriber = subscription.def().name,
+        source = message.source,
+        id = message.id.as_deref(),
+        attempt = message.attempt(),
+        "lease lost: this attempt's settlement was rejected (was the worker paused longer than min_idle?)"
+    );
+}
+
+/// Settles a message when its handler requests it.
+#[async_trait]
+impl Settle for Subscription {
+    async fn settle(&self, message: &Incoming, ending: Disposition) -> Result<AckOutcome, StoreError> {
+        self.in_progress.end(message.id.as_deref());
+        let ending = match ending {
+            Disposition::Retry if message.attempt() >= self.def().max_attempts => Disposition::Dead {
+                kind: ErrorKind::Retry,
+                reason: "the handler requested a retry on the last attempt".into(),
+            },
+            ending => ending,
+        };
+        let settling = self.inbox.settle(message, &ending).await?;
+        match settling {
+            AckOutcome::Done => done(self, message, &ending),
+            AckOutcome::Lost => lost(self, message),
+        }
+        Ok(settling)
+    }
+}

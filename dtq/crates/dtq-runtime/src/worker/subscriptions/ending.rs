@@ -1,0 +1,88 @@
+//! Converts the outcome of an attempt to the ending of its message. Pure functions.
+
+use std::time::Duration;
+
+use dtq_core::internal::backoff;
+use dtq_core::store::messages::Disposition;
+use dtq_core::types::{ErrorKind, Failure, SubscriberDef};
+
+use crate::task::outcome::AttemptOutcome;
+
+/// Returns the ending of a message after attempt number `attempt`. `roll` (0.0 to 1.0) is the random part of
+/// the retry delay.
+pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, def: &SubscriberDef, roll: f64) -> Disposition {
+    // A pattern without a channel for copies cannot retry.
+    let last = attempt >= def.max_attempts || def.retry_channel().is_none();
+    match ended {
+        AttemptOutcome::Succeeded(_) => Disposition::Ack,
+        AttemptOutcome::Drop(_) => Disposition::Drop,
+        AttemptOutcome::Failed(failure) => dead(failure),
+        AttemptOutcome::Retry { failure, .. } if last => dead(failure),
+        AttemptOutcome::Snooze(delay) | AttemptOutcome::RateLimited { delay, .. } => later(delay, false),
+        // Only a task can be a workflow or have batches.
+        AttemptOutcome::Suspend(_) | AttemptOutcome::Batch(_) => later(Duration::ZERO, false),
+        AttemptOutcome::Retry { after: Some(delay), .. } => later(delay, true),
+        AttemptOutcome::Retry { after: None, failure } if failure.kind == ErrorKind::Retry => Disposition::Retry,
+        AttemptOutcome::Retry { after: None, .. } => later(backoff::delay(&def.backoff, attempt, roll), true),
+    }
+}
+
+/// Returns a dead letter if the message was delivered more often than `max_attempts`.
+pub(crate) fn over_max_attempts(attempt: u32, def: &SubscriberDef) -> Option<Disposition> {
+    let reason = || {
+        let max = def.max_attempts;
+        format!("delivered {attempt} times, but max_attempts is {max}: earlier workers died or lost the message")
+    };
+    (attempt > def.max_attempts).then(|| Disposition::Dead { kind: ErrorKind::WorkerLost, reason: reason() })
+}
+
+fn later(delay: Duration, counted: bool) -> Disposition {
+    if delay.is_zero() && counted { Disposition::Retry } else { Disposition::Later { delay, counted } }
+}
+
+fn dead(failure: Failure) -> Disposition {
+    Disposition::Dead { kind: failure.kind, reason: failure.message }
+}
+
+#[cfg(test)]
+mod tests {
+    use dtq_core::types::{Backoff, SubscriptionForm};
+
+    use super::*;
+
+    fn def() -> SubscriberDef {
+        let backoff = Backoff::Fixed(Duration::from_secs(5));
+        SubscriberDef { max_attempts: 3, backoff, ..SubscriberDef::new("s", SubscriptionForm::Stream, "s") }
+    }
+
+    fn again(kind: ErrorKind, after: Option<u64>) -> AttemptOutcome {
+        AttemptOutcome::Retry { after: after.map(Duration::from_secs), failure: Failure::new(kind, "why") }
+    }
+
+    #[test]
+    fn an_error_waits_for_the_backoff_and_a_requested_retry_does_not() {
+        let later = |seconds, counted| Disposition::Later { delay: Duration::from_secs(seconds), counted };
+        assert_eq!(decide(again(ErrorKind::Error, None), 1, &def(), 0.5), later(5, true));
+        assert_eq!(decide(again(ErrorKind::Retry, None), 1, &def(), 0.5), Disposition::Retry);
+        assert_eq!(decide(again(ErrorKind::Retry, Some(9)), 1, &def(), 0.5), later(9, true));
+        assert_eq!(decide(AttemptOutcome::Snooze(Duration::from_secs(2)), 9, &def(), 0.5), later(2, false));
+        let at_once = SubscriberDef { backoff: Backoff::Fixed(Duration::ZERO), ..def() };
+        assert_eq!(decide(again(ErrorKind::Panic, None), 1, &at_once, 0.5), Disposition::Retry);
+    }
+
+    #[test]
+    fn after_the_last_attempt_a_message_becomes_a_dead_letter() {
+        let dead = |kind| Disposition::Dead { kind, reason: "why".into() };
+        assert_eq!(decide(again(ErrorKind::Panic, None), 3, &def(), 0.5), dead(ErrorKind::Panic));
+        let fatal = AttemptOutcome::Failed(Failure::new(ErrorKind::Undecodable, "why"));
+        assert_eq!(decide(fatal, 1, &def(), 0.5), dead(ErrorKind::Undecodable));
+        assert!(over_max_attempts(3, &def()).is_none());
+        assert!(matches!(over_max_attempts(4, &def()), Some(Disposition::Dead { kind: ErrorKind::WorkerLost, .. })));
+    }
+
+    #[test]
+    fn without_a_channel_for_copies_a_message_becomes_a_dead_letter() {
+        let pattern = SubscriberDef::new("s", SubscriptionForm::Pattern, "a.*");
+        assert!(matches!(decide(again(ErrorKind::Error, None), 1, &pattern, 0.5), Disposition::Dead { .. }));
+    }
+}

@@ -1,0 +1,79 @@
+//! The read loop of a subscriber. It reads only while a slot is free.
+
+use std::sync::Arc;
+
+use dtq_core::store::{BATCH, Result};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use super::MAX_BLOCK;
+use super::subscription::Subscription;
+use crate::worker::health::readiness::LoopMonitor;
+
+pub(crate) struct Reader {
+    subscription: Arc<Subscription>,
+    /// One permit for each message that this worker may hold for the subscriber.
+    permits: Arc<Semaphore>,
+    monitor: LoopMonitor,
+}
+
+impl Reader {
+    pub(crate) fn new(subscription: Arc<Subscription>, monitor: LoopMonitor) -> Self {
+        let permits = subscription.max_messages().min(Semaphore::MAX_PERMITS);
+        Self { subscription, permits: Arc::new(Semaphore::new(permits)), monitor }
+    }
+
+    /// Reads messages until the worker stops. A pending read is never dropped, because its messages would be
+    /// lost or stay pending.
+    pub(crate) async fn run(&self) {
+        let stopping = &self.subscription.worker.stopping;
+        let mut outage = self.subscription.outage("read messages");
+        let mut prepared = false;
+        let mut max_messages = BATCH;
+
+        while let Some(Some(permits)) = stopping.run_until_cancelled(self.permits(max_messages)).await {
+            let read = if prepared {
+                self.read(permits).await.map(|had_suspects| max_messages = if had_suspects { 1 } else { BATCH })
+            } else {
+                self.prepare().await.map(|()| prepared = true)
+            };
+            match read {
+                Ok(()) => outage.record_success(),
+                Err(error) => {
+                    let pause = outage.record_failure(&error);
+                    stopping.run_until_cancelled(tokio::time::sleep(pause)).await;
+                }
+            }
+        }
+    }
+
+    /// Waits for a permit and a free slot, and returns permits for up to `max` free slots. Messages stay on the
+    /// server until then, where other workers can read them.
+    async fn permits(&self, max: usize) -> Option<OwnedSemaphorePermit> {
+        let mut permits = self.permits.clone().acquire_owned().await.ok()?;
+        let slots = self.subscription.worker.slots.wait_for_free().await;
+        let more = self.permits.available_permits().min(slots.saturating_sub(1)).min(max - 1);
+        if let Ok(rest) = self.permits.clone().try_acquire_many_owned(u32::try_from(more).unwrap_or(0)) {
+            permits.merge(rest);
+        }
+        Some(permits)
+    }
+
+    async fn prepare(&self) -> Result<()> {
+        self.monitor.call_started(Instant::now());
+        self.subscription.inbox.prepare().await?;
+        self.monitor.call_succeeded();
+        Ok(())
+    }
+
+    /// Reads messages and starts them. Returns true if any was a suspect.
+    async fn read(&self, permits: OwnedSemaphorePermit) -> Result<bool> {
+        let block = self.subscription.worker.config.poll.min(MAX_BLOCK);
+        self.monitor.call_started(Instant::now() + block);
+        let pending = self.subscription.worker.liveness.blocking_call("read messages", block);
+        let messages = self.subscription.inbox.read(permits.num_permits(), block).await?;
+        drop(pending);
+        self.monitor.call_succeeded();
+        Ok(self.subscription.start_isolated(messages, permits).await)
+    }
+}

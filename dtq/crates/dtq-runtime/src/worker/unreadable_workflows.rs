@@ -1,0 +1,38 @@
+//! Offers a new worker the workflows whose history or signals other workers could not read. It may have the version or the
+//! encryption key that they need, and their next retry can be ten minutes away.
+
+use dtq_core::store::{ActionRequest, Result, Store, TaskAction, TaskQuery};
+use dtq_core::types::{Actor, ErrorKind, QueueName, Status};
+
+/// The number of workflows with unreadable signals, and of retrying tasks, that are read in a queue. The others wait for their retry.
+const LIMIT: usize = 1000;
+
+pub(super) async fn resume(store: &dyn Store, queues: &[QueueName]) {
+    for queue in queues {
+        if let Err(error) = resume_in(store, queue).await {
+            tracing::debug!(%queue, %error, "blocked workflows could not be resumed; they wait for their retry");
+        }
+    }
+}
+
+async fn resume_in(store: &dyn Store, queue: &QueueName) -> Result<()> {
+    let mut ids = store.with_unreadable_signals(queue, LIMIT).await?;
+    if let retrying @ 1.. = store.stats(queue).await?.retrying {
+        let limit = usize::try_from(retrying).unwrap_or(LIMIT).min(LIMIT);
+        let mut tasks = store.list(TaskQuery::new(queue.clone(), Status::Retrying, limit)).await?.tasks;
+        tasks.retain(|task| task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked));
+        ids.extend(tasks.into_iter().map(|task| task.id));
+    }
+    if ids.is_empty() {
+        return Ok(());
+    }
+    let request = ActionRequest {
+        queue: queue.clone(),
+        targets: ids.into_iter().map(Into::into).collect(),
+        action: TaskAction::RunNow,
+        description: String::new(),
+        actor: Actor::new("", ""),
+        dry_run: false,
+    };
+    store.act(request).await.map(drop)
+}

@@ -1,0 +1,442 @@
+//! One attempt of a workflow: reads its history, runs an execution, and stores the progress.
+
+use std::collections::BTreeSet;
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtq_core::store::{
+    AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Replacement, Store, StoreError,
+    Suspension,
+};
+use dtq_core::types::{ErrorKind, Failure, Lease, NewTask, Record, Timestamp, Until};
+
+use super::errors::Stop;
+use super::execution::{Execution, Next};
+use super::function::{EntryPoint, Program};
+use super::journal::{Entry, Journal, Number, Progress, Requeue};
+use super::relay_progress::Watermark;
+use super::runtime::Runtime;
+use super::{effects, requeue};
+use crate::client::Client;
+use crate::context::Context;
+use crate::handler::{self, ExecutionCall, HandlerFuture};
+use crate::task::implementation::Implementation;
+use crate::task::outcome::AttemptOutcome;
+
+/// The number of lost attempts in a row after which a workflow becomes a dead letter. Its attempts are otherwise
+/// unlimited, so it could crash workers forever.
+const MAX_CRASHES: u32 = 5;
+
+/// The first retries of a blocked workflow are quick, because during a deployment another worker may have the right version.
+pub const QUICK_RETRIES: u32 = 5;
+const QUICK_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The delays of the later retries double from one second up to this.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
+
+/// Runs an attempt of a workflow.
+pub(crate) fn run<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
+    start(call, handler::call_async::<T>)
+}
+
+/// Not generic over the task, so that it is compiled once.
+fn start(ExecutionCall { ctx, payload, .. }: ExecutionCall, entry_point: EntryPoint) -> HandlerFuture {
+    Box::pin(async move {
+        let (Some(store), Some(runtime)) = (ctx.store(), ctx.state::<Runtime>()) else {
+            return retry(ErrorKind::Error, "a workflow needs a worker or a `TestApp`".to_owned(), None);
+        };
+        let program =
+            Program { id: ctx.task_id().clone(), task: ctx.task(), entry_point, payload, pulse: Arc::default() };
+        Attempt { ctx: &ctx, store: &*store, runtime, program }.outcome().await
+    })
+}
+
+/// Cancels the steps of a workflow that is about to end, so that none of them starts afterwards.
+pub(crate) async fn cancel_all_steps(store: &dyn Store, lease: &Lease) -> Result<(), StoreError> {
+    let reason = format!("its workflow {} has ended", lease.task_id);
+    store.cancel_steps(CancelStepsRequest { lease: lease.clone(), numbers: None, reason, force: false }).await
+}
+
+/// Why an attempt ends early.
+enum Abort {
+    Stop(Stop),
+    Store(StoreError),
+    /// The store refused a write, see [`WorkflowStore::advance`](dtq_core::store::WorkflowStore::advance).
+    Refused,
+}
+
+impl From<Stop> for Abort {
+    fn from(stop: Stop) -> Self {
+        Self::Stop(stop)
+    }
+}
+
+impl From<StoreError> for Abort {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error)
+    }
+}
+
+struct Attempt<'a> {
+    ctx: &'a Context,
+    store: &'a dyn Store,
+    runtime: &'a Runtime,
+    program: Program,
+}
+
+impl Attempt<'_> {
+    async fn outcome(&self) -> AttemptOutcome {
+        let outcome = match self.run().await {
+            Err(Abort::Stop(Stop::Blocked(reason))) => self.blocked(reason).await,
+            other => other,
+        };
+        outcome.unwrap_or_else(|abort| match abort {
+            Abort::Stop(Stop::Blocked(reason)) => {
+                retry(ErrorKind::Blocked, reason, Some(blocked_delay(self.ctx.attempt())))
+            }
+            Abort::Stop(Stop::Failed(reason)) => AttemptOutcome::Failed(Failure::new(ErrorKind::Permanent, reason)),
+            Abort::Store(error) => retry(ErrorKind::Error, error.to_string(), None),
+            Abort::Refused => AttemptOutcome::Snooze(Duration::ZERO),
+        })
+    }
+
+    async fn run(&self) -> Result<AttemptOutcome, Abort> {
+        // This precedes the reads of the history, which then has all signals up to the watermark.
+        let watermark = self.runtime.watermark(self.program.id.queue());
+        if let Some((execution, next)) = self.resume_cached(watermark).await? {
+            return self.store_progress(execution, next).await;
+        }
+
+        let history = self.read_history().await?;
+        if let Some(reason) = forced_cancellation(&history) {
+            return self.end_by_force(reason).await;
+        }
+        self.check_crashes().await?;
+
+        let mut journal = Journal::new(history)?;
+        if journal.requeue.is_some() {
+            self.carry_out_requeue(journal).await?;
+            journal = Journal::new(self.read_history().await?)?;
+        }
+
+        let (execution, next) =
+            self.execute(Box::new(Execution::new(self.program.clone(), journal)), watermark).await?;
+        self.store_progress(execution, next).await
+    }
+
+    /// Continues the cached execution. Returns `None` if there is none, or if only a full replay can continue the workflow.
+    async fn resume_cached(&self, watermark: Option<Watermark>) -> Result<Option<(Box<Execution>, Next)>, Abort> {
+        let cached = self.runtime.take(&self.program.id);
+        let Some(mut execution) = cached.filter(|cached| cached.program().payload == self.program.payload) else {
+            return Ok(None);
+        };
+        let history = self.store.history(&self.program.id, &execution.journal.cursor).await?;
+        let is_current = execution.journal.catch_up(history);
+        if !is_current || execution.journal.cancellation.as_ref().is_some_and(|request| request.force) {
+            return Ok(None);
+        }
+        Ok(self.execute(execution, watermark).await.ok())
+    }
+
+    async fn read_history(&self) -> Result<History, StoreError> {
+        self.store.history(&self.program.id, &HistoryCursor::default()).await
+    }
+
+    async fn end_by_force(&self, reason: String) -> Result<AttemptOutcome, Abort> {
+        self.cancel_steps(None, true).await?;
+        Ok(AttemptOutcome::Drop(reason))
+    }
+
+    async fn execute(
+        &self,
+        mut execution: Box<Execution>,
+        watermark: Option<Watermark>,
+    ) -> Result<(Box<Execution>, Next), Abort> {
+        execution.journal.horizon = watermark.map(|watermark| watermark.horizon(execution.journal.now));
+        let program = execution.program().clone();
+        let (mut execution, next) =
+            self.runtime.run(&program, move || execution.run().map(|next| (execution, next))).await?;
+        if execution.needs_verification(self.runtime.is_check()) {
+            let journal = Journal::new(self.read_history().await?)?;
+            self.runtime
+                .run(execution.program(), move || Execution::verify(&program, &journal, Execution::run))
+                .await?;
+        }
+        Ok((execution, next))
+    }
+
+    async fn check_crashes(&self) -> Result<(), Abort> {
+        if self.ctx.attempt() <= MAX_CRASHES {
+            return Ok(());
+        }
+        let attempts = self.store.get(&self.program.id).await?.map(|record| record.attempts).unwrap_or_default();
+        let crashes = attempts.iter().rev().take_while(|attempt| attempt.failure.kind == ErrorKind::WorkerLost);
+        if crashes.count() < MAX_CRASHES as usize {
+            return Ok(());
+        }
+        Err(Abort::Stop(Stop::Failed(format!(
+            "its worker was lost {MAX_CRASHES} times in a row: check whether the workflow function aborts the process or \
+             overflows its stack, then requeue it"
+        ))))
+    }
+
+    /// Restarts the workflow, or takes back its failure.
+    async fn carry_out_requeue(&self, mut journal: Journal) -> Result<(), Abort> {
+        if journal.requeue == Some(Requeue::Restart) {
+            let (begin, kept) = journal.new_history(journal.next_number, 0);
+            return self.write(&mut journal, &begin, Vec::new(), Some(Replacement { kept, payload: None })).await;
+        }
+        let (program, whole) = (self.program.clone(), journal.clone());
+        let reopening = self.runtime.run(&self.program, move || requeue::plan(&program, &whole)).await?;
+        self.write(&mut journal, &Entry::Reopen(reopening), Vec::new(), None).await
+    }
+
+    /// Stores the new turns of an execution, cancels and enqueues steps, and returns how the attempt ends.
+    async fn store_progress(&self, mut execution: Box<Execution>, next: Next) -> Result<AttemptOutcome, Abort> {
+        let next = match next {
+            Next::End(outcome) => Next::End(final_outcome(outcome)?),
+            next => next,
+        };
+        let keyed: Vec<_> = execution.keyed_workflow_calls().map(|(task, waits)| (task.clone(), waits)).collect();
+        self.check_keys(keyed).await?;
+
+        // The turns are stored before a step is cancelled, so that a race stays decided. New steps start after that.
+        let mut progress = execution.take_progress();
+        let abandoned = execution.take_abandoned();
+        let cancels_all = execution.take_cancellation();
+        let mut must_write = false;
+        if cancels_all || !abandoned.is_empty() {
+            if !progress.is_empty() {
+                self.write(&mut execution.journal, &Entry::Progress(take(&mut progress)), Vec::new(), None).await?;
+            }
+            self.cancel_steps((!cancels_all).then_some(abandoned), false).await?;
+            // The suspension notices lost writes, so a write after the cancellation reveals a failover that has lost it.
+            must_write = matches!(next, Next::Wait(..));
+        }
+        if matches!(next, Next::End(AttemptOutcome::Drop(_))) && self.must_keep_key().await? {
+            execution.journal.compensates = true;
+            must_write = true;
+        }
+        self.write_batches(&mut execution, progress, matches!(next, Next::Wait(..)), must_write).await?;
+        execution.take_lines().into_iter().for_each(|line| self.ctx.log(line));
+
+        match next {
+            Next::Wait(until, waits_for) => {
+                let Journal { wakes, writes, .. } = execution.journal;
+                let until = until.into_iter().chain(self.next_offer(&execution.journal)).min();
+                self.runtime.put(execution);
+                Ok(AttemptOutcome::Suspend(Suspension { until, wakes, writes, waits_for }))
+            }
+            Next::Continue(payload) => self.continue_as_new(&mut execution.journal, payload).await,
+            Next::End(outcome) => {
+                // A dead letter keeps its signals for the requeue.
+                if outcome.failure().is_none() {
+                    self.report_unread_signals(&execution.journal);
+                }
+                Ok(outcome)
+            }
+        }
+    }
+
+    /// Returns true if this cancelled workflow is a step with a key, and it or a descendant has compensated. A second run could skip
+    /// a payment that was refunded.
+    async fn must_keep_key(&self) -> Result<bool, StoreError> {
+        let id = &self.program.id;
+        let is_keyed_step = |task: Record| task.parent.is_some() && task.idempotency_key.or(task.unique_key).is_some();
+        Ok(self.store.get(id).await?.is_some_and(is_keyed_step) && effects::has_compensated(self.store, id).await?)
+    }
+
+    /// Returns when unreadable signals are offered again, because another worker may have a suitable version. The pause is the age
+    /// of the latest one, so it doubles.
+    fn next_offer(&self, journal: &Journal) -> Option<Timestamp> {
+        let (_, latest) = journal.unreadable_signals().last().filter(|_| !self.runtime.is_check())?;
+        Some(journal.now.plus(journal.now.since(latest.at).clamp(Duration::from_secs(1), MAX_RETRY_DELAY)))
+    }
+
+    /// Writes `progress` and enqueues the new steps, a batch at a time. `suspends`: the workflow waits afterwards. `must_write`:
+    /// writes once even if there is no progress.
+    async fn write_batches(
+        &self,
+        execution: &mut Execution,
+        mut progress: Progress,
+        suspends: bool,
+        mut must_write: bool,
+    ) -> Result<(), Abort> {
+        let mut seen = execution.journal.cursor.clone();
+        loop {
+            let tasks = execution.take_batch(&mut progress);
+            if !take(&mut must_write) && progress.is_empty() {
+                return Ok(());
+            }
+            self.write(&mut execution.journal, &Entry::Progress(take(&mut progress)), tasks, None).await?;
+
+            // A wide step takes many batches. If the workflow is cancelled meanwhile, its suspension makes it resume at once.
+            if suspends && execution.has_pending_tasks() && self.is_cancelled(&mut seen).await? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns true if a cancellation follows a cursor, which moves to the end of the history.
+    async fn is_cancelled(&self, after: &mut HistoryCursor) -> Result<bool, StoreError> {
+        let history = self.store.history(&self.program.id, after).await?;
+        *after = history.end;
+        Ok(history.entries.iter().any(|(_, entry)| matches!(entry, HistoryEntry::Cancel { .. })))
+    }
+
+    async fn continue_as_new(&self, journal: &mut Journal, payload: Bytes) -> Result<AttemptOutcome, Abort> {
+        self.cancel_steps(None, false).await?;
+        // The store keeps the entries after the cursor, so the cursor must be past the turns of this attempt.
+        let history = self.store.history(&self.program.id, &journal.cursor).await?;
+        if !journal.catch_up(history) || journal.cancellation.is_some() {
+            return Err(Abort::Refused);
+        }
+
+        let (begin, kept) = journal.new_history(journal.first_after_requeue, journal.round.saturating_add(1));
+        self.write(journal, &begin, Vec::new(), Some(Replacement { kept, payload: Some(payload) })).await?;
+        let Journal { now, wakes, writes, .. } = *journal;
+        Ok(AttemptOutcome::Suspend(Suspension { until: Some(now), wakes, writes, waits_for: String::new() }))
+    }
+
+    /// Ends a blocked workflow whose cancellation was requested, unless it may have to compensate.
+    async fn blocked(&self, reason: String) -> Result<AttemptOutcome, Abort> {
+        let history = self.read_history().await?;
+        if let Some(reason) = forced_cancellation(&history) {
+            return self.end_by_force(reason).await;
+        }
+        let journal = Journal::new(history)?;
+        let Some(request) = &journal.cancellation else { return Err(Stop::Blocked(reason).into()) };
+        if !journal.may_compensate() {
+            return Ok(AttemptOutcome::Drop(request.reason.clone()));
+        }
+
+        if journal.cancellation_turn().is_none() {
+            self.cancel_steps(None, false).await?;
+        }
+        Err(Stop::Blocked(format!("{reason}; to cancel it without compensation, use `--force`")).into())
+    }
+
+    /// Rejects the call of a workflow whose key this workflow holds. The call would never create a task. A call that this workflow
+    /// may wait for is also rejected if an ancestor holds the key, because each would wait for the other.
+    async fn check_keys(&self, mut calls: Vec<(NewTask, bool)>) -> Result<(), Abort> {
+        let mut holder = Some(self.program.id.clone());
+        while let Some(id) = holder.filter(|_| !calls.is_empty()) {
+            let Some(record) = self.store.get(&id).await? else { break };
+            if let Some((call, _)) = calls.iter().find(|(call, _)| holds_key(&record, call)) {
+                return Err(Abort::Stop(Stop::Failed(if id == self.program.id {
+                    format!(
+                        "it calls `{0}` with its own key, so no task would be created: write \
+                         `flow.continue_as_new({0}::enqueue(..)).await`",
+                        call.task
+                    )
+                } else {
+                    format!(
+                        "its call of `{}` has the key of workflow {id}, which is waiting for it: give the call another \
+                         key",
+                        call.task
+                    )
+                })));
+            }
+            calls.retain(|&(_, waits)| waits);
+            holder = record.parent;
+        }
+        Ok(())
+    }
+
+    async fn write(
+        &self,
+        journal: &mut Journal,
+        entry: &Entry,
+        mut tasks: Vec<NewTask>,
+        replace: Option<Replacement>,
+    ) -> Result<(), Abort> {
+        complete_metadata(&mut tasks)?;
+        let (entry, writes) = journal.prepare_write(entry)?;
+        let request = AdvanceRequest {
+            lease: self.ctx.lease().clone(),
+            read: journal.cursor.clone(),
+            writes,
+            handled_signals: journal.handled_signals(),
+            has_unreadable_signals: journal.unreadable_signals().next().is_some(),
+            compensates: journal.compensates,
+            entry,
+            tasks,
+            replace,
+        };
+        if self.store.advance(request).await? { Ok(()) } else { Err(Abort::Refused) }
+    }
+
+    async fn cancel_steps(&self, numbers: Option<Vec<Number>>, force: bool) -> Result<(), StoreError> {
+        let lease = self.ctx.lease().clone();
+        let reason = format!("its workflow {} no longer needs it", lease.task_id);
+        self.store.cancel_steps(CancelStepsRequest { lease, numbers, reason, force }).await
+    }
+
+    fn report_unread_signals(&self, journal: &Journal) {
+        let names: BTreeSet<_> = journal.unread_signals().map(|(_, signal)| signal.name.as_str()).collect();
+        if !names.is_empty() {
+            let names = Vec::from_iter(names).join(", ");
+            tracing::warn!(
+                signals = names,
+                count = journal.unread_signals().count(),
+                "workflow ended with unread signals"
+            );
+            self.ctx.log(format!("ended with unread signals: {names}"));
+        }
+    }
+}
+
+/// Gives the tasks of a workflow the metadata that they inherit.
+fn complete_metadata(tasks: &mut [NewTask]) -> Result<(), Abort> {
+    Client::current()?.complete_metadata(tasks);
+    let validation_error = |task: &NewTask| {
+        Some(format!("the metadata of `{}` is invalid: {}", task.task, task.metadata.validation_error()?))
+    };
+    tasks.iter().find_map(validation_error).map_or(Ok(()), |reason| Err(Stop::Failed(reason).into()))
+}
+
+/// Returns the time until the next attempt of a blocked workflow.
+fn blocked_delay(attempt: u32) -> Duration {
+    match attempt.checked_sub(QUICK_RETRIES + 1) {
+        Some(doublings) => Duration::from_secs(2_u64.saturating_pow(doublings)).min(MAX_RETRY_DELAY),
+        None => QUICK_RETRY_DELAY,
+    }
+}
+
+/// Returns the reason if a forced cancellation was requested since the latest requeue. This needs no readable worker entries.
+fn forced_cancellation(history: &History) -> Option<String> {
+    history.entries.iter().rev().find_map(|(_, entry)| match entry {
+        HistoryEntry::Cancel { reason, force } => Some(force.then(|| reason.clone())),
+        HistoryEntry::Requeue { .. } => Some(None),
+        _ => None,
+    })?
+}
+
+/// Returns true if a running task holds a key of a call.
+fn holds_key(holder: &Record, call: &NewTask) -> bool {
+    let idempotency = call.idempotency.as_ref().map(|idempotency| &idempotency.key);
+    let unique = call.unique.as_ref().filter(|unique| unique.until != Until::Started).map(|unique| &unique.key);
+    let is_same_task = holder.task == call.task || call.aliases.contains(&holder.task);
+    is_same_task
+        && *holder.id.queue() == call.queue
+        && (idempotency.is_some() && idempotency == holder.idempotency_key.as_ref()
+            || unique.is_some() && unique == holder.unique_key.as_ref())
+}
+
+/// A returned error is final, because a replay would return it again.
+fn final_outcome(returned: AttemptOutcome) -> Result<AttemptOutcome, Stop> {
+    match returned {
+        AttemptOutcome::Retry { failure, .. } | AttemptOutcome::RateLimited { failure, .. } => {
+            Ok(AttemptOutcome::Failed(failure))
+        }
+        AttemptOutcome::Snooze(_) => {
+            Err(Stop::Blocked("a workflow cannot snooze: wait with `flow.sleep(..)`".to_owned()))
+        }
+        returned => Ok(returned),
+    }
+}
+
+fn retry(kind: ErrorKind, message: String, after: Option<Duration>) -> AttemptOutcome {
+    AttemptOutcome::Retry { after, failure: Failure::new(kind, message) }
+}

@@ -1,0 +1,58 @@
+//! Acts on the task with an idempotency key, without its id.
+
+use std::time::Duration;
+
+use dtq_core::store::{CancelOutcome, StoreError};
+use dtq_core::types::Record;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::signals::{Recipient, Signal, SignalCall};
+use crate::client::{KeyLookup, ResultError};
+use crate::task::definition::Task;
+
+impl<T: Task> KeyLookup<T> {
+    /// Sends a signal to the workflow with this key. See [`Client::signal`](crate::Client::signal).
+    ///
+    /// # Errors
+    /// Awaiting the call returns [`SignalError::NotFound`](crate::SignalError::NotFound) if no task has the key, and
+    /// otherwise the errors of [`Client::signal`](crate::Client::signal).
+    pub fn signal<V: Serialize>(self, signal: Signal<V>, value: V) -> SignalCall<V> {
+        SignalCall::new(Recipient::Key(self.query().clone()), signal, value)
+    }
+
+    /// Cancels the task with this key. Returns [`CancelOutcome::NotFound`] if there is none.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn cancel(self, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
+        match self.await? {
+            Some(handle) => handle.cancel(reason).await,
+            None => Ok(CancelOutcome::NotFound),
+        }
+    }
+
+    /// Returns the record of the task with this key, or `None` if there is none.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn record(self) -> Result<Option<Record>, StoreError> {
+        match self.await? {
+            Some(handle) => handle.record().await,
+            None => Ok(None),
+        }
+    }
+
+    /// Waits for the result of the task with this key. See [`Handle::result`](crate::Handle::result).
+    ///
+    /// # Errors
+    /// Returns [`ResultError::KeyNotFound`] if no task has the key, and otherwise the errors of
+    /// [`Handle::result`](crate::Handle::result).
+    pub async fn result(self, timeout: Duration) -> Result<T::Output, ResultError>
+    where
+        T::Output: DeserializeOwned,
+    {
+        let task = self.query().describe();
+        self.await?.ok_or(ResultError::KeyNotFound { task })?.result(timeout).await
+    }
+}

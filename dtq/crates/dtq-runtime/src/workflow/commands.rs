@@ -1,0 +1,333 @@
+//! The commands of a workflow function, and how a replay matches them with the recorded ones.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::fmt;
+use std::hash::Hasher;
+use std::time::Duration;
+
+use dtq_core::internal::canonical::Fingerprint;
+use dtq_core::internal::codec::json;
+use dtq_core::internal::counts;
+use dtq_core::types::{NewTask, Timestamp, stored_secrets};
+use fnv::FnvHasher;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::secret;
+use crate::task::definition::TaskDef;
+
+/// Something that a workflow function asks for.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Command {
+    Step(Invocation),
+    /// A detached task.
+    Enqueue(Invocation),
+    Timer(Timer),
+    /// A wait for a signal with this name.
+    Signal(String),
+    /// A wait for the cancellation of the workflow.
+    Cancellation,
+    /// A patch marker.
+    Patch(String),
+}
+
+/// The call of a task, as far as a replay compares it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Invocation {
+    pub(super) task: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    aliases: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) name: Option<String>,
+    /// The fingerprint of each argument without secrets. For many tasks, it covers the argument in all of them.
+    args: BTreeMap<String, u64>,
+    /// The same for the arguments with secrets. A short secret could be guessed from its hash, so these are stored as a secret:
+    /// see [`Recorded::secrets`](super::journal::Recorded::secrets).
+    #[serde(skip)]
+    pub(super) secret_args: BTreeMap<String, u64>,
+    /// The fingerprint of the options, which a deployment may change.
+    options: u64,
+    /// The number of tasks, for a step with many.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) parts: Option<u32>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Timer {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) name: Option<String>,
+    /// The duration in milliseconds; `None` for a timer that waits for an instant.
+    delay: Option<u64>,
+    /// The due time in milliseconds. A timer with a duration gets it when it starts.
+    due: i64,
+}
+
+/// What the function asked a timer to wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Length {
+    Millis(u64),
+    Until(i64),
+}
+
+impl Command {
+    pub(super) fn invocation(&self) -> Option<&Invocation> {
+        match self {
+            Self::Step(invocation) | Self::Enqueue(invocation) => Some(invocation),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_step(&self) -> bool {
+        matches!(self, Self::Step(_))
+    }
+
+    pub(super) fn timer(&self) -> Option<&Timer> {
+        if let Self::Timer(timer) = self { Some(timer) } else { None }
+    }
+
+    /// Returns true if an issued command reproduces this recorded one, although they are not equal.
+    fn is_reproduced_by(&self, issued: &Self) -> bool {
+        match (self, issued) {
+            (Self::Step(recorded), Self::Step(issued)) | (Self::Enqueue(recorded), Self::Enqueue(issued)) => {
+                recorded.is_reproduced_by(issued)
+            }
+            (Self::Timer(recorded), Self::Timer(issued)) => recorded.name.is_none() || issued.name.is_none(),
+            _ => false,
+        }
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Step(invocation) => write!(f, "the step {invocation}"),
+            Self::Enqueue(invocation) => write!(f, "the detached task {invocation}"),
+            Self::Timer(Timer { name: Some(name), .. }) => write!(f, "the timer `{name}`"),
+            Self::Timer(_) => f.write_str("a timer"),
+            Self::Signal(name) => write!(f, "a wait for the signal `{name}`"),
+            Self::Cancellation => f.write_str("a wait for its cancellation"),
+            Self::Patch(name) => write!(f, "the patch `{name}`"),
+        }
+    }
+}
+
+impl Invocation {
+    pub(super) fn new(def: &TaskDef, tasks: &[NewTask], parts: Option<u32>) -> Self {
+        let mut args: BTreeMap<String, Fingerprint> = BTreeMap::new();
+        let mut secret_names = BTreeSet::new();
+        for task in tasks {
+            let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&task.payload).unwrap_or_default();
+            for (name, value) in fields {
+                let value = value.get().as_bytes();
+                secret_names.extend(stored_secrets::any(value).then(|| name.clone()));
+                // A secret that the function passes on without decoding it is the same text in every replay.
+                args.entry(name).or_default().add(&secret::reveal(value).unwrap_or(value.into()));
+            }
+        }
+        let args = args.into_iter().map(|(name, fingerprint)| (name, fingerprint.finish()));
+        let (secret_args, args) = args.partition(|(name, _)| secret_names.contains(name));
+        let aliases = def.aliases.iter().map(ToString::to_string).collect();
+        let options = tasks.first().map_or(0, options_fingerprint);
+        Self { task: def.name.to_owned(), aliases, name: None, args, secret_args, options, parts }
+    }
+
+    /// Returns the name of the step, by default that of its task.
+    pub(super) fn name(&self) -> &str {
+        self.name.as_ref().unwrap_or(&self.task)
+    }
+
+    /// Returns the number of its tasks.
+    pub(super) fn count(&self) -> u32 {
+        self.parts.unwrap_or(1)
+    }
+
+    /// Returns true if both call the same task equally often. During a deployment, either may have the newer name.
+    pub(super) fn has_same_tasks(&self, other: &Self) -> bool {
+        let is_same =
+            self.task == other.task || self.aliases.contains(&other.task) || other.aliases.contains(&self.task);
+        is_same && self.parts == other.parts
+    }
+
+    fn is_reproduced_by(&self, issued: &Self) -> bool {
+        self.has_same_tasks(issued)
+            && match &issued.name {
+                Some(name) => self.name() == name,
+                None => self.changed_arguments(issued).next().is_none(),
+            }
+    }
+
+    /// Returns the arguments that both calls have, with different values.
+    pub(super) fn changed_arguments<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
+        let differs = |&(name, value): &(&String, &u64)| {
+            other.args.get(name).or(other.secret_args.get(name)).is_some_and(|other| other != value)
+        };
+        self.args.iter().chain(&self.secret_args).filter(differs).map(|(name, _)| name.as_str())
+    }
+}
+
+/// Hashes the options that a call can set. If a new version of dtq formats them differently, they only count as changed.
+fn options_fingerprint(task: &NewTask) -> u64 {
+    let NewTask { queue, priority, delay, policy, idempotency, unique, group, metadata, .. } = task;
+    let mut hash = FnvHasher::default();
+    hash.write(
+        format!("{:?}", (queue, priority, delay, policy, idempotency, unique, group, json(metadata))).as_bytes(),
+    );
+    hash.finish()
+}
+
+impl fmt::Display for Invocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}`", self.task)?;
+        if let Some(name) = &self.name {
+            write!(f, " named {name:?}")?;
+        }
+        self.parts.map_or(Ok(()), |parts| write!(f, " with {}", counts::count(parts.into(), "task")))
+    }
+}
+
+impl Timer {
+    pub(super) fn after(duration: Duration) -> Self {
+        let delay = u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
+        Self { name: None, delay: Some(delay), due: 0 }
+    }
+
+    pub(super) fn at(instant: Timestamp) -> Self {
+        Self { name: None, delay: None, due: instant.as_millis() }
+    }
+
+    /// Sets the due time of a timer with a duration.
+    pub(super) fn start(&mut self, now: Timestamp) {
+        if let Some(delay) = self.delay {
+            self.due = now.plus(Duration::from_millis(delay)).as_millis();
+        }
+    }
+
+    /// Reverts [`Self::start`], so that a recorded timer equals the one that the function has issued.
+    pub(super) fn reset(&mut self) {
+        if self.delay.is_some() {
+            self.due = 0;
+        }
+    }
+
+    pub(super) fn due(&self) -> Timestamp {
+        Timestamp::from_millis(self.due)
+    }
+
+    pub(super) fn length(&self) -> Length {
+        self.delay.map_or(Length::Until(self.due), Length::Millis)
+    }
+}
+
+/// Matches the commands of one turn. Equal commands match wherever they are, so a deployment may reorder them. All other ties are
+/// broken by the order of the calls.
+pub(super) struct Matching<'a> {
+    issued: Vec<&'a Command>,
+    is_matched: Vec<bool>,
+    /// All commands before this position are matched.
+    first_unmatched: usize,
+}
+
+impl<'a> Matching<'a> {
+    pub(super) fn new(issued: impl Iterator<Item = &'a Command>) -> Self {
+        let issued: Vec<_> = issued.collect();
+        Self { is_matched: vec![false; issued.len()], first_unmatched: 0, issued }
+    }
+
+    /// Returns for each recorded command the position of the issued one that reproduces it.
+    pub(super) fn find(&mut self, recorded: &[Command]) -> Vec<Option<usize>> {
+        let mut equal: HashMap<&Command, VecDeque<usize>> = HashMap::new();
+        for (index, command) in self.unmatched() {
+            equal.entry(command).or_default().push_back(index);
+        }
+        let mut found: Vec<_> = recorded.iter().map(|command| equal.get_mut(command)?.pop_front()).collect();
+
+        // Once a duration has changed, an equal one may be a coincidence.
+        let timers = || recorded.iter().enumerate().filter_map(|(at, command)| Some((at, command.timer()?)));
+        if timers().any(|(at, _)| found[at].is_none()) {
+            timers().for_each(|(at, _)| found[at] = None);
+        }
+        found.iter().flatten().for_each(|&index| self.is_matched[index] = true);
+
+        for (at, timer) in timers().filter(|(_, timer)| timer.name.is_some()) {
+            found[at] =
+                found[at].or_else(|| self.take(|issued| issued.timer().is_some_and(|new| new.name == timer.name)));
+        }
+        for (command, slot) in recorded.iter().zip(&mut found).filter(|(_, slot)| slot.is_none()) {
+            *slot = self.take(|issued| command.is_reproduced_by(issued));
+        }
+        found
+    }
+
+    /// Matches the first remaining issued command that fits, and returns its position.
+    pub(super) fn take(&mut self, fits: impl Fn(&Command) -> bool) -> Option<usize> {
+        while self.is_matched.get(self.first_unmatched) == Some(&true) {
+            self.first_unmatched += 1;
+        }
+        let (index, _) = self.unmatched().find(|(_, command)| fits(command))?;
+        self.is_matched[index] = true;
+        Some(index)
+    }
+
+    /// Returns the issued commands that reproduce nothing, with their positions.
+    fn unmatched(&self) -> impl Iterator<Item = (usize, &'a Command)> + '_ {
+        self.issued.iter().copied().enumerate().skip(self.first_unmatched).filter(|(index, _)| !self.is_matched[*index])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dtq_core::types::QueueName;
+
+    use super::*;
+
+    fn step(task: &'static str, payload: &'static str) -> Command {
+        let aliases: &[&str] = if task == "renamed" { &["a"] } else { &[] };
+        let def = TaskDef { aliases, ..TaskDef::new(task) };
+        Command::Step(Invocation::new(&def, &[NewTask::new(QueueName::default(), task, payload)], None))
+    }
+
+    fn timer(seconds: u64) -> Command {
+        Command::Timer(Timer::after(Duration::from_secs(seconds)))
+    }
+
+    fn find(recorded: &[Command], issued: &[Command]) -> Vec<Option<usize>> {
+        Matching::new(issued.iter()).find(recorded)
+    }
+
+    #[test]
+    fn a_step_matches_by_its_task_and_the_canonical_form_of_common_arguments() {
+        let recorded = [step("a", r#"{"x":{"p":1,"q":[2]},"old":3}"#)];
+        for (task, payload, matches) in [
+            ("a", r#"{"x":{"q":[2],"p":1,"new":null}}"#, true),
+            ("renamed", r#"{"x":{"p":1,"q":[2]},"new":4}"#, true),
+            ("b", r#"{"x":{"p":1,"q":[2]}}"#, false),
+            ("a", r#"{"x":{"p":1,"q":[2,null]}}"#, false),
+            ("a", r#"{"x":{"p":"1","q":[2]}}"#, false),
+        ] {
+            assert_eq!(find(&recorded, &[step(task, payload)])[0].is_some(), matches, "{task} {payload}");
+        }
+    }
+
+    #[test]
+    fn commands_match_as_a_set_and_each_only_once() {
+        let [one, two] = [r#"{"x":1}"#, r#"{"x":2}"#].map(|payload| step("a", payload));
+        assert_eq!(find(&[one.clone(), two.clone(), one.clone()], &[two, one]), [Some(1), Some(0), None]);
+    }
+
+    #[test]
+    fn timers_match_by_their_durations_and_in_order_once_these_have_changed() {
+        assert_eq!(find(&[timer(1), timer(2)], &[timer(2), timer(1)]), [Some(1), Some(0)]);
+        assert_eq!(find(&[timer(2)], &[timer(1), timer(2)]), [Some(1)]);
+        assert_eq!(find(&[timer(1), timer(2)], &[timer(2), timer(3)]), [Some(0), Some(1)]);
+    }
+
+    #[test]
+    fn named_timers_may_change_their_order_and_their_durations() {
+        let named = |name: &str, seconds| {
+            Command::Timer(Timer { name: Some(name.to_owned()), ..Timer::after(Duration::from_secs(seconds)) })
+        };
+        assert_eq!(find(&[named("a", 1), named("b", 2)], &[named("b", 1), named("a", 2)]), [Some(1), Some(0)]);
+        assert_eq!(find(&[named("a", 1)], &[named("b", 1)]), [None]);
+    }
+}

@@ -1,0 +1,271 @@
+//! Lists what an operator must confirm before a workflow or a step is requeued. This reads the histories of its children and its
+//! ancestors, and needs none of their functions.
+
+use std::collections::BTreeSet;
+use std::mem::take;
+
+use dtq_core::store::{HistoryCursor, Store, StoreError};
+use dtq_core::types::{Effect, EffectKind, Record, Status, TaskId};
+
+use super::journal::{Journal, Recorded, Tasks};
+use super::requeue::{Rewind, started_from};
+
+/// How a workflow is requeued.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RequeueMode {
+    Continue,
+    Restart,
+    Cancel,
+}
+
+/// What the histories say about a requeue.
+#[derive(Default)]
+pub(crate) struct Survey {
+    pub(crate) effects: BTreeSet<Effect>,
+    /// True if a child workflow that would be continued, or one of its steps, has not ended.
+    pub(crate) has_unfinished_steps: bool,
+    /// A failed task outside of the tree whose failure a step would share again.
+    pub(crate) failed_holder: Option<Record>,
+    /// A workflow that has a compensation, but no failure at which a cancellation could reach it.
+    pub(crate) cannot_compensate: Option<TaskId>,
+}
+
+impl Survey {
+    pub(crate) async fn read(store: &dyn Store, task: &Record, mode: RequeueMode) -> Result<Self, StoreError> {
+        let mut reader = Reader { store, mode, survey: Self::default(), children: Vec::new(), keyed: BTreeSet::new() };
+        let journal = reader.journal(task).await?;
+        reader.add_workflow(task, &journal);
+
+        let mut seen = BTreeSet::from([task.id.clone()]);
+        while let Some(child) = reader.children.pop() {
+            if seen.insert(child.id.clone()) {
+                reader.add_child(child).await?;
+            }
+        }
+        reader.add_keyed(&seen).await?;
+        // Nothing that an ancestor has done makes it wrong to finish a compensation.
+        if mode == RequeueMode::Restart || !Rewind::new(&journal).keeps_cancellation() {
+            reader.add_ancestors(task).await?;
+        }
+        Ok(reader.survey)
+    }
+}
+
+/// Returns true if a workflow, or a descendant that has not succeeded, has started a task after its cancellation. A damaged history
+/// may hide such a task, so it counts too.
+pub(super) async fn has_compensated(store: &dyn Store, workflow: &TaskId) -> Result<bool, StoreError> {
+    let mut seen = BTreeSet::new();
+    let mut unread = vec![workflow.clone()];
+    while let Some(id) = unread.pop() {
+        let Ok(journal) = Journal::new(store.history(&id, &HistoryCursor::default()).await?) else { return Ok(true) };
+        if journal.cancellation_turn().is_some_and(|turn| started_from(&journal, turn).next().is_some()) {
+            return Ok(true);
+        }
+        let steps = journal.commands().filter(|step| step.calls_workflow);
+        let ends = steps.filter_map(|step| journal.tasks.get(&step.number)).flat_map(|tasks| tasks.ends.values());
+        let children = ends.filter(|end| end.status.is_unsuccessful()).filter_map(|end| end.task.clone());
+        unread.extend(children.filter(|child| seen.insert(child.clone())));
+    }
+    Ok(false)
+}
+
+/// A task of a step that may be a workflow.
+struct Child {
+    id: TaskId,
+    name: String,
+    /// False if it may never have started. Its record is kept otherwise, unless it has succeeded or was purged.
+    has_started: bool,
+}
+
+struct Reader<'a> {
+    store: &'a dyn Store,
+    mode: RequeueMode,
+    survey: Survey,
+    /// The children that are left to read.
+    children: Vec<Child>,
+    /// The unsuccessful tasks of the steps that have keys and run again.
+    keyed: BTreeSet<TaskId>,
+}
+
+impl Reader<'_> {
+    fn add(&mut self, kind: EffectKind, task: &str) {
+        self.survey.effects.insert(Effect::new(kind, task));
+    }
+
+    /// Returns the journal of a task. It is empty if the task is not a workflow, or if its history is damaged.
+    async fn journal(&mut self, task: &Record) -> Result<Journal, StoreError> {
+        let history = self.store.history(&task.id, &HistoryCursor::default()).await?;
+        Ok(Journal::new(history).inspect_err(|_| self.add(EffectKind::Unknown, &task.task)).unwrap_or_default())
+    }
+
+    /// Adds a workflow that the requeue continues or restarts.
+    fn add_workflow(&mut self, workflow: &Record, journal: &Journal) {
+        let rewind = Rewind::new(journal);
+        let started = match self.mode {
+            RequeueMode::Continue => rewind.started_since(),
+            // The history does not show when the function decided to fail.
+            RequeueMode::Restart if workflow.status != Status::Succeeded && rewind.has_no_failure() => {
+                started_from(journal, 0).filter(|recorded| !recorded.keeps_key).collect()
+            }
+            // These also go back behind earlier failures, or compensate for them again.
+            RequeueMode::Restart => rewind.attempted_since_first_failure(),
+            RequeueMode::Cancel => rewind.started_since_first_failure(),
+        };
+        self.add_started(journal, started.into_iter());
+        for (step, tasks) in rewind.steps() {
+            self.add_failure_task(step, tasks);
+            self.add_children(step, tasks, |status| status != Status::Succeeded);
+            let failed = tasks.ends.values().filter(|end| step.has_key && end.status != Status::Succeeded);
+            self.keyed.extend(failed.filter_map(|end| end.task.clone()));
+        }
+        match self.mode {
+            RequeueMode::Continue if workflow.status == Status::Cancelled => self.add_failed_compensations(journal),
+            RequeueMode::Cancel if rewind.has_no_failure() && journal.has_compensation() => {
+                self.survey.cannot_compensate = Some(workflow.id.clone());
+            }
+            RequeueMode::Restart => self.add_restart(workflow, journal),
+            _ => {}
+        }
+    }
+
+    /// Adds the children that are dead letters. The function may have taken such a failure for an ordinary one.
+    fn add_failed_compensations(&mut self, journal: &Journal) {
+        let has_dead_letter = |tasks: &Tasks| tasks.ends.values().any(|end| end.status == Status::DeadLettered);
+        let children = journal.commands().filter(|step| step.calls_workflow);
+        for step in children.filter(|step| journal.tasks.get(&step.number).is_some_and(has_dead_letter)) {
+            step.command.invocation().into_iter().for_each(|call| self.add(EffectKind::Unknown, &call.task));
+        }
+    }
+
+    /// Adds what follows from the keys of the failed steps. `tree` has the workflows that are requeued.
+    async fn add_keyed(&mut self, tree: &BTreeSet<TaskId>) -> Result<(), StoreError> {
+        if self.mode == RequeueMode::Cancel {
+            return Ok(());
+        }
+        for id in take(&mut self.keyed) {
+            let Some(task) = self.store.get(&id).await?.filter(|task| task.is_shared && task.status.is_unsuccessful())
+            else {
+                continue;
+            };
+            if task.parent.as_ref().is_some_and(|parent| tree.contains(parent)) {
+                self.add(EffectKind::Shared, &task.task);
+            } else if let Some(key) = &task.idempotency_key
+                && self.store.find_by_key(id.queue(), key).await?.get(&task.task) == Some(&id)
+            {
+                self.survey.failed_holder = Some(task);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds what a restart skips or forgets.
+    fn add_restart(&mut self, workflow: &Record, journal: &Journal) {
+        if journal.round > 0 {
+            self.add(EffectKind::Unknown, &workflow.task);
+        }
+        for recorded in started_from(journal, 0).chain(journal.rewound.iter().map(|(_, recorded)| recorded)) {
+            let Some((call, tasks)) = recorded.command.invocation().zip(journal.tasks.get(&recorded.number)) else {
+                continue;
+            };
+            self.add_failure_task(recorded, tasks);
+            let has_result =
+                !recorded.command.is_step() || tasks.ends.values().any(|end| end.status == Status::Succeeded);
+            if recorded.keeps_key && has_result {
+                self.add(EffectKind::Skipped, &call.task);
+            }
+            self.add_children(recorded, tasks, |status| !recorded.keeps_key || status != Status::Succeeded);
+        }
+    }
+
+    /// Adds the tasks of some commands, the workflow's `on_failure` tasks, and what earlier requeues have left in effect.
+    fn add_started<'j>(&mut self, journal: &'j Journal, commands: impl Iterator<Item = &'j Recorded>) {
+        let commands = commands.chain(journal.rewound.iter().map(|(_, recorded)| recorded));
+        let names = commands.filter_map(|recorded| Some(&recorded.command.invocation()?.task));
+        names
+            .chain(journal.failure_tasks.iter().map(|task| &task.name))
+            .for_each(|name| self.add(EffectKind::Ran, name));
+    }
+
+    fn add_failure_task(&mut self, step: &Recorded, tasks: &Tasks) {
+        if let Some(name) = step.on_failure.as_ref().filter(|_| tasks.failed_at.is_some()) {
+            self.add(EffectKind::Ran, name);
+        }
+    }
+
+    /// Schedules the tasks of a step that have ended with a selected status, and those that an earlier requeue has not replaced.
+    fn add_children(&mut self, step: &Recorded, tasks: &Tasks, selects: impl Fn(Status) -> bool) {
+        let Some(call) = step.command.invocation().filter(|_| step.calls_workflow && step.command.is_step()) else {
+            return;
+        };
+        for part in 0..tasks.count {
+            let end = tasks.ends.get(&part);
+            if end.is_some_and(|end| !selects(end.status)) {
+                continue;
+            }
+            let has_started = end.is_some_and(|end| !matches!(end.status, Status::Cancelled | Status::Expired));
+            let latest = end.and_then(|end| end.task.as_ref()).map(|id| (id, has_started));
+            let previous = tasks.previous.get(&part).filter(|_| end.is_none_or(|end| end.shared || end.task.is_none()));
+            for (id, has_started) in latest.into_iter().chain(previous.map(|id| (id, false))) {
+                self.children.push(Child { id: id.clone(), name: call.task.clone(), has_started });
+            }
+        }
+    }
+
+    async fn add_child(&mut self, child: Child) -> Result<(), StoreError> {
+        let Some(record) = self.store.get(&child.id).await? else {
+            if child.has_started {
+                self.add(EffectKind::Unknown, &child.name);
+            }
+            return Ok(());
+        };
+        match (self.mode, record.status) {
+            // It does not run again.
+            (RequeueMode::Continue | RequeueMode::Cancel, Status::Succeeded)
+            | (RequeueMode::Cancel, Status::Cancelled) => {}
+            (_, status) if !status.is_terminal() => self.add(EffectKind::Unknown, &child.name),
+            _ => {
+                self.survey.has_unfinished_steps |= !self.store.unfinished_steps(&child.id).await?.is_empty();
+                let journal = self.journal(&record).await?;
+                self.add_workflow(&record, &journal);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds what each ancestor has started since it gave up on the step that leads to this task.
+    async fn add_ancestors(&mut self, task: &Record) -> Result<(), StoreError> {
+        if task.is_shared {
+            self.add(EffectKind::Shared, &task.task);
+        }
+        let mut seen = BTreeSet::new();
+        let (mut child, mut parent) = (task.id.clone(), task.parent.clone());
+        while let Some(id) = parent.filter(|id| seen.insert(id.clone())) {
+            let Some(record) = self.store.get(&id).await? else {
+                self.add(EffectKind::Unknown, Effect::PARENT);
+                break;
+            };
+            let journal = self.journal(&record).await?;
+            let mut steps =
+                journal.commands().filter_map(|recorded| Some((recorded, journal.tasks.get(&recorded.number)?)));
+            let found = steps
+                .find(|(_, tasks)| tasks.ends.values().any(|end| !end.shared && end.task.as_ref() == Some(&child)));
+            if found.is_none() || !record.status.is_terminal() {
+                self.add(EffectKind::Unknown, &record.task);
+            }
+            if let Some((step, tasks)) = found {
+                self.add_failure_task(step, tasks);
+                self.add_started(&journal, started_from(&journal, given_up_at(&journal, step)));
+            }
+            (child, parent) = (record.id, record.parent);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the position of the turn in which a step ended for the function, or was cancelled with the workflow.
+fn given_up_at(journal: &Journal, step: &Recorded) -> usize {
+    let issued = journal.turns.iter().position(|turn| turn.commands.iter().any(|other| other.number == step.number));
+    let closed = journal.turns.iter().position(|turn| turn.closed().any(|number| number == step.number));
+    let cancelled = journal.cancellation_turn().filter(|&turn| Some(turn) > issued);
+    closed.into_iter().chain(cancelled).min().unwrap_or(usize::MAX)
+}

@@ -1,0 +1,102 @@
+//! The errors of steps, signals and replays.
+
+use dtq_core::store::{MAX_UNREAD_SIGNALS, StoreError};
+use dtq_core::types::{DatabaseError, Status, TaskId};
+use serde::Serialize;
+
+/// Why a step of a workflow has no result: it failed permanently, expired, or was cancelled.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
+#[non_exhaustive]
+#[error("step `{task}` {}{}{message}", self.verb(), if message.is_empty() { "" } else { ": " })]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub struct StepError {
+    /// The name of the task.
+    pub task: String,
+    /// The id of the task, whose record has all attempts. `None` if the task was never enqueued.
+    pub id: Option<TaskId>,
+    /// The status of the task: `failed`, `cancelled` or `expired`. It is `dead_lettered` if the step waited for a dead letter
+    /// that holds its key.
+    pub status: Status,
+    /// The message of its last error, or the reason for its cancellation.
+    pub message: String,
+}
+
+impl StepError {
+    fn verb(&self) -> &'static str {
+        match self.status {
+            Status::Cancelled => "was cancelled",
+            Status::Expired => "expired",
+            _ => "failed",
+        }
+    }
+}
+
+/// The error returned when a signal cannot be sent.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum SignalError {
+    /// The workflow has ended. A dead letter still accepts signals, and receives them after its requeue.
+    #[error("the signal was not sent: workflow {id} has ended as {status}")]
+    Finished {
+        /// The workflow.
+        id: TaskId,
+        /// How it ended.
+        status: Status,
+    },
+    /// The workflow never existed, or its retention is over.
+    #[error("the signal was not sent: workflow {workflow} never existed, or its retention period has ended")]
+    NotFound {
+        /// The id of the workflow, or its name and key.
+        workflow: String,
+    },
+    /// The workflow has 1,000 unread signals.
+    #[error(
+        "the signal was not sent: workflow {id} has {MAX_UNREAD_SIGNALS} unread signals; check that it is running and \
+         that it waits for signals with these names"
+    )]
+    TooManyUnread {
+        /// The workflow.
+        id: TaskId,
+    },
+    /// The name is empty or longer than 256 bytes, or the value cannot be encoded as JSON of at most 64 KiB.
+    #[error("the signal {name:?} was not sent: {detail}")]
+    Invalid {
+        /// The name of the signal.
+        name: String,
+        /// What is wrong with it.
+        detail: String,
+    },
+    /// The store failed. The signal may have been sent if [`StoreError::may_be_applied`] is true.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The application's database did not accept the row of
+    /// [`SignalCall::in_transaction`](crate::SignalCall::in_transaction).
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+}
+
+/// The error returned when a program cannot replay a workflow's history. A worker running that program would block the
+/// workflow.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+#[error("{message}")]
+pub struct ReplayError {
+    /// The recorded and the actual command with their source lines, or another cause, and the remedy.
+    pub message: String,
+}
+
+/// Why an execution cannot continue. Nothing of its attempt is written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// Another version of the program may be able to continue, so workers retry.
+    Blocked(String),
+    /// A retry cannot help, for example because the function made an invalid call. The workflow fails.
+    Failed(String),
+}
+
+impl Stop {
+    pub(super) fn into_message(self) -> String {
+        let (Self::Blocked(message) | Self::Failed(message)) = self;
+        message
+    }
+}

@@ -1,0 +1,357 @@
+//! One execution of a workflow function: it replays the recorded turns, and then takes new ones.
+
+mod ending;
+mod output;
+mod replay;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+
+use bytes::Bytes;
+use dtq_core::types::Timestamp;
+use output::Pending;
+
+use super::commands::Command;
+use super::determinism;
+use super::errors::{StepError, Stop};
+use super::function::{self, Function, Program};
+use super::futures::{FutureId, Issued, Phase, Value};
+use super::journal::{Journal, Number, Position, Progress, Received, Recorded, Turn};
+use super::mailbox::Mailbox;
+use crate::task::outcome::AttemptOutcome;
+
+/// The maximum number of turns in a history. A worker without the cached execution replays all of them.
+const MAX_TURNS: usize = 50_000;
+/// The maximum number of commands in a turn, which is written in one transition.
+const MAX_COMMANDS: usize = 10_000;
+/// The length of a history up to which a test or a command verifies every replay that has branches.
+const MAX_CHECKED_TURNS: usize = 128;
+
+/// What the workflow does after its new turns.
+pub(super) enum Next {
+    /// It waits for the first timer, and for the steps and signals that the text names.
+    Wait(Option<Timestamp>, String),
+    End(AttemptOutcome),
+    /// It continues as new with these arguments.
+    Continue(Bytes),
+}
+
+/// What became of a result that was offered to the function.
+enum Delivery {
+    Received,
+    /// The function does not await its future.
+    Ignored,
+    /// The future cannot decode or decrypt it.
+    Unreadable(String),
+}
+
+pub(super) struct Execution {
+    pub(super) journal: Journal,
+    pub(super) mailbox: Mailbox,
+    function: Function,
+    /// The number of turns so far.
+    turns: usize,
+
+    pending: BTreeMap<Number, Pending>,
+    /// The steps whose futures were dropped.
+    abandoned: BTreeSet<Number>,
+    /// The new turns that are not written yet.
+    progress: Progress,
+
+    /// True once the steps were cancelled because of a cancellation request.
+    has_cancelled_steps: bool,
+    /// True once the function has received the cancellation.
+    pub(super) is_compensating: bool,
+    /// True if the function was about to continue as new when it received the cancellation.
+    was_continuing: bool,
+    /// The error of the latest step that has failed during the compensation.
+    failed_compensation: Option<StepError>,
+}
+
+impl Execution {
+    pub(super) fn new(program: Program, journal: Journal) -> Self {
+        Self {
+            journal,
+            mailbox: Mailbox::default(),
+            function: Function::new(program),
+            turns: 0,
+            pending: BTreeMap::new(),
+            abandoned: BTreeSet::new(),
+            progress: Progress::default(),
+            has_cancelled_steps: false,
+            is_compensating: false,
+            was_continuing: false,
+            failed_compensation: None,
+        }
+    }
+
+    pub(super) fn program(&self) -> &Program {
+        &self.function.program
+    }
+
+    /// Estimates the size of the arguments, results, signals and open commands that the execution may hold, in bytes.
+    pub(super) fn data_size(&self) -> usize {
+        const OPEN_COMMAND_SIZE: usize = 1024;
+        self.program().payload.len() + self.journal.value_bytes + self.mailbox.len() * OPEN_COMMAND_SIZE
+    }
+
+    /// Returns true if the function has returned or continues as new. A cancellation prevents the new round.
+    pub(super) fn has_ended(&self) -> bool {
+        self.function.returned.is_some()
+            || self.function.flow.shared().continuation.is_some() && !self.is_being_cancelled()
+    }
+
+    /// Returns true if the function has returned an error, or has received its cancellation.
+    pub(super) fn has_failed(&self) -> bool {
+        let has_failed = |outcome: &AttemptOutcome| !matches!(outcome, AttemptOutcome::Succeeded(_));
+        self.is_compensating || self.function.returned.as_ref().is_some_and(has_failed)
+    }
+
+    /// Returns true if nothing may be written before the function is [verified](Self::verify). `is_check`: see
+    /// [`Host::Check`](super::runtime::Host::Check).
+    pub(super) fn needs_verification(&mut self, is_check: bool) -> bool {
+        let is_in_doubt = self.function.flow.shared().trace.take_doubt();
+        is_in_doubt || is_check && self.has_branches() && self.turns <= MAX_CHECKED_TURNS
+    }
+
+    pub(super) fn has_branches(&self) -> bool {
+        self.function.flow.shared().trace.has_branches()
+    }
+
+    /// Checks that the function issues the same commands whenever `run` is called on a new execution.
+    pub(super) fn verify<T>(program: &Program, journal: &Journal, run: impl Fn(&mut Self) -> T) -> Result<(), Stop> {
+        let _muted = function::mute();
+        determinism::verify(|| {
+            let mut execution = Self::new(program.clone(), journal.clone());
+            run(&mut execution);
+            execution.function.flow.shared().trace.hash()
+        })
+    }
+
+    /// Replays the history, and then takes turns until the function waits or ends.
+    pub(super) fn run(&mut self) -> Result<Next, Stop> {
+        self.replay()?;
+        for number in take(&mut self.journal.completed) {
+            self.mailbox.complete(number, &self.journal);
+        }
+
+        self.function.flow.shared().phase = Phase::Live;
+        if self.turns == 0 {
+            self.take_turn(None)?;
+        }
+        while let Some(received) = self.next_result().filter(|_| !self.has_ended()) {
+            self.take_turn(Some(received))?;
+        }
+        self.drop_signals();
+        self.next()
+    }
+
+    /// Returns true between a cancellation request and the turn in which the function receives it.
+    fn is_being_cancelled(&self) -> bool {
+        self.journal.cancellation.is_some() && !self.is_compensating
+    }
+
+    /// Returns true if a cancellation keeps the workflow from starting tasks. It comes too late for a function that returns, unless
+    /// a refused detached task has failed the workflow.
+    fn withholds_tasks(&self) -> bool {
+        let was_refused = |(number, pending): (&Number, &Pending)| {
+            pending.fails_if_refused() && self.journal.tasks.get(number).is_some_and(|tasks| tasks.failed_at.is_some())
+        };
+        self.is_being_cancelled() && (self.function.returned.is_none() || self.pending.iter().any(was_refused))
+    }
+
+    fn next_result(&self) -> Option<Received> {
+        let Self { mailbox, journal, .. } = self;
+        if self.is_being_cancelled() {
+            // The function must know which steps have succeeded before it compensates for them.
+            let cancellation = || mailbox.cancellation().filter(|_| !mailbox.has_running_steps(journal));
+            mailbox.next_despite_cancellation(journal).or_else(cancellation)
+        } else if self.is_compensating {
+            mailbox.cancellation().or_else(|| mailbox.next(journal)).or_else(|| mailbox.next_cancelled_step())
+        } else {
+            mailbox.next(journal)
+        }
+    }
+
+    fn take_turn(&mut self, received: Option<Received>) -> Result<(), Stop> {
+        if self.turns > MAX_TURNS {
+            return Err(Stop::Blocked(format!(
+                "its history has {MAX_TURNS} results, which is the limit: call `flow.continue_as_new(..)` \
+                 periodically, and use `flow.run_many(..)` for many steps of the same task"
+            )));
+        }
+
+        let now = self.journal.now.max(self.function.flow.now());
+        match (self.deliver(received, now)?, received.and_then(|received| received.signal)) {
+            (Delivery::Received, _) => {
+                let issued = self.function.flow.shared().take_issued();
+                return self.record(received, issued);
+            }
+            (Delivery::Ignored, _) => {}
+            (Delivery::Unreadable(error), None) => return Err(self.unreadable(received, &error)),
+            (Delivery::Unreadable(error), Some(position)) => self.skip_signal(position, &error),
+        }
+        self.observe();
+        Ok(())
+    }
+
+    /// Leaves a signal unread that the function cannot decode or decrypt, and reports that once.
+    fn skip_signal(&mut self, position: Position, error: &str) {
+        self.mailbox.skipped.insert(position);
+        if let Some(signal) = self.journal.signals.get(&position)
+            && self.journal.unreadable.insert(position)
+        {
+            self.progress.unreadable.push(position);
+            tracing::warn!(signal = signal.name, error, "signal cannot be read; it is kept for another version");
+            self.function
+                .flow
+                .log(format!("skipped the signal {:?}, because its value cannot be read: {error}", signal.name));
+        }
+    }
+
+    /// Drops the unreadable signals if an operator has asked for that.
+    fn drop_signals(&mut self) {
+        let Some(request) = self.journal.drop_request.take() else { return };
+        let unreadable = self.journal.unreadable_signals().map(|(position, _)| position);
+        let dropped: Vec<_> = unreadable.filter(|&position| position < request).collect();
+        for signal in dropped.iter().filter_map(|position| self.journal.signals.remove(position)) {
+            self.function.flow.log(format!("dropped the unreadable signal {:?} at an operator's request", signal.name));
+        }
+        self.progress.dropped_signals = Some(dropped);
+    }
+
+    /// Starts the function, or offers it a result. Polls it until it waits again.
+    fn deliver(&mut self, received: Option<Received>, now: Timestamp) -> Result<Delivery, Stop> {
+        let flow = self.function.flow.clone();
+        if let Some(received) = received {
+            self.mailbox.set_awaited(received.command, false, &self.journal);
+            let Some((future, value)) = self.value_of(received) else { return Ok(Delivery::Ignored) };
+            let Some(waker) = flow.shared().take_waker(future) else { return Ok(Delivery::Ignored) };
+            flow.shared().offer = Some((future, value));
+            waker.wake();
+            if self.mailbox.get(received.command).is_some_and(|open| open.recorded.command == Command::Cancellation) {
+                self.was_continuing |= flow.shared().continuation.take().is_some();
+            }
+        }
+
+        let before = std::mem::replace(&mut flow.shared().now, now);
+        self.function.run();
+        let mut shared = flow.shared();
+        if let Some(stop) = shared.stopped.take() {
+            return Err(stop);
+        }
+
+        let not_received =
+            shared.offer.take().map(|_| Delivery::Ignored).or(shared.rejection.take().map(Delivery::Unreadable));
+        if let Some(delivery) = not_received {
+            shared.now = before;
+            return Ok(delivery);
+        }
+        self.turns += 1;
+        received.into_iter().for_each(|received| self.consume(received));
+        Ok(Delivery::Received)
+    }
+
+    fn value_of(&self, received: Received) -> Option<(FutureId, Value)> {
+        let open = self.mailbox.get(received.command)?;
+        let value = match (&open.recorded.command, received.signal) {
+            (Command::Step(invocation), _) => {
+                let results = self.journal.tasks.get(&received.command)?.results(&invocation.task);
+                Value::Steps(results.map(|result| result.map(ToOwned::to_owned)).collect())
+            }
+            (_, Some(position)) => Value::Signal(self.journal.signals.get(&position)?.value.clone()),
+            (_, None) => Value::Unit,
+        };
+        Some((open.future, value))
+    }
+
+    /// Closes a command whose result the function has received.
+    fn consume(&mut self, received: Received) {
+        let Some(open) = self.mailbox.remove(received.command, &self.journal) else { return };
+        if let Some(position) = received.signal {
+            self.journal.signals.remove(&position);
+        }
+        if let Some((tasks, call)) =
+            self.journal.tasks.remove(&received.command).zip(open.recorded.command.invocation())
+            && self.is_compensating
+            && !open.is_cancelled
+            && let Some(error) = tasks.results(&call.task).find_map(Result::err)
+        {
+            self.failed_compensation = Some(error);
+        }
+        self.pending.remove(&received.command);
+
+        if open.recorded.command == Command::Cancellation && !self.is_compensating {
+            self.is_compensating = true;
+            self.mailbox.cancel_all(&self.journal);
+            self.pending.clear();
+        }
+    }
+
+    /// Adds a new turn.
+    fn record(&mut self, received: Option<Received>, issued: Vec<Issued>) -> Result<(), Stop> {
+        if issued.len() > MAX_COMMANDS {
+            return Err(Stop::Failed(format!(
+                "it issued {} commands at once, but the limit is {MAX_COMMANDS}: use `flow.run_many(..)` for many \
+                 steps of the same task",
+                issued.len()
+            )));
+        }
+
+        let mut commands = Vec::with_capacity(issued.len());
+        for issued in issued {
+            let recorded = Recorded::new(self.journal.next_number, &issued, self.journal.now)?;
+            self.journal.add_command(&recorded);
+            self.open(issued, recorded.clone());
+            commands.push(recorded);
+        }
+
+        let dropped = self.observe();
+        self.progress.turns.push(Turn { at: self.function.flow.now().as_millis(), received, commands, dropped });
+        Ok(())
+    }
+
+    fn open(&mut self, issued: Issued, recorded: Recorded) {
+        let Recorded { number, needs_reply, .. } = recorded;
+        let is_step = recorded.command.is_step();
+        if issued.has_future() {
+            self.mailbox.add(issued.id, recorded);
+        }
+        let pending = Pending { tasks: issued.tasks, is_step, is_workflow: issued.calls_workflow, needs_reply };
+        match self.journal.tasks.get(&number) {
+            Some(tasks) if !pending.is_done(tasks) => drop(self.pending.insert(number, pending)),
+            _ if !is_step => drop(self.journal.tasks.remove(&number)),
+            _ => {}
+        }
+    }
+
+    /// Takes note of the futures that the function has awaited and dropped. Returns the commands of the dropped ones.
+    pub(super) fn observe(&mut self) -> Vec<Number> {
+        let mut shared = self.function.flow.shared();
+        let awaited = take(&mut shared.awaited);
+        let dropped = take(&mut shared.dropped);
+        drop(shared);
+
+        for future in awaited {
+            let Some(number) = self.mailbox.number_of(future) else { continue };
+            self.mailbox.set_awaited(number, true, &self.journal);
+        }
+        let dropped: Vec<_> = dropped.into_iter().filter_map(|future| self.mailbox.number_of(future)).collect();
+        for &number in &dropped {
+            self.mailbox.remove(number, &self.journal);
+            self.pending.remove(&number);
+            self.abandoned.insert(number);
+        }
+        dropped
+    }
+
+    fn unreadable(&self, received: Option<Received>, error: &str) -> Stop {
+        let open = received.and_then(|received| self.mailbox.get(received.command));
+        let command =
+            open.map(|open| format!("{} ({})", open.recorded.command, open.recorded.source)).unwrap_or_default();
+        Stop::Blocked(format!(
+            "the recorded result of {command} cannot be read: {error}; deploy a version whose types and encryption \
+             keys can read the old value"
+        ))
+    }
+}

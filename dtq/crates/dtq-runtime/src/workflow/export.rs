@@ -1,0 +1,149 @@
+//! A history that is taken out of the store, so that another version of the program can be tested against it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dtq_core::store::{History, HistoryCursor, HistoryEntry, StoreError};
+use dtq_core::types::{Record, TaskId, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::errors::{ReplayError, Stop};
+use super::execution::{Execution, Next};
+use super::function::{self, EntryPoint, Program};
+use super::journal::{Journal, Requeue};
+use super::requeue;
+use super::runtime::Runtime;
+use crate::client::Client;
+use crate::secret;
+
+/// The arguments and the complete history of a workflow, in the form that the `get ID --history` command prints as
+/// JSON.
+///
+/// It contains the results of all steps and the values of all signals. The format of the entries is not stable.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct HistoryExport {
+    id: TaskId,
+    task: String,
+    arguments: Box<RawValue>,
+    /// The entries, each with its time in milliseconds.
+    entries: Vec<(i64, HistoryEntry)>,
+}
+
+impl HistoryExport {
+    fn new(task: &Record, arguments: &[u8], entries: Vec<(Timestamp, HistoryEntry)>) -> serde_json::Result<Self> {
+        let entries = entries.into_iter().map(|(at, entry)| (at.as_millis(), entry)).collect();
+        Ok(Self {
+            id: task.id.clone(),
+            task: task.task.clone(),
+            arguments: serde_json::from_slice(arguments)?,
+            entries,
+        })
+    }
+
+    /// Returns the id of the workflow.
+    pub fn id(&self) -> &TaskId {
+        &self.id
+    }
+
+    /// Returns the name of the workflow's task.
+    pub fn task(&self) -> &str {
+        &self.task
+    }
+
+    /// Does what the next attempt would do at the time of the last entry, but writes nothing.
+    pub(crate) async fn replay(
+        self,
+        task: &'static str,
+        entry_point: EntryPoint,
+        runtime: &Runtime,
+    ) -> Result<Forecast, ReplayError> {
+        let now = Timestamp::from_millis(self.entries.last().map_or(0, |&(at, _)| at));
+        let payload = Bytes::copy_from_slice(self.arguments.get().as_bytes());
+        let program = Program { id: self.id, task, entry_point, payload, pulse: Arc::default() };
+        let end = HistoryCursor { position: self.entries.len(), ..HistoryCursor::default() };
+        let entries = self.entries.into_iter().map(|(at, entry)| (Timestamp::from_millis(at), entry)).collect();
+
+        let replayed = program.clone();
+        let replay = move || forecast(&replayed, Journal::new(History { entries, end, now, ..History::default() })?);
+        runtime.run(&program, replay).await.map_err(Stop::into_message).map_err(|message| ReplayError { message })
+    }
+}
+
+/// What the next attempt of a workflow would find, if it is not blocked.
+pub struct Forecast {
+    /// True if it would fail without starting anything.
+    pub(crate) fails: bool,
+    /// Why it could not read a step result or a signal that it has yet to receive.
+    pub unreadable: Option<String>,
+}
+
+fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
+    let _muted = function::mute();
+    let signals = journal.unread_signals();
+    let results =
+        journal.commands().filter_map(|step| journal.tasks.get(&step.number)).flat_map(|tasks| tasks.ends.values());
+    let unreadable_secret = (signals.map(|(_, signal)| &signal.value).chain(results.map(|end| &end.value)))
+        .find_map(|value| secret::reveal(value.get().as_bytes()).err())
+        .map(|error| error.to_string());
+    match journal.requeue {
+        Some(Requeue::Restart) => return Ok(Forecast { fails: false, unreadable: unreadable_secret }),
+        Some(Requeue::Reopen) => journal.reopen(journal.now, requeue::plan(program, &journal)?),
+        None => {}
+    }
+
+    let mut execution = Execution::new(program.clone(), journal.clone());
+    let fails = match execution.run() {
+        Ok(next) => matches!(next, Next::End(outcome) if outcome.failure().is_some()) && !execution.has_pending_tasks(),
+        Err(Stop::Failed(_)) => true,
+        Err(blocked) => return Err(blocked),
+    };
+    if execution.needs_verification(true) {
+        Execution::verify(program, &journal, Execution::run)?;
+    }
+    let skipped = execution.mailbox.skipped.iter().find_map(|position| execution.journal.signals.get(position));
+    let skipped = skipped.map(|signal| {
+        format!(
+            "the signal {:?} cannot be decoded; give it a type that can, or drop it with `drop-signals`",
+            signal.name
+        )
+    });
+    Ok(Forecast { fails, unreadable: unreadable_secret.or(skipped) })
+}
+
+impl Client {
+    /// Returns the history of a finished task as it would be after a requeue, or `None` if the task has not started as a workflow.
+    #[doc(hidden)]
+    pub async fn requeued_history(
+        &self,
+        task: &Record,
+        arguments: Option<&Bytes>,
+        cancel: bool,
+    ) -> Result<Option<HistoryExport>, StoreError> {
+        let History { mut entries, now, writes, .. } =
+            self.store().history(&task.id, &HistoryCursor::default()).await?;
+        entries.push((now, HistoryEntry::Requeue { restart: false }));
+        entries.extend(cancel.then(|| (now, HistoryEntry::Cancel { reason: String::new(), force: false })));
+        Ok(HistoryExport::new(task, arguments.unwrap_or(&task.payload), entries).ok().filter(|_| writes > 0))
+    }
+
+    /// Exports the arguments and the complete history of a workflow, so that a test can replay it.
+    ///
+    /// Returns `None` if the task is unknown. A task that is not a workflow has an empty history.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn export_history(&self, workflow: &TaskId) -> Result<Option<HistoryExport>, StoreError> {
+        let Some(mut record) = self.get(workflow).await? else { return Ok(None) };
+        loop {
+            let history = self.store().history(workflow, &HistoryCursor::default()).await?;
+            let Some(later) = self.get(workflow).await? else { return Ok(None) };
+            // Otherwise the workflow has continued as new meanwhile, and the history may belong to either arguments.
+            if later.payload == record.payload {
+                let export = HistoryExport::new(&record, &record.payload, history.entries);
+                return export.map(Some).map_err(|error| self.unreadable_history(&error));
+            }
+            record = later;
+        }
+    }
+}

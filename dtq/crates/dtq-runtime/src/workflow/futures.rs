@@ -1,0 +1,275 @@
+//! The futures of a [`Flow`], and the state that they share with the execution.
+//!
+//! A future never completes by itself. The execution *offers* a value to one future, wakes it, and polls the function.
+//! So the function receives results one at a time, in an order that can be recorded, whatever combinators it uses.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::mem::take;
+use std::panic::Location;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use dtq_core::internal::codec;
+use dtq_core::types::{NewTask, Timestamp};
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+
+use super::Flow;
+use super::commands::{Command, Matching};
+use super::determinism::Trace;
+use super::errors::{StepError, Stop};
+use crate::secret::decoding;
+use crate::task::definition::TaskDef;
+
+/// Identifies a future within one execution.
+pub(super) type FutureId = u64;
+
+/// A command of the current turn.
+pub(super) struct Issued {
+    pub(super) id: FutureId,
+    pub(super) command: Command,
+    pub(super) source: &'static Location<'static>,
+    pub(super) tasks: Vec<NewTask>,
+    /// True if the tasks may be workflows.
+    pub(super) calls_workflow: bool,
+}
+
+impl Issued {
+    #[track_caller]
+    pub(super) fn new(command: Command) -> Self {
+        Self { id: 0, command, source: Location::caller(), tasks: Vec::new(), calls_workflow: false }
+    }
+
+    #[track_caller]
+    pub(super) fn with_tasks(command: Command, def: &TaskDef, tasks: Vec<NewTask>) -> Self {
+        Self { tasks, calls_workflow: def.workflow || def.is_declaration, ..Self::new(command) }
+    }
+
+    pub(super) fn has_future(&self) -> bool {
+        !matches!(self.command, Command::Enqueue(_) | Command::Patch(_))
+    }
+
+    /// Returns the file and the line.
+    pub(super) fn source_line(&self) -> String {
+        format!("{}:{}", self.source.file(), self.source.line())
+    }
+}
+
+/// What the execution offers to a future.
+pub(super) enum Value {
+    Unit,
+    Signal(Box<RawValue>),
+    Steps(Vec<Result<Box<RawValue>, StepError>>),
+}
+
+/// Where the execution is in the history.
+#[derive(Default)]
+pub(super) enum Phase {
+    #[default]
+    Replay,
+    /// The replay of the last recorded turn, which has these commands.
+    LastTurn(Vec<Command>),
+    Live,
+}
+
+/// The state that the function changes through its [`Flow`] and its futures.
+#[derive(Default)]
+pub(super) struct Shared {
+    pub(super) now: Timestamp,
+    pub(super) phase: Phase,
+    pub(super) trace: Trace,
+    /// The value for one future, until that future is polled.
+    pub(super) offer: Option<(FutureId, Value)>,
+    /// The error of that future if it could not decode or decrypt the value.
+    pub(super) rejection: Option<String>,
+    pub(super) patches: HashMap<String, bool>,
+    /// The markers of the replayed turn that the function has not asked for.
+    pub(super) unused_markers: Vec<String>,
+
+    /// The futures that have neither completed nor been dropped, with their wakers while they are awaited.
+    futures: HashMap<FutureId, Option<Waker>>,
+    next_id: FutureId,
+
+    /// What the function has done since the execution last looked.
+    issued: Vec<Issued>,
+    pub(super) awaited: Vec<FutureId>,
+    pub(super) dropped: Vec<FutureId>,
+    pub(super) lines: Vec<String>,
+    pub(super) stopped: Option<Stop>,
+    /// The arguments with which the workflow continues as new.
+    pub(super) continuation: Option<Bytes>,
+}
+
+impl Shared {
+    pub(super) fn issue(&mut self, issued: Issued) -> FutureId {
+        self.next_id += 1;
+        self.trace.command_issued();
+        if issued.has_future() {
+            self.futures.insert(self.next_id, None);
+        }
+        self.issued.push(Issued { id: self.next_id, ..issued });
+        self.next_id
+    }
+
+    /// Returns the commands of the turn in the order of the calls. A future that was dropped in the turn that created it has no
+    /// effect, and is left out.
+    pub(super) fn take_issued(&mut self) -> Vec<Issued> {
+        let mut issued = take(&mut self.issued);
+        issued.retain(|issued| self.has_effect(issued));
+        self.trace.end_turn(&issued);
+        issued
+    }
+
+    fn has_effect(&self, issued: &Issued) -> bool {
+        !issued.has_future() || self.futures.contains_key(&issued.id)
+    }
+
+    #[track_caller]
+    pub(super) fn patched(&mut self, name: &str) -> bool {
+        self.unused_markers.retain(|marker| marker != name);
+        if let Some(&is_patched) = self.patches.get(name) {
+            return is_patched;
+        }
+        let is_beyond_history = match &self.phase {
+            Phase::Replay => false,
+            Phase::LastTurn(recorded) => {
+                let issued = self.issued.iter().filter(|issued| self.has_effect(issued));
+                Matching::new(issued.map(|issued| &issued.command)).find(recorded).iter().all(Option::is_some)
+            }
+            Phase::Live => true,
+        };
+        if is_beyond_history {
+            self.issue(Issued::new(Command::Patch(name.to_owned())));
+        }
+        self.patches.insert(name.to_owned(), is_beyond_history);
+        is_beyond_history
+    }
+
+    pub(super) fn log(&mut self, line: String) {
+        if matches!(self.phase, Phase::Live) {
+            self.lines.push(line);
+        }
+    }
+
+    /// Stops the execution at the end of the turn. The first reason is kept.
+    pub(super) fn stop(&mut self, stop: Stop) {
+        self.stopped.get_or_insert(stop);
+    }
+
+    /// Takes the waker of a future that is awaited. The next poll of the future registers it again.
+    pub(super) fn take_waker(&mut self, id: FutureId) -> Option<Waker> {
+        self.futures.get_mut(&id)?.take()
+    }
+
+    fn take_offer(&mut self, id: FutureId) -> Option<Value> {
+        self.offer.take_if(|(to, _)| *to == id).map(|(_, value)| value)
+    }
+
+    /// Registers a future as awaited. Returns its previous waker.
+    fn register(&mut self, id: FutureId, waker: &Waker) -> Option<Waker> {
+        if !self.issued.is_empty() {
+            self.trace.branch_waits();
+        }
+        let previous = self.futures.get_mut(&id)?.replace(waker.clone());
+        self.awaited.extend(previous.is_none().then_some(id));
+        previous
+    }
+}
+
+/// How a future reads its value. Returns an error if the value has another type.
+pub(super) type Read<T> = fn(Value) -> Result<T, String>;
+
+/// A future for a step, a timer, a signal or the cancellation of a workflow, returned by the methods of [`Flow`].
+///
+/// Dropping the future of a step cancels the step.
+#[must_use = "a workflow waits only for futures that it awaits"]
+pub struct FlowFuture<T> {
+    flow: Flow,
+    id: FutureId,
+    read: Read<T>,
+}
+
+impl<T> FlowFuture<T> {
+    pub(super) fn new(flow: Flow, id: FutureId, read: Read<T>) -> Self {
+        Self { flow, id, read }
+    }
+
+    /// Names a step or a timer. Call it before the function's next `.await`.
+    ///
+    /// A replay identifies a named step by its task and its name, whatever its arguments are. A step that was recorded
+    /// without a name has the name of its task. A named timer is identified by its name, whatever its duration and its
+    /// position are. The history shows the name.
+    pub fn named(self, name: impl Into<String>) -> Self {
+        let mut shared = self.flow.shared();
+        match shared.issued.iter_mut().rfind(|issued| issued.id == self.id).map(|issued| &mut issued.command) {
+            Some(Command::Step(invocation)) => invocation.name = Some(name.into()),
+            Some(Command::Timer(timer)) => timer.name = Some(name.into()),
+            _ => {
+                shared.stop(Stop::Blocked(
+                    "`.named(..)` must directly follow the call that creates a step or a timer".to_owned(),
+                ));
+            }
+        }
+        drop(shared);
+        self
+    }
+}
+
+// Wakers are dropped after the lock is released, because a waker may own other futures.
+impl<T> Future for FlowFuture<T> {
+    type Output = T;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
+        let offered = self.flow.shared().take_offer(self.id);
+        match offered.map(|value| decoding::isolated(|| (self.read)(value))) {
+            Some(Ok(value)) => {
+                let _waker = self.flow.shared().futures.remove(&self.id);
+                return Poll::Ready(value);
+            }
+            Some(Err(error)) => self.flow.shared().rejection = Some(error),
+            None => {}
+        }
+        let _waker = self.flow.shared().register(self.id, cx.waker());
+        Poll::Pending
+    }
+}
+
+impl<T> Drop for FlowFuture<T> {
+    fn drop(&mut self) {
+        let mut shared = self.flow.shared();
+        let waker = shared.futures.remove(&self.id);
+        shared.dropped.extend(waker.is_some().then_some(self.id));
+        drop(shared);
+        drop(waker);
+    }
+}
+
+impl<T> fmt::Debug for FlowFuture<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FlowFuture").finish_non_exhaustive()
+    }
+}
+
+pub(super) fn step<T: DeserializeOwned>(value: Value) -> Result<Result<T, StepError>, String> {
+    steps(value)?.pop().ok_or_else(|| "it has no result".to_owned())
+}
+
+pub(super) fn steps<T: DeserializeOwned>(value: Value) -> Result<Vec<Result<T, StepError>>, String> {
+    let Value::Steps(results) = value else { return Err("it is not a step".to_owned()) };
+    let decode = |result: Result<Box<RawValue>, StepError>| match result {
+        Ok(json) => codec::decode(json.get().as_bytes()).map(Ok),
+        Err(error) => Ok(Err(error)),
+    };
+    results.into_iter().map(decode).collect()
+}
+
+pub(super) fn signal<T: DeserializeOwned>(value: Value) -> Result<T, String> {
+    let Value::Signal(json) = value else { return Err("it is not a signal".to_owned()) };
+    codec::decode(json.get().as_bytes())
+}
+
+pub(super) fn unit(_: Value) -> Result<(), String> {
+    Ok(())
+}

@@ -1,0 +1,339 @@
+//! The history of a workflow, as people read it.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+
+use dtq_core::store::{HistoryCursor, StoreError};
+use dtq_core::types::stored_secrets::redacted_text;
+use dtq_core::types::{Status, TaskId, Timestamp};
+use serde::Serialize;
+
+use super::commands::{Command, Invocation};
+use super::errors::StepError;
+use super::journal::{Journal, Number, Received, Recorded, Tasks, result_of};
+use crate::client::Client;
+
+/// What a workflow has done since it started, or since it last continued as new.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WorkflowHistory {
+    /// How often the workflow has continued as new.
+    pub round: u32,
+    /// Its steps, timers, signals and other events, in the order in which they began. A step that ran again after a
+    /// requeue has the outcome of its latest task.
+    pub events: Vec<HistoryEvent>,
+}
+
+impl WorkflowHistory {
+    /// Returns the steps, in the order of their calls.
+    pub fn steps(&self) -> impl Iterator<Item = &HistoryEvent> {
+        self.events.iter().filter(|event| event.kind == HistoryEventKind::Step)
+    }
+}
+
+/// One event in a [`WorkflowHistory`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HistoryEvent {
+    /// The kind of event.
+    pub kind: HistoryEventKind,
+    /// The name of the step, task, timer, signal or patch, or the reason for a cancellation. It may be empty.
+    pub name: String,
+    /// The state of the event.
+    pub state: HistoryEventState,
+    /// When it began.
+    pub started_at: Timestamp,
+    /// When it ended.
+    pub ended_at: Option<Timestamp>,
+    /// The due time of a timer.
+    pub due_at: Option<Timestamp>,
+    /// The task of a step. For a step with many tasks, this is the first that failed, or else an unfinished one, or
+    /// else the first.
+    pub task: Option<TaskId>,
+    /// The number of tasks in a step: 1, or the number of calls passed to [`Flow::run_many`](crate::Flow::run_many).
+    pub tasks: u32,
+    /// How many of them have ended.
+    pub ended: u32,
+    /// How many of these have not succeeded.
+    pub failed: u32,
+    /// The result of a step with one task, or the value of a signal, as JSON.
+    pub value: Option<String>,
+    /// The error of the first task that has not succeeded.
+    pub error: Option<StepError>,
+    /// The file and the line of the call, in the version of the program that made it.
+    pub source: Option<String>,
+}
+
+/// The kind of a [`HistoryEvent`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub enum HistoryEventKind {
+    /// [`Flow::run`](crate::Flow::run) or [`Flow::run_many`](crate::Flow::run_many).
+    Step,
+    /// A detached task of [`Flow::enqueue`](crate::Flow::enqueue).
+    Enqueue,
+    /// [`Flow::sleep`](crate::Flow::sleep) or [`Flow::sleep_until`](crate::Flow::sleep_until).
+    Timer,
+    /// A wait for a signal, or a signal that is unread.
+    Signal,
+    /// A marker of [`Flow::patched`](crate::Flow::patched).
+    Patch,
+    /// The request to cancel the workflow.
+    Cancellation,
+    /// A requeue of the workflow.
+    Requeue,
+    /// The `on_failure` task of the workflow, or of one of its steps.
+    OnFailure,
+}
+
+impl HistoryEventKind {
+    /// Returns its name in JSON, such as `on_failure`.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Step => "step",
+            Self::Enqueue => "enqueue",
+            Self::Timer => "timer",
+            Self::Signal => "signal",
+            Self::Patch => "patch",
+            Self::Cancellation => "cancellation",
+            Self::Requeue => "requeue",
+            Self::OnFailure => "on_failure",
+        }
+    }
+}
+
+/// The state of a [`HistoryEvent`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub enum HistoryEventState {
+    /// It has not ended.
+    Open,
+    /// The step has succeeded, the timer has fired, or the signal was received. Events without a duration always have this state.
+    Done,
+    /// A task of the step has failed or expired, or the store has refused the detached task.
+    Failed,
+    /// The step was cancelled, a cancellation kept the detached task from starting, or the function stopped waiting for the timer
+    /// or the signal.
+    Cancelled,
+    /// The signal has arrived, but the function has not received it.
+    Unread,
+    /// The signal is unread, because a worker could not decode or decrypt it. The workflow's log has the error.
+    Skipped,
+}
+
+impl HistoryEvent {
+    /// Returns its state in the words of its kind, such as `fired` for a timer.
+    #[doc(hidden)]
+    pub fn state_name(&self) -> &'static str {
+        use HistoryEventKind as Kind;
+        use HistoryEventState as State;
+
+        match (self.kind, self.state) {
+            (Kind::Step, State::Open) => "unfinished",
+            (_, State::Open) => "waiting",
+            (Kind::Step, State::Done) => "succeeded",
+            (Kind::Timer, State::Done) => "fired",
+            (Kind::Signal, State::Done) => "received",
+            (Kind::Enqueue | Kind::OnFailure, State::Done) => "enqueued",
+            (Kind::Enqueue, State::Failed) => "refused",
+            (Kind::Patch, State::Done) => "applied",
+            (Kind::Cancellation | Kind::Requeue, State::Done) => "requested",
+            (_, State::Failed) if self.error.as_ref().is_some_and(|error| error.status == Status::Expired) => "expired",
+            (_, State::Failed) => "failed",
+            (Kind::Step | Kind::Enqueue, State::Cancelled) => "cancelled",
+            (_, State::Cancelled) => "abandoned",
+            (_, State::Unread) => "unread",
+            (_, State::Skipped) => "skipped (unreadable)",
+        }
+    }
+
+    /// Returns an event without a duration.
+    fn instant(kind: HistoryEventKind, name: &str, at: Timestamp) -> Self {
+        Self {
+            kind,
+            name: name.to_owned(),
+            state: HistoryEventState::Done,
+            started_at: at,
+            ended_at: Some(at),
+            due_at: None,
+            task: None,
+            tasks: 0,
+            ended: 0,
+            failed: 0,
+            value: None,
+            error: None,
+            source: None,
+        }
+    }
+
+    fn end(&mut self, end: Option<(HistoryEventState, Timestamp)>) {
+        self.state = end.map_or(HistoryEventState::Open, |(state, _)| state);
+        self.ended_at = end.map(|(_, at)| at.max(self.started_at));
+    }
+}
+
+/// Builds the events from a whole journal.
+struct Events<'a> {
+    journal: &'a Journal,
+    /// When the function received the result of each command, and when it dropped its future or was cancelled.
+    received: HashMap<Number, (Received, Timestamp)>,
+    dropped: HashMap<Number, Timestamp>,
+    /// An unfinished task of each step, by the number that the store knows.
+    unfinished: HashMap<Number, TaskId>,
+}
+
+impl<'a> Events<'a> {
+    fn new(journal: &'a Journal, unfinished: Vec<(Number, TaskId)>) -> Self {
+        let mut received = HashMap::new();
+        let mut dropped = HashMap::new();
+        for turn in &journal.turns {
+            let at = Timestamp::from_millis(turn.at);
+            received.extend(turn.received.map(|result| (result.command, (result, at))));
+            dropped.extend(turn.dropped.iter().map(|&number| (number, at)));
+        }
+        // A cancellation ends what is open when the function receives it. A forced one also ends the compensation.
+        let received_at =
+            journal.cancellation_turn().map(|turn| (turn, Timestamp::from_millis(journal.turns[turn].at)));
+        let requested = journal.cancellation.as_ref().filter(|request| request.force || received_at.is_none());
+        for (turns, at) in received_at.into_iter().chain(requested.map(|request| (usize::MAX, request.at))) {
+            for Recorded { number, command, .. } in journal.turns.iter().take(turns).flat_map(|turn| &turn.commands) {
+                if !(command.is_step() && journal.tasks.get(number).is_some_and(Tasks::is_running)) {
+                    dropped.entry(*number).or_insert(at);
+                }
+            }
+        }
+        Self { journal, received, dropped, unfinished: unfinished.into_iter().rev().collect() }
+    }
+
+    fn all(&self) -> Vec<HistoryEvent> {
+        let journal = self.journal;
+        let mut events = Vec::new();
+        events.extend(journal.requeued_at.iter().map(|&at| HistoryEvent::instant(HistoryEventKind::Requeue, "", at)));
+        for request in journal.earlier_cancellations.iter().chain(&journal.cancellation) {
+            events.push(HistoryEvent::instant(HistoryEventKind::Cancellation, &request.reason, request.at));
+        }
+        let current = journal
+            .turns
+            .iter()
+            .flat_map(|turn| turn.commands.iter().map(|recorded| (Timestamp::from_millis(turn.at), recorded)));
+        for (at, recorded) in current.chain(journal.rewound.iter().map(|(at, recorded)| (*at, recorded))) {
+            events.extend(self.command(recorded, at));
+            let tasks = journal.tasks.get(&recorded.number).filter(|_| recorded.command.is_step());
+            if let Some((name, failed_at)) = recorded.on_failure.as_ref().zip(tasks.and_then(|tasks| tasks.failed_at)) {
+                events.push(HistoryEvent::instant(HistoryEventKind::OnFailure, name, failed_at));
+            }
+        }
+        events.extend(journal.failure_tasks.iter().map(|task| HistoryEvent {
+            task: Some(task.id.clone()),
+            ..HistoryEvent::instant(HistoryEventKind::OnFailure, &task.name, task.at)
+        }));
+        events.extend(journal.unread_signals().map(|(position, signal)| HistoryEvent {
+            state: if journal.unreadable.contains(&position) {
+                HistoryEventState::Skipped
+            } else {
+                HistoryEventState::Unread
+            },
+            value: Some(redacted_text(signal.value.get())),
+            ..HistoryEvent::instant(HistoryEventKind::Signal, &signal.name, signal.at)
+        }));
+        events.sort_by_key(|event| event.started_at);
+        events
+    }
+
+    fn command(&self, Recorded { number, command, source, .. }: &Recorded, at: Timestamp) -> Option<HistoryEvent> {
+        let new =
+            |kind, name: &str| HistoryEvent { source: Some(source.clone()), ..HistoryEvent::instant(kind, name, at) };
+        let received = self.received.get(number);
+        let dropped = self.dropped.get(number).map(|&at| (HistoryEventState::Cancelled, at));
+        let end = received.map(|&(_, at)| (HistoryEventState::Done, at)).or(dropped);
+
+        let mut event;
+        match command {
+            Command::Step(invocation) => {
+                event = new(HistoryEventKind::Step, invocation.name());
+                event.end(end.map(|(_, at)| (HistoryEventState::Cancelled, at)));
+                self.add_tasks(&mut event, invocation, self.journal.tasks.get(number)?);
+            }
+            Command::Timer(timer) => {
+                event = new(HistoryEventKind::Timer, timer.name.as_deref().unwrap_or_default());
+                event.due_at = Some(timer.due());
+                event.end(end);
+            }
+            Command::Signal(name) => {
+                event = new(HistoryEventKind::Signal, name);
+                let signal = received.and_then(|(received, _)| self.journal.signals.get(&received.signal?));
+                event.value = signal.map(|signal| redacted_text(signal.value.get()));
+                event.end(end);
+            }
+            Command::Enqueue(invocation) => {
+                event = new(HistoryEventKind::Enqueue, &invocation.task);
+                let tasks = self.journal.tasks.get(number)?;
+                event.task = tasks.ends.values().find_map(|end| end.task.clone());
+                event.error = tasks.refusal().and_then(|end| result_of(&invocation.task, end).err());
+                if !tasks.has_started() {
+                    event.end(tasks.refusal().map(|_| (HistoryEventState::Failed, tasks.last_end.1)).or(dropped));
+                }
+            }
+            Command::Patch(name) => event = new(HistoryEventKind::Patch, name),
+            Command::Cancellation => return None,
+        }
+        Some(event)
+    }
+
+    fn add_tasks(&self, event: &mut HistoryEvent, invocation: &Invocation, tasks: &Tasks) {
+        let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
+        let results = || tasks.ends.values().map(|end| result_of(&invocation.task, end));
+        event.tasks = tasks.count;
+        event.ended = count(tasks.ends.len());
+        event.failed = count(tasks.ends.values().filter(|end| end.status != Status::Succeeded).count());
+        event.error = results().find_map(Result::err);
+        event.value = results()
+            .next()
+            .and_then(Result::ok)
+            .filter(|_| invocation.parts.is_none())
+            .map(|json| redacted_text(json.get()));
+        event.task = (event.error.as_ref().and_then(|error| error.id.clone()))
+            .or_else(|| self.unfinished.get(&tasks.number).cloned())
+            .or_else(|| tasks.ends.values().next()?.task.clone());
+
+        if tasks.is_complete() {
+            let state = match event.error.as_ref().map(|error| error.status) {
+                None => HistoryEventState::Done,
+                Some(Status::Cancelled) => HistoryEventState::Cancelled,
+                Some(_) => HistoryEventState::Failed,
+            };
+            event.end(Some((state, tasks.last_end.1)));
+        }
+    }
+}
+
+impl Client {
+    /// Returns the steps, timers and signals of a [workflow](crate::Flow). A task that is not a workflow has an empty
+    /// history.
+    ///
+    /// This reads the whole history, including the results of all steps.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn history(&self, workflow: &TaskId) -> Result<WorkflowHistory, StoreError> {
+        let history = self.store().history(workflow, &HistoryCursor::default()).await?;
+        if history.entries.is_empty() {
+            return Ok(WorkflowHistory::default());
+        }
+        let unfinished = self.store().unfinished_steps(workflow).await?;
+        let journal = Journal::new(history).map_err(|stop| self.unreadable_history(&stop.into_message()))?;
+        Ok(WorkflowHistory { round: journal.round, events: Events::new(&journal, unfinished).all() })
+    }
+
+    pub(super) fn unreadable_history(&self, detail: &dyn Display) -> StoreError {
+        StoreError::Corrupt {
+            operation: "history",
+            store: self.store().address().to_owned(),
+            detail: detail.to_string(),
+        }
+    }
+}

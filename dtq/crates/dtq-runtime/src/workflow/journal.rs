@@ -1,0 +1,612 @@
+//! What workers write to a history, and the state that the entries of a history add up to.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::mem::take;
+
+use dtq_core::internal::codec;
+use dtq_core::store::{History, HistoryCursor, HistoryEntry, StepEnd};
+use dtq_core::types::{NewTask, OnConflict, Status, TaskId, Timestamp, Until, stored_secrets};
+use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::commands::Command;
+use super::errors::{StepError, Stop};
+use super::futures::Issued;
+use super::relay_progress::Horizon;
+use crate::secret::{Secret, decoding};
+
+/// The number of a command. A workflow never uses one twice, not even after it has continued as new.
+pub(super) type Number = u32;
+
+/// The position of an entry in the history.
+pub(super) type Position = usize;
+
+/// The content of a [`HistoryEntry::Worker`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Entry {
+    /// The first entry of a history that has replaced another one.
+    Begin {
+        next_number: Number,
+        first_after_requeue: Number,
+        round: u32,
+        /// The signals that are carried over, and that the function could not read.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        unreadable: Vec<Position>,
+    },
+    Progress(Progress),
+    /// Carries out a requeue.
+    Reopen(Reopening),
+}
+
+/// Returns the number of the first command in a history. Lower numbers belong to the histories that it has replaced.
+pub(crate) fn first_number(history: &History) -> Number {
+    let first = history.entries.iter().find_map(|(_, entry)| match entry {
+        HistoryEntry::Worker(entry) => Some(serde_json::from_str(entry.get())),
+        _ => None,
+    });
+    if let Some(Ok(Entry::Begin { next_number, .. })) = first { next_number } else { 0 }
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Progress {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) turns: Vec<Turn>,
+    /// Commands whose tasks are now enqueued up to a count.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) enqueued: Vec<(Number, u32)>,
+    /// Signals that the function could not decode or decrypt. They stay unread, because another version may be able to.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) unreadable: Vec<Position>,
+    /// Carries out a [`HistoryEntry::DropSignals`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) dropped_signals: Option<Vec<Position>>,
+    /// See [`Journal::has_concluded`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) concludes: bool,
+}
+
+impl Progress {
+    pub(super) fn is_empty(&self) -> bool {
+        let Self { turns, enqueued, unreadable, dropped_signals, concludes } = self;
+        turns.is_empty() && enqueued.is_empty() && unreadable.is_empty() && dropped_signals.is_none() && !concludes
+    }
+}
+
+/// One result that the function received, and what it did then.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Turn {
+    /// The time in milliseconds.
+    pub(super) at: i64,
+    /// `None` for the start of the function. A later turn without a result extends the turn before it: a newer version of the
+    /// function issued more commands there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) received: Option<Received>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) commands: Vec<Recorded>,
+    /// The commands whose futures it dropped. A replay does not compare them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) dropped: Vec<Number>,
+}
+
+impl Turn {
+    /// Returns the commands whose futures completed or were dropped.
+    pub(super) fn closed(&self) -> impl Iterator<Item = Number> {
+        self.received.map(|received| received.command).into_iter().chain(self.dropped.iter().copied())
+    }
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Received {
+    pub(super) command: Number,
+    /// For a wait for a signal: the signal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) signal: Option<Position>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Recorded {
+    pub(super) number: Number,
+    pub(super) command: Command,
+    /// The file and the line.
+    pub(super) source: String,
+    /// Zero, or the first number of the extension that added the command to its turn.
+    #[serde(skip)]
+    pub(super) extension: Number,
+    /// The fingerprints of the arguments that have secrets, as a stored secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) secrets: Option<Box<RawValue>>,
+
+    // What a requeue must know about the tasks, even after their records have expired.
+    /// True if they may be workflows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) calls_workflow: bool,
+    /// True if other workflows can share them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_key: bool,
+    /// True if they hold a key after they have succeeded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) keeps_key: bool,
+    /// The name of their `on_failure` task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) on_failure: Option<String>,
+    /// True for a detached task that the store may refuse. It has a step of the kind [`StepKind::Detach`].
+    ///
+    /// [`StepKind::Detach`]: dtq_core::types::StepKind::Detach
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) needs_reply: bool,
+}
+
+impl Recorded {
+    /// Records a command. A timer starts at `now`.
+    pub(super) fn new(number: Number, issued: &Issued, now: Timestamp) -> Result<Self, Stop> {
+        let mut command = issued.command.clone();
+        if let Command::Timer(timer) = &mut command {
+            timer.start(now);
+        }
+        let secret_args = command.invocation().map(|call| &call.secret_args).filter(|args| !args.is_empty());
+        let secrets = secret_args.map(|args| to_raw_value(&Secret::new(args))).transpose().map_err(unencodable)?;
+
+        let task = issued.tasks.first();
+        let unique = task.and_then(|task| task.unique.as_ref());
+        Ok(Self {
+            number,
+            source: issued.source_line(),
+            extension: 0,
+            secrets,
+            calls_workflow: issued.calls_workflow,
+            has_key: task.is_some_and(NewTask::has_keys),
+            keeps_key: task.is_some_and(|task| task.idempotency.is_some())
+                || unique.is_some_and(|unique| matches!(unique.until, Until::Period(_))),
+            on_failure: task.and_then(|task| Some(task.on_failure.as_ref()?.task.clone())),
+            needs_reply: !command.is_step() && unique.is_some_and(|unique| unique.on_conflict != OnConflict::Skip),
+            command,
+        })
+    }
+
+    /// Returns the command in the form in which the function has issued it.
+    pub(super) fn as_issued(&self) -> Result<Command, Stop> {
+        let mut command = self.command.clone();
+        match (&mut command, &self.secrets) {
+            (Command::Timer(timer), _) => timer.reset(),
+            // The secrets of an exported history are redacted, and are then not compared.
+            (Command::Step(call) | Command::Enqueue(call), Some(secrets))
+                if stored_secrets::any(secrets.get().as_bytes()) =>
+            {
+                let decoded = decoding::isolated(|| codec::decode(secrets.get().as_bytes()));
+                call.secret_args = decoded.map(Secret::into_inner).map_err(Stop::Blocked)?;
+            }
+            _ => {}
+        }
+        Ok(command)
+    }
+}
+
+fn unencodable(error: serde_json::Error) -> Stop {
+    Stop::Blocked(format!("its history cannot be encoded: {error}"))
+}
+
+/// How a requeue changes the history.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Reopening {
+    /// The turns that are removed, by their positions among the turns.
+    pub(super) turns: BTreeSet<usize>,
+    /// The commands of other turns that are removed.
+    pub(super) commands: BTreeSet<Number>,
+    /// The steps whose unsuccessful tasks run again, with their possibly corrected arguments.
+    pub(super) steps: BTreeMap<Number, Recorded>,
+    /// The timers that start again.
+    pub(super) timers: BTreeSet<Number>,
+}
+
+/// What is stored about the tasks of a step or of a detached call.
+#[derive(Debug, Clone)]
+pub(super) struct Tasks {
+    /// The number that the store knows. It differs from that of the command once the step is reopened.
+    pub(super) number: Number,
+    pub(super) count: u32,
+    /// The tasks before this position are enqueued.
+    pub(super) enqueued: u32,
+    pub(super) ends: BTreeMap<u32, StepEnd>,
+    /// The position and the time of the latest end.
+    pub(super) last_end: (Position, Timestamp),
+    /// The failed tasks from before a requeue.
+    pub(super) previous: BTreeMap<u32, TaskId>,
+    /// When one of them first failed or was refused. A requeue does not reset it.
+    pub(super) failed_at: Option<Timestamp>,
+    is_detached: bool,
+}
+
+impl Tasks {
+    /// Returns the store's refusal of a detached task.
+    pub(super) fn refusal(&self) -> Option<&StepEnd> {
+        self.ends.get(&0).filter(|end| self.is_detached && end.status != Status::Succeeded)
+    }
+
+    /// Returns true if a task was ever enqueued.
+    pub(super) fn has_started(&self) -> bool {
+        self.refusal().is_none() && (self.enqueued > 0 || !self.ends.is_empty() || !self.previous.is_empty())
+    }
+
+    /// Prepares another call for a detached task that was refused.
+    pub(super) fn forget_refusal(&mut self) {
+        if self.refusal().is_some() {
+            self.ends.clear();
+            self.enqueued = 0;
+        }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.ends.len() >= self.count as usize
+    }
+
+    pub(super) fn has_succeeded(&self) -> bool {
+        self.is_complete() && self.ends.values().all(|end| end.status == Status::Succeeded)
+    }
+
+    /// Returns true if the store has unfinished tasks of this step.
+    pub(super) fn is_running(&self) -> bool {
+        self.ends.range(..self.enqueued).count() < self.enqueued as usize
+    }
+
+    /// Returns the result or the error of each task. A task that has not ended was never enqueued, because the workflow was
+    /// cancelled.
+    pub(super) fn results<'a>(&'a self, task: &'a str) -> impl Iterator<Item = Result<&'a RawValue, StepError>> {
+        (0..self.count).map(move |part| match self.ends.get(&part) {
+            Some(end) => result_of(task, end),
+            None => {
+                Err(StepError { task: task.to_owned(), id: None, status: Status::Cancelled, message: String::new() })
+            }
+        })
+    }
+
+    fn reopen(&mut self, number: Number) {
+        let (succeeded, failed) =
+            take(&mut self.ends).into_iter().partition(|(_, end)| end.status == Status::Succeeded);
+        self.ends = succeeded;
+        let own = |(part, end): (u32, StepEnd)| Some((part, end.task.filter(|_| !end.shared)?));
+        self.previous.extend(BTreeMap::into_iter(failed).filter_map(own));
+        self.number = number;
+        self.enqueued = 0;
+    }
+}
+
+/// Returns the result or the error of one task.
+pub(super) fn result_of<'a>(task: &str, end: &'a StepEnd) -> Result<&'a RawValue, StepError> {
+    if end.status == Status::Succeeded {
+        return Ok(&end.value);
+    }
+    let message = serde_json::from_str(end.value.get()).unwrap_or_default();
+    Err(StepError { task: task.to_owned(), id: end.task.clone(), status: end.status, message })
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct ReceivedSignal {
+    pub(super) at: Timestamp,
+    pub(super) name: String,
+    pub(super) value: Box<RawValue>,
+}
+
+/// An `on_failure` task of the workflow.
+#[derive(Debug, Clone)]
+pub(super) struct FailureTask {
+    pub(super) at: Timestamp,
+    pub(super) name: String,
+    pub(super) id: TaskId,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Cancellation {
+    pub(super) at: Timestamp,
+    pub(super) reason: String,
+    pub(super) force: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Requeue {
+    Reopen,
+    Restart,
+}
+
+/// The state of a history. An execution removes what it has consumed, so that the state does not grow with the history.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Journal {
+    pub(super) cursor: HistoryCursor,
+    /// The time and the counters of the latest read, see [`History`]. `writes` includes the writes since.
+    pub(super) now: Timestamp,
+    pub(super) writes: u64,
+    pub(super) wakes: u64,
+    signal_count: u64,
+    /// The size of all results and signals so far, in bytes.
+    pub(super) value_bytes: usize,
+
+    pub(super) turns: VecDeque<Turn>,
+    pub(super) tasks: HashMap<Number, Tasks>,
+    pub(super) signals: BTreeMap<Position, ReceivedSignal>,
+    /// The signals that a worker could not decode or decrypt. Another one may have received them since.
+    pub(super) unreadable: BTreeSet<Position>,
+    /// The position of a request to drop the unreadable signals that no worker has carried out yet.
+    pub(super) drop_request: Option<Position>,
+    /// Set if signals may be on their way through an outbox.
+    pub(super) horizon: Option<Horizon>,
+    /// The steps that have become complete since the execution last looked.
+    pub(super) completed: Vec<Number>,
+    /// The request since the latest requeue.
+    pub(super) cancellation: Option<Cancellation>,
+    pub(super) earlier_cancellations: Vec<Cancellation>,
+    /// A requeue that no worker has carried out yet.
+    pub(super) requeue: Option<Requeue>,
+    pub(super) requeued_at: Vec<Timestamp>,
+    /// True if the function itself has ended the workflow: it has returned, or has finished its compensation.
+    pub(super) has_concluded: bool,
+    /// True once the workflow or a descendant has enqueued a task of its compensation. It is not read from the history.
+    pub(super) compensates: bool,
+    pub(super) failure_tasks: Vec<FailureTask>,
+    /// The commands that requeues have removed from the turns although their tasks had started, each with its time.
+    pub(super) rewound: Vec<(Timestamp, Recorded)>,
+
+    pub(super) next_number: Number,
+    pub(super) first_after_requeue: Number,
+    /// How often the workflow has continued as new.
+    pub(super) round: u32,
+    /// The commands of reopened steps, by the numbers that the store knows.
+    reopened: HashMap<Number, Number>,
+    /// The entries that this journal has written, and not read back yet.
+    unconfirmed: VecDeque<Box<RawValue>>,
+}
+
+impl Journal {
+    /// Returns the state of a whole history.
+    pub(super) fn new(history: History) -> Result<Self, Stop> {
+        let mut journal = Self::default();
+        journal.read(history, |_| true).map_err(|error| {
+            Stop::Blocked(format!(
+                "its history cannot be read; it is damaged, or a newer version of dtq wrote it: {error}"
+            ))
+        })?;
+        Ok(journal)
+    }
+
+    /// Adds the entries that follow the cursor. Returns false if they change what an execution has already consumed, or if the
+    /// store has lost entries. The journal must then be discarded.
+    pub(super) fn catch_up(&mut self, history: History) -> bool {
+        let only_appends = |entry: &Entry| match entry {
+            Entry::Progress(progress) => progress.turns.iter().all(|turn| turn.received.is_some()),
+            Entry::Begin { .. } | Entry::Reopen(_) => false,
+        };
+        history.start() == self.cursor.position
+            && self.read(history, only_appends).unwrap_or(false)
+            && self.unconfirmed.is_empty()
+            && self.requeue.is_none()
+    }
+
+    /// Returns false at the first entry of another worker that is not accepted.
+    fn read(&mut self, history: History, accepts: impl Fn(&Entry) -> bool) -> serde_json::Result<bool> {
+        let start = history.start();
+        let History { entries, end, now, writes, wakes, signals } = history;
+        for (position, (at, entry)) in (start..).zip(entries) {
+            let HistoryEntry::Worker(json) = entry else {
+                self.apply_message(position, at, entry);
+                continue;
+            };
+            match self.unconfirmed.pop_front() {
+                Some(own) if own.get() == json.get() => {}
+                Some(_) => return Ok(false),
+                None => match serde_json::from_str(json.get())? {
+                    entry if accepts(&entry) => self.apply(at, entry),
+                    _ => return Ok(false),
+                },
+            }
+        }
+
+        self.cursor = end;
+        self.now = now;
+        self.writes = writes;
+        self.wakes = wakes;
+        self.signal_count = signals;
+        Ok(true)
+    }
+
+    fn apply_message(&mut self, position: Position, at: Timestamp, entry: HistoryEntry) {
+        match entry {
+            HistoryEntry::Step(end) => {
+                let command = self.reopened.get(&end.number).copied().unwrap_or(end.number);
+                let Some(tasks) = self.tasks.get_mut(&command).filter(|tasks| tasks.number == end.number) else {
+                    return;
+                };
+                self.value_bytes += end.value.get().len();
+                if matches!(end.status, Status::Failed | Status::DeadLettered) {
+                    tasks.failed_at.get_or_insert(at);
+                }
+                tasks.ends.entry(end.part.unwrap_or(0)).or_insert(end);
+                tasks.last_end = (position, at);
+                self.completed.extend(tasks.is_complete().then_some(command));
+            }
+            HistoryEntry::Signal { name, value } => {
+                self.value_bytes += value.get().len();
+                self.signals.insert(position, ReceivedSignal { at, name, value });
+            }
+            HistoryEntry::Cancel { reason, force } => self.cancellation = Some(Cancellation { at, reason, force }),
+            HistoryEntry::Requeue { restart } => {
+                self.earlier_cancellations.extend(self.cancellation.take());
+                self.requeue = Some(if restart { Requeue::Restart } else { Requeue::Reopen });
+                self.requeued_at.push(at);
+            }
+            HistoryEntry::OnFailure { name, task } => self.failure_tasks.push(FailureTask { at, name, id: task }),
+            HistoryEntry::DropSignals => self.drop_request = Some(position),
+            HistoryEntry::Worker(_) => {}
+        }
+    }
+
+    fn apply(&mut self, at: Timestamp, entry: Entry) {
+        match entry {
+            Entry::Begin { next_number, first_after_requeue, round, unreadable } => {
+                self.next_number = next_number;
+                self.first_after_requeue = first_after_requeue;
+                self.round = round;
+                self.unreadable.extend(unreadable);
+            }
+            Entry::Progress(Progress { turns, enqueued, unreadable, dropped_signals, concludes }) => {
+                self.has_concluded = concludes || self.has_concluded && turns.is_empty();
+                turns.into_iter().for_each(|turn| self.add_turn(turn));
+                for (number, count) in enqueued {
+                    let Some(tasks) = self.tasks.get_mut(&number) else { continue };
+                    tasks.forget_refusal();
+                    tasks.enqueued = count;
+                }
+                self.unreadable.extend(unreadable);
+                if let Some(dropped) = dropped_signals {
+                    self.drop_request = None;
+                    self.signals.retain(|position, _| !dropped.contains(position));
+                }
+            }
+            Entry::Reopen(reopening) => self.reopen(at, reopening),
+        }
+    }
+
+    fn add_turn(&mut self, mut turn: Turn) {
+        turn.commands.iter().for_each(|recorded| self.add_command(recorded));
+        match self.turns.back_mut() {
+            Some(last) if turn.received.is_none() => {
+                let extension = turn.commands.first().map_or(0, |first| first.number);
+                last.commands.extend(turn.commands.drain(..).map(|recorded| Recorded { extension, ..recorded }));
+            }
+            _ => self.turns.push_back(turn),
+        }
+    }
+
+    /// Uses up the number of a command, and starts to track its tasks.
+    pub(super) fn add_command(&mut self, &Recorded { number, ref command, .. }: &Recorded) {
+        self.next_number = self.next_number.max(number.saturating_add(1));
+        let Some(invocation) = command.invocation() else { return };
+        let tasks = Tasks {
+            number,
+            count: invocation.count(),
+            enqueued: 0,
+            ends: BTreeMap::new(),
+            last_end: Default::default(),
+            previous: BTreeMap::new(),
+            failed_at: None,
+            is_detached: !command.is_step(),
+        };
+        self.tasks.insert(number, tasks);
+    }
+
+    /// Applies the changes of a requeue.
+    pub(super) fn reopen(&mut self, at: Timestamp, Reopening { turns, commands, steps, timers }: Reopening) {
+        self.requeue = None;
+        self.has_concluded = false;
+        self.first_after_requeue = self.next_number;
+        self.tasks.values_mut().for_each(Tasks::forget_refusal);
+
+        for (index, mut turn) in take(&mut self.turns).into_iter().enumerate() {
+            let is_removed = turns.contains(&index);
+            let removed = turn.commands.extract_if(.., |recorded| is_removed || commands.contains(&recorded.number));
+            let started = removed.filter(|recorded| self.tasks.get(&recorded.number).is_some_and(Tasks::has_started));
+            self.rewound.extend(started.map(|recorded| (Timestamp::from_millis(turn.at), recorded)));
+
+            turn.dropped.retain(|number| !steps.contains_key(number) && !timers.contains(number));
+            for recorded in &mut turn.commands {
+                match (&mut recorded.command, steps.get(&recorded.number)) {
+                    (_, Some(step)) => *recorded = Recorded { extension: recorded.extension, ..step.clone() },
+                    (Command::Timer(timer), _) if timers.contains(&recorded.number) => timer.start(at),
+                    _ => {}
+                }
+            }
+            self.turns.extend((!is_removed).then_some(turn));
+        }
+        for &command in steps.keys() {
+            let number = self.next_number;
+            self.next_number = number.saturating_add(1);
+            self.reopened.insert(number, command);
+            self.tasks.entry(command).and_modify(|tasks| tasks.reopen(number));
+        }
+    }
+
+    /// Encodes an entry that the caller is about to write, and returns it with the number of earlier writes. A later read skips
+    /// the entry: an execution has already applied its own progress, and other entries are followed by a new journal.
+    pub(super) fn prepare_write(&mut self, entry: &Entry) -> Result<(Box<RawValue>, u64), Stop> {
+        let json = to_raw_value(entry).map_err(unencodable)?;
+        self.unconfirmed.push_back(json.clone());
+        self.writes += 1;
+        Ok((json, self.writes - 1))
+    }
+
+    fn received_signals(&self) -> BTreeSet<Position> {
+        self.turns.iter().filter_map(|turn| turn.received?.signal).collect()
+    }
+
+    /// Returns the signals that no turn has received.
+    pub(super) fn unread_signals(&self) -> impl Iterator<Item = (Position, &ReceivedSignal)> {
+        let received = self.received_signals();
+        self.signals
+            .iter()
+            .map(|(&position, signal)| (position, signal))
+            .filter(move |(position, _)| !received.contains(position))
+    }
+
+    /// Returns the unread signals that a worker could not decode or decrypt.
+    pub(super) fn unreadable_signals(&self) -> impl Iterator<Item = (Position, &ReceivedSignal)> {
+        self.unread_signals().filter(|(position, _)| self.unreadable.contains(position))
+    }
+
+    /// Returns how many of all signals to the workflow are not unread.
+    pub(super) fn handled_signals(&self) -> u64 {
+        self.signal_count.saturating_sub(self.unread_signals().count() as u64)
+    }
+
+    /// Returns the first entry of a new history, and the entries that it takes over: the unread signals and the open requests.
+    pub(super) fn new_history(
+        &self,
+        first_after_requeue: Number,
+        round: u32,
+    ) -> (Entry, Vec<(Timestamp, HistoryEntry)>) {
+        let mut kept = Vec::new();
+        let mut unreadable = Vec::new();
+        for (position, signal) in self.unread_signals() {
+            let ReceivedSignal { at, name, value } = signal.clone();
+            kept.push((at, HistoryEntry::Signal { name, value }));
+            unreadable.extend(self.unreadable.contains(&position).then_some(kept.len()));
+        }
+        kept.extend(self.drop_request.map(|_| (self.now, HistoryEntry::DropSignals)));
+        if let Some(Cancellation { at, reason, force }) = self.cancellation.clone() {
+            kept.push((at, HistoryEntry::Cancel { reason, force }));
+        }
+        (Entry::Begin { next_number: self.next_number, first_after_requeue, round, unreadable }, kept)
+    }
+
+    /// Returns true if the function has waited for its cancellation.
+    pub(super) fn has_compensation(&self) -> bool {
+        self.commands().any(|recorded| recorded.command == Command::Cancellation)
+    }
+
+    /// Returns true if the function may still compensate: it has waited for its cancellation, or a step may succeed or has
+    /// succeeded without its knowledge.
+    pub(super) fn may_compensate(&self) -> bool {
+        let closed: BTreeSet<_> = self.turns.iter().flat_map(Turn::closed).collect();
+        let may_succeed =
+            |tasks: &Tasks| tasks.is_running() || tasks.ends.values().any(|end| end.status == Status::Succeeded);
+        // A requeue may reopen child workflows, which have their own compensation.
+        self.requeue.is_some()
+            || self.commands().any(|Recorded { number, command, .. }| match command {
+                Command::Cancellation => true,
+                Command::Step(_) => !closed.contains(number) && self.tasks.get(number).is_some_and(may_succeed),
+                _ => false,
+            })
+    }
+
+    /// Returns the position of the first turn in which the function received its cancellation.
+    pub(super) fn cancellation_turn(&self) -> Option<usize> {
+        let waits = self.commands().filter(|recorded| recorded.command == Command::Cancellation);
+        let waits: BTreeSet<_> = waits.map(|wait| wait.number).collect();
+        self.turns.iter().position(|turn| turn.received.is_some_and(|received| waits.contains(&received.command)))
+    }
+
+    /// Returns the recorded commands of the turns that are not consumed.
+    pub(super) fn commands(&self) -> impl Iterator<Item = &Recorded> {
+        self.turns.iter().flat_map(|turn| &turn.commands)
+    }
+}

@@ -1,0 +1,355 @@
+//! Workflows: tasks that call other tasks, and wait for them, for signals and for timers.
+//!
+//! A workflow function issues *commands* and receives their results, one at a time. One result and the commands that
+//! follow it are a *turn*. The history records every turn. A worker *replays* the recorded turns, and the function must
+//! reproduce their commands before it may take a new turn. This is the model of Temporal and Restate.
+//!
+//! | file | contains |
+//! |---|---|
+//! | `commands.rs` | commands, and how replayed ones are matched with recorded ones |
+//! | `journal.rs` | what workers write to a history, and the state that a history adds up to |
+//! | `futures.rs`, `function.rs` | the futures of a [`Flow`], and the polling of the function |
+//! | `execution/` | one execution of the function: replays recorded turns and takes new ones |
+//! | `mailbox.rs` | which result the function receives next |
+//! | `determinism.rs` | `select!`, and the check that a replay takes no branch by chance |
+//! | `relay_progress.rs` | how long a deadline waits for signals in an outbox |
+//! | `requeue.rs`, `effects.rs` | what a requeue takes back, and what an operator must confirm first |
+//! | `runtime.rs` | the threads and the cached executions of a worker |
+//! | `attempt.rs` | one attempt: reads the history, runs an execution, and stores its progress |
+//! | `signals.rs`, `by_key.rs`, `history.rs`, `export.rs` | what clients do with workflows |
+
+pub mod attempt;
+mod by_key;
+mod commands;
+mod determinism;
+pub(crate) mod effects;
+mod errors;
+mod execution;
+mod export;
+pub(crate) mod function;
+mod futures;
+mod history;
+mod journal;
+mod mailbox;
+pub(crate) mod relay_progress;
+mod requeue;
+pub mod runtime;
+pub(crate) mod signals;
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Poll;
+use std::time::Duration;
+
+use commands::{Command, Invocation, Timer};
+use dtq_core::internal::lock;
+use dtq_core::types::{Delay, NewTask, TaskId, Timestamp, Unique};
+use errors::Stop;
+pub use errors::{ReplayError, SignalError, StepError};
+pub(crate) use export::Forecast;
+pub use export::HistoryExport;
+pub use futures::FlowFuture;
+use futures::{Issued, Read, Shared};
+pub use history::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
+pub(crate) use journal::first_number;
+use serde::de::DeserializeOwned;
+pub use signals::{Signal, SignalCall};
+
+use crate::client::{Call, CallMany, Calls, ClientLimits};
+use crate::task::definition::{StepTask, Task, TaskDef};
+
+/// The handle through which a workflow runs steps, sleeps and receives signals.
+///
+/// A task whose function takes `flow: &Flow` is a *workflow*. It runs other tasks, its *steps*, and awaits their
+/// results like function calls. You enqueue it like any other task. It uses no worker slot while it waits, and it
+/// survives crashes and deployments.
+///
+/// # Examples
+/// ```
+/// use dtq::prelude::*;
+/// use std::time::Duration;
+///
+/// #[dtq::task]
+/// async fn charge(order: u64) -> Result<String, TaskError> { Ok(format!("receipt {order}")) }
+///
+/// #[dtq::task]
+/// async fn ship(order: u64, receipt: String) {}
+///
+/// #[dtq::task]
+/// async fn fulfill(flow: &Flow, order: u64) -> Result<(), TaskError> {
+///     let receipt = flow.run(charge::enqueue(order)).await?;
+///     flow.sleep(Duration::from_secs(86_400)).await;
+///     flow.run(ship::enqueue(order, receipt)).await?;
+///     Ok(())
+/// }
+/// ```
+///
+/// # Determinism
+/// dtq records each step, timer and signal in the workflow's *history*. To resume the workflow, a worker *replays* it:
+/// it calls the function from the top and returns the recorded results, without running any step again. The function
+/// must therefore be deterministic. Given the same arguments and results, it must make the same calls on `flow`.
+///
+/// | Instead of | Use |
+/// |---|---|
+/// | I/O, random numbers, or configuration that can change | a step: [`Flow::run`] |
+/// | `SystemTime::now` | [`Flow::now`] |
+/// | `tokio::time::sleep`, `tokio::time::timeout` | [`Flow::sleep`], in a [`select!`](crate::select) for a deadline |
+/// | `tokio::select!`, which polls in random order | [`dtq::select!`](crate::select) |
+/// | `tokio::spawn` | `tokio::join!`, or a workflow as a step |
+/// | awaiting a [`Call`] | [`Flow::run`] or [`Flow::enqueue`] |
+/// | iterating over a `HashMap` or `HashSet` | `BTreeMap` or `BTreeSet` |
+///
+/// Loops, helper functions, `join!` and `join_all` are safe. If a replay differs from the history, or the function
+/// panics or awaits a future that `flow` did not return, the workflow is *blocked*: nothing is lost, and workers retry
+/// it until you deploy code that matches. Use [`Flow::patched`] to change a workflow that has running instances.
+///
+/// # Failures
+/// Steps are retried individually, so options such as `timeout` and `max_attempts` belong on the steps. A workflow that
+/// returns an error becomes a dead letter at once, and a [requeue](crate::Client::requeue) continues it from the
+/// failure. The "Workflows" chapter of the dtq book covers requeues, compensation and versioning in depth.
+#[derive(Clone)]
+pub struct Flow {
+    id: TaskId,
+    /// The name of the workflow's task.
+    task: &'static str,
+    shared: Arc<Mutex<Shared>>,
+}
+
+impl Flow {
+    fn new(id: TaskId, task: &'static str) -> Self {
+        Self { id, task, shared: Arc::default() }
+    }
+
+    /// Runs a task as a step of the workflow, and returns a future for its result.
+    ///
+    /// The step starts at the function's next `.await`, so steps that are created together run in parallel. The options
+    /// of the call apply. If another task holds the call's idempotency key or unique key, the step waits for that task
+    /// and shares its outcome.
+    ///
+    /// # Errors
+    /// The future returns a [`StepError`] if the step fails permanently, expires or is cancelled. The step does not
+    /// become a dead letter. An invalid call, such as one with more than 1 MiB of arguments, fails the whole workflow.
+    ///
+    /// # Cancel safety
+    /// Dropping the future cancels the step, so a step that loses a `select!` is cancelled. If it is already running it
+    /// may still succeed, and the workflow does not see that result. A task with a key continues while another caller
+    /// needs it.
+    #[track_caller]
+    pub fn run<T: StepTask>(&self, call: Call<T>) -> FlowFuture<Result<T::Output, StepError>>
+    where
+        T::Output: DeserializeOwned,
+    {
+        self.step(call.def(), &call, None, futures::step)
+    }
+
+    /// Runs many tasks in parallel as one step (fan-out), and returns their results in order once all have finished.
+    ///
+    /// Each result is like that of [`Flow::run`], and one failure does not cancel the other tasks. Dropping the future
+    /// cancels the step.
+    #[track_caller]
+    pub fn run_many<T: StepTask>(&self, calls: CallMany<T>) -> FlowFuture<Vec<Result<T::Output, StepError>>>
+    where
+        T::Output: DeserializeOwned,
+    {
+        self.step(calls.def(), &calls, Some(u32::try_from(calls.len()).unwrap_or(u32::MAX)), futures::steps)
+    }
+
+    /// Enqueues a detached task, which the workflow neither waits for nor cancels. A replay does not enqueue it again.
+    ///
+    /// If the holder of its unique key cannot be replaced or rescheduled, the workflow and its later calls wait until the key is
+    /// free. With `on_conflict = "error"`, the workflow fails instead. Like a step, the task does not start once the workflow is
+    /// cancelled, unless it is part of the [compensation](Flow::cancelled), or the function returns before it receives the
+    /// cancellation.
+    #[track_caller]
+    pub fn enqueue<T: Task>(&self, call: Call<T>) {
+        let tasks = self.tasks(&call);
+        let command = Command::Enqueue(Invocation::new(call.def(), &tasks, None));
+        self.shared().issue(Issued::with_tasks(command, call.def(), tasks));
+    }
+
+    /// Waits for the next signal with this name, and returns its value.
+    ///
+    /// Signals that arrive early are buffered and received in order. A signal that cannot be decoded as `T`, or
+    /// cannot be decrypted, is skipped and noted in the task's log. It is kept until another version of the code receives it, or
+    /// until you [drop it](crate::Client::drop_unreadable_signals).
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe. If another branch of a `select!` completes first, no signal is consumed.
+    #[track_caller]
+    pub fn signal<T: DeserializeOwned>(&self, signal: Signal<T>) -> FlowFuture<T> {
+        self.wait(Issued::new(Command::Signal(signal.name().to_owned())), futures::signal)
+    }
+
+    /// Waits for `duration` on the store's clock, with a durable timer that survives restarts.
+    ///
+    /// A timer that has already started keeps its due time if a deployment changes the duration.
+    #[track_caller]
+    pub fn sleep(&self, duration: Duration) -> FlowFuture<()> {
+        self.wait(Issued::new(Command::Timer(Timer::after(duration))), futures::unit)
+    }
+
+    /// Waits until the given time on the store's clock, with a durable timer that survives restarts.
+    #[track_caller]
+    pub fn sleep_until(&self, instant: impl Into<Timestamp>) -> FlowFuture<()> {
+        self.wait(Issued::new(Command::Timer(Timer::at(instant.into()))), futures::unit)
+    }
+
+    /// Waits until the workflow is cancelled, so that it can compensate for the steps that have succeeded.
+    ///
+    /// A cancellation first cancels the open steps and waits for them to end. The function still receives the results
+    /// of those that succeed meanwhile, but starts no new task. If it then awaits this future, the future completes,
+    /// and the function may start tasks again. Timers and waits for signals from before never complete.
+    ///
+    /// When it returns, the workflow ends as `cancelled`; if it returns an error
+    /// after one of these steps has failed, the workflow becomes a dead letter. A [forced](crate::Client::force_cancel)
+    /// cancellation skips all of this.
+    ///
+    /// ```
+    /// # use dtq::prelude::*;
+    /// # #[dtq::task]
+    /// # async fn charge(order: u64) {}
+    /// # #[dtq::task]
+    /// # async fn refund(order: u64) {}
+    /// # #[dtq::task]
+    /// # async fn ship(order: u64) {}
+    /// #[dtq::task]
+    /// async fn fulfill(flow: &Flow, order: u64) -> Result<(), TaskError> {
+    ///     flow.run(charge::enqueue(order)).await?;
+    ///     dtq::select! {
+    ///         shipped = flow.run(ship::enqueue(order)) => shipped?,
+    ///         () = flow.cancelled() => flow.run(refund::enqueue(order)).await?,
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    #[track_caller]
+    pub fn cancelled(&self) -> FlowFuture<()> {
+        self.wait(Issued::new(Command::Cancellation), futures::unit)
+    }
+
+    /// Returns false for workflows that passed this point before the patch was deployed, and true for all others.
+    ///
+    /// Use it to add, remove or reorder commands while workflows are running. The first answer for a name is kept until
+    /// the workflow [continues as new](Flow::continue_as_new). Remove the call and the old branch when no older
+    /// workflow is left.
+    ///
+    /// Call it directly before the changed command, after all other conditions. A worker of the previous version then
+    /// notices the difference, and leaves the workflow to the new one.
+    ///
+    /// ```
+    /// # use dtq::prelude::*;
+    /// # #[dtq::task]
+    /// # async fn check_fraud(order: u64) {}
+    /// # #[dtq::task]
+    /// # async fn fulfill(flow: &Flow, order: u64) -> Result<(), TaskError> {
+    /// if flow.patched("fraud-check") {
+    ///     flow.run(check_fraud::enqueue(order)).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[track_caller]
+    pub fn patched(&self, name: &str) -> bool {
+        self.shared().patched(name)
+    }
+
+    /// Starts the workflow again with new arguments and an empty history. The future never completes.
+    ///
+    /// The workflow keeps its id, options, keys, parent and unread signals. Its open steps are cancelled. `call` must
+    /// be an undelayed call of the workflow's own task, or the workflow fails. Only its arguments are used. A workflow
+    /// that loops forever needs this, because a history holds at most 50,000 results. A cancelled workflow begins no new round.
+    ///
+    /// ```
+    /// # use dtq::prelude::*;
+    /// # use std::time::Duration;
+    /// # #[dtq::task]
+    /// # async fn charge(user: u64, month: u32) {}
+    /// #[dtq::task(idempotency_key = "{user}")]
+    /// async fn subscription(flow: &Flow, user: u64, month: u32) -> Result<(), TaskError> {
+    ///     flow.run(charge::enqueue(user, month)).await?;
+    ///     flow.sleep(Duration::from_secs(30 * 86_400)).await;
+    ///     flow.continue_as_new(subscription::enqueue(user, month + 1)).await
+    /// }
+    /// ```
+    #[must_use = "the workflow continues as new only if it awaits this future"]
+    pub fn continue_as_new<T: Task, R>(&self, call: Call<T>) -> impl Future<Output = R> + Send + use<T, R> {
+        let mut request = self.tasks(&call).pop().map(|task| match task.delay {
+            _ if task.task != self.task => Err(format!(
+                "`continue_as_new` takes a call of `{}`, not of `{}`: use `flow.enqueue(..)` to start another task",
+                self.task, task.task
+            )),
+            Delay::None => Ok(task.payload),
+            _ => Err("`continue_as_new` cannot be delayed: call `flow.sleep(..)` before it".to_owned()),
+        });
+        let flow = self.clone();
+        std::future::poll_fn(move |_| {
+            match request.take() {
+                Some(Ok(payload)) => flow.shared().continuation = Some(payload),
+                Some(Err(reason)) => flow.shared().stop(Stop::Failed(reason)),
+                None => {}
+            }
+            Poll::Pending
+        })
+    }
+
+    /// Returns the store's time at which the function received its latest result, or at which it started.
+    ///
+    /// Unlike the system clock, this is deterministic: a replay returns the same time.
+    pub fn now(&self) -> Timestamp {
+        self.shared().now
+    }
+
+    /// Returns the id of the workflow's task.
+    pub fn id(&self) -> &TaskId {
+        &self.id
+    }
+
+    /// Adds a line to the log of the workflow's task. A replay does not add it again.
+    pub fn log(&self, line: impl Into<String>) {
+        self.shared().log(line.into());
+    }
+
+    #[track_caller]
+    fn wait<T>(&self, issued: Issued, read: Read<T>) -> FlowFuture<T> {
+        let id = self.shared().issue(issued);
+        FlowFuture::new(self.clone(), id, read)
+    }
+
+    /// `parts`: the number of tasks, for a step with many.
+    #[track_caller]
+    fn step<T>(&self, def: &TaskDef, calls: &impl Calls, parts: Option<u32>, read: Read<T>) -> FlowFuture<T> {
+        let mut tasks = self.tasks(calls);
+        if tasks.iter().any(|task| task.unique.as_ref().is_some_and(Unique::merges_calls)) {
+            self.shared().stop(Stop::Failed(format!(
+                "`{}` cannot be a step, because `debounce`, `replace` and `reschedule` merge calls, and its result \
+                 could belong to a call with different arguments: enqueue it with `flow.enqueue(..)`",
+                def.name
+            )));
+        }
+
+        // The workflow gets the error instead.
+        tasks.iter_mut().for_each(|task| task.policy.dead_letter = false);
+        let command = Command::Step(Invocation::new(def, &tasks, parts));
+        self.wait(Issued::with_tasks(command, def, tasks), read)
+    }
+
+    /// Returns the tasks of a call. An invalid call stops the execution.
+    fn tasks(&self, calls: &impl Calls) -> Vec<NewTask> {
+        let mut tasks = Vec::new();
+        let limits = ClientLimits::default();
+        let added = calls.add_to(&mut tasks, limits.max_payload);
+        if let Err(error) = added.and_then(|()| tasks.iter().try_for_each(|task| limits.check(task))) {
+            self.shared().stop(Stop::Failed(error.to_string()));
+        }
+        tasks
+    }
+
+    fn shared(&self) -> MutexGuard<'_, Shared> {
+        lock(&self.shared)
+    }
+}
+
+impl fmt::Debug for Flow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Flow").field(&self.id).finish()
+    }
+}

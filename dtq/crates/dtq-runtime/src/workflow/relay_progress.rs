@@ -1,0 +1,81 @@
+//! How far a worker's outbox relay has come. A signal that was committed before a deadline must win against it, so the deadline
+//! waits until the relay has passed it.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use dtq_core::internal::lock;
+use dtq_core::types::{QueueName, Timestamp};
+use tokio::time::Instant;
+
+/// The bounds of the time after which a deadline that waits for a relay is checked again.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+
+/// That time while the relay works through a backlog.
+const BACKLOG_PAUSE: Duration = Duration::from_secs(1);
+
+/// The progress of one relay.
+#[derive(Debug)]
+pub struct RelayProgress(Mutex<Watermarks>);
+
+#[derive(Debug)]
+struct Watermarks {
+    latest: Watermark,
+    /// The queues whose rows the store does not accept at the moment.
+    behind: HashMap<QueueName, Watermark>,
+}
+
+/// The relay has sent all rows that were older than `age` when it read the outbox at `read_at`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Watermark {
+    read_at: Instant,
+    age: Duration,
+}
+
+/// A [`Watermark`] on the store's clock.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Horizon {
+    /// The history has all signals from before this time.
+    pub(super) until: Timestamp,
+    /// When it is worth looking again.
+    pub(super) next_check: Timestamp,
+}
+
+impl Default for RelayProgress {
+    fn default() -> Self {
+        let latest = Watermark { read_at: Instant::now(), age: Duration::from_secs(u32::MAX.into()) };
+        Self(Mutex::new(Watermarks { latest, behind: HashMap::new() }))
+    }
+}
+
+impl RelayProgress {
+    /// Records a new [`Watermark`] for all queues except those that are `behind`.
+    pub(crate) fn advance(&self, read_at: Instant, age: Duration, behind: impl IntoIterator<Item = QueueName>) {
+        let behind = behind.into_iter().map(|queue| (queue.clone(), self.of(&queue))).collect();
+        let mut watermarks = lock(&self.0);
+        // Old rows that are sent a second time do not move it back. Those of a queue that was behind do.
+        let age = if watermarks.behind.is_empty() { age.min(watermarks.latest.lag()) } else { age };
+        *watermarks = Watermarks { latest: Watermark { read_at, age }, behind };
+    }
+
+    pub(super) fn of(&self, queue: &QueueName) -> Watermark {
+        let watermarks = lock(&self.0);
+        *watermarks.behind.get(queue).unwrap_or(&watermarks.latest)
+    }
+}
+
+impl Watermark {
+    pub(super) fn lag(&self) -> Duration {
+        self.read_at.elapsed() + self.age
+    }
+
+    /// `now` is the time of a history that was read after this watermark.
+    pub(super) fn horizon(self, now: Timestamp) -> Horizon {
+        Horizon {
+            until: now.minus(self.lag()),
+            next_check: now.plus((self.read_at.elapsed() + self.age.min(BACKLOG_PAUSE)).clamp(MIN_PAUSE, MAX_PAUSE)),
+        }
+    }
+}

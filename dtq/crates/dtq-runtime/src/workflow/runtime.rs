@@ -1,0 +1,163 @@
+//! What a worker keeps for workflows: threads for their functions, and a cache of suspended executions.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use dtq_core::internal::lock;
+use dtq_core::types::{QueueName, TaskId};
+use hashlink::LinkedHashMap;
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use super::errors::Stop;
+use super::execution::Execution;
+use super::function::Program;
+use super::relay_progress::{RelayProgress, Watermark};
+use crate::handler::panics;
+use crate::handler::threads::Threads;
+use crate::task::outcome::AttemptOutcome;
+
+/// The maximum number of threads. They start on demand, and a function needs one only for microseconds.
+const MAX_THREADS: usize = 256;
+
+/// How long a function may run without reaching an `.await`.
+const TURN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The estimated size of an execution without its arguments and results, in bytes.
+const EXECUTION_SIZE: usize = 8 << 10;
+
+/// The threads and the cache of one worker.
+pub struct Runtime {
+    threads: Threads,
+    cache: Mutex<Cache>,
+    /// The workflows whose functions block their threads. Each token fires when its function has returned.
+    hanging: Mutex<HashMap<TaskId, CancellationToken>>,
+    host: Host,
+}
+
+/// What runs the workflows.
+pub enum Host {
+    /// A worker, with the progress of each of its outbox relays.
+    Worker(Vec<Arc<RelayProgress>>),
+    /// A test or a command. It is stricter about determinism, and does not wait for other versions.
+    Check,
+}
+
+/// Suspended executions with their sizes, the least recently used first.
+struct Cache {
+    executions: LinkedHashMap<TaskId, (Box<Execution>, usize)>,
+    size: usize,
+    capacity: usize,
+}
+
+impl Runtime {
+    /// Creates a runtime whose cache holds about `cache_size` bytes.
+    pub fn new(cache_size: usize, host: Host) -> io::Result<Self> {
+        let cache = Cache { executions: LinkedHashMap::new(), size: 0, capacity: cache_size };
+        Ok(Self { threads: Threads::new(MAX_THREADS)?, cache: Mutex::new(cache), hanging: Mutex::default(), host })
+    }
+
+    pub(super) fn is_check(&self) -> bool {
+        matches!(self.host, Host::Check)
+    }
+
+    /// Returns how far the slowest relay of the worker has come in a queue.
+    pub(super) fn watermark(&self, queue: &QueueName) -> Option<Watermark> {
+        let Host::Worker(relays) = &self.host else { return None };
+        relays.iter().map(|relay| relay.of(queue)).max_by_key(Watermark::lag)
+    }
+
+    /// Takes an execution out of the cache.
+    pub(super) fn take(&self, id: &TaskId) -> Option<Box<Execution>> {
+        let mut cache = lock(&self.cache);
+        let (execution, size) = cache.executions.remove(id)?;
+        cache.size -= size;
+        Some(execution)
+    }
+
+    /// Caches an execution whose progress is stored. An eviction has no effect on the workflow: its next attempt replays it.
+    pub(super) fn put(&self, execution: Box<Execution>) {
+        let id = execution.program().id.clone();
+        let mut evicted = Vec::from_iter(self.take(&id));
+        let mut cache = lock(&self.cache);
+        // A large execution is the most expensive to replay, so it must fit.
+        let size = (EXECUTION_SIZE + execution.data_size()).min(cache.capacity / 2).max(EXECUTION_SIZE);
+        cache.executions.insert(id, (execution, size));
+        cache.size += size;
+        while cache.size > cache.capacity
+            && let Some((_, (oldest, size))) = cache.executions.pop_front()
+        {
+            cache.size -= size;
+            evicted.push(oldest);
+        }
+        drop(cache);
+
+        // This runs the destructors of the functions' variables. Their panics must not fail the current attempt.
+        panics::catch_sync(|| {
+            drop(evicted);
+            AttemptOutcome::Succeeded(None)
+        });
+    }
+
+    /// Runs code that polls a workflow function. It gets a thread outside of the program's runtime, so that the function can
+    /// neither use Tokio nor stall other tasks. A panic, and a function that blocks the thread, block the workflow.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        program: &Program,
+        work: impl FnOnce() -> Result<T, Stop> + Send + 'static,
+    ) -> Result<T, Stop> {
+        if self.is_hanging(&program.id) {
+            return Err(blocks_thread());
+        }
+
+        let returned = CancellationToken::new();
+        let (sender, mut receiver) = oneshot::channel();
+        let mut running = std::pin::pin!(self.threads.thread(Some(&returned)).run_outside(move || {
+            drop(sender.send(work()));
+            AttemptOutcome::Succeeded(None)
+        }));
+        let outcome = loop {
+            let pulse = program.pulse.load(Relaxed);
+            match tokio::time::timeout(TURN_TIMEOUT, &mut running).await {
+                Ok(outcome) => break outcome,
+                Err(_) if program.pulse.load(Relaxed) != pulse => {}
+                Err(_) => {
+                    lock(&self.hanging).insert(program.id.clone(), returned);
+                    return Err(blocks_thread());
+                }
+            }
+        };
+        receiver.try_recv().unwrap_or_else(|_| Err(panicked(&outcome)))
+    }
+
+    /// Returns true if an earlier attempt of a workflow still blocks a thread. Its retries must not use up the others.
+    fn is_hanging(&self, id: &TaskId) -> bool {
+        let mut hanging = lock(&self.hanging);
+        hanging.retain(|_, returned| !returned.is_cancelled());
+        hanging.contains_key(id)
+    }
+}
+
+fn blocks_thread() -> Stop {
+    Stop::Blocked(format!(
+        "its function has blocked its thread for {} s, or other workflow functions are blocking all threads: move \
+         blocking work into a task, and call it with `flow.run(..)`",
+        TURN_TIMEOUT.as_secs()
+    ))
+}
+
+fn panicked(outcome: &AttemptOutcome) -> Stop {
+    let message = outcome.failure().map(|failure| failure.message.as_str()).unwrap_or_default();
+    Stop::Blocked(if message.contains("Tokio 1.x") {
+        let location = message.split(": ").next().unwrap_or_default();
+        format!(
+            "it used Tokio and {location}: wait with `flow.sleep(..)`, and move I/O into a task that you call with \
+             `flow.run(..)`"
+        )
+    } else {
+        message.to_owned()
+    })
+}

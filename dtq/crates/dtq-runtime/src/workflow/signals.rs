@@ -1,0 +1,237 @@
+//! What clients send to a workflow: typed signals, and forced cancellations.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use dtq_core::internal::ids::unique_id;
+use dtq_core::internal::{codec, poll_or_keep};
+use dtq_core::store::{ActionRequest, CancelOutcome, SignalOutcome, SignalRequest, StoreError, TaskAction};
+use dtq_core::types::TaskId;
+use futures_util::future::BoxFuture;
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use super::errors::SignalError;
+use crate::client::{Client, Encoder, Handle, KeyQuery};
+
+const MAX_NAME: usize = 256;
+/// The maximum size of a value in bytes. A workflow carries all unread signals over in one transition when it continues
+/// as new.
+const MAX_VALUE: usize = 64 << 10;
+
+/// The name of a message to a [workflow](crate::Flow), and the type of its value.
+///
+/// Declare it once, and use it both in the workflow and in the sender.
+///
+/// ```
+/// use dtq::prelude::*;
+///
+/// const APPROVED: Signal<String> = Signal::new("approved");
+///
+/// #[dtq::task]
+/// async fn expense(flow: &Flow, cents: u64) -> String {
+///     let approver = flow.signal(APPROVED).await;
+///     format!("{approver} approved {cents} cents")
+/// }
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let handle = expense::enqueue(4200).await?;
+/// handle.signal(APPROVED, "accounting".into()).await?;
+/// # Ok(()) }
+/// ```
+pub struct Signal<T> {
+    name: Cow<'static, str>,
+    value: PhantomData<fn(T) -> T>,
+}
+
+impl<T> Signal<T> {
+    /// Creates a signal with this name. The name must have 1 to 256 bytes, which is checked when the signal is sent.
+    pub const fn new(name: &'static str) -> Self {
+        Self { name: Cow::Borrowed(name), value: PhantomData }
+    }
+
+    /// Creates a signal whose name is only known at run time.
+    pub fn dynamic(name: impl Into<String>) -> Self {
+        Self { name: Cow::Owned(name.into()), value: PhantomData }
+    }
+
+    /// Returns the name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+impl<T> Clone for Signal<T> {
+    fn clone(&self) -> Self {
+        Self { name: self.name.clone(), value: PhantomData }
+    }
+}
+
+impl<T> fmt::Debug for Signal<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Signal").field(&self.name).finish()
+    }
+}
+
+/// Checks the name of a signal, and encodes its value.
+pub(crate) fn encode<T: Serialize>(name: &str, value: &T) -> Result<Box<RawValue>, String> {
+    if name.is_empty() || name.len() > MAX_NAME {
+        return Err(format!("its name must be 1 to {MAX_NAME} bytes long"));
+    }
+    let json = codec::encode(value)?;
+    if json.len() > MAX_VALUE {
+        return Err(format!(
+            "its value is {} bytes, but the limit is {MAX_VALUE}: send a reference to the data",
+            json.len()
+        ));
+    }
+    codec::decode(&json)
+}
+
+/// The workflow that receives a signal.
+#[derive(Debug, Clone)]
+pub(crate) enum Recipient {
+    Id(Client, TaskId),
+    Key(KeyQuery),
+}
+
+/// A signal that has not been sent yet.
+///
+/// Await it to send the signal, or use [`SignalCall::in_transaction`] to send it when a database transaction commits.
+///
+/// # Errors
+/// Awaiting it returns a [`SignalError`]. See [`Client::signal`].
+///
+/// # Cancel safety
+/// Awaiting it is not cancel safe. If you drop it after it was first polled, the signal may or may not have been sent,
+/// and signals are not deduplicated across calls.
+#[must_use = "a signal is not sent until it is awaited"]
+pub struct SignalCall<T> {
+    recipient: Recipient,
+    name: String,
+    value: T,
+    /// The request in flight.
+    request: Option<BoxFuture<'static, Result<(), SignalError>>>,
+}
+
+/// A signal with its value in the stored form.
+pub(crate) struct EncodedSignal {
+    pub(crate) recipient: Recipient,
+    pub(crate) name: String,
+    pub(crate) value: Box<RawValue>,
+}
+
+impl<T: Serialize> SignalCall<T> {
+    pub(super) fn new(recipient: Recipient, signal: Signal<T>, value: T) -> Self {
+        Self { recipient, name: signal.name.into_owned(), value, request: None }
+    }
+
+    /// Checks and encodes the signal. Opens no store.
+    pub(crate) fn encoded(&self) -> Result<EncodedSignal, SignalError> {
+        let client = match &self.recipient {
+            Recipient::Id(client, _) => Some(client),
+            Recipient::Key(query) => query.client.as_ref(),
+        };
+        let value = Encoder::of(client).and_then(|encoder| encoder.with_secrets(|| encode(&self.name, &self.value)));
+        let value = value.map_err(|detail| SignalError::Invalid { name: self.name.clone(), detail })?;
+        Ok(EncodedSignal { recipient: self.recipient.clone(), name: self.name.clone(), value })
+    }
+}
+
+// The value is never pinned.
+impl<T> Unpin for SignalCall<T> {}
+
+impl<T: Serialize> Future for SignalCall<T> {
+    type Output = Result<(), SignalError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let request = match self.request.take() {
+            Some(request) => request,
+            None => Box::pin(self.encoded()?.send()),
+        };
+        poll_or_keep(request, &mut self.request, cx)
+    }
+}
+
+impl<T> fmt::Debug for SignalCall<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SignalCall").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl EncodedSignal {
+    async fn send(self) -> Result<(), SignalError> {
+        let Self { recipient, name, value } = self;
+        let (client, id) = match recipient {
+            Recipient::Id(client, id) => (client, id),
+            Recipient::Key(query) => {
+                let workflow = query.describe();
+                let handle = query.start().await?.ok_or(SignalError::NotFound { workflow })?;
+                (handle.client().clone(), handle.id().clone())
+            }
+        };
+
+        let request = SignalRequest { workflow: id.clone(), id: unique_id().simple().to_string(), name, value };
+        match client.store().signal(request).await? {
+            SignalOutcome::Stored => Ok(()),
+            SignalOutcome::Finished(status) => Err(SignalError::Finished { id, status }),
+            SignalOutcome::TooMany => Err(SignalError::TooManyUnread { id }),
+            SignalOutcome::NotFound => Err(SignalError::NotFound { workflow: id.to_string() }),
+        }
+    }
+}
+
+impl Client {
+    /// Sends a signal to a [workflow](crate::Flow), which receives it with [`Flow::signal`](crate::Flow::signal).
+    ///
+    /// The workflow keeps the signal until it waits for it. A dead letter receives it after its requeue.
+    ///
+    /// # Errors
+    /// Awaiting the call returns:
+    ///
+    /// - [`SignalError::Finished`] or [`SignalError::NotFound`] if the workflow has ended or is unknown.
+    /// - [`SignalError::TooManyUnread`] if the workflow has 1,000 unread signals.
+    /// - [`SignalError::Invalid`] if the name is invalid, or the value cannot be encoded in 64 KiB of JSON.
+    /// - [`SignalError::Store`] if the store fails.
+    pub fn signal<T: Serialize>(&self, workflow: &TaskId, signal: Signal<T>, value: T) -> SignalCall<T> {
+        SignalCall::new(Recipient::Id(self.clone(), workflow.clone()), signal, value)
+    }
+
+    /// Cancels a task like [`Client::cancel`], but ends a [workflow](crate::Flow) without compensation.
+    ///
+    /// The workflow does not wait for its steps, and ends even if it is blocked or has begun to compensate. The same
+    /// applies to its child workflows. A workflow that is not running and has no unfinished steps ends at once, so this also
+    /// works if no worker has its function.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn force_cancel(&self, id: &TaskId, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
+        let request = ActionRequest {
+            queue: id.queue().clone(),
+            targets: vec![id.clone().into()],
+            action: TaskAction::Cancel { statuses: Vec::new(), force: true },
+            description: id.to_string(),
+            actor: self.actor(reason),
+            dry_run: false,
+        };
+        Ok(self.store().act(request).await?.first().map_or(CancelOutcome::NotFound, CancelOutcome::from))
+    }
+}
+
+impl<R> Handle<R> {
+    /// Sends a signal to this workflow. See [`Client::signal`].
+    pub fn signal<T: Serialize>(&self, signal: Signal<T>, value: T) -> SignalCall<T> {
+        self.client().signal(self.id(), signal, value)
+    }
+
+    /// Cancels this workflow without compensation. See [`Client::force_cancel`].
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn force_cancel(&self, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
+        self.client().force_cancel(self.id(), reason).await
+    }
+}

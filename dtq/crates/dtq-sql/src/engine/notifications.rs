@@ -1,0 +1,94 @@
+//! Computes which waiting calls a transaction must wake.
+
+use dtq_core::types::Status;
+use rusqlite::Connection;
+
+use super::waiters::Wake;
+use crate::errors::JobResult;
+use crate::task_format::status_code;
+
+/// The notifications collected during a transaction.
+#[derive(Default)]
+pub(crate) struct Notifications {
+    ones: u64,
+    /// The earliest due time that the transaction gave to a task.
+    due: Option<i64>,
+    all: bool,
+}
+
+impl Notifications {
+    /// Wakes one waiting call: a task became ready, or may start because another one ended.
+    pub(crate) fn one(&mut self) {
+        self.ones += 1;
+    }
+
+    /// Wakes all waiting calls.
+    pub(crate) fn all(&mut self) {
+        self.all = true;
+    }
+
+    /// Records a new due time, which may be earlier than the end of a waiting call's sleep.
+    pub(crate) fn due_at(&mut self, due: i64) {
+        self.due = self.due.into_iter().chain([due]).min();
+    }
+
+    /// Returns the calls to wake after all changes are written. `ready` is the number of tasks that may start.
+    pub(crate) fn of(self, conn: &Connection, queue: i64, ready: u64) -> JobResult<Option<Wake>> {
+        // Waiting calls already know the first due task. A task that is due later changes nothing for them.
+        let first = match self.due {
+            Some(due) => first_due(conn, queue)?.is_some_and(|first| due <= first),
+            None => false,
+        };
+        if self.all || first {
+            return Ok(Some(Wake::All));
+        }
+        let ones = self.ones.min(ready);
+        Ok((ones > 0).then_some(Wake::Some(ones)))
+    }
+}
+
+/// Returns the due time of the first delayed, retrying or waiting task.
+pub(crate) fn first_due(conn: &Connection, queue: i64) -> JobResult<Option<i64>> {
+    let mut earliest = conn.prepare_cached("SELECT min(key) FROM tasks WHERE queue = ?1 AND status = ?2")?;
+    let mut of = |status| earliest.query_row([queue, status_code(status)], |row| row.get::<_, Option<i64>>(0));
+    Ok([of(Status::Delayed)?, of(Status::Retrying)?, of(Status::Waiting)?].into_iter().flatten().min())
+}
+
+#[cfg(test)]
+mod tests {
+    use dtq_core::types::QueueName;
+
+    use super::*;
+    use crate::engine::queue_row::Queue;
+    use crate::schema;
+
+    fn queue() -> (Connection, Queue) {
+        let mut conn = Connection::open_in_memory().unwrap();
+        schema::create(&mut conn).unwrap();
+        let queue = Queue::create(&conn, &QueueName::new("a").unwrap()).unwrap();
+        (conn, queue)
+    }
+
+    #[test]
+    fn tasks_that_stay_ready_wake_as_many() {
+        let (conn, mut queue) = queue();
+        (0..3).for_each(|_| queue.count_transition(None, Status::Queued));
+        queue.count_transition(Some(Status::Queued), Status::Running);
+        assert_eq!(queue.take_wake(&conn).unwrap(), Some(Wake::Some(2)));
+        assert_eq!(queue.take_wake(&conn).unwrap(), None);
+    }
+
+    #[test]
+    fn tasks_that_may_not_start_wake_no_call() {
+        let (conn, mut queue) = queue();
+        queue.concurrency = Some(1);
+        queue.count_transition(None, Status::Running);
+        queue.count_transition(None, Status::Queued);
+        assert_eq!(queue.take_wake(&conn).unwrap(), None);
+        queue.count_transition(Some(Status::Running), Status::Retrying);
+        assert_eq!(queue.take_wake(&conn).unwrap(), Some(Wake::Some(1)));
+        queue.paused = true;
+        queue.count_transition(None, Status::Queued);
+        assert_eq!(queue.take_wake(&conn).unwrap(), None);
+    }
+}

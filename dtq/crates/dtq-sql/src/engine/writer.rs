@@ -1,0 +1,319 @@
+//! The thread that owns the write connection. It runs all waiting jobs in one transaction (group commit) and replies
+//! after the commit.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SendError, Sender, channel};
+use std::time::{Duration, Instant};
+
+use dtq_core::internal::clock::Clock;
+use dtq_core::internal::failpoint;
+use dtq_core::store::StoreError;
+use rusqlite::{Connection, Row};
+use tokio::sync::oneshot;
+
+use super::connection::Database;
+use super::locks;
+use super::opening::Opening;
+use super::other_processes::ChangeDetector;
+use super::transaction::{Sweeps, Txn};
+use crate::errors::{JobError, JobResult};
+
+/// Jobs can join a transaction until it is this old. That is long enough to share one sync, and short enough for other
+/// processes.
+const GROUP_TIME: Duration = Duration::from_millis(4);
+/// The maximum number of jobs in one transaction.
+const GROUP_JOBS: usize = 256;
+/// The pause after a commit while other processes wait for the lock. They retry up to a millisecond apart.
+const YIELD_TIME: Duration = Duration::from_micros(500);
+
+/// A job for the writer. It may run twice: if another job of its transaction fails, it runs again in its own
+/// transaction.
+pub(crate) trait Job: Send {
+    /// Runs the job and keeps its result.
+    fn run(&mut self, txn: &mut Txn<'_>) -> JobResult<()>;
+    /// Returns the name of the store operation.
+    fn operation(&self) -> &'static str;
+    /// Replies to the caller. `failure` is set if the job was not committed.
+    fn answer(self: Box<Self>, failure: Option<&JobError>);
+}
+
+/// A message to the writer thread.
+pub(crate) enum Message {
+    /// A job to run.
+    Job(Box<dyn Job>),
+    /// A call began to wait: check for commits of other processes.
+    Check,
+}
+
+impl Message {
+    fn job(self) -> Option<Box<dyn Job>> {
+        match self {
+            Self::Job(job) => Some(job),
+            Self::Check => None,
+        }
+    }
+}
+
+/// A closure as a job.
+pub(crate) struct Call<T, F> {
+    pub(crate) operation: &'static str,
+    pub(crate) store: Arc<str>,
+    pub(crate) work: F,
+    pub(crate) value: Option<T>,
+    pub(crate) reply: oneshot::Sender<Result<T, StoreError>>,
+}
+
+impl<T, F> Job for Call<T, F>
+where
+    T: Send,
+    F: Fn(&mut Txn<'_>) -> JobResult<T> + Send,
+{
+    fn run(&mut self, txn: &mut Txn<'_>) -> JobResult<()> {
+        self.value = Some((self.work)(txn)?);
+        Ok(())
+    }
+
+    fn operation(&self) -> &'static str {
+        self.operation
+    }
+
+    fn answer(self: Box<Self>, failure: Option<&JobError>) {
+        if failure.is_none() {
+            failpoint::reach(self.operation, "applied");
+        }
+        let answer = match (failure, self.value) {
+            (Some(fault), _) => Err(fault.to_error(self.operation, &self.store)),
+            (None, Some(value)) => Ok(value),
+            // Dropping the sender tells the caller that the job did not run.
+            (None, None) => return,
+        };
+        // The caller may have dropped the receiver. The job is committed anyway.
+        let _ = self.reply.send(answer);
+    }
+}
+
+/// The state of the writer thread.
+pub(crate) struct Writer {
+    pub(crate) database: Database,
+    pub(crate) clock: Clock,
+    pub(crate) watch: ChangeDetector,
+    pub(crate) event_log: u64,
+    pub(crate) sweeps: Sweeps,
+    pub(crate) yield_until: Option<Instant>,
+}
+
+/// Sends jobs to the writer.
+pub(crate) enum WriterHandle {
+    Thread(Sender<Message>),
+    /// A simulation has no other threads, so its callers run the writer themselves.
+    #[cfg(feature = "simulation")]
+    Simulated(Box<std::sync::Mutex<Writer>>),
+}
+
+impl WriterHandle {
+    /// Starts the writer. It ends when the handle is dropped.
+    pub(crate) fn start(
+        opening: Opening,
+        writer: impl FnOnce(Database) -> Writer + Send + 'static,
+    ) -> std::io::Result<Self> {
+        #[cfg(feature = "simulation")]
+        if dtq_core::internal::simulation::is_active() {
+            let database = opening.into_database().ok_or(std::io::ErrorKind::ResourceBusy)?;
+            return Ok(Self::Simulated(Box::new(writer(database).into())));
+        }
+        Writer::spawn(opening, writer).map(Self::Thread)
+    }
+
+    /// Returns an error if the writer's thread has ended.
+    pub(crate) fn send(&self, message: Message) -> Result<(), SendError<Message>> {
+        match self {
+            Self::Thread(sender) => sender.send(message),
+            #[cfg(feature = "simulation")]
+            Self::Simulated(writer) => {
+                if let Some(job) = message.job() {
+                    super::simulated::send(writer, job);
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Why a transaction was not committed.
+enum Aborted {
+    /// One of its jobs failed.
+    Job(JobError),
+    /// It could not begin or commit.
+    Whole(JobError),
+}
+
+impl Writer {
+    pub(crate) fn new(database: Database, clock: Clock, watch: ChangeDetector, event_log: u64) -> Self {
+        Self { database, clock, watch, event_log, sweeps: Sweeps::default(), yield_until: None }
+    }
+
+    /// Starts the thread. It ends when the last sender is dropped.
+    fn spawn(
+        opening: Opening,
+        writer: impl FnOnce(Database) -> Self + Send + 'static,
+    ) -> std::io::Result<Sender<Message>> {
+        let (sender, messages) = channel();
+        let refuse = |message: Message, fault: &JobError| {
+            if let Some(job) = message.job() {
+                job.answer(Some(fault));
+            }
+        };
+        let serve = move || {
+            if let Some((database, first)) = opening.first_call(&messages, refuse) {
+                writer(database).serve(first, &messages);
+            }
+        };
+        std::thread::Builder::new().name("dtq-sqlite-write".into()).spawn(serve)?;
+        Ok(sender)
+    }
+
+    fn serve(mut self, first: Message, messages: &Receiver<Message>) {
+        let mut next = Some(first);
+        while let Some(message) = next {
+            if let Some(first) = message.job() {
+                let mut group = vec![first];
+                let result = self.transaction(&mut group, Some(messages));
+                self.reply_to_all(group, result);
+                self.truncate_file();
+                self.yield_lock();
+            }
+            self.watch.check(&self.database.conn);
+            next = self.next(messages);
+        }
+    }
+
+    /// Returns `None` when the last sender is dropped.
+    fn next(&self, messages: &Receiver<Message>) -> Option<Message> {
+        let Some(interval) = self.watch.check_interval() else { return messages.recv().ok() };
+        match messages.recv_timeout(interval) {
+            Ok(message) => Some(message),
+            Err(RecvTimeoutError::Timeout) => Some(Message::Check),
+            Err(RecvTimeoutError::Disconnected) => None,
+        }
+    }
+
+    fn reply_to_all(&mut self, group: Vec<Box<dyn Job>>, result: Result<(), Aborted>) {
+        match result {
+            Ok(()) => group.into_iter().for_each(|job| job.answer(None)),
+            Err(Aborted::Job(_)) if group.len() > 1 => self.run_separately(group),
+            Err(Aborted::Job(fault) | Aborted::Whole(fault)) => {
+                group.into_iter().for_each(|job| job.answer(Some(&fault)));
+            }
+        }
+    }
+
+    /// Runs each job in its own transaction, so that a failing job does not affect the others.
+    fn run_separately(&mut self, group: Vec<Box<dyn Job>>) {
+        for job in group {
+            let (job, failure) = self.run_alone(job);
+            job.answer(failure.as_ref());
+        }
+    }
+
+    /// Runs a job in its own transaction. Returns it with the reason if it was not committed.
+    pub(super) fn run_alone(&mut self, job: Box<dyn Job>) -> (Box<dyn Job>, Option<JobError>) {
+        let mut alone = vec![job];
+        let aborted = self.transaction(&mut alone, None).err();
+        (alone.remove(0), aborted.map(|(Aborted::Job(fault) | Aborted::Whole(fault))| fault))
+    }
+
+    /// Runs the group in one transaction. Jobs from `arrivals` can join it.
+    fn transaction(
+        &mut self,
+        group: &mut Vec<Box<dyn Job>>,
+        arrivals: Option<&Receiver<Message>>,
+    ) -> Result<(), Aborted> {
+        if let Err(fault) = self.begin() {
+            // Jobs that arrived in the meantime have waited as long.
+            group.extend(arrivals.into_iter().flat_map(Receiver::try_iter).filter_map(Message::job));
+            return Err(Aborted::Whole(fault));
+        }
+        let result = self.run_and_commit(group, arrivals);
+        if result.is_err() && !self.database.conn.is_autocommit() {
+            // Some errors roll back automatically, and there is nothing left to do if the rollback fails.
+            let _ = execute(&self.database.conn, "ROLLBACK");
+        }
+        result
+    }
+
+    fn begin(&self) -> JobResult<()> {
+        if self.database.has_moved() {
+            return Err(JobError::Moved);
+        }
+        // IMMEDIATE, because a deferred transaction that reads and then writes fails if another process writes.
+        execute(&self.database.conn, "BEGIN IMMEDIATE")
+    }
+
+    fn run_and_commit(
+        &mut self,
+        group: &mut Vec<Box<dyn Job>>,
+        arrivals: Option<&Receiver<Message>>,
+    ) -> Result<(), Aborted> {
+        let changes_before = self.database.conn.total_changes();
+        // The clock is read under the write lock, so the times of all processes are in the order of their commits.
+        let mut txn = Txn::new(&self.database.conn, self.clock.now(), self.event_log, &mut self.sweeps);
+        run_group(&mut txn, group, arrivals).map_err(Aborted::Job)?;
+        txn.flush().map_err(Aborted::Job)?;
+        if txn.conn.total_changes() != changes_before {
+            txn.record_time().map_err(Aborted::Job)?;
+        }
+
+        let changes = txn.into_changes();
+        if failpoint::ENABLED {
+            for job in &*group {
+                failpoint::reach(job.operation(), "uncommitted");
+            }
+        }
+        execute(&self.database.conn, "COMMIT").map_err(Aborted::Whole)?;
+        self.watch.notify(&changes);
+        Ok(())
+    }
+
+    /// Copies the log into the file after a sweep has removed pages. The file gets smaller only then, and an idle store
+    /// would take long to fill its log.
+    fn truncate_file(&mut self) {
+        if self.sweeps.has_shrunk {
+            let is_complete =
+                |row: &Row<'_>| Ok(row.get::<_, i64>(0)? == 0 && row.get::<_, i64>(1)? == row.get::<_, i64>(2)?);
+            // It waits for no reader. If it fails or is incomplete, it is repeated after the next transaction.
+            let checkpoint = self.database.conn.query_row("PRAGMA wal_checkpoint(PASSIVE)", (), is_complete);
+            self.sweeps.has_shrunk = !checkpoint.unwrap_or(false);
+        }
+    }
+
+    /// Pauses to let other processes write. Applies for a second after another process held the lock.
+    fn yield_lock(&mut self) {
+        if locks::were_contended() {
+            self.yield_until = Some(Instant::now() + Duration::from_secs(1));
+        }
+        if self.yield_until.is_some_and(|end| Instant::now() < end) {
+            std::thread::sleep(YIELD_TIME);
+        }
+    }
+}
+
+fn run_group(txn: &mut Txn<'_>, group: &mut Vec<Box<dyn Job>>, arrivals: Option<&Receiver<Message>>) -> JobResult<()> {
+    let since = Instant::now();
+    let mut next = 0;
+    loop {
+        group[next].run(txn)?;
+        next += 1;
+        let Some(arrivals) = arrivals.filter(|_| next < GROUP_JOBS && since.elapsed() < GROUP_TIME) else {
+            return Ok(());
+        };
+        match arrivals.try_iter().find_map(Message::job) {
+            Some(job) => group.push(job),
+            None => return Ok(()),
+        }
+    }
+}
+
+fn execute(conn: &Connection, sql: &'static str) -> JobResult<()> {
+    conn.prepare_cached(sql)?.execute(())?;
+    Ok(())
+}

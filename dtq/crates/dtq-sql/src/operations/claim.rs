@@ -1,0 +1,141 @@
+//! `claim`: promotes due tasks, reclaims lost ones, then claims ready tasks.
+
+use std::time::Duration;
+
+use dtq_core::store::{BATCH, Claim, ClaimKind, ClaimReply};
+use dtq_core::types::{EventKind, Status, Timestamp};
+use rusqlite::params;
+
+use super::deliveries::Deliveries;
+use super::transitions::TaskEnd;
+use super::{clock_steps, reclaim, redelivery, resumptions, schedule_runs, suspects};
+use crate::engine::notifications::first_due;
+use crate::engine::transaction::{QueueTxn, Txn};
+use crate::errors::JobResult;
+use crate::task_format::{Head, head, sql_limit, status_code};
+
+/// How often a worker with free slots checks for lost tasks while tasks of the queue are running.
+pub(super) const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Claims tasks of one queue.
+pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
+    clock_steps::recover(txn)?;
+    let Some(mut queue_txn) = txn.queue(&claim.queue)? else {
+        return Ok(ClaimReply::default());
+    };
+
+    if claim.kind == ClaimKind::Resumptions {
+        return resumptions::claim(&mut queue_txn, claim);
+    }
+
+    let next_sweep = queue_txn.sweep_expired()?;
+    let mut claimed = Deliveries::new(&queue_txn, claim);
+    if queue_txn.queue.paused {
+        redelivery::run(&mut queue_txn, &mut claimed)?;
+        return Ok(ClaimReply {
+            deliveries: claimed.deliveries,
+            paused: true,
+            next_upkeep: next_sweep,
+            ..ClaimReply::default()
+        });
+    }
+
+    queue_txn.release_expired_holds()?;
+    promote(&mut queue_txn)?;
+    let due_schedules = schedule_runs::due(&mut queue_txn, &claim.queue)?;
+    redelivery::run(&mut queue_txn, &mut claimed)?;
+    reclaim::run(&mut queue_txn, &mut claimed)?;
+    let has_suspects = start_tasks(&mut queue_txn, &mut claimed)?;
+
+    let next_due = next_due(&queue_txn, claimed.next_start)?;
+    // A check costs little without a server, so the store does not compute when a heartbeat expires.
+    let waits = claimed.deliveries.is_empty() || claimed.free_slots() > 0;
+    let next_upkeep = next_sweep.or((waits && queue_txn.queue.running() > 0).then_some(RECLAIM_INTERVAL));
+    // Every worker gets the next due time, because that puts no load on a server.
+    let Deliveries { deliveries, more, needs_threads, lost, .. } = claimed;
+    Ok(ClaimReply {
+        deliveries,
+        more,
+        has_suspects,
+        next_due,
+        next_upkeep,
+        needs_threads,
+        paused: false,
+        due_schedules,
+        lost,
+    })
+}
+
+/// Starts a suspect, then other ready tasks, as far as the limits of the queue permit. Returns true if suspects are waiting.
+fn start_tasks(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<bool> {
+    let had_more = claimed.more;
+    let redelivered = claimed.deliveries.len();
+    let is_capped = claimed.limit_to(txn.queue.free_permits().into_iter().chain(txn.available_by_rate()).min());
+
+    let has_suspects = suspects::run(txn, claimed)?;
+    if txn.queue.by_name || !claimed.claim.unknown.is_empty() {
+        claimed.take_within_limits(txn)?;
+    } else {
+        claimed.take_ready(txn)?;
+    }
+    txn.count_queue_starts(claimed.deliveries.len() - redelivered)?;
+
+    if is_capped && claimed.free_slots() == 0 {
+        // A limit of the queue is reached. The end of a running task notifies a worker, so the caller need not claim
+        // again before the rate permits the next start.
+        if claimed.more || has_suspects {
+            claimed.record_next_start(txn.next_start_by_rate());
+        }
+        claimed.more = had_more;
+    }
+    if claimed.claim.max == 0 && claimed.more {
+        // This worker takes no task, but it may have received the notification for one. It passes the notification on.
+        txn.queue.wakes.one();
+    }
+    Ok(has_suspects)
+}
+
+/// Promotes due tasks, earliest first.
+fn promote(txn: &mut QueueTxn<'_>) -> JobResult<()> {
+    for head in due(txn)? {
+        promote_task(txn, &head)?;
+    }
+    Ok(())
+}
+
+/// Makes a task ready, or lets it expire if its time to live has ended.
+pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
+    if head.expired(txn.now) {
+        return txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None)).map(drop);
+    }
+
+    let is_retry = head.status == Status::Retrying;
+    let attempt = if is_retry { head.attempt.saturating_add(1) } else { head.attempt };
+    txn.make_ready(head, attempt, head.settled, txn.now)?;
+    txn.queue.event(if is_retry { EventKind::Retried } else { EventKind::Queued }, attempt, head.id());
+    Ok(())
+}
+
+fn due(txn: &QueueTxn<'_>) -> JobResult<Vec<Head>> {
+    // The index returns each part in order, so the merge stops at the limit.
+    let sql = concat!(
+        "SELECT ",
+        head!(),
+        " FROM tasks WHERE queue = ?1 AND status = ?2 AND key <= ?5 UNION ALL SELECT ",
+        head!(),
+        " FROM tasks WHERE queue = ?1 AND status = ?3 AND key <= ?5 UNION ALL SELECT ",
+        head!(),
+        " FROM tasks WHERE queue = ?1 AND status = ?4 AND key <= ?5 ORDER BY key LIMIT ?6"
+    );
+    let [delayed, retrying, waiting] = Status::WITH_DUE_TIME.map(status_code);
+    let params = params![txn.queue.id, delayed, retrying, waiting, txn.now.as_millis(), sql_limit(BATCH)];
+    Ok(txn.prepare(sql)?.query_map(params, Head::read)?.collect::<rusqlite::Result<_>>()?)
+}
+
+/// Returns the time until the next task, or the next run of a schedule, is due, or a task may start by
+/// the rate of its name.
+fn next_due(txn: &QueueTxn<'_>, next_start: Option<Timestamp>) -> JobResult<Option<Duration>> {
+    let due = [first_due(txn.conn, txn.queue.id)?, txn.queue.schedules_at()].into_iter().flatten().min();
+    let due = due.map(Timestamp::from_millis).into_iter().chain(next_start).min().filter(|due| *due < Timestamp::NEVER);
+    Ok(due.map(|due| due.since(txn.now)))
+}

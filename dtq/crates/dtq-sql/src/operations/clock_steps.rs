@@ -1,0 +1,58 @@
+//! Restarts waits after the clock was set back.
+//!
+//! The store keeps the length of each wait beside its end. A wait with more time left than its length began in the
+//! future, so it begins again now. This never shortens a wait, however often and in whichever direction the clock steps.
+
+use dtq_core::store::DECLARATION_TTL;
+use dtq_core::types::Status;
+use rusqlite::params;
+
+use crate::engine::transaction::{QueueTxn, Txn};
+use crate::errors::JobResult;
+use crate::task_format::{millis, queue_name, status_code};
+
+/// Restarts the waits of all queues if the recorded time is in the future.
+pub(super) fn recover(txn: &mut Txn<'_>) -> JobResult<()> {
+    let now = txn.now.as_millis();
+    if txn.conn.prepare_cached("UPDATE clock SET at = ?1 WHERE at > ?1")?.execute([now])? == 0 {
+        return Ok(());
+    }
+    txn.conn.execute("UPDATE workers SET timeout_at = ?1 + timeout_ms WHERE timeout_at - ?1 > timeout_ms", [now])?;
+
+    let mut select = txn.conn.prepare("SELECT name FROM queues")?;
+    let names: Vec<String> = select.query_map((), |row| row.get(0))?.collect::<rusqlite::Result<_>>()?;
+    for name in names {
+        let Some(mut queue_txn) = txn.queue(&queue_name(&name)?)? else { continue };
+        restart_tasks(&queue_txn)?;
+        queue_txn.restart_holds()?;
+        restart_schedules(&mut queue_txn)?;
+        queue_txn.queue.wakes.all();
+    }
+    Ok(())
+}
+
+/// Restarts delays and leases.
+fn restart_tasks(txn: &QueueTxn<'_>) -> JobResult<()> {
+    let sql = "UPDATE tasks SET wait_ms = key - started_at WHERE queue = ?1 AND status = ?2 AND wait_ms IS NULL";
+    txn.conn.execute(sql, [txn.queue.id, status_code(Status::Running)])?;
+
+    let sql = "UPDATE tasks SET key = ?3 + wait_ms WHERE queue = ?1 AND status = ?2 AND key - ?3 > wait_ms";
+    for status in [Status::Delayed, Status::Retrying, Status::Waiting, Status::Running] {
+        txn.conn.execute(sql, [txn.queue.id, status_code(status), txn.now.as_millis()])?;
+    }
+    Ok(())
+}
+
+/// Makes a worker compute the next run of each active schedule again. The new revision rejects a run that was computed
+/// before the step.
+fn restart_schedules(txn: &mut QueueTxn<'_>) -> JobResult<()> {
+    let sql = "UPDATE schedules SET revision = revision + 1, declared_until = min(declared_until, ?2 + ?3),
+                   check_at = iif(undeclared_at IS NULL, min(check_at, ?2), check_at)
+               WHERE queue = ?1";
+    txn.conn.execute(sql, params![txn.queue.id, txn.now.as_millis(), millis(DECLARATION_TTL)])?;
+
+    // A suspended schedule gets its next run when a worker declares it again.
+    let sql = "UPDATE schedules SET next_at = NULL, since = ?2 WHERE queue = ?1 AND undeclared_at IS NOT NULL AND next_at > ?2";
+    txn.conn.execute(sql, [txn.queue.id, txn.now.as_millis()])?;
+    txn.update_next_check()
+}

@@ -1,0 +1,377 @@
+//! The store contract on SQLite. Each operation is a function that runs in a write transaction or on a read-only view.
+
+mod actions;
+mod audit;
+mod cancellations;
+mod claim;
+mod cleanup;
+mod clock_steps;
+mod definitions;
+mod deliveries;
+pub(super) mod enqueue;
+mod events;
+mod inspect;
+mod kept_steps;
+mod listing;
+mod may_start;
+mod once;
+mod order;
+mod outbox;
+mod probe;
+mod pruning;
+mod queues;
+mod reclaim;
+mod redelivery;
+mod renew;
+mod reports;
+mod resumptions;
+mod schedule_changes;
+mod schedule_runs;
+mod schedules;
+mod series;
+mod sessions;
+mod settle;
+mod steps;
+mod suspects;
+mod task_keys;
+mod transitions;
+mod wait;
+mod workers;
+mod workflows;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use dtq_core::store::{
+    ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BATCH, BeginOnceRequest, CancelStepsRequest,
+    CancellationQuery, Cancellations, Claim, ClaimReply, DeclareReply, EndOnceRequest, EnqueueOutcome, EventQuery,
+    Heartbeat, History, HistoryCursor, KeptStep, LimitsDeclaration, LimitsRequest, ListedTasks, Measurement, OnceState,
+    OutboxRow, OutboxStore, PauseRequest, PruneReport, PruneRequest, RelayOutcome, RenewOutcome, Renewal, Report,
+    Result, RunOutcome, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
+    SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo,
+    StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore,
+    WorkflowStore,
+};
+use dtq_core::types::{
+    AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, RelayInfo,
+    TaskId, Timestamp, WorkerId, WorkerInfo,
+};
+
+use super::SqliteStore;
+
+#[async_trait]
+impl Store for SqliteStore {
+    fn address(&self) -> &str {
+        &self.inner.name
+    }
+
+    fn location(&self) -> String {
+        let is_file = self.inner.reader.is_some();
+        if is_file { self.address().to_owned() } else { format!("memory at {:p}", self.inner) }
+    }
+
+    async fn probe(&self) -> Result<Vec<StoreWarning>> {
+        self.check_settings().await
+    }
+
+    async fn describe(&self) -> Result<StoreInfo> {
+        self.describe_settings().await
+    }
+
+    async fn now(&self) -> Result<Timestamp> {
+        self.read("now", |view| Ok(view.now)).await
+    }
+
+    async fn dedicated(&self) -> Result<Arc<dyn Store>> {
+        // All I/O already runs on the store's own threads.
+        Ok(Arc::new(self.clone()))
+    }
+}
+
+#[async_trait]
+impl TaskStore for SqliteStore {
+    async fn enqueue(&self, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>> {
+        self.write_batches("enqueue", tasks, enqueue::run).await
+    }
+
+    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
+        let queue = queue.clone();
+        let key = key.to_owned();
+        self.read("find_by_key", move |view| task_keys::find(view, &queue, &key)).await
+    }
+
+    async fn claim(&self, claim: Claim) -> Result<ClaimReply> {
+        self.write(claim.kind.operation(), move |txn| claim::run(txn, &claim)).await
+    }
+
+    async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>> {
+        self.read("may_start", move |view| may_start::run(view, &deliveries)).await
+    }
+
+    async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>> {
+        self.write_batches("settle", settlements, settle::run).await
+    }
+
+    async fn renew(&self, renewal: Renewal) -> Result<Vec<RenewOutcome>> {
+        let Renewal { worker, leases, lease } = renewal;
+        self.write_batches("renew", leases, move |txn, leases| renew::run(txn, &worker, leases, lease)).await
+    }
+
+    async fn next_work(&self, query: WorkQuery) -> Result<Vec<Option<Duration>>> {
+        self.read("next_work", move |view| wait::next_work(view, &query)).await
+    }
+
+    async fn wait(&self, wait: WaitRequest) -> Result<Vec<QueueName>> {
+        self.wait_for_work(wait).await
+    }
+
+    async fn cancellations(&self, query: CancellationQuery) -> Result<Cancellations> {
+        self.await_cancellations(query).await
+    }
+
+    async fn report(&self, reports: Vec<Report>) -> Result<Vec<bool>> {
+        self.write_batches("report", reports, reports::run).await
+    }
+
+    async fn begin_once(&self, request: BeginOnceRequest) -> Result<OnceState> {
+        self.write("begin_once", move |txn| once::begin(txn, &request)).await
+    }
+
+    async fn end_once(&self, end: EndOnceRequest) -> Result<bool> {
+        self.write("end_once", move |txn| once::end(txn, &end)).await
+    }
+
+    async fn get(&self, id: &TaskId) -> Result<Option<Record>> {
+        let id = id.clone();
+        self.read("get", move |view| inspect::get(view, &id)).await
+    }
+
+    async fn next_due(&self, queue: &QueueName) -> Result<Option<Duration>> {
+        let queue = queue.clone();
+        self.read("next_due", move |view| inspect::next_due(view, &queue)).await
+    }
+}
+
+#[async_trait]
+impl WorkflowStore for SqliteStore {
+    async fn history(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<History> {
+        let workflow = workflow.clone();
+        let after = after.clone();
+        self.read("history", move |view| workflows::history(view, &workflow, &after)).await
+    }
+
+    async fn advance(&self, advance: AdvanceRequest) -> Result<bool> {
+        self.write("advance", move |txn| workflows::advance(txn, &advance)).await
+    }
+
+    async fn unfinished_steps(&self, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {
+        let workflow = workflow.clone();
+        self.read("unfinished_steps", move |view| steps::unfinished(view, &workflow)).await
+    }
+
+    async fn with_unreadable_signals(&self, queue: &QueueName, limit: usize) -> Result<Vec<TaskId>> {
+        let queue = queue.clone();
+        self.read("with_unreadable_signals", move |view| workflows::with_unreadable_signals(view, &queue, limit)).await
+    }
+
+    async fn due_kept_steps(&self, queue: &QueueName) -> Result<Vec<KeptStep>> {
+        let queue = queue.clone();
+        self.write("due_kept_steps", move |txn| kept_steps::due(txn, &queue)).await
+    }
+
+    async fn delete_kept_steps(&self, queue: &QueueName, steps: Vec<KeptStep>) -> Result<()> {
+        let queue = queue.clone();
+        self.write("delete_kept_steps", move |txn| kept_steps::delete(txn, &queue, &steps)).await
+    }
+
+    async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()> {
+        let CancelStepsRequest { lease, numbers, reason, force } = request;
+        let workflow = lease.task_id.clone();
+        let rows = self.read("cancel_steps", move |view| steps::rows(view, &workflow, numbers.as_deref())).await?;
+        for rows in rows.chunks(BATCH).map(<[_]>::to_vec) {
+            let reason = reason.clone();
+            let lease = lease.clone();
+            self.write("cancel_steps", move |txn| steps::cancel(txn, &lease, &rows, &reason, force)).await?;
+        }
+        Ok(())
+    }
+
+    async fn signal(&self, signal: SignalRequest) -> Result<SignalOutcome> {
+        self.write("signal", move |txn| {
+            workflows::signal(txn, &signal.workflow, &signal.name, &signal.value, Duration::ZERO)
+        })
+        .await
+    }
+}
+
+#[async_trait]
+impl ScheduleStore for SqliteStore {
+    async fn declare_schedules(&self, declaration: ScheduleDeclaration) -> Result<DeclareReply> {
+        self.write("declare_schedules", move |txn| schedule_changes::declare(txn, &declaration)).await
+    }
+
+    async fn change_schedule(&self, request: ScheduleRequest) -> Result<ScheduleOutcome> {
+        self.write("change_schedule", move |txn| schedule_changes::change(txn, &request)).await
+    }
+
+    async fn run_schedule(&self, run: ScheduleRun) -> Result<RunOutcome> {
+        self.write("run_schedule", move |txn| schedule_runs::run_schedule(txn, &run)).await
+    }
+
+    async fn schedules(&self, queue: &QueueName) -> Result<Schedules> {
+        let queue = queue.clone();
+        self.read("schedules", move |view| schedules::list(view, &queue)).await
+    }
+}
+
+#[async_trait]
+impl OutboxStore for SqliteStore {
+    async fn relay(&self, queue: &QueueName, rows: Vec<OutboxRow>) -> Result<Vec<RelayOutcome>> {
+        let queue = queue.clone();
+        self.write("relay", move |txn| outbox::relay(txn, &queue, &rows)).await
+    }
+
+    async fn release_receipts(&self, _: &QueueName, tokens: Vec<String>) -> Result<()> {
+        self.write("release_receipts", move |txn| outbox::release_receipts(txn, &tokens)).await
+    }
+
+    async fn identity(&self, proposed: &str) -> Result<String> {
+        let proposed = proposed.to_owned();
+        self.write("identity", move |txn| outbox::identity(txn, &proposed)).await
+    }
+
+    async fn report_relay(&self, id: &str, info: Option<RelayInfo>) -> Result<()> {
+        let id = id.to_owned();
+        self.write("report_relay", move |txn| outbox::report(txn, &id, info.as_ref())).await
+    }
+
+    async fn relays(&self) -> Result<Vec<RelayInfo>> {
+        self.read("relays", outbox::relays).await
+    }
+}
+
+#[async_trait]
+impl WorkerStore for SqliteStore {
+    async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<Timestamp> {
+        self.write("heartbeat", move |txn| workers::heartbeat(txn, &heartbeat)).await
+    }
+
+    async fn deregister_worker(&self, worker: &WorkerId) -> Result<()> {
+        let worker = worker.clone();
+        self.write("deregister_worker", move |txn| workers::deregister_worker(txn, &worker)).await
+    }
+
+    async fn workers(&self) -> Result<Vec<WorkerInfo>> {
+        self.read("workers", workers::workers).await
+    }
+
+    async fn versions(&self) -> Result<Vec<ProgramVersion>> {
+        self.read("versions", workers::versions).await
+    }
+
+    async fn store_definitions(&self, definitions: BTreeMap<String, String>) -> Result<()> {
+        self.write("define", move |txn| definitions::define(txn, &definitions)).await
+    }
+
+    async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>> {
+        let name = name.map(str::to_owned);
+        self.read("definitions", move |view| definitions::read(view, name.as_deref())).await
+    }
+
+    async fn declare_limits(&self, declaration: LimitsDeclaration) -> Result<()> {
+        self.write("declare_limits", move |txn| queues::declare(txn, &declaration)).await
+    }
+}
+
+#[async_trait]
+impl AdminStore for SqliteStore {
+    async fn queues(&self) -> Result<Vec<QueueName>> {
+        self.read("queues", inspect::queues).await
+    }
+
+    async fn list(&self, query: TaskQuery) -> Result<ListedTasks> {
+        self.read("list", move |view| listing::list(view, &query)).await
+    }
+
+    async fn act(&self, mut request: ActionRequest) -> Result<Vec<ActionOutcome>> {
+        let operation = request.action.audited_as().as_str();
+        let targets = std::mem::take(&mut request.targets);
+        self.write_batches(operation, targets, move |txn, targets| actions::act(txn, &request, targets)).await
+    }
+
+    async fn pause(&self, request: PauseRequest) -> Result<bool> {
+        self.write("pause", move |txn| queues::pause(txn, &request)).await
+    }
+
+    async fn set_limits(&self, request: LimitsRequest) -> Result<()> {
+        self.write("set_limits", move |txn| queues::set(txn, &request)).await
+    }
+
+    async fn limits(&self, queue: &QueueName) -> Result<QueueLimits> {
+        let queue = queue.clone();
+        self.read("limits", move |view| queues::limits(view, &queue)).await
+    }
+
+    async fn prune(&self, request: PruneRequest) -> Result<PruneReport> {
+        self.write("prune", move |txn| pruning::run(txn, &request)).await
+    }
+
+    async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {
+        self.read("audit", move |view| audit::list(view, &query)).await
+    }
+}
+
+#[async_trait]
+impl SessionStore for SqliteStore {
+    async fn start_session(&self, session: &SessionId, ttl: Duration) -> Result<()> {
+        let session = session.clone();
+        self.write("start_session", move |txn| sessions::start(txn, &session, ttl)).await
+    }
+
+    async fn has_session(&self, session: &SessionId) -> Result<bool> {
+        let session = session.clone();
+        self.read("has_session", move |view| sessions::exists(view, &session)).await
+    }
+
+    async fn end_session(&self, session: &SessionId) -> Result<()> {
+        let session = session.clone();
+        self.write("end_session", move |txn| sessions::end(txn, &session)).await
+    }
+}
+
+#[async_trait]
+impl TelemetryStore for SqliteStore {
+    async fn stats(&self, queue: &QueueName) -> Result<QueueStats> {
+        let queue = queue.clone();
+        self.read("stats", move |view| inspect::stats(view, &queue)).await
+    }
+
+    async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>> {
+        let queue = queue.clone();
+        self.read("oldest_ready", move |view| inspect::oldest_ready(view, &queue)).await
+    }
+
+    async fn events(&self, query: EventQuery) -> Result<EventPage> {
+        self.read_events(query).await
+    }
+
+    async fn has_event_gap(&self, query: &EventQuery) -> Result<bool> {
+        let after = query.after.clone();
+        self.read("events", move |view| events::has_gap(view, &after)).await
+    }
+
+    async fn add_to_series(&self, queue: &QueueName, measurement: Measurement) -> Result<()> {
+        let queue = queue.clone();
+        self.write("add_to_series", move |txn| series::add(txn, &queue, &measurement)).await
+    }
+
+    async fn series(&self, query: SeriesQuery) -> Result<StoredPoints> {
+        self.read("series", move |view| series::read(view, &query)).await
+    }
+
+    async fn try_lock_sampling(&self) -> Result<Option<Timestamp>> {
+        self.write("try_lock_sampling", series::try_lock_sampling).await
+    }
+}

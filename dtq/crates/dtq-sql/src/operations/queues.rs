@@ -1,0 +1,216 @@
+//! `pause`, `set_limits`, `declare_limits`, `limits`: pauses and limits queues.
+
+use dtq_core::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest};
+use dtq_core::types::{
+    Actor, AuditAction, Limit, NonExhaustive, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit,
+    Timestamp,
+};
+use rusqlite::{OptionalExtension, params};
+
+use super::inspect::stats;
+use super::order;
+use crate::engine::reader::View;
+use crate::engine::transaction::{QueueTxn, Txn};
+use crate::errors::{JobError, JobResult};
+use crate::limit_format::{effective_limit, manual_limit, rate_at, read_groups, read_rate};
+use crate::limits::permits::Permits;
+
+/// Pauses or resumes a queue. Returns false if it is already in that state.
+pub(super) fn pause(txn: &mut Txn<'_>, request: &PauseRequest) -> JobResult<bool> {
+    let mut queue_txn = txn.queue_or_create(&request.queue)?;
+    let was_held = !request.pause && (queue_txn.release_held_names()? | queue_txn.release_held_groups()?);
+    if queue_txn.queue.paused == request.pause && !was_held {
+        return Ok(false);
+    }
+
+    let since = request.pause.then_some(queue_txn.now.as_millis());
+    let actor = &request.actor;
+    let (name, reason) = if request.pause { (actor.name.as_str(), actor.reason.as_str()) } else { ("", "") };
+    let sql = "UPDATE queues SET paused_at = ?2, paused_by = ?3, paused_reason = ?4 WHERE id = ?1";
+    queue_txn.prepare(sql)?.execute(params![queue_txn.queue.id, since, name, reason])?;
+    queue_txn.queue.paused = request.pause;
+    let action = if request.pause { AuditAction::Pause } else { AuditAction::Resume };
+    queue_txn.audit(action, request.queue.as_str(), 0, actor)?;
+    if !request.pause {
+        queue_txn.queue.wakes.all();
+    }
+    Ok(true)
+}
+
+/// Changes limits by hand.
+pub(super) fn set(txn: &mut Txn<'_>, request: &LimitsRequest) -> JobResult<()> {
+    let mut queue_txn = txn.queue_or_create(&request.queue)?;
+    let changes = &request.changes;
+    let mut changed = false;
+
+    if let Some(depth) = changes.depth.map(Limit::bound).filter(|depth| *depth != queue_txn.queue.max_depth) {
+        queue_txn
+            .prepare("UPDATE queues SET max_depth = ?2 WHERE id = ?1")?
+            .execute(params![queue_txn.queue.id, depth])?;
+        queue_txn.queue.max_depth = depth;
+        changed = true;
+    }
+    if let Some(limit) = changes.concurrency.map(Limit::bound).filter(|limit| *limit != queue_txn.queue.concurrency) {
+        queue_txn
+            .prepare("UPDATE queues SET concurrency = ?2 WHERE id = ?1")?
+            .execute(params![queue_txn.queue.id, limit])?;
+        queue_txn.queue.concurrency = limit;
+        changed = true;
+    }
+    if let Some(rate) = changes.rate.map(Limit::bound).filter(|rate| *rate != queue_txn.queue.rate) {
+        queue_txn
+            .prepare("UPDATE queues SET rate = ?2 WHERE id = ?1")?
+            .execute(params![queue_txn.queue.id, rate.map(Rate::write)])?;
+        queue_txn.queue.rate = rate;
+        changed = true;
+    }
+
+    for (name, limit) in &changes.tasks {
+        let setting = limit.map(|limit| limit.bound().map_or(-1, i64::from));
+        changed |= queue_txn.set_limit(name, "setting", &setting)?;
+    }
+    for (name, rate) in &changes.rates {
+        let rate = rate.map(|rate| rate.bound().map_or_else(|| "-1".to_owned(), Rate::write));
+        changed |= queue_txn.set_limit(name, "rate", &rate)?;
+    }
+
+    if changed {
+        finish_change(&mut queue_txn, Some((&changes.to_string(), &request.actor)))?;
+    }
+    Ok(())
+}
+
+/// Stores the limits that workers declare.
+pub(super) fn declare(txn: &mut Txn<'_>, declaration: &LimitsDeclaration) -> JobResult<()> {
+    // A declaration without limits does not create the queue.
+    let limited = declaration.tasks.iter().any(|(_, limits)| *limits != DeclaredLimits::default());
+    if !limited && txn.queue(&declaration.queue)?.is_none() {
+        return Ok(());
+    }
+    let mut queue_txn = txn.queue_or_create(&declaration.queue)?;
+    let mut changed = false;
+    for (name, DeclaredLimits { concurrency, rate, groups }) in &declaration.tasks {
+        let groups_changed = match groups {
+            Some(groups) => {
+                let is_new = queue_txn.set_limit(name, "groups", &groups.write())?;
+                if is_new {
+                    queue_txn.move_to_groups(name)?;
+                }
+                is_new
+            }
+            None => queue_txn.end_group_limits(name)?,
+        };
+        if groups_changed {
+            queue_txn.update_group_starts(name)?;
+        }
+        changed |= groups_changed;
+        changed |= queue_txn.set_limit(name, "declared", concurrency)?;
+        changed |= queue_txn.set_limit(name, "declared_rate", &rate.map(Rate::write))?;
+    }
+    if changed { finish_change(&mut queue_txn, None) } else { Ok(()) }
+}
+
+fn finish_change(txn: &mut QueueTxn<'_>, audit: Option<(&str, &Actor)>) -> JobResult<()> {
+    txn.update_by_name()?;
+    // Skipped tasks may start under the new limits.
+    txn.queue.wakes.all();
+    match audit {
+        Some((target, actor)) => txn.audit(AuditAction::SetLimits, target, 0, actor),
+        None => Ok(()),
+    }
+}
+
+/// Returns the limits of a queue and whether it is paused.
+pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> JobResult<QueueLimits> {
+    let sql =
+        "SELECT id, paused_at, paused_by, paused_reason, max_depth, concurrency, rate FROM queues WHERE name = ?1";
+    let read = |row: &rusqlite::Row<'_>| {
+        let actor = Actor::new(row.get::<_, String>(2)?, row.get::<_, String>(3)?);
+        let since = row.get::<_, Option<i64>>(1)?.map(Timestamp::from_millis);
+        let paused = since.map(|since| PauseInfo { since, actor, _non_exhaustive: NonExhaustive });
+        let max_depth = row.get(4)?;
+        let concurrency = row.get(5)?;
+        let rate = rate_at(row, 6)?;
+        let limits = QueueLimits { paused, max_depth, concurrency, rate, ..QueueLimits::default() };
+        Ok((row.get(0)?, limits))
+    };
+    let found = view.conn.prepare_cached(sql)?.query_row([queue.as_str()], read).optional()?;
+    let Some((id, mut limits)) = found else { return Ok(QueueLimits::default()) };
+    let stats = stats(view, queue)?;
+    limits.depth = stats.backlog();
+    limits.running = stats.running;
+    limits.tasks = tasks(view, id)?;
+    (limits.held_group_count, limits.held_groups) = order::held_groups(view.conn, id, queue)?;
+    Ok(limits)
+}
+
+fn tasks(view: &View<'_>, queue: i64) -> JobResult<Vec<TaskLimit>> {
+    let sql = "SELECT name, declared, setting, declared_rate, rate,
+                      (SELECT count(*) FROM parked WHERE queue = limits.queue AND lane = limits.name), held_until,
+                      groups
+               FROM limits WHERE queue = ?1 ORDER BY name";
+    let permits = Permits::count(view.conn, queue)?;
+    let mut read = view.conn.prepare_cached(sql)?;
+    let mut rows = read.query([queue])?;
+    let mut tasks = Vec::new();
+    while let Some(row) = rows.next()? {
+        let task: String = row.get(0)?;
+        let declared = row.get(1)?;
+        let setting = row.get(2)?;
+
+        // Running tasks are only counted for names with a limit.
+        let limited = effective_limit(declared, setting).is_some();
+        let running = if limited { permits.in_use(&task) } else { 0 };
+        let held_back = u64::try_from(row.get::<_, i64>(5)?).unwrap_or(0);
+        let rate = |column| Ok::<_, JobError>(row.get::<_, Option<String>>(column)?);
+        let set_rate = rate(4)?.map(|text| read_rate(&text).map_or(Limit::Unlimited, Limit::AtMost));
+        let declared_rate = rate(3)?.as_deref().and_then(read_rate);
+        let set = manual_limit(setting);
+        let held_until = Some(Timestamp::from_millis(row.get(6)?)).filter(|time| *time > view.now);
+        let groups = row.get::<_, Option<String>>(7)?.as_deref().and_then(read_groups);
+        let (queued_groups, busiest_groups) =
+            if groups.is_some() { queued_groups(view, queue, &task)? } else { Default::default() };
+        // In a queue with groups, all names have a row.
+        let is_limited = limited || set.is_some() || declared_rate.is_some() || set_rate.is_some() || groups.is_some();
+        if !is_limited && held_until.is_none() && held_back == 0 {
+            continue;
+        }
+        tasks.push(TaskLimit {
+            task,
+            declared_concurrency: declared,
+            concurrency_override: set,
+            declared_rate,
+            rate_override: set_rate,
+            groups,
+            queued_groups,
+            busiest_groups,
+            rate_limited_until: held_until,
+            running,
+            throttled: held_back,
+            _non_exhaustive: NonExhaustive,
+        });
+    }
+    Ok(tasks)
+}
+
+/// Returns the number of groups with queued tasks, and those of them with the most.
+fn queued_groups(view: &View<'_>, queue: i64, name: &str) -> JobResult<(u64, Vec<QueuedGroup>)> {
+    let waiting = "FROM round_robin WHERE queue = ?1 AND name = ?2 AND parked > 0";
+    let count: i64 = view
+        .conn
+        .prepare_cached(&format!("SELECT count(*) {waiting}"))?
+        .query_row(params![queue, name], |row| row.get(0))?;
+    let sql = format!("SELECT grp, parked, held_until {waiting} ORDER BY parked DESC, grp DESC LIMIT ?3");
+    let read = |row: &rusqlite::Row<'_>| {
+        let held_until = Some(Timestamp::from_millis(row.get(2)?)).filter(|time| *time > view.now);
+        Ok(QueuedGroup {
+            group: row.get(0)?,
+            queued: u64::try_from(row.get::<_, i64>(1)?).unwrap_or(0),
+            rate_limited_until: held_until,
+            _non_exhaustive: NonExhaustive,
+        })
+    };
+    let mut busiest = view.conn.prepare_cached(&sql)?;
+    let busiest = busiest.query_map(params![queue, name, QueuedGroup::LISTED], read)?;
+    Ok((u64::try_from(count).unwrap_or(0), busiest.collect::<rusqlite::Result<_>>()?))
+}

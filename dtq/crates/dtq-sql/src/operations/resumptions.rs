@@ -1,0 +1,113 @@
+//! The claim of started workflows, see [`ClaimKind::Resumptions`](dtq_core::store::ClaimKind::Resumptions).
+//!
+//! They have their own keys while they are ready ([`CANCELLED`], [`RESUMED`]) and their own index of due times
+//! (`workflows.timer`), so that they never wait behind other tasks.
+
+use dtq_core::store::{BATCH, Claim, ClaimReply};
+use dtq_core::types::{Status, Timestamp};
+use rusqlite::{Connection, OptionalExtension, params};
+
+use super::claim::promote_task;
+use super::deliveries::{Deliveries, tasks};
+use super::redelivery;
+use super::transitions::TaskEnd;
+use crate::engine::transaction::QueueTxn;
+use crate::errors::JobResult;
+use crate::task_format::{
+    CANCELLED, Head, RESUMED, SEQUENCE_MASK, TaskFlags, head_and_body, place, sql_limit, status_code,
+};
+
+/// The timer of a workflow that is due and whose cancellation was requested.
+pub(super) const TIMER_OF_CANCELLED: i64 = 0;
+
+/// Claims resumptions of one queue.
+pub(super) fn claim(txn: &mut QueueTxn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
+    let paused = txn.queue.paused;
+    let mut claimed = Deliveries::new(txn, claim);
+    redelivery::run(txn, &mut claimed)?;
+    promote(txn)?;
+    start(txn, &mut claimed)?;
+
+    let next = next_work(txn.conn, txn.queue.id, paused)?.map(Timestamp::from_millis);
+    let more = claimed.more || next.is_some_and(|next| next <= txn.now);
+    let next_due = next.map(|next| next.since(txn.now));
+    Ok(ClaimReply { deliveries: claimed.deliveries, more, next_due, paused: paused && !more, ..ClaimReply::default() })
+}
+
+/// Returns when the queue has the next resumption to claim.
+pub(super) fn next_work(conn: &Connection, queue: i64, paused: bool) -> JobResult<Option<i64>> {
+    let ready = "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?4";
+    if conn.prepare_cached(ready)?.exists([queue, status_code(Status::Queued), CANCELLED, last_key(paused)])? {
+        return Ok(Some(0));
+    }
+    let first = "SELECT timer FROM workflows WHERE queue = ?1 AND timer IS NOT NULL ORDER BY timer LIMIT 1";
+    let first: Option<i64> = conn.prepare_cached(first)?.query_row([queue], |row| row.get(0)).optional()?;
+    Ok(first.filter(|&timer| !paused || timer == TIMER_OF_CANCELLED))
+}
+
+/// Returns the last key of the resumptions that may start.
+fn last_key(paused: bool) -> i64 {
+    SEQUENCE_MASK | if paused { CANCELLED } else { RESUMED }
+}
+
+fn promote(txn: &mut QueueTxn<'_>) -> JobResult<()> {
+    let latest = if txn.queue.paused { TIMER_OF_CANCELLED } else { txn.now.as_millis() };
+    let mut select =
+        txn.prepare("SELECT task FROM workflows WHERE queue = ?1 AND timer <= ?2 ORDER BY timer LIMIT ?3")?;
+    let due = select.query_map([txn.queue.id, latest, sql_limit(BATCH)], |row| row.get(0))?;
+    for seq in due.collect::<rusqlite::Result<Vec<i64>>>()? {
+        let Some(head) = txn.by_row(seq)? else { continue };
+        if !head.status.has_due_time() {
+            txn.set_timer(&head, None)?;
+        } else if head.key <= txn.now.as_millis() {
+            promote_task(txn, &head)?;
+        } else {
+            // The clock was set back.
+            txn.set_timer(&head, Some(head.key))?;
+        }
+    }
+    Ok(())
+}
+
+fn start(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> {
+    let sql = concat!(
+        "SELECT ",
+        head_and_body!(),
+        " FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?4 ORDER BY key LIMIT ?5"
+    );
+    let count = sql_limit(claimed.free_slots());
+    let ready =
+        tasks(txn, sql, [txn.queue.id, status_code(Status::Queued), CANCELLED, last_key(txn.queue.paused), count])?;
+    for (head, body) in ready {
+        if let Some(end) = TaskEnd::of_damaged(&head, &body) {
+            txn.finish(&head, &end)?;
+        } else if claimed.claim.unknown.contains(&body.name) {
+            let key = place(head.priority, txn.queue.next_sequence());
+            txn.make_ready_at(&head, key, head.attempt, head.settled, head.started_at)?;
+        } else {
+            claimed.grant(txn, &head, body)?;
+            txn.set_flags(head.seq, TaskFlags::RESUMING)?;
+            txn.queue.count_resumption(1);
+        }
+    }
+    Ok(())
+}
+
+impl QueueTxn<'_> {
+    /// Stores the due time of a started workflow, or that it has none. Wakes the calls that wait for resumptions.
+    pub(super) fn set_timer(&mut self, head: &Head, due: Option<i64>) -> JobResult<()> {
+        let is_cancelled = |due| head.cancel_reason.is_some() && due <= self.now.as_millis();
+        let due = due.filter(|&due| due < Timestamp::NEVER.as_millis());
+        let timer = due.map(|due| if is_cancelled(due) { TIMER_OF_CANCELLED } else { due });
+        self.prepare("UPDATE workflows SET timer = ?2 WHERE task = ?1")?.execute(params![head.seq, timer])?;
+        self.notify_resumptions();
+        Ok(())
+    }
+
+    /// Wakes the calls that wait for resumptions of this queue.
+    pub(super) fn notify_resumptions(&mut self) {
+        if !self.changes.resumptions.contains(&self.queue.name) {
+            self.changes.resumptions.push(self.queue.name.clone());
+        }
+    }
+}

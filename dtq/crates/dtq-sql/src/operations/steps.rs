@@ -1,0 +1,367 @@
+//! Enqueues, cancels and ends the tasks of a workflow's steps.
+
+use dtq_core::store::{EnqueueOutcome, HistoryEntry, MAX_WAITING_STEPS, Refusal, StepEnd};
+use dtq_core::types::{EventKind, Lease, NewTask, Status, StepKind, TaskId, WorkflowStep};
+use rusqlite::{Connection, OptionalExtension, Row, params};
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::task_keys::{self, Kind};
+use super::transitions::TaskEnd;
+use super::{actions, enqueue};
+use crate::engine::reader::View;
+use crate::engine::transaction::{QueueTxn, Txn};
+use crate::errors::{JobError, JobResult};
+use crate::task_format::{Head, LocalId, TaskFlags, optional_text_at, queue_name, text_at};
+
+/// Why a step of the kind [`StepKind::Compensate`] is cancelled.
+const GIVEN_UP: &str = "its workflow was cancelled";
+
+/// A row of the table `steps`, without its task.
+struct Link {
+    workflow: i64,
+    number: u32,
+    part: Option<u32>,
+    shared: bool,
+}
+
+impl Link {
+    fn new(step: &WorkflowStep, shared: bool) -> Self {
+        Self { workflow: LocalId::of(&step.workflow).seq, number: step.number, part: step.part, shared }
+    }
+
+    /// Reads the columns workflow, number, part and shared.
+    fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
+        Ok(Self { workflow: row.get(0)?, number: row.get(1)?, part: row.get(2)?, shared: row.get(3)? })
+    }
+}
+
+/// Enqueues a task of a workflow.
+pub(super) fn enqueue(txn: &mut Txn<'_>, task: &NewTask) -> JobResult<()> {
+    let Some(step) = task.step.as_ref().filter(|step| step.kind != StepKind::Detach) else {
+        return txn.queue_or_create(&task.queue)?.detach(task);
+    };
+
+    if let Some(previous) = &step.previous
+        && let Some(mut queue_txn) = txn.queue(previous.queue())?
+        && let Some(head) = queue_txn.find_task(previous)?
+        && queue_txn.continue_previous(task, step, &head)?
+    {
+        return Ok(());
+    }
+    let mut queue_txn = txn.queue_or_create(&task.queue)?;
+    if step.kind == StepKind::Compensate {
+        return queue_txn.end_step(&Link::new(step, false), None, Status::Cancelled, message_value(GIVEN_UP)?);
+    }
+    queue_txn.create_step(task, step)
+}
+
+/// Returns the unfinished steps of a workflow.
+pub(super) fn unfinished(view: &View<'_>, workflow: &TaskId) -> JobResult<Vec<(u32, TaskId)>> {
+    let sql = "SELECT number, queues.name, tasks.seq, priority, enqueued_at FROM steps JOIN tasks ON tasks.seq = task
+               JOIN queues ON queues.id = queue WHERE workflow = ?1 ORDER BY number, part";
+    let read = |row: &Row<'_>| Ok((row.get(0)?, row.get::<_, String>(1)?, LocalId::read(row, 2)?));
+    let mut select = view.conn.prepare_cached(sql)?;
+    let step = |row: rusqlite::Result<(u32, String, LocalId)>| {
+        let (number, queue, id) = row?;
+        Ok((number, id.in_queue(&queue_name(&queue)?)))
+    };
+    select.query_map([LocalId::of(workflow).seq], read)?.map(step).collect()
+}
+
+/// An unfinished step to cancel: its workflow, and its row in `steps`.
+pub(super) type StepRow = (i64, i64);
+
+/// Returns the rows of a workflow's unfinished steps with these numbers, or of all.
+pub(super) fn rows(view: &View<'_>, workflow: &TaskId, numbers: Option<&[u32]>) -> JobResult<Vec<StepRow>> {
+    let workflow = LocalId::of(workflow).seq;
+    let ranges =
+        numbers.map_or(vec![(0, u32::MAX)], |numbers| numbers.iter().map(|&number| (number, number)).collect());
+    let sql = "SELECT seq FROM steps WHERE workflow = ?1 AND number BETWEEN ?2 AND ?3";
+    let mut select = view.conn.prepare_cached(sql)?;
+    let mut rows = Vec::new();
+    for (first, last) in ranges {
+        for seq in select.query_map(params![workflow, first, last], |row| row.get(0))? {
+            rows.push((workflow, seq?));
+        }
+    }
+    Ok(rows)
+}
+
+/// Cancels steps, unless they have ended meanwhile or the lease of their workflow is not current.
+pub(super) fn cancel(txn: &mut Txn<'_>, lease: &Lease, rows: &[StepRow], reason: &str, force: bool) -> JobResult<()> {
+    let Some(queue_txn) = txn.queue(lease.task_id.queue())? else { return Ok(()) };
+    if !queue_txn.find_lease(lease)?.is_some_and(|(head, token)| head.held_by(lease, &token)) {
+        return Ok(());
+    }
+
+    let sql = "SELECT task, queues.name FROM steps JOIN tasks ON tasks.seq = task JOIN queues ON queues.id = queue
+               WHERE workflow = ?1 AND steps.seq = ?2";
+    let read = |row: &Row<'_>| Ok((row.get(0)?, row.get::<_, String>(1)?));
+    for &(workflow, row) in rows {
+        if let Some((task, queue)) = txn.conn.prepare_cached(sql)?.query_row([workflow, row], read).optional()?
+            && let Some(mut queue_txn) = txn.queue(&queue_name(&queue)?)?
+        {
+            queue_txn.cancel_step(row, task, reason, force)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the workflow and the number of the step that created a task.
+pub(super) fn parent(conn: &Connection, head: &Head) -> JobResult<Option<(TaskId, u32)>> {
+    if !head.flags.is_step() {
+        return Ok(None);
+    }
+    let mut select = conn.prepare_cached("SELECT workflow, number FROM parents WHERE task = ?1")?;
+    let found = select.query_row([head.seq], |row| Ok((text_at(row, 0)?, row.get(1)?))).optional()?;
+    Ok(found.and_then(|(workflow, number)| Some((workflow.parse().ok()?, number))))
+}
+
+fn message_value(message: &str) -> JobResult<Box<RawValue>> {
+    to_raw_value(message).map_err(|error| JobError::Data(error.to_string()))
+}
+
+/// Returns [`StepEnd::value`] for a task that has ended.
+fn end_value(status: Status, result: Option<&[u8]>, message: Option<&str>) -> JobResult<Box<RawValue>> {
+    if status != Status::Succeeded {
+        return message_value(message.unwrap_or_default());
+    }
+    serde_json::from_slice(result.unwrap_or(b"null")).map_err(|error| JobError::Data(format!("a result: {error}")))
+}
+
+impl QueueTxn<'_> {
+    /// Enqueues a detached task. If it has a step, that ends with the reply.
+    fn detach(&mut self, call: &NewTask) -> JobResult<()> {
+        let reply = enqueue::within_depth(self, &NewTask { step: None, ..call.clone() }, None)?;
+        let Some(step) = &call.step else { return Ok(()) };
+        let id = match reply {
+            EnqueueOutcome::Refused(Refusal::Unique(holder)) => {
+                return self.refuse(step, LocalId::of(&holder), "holds its unique key");
+            }
+            EnqueueOutcome::New(id)
+            | EnqueueOutcome::Existing { id, .. }
+            | EnqueueOutcome::Refused(Refusal::InProgress { id, .. }) => LocalId::of(&id),
+            EnqueueOutcome::Refused(Refusal::Full(_)) => {
+                return Err(JobError::Data("a depth limit was applied to a detached task".to_owned()));
+            }
+        };
+        self.end_step(&Link::new(step, true), Some(id), Status::Succeeded, RawValue::NULL.to_owned())
+    }
+
+    /// Cancels the step in a row of `steps`. It drops its task, unless somebody else needs that task or has already dropped it.
+    fn cancel_step(&mut self, row: i64, task: i64, reason: &str, force: bool) -> JobResult<()> {
+        let Some(mut head) = self.by_row(task)? else { return Ok(()) };
+        let has_dropped = self.prepare("SELECT 1 FROM steps WHERE seq = ?1 AND dropped")?.exists([row])?;
+        let has_others = self.prepare("SELECT 1 FROM steps WHERE task = ?1 AND seq <> ?2")?.exists([task, row])?;
+        if !has_dropped && (has_others || !head.flags.is_only_for_steps()) {
+            return self.leave(row, &head, reason);
+        }
+        if head.cancel_reason.is_none() {
+            self.prepare("UPDATE steps SET dropped = 1 WHERE seq = ?1")?.execute([row])?;
+            self.set_flags(task, TaskFlags::DROPPED)?;
+            head.flags.0 |= TaskFlags::DROPPED;
+        }
+        actions::cancel(self, head, reason, force).map(drop)
+    }
+
+    /// Ends the step in a row of `steps` as cancelled, while its task continues.
+    fn leave(&mut self, row: i64, head: &Head, reason: &str) -> JobResult<()> {
+        let sql = "DELETE FROM steps WHERE seq = ?1 RETURNING workflow, number, part, true";
+        let link = self.prepare(sql)?.query_row([row], Link::read)?;
+        self.end_step(&link, Some(head.id()), Status::Cancelled, message_value(reason)?)
+    }
+
+    /// Records that a call outside of a step relies on the unfinished holder of its key.
+    pub(super) fn join(&self, holder: &Head, call: &NewTask) -> JobResult<()> {
+        if call.step.is_none() && holder.flags.is_step() {
+            let sql = "UPDATE tasks SET flags = flags & ~?2, dead_letter = dead_letter OR ?3 WHERE seq = ?1";
+            self.prepare(sql)?.execute(params![holder.seq, TaskFlags::ONLY_FOR_STEPS, call.policy.dead_letter])?;
+        }
+        Ok(())
+    }
+
+    /// Returns true if a call has joined a task since it was dropped.
+    pub(super) fn is_needed_again(&self, head: &Head) -> JobResult<bool> {
+        let sql = "SELECT 1 FROM steps WHERE task = ?1 AND NOT dropped";
+        Ok(!head.flags.is_only_for_steps() || self.prepare(sql)?.exists([head.seq])?)
+    }
+
+    /// Runs a dropped task again instead of ending it as cancelled. A workflow starts from the beginning.
+    pub(super) fn revive(&mut self, head: &Head, settled: i64) -> JobResult<()> {
+        let sql = "SELECT seq FROM steps WHERE task = ?1 AND dropped";
+        if let Some(row) = self.prepare(sql)?.query_row([head.seq], |row| row.get(0)).optional()? {
+            self.leave(row, head, head.cancel_reason.as_deref().unwrap_or_default())?;
+        }
+        let sql = "UPDATE tasks SET cancel_reason = NULL, flags = flags & ~?2 WHERE seq = ?1";
+        self.prepare(sql)?.execute([head.seq, TaskFlags::DROPPED])?;
+        if head.flags.is_started_workflow() {
+            self.append(head.seq, &HistoryEntry::Requeue { restart: true })?;
+        }
+        self.queue.event(EventKind::Released, head.attempt, head.id());
+        self.make_ready(&Head { cancel_reason: None, ..head.clone() }, head.attempt, settled, self.now)
+    }
+
+    /// Continues a reopened step with its [previous](WorkflowStep::previous) task. Returns false if it needs a new task.
+    fn continue_previous(&mut self, call: &NewTask, step: &WorkflowStep, head: &Head) -> JobResult<bool> {
+        let payload = (!head.flags.has_continued()).then_some(&call.payload[..]);
+        if !head.status.is_unsuccessful() {
+            self.share(step, head)?;
+        } else if !head.flags.is_started_workflow()
+            || step.kind == StepKind::Compensate && head.status == Status::Cancelled
+            || self.has_lost_key(head, call)?
+            || self.is_pruned(head.seq)?
+            || payload.is_some() && !self.accepts_arguments(head, call)?
+        {
+            return Ok(false);
+        } else if self.has_steps(head.seq)? {
+            self.refuse(step, head.id(), "has steps that have not ended")?;
+        } else if let Some(holder) = self.holder_of_unique(head)? {
+            self.refuse(step, holder, "holds its unique key")?;
+        } else {
+            actions::requeue(self, head, payload, false)?;
+            let row = self.own(step, head.seq)?;
+            if step.kind == StepKind::Compensate {
+                self.cancel_step(row, head.seq, GIVEN_UP, false)?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns true if a cancelled task has released the idempotency key of a call, and another task has taken it.
+    fn has_lost_key(&self, head: &Head, call: &NewTask) -> JobResult<bool> {
+        let Some(idempotency) = call.idempotency.as_ref().filter(|_| head.status == Status::Cancelled) else {
+            return Ok(false);
+        };
+        Ok(self
+            .holder_for(call, Kind::Idempotency, &idempotency.key)?
+            .is_some_and(|(holder, _)| holder.task != head.id()))
+    }
+
+    /// Returns true if a task can run with the arguments of a call. Its group and its keys were built from its own arguments.
+    fn accepts_arguments(&self, head: &Head, call: &NewTask) -> JobResult<bool> {
+        if !self.differs(head.id(), &call.payload)? {
+            return Ok(true);
+        }
+        let (idempotency, unique) = task_keys::of_task(&View { conn: self.conn, now: self.now }, head)?;
+        Ok(idempotency.as_ref() == call.idempotency.as_ref().map(|idempotency| &idempotency.key)
+            && unique.as_ref() == call.unique.as_ref().map(|unique| &unique.key)
+            && !enqueue::has_other_group(self, head, call)?)
+    }
+
+    fn create_step(&mut self, call: &NewTask, step: &WorkflowStep) -> JobResult<()> {
+        let (holder, refusal) = match enqueue::task_of_key(self, call)? {
+            Some(
+                EnqueueOutcome::Existing { id, other_arguments }
+                | EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }),
+            ) => (
+                id,
+                other_arguments
+                    .then_some("has the same key but other arguments: use another key, or pass the same arguments"),
+            ),
+            Some(EnqueueOutcome::Refused(Refusal::Unique(id))) => (id, Some("holds its unique key")),
+            _ => {
+                let id = enqueue::insert(self, call)?;
+                return self.own(step, LocalId::of(&id).seq).map(drop);
+            }
+        };
+
+        let Some(head) = self.find_task(&holder)? else {
+            return self.refuse(step, LocalId::of(&holder), "holds its unique key, and its record is deleted");
+        };
+        if self.gives_up_keys(&head, step)? && self.release_idempotency(&head)? {
+            return self.create_step(call, step);
+        }
+        match refusal {
+            Some(reason) => self.refuse(step, head.id(), reason),
+            None => self.share(step, &head),
+        }
+    }
+
+    /// See [`WorkflowStep::first_after_requeue`].
+    fn gives_up_keys(&self, head: &Head, step: &WorkflowStep) -> JobResult<bool> {
+        let is_earlier = |(workflow, number)| workflow == step.workflow && number < step.first_after_requeue;
+        Ok(head.status.is_unsuccessful() && parent(self.conn, head)?.is_some_and(is_earlier))
+    }
+
+    /// Releases the idempotency key of a finished task. Returns false if the task did not hold one.
+    pub(super) fn release_idempotency(&self, head: &Head) -> JobResult<bool> {
+        let sql = "UPDATE keys SET held = 0 WHERE task = ?1 AND kind = ?2 AND held = 1";
+        Ok(self.prepare(sql)?.execute([head.seq, Kind::Idempotency as i64])? > 0)
+    }
+
+    /// Stores that a step has created a task, and returns its row in `steps`.
+    fn own(&self, step: &WorkflowStep, task: i64) -> JobResult<i64> {
+        let insert = "INSERT OR REPLACE INTO parents (task, queue, workflow, number) VALUES (?1, ?2, ?3, ?4)";
+        self.prepare(insert)?.execute(params![task, self.queue.id, step.workflow.to_string(), step.number])?;
+        self.link(&Link::new(step, false), task, TaskFlags::STEP | TaskFlags::ONLY_FOR_STEPS)
+    }
+
+    fn link(&self, link: &Link, task: i64, flags: i64) -> JobResult<i64> {
+        self.set_flags(task, flags)?;
+        let insert = "INSERT INTO steps (workflow, number, part, shared, task) VALUES (?1, ?2, ?3, ?4, ?5)";
+        Ok(self.prepare(insert)?.insert(params![link.workflow, link.number, link.part, link.shared, task])?)
+    }
+
+    /// Lets a step end as another task does.
+    fn share(&mut self, step: &WorkflowStep, head: &Head) -> JobResult<()> {
+        let link = Link::new(step, true);
+        if head.status.is_unsuccessful() {
+            self.set_flags(head.seq, TaskFlags::SHARED)?;
+        }
+        if head.status.is_terminal() {
+            let sql = "SELECT result, (SELECT message FROM attempts WHERE task = seq ORDER BY n DESC LIMIT 1)
+                       FROM tasks WHERE seq = ?1";
+            let (result, message): (Option<Vec<u8>>, Option<String>) =
+                self.prepare(sql)?.query_row([head.seq], |row| Ok((row.get(0)?, optional_text_at(row, 1)?)))?;
+            let value = end_value(head.status, result.as_deref(), message.as_deref())?;
+            return self.end_step(&link, Some(head.id()), head.status, value);
+        }
+
+        let count = "SELECT count(*) FROM steps WHERE task = ?1";
+        let waiting = self.prepare(count)?.query_row([head.seq], |row| row.get(0).map(i64::unsigned_abs))?;
+        if waiting >= MAX_WAITING_STEPS {
+            let reason = format!("holds its key, and {MAX_WAITING_STEPS} steps already wait for that task");
+            return self.refuse(step, head.id(), &reason);
+        }
+        self.link(&link, head.seq, TaskFlags::SHARED).map(drop)
+    }
+
+    /// Fails a step that gets no task because of another one.
+    fn refuse(&mut self, step: &WorkflowStep, other: LocalId, reason: &str) -> JobResult<()> {
+        let message = format!("not enqueued, because task {} {reason}", other.in_queue(&self.queue.name));
+        self.end_step(&Link::new(step, true), Some(other), Status::Failed, message_value(&message)?)
+    }
+
+    /// Tells a workflow how a task of its step ended. The step has no row in `steps` for this task any more.
+    fn end_step(&mut self, link: &Link, task: Option<LocalId>, status: Status, value: Box<RawValue>) -> JobResult<()> {
+        let &Link { workflow, number, part, shared } = link;
+        let task = task.map(|task| task.in_queue(&self.queue.name));
+        self.append(workflow, &HistoryEntry::Step(StepEnd { number, part, task, shared, status, value }))?;
+
+        let others = "SELECT 1 FROM steps WHERE workflow = ?1 AND number = ?2";
+        if self.prepare(others)?.exists(params![workflow, number])? { Ok(()) } else { self.wake(workflow) }
+    }
+
+    /// Ends the steps that wait for a task.
+    pub(super) fn end_steps(&mut self, head: &Head, end: &TaskEnd<'_>) -> JobResult<()> {
+        let mut delete = self.prepare("DELETE FROM steps WHERE task = ?1 RETURNING workflow, number, part, shared")?;
+        let links = delete.query_map([head.seq], Link::read)?.collect::<rusqlite::Result<Vec<_>>>()?;
+        let message = match &end.failure {
+            Some(failure) => Some(failure.message.clone()),
+            None if end.status == Status::Expired => {
+                let last = "SELECT message FROM attempts WHERE task = ?1 ORDER BY n DESC LIMIT 1";
+                self.prepare(last)?.query_row([head.seq], |row| text_at(row, 0)).optional()?
+            }
+            None => None,
+        };
+        for link in links {
+            self.end_step(&link, Some(head.id()), end.status, end_value(end.status, end.result, message.as_deref())?)?;
+        }
+        Ok(())
+    }
+
+    /// Returns true if a workflow has unfinished steps.
+    pub(super) fn has_steps(&self, workflow: i64) -> JobResult<bool> {
+        Ok(self.prepare("SELECT 1 FROM steps WHERE workflow = ?1")?.exists([workflow])?)
+    }
+}

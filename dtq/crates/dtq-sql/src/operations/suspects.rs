@@ -1,0 +1,104 @@
+//! Reclaimed tasks that may have crashed their worker, see [`Delivery::suspect`](dtq_core::types::Delivery::suspect).
+//!
+//! A waiting suspect is queued, and has the key of a parked task. It is in no lane, so only this file starts it.
+
+use std::time::Duration;
+
+use dtq_core::types::{Status, Timestamp};
+use rusqlite::Connection;
+
+use super::deliveries::Deliveries;
+use super::transitions::TaskEnd;
+use crate::engine::transaction::QueueTxn;
+use crate::errors::JobResult;
+use crate::limits::eligible::TaskLimits;
+use crate::task_format::{Body, Head, PARKED, SEQUENCE_MASK, TaskFlags, head_and_body, status_code};
+
+/// How long a reclaimed task that is no suspect keeps the suspects waiting for its start.
+const PRECEDENCE: Duration = Duration::from_secs(60);
+
+/// The waiting suspects. [`parameters`] returns the parameters.
+macro_rules! waiting {
+    () => {
+        " FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?4 AND flags & ?5 ORDER BY key"
+    };
+}
+
+fn parameters(queue: i64) -> [i64; 5] {
+    [queue, status_code(Status::Queued), PARKED, PARKED | SEQUENCE_MASK, TaskFlags::SUSPECT]
+}
+
+/// Makes a running task a suspect that waits for this attempt. `since` is when it became ready.
+pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head, attempt: u32, settled: i64, since: Timestamp) -> JobResult<()> {
+    let key = PARKED | txn.queue.next_sequence();
+    txn.make_ready_at(head, key, attempt, settled, since)?;
+    txn.set_flags(head.seq, TaskFlags::SUSPECT | TaskFlags::RECLAIMED)
+}
+
+/// Delivers a suspect if the claim accepts one. Returns true if suspects are waiting afterwards.
+pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<bool> {
+    if !any_waiting(txn.conn, txn.queue.id)? {
+        return Ok(false);
+    }
+    if !claimed.claim.accepts_suspect || claimed.free_slots() == 0 || others_start_first(txn)? {
+        return Ok(true);
+    }
+
+    let mut limits = TaskLimits::load(txn.conn, txn.now, txn.queue.id, &claimed.claim.unknown)?;
+    let Some((head, body)) = first_permitted(txn, &limits, claimed)? else { return Ok(true) };
+    if let Some(end) = TaskEnd::of_damaged(&head, &body) {
+        txn.finish(&head, &end)?;
+    } else {
+        limits.count_start(txn, &body.name, body.group.as_deref())?;
+        claimed.grant(txn, &head, body)?;
+    }
+
+    let has_more = any_waiting(txn.conn, txn.queue.id)?;
+    if has_more {
+        // Another worker can run the next one.
+        txn.queue.wakes.one();
+    }
+    Ok(has_more)
+}
+
+/// Returns true if a queue has a waiting suspect.
+pub(super) fn any_waiting(conn: &Connection, queue: i64) -> JobResult<bool> {
+    Ok(conn.prepare_cached(concat!("SELECT 1", waiting!()))?.exists(parameters(queue))?)
+}
+
+/// Returns true if other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
+/// They count only for a while, because a limit may keep them waiting for long.
+fn others_start_first(txn: &QueueTxn<'_>) -> JobResult<bool> {
+    let sql = "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?3 | ?4
+               AND flags & ?5 = ?6 AND started_at BETWEEN ?7 AND ?8";
+    let queued = status_code(Status::Queued);
+    let bits = TaskFlags::OF_ATTEMPT;
+    let reclaimed = TaskFlags::RECLAIMED;
+    let from = txn.now.minus(PRECEDENCE).as_millis();
+    let now = txn.now.as_millis();
+    let mut select = txn.prepare(sql)?;
+    let mut any_from =
+        |first_key| select.exists([txn.queue.id, queued, first_key, SEQUENCE_MASK, bits, reclaimed, from, now]);
+    Ok(any_from(0)? || any_from(PARKED)?)
+}
+
+/// Returns the first suspect that the worker can run and the limits permit.
+fn first_permitted(
+    txn: &QueueTxn<'_>,
+    limits: &TaskLimits,
+    claimed: &mut Deliveries<'_>,
+) -> JobResult<Option<(Head, Body)>> {
+    let mut select = txn.prepare(concat!("SELECT ", head_and_body!(), waiting!()))?;
+    let mut rows = select.query(parameters(txn.queue.id))?;
+    while let Some(row) = rows.next()? {
+        let body = Body::read(row)?;
+        if claimed.claim.unknown.contains(&body.name) || claimed.lacks_thread(&body.name) {
+            continue;
+        }
+        match limits.suspect_start_time(txn.conn, &body)? {
+            Some(time) if time <= txn.now => return Ok(Some((Head::read(row)?, body))),
+            later => claimed.record_next_start(later),
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,293 @@
+//! Idempotency keys and unique keys of tasks. A task has a row for each key under its name and under each of its aliases,
+//! so that the key stays valid while the task is renamed.
+
+use std::collections::BTreeMap;
+
+use dtq_core::types::{Idempotency, NewTask, QueueName, Status, TaskId, Timestamp, Unique, Until};
+use rusqlite::{OptionalExtension, Row, params};
+
+use crate::engine::reader::View;
+use crate::engine::transaction::QueueTxn;
+use crate::errors::JobResult;
+use crate::task_format::{Head, Keyed, LocalId, millis, text_at};
+
+/// The expiry of a key that does not expire.
+const NEVER: i64 = i64::MAX;
+
+/// The stored kinds of keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Idempotency = 2,
+    Unique = 3,
+}
+
+impl Kind {
+    fn read(code: i64) -> Self {
+        if code == Self::Idempotency as i64 { Self::Idempotency } else { Self::Unique }
+    }
+}
+
+/// Returns the stored code of an [`Until`].
+fn until_code(until: Until) -> i64 {
+    match until {
+        Until::Started => 2,
+        Until::Finished => 3,
+        Until::Period(_) => 4,
+    }
+}
+
+const UNTIL_PERIOD_ENDS: i64 = 4;
+
+/// The code in `until` for the idempotency key of a call that was merged into the task. Its expiry never changes.
+const MERGED: i64 = 5;
+
+/// Returns the stored form of a key. Task names contain no slash.
+fn scoped(name: &str, key: &str) -> String {
+    format!("{name}/{key}")
+}
+
+/// Returns the stored forms of a new task's key.
+fn scoped_keys<'a>(task: &'a NewTask, key: &'a str) -> impl Iterator<Item = String> {
+    std::iter::once(&task.task).chain(&task.aliases).map(move |name| scoped(name, key))
+}
+
+/// A key and the task that holds it.
+pub(super) struct KeyHolder {
+    /// The task; it may be deleted.
+    pub(super) task: LocalId,
+    until: i64,
+}
+
+impl KeyHolder {
+    fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
+        Ok(Self { task: LocalId::read(row, 0)?, until: row.get(3)? })
+    }
+
+    /// Returns true if the key is held for a period, even if its task is deleted.
+    pub(super) fn has_period(&self) -> bool {
+        self.until == UNTIL_PERIOD_ENDS
+    }
+}
+
+impl QueueTxn<'_> {
+    /// Returns the holder of a new task's key under any of its names, and the holding task if that still exists. Returns
+    /// `None` if the key is free.
+    pub(super) fn holder_for(
+        &self,
+        task: &NewTask,
+        kind: Kind,
+        key: &str,
+    ) -> JobResult<Option<(KeyHolder, Option<Head>)>> {
+        self.holder_among(std::iter::once(&task.task).chain(&task.aliases), kind, key)
+    }
+
+    /// Like [`Self::holder_for`], for the first of these task names that has the key.
+    pub(super) fn holder_among<'n>(
+        &self,
+        names: impl IntoIterator<Item = &'n String>,
+        kind: Kind,
+        key: &str,
+    ) -> JobResult<Option<(KeyHolder, Option<Head>)>> {
+        for name in names {
+            let found =
+                self.holder(kind, &scoped(name, key))?.filter(|(holder, head)| head.is_some() || holder.has_period());
+            if found.is_some() {
+                return Ok(found);
+            }
+        }
+        Ok(None)
+    }
+
+    fn holder(&self, kind: Kind, key: &str) -> JobResult<Option<(KeyHolder, Option<Head>)>> {
+        let sql = "SELECT abs(task), priority, enqueued_at, until FROM keys
+                   WHERE queue = ?1 AND kind = ?2 AND key = ?3 AND held = 1 AND expires_at > ?4";
+        let params = params![self.queue.id, kind as i64, key, self.now.as_millis()];
+        let Some(holder) = self.prepare(sql)?.query_row(params, KeyHolder::read).optional()? else { return Ok(None) };
+        let head = self.by_row(holder.task.seq)?.filter(|head| !head.is_past_retention(self.now));
+        Ok(Some((holder, head)))
+    }
+
+    /// Assigns the keys of a new task. A previous holder loses them.
+    pub(super) fn assign_keys(&self, id: LocalId, task: &NewTask) -> JobResult<()> {
+        if let Some(Idempotency { key, keep, .. }) = &task.idempotency {
+            self.take(id, task, Kind::Idempotency, key, (0, millis(*keep), NEVER))?;
+        }
+        if let Some(Unique { key, until, .. }) = &task.unique {
+            let period = if let Until::Period(period) = until { Some(millis(*period)) } else { None };
+            let expires_at = period.map_or(NEVER, |period| self.now.as_millis().saturating_add(period));
+            let times = (until_code(*until), period.unwrap_or(0), expires_at);
+            self.take(id, task, Kind::Unique, key, times)?;
+        }
+        Ok(())
+    }
+
+    /// Assigns the idempotency key of a call to the task into which the call was merged.
+    pub(super) fn assign_merged_key(&self, id: LocalId, call: &NewTask) -> JobResult<()> {
+        let Some(Idempotency { key, keep, .. }) = &call.idempotency else { return Ok(()) };
+        let expires_at = self.now.as_millis().saturating_add(millis(*keep));
+        self.take(id, call, Kind::Idempotency, key, (MERGED, millis(*keep), expires_at))
+    }
+
+    fn take(&self, id: LocalId, task: &NewTask, kind: Kind, key: &str, times: (i64, i64, i64)) -> JobResult<()> {
+        let sql = "INSERT INTO keys (queue, kind, key, held, task, priority, enqueued_at, until, time_ms, expires_at)
+                   VALUES (?1, ?2, ?3, 1, ?4, ?5, ?6, ?7, ?8, ?9)";
+        let (until, time, expires_at) = times;
+        // SQL adds the current time to it, and must not overflow.
+        let time = time.min(Timestamp::NEVER.as_millis());
+        let priority = id.priority.level();
+        let enqueued_at = id.enqueued_at.as_millis();
+        for key in scoped_keys(task, key) {
+            self.free_key(kind, &key)?;
+            let row = params![self.queue.id, kind as i64, key, id.seq, priority, enqueued_at, until, time, expires_at];
+            self.prepare(sql)?.execute(row)?;
+        }
+        Ok(())
+    }
+
+    fn free_key(&self, kind: Kind, key: &str) -> JobResult<()> {
+        let free = "UPDATE keys SET held = 0 WHERE queue = ?1 AND kind = ?2 AND key = ?3 AND held = 1";
+        self.prepare(free)?.execute(params![self.queue.id, kind as i64, key])?;
+        Ok(())
+    }
+
+    /// Releases the key that a task holds only until it starts.
+    pub(super) fn release_at_start(&self, head: &Head) -> JobResult<()> {
+        if head.keyed == Keyed::UntilStarted {
+            self.free(head, until_code(Until::Started), until_code(Until::Started))?;
+        }
+        Ok(())
+    }
+
+    /// Starts the retention of the idempotency key of a finished task, and releases its unique key.
+    pub(super) fn release_at_end(&self, head: &Head, status: Status) -> JobResult<()> {
+        if head.keyed == Keyed::No {
+            return Ok(());
+        }
+        let sql =
+            "UPDATE keys SET expires_at = ?3 + time_ms WHERE task = ?1 AND kind = ?2 AND held = 1 AND until <> ?4";
+        self.prepare(sql)?.execute(params![head.seq, Kind::Idempotency as i64, self.now.as_millis(), MERGED])?;
+        // A succeeded task keeps its unique key for the rest of the period.
+        let last = if status == Status::Succeeded { UNTIL_PERIOD_ENDS - 1 } else { UNTIL_PERIOD_ENDS };
+        self.free(head, 0, last)
+    }
+
+    fn free(&self, head: &Head, from: i64, to: i64) -> JobResult<()> {
+        let sql = "UPDATE keys SET held = 0 WHERE task = ?1 AND kind = ?2 AND until BETWEEN ?3 AND ?4 AND held = 1";
+        self.prepare(sql)?.execute(params![head.seq, Kind::Unique as i64, from, to])?;
+        Ok(())
+    }
+
+    /// Returns the other task that holds this task's unique key, if there is one.
+    pub(super) fn holder_of_unique(&self, head: &Head) -> JobResult<Option<LocalId>> {
+        if head.keyed == Keyed::No {
+            return Ok(None);
+        }
+        let mut select = self.prepare("SELECT key FROM keys WHERE task = ?1 AND kind = ?2 ORDER BY seq")?;
+        for key in select.query_map([head.seq, Kind::Unique as i64], |row| text_at(row, 0))? {
+            if let Some(other) = self.other_holder(head, Kind::Unique, &key?)? {
+                return Ok(Some(other));
+            }
+        }
+        Ok(None)
+    }
+
+    fn other_holder(&self, head: &Head, kind: Kind, key: &str) -> JobResult<Option<LocalId>> {
+        let others = |(holder, other): &(KeyHolder, Option<Head>)| {
+            holder.task != head.id() && (other.is_some() || holder.has_period())
+        };
+        Ok(self.holder(kind, key)?.filter(others).map(|(holder, _)| holder.task))
+    }
+
+    /// Assigns the keys of a requeued task again, except for keys that another task holds.
+    pub(crate) fn reassign_keys(&self, head: &Head) -> JobResult<()> {
+        if head.keyed == Keyed::No {
+            return Ok(());
+        }
+        let own = "SELECT seq, kind, key, CASE WHEN until = ?2 THEN ?3 + time_ms ELSE ?4 END FROM keys
+                   WHERE task = ?1 AND until <> ?5";
+        let read = |row: &Row<'_>| Ok((row.get(0)?, Kind::read(row.get(1)?), text_at(row, 2)?, row.get(3)?));
+        let params = params![head.seq, UNTIL_PERIOD_ENDS, self.now.as_millis(), NEVER, MERGED];
+        let own: Vec<(i64, Kind, String, i64)> =
+            self.prepare(own)?.query_map(params, read)?.collect::<rusqlite::Result<_>>()?;
+        for (seq, kind, key, expires_at) in own {
+            if self.other_holder(head, kind, &key)?.is_none() {
+                self.free_key(kind, &key)?;
+                let take = "UPDATE keys SET held = 1, expires_at = ?2 WHERE seq = ?1";
+                self.prepare(take)?.execute([seq, expires_at])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the keys of a deleted task, except a key whose period has not ended.
+    pub(super) fn delete_keys(&self, seq: i64) -> JobResult<()> {
+        let sql = "DELETE FROM keys WHERE task = ?1 AND NOT (held = 1 AND until = ?2 AND expires_at > ?3)";
+        self.prepare(sql)?.execute(params![seq, UNTIL_PERIOD_ENDS, self.now.as_millis()])?;
+        self.prepare("UPDATE keys SET task = -task WHERE task = ?1")?.execute([seq])?;
+        Ok(())
+    }
+
+    /// Deletes up to `count` free keys without a task. Returns their number.
+    pub(super) fn sweep_keys(&self, count: usize) -> JobResult<usize> {
+        let sql = "DELETE FROM keys WHERE seq IN
+                   (SELECT seq FROM keys WHERE task < 0 AND queue = ?1 AND expires_at <= ?2 LIMIT ?3)";
+        let count = i64::try_from(count).unwrap_or(i64::MAX);
+        Ok(self.prepare(sql)?.execute(params![self.queue.id, self.now.as_millis(), count])?)
+    }
+}
+
+/// Returns the tasks with an idempotency key, by task name.
+pub(super) fn find(view: &View<'_>, queue: &QueueName, key: &str) -> JobResult<BTreeMap<String, TaskId>> {
+    let mut found = BTreeMap::new();
+    let mut from = String::new();
+    while let Some(name) = first_name(view, queue, &from)? {
+        // `0` follows the slash, so this skips all keys of the name.
+        from = format!("{name}0");
+        if let Some(id) = find_scoped(view, queue, &scoped(&name, key))? {
+            found.insert(name, id);
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the task name of the first stored idempotency key that is not less than `from`.
+fn first_name(view: &View<'_>, queue: &QueueName, from: &str) -> JobResult<Option<String>> {
+    let sql = "SELECT key FROM keys WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND kind = ?2 AND key >= ?3
+               AND held = 1 ORDER BY key LIMIT 1";
+    let params = params![queue.as_str(), Kind::Idempotency as i64, from];
+    let key: Option<String> = view.conn.prepare_cached(sql)?.query_row(params, |row| row.get(0)).optional()?;
+    Ok(key.and_then(|key| Some(key.split_once('/')?.0.to_owned())))
+}
+
+fn find_scoped(view: &View<'_>, queue: &QueueName, key: &str) -> JobResult<Option<TaskId>> {
+    let sql = "SELECT t.seq, t.priority, t.enqueued_at, t.status, t.key FROM keys k JOIN tasks t ON t.seq = k.task
+               WHERE k.queue = (SELECT id FROM queues WHERE name = ?1) AND k.kind = ?2 AND k.key = ?3 AND k.held = 1
+                     AND k.expires_at > ?4";
+    let params = params![queue.as_str(), Kind::Idempotency as i64, key, view.now.as_millis()];
+    let read = |row: &Row<'_>| {
+        let status = crate::task_format::status_of(row.get(3)?, 3)?;
+        let next_cleanup = status.is_terminal() && row.get::<_, i64>(4)? <= view.now.as_millis();
+        Ok((!next_cleanup).then_some(LocalId::read(row, 0)?))
+    };
+    let id = view.conn.prepare_cached(sql)?.query_row(params, read).optional()?.flatten();
+    Ok(id.map(|id| id.in_queue(queue)))
+}
+
+/// Returns the idempotency key and the unique key of a task, for its record.
+pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<(Option<String>, Option<String>)> {
+    if head.keyed == Keyed::No {
+        return Ok((None, None));
+    }
+    let mut select = view.conn.prepare_cached("SELECT kind, key FROM keys WHERE task = ?1 AND until <> ?2")?;
+    let mut rows = select.query([head.seq, MERGED])?;
+    let mut keys = (None, None);
+    while let Some(row) = rows.next()? {
+        let key = text_at(row, 1)?.split_once('/').map(|(_, key)| key.to_owned());
+        if row.get::<_, i64>(0)? == Kind::Idempotency as i64 {
+            keys.0 = key;
+        } else {
+            keys.1 = key;
+        }
+    }
+    Ok(keys)
+}

@@ -1,0 +1,22 @@
+//! Listing tasks, and cancelling, running, requeuing, discarding or purging them in bulk.
+//!
+//! [`Client::tasks`](crate::Client::tasks) returns a selection of [`Tasks`]. Narrow it with filters, then read it or
+//! apply an action. The CLI, the HTTP API and the dashboard are built on this module and use the same names. Every
+//! action takes a reason, which is recorded in the [audit log](crate::Queue::audit).
+//!
+//! ```
+//! # async fn example(client: &dtq::Client) -> Result<(), Box<dyn std::error::Error>> {
+//! // Find out why tasks failed, and requeue those that timed out.
+//! let dead_letters = client.queue("billing").dead_letters();
+//! for group in dead_letters.error_groups().await?.groups {
+//!     println!("{} x {}: {}", group.count, group.task, group.error_pattern);
+//! }
+//! let report = dead_letters.error_contains("timed out").requeue("the gateway is back").await?;
+//! println!("requeued {} tasks", report.done);
+//! # Ok(()) }
+//! ```
+
+pub use dtq_runtime::admin::{
+    ActionOutcome, BulkError, BulkReport, ErrorGroup, ErrorGroups, KeyConflict, ParseFilterError, RefusedWorkflow,
+    Requeue, RequeueError, TaskFilter, TaskPage, Tasks, TimeBound,
+};

@@ -1,9 +1,0 @@
-//! What `#[dtq::task]` describes: the definition of a task, its arguments, its keys, and what its function may return.
-
-pub(crate) mod arguments;
-pub(crate) mod definition;
-pub(crate) mod definition_json;
-pub(crate) mod failed_task;
-pub(crate) mod implementation;
-pub(crate) mod keys;
-pub(crate) mod outcome;
