@@ -15,6 +15,18 @@ pub(crate) fn assign(entry: &Entry, private: &TokenStream, errors: &mut Errors) 
     Some(set(&entry.key, &value))
 }
 
+/// The same for an option that is stored with each task.
+pub(crate) fn assign_policy(entry: &Entry, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
+    let given = entry.set(errors)?;
+    let value = match &*entry.name() {
+        "dead_letter" => values::boolean(given, errors),
+        "max_attempts" => value("max_attempts", given, private, errors).map(some),
+        name => value(name, given, private, errors),
+    }?;
+    let field = function::without_lints(&entry.key);
+    Some(quote!(def.policy.#field = #value;))
+}
+
 /// Sets a field of `def`.
 pub(crate) fn set(field: &Ident, value: &TokenStream) -> TokenStream {
     let field = function::without_lints(field);

@@ -144,7 +144,9 @@ impl Task {
             "batch" => self.batch(entry, errors),
             "ordered" => self.ordered(entry, errors),
             "on_failure" => self.on_failure(entry, errors),
-            "dead_letter" => Some(set(&entry.key, &values::boolean(entry.set(errors)?, errors)?)),
+            "max_attempts" | "timeout" | "retention" | "ttl" | "dead_letter" => {
+                options::assign_policy(entry, &self.private, errors)
+            }
             "aliases" => {
                 let Expr::Array(names) = values::peel(entry.set(errors)?) else {
                     errors.at(&entry.key, format!("write a list of names: `{}`", entry.example));

@@ -117,7 +117,7 @@ async fn end_attempts(client: &Client, running: Vec<Delivery>, version: &str) ->
         let failure = shop::gateway_error(version).map(|error| Failure::new(ErrorKind::Error, error));
         counts.waits.record(delivery.claimed_at.since(delivery.ready_at));
         counts.durations.record(if failure.is_some() { CONNECT_TIMEOUT } else { Duration::from_millis(300) });
-        let is_last = delivery.lease.attempt == delivery.policy.max_attempts;
+        let is_last = delivery.policy.is_last_attempt(delivery.lease.attempt);
         let (count, transition) = match failure {
             None => (&mut counts.succeeded, Transition::Succeeded { result: None }),
             Some(failure) if is_last => (&mut counts.failed, Transition::Failed { failure }),

@@ -119,7 +119,13 @@ impl TaskBuilder {
     /// Sets its maximum number of attempts.
     #[must_use]
     pub fn max_attempts(mut self, attempts: u32) -> Self {
-        self.0.policy.max_attempts = attempts;
+        self.0.policy.max_attempts = Some(attempts);
+        self
+    }
+
+    /// Stores the task as the caller of a workflow does.
+    pub fn workflow(mut self) -> Self {
+        self.0.policy = self.0.policy.for_workflow();
         self
     }
 

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod advance;
+mod call_options;
 mod cli;
 mod crash_windows;
 mod damaged_data;

@@ -35,6 +35,6 @@ crate_path!(by_path, ::dtq);
 fn works() {
     let def = charge::DEF;
     assert_eq!((def.name, def.aliases, def.queue), ("expressions.charge", &["expressions"][..], "expressions"));
-    assert_eq!((def.max_attempts, def.dead_letter, def.priority), (7, false, 2));
+    assert_eq!((def.policy.max_attempts.unwrap(), def.policy.dead_letter, def.priority), (7, false, 2));
     drop(by_path::enqueue(1));
 }

@@ -50,7 +50,7 @@ item!(
 
 #[test]
 fn works() {
-    assert_eq!((first::DEF.queue, first::DEF.max_attempts), ("first", 3));
+    assert_eq!((first::DEF.queue, first::DEF.policy.max_attempts.unwrap()), ("first", 3));
     assert_eq!((second::DEF.queue, seventh::DEF.queue), ("second", "items"));
     assert_eq!(<sixth as dtq::Implementation>::STATE.len(), 1);
     drop((third::enqueue("".into()), fourth::enqueue(1), fifth::enqueue(1), seventh::enqueue(1)));

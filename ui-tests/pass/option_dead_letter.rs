@@ -8,5 +8,5 @@ async fn not_kept() {}
 
 #[test]
 fn works() {
-    assert!(kept::DEF.dead_letter && !not_kept::DEF.dead_letter);
+    assert!(kept::DEF.policy.dead_letter && !not_kept::DEF.policy.dead_letter);
 }

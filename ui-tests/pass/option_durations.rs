@@ -12,8 +12,8 @@ async fn a_century() {}
 #[test]
 fn works() {
     let def = all_units::DEF;
-    assert_eq!((def.timeout, def.retention), (Some(Duration::from_millis(250)), Duration::ZERO));
-    assert_eq!(def.ttl, Some(Duration::from_millis(93_784_005)));
-    assert_eq!(timeout_as_long_as_ttl::DEF.timeout, timeout_as_long_as_ttl::DEF.ttl);
-    assert_eq!(a_century::DEF.ttl, Some(Duration::from_secs(36_525 * 86_400)));
+    assert_eq!((def.policy.timeout, def.policy.retention), (Some(Duration::from_millis(250)), Duration::ZERO));
+    assert_eq!(def.policy.ttl, Some(Duration::from_millis(93_784_005)));
+    assert_eq!(timeout_as_long_as_ttl::DEF.policy.timeout, timeout_as_long_as_ttl::DEF.policy.ttl);
+    assert_eq!(a_century::DEF.policy.ttl, Some(Duration::from_secs(36_525 * 86_400)));
 }

@@ -41,16 +41,19 @@ mod waits {
 #[test]
 fn works() {
     let def = all::DEF;
-    assert_eq!((def.name, def.queue, def.priority, def.max_attempts), ("billing:charge", "high.eu-1", 9, 7));
-    assert_eq!(def.timeout, Some(Duration::from_secs(90)));
-    assert_eq!(def.retention, Duration::from_secs(2 * 24 * 3600));
-    assert_eq!(def.ttl, Some(Duration::from_secs(3600)));
-    assert!(!def.dead_letter);
+    assert_eq!(
+        (def.name, def.queue, def.priority, def.policy.max_attempts.unwrap()),
+        ("billing:charge", "high.eu-1", 9, 7)
+    );
+    assert_eq!(def.policy.timeout, Some(Duration::from_secs(90)));
+    assert_eq!(def.policy.retention, Duration::from_secs(2 * 24 * 3600));
+    assert_eq!(def.policy.ttl, Some(Duration::from_secs(3600)));
+    assert!(!def.policy.dead_letter);
     let Backoff::Exponential { base, factor, cap, jitter } = def.backoff else { panic!() };
     assert_eq!((base, factor, cap, jitter), (Duration::from_millis(250), 1.5, Duration::from_secs(60), 0.0));
     let Backoff::Linear { step, cap } = linear::DEF.backoff else { panic!() };
     assert_eq!((step, cap), (Duration::from_secs(10), Duration::from_secs(600)));
-    assert_eq!(linear::DEF.retention, Duration::ZERO);
+    assert_eq!(linear::DEF.policy.retention, Duration::ZERO);
     assert!(matches!(fixed::DEF.backoff, Backoff::Fixed(delay) if delay == Duration::from_secs(5)));
     let Backoff::Custom(function) = custom::DEF.backoff else { panic!() };
     assert_eq!(function(3), Duration::from_secs(6));

@@ -4,7 +4,7 @@ use dtq::prelude::*;
 
 #[dtq::task]
 async fn asynchronous(ctx: &Context, order: u64) -> Result<u64, TaskError> {
-    Ok(order + u64::from(ctx.max_attempts().min(1)))
+    Ok(order + u64::from(ctx.max_attempts().is_some()))
 }
 #[dtq::task]
 fn double(n: u64) -> u64 {

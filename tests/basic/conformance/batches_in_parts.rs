@@ -196,7 +196,7 @@ async fn halfway_everything_changes(w: &World) {
         |task| task.priority = Priority::new(9).unwrap(),
         |task| task.task = "b".into(),
         |task| task.delay = Delay::After(MINUTE),
-        |task| task.policy.max_attempts = 2,
+        |task| task.policy.max_attempts = Some(2),
         |task| task.policy.retention = Duration::ZERO,
         |task| task.unique = Some(std::str::from_utf8(&task.payload).unwrap().into()),
     ];

@@ -34,8 +34,10 @@ fn policy_with(change: impl FnOnce(&mut Policy)) -> Policy {
 
 async fn every_policy_survives(w: &World) {
     let policies = [
-        policy_with(|policy| policy.max_attempts = 1),
-        policy_with(|policy| policy.max_attempts = u32::MAX),
+        policy_with(|policy| policy.max_attempts = Some(1)),
+        policy_with(|policy| policy.max_attempts = Some(u32::MAX)),
+        policy_with(|policy| policy.max_attempts = None),
+        Policy::DEFAULT.for_workflow(),
         policy_with(|policy| policy.timeout = Some(Duration::from_millis(1))),
         policy_with(|policy| policy.ttl = Some(Duration::from_secs(86_400 * 365))),
         policy_with(|policy| policy.retention = Duration::ZERO),
@@ -44,7 +46,7 @@ async fn every_policy_survives(w: &World) {
     ];
     for policy in policies {
         let mut new = task("a").build();
-        new.policy = policy.clone();
+        new.policy = policy;
         let id = w.enqueue_new(vec![new]).await.remove(0);
         assert_eq!(w.record(&id).await.policy, policy);
         assert_eq!(w.claim_one().await.policy, policy);

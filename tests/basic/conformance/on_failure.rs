@@ -22,7 +22,7 @@ fn failed(handler: &Delivery) -> Value {
 
 async fn the_handler_gets_the_failure_the_metadata_and_its_own_options(w: &World) {
     let mut handler = with!(FailureHandler::new("alert", "failed"), priority = Priority::new(9).unwrap());
-    handler.policy.max_attempts = 2;
+    handler.policy.max_attempts = Some(2);
     handler.policy.timeout = Some(MINUTE);
     let running = w.running(hook().on_failure(handler.clone()).meta("request", "a/b")).await;
     w.settle_to(&running, Transition::Failed { failure: failure("\"é\"\n\\") }, Status::DeadLettered).await;

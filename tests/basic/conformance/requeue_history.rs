@@ -32,7 +32,7 @@ async fn all_attempts_are_there_again_and_the_old_ones_stay_noted(w: &World) {
     let id = held.lease.task_id.clone();
     for life in 1..=3 {
         for attempt in 1..=3 {
-            assert_eq!((held.lease.attempt, held.policy.max_attempts), (attempt, 3), "life {life}");
+            assert_eq!((held.lease.attempt, held.policy.max_attempts.unwrap()), (attempt, 3), "life {life}");
             if attempt < 3 {
                 held = fails(w, &held).await;
             }

@@ -16,7 +16,7 @@ async fn a_schedule_is_listed_as_it_was_made(w: &World) {
     spec.overlap = OverlapPolicy::Skip;
     spec.payload = b"{\"n\":\"a\\nb\"}\n\0".to_vec().into();
     spec.policy.ttl = Some(MINUTE);
-    spec.policy.max_attempts = 2;
+    spec.policy.max_attempts = Some(2);
     let before = w.now();
     let id = w.add(spec.clone()).await;
     let schedule = w.schedule(&id).await.unwrap();

@@ -38,7 +38,7 @@ fn layers(krate: &str) -> &'static [&'static str] {
             "worker",
             "testing",
         ],
-        "ops" => &["text", "common", "views", "diagnostics", "web", "cli"],
+        "ops" => &["text", "common", "diagnostics", "views", "web", "cli"],
         _ => &[],
     }
 }

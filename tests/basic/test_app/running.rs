@@ -58,7 +58,7 @@ async fn a_report_holds_every_attempt(t: &TestApp) {
     let attempts: Vec<_> = drained.attempts_of::<charge>().iter().map(|ran| (ran.attempt, ran.status)).collect();
     assert_eq!(attempts, [(1, Status::Retrying), (2, Status::Retrying), (3, Status::DeadLettered)]);
     let last = &drained.attempts()[2];
-    assert_eq!((&last.id, last.max_attempts), (handle.id(), 3));
+    assert_eq!((&last.id, last.max_attempts.unwrap()), (handle.id(), 3));
     let failure = last.failure.clone().unwrap();
     assert_eq!((failure.kind, failure.message.as_str()), (ErrorKind::Error, "declined at attempt 3"));
     assert_eq!(drained.attempts()[0].due_in, Some(Duration::from_secs(10)));

@@ -71,7 +71,7 @@ async fn an_implementation_runs_with_the_options_of_its_declaration(w: &World) {
 
     let overflow = declared_sum::enqueue(u32::MAX, 1, String::new()).on(&fixture.client).await.unwrap();
     let record = fixture.reaches(&overflow, Status::DeadLettered).await;
-    assert_eq!((record.attempt, record.policy.max_attempts), (1, 2));
+    assert_eq!((record.attempt, record.policy.max_attempts.unwrap()), (1, 2));
 
     let batch = declared_lengths::enqueue_many(["a", "bb", "ccc"].map(String::from)).on(&fixture.client).await.unwrap();
     assert_eq!(batch[1].result(TIMEOUT).await.unwrap(), 6);
@@ -85,7 +85,7 @@ async fn a_declared_task_can_be_a_workflow_and_a_step(w: &World) {
     let record = eventually("it waits for its signal", || async {
         flow.record().await.unwrap().filter(|record| record.waits_for.as_ref().is_some_and(|what| what.contains("go")))
     });
-    assert_eq!(record.await.policy.max_attempts, u32::MAX, "the front ends recognize a workflow by this");
+    assert!(record.await.policy.workflow, "the front ends recognize a workflow by this");
     flow.signal(GO, ()).await.unwrap();
     assert_eq!(flow.result(TIMEOUT).await.unwrap(), 42);
 

@@ -9,7 +9,7 @@ use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, on_both_stores, promptly, 
 
 #[dtq::task]
 async fn greet(ctx: &Context, #[state] probe: &Probe, name: String, #[arg(default)] polite: bool) -> String {
-    probe.note(format!("{} attempt {} of {}", ctx.task_id(), ctx.attempt(), ctx.max_attempts()));
+    probe.note(format!("{} attempt {} of {}", ctx.task_id(), ctx.attempt(), ctx.max_attempts().unwrap()));
     if polite { format!("Good day, {name}") } else { format!("Hello, {name}") }
 }
 

@@ -196,13 +196,13 @@ fn definition(function: &Function, failure_handler: &'static TaskDef, speed: u32
         match *option {
             TaskOption::InQueue(_) => {}
             TaskOption::Priority(level) => def.priority = level,
-            TaskOption::MaxAttempts(attempts) => def.max_attempts = attempts,
+            TaskOption::MaxAttempts(attempts) => def.policy.max_attempts = Some(attempts),
             TaskOption::FixedBackoff(delay) => def.backoff = Backoff::Fixed(seconds(delay)),
             TaskOption::LinearBackoff(step) => def.backoff = Backoff::Linear { step: seconds(step), cap: seconds(600) },
-            TaskOption::Timeout(timeout) => def.timeout = Some(seconds(timeout) / speed),
-            TaskOption::Ttl(ttl) => def.ttl = Some(seconds(ttl)),
-            TaskOption::Retention(retention) => def.retention = seconds(retention),
-            TaskOption::NoDeadLetter => def.dead_letter = false,
+            TaskOption::Timeout(timeout) => def.policy.timeout = Some(seconds(timeout) / speed),
+            TaskOption::Ttl(ttl) => def.policy.ttl = Some(seconds(ttl)),
+            TaskOption::Retention(retention) => def.policy.retention = seconds(retention),
+            TaskOption::NoDeadLetter => def.policy.dead_letter = false,
             TaskOption::OnFailure => def.on_failure = Some(failure_handler),
             TaskOption::Concurrency(limit) => def.concurrency = Some(limit),
             TaskOption::RatePerMinute(starts) => def.rate = Some(Rate::per_minute(starts)),

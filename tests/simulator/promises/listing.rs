@@ -20,7 +20,7 @@ pub(crate) fn check_listing(run: &Run, listing: &[TaskSummary], has_set_limits: 
     if !has_set_limits && ledger.started_versions.len() == 1 {
         violations.extend(concurrency(run, &ledger, listing));
     }
-    for task in listing.iter().filter(|task| task.attempt > task.max_attempts) {
+    for task in listing.iter().filter(|task| task.max_attempts.is_some_and(|limit| task.attempt > limit)) {
         violations.push(Violation::new(Promise::LimitsHold, format!("{} is in attempt {}", task.id, task.attempt)));
     }
     for task in listing.iter().filter(|task| task.waits_for.is_some() && task.status != Status::Waiting) {

@@ -112,7 +112,7 @@ async fn a_stalled_worker_is_found(w: &World) {
 async fn workflows_that_cannot_continue_are_found(w: &World) {
     let fixture = ProgramFixture::new(w);
     w.heartbeat(info("w1"), std::time::Duration::from_secs(3600)).await;
-    w.enqueue(task("fulfill").max_attempts(u32::MAX)).await;
+    w.enqueue(task("fulfill").workflow()).await;
     for _ in 0..3 {
         let attempt = w.claim_one().await;
         assert!(!fixture.dtq(&["doctor", "--json"]).out.contains("cannot continue"));

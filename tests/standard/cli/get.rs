@@ -61,7 +61,7 @@ fn a_workflow_is_listed_without_an_attempt_limit() {
 async fn a_workflow_is_shown_with_what_it_waits_for(w: &World) {
     let fixture = ProgramFixture::new(w);
     let payload = serde_json::json!({ "folder": fixture.folder.path(), "steps": 1, "queue": "unread" }).to_string();
-    let errand = fixture.send::<u32>(task("errand").payload(payload).max_attempts(u32::MAX).build()).await;
+    let errand = fixture.send::<u32>(task("errand").payload(payload).workflow().build()).await;
     let _worker = fixture.worker(&[]).await;
     let waits = || async { errand.record().await.unwrap()?.waits_for };
     dtq_tests::eventually("it waits for its step", waits).await;

@@ -110,7 +110,7 @@ async fn a_signal_of_the_wrong_type_is_shown_as_skipped(w: &World) {
 
 async fn the_remedy_for_blocked_workflows_is_a_valid_command(w: &World) {
     let fixture = ProgramFixture::new(w);
-    let id = w.enqueue(task("fulfill").max_attempts(u32::MAX)).await;
+    let id = w.enqueue(task("fulfill").workflow()).await;
     for delay in [0, 0, 0, 0, 0, 3600] {
         block(w, std::time::Duration::from_secs(delay)).await;
     }

@@ -13,7 +13,7 @@ async fn killed(w: &World, point: &str, queue: &str) {
     let scene = Scene::on(w);
     let arguments =
         serde_json::json!({ "folder": scene.fixture.folder.path(), "steps": STEPS, "queue": queue }).to_string();
-    let with = |task: TaskBuilder| task.payload(arguments.clone()).max_attempts(u32::MAX);
+    let with = |task: TaskBuilder| task.payload(arguments.clone()).workflow();
     let errand = scene.enqueue_as("errand", "", with).await;
     let _steps = scene.fixture.worker(&["--queues", "elsewhere"]).await;
     scene.worker_frozen_at(point).await.kill();

@@ -138,7 +138,7 @@ async fn a_cancellation_is_requested_and_then_forced(w: &World) {
 async fn a_workflow_is_reported_if_it_stays_blocked(w: &World) {
     started_order(w, 7).await;
     w.heartbeat(info("w1"), ALIVE).await;
-    let id = w.enqueue(task("fulfill").max_attempts(u32::MAX)).await;
+    let id = w.enqueue(task("fulfill").workflow()).await;
     for _ in 0..5 {
         block(w, Duration::ZERO).await;
     }

@@ -302,7 +302,7 @@ impl<'r> Store<'r> {
                 Delay::At(Timestamp::from_millis(self.world().now().as_millis() + millis))
             }
         };
-        outcome.policy.max_attempts = new.max_attempts;
+        outcome.policy.max_attempts = Some(new.max_attempts);
         outcome.policy.dead_letter = new.dead_letter;
         outcome.policy.retention = time(new.retention);
         outcome.policy.ttl = new.ttl.map(time);

@@ -36,7 +36,7 @@ async fn the_row_of_a_trigger_gets_the_options_and_keys_of_its_task(w: &World) {
 
     assert_eq!((w.stats_of("high").await.queued, f.db.errors().await), (1, vec![]));
     let task = f.record::<charge>().await;
-    assert_eq!((task.priority.level(), task.policy.max_attempts), (8, 9));
+    assert_eq!((task.priority.level(), task.policy.max_attempts.unwrap()), (8, 9));
     assert_eq!(
         (task.policy.timeout, task.idempotency_key.as_deref()),
         (Some(Duration::from_secs(7)), Some("order-17"))
@@ -48,12 +48,15 @@ async fn the_options_are_those_of_the_http_api(w: &World) {
     let options = json!({
         "queue": "other", "priority": 1, "max_attempts": 2, "ttl": "9000d", "at": "2040-01-01T00:00:00Z",
         "idempotency_key": "i", "unique": "u", "meta": {"request": "f3a9"},
+        "timeout": "3s", "idempotency_keep": "5s", "retention": "9s", "dead_letter": false,
     });
     f.db.insert_row("other", "echo", HELLO, &options.to_string()).await;
     f.relay().await;
 
     let task = f.record::<echo>().await;
-    assert_eq!((task.id.queue().as_str(), task.priority.level(), task.policy.max_attempts), ("other", 1, 2));
+    assert_eq!((task.id.queue().as_str(), task.priority.level(), task.policy.max_attempts.unwrap()), ("other", 1, 2));
+    let dtq::types::Policy { timeout, retention, dead_letter, .. } = task.policy;
+    assert_eq!((timeout, retention, dead_letter), (Some(Duration::from_secs(3)), Duration::from_secs(9), false));
     assert_eq!(
         (task.due_at.unwrap().to_string().as_str(), task.policy.ttl.is_some()),
         ("2040-01-01T00:00:00.000Z", true)
@@ -90,7 +93,7 @@ async fn a_task_of_another_program_gets_its_stored_definition(w: &World) {
         f.db.insert_row("high", task, r#"{"order": 17}"#, "{}").await;
     }
     f.relay().await;
-    assert_eq!(w.claim_one_of("high").await.policy.max_attempts, 9);
+    assert_eq!(w.claim_one_of("high").await.policy.max_attempts.unwrap(), 9);
     let errors = f.db.errors().await;
     assert!(errors.len() == 1 && errors[0].contains("only a program with the task function"), "{errors:?}");
 }

@@ -29,11 +29,7 @@ async fn workflows_create_each_step_once_although_their_workers_are_killed(w: &W
         serde_json::json!({ "folder": fixture.folder.path(), "steps": STEPS, "queue": "default" }).to_string();
     let mut errands = Vec::new();
     for _ in 0..ERRANDS {
-        errands.push(
-            fixture
-                .send::<u32>(dtq_tests::task("errand").payload(payload.clone()).max_attempts(u32::MAX).build())
-                .await,
-        );
+        errands.push(fixture.send::<u32>(dtq_tests::task("errand").payload(payload.clone()).workflow().build()).await);
     }
     let mut workers = vec![fixture.worker(&SHORT).await, fixture.worker(&SHORT).await];
     for round in 1..=8 {

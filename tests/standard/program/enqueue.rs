@@ -37,7 +37,7 @@ async fn options_given_by_hand_are_the_tasks(w: &World) {
     );
     let id: TaskId = answer["id"].as_str().unwrap().parse().unwrap();
     let record = fixture.client.get(&id).await.unwrap().unwrap();
-    assert_eq!((record.status, record.priority.level(), record.policy.max_attempts), (Status::Delayed, 9, 2));
+    assert_eq!((record.status, record.priority.level(), record.policy.max_attempts.unwrap()), (Status::Delayed, 9, 2));
     assert_eq!(record.payload, r#"{"n":1}"#);
     w.assert_same_step(record.due_at.unwrap(), record.enqueued_at.plus(Duration::from_secs(3600)));
 }

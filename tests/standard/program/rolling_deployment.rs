@@ -183,7 +183,7 @@ async fn each_change_of_the_recipe_works_while_both_versions_run(w: &World) {
 async fn waiting_journeys(fixture: &ProgramFixture) -> Vec<Handle<u64>> {
     let mut journeys = Vec::new();
     for photo in 0..10 {
-        let journey = task("journey").payload(json!({ "photo": photo }).to_string()).max_attempts(u32::MAX);
+        let journey = task("journey").payload(json!({ "photo": photo }).to_string()).workflow();
         journeys.push(fixture.send(journey.build()).await);
     }
     for journey in &journeys {

@@ -51,7 +51,7 @@ async fn a_task_has_the_options_of_its_definition_or_of_the_request(w: &World) {
     );
     assert!(response.status == 202 && response.head.contains(&format!("location: tasks/{id}")), "{response:?}");
     let record = w.record(&id).await;
-    assert_eq!((record.priority.level(), record.policy), (7, web_order::DEF.policy()));
+    assert_eq!((record.priority.level(), record.policy), (7, web_order::DEF.policy));
     assert_eq!(record.unique_key.as_deref(), Some("order-17"));
     // A record does not show its group.
     let long_group = with(order.clone(), "payload", json!({ "shop": "x".repeat(600), "order": 18 }));
@@ -62,7 +62,7 @@ async fn a_task_has_the_options_of_its_definition_or_of_the_request(w: &World) {
     let options = json!({ "task": "x", "queue": "high", "priority": 1, "max_attempts": 9, "ttl": "2h", "delay": "1h" });
     let record = w.record(&id_of(&api.expect(202, POST, options).await)).await;
     assert_eq!((record.id.queue().as_str(), record.priority.level(), record.status), ("high", 1, Status::Delayed));
-    assert_eq!((record.policy.max_attempts, record.policy.ttl), (9, Some(Duration::from_secs(7200))));
+    assert_eq!((record.policy.max_attempts.unwrap(), record.policy.ttl), (9, Some(Duration::from_secs(7200))));
     let at = w.now().plus(Duration::from_secs(900));
     let id = id_of(&api.expect(202, POST, with(number(1), "at", at.to_string())).await);
     assert_eq!(w.record(&id).await.due_at, Some(at));
@@ -250,7 +250,7 @@ async fn a_stored_definition_gives_options_and_demands_keys(w: &World) {
     api.refuses(POST, call.clone(), "/group", "shop-{shop}").await;
     let reply = api.expect(202, POST, with(call, "group", "shop-3")).await;
     let record = w.record(&id_of(&reply)).await;
-    assert_eq!((record.priority.level(), record.policy), (7, web_order::DEF.policy()));
+    assert_eq!((record.priority.level(), record.policy), (7, web_order::DEF.policy));
     assert_eq!((record.id.queue().as_str(), reply.get("warnings")), ("web-orders", None));
 }
 

@@ -25,6 +25,8 @@ const LAST: i64 = Timestamp::NEVER.as_millis();
 /// The number of attempts of a task without stored options. This is part of the format and does not depend on the
 /// default policy.
 const MAX_ATTEMPTS: u32 = 5;
+/// The stored number of attempts if there is no limit.
+const UNLIMITED: u32 = 0;
 const RETENTION: u64 = 3_600_000;
 
 /// Converts to milliseconds, rounded up, so that a short duration does not become zero.
@@ -93,6 +95,8 @@ pub(crate) struct Options {
     dead_letter: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    workflow: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_from: Option<i64>,
     /// The number of requeues, the earlier attempts, and the time of the latest requeue.
@@ -181,13 +185,14 @@ impl Step {
 
 impl Options {
     fn of_policy(policy: &Policy) -> Self {
-        let retention = millis(policy.retention);
+        let &Policy { max_attempts, timeout, retention, ttl, dead_letter, workflow, _non_exhaustive } = policy;
         Self {
-            max_attempts: Some(policy.max_attempts).filter(|&attempts| attempts != MAX_ATTEMPTS),
-            timeout: policy.timeout.map(millis),
-            retention: Some(retention).filter(|&retention| retention != RETENTION),
-            dead_letter: (!policy.dead_letter).then_some(false),
-            ttl: policy.ttl.map(millis),
+            max_attempts: Some(max_attempts.unwrap_or(UNLIMITED)).filter(|&attempts| attempts != MAX_ATTEMPTS),
+            timeout: timeout.map(millis),
+            retention: Some(millis(retention)).filter(|&retention| retention != RETENTION),
+            dead_letter: (!dead_letter).then_some(false),
+            ttl: ttl.map(millis),
+            workflow,
             ..Self::default()
         }
     }
@@ -219,6 +224,7 @@ impl Options {
                 timeout: _,
                 retention: _,
                 dead_letter: _,
+                workflow: _,
                 idempotency_key: _,
                 key_retention: _,
                 payload_hash: _,
@@ -286,7 +292,8 @@ impl Options {
 
     pub(crate) fn policy(&self) -> Policy {
         Policy {
-            max_attempts: self.max_attempts.unwrap_or(MAX_ATTEMPTS),
+            max_attempts: Some(self.max_attempts.unwrap_or(MAX_ATTEMPTS)).filter(|&attempts| attempts != UNLIMITED),
+            workflow: self.workflow,
             timeout: self.timeout.map(Duration::from_millis),
             retention: Duration::from_millis(self.retention.unwrap_or(RETENTION)),
             dead_letter: self.dead_letter.unwrap_or(true),
@@ -499,7 +506,7 @@ impl Parts {
         let mut policy = options.policy();
         if known.reports.contains('h') {
             // The caller of a declared task did not know that it is a workflow.
-            policy.max_attempts = u32::MAX;
+            policy = policy.for_workflow();
         }
         policy.dead_letter |= known.reports.contains('d');
         let waits_for_group = status == Status::Waiting && options.ordered.is_some() && known.suspended.is_none();
@@ -590,11 +597,12 @@ mod tests {
     #[test]
     fn options_survive_and_usual_ones_take_no_room() {
         let policy = Policy {
-            max_attempts: 7,
+            max_attempts: Some(7),
             timeout: Some(Duration::from_millis(1500)),
             retention: Duration::ZERO,
             dead_letter: false,
             ttl: Some(Duration::from_secs(9)),
+            ..Policy::DEFAULT
         };
         let text = Options::of_policy(&policy).write();
         assert_eq!(text, r#"{"max_attempts":7,"timeout":1500,"retention":0,"dead_letter":false,"ttl":9000}"#);

@@ -142,6 +142,8 @@ impl TaskFlags {
     pub(crate) const ONLY_FOR_STEPS: i64 = 131_072;
     /// The task is being cancelled only because its last step has dropped it.
     pub(crate) const DROPPED: i64 = 262_144;
+    /// The caller knew that the task is a workflow.
+    const CALLED_AS_WORKFLOW: i64 = 524_288;
     /// The bits that apply to one attempt.
     pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT | Self::RESUMING | Self::INTERRUPTED;
 
@@ -157,7 +159,8 @@ impl TaskFlags {
             Some(OnDeadLetter::Release) => Self::ORDERED,
             None => 0,
         };
-        Self(order | if task.on_failure.is_some() { Self::ON_FAILURE } else { 0 })
+        let workflow = if task.policy.workflow { Self::CALLED_AS_WORKFLOW } else { 0 };
+        Self(order | workflow | if task.on_failure.is_some() { Self::ON_FAILURE } else { 0 })
     }
 
     pub(crate) const fn is_ordered(self) -> bool {
@@ -375,15 +378,16 @@ impl Head {
 }
 
 fn read_policy(row: &Row<'_>, flags: TaskFlags) -> rusqlite::Result<Policy> {
-    Ok(Policy {
-        // Only a worker ends a workflow that has started. The caller of a declared task did not know that it is one.
-        max_attempts: if flags.is_started_workflow() { u32::MAX } else { count_at(row, 9)? },
+    let policy = Policy {
+        max_attempts: row.get::<_, Option<i64>>(9)?.map(|_| count_at(row, 9)).transpose()?,
+        workflow: flags.0 & TaskFlags::CALLED_AS_WORKFLOW != 0,
         timeout: row.get::<_, Option<i64>>(10)?.map(duration),
         retention: duration(row.get(11)?),
         dead_letter: row.get(12)?,
         ttl: row.get::<_, Option<i64>>(13)?.map(duration),
         _non_exhaustive: NonExhaustive,
-    })
+    };
+    Ok(if flags.is_started_workflow() { policy.for_workflow() } else { policy })
 }
 
 impl Body {
@@ -432,7 +436,7 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, grant: &Grant<'_>) -
         task: body.name,
         payload: body.payload,
         priority: head.priority,
-        policy: head.policy.clone(),
+        policy: head.policy,
         enqueued_at: head.enqueued_at,
         expires_at: head.expires_at(),
         ready_at: if reclaimed { grant.at } else { head.started_at },

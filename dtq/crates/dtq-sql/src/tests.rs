@@ -274,7 +274,7 @@ async fn the_id_of_a_deleted_task_is_not_given_out_again() {
     let policy = Policy { retention: Duration::ZERO, ..Policy::DEFAULT };
     let mut ids = Vec::new();
     for _ in 0..3 {
-        ids.push(add(&store, NewTask { policy: policy.clone(), ..task() }).await);
+        ids.push(add(&store, NewTask { policy: policy, ..task() }).await);
         settle(&store, &one(&store).await, Transition::Succeeded { result: None }).await;
     }
     assert_eq!(ids[0].time(), ids[2].time(), "the clock stands still");
@@ -306,7 +306,7 @@ async fn an_id_that_differs_in_one_part_is_of_no_task() {
 #[tokio::test]
 async fn a_lost_worker_s_task_is_taken_over_until_its_attempts_are_used_up() {
     let (store, clock) = by_hand();
-    let policy = Policy { max_attempts: 2, ..Policy::DEFAULT };
+    let policy = Policy { max_attempts: Some(2), ..Policy::DEFAULT };
     add(&store, NewTask { policy, ..task() }).await;
     let first = one(&store).await;
     clock.advance(Duration::from_secs(30));

@@ -14,6 +14,14 @@ pub fn list(words: &[&str]) -> String {
     words.iter().map(|word| format!("`{word}`")).collect::<Vec<_>>().join(", ")
 }
 
+/// Returns the error for a field of an object that is not among the known ones.
+pub fn unknown_field(name: &str, known: &[&str]) -> String {
+    match nearest(name, known) {
+        Some(suggestion) => format!("unknown field `{name}`: did you mean `{suggestion}`?"),
+        None => format!("unknown field `{name}`: the fields are {}", list(known)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::internal::canonical;
 use crate::types::{
-    FailureHandler, Metadata, MissedRunPolicy, NonExhaustive, OverlapPolicy, Priority, ScheduleId, ScheduleSpec,
-    StoredPolicy, Timing, check_task_name, millis,
+    FailureHandler, Metadata, MissedRunPolicy, NonExhaustive, OverlapPolicy, Policy, Priority, ScheduleId,
+    ScheduleSpec, Timing, check_task_name, millis,
 };
 
 /// The stored fields. Missing fields have their default values; unknown fields are ignored, because a newer version may
@@ -33,7 +33,7 @@ struct Text {
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
     #[serde(flatten)]
-    policy: StoredPolicy,
+    policy: Policy,
     #[serde(skip_serializing_if = "Option::is_none")]
     on_failure: Option<FailureHandler>,
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]
@@ -56,7 +56,7 @@ pub fn write(spec: &ScheduleSpec) -> String {
         overlap: spec.overlap.as_str().into(),
         priority: spec.priority.level(),
         group: spec.group.clone(),
-        policy: (&spec.policy).into(),
+        policy: spec.policy,
         on_failure: spec.on_failure.as_deref().cloned(),
         meta: spec.metadata.clone(),
     };
@@ -87,7 +87,7 @@ pub fn read(id: ScheduleId, text: &str, payload: Bytes) -> Option<ScheduleSpec> 
         group: text.group,
         on_failure: text.on_failure.map(Arc::new),
         metadata: text.meta,
-        policy: text.policy.into(),
+        policy: text.policy,
         _non_exhaustive: NonExhaustive,
     })
 }
@@ -95,7 +95,6 @@ pub fn read(id: ScheduleId, text: &str, payload: Bytes) -> Option<ScheduleSpec> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Policy;
 
     fn spec(timing: Timing) -> ScheduleSpec {
         ScheduleSpec {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::NonExhaustive;
+use super::timestamp::as_millis;
 
 /// The maximum length of a key in bytes. A key is any text.
 pub const MAX_KEY_LEN: usize = 512;
@@ -19,13 +22,16 @@ pub const MAX_KEY_LEN: usize = 512;
 ///
 /// [`Call::idempotency_key`]: https://docs.rs/dtq/latest/dtq/struct.Call.html#method.idempotency_key
 /// [`EnqueueError::InProgress`]: https://docs.rs/dtq/latest/dtq/enum.EnqueueError.html#variant.InProgress
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Idempotency {
     /// The key: any text of 1 to [`MAX_KEY_LEN`] bytes.
     pub key: String,
     /// How long the key is remembered after the end of its task.
+    #[serde(rename = "keep_ms", with = "as_millis")]
     pub keep: Duration,
     #[doc(hidden)]
+    #[serde(skip)]
     pub _non_exhaustive: NonExhaustive,
 }
 
@@ -47,7 +53,8 @@ impl Idempotency {
 
 /// A unique key, which only one task at a time can hold. Keys belong to a queue and a task name: `order-17` of the task
 /// `charge` and `order-17` of the task `ship` are different keys.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Unique {
     /// The key: any text of 1 to [`MAX_KEY_LEN`] bytes.
     pub key: String,
@@ -56,6 +63,7 @@ pub struct Unique {
     /// What happens to a call while another task holds the key.
     pub on_conflict: OnConflict,
     #[doc(hidden)]
+    #[serde(skip)]
     pub _non_exhaustive: NonExhaustive,
 }
 
@@ -97,7 +105,8 @@ impl Unique {
 }
 
 /// How long a task holds its unique key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Until {
     /// Until its first attempt starts, or until it ends before that. Calls from then on create another task. A retry, a
     /// snooze or a release does not take the key back: another task may hold it.
@@ -107,11 +116,13 @@ pub enum Until {
     Finished,
     /// For this long after it was enqueued, even if it succeeds earlier. The key is released earlier when the task ends
     /// without success.
+    #[serde(rename = "period_ms", with = "as_millis")]
     Period(Duration),
 }
 
 /// What happens to a call while another task holds its unique key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum OnConflict {
     /// Nothing changes. The call returns the task that holds the key.
     #[default]
@@ -128,8 +139,10 @@ pub enum OnConflict {
     /// The task that holds the key gets the new arguments and waits again, see [`Unique::debounce`].
     Debounce {
         /// How long the task waits after each call, unless the call has a delay of its own.
+        #[serde(rename = "wait_ms", with = "as_millis")]
         wait: Duration,
         /// How long it waits after the first call, at most.
+        #[serde(rename = "max_wait_ms", with = "as_millis")]
         max_wait: Duration,
     },
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::id::TaskId;
 use super::metadata::Metadata;
 use super::name::Priority;
-use super::options::Policy;
+use super::policy::Policy;
 use super::timestamp::Timestamp;
 
 /// The right to settle one attempt. The store rejects the lease once the attempt was reclaimed, settled or released.

@@ -17,6 +17,7 @@ mod non_exhaustive;
 mod on_failure;
 mod options;
 pub mod outbox;
+mod policy;
 mod progress;
 mod rate;
 mod record;
@@ -48,10 +49,9 @@ pub use metrics::*;
 pub use name::{NameError, Priority, PriorityError, QueueName, check_task_name};
 pub use non_exhaustive::NonExhaustive;
 pub use on_failure::FailureHandler;
-pub use options::{
-    Backoff, Delay, NewTask, OnDeadLetter, Policy, StoredPolicy, attempt_limit, finite_attempts, is_workflow,
-};
+pub use options::{Backoff, Delay, NewTask, OnDeadLetter};
 pub use outbox::*;
+pub use policy::Policy;
 pub use progress::{Fraction, LogLine, Progress};
 pub use record::{Attempt, ErrorKind, Failure, QueueStats, Record, RequeueInfo, cut};
 pub use record_json::{RawJson, RecordJson};

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use super::NonExhaustive;
 use super::id::TaskId;
 use super::name::Priority;
-use super::options::{NewTask, Policy, StoredPolicy};
+use super::options::NewTask;
+use super::policy::Policy;
 use super::record::Failure;
 
 /// The task of an `on_failure` option. It runs in the queue of the failed task, and inherits its metadata.
@@ -15,7 +16,6 @@ use super::record::Failure;
 ///
 /// [`FailedTask`]: https://docs.rs/dtq/latest/dtq/struct.FailedTask.html
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Stored", into = "Stored")]
 pub struct FailureHandler {
     /// The name of the task.
     pub task: String,
@@ -24,8 +24,10 @@ pub struct FailureHandler {
     /// Its priority.
     pub priority: Priority,
     /// Its options.
+    #[serde(flatten)]
     pub policy: Policy,
     #[doc(hidden)]
+    #[serde(skip)]
     pub _non_exhaustive: NonExhaustive,
 }
 
@@ -51,36 +53,8 @@ impl FailureHandler {
         let payload = [opening.as_bytes(), arguments, b"}}"].concat();
         NewTask {
             priority: self.priority,
-            policy: self.policy.clone(),
+            policy: self.policy,
             ..NewTask::new(id.queue().clone(), &self.task, payload)
-        }
-    }
-}
-
-/// The JSON form.
-#[derive(Serialize, Deserialize)]
-struct Stored {
-    task: String,
-    argument: String,
-    priority: u8,
-    #[serde(flatten)]
-    policy: StoredPolicy,
-}
-
-impl From<FailureHandler> for Stored {
-    fn from(FailureHandler { task, argument, priority, policy, _non_exhaustive: _ }: FailureHandler) -> Self {
-        Self { task, argument, priority: priority.level(), policy: (&policy).into() }
-    }
-}
-
-impl From<Stored> for FailureHandler {
-    fn from(Stored { task, argument, priority, policy }: Stored) -> Self {
-        Self {
-            task,
-            argument,
-            priority: Priority::new(priority).unwrap_or_default(),
-            policy: policy.into(),
-            _non_exhaustive: NonExhaustive,
         }
     }
 }

@@ -11,7 +11,7 @@ use super::id::TaskId;
 use super::metadata::Metadata;
 use super::name::Priority;
 use super::on_failure::FailureHandler;
-use super::options::Policy;
+use super::policy::Policy;
 use super::progress::{LogLine, Progress};
 use super::status::Status;
 use super::stored_secrets::redacted_text;

@@ -5,8 +5,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::millis;
 use crate::types::{
-    Attempt, LogLine, Metadata, Priority, Progress, QueueName, Record, Status, TaskId, Timestamp, attempt_limit,
-    stored_secrets,
+    Attempt, LogLine, Metadata, Priority, Progress, QueueName, Record, Status, TaskId, Timestamp, stored_secrets,
 };
 
 /// Serializes the record as one flat JSON object. Arguments, result and checkpoint are JSON values without secrets, times are
@@ -77,7 +76,7 @@ impl RecordJson {
             queue: record.id.queue().clone(),
             status: record.status,
             attempt: record.attempt,
-            max_attempts: attempt_limit(record.policy.max_attempts),
+            max_attempts: record.policy.max_attempts,
             priority: record.priority,
             payload: RawJson::new(&record.payload),
             result: record.result.as_deref().map(RawJson::new),

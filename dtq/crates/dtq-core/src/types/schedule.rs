@@ -202,7 +202,7 @@ impl ScheduleSpec {
         NewTask {
             priority: self.priority,
             group: self.group.clone(),
-            policy: self.policy.clone(),
+            policy: self.policy,
             on_failure: self.on_failure.clone(),
             metadata: self.metadata.clone(),
             ..NewTask::new(queue, self.task.as_str(), self.payload.clone())

@@ -38,7 +38,8 @@ schemas! {
     Timestamp => string().format(Some(SchemaFormat::KnownFormat(KnownFormat::DateTime))),
 }
 
-fn string() -> ObjectBuilder {
+/// Returns the schema of a string.
+pub fn string() -> ObjectBuilder {
     ObjectBuilder::new().schema_type(Type::String)
 }
 

@@ -19,8 +19,10 @@ pub struct TaskSummary {
     pub status: Status,
     /// The current or last attempt. It is 1 before the task starts.
     pub attempt: u32,
-    /// The maximum number of attempts.
-    pub max_attempts: u32,
+    /// The maximum number of attempts, if there is a limit.
+    pub max_attempts: Option<u32>,
+    /// See [`Policy::workflow`](super::Policy::workflow).
+    pub is_workflow: bool,
     /// The priority.
     pub priority: Priority,
     /// When it was enqueued.
@@ -82,6 +84,7 @@ impl From<&Record> for TaskSummary {
             status: record.status,
             attempt: record.attempt,
             max_attempts: record.policy.max_attempts,
+            is_workflow: record.policy.workflow,
             priority: record.priority,
             enqueued_at: record.enqueued_at,
             status_since: None,

@@ -85,6 +85,36 @@ impl Serialize for Timestamp {
     }
 }
 
+/// For `#[serde(with)]`: a duration in milliseconds.
+pub(super) mod as_millis {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::{Duration, millis};
+
+    pub(crate) fn serialize<S: Serializer>(duration: &Duration, to: S) -> Result<S::Ok, S::Error> {
+        millis(*duration).serialize(to)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
+        u64::deserialize(from).map(Duration::from_millis)
+    }
+}
+
+/// The same for an optional duration.
+pub(super) mod as_optional_millis {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::{Duration, millis};
+
+    pub(crate) fn serialize<S: Serializer>(duration: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
+        duration.map(millis).serialize(to)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+        Ok(Option::deserialize(from)?.map(Duration::from_millis))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,7 @@
 //! The command line of a program with `#[dtq::main]`, and of the command `dtq`. Both have the same commands.
 
 mod args;
+mod call_options;
 mod commands;
 mod confirm;
 mod error;

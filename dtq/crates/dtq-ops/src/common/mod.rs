@@ -6,7 +6,5 @@ pub(crate) mod events;
 pub(crate) mod overview;
 pub(crate) mod queues;
 pub(crate) mod signals;
-#[cfg(feature = "web")]
-pub(crate) mod submission;
 pub(crate) mod unknown_tasks;
 pub(crate) mod workflows;

@@ -1,9 +1,9 @@
 //! Sends a signal to a task that a person or a remote caller has named.
 
 use dtq_core::types::{Record, stored_secrets};
-use dtq_runtime::admin::enqueue_by_name::Definition;
 use dtq_runtime::client::Client;
 use dtq_runtime::registry::Registry;
+use dtq_runtime::registry::definition::Definition;
 use dtq_runtime::workflow::{Signal, SignalError};
 use serde_json::value::RawValue;
 

@@ -1,7 +1,7 @@
 //! How the front ends describe workflows, and which workflows count as blocked.
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{ErrorKind, QueueName, QueueStats, Status, TaskSummary, is_workflow};
+use dtq_core::types::{ErrorKind, QueueName, QueueStats, Status, TaskSummary};
 use dtq_runtime::client::Client;
 use dtq_runtime::workflow::attempt::QUICK_RETRIES;
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind};
@@ -40,7 +40,7 @@ impl RetryingWorkflows {
             let is_blocked = task.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Blocked);
             if is_blocked && task.attempt > QUICK_RETRIES {
                 found.blocked.push(task);
-            } else if !is_blocked && is_workflow(task.max_attempts) {
+            } else if !is_blocked && task.is_workflow {
                 found.failing.push(task);
             }
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dtq_core::internal::decode_errors::without_values;
 use dtq_core::store::{RowAction, StoreError};
 use dtq_core::types::{
-    ErrorKind, Failure, FailureHandler, QueueName, Record, ScheduleOrigin, Status, TaskId, TaskSummary, is_workflow,
+    ErrorKind, Failure, FailureHandler, QueueName, Record, ScheduleOrigin, Status, TaskId, TaskSummary,
 };
 use dtq_runtime::admin::Tasks;
 use dtq_runtime::client::Client;
@@ -14,8 +14,7 @@ use dtq_runtime::registry::signature::Signature;
 use dtq_runtime::workflow::runtime::Runtime;
 use dtq_runtime::{handler, secret};
 use futures_util::{StreamExt, TryStreamExt, stream};
-
-use crate::views::IncompatibleTasksView;
+use serde::Serialize;
 
 const PAGE_SIZE: usize = 512;
 
@@ -28,6 +27,20 @@ const ANY_ID: &str = "default:5-1796025140123-7";
 /// The statuses of unfinished tasks, in the order in which most tasks pass through them. A task whose status changes
 /// during the check is then found.
 const UNFINISHED: [Status; 5] = [Status::Retrying, Status::Delayed, Status::Waiting, Status::Queued, Status::Running];
+
+/// Stored tasks that a program cannot run, for the same reason.
+#[derive(Serialize)]
+pub(crate) struct IncompatibleTasksView {
+    pub(crate) queue: QueueName,
+    pub(crate) task: String,
+    pub(crate) count: u64,
+    pub(crate) reason: String,
+    /// The id of a task or a schedule, or the token of an outbox row.
+    pub(crate) example: String,
+    /// All of them, if they are workflows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) workflows: Vec<TaskId>,
+}
 
 /// Things that a program cannot run, grouped by queue, task name and reason.
 #[derive(Default)]
@@ -97,7 +110,7 @@ impl Checker<'_> {
             let verdicts = stream::iter(&page.tasks).map(|task| self.verdict(&task.id));
             let verdicts: Vec<_> = verdicts.buffered(CONCURRENT_READS).try_collect().await?;
             for (task, verdict) in page.tasks.into_iter().zip(verdicts) {
-                let is_workflow = self.is_workflow(&task.task, task.max_attempts);
+                let is_workflow = self.is_workflow(&task.task, task.is_workflow);
                 match verdict {
                     Some(Verdict::Problem(reason)) => report.problems.add_task(task, is_workflow, reason),
                     Some(Verdict::Warning(reason)) => report.warnings.add_task(task, is_workflow, reason),
@@ -158,7 +171,7 @@ impl Checker<'_> {
             return Ok(Some(reason));
         }
 
-        let function = self.registry.get(&task.task).filter(|_| self.is_workflow(&task.task, task.policy.max_attempts));
+        let function = self.registry.get(&task.task).filter(|_| self.is_workflow(&task.task, task.policy.workflow));
         let Some(function) = function else { return Ok(None) };
         let history = if task.status.is_terminal() {
             self.client.requeued_history(task, None, false).await?
@@ -199,7 +212,7 @@ impl Checker<'_> {
         self.client.with_secrets(|| secret::reveal(json).err()).map(|error| error.to_string())
     }
 
-    fn is_workflow(&self, name: &str, max_attempts: u32) -> bool {
-        is_workflow(max_attempts) || self.registry.get(name).is_some_and(|function| function.def.workflow)
+    fn is_workflow(&self, name: &str, is_stored_as_one: bool) -> bool {
+        is_stored_as_one || self.registry.get(name).is_some_and(|function| function.def.workflow)
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{AttemptCounts, QueueName, TaskId, TaskSummary, Timestamp, is_workflow};
+use dtq_core::types::{AttemptCounts, QueueName, TaskId, TaskSummary, Timestamp};
 use dtq_runtime::admin::ErrorGroup;
 use dtq_runtime::client::Client;
 use dtq_runtime::workflow::{HistoryEventState, StepError};
@@ -163,7 +163,7 @@ async fn failed_in(client: &Client, queue: &QueueName, now: Timestamp) -> Result
     let mut failed_at = BTreeMap::<_, Vec<_>>::new();
     let mut latest = BTreeMap::new();
     let mut errors = Vec::new();
-    for letter in letters.iter().filter(|letter| is_workflow(letter.max_attempts)) {
+    for letter in letters.iter().filter(|letter| letter.is_workflow) {
         let (Some(at), Some(failure)) = (letter.finished_at, &letter.last_failure) else { continue };
         if now.since(at) <= MAX_AGE {
             let error = (&letter.task, ErrorGroup::pattern_of(&failure.message));

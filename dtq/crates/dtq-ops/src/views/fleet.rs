@@ -254,18 +254,3 @@ impl AuditEntryView {
         Self { target, ..Self::new(entry) }
     }
 }
-
-/// Stored tasks that a program cannot run, for the same reason.
-#[cfg(feature = "cli")]
-#[derive(Serialize)]
-pub(crate) struct IncompatibleTasksView {
-    pub(crate) queue: QueueName,
-    pub(crate) task: String,
-    pub(crate) count: u64,
-    pub(crate) reason: String,
-    /// The id of a task or a schedule, or the token of an outbox row.
-    pub(crate) example: String,
-    /// All of them, if they are workflows.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) workflows: Vec<TaskId>,
-}

@@ -1,9 +1,7 @@
 //! Views of listed, enqueued and cancelled tasks, and of error groups.
 
 use dtq_core::store::CancelOutcome;
-use dtq_core::types::{
-    ErrorKind, Failure, Metadata, Priority, QueueName, Status, TaskId, TaskSummary, Timestamp, attempt_limit,
-};
+use dtq_core::types::{ErrorKind, Failure, Metadata, Priority, QueueName, Status, TaskId, TaskSummary, Timestamp};
 use dtq_runtime::admin::ErrorGroup;
 use dtq_runtime::client::Handle;
 use serde::Serialize;
@@ -50,7 +48,7 @@ impl TaskView {
             queue: task.id.queue().clone(),
             status: task.status,
             attempt: task.attempt,
-            max_attempts: attempt_limit(task.max_attempts),
+            max_attempts: task.max_attempts,
             priority: task.priority,
             meta: task.metadata.clone(),
             idempotency_key: task.idempotency_key.clone(),

@@ -5,7 +5,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use dtq_core::store::{MAX_UNREAD_SIGNALS, OutcomeName, StoreError};
 use dtq_core::types::{Status, TaskId, Timestamp};
-use dtq_runtime::admin::enqueue_by_name::KeyError;
+use dtq_runtime::admin::enqueue_by_name::CallError;
 use dtq_runtime::admin::{BulkError, RequeueError};
 use dtq_runtime::client::{EnqueueError, ScheduleError};
 use dtq_runtime::registry::PayloadError;
@@ -14,8 +14,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::common::signals::SendError;
-use crate::common::submission::SubmitError;
 use crate::views::EffectView;
+use crate::web::submission::SubmitError;
 
 /// When a client should repeat a request that may succeed later, in seconds.
 const RETRY_AFTER: u32 = 5;
@@ -243,12 +243,13 @@ impl From<PayloadError> for HttpError {
     }
 }
 
-impl From<KeyError> for HttpError {
-    fn from(error: KeyError) -> Self {
+impl From<CallError> for HttpError {
+    fn from(error: CallError) -> Self {
         match error {
-            KeyError::NeedsFunction { option, .. } => Self::invalid(error.to_string()).at(option),
-            KeyError::InSchedule(_) => Self::invalid(error.to_string()).at("task"),
-            KeyError::Payload(error) => error.into(),
+            CallError::NeedsFunction { option, .. } => Self::invalid(error.to_string()).at(option),
+            CallError::InSchedule(_) => Self::invalid(error.to_string()).at("task"),
+            CallError::Payload(error) => error.into(),
+            CallError::Enqueue(error) => error.into(),
         }
     }
 }

@@ -44,6 +44,7 @@ mod probes;
 pub(crate) mod server;
 mod sessions;
 mod snapshot;
+mod submission;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -61,9 +62,9 @@ use dashboard::Dashboard;
 use dtq_core::internal::labels::Labels;
 use dtq_core::store::StoreError;
 use dtq_core::types::{Record, TaskId, Timestamp};
-use dtq_runtime::admin::enqueue_by_name::Definition;
 use dtq_runtime::admin::requeue_guard::RequeueGuard;
 use dtq_runtime::client::{Client, enqueue_counts};
+use dtq_runtime::registry::definition::Definition;
 use dtq_runtime::registry::{Registry, payload_check};
 use dtq_runtime::worker::lifecycle::Observed;
 use errors::HttpError;
@@ -251,9 +252,10 @@ impl Site {
 
     /// Checks the new arguments of a task against what this program or the store knows about it.
     async fn check_edited(&self, task: &Record, edited: &[u8]) -> Result<(), HttpError> {
-        Ok(match self.definition(&task.task).await? {
-            Definition::Own(own) => payload_check::check_edited(&own, &task.payload, edited),
-            other => other.check_payload(edited),
+        let definition = self.definition(&task.task).await?;
+        Ok(match &definition.signature {
+            Some(own) => payload_check::check_edited(own, &task.payload, edited),
+            None => definition.check_payload(edited),
         }?)
     }
 }

@@ -128,7 +128,8 @@ function attempt.close(q, task, outcome, delay, kind, text)
     queue.event(q, 'retry_scheduled', task.id, task.attempt)
     return 'retrying'
   end
-  local max_attempts = is_workflow and math.huge or task.options.max_attempts or attempt.MAX_ATTEMPTS
+  local is_unlimited = is_workflow or task.options.max_attempts == 0
+  local max_attempts = is_unlimited and math.huge or task.options.max_attempts or attempt.MAX_ATTEMPTS
   if outcome == 'lost' and task.attempt < max_attempts then
     queue.event(q, 'reclaimed', task.id, task.attempt)
     task.attempt, task.is_reclaimed = task.attempt + 1, true

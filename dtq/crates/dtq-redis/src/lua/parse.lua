@@ -74,7 +74,7 @@ end
 local OPTIONS = {
   id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
   max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
-  enqueued = is_millis, ttl_from = is_millis, requeued = is_requeued,
+  workflow = is_flag, enqueued = is_millis, ttl_from = is_millis, requeued = is_requeued,
   group = is_text, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
   idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
   unique_key = is_text, unique_until = is_text, unique_period = is_period, payload_hash = is_text,

@@ -37,7 +37,7 @@
 --   suspect                                see suspects.lua
 --   ready                                  when the task became ready, if that is not the time in the entry's name
 --   enqueued                               when it was enqueued, if that is not the time in its id
---   max_attempts, timeout, retention, dead_letter, ttl
+--   max_attempts (0 for no limit), timeout, retention, dead_letter, ttl, workflow
 --   ttl_from                               when `ttl` began, if at a merged call or at the insert into an outbox
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua

@@ -9,7 +9,7 @@ use dtq_core::internal::counts::count;
 use dtq_core::store::{
     ActionOutcome, ActionRequest, ListOrder, RequeueFrom, StoreError, Target, TaskAction, TaskQuery,
 };
-use dtq_core::types::{Status, TaskId, TaskSummary, Timestamp, is_workflow};
+use dtq_core::types::{Status, TaskId, TaskSummary, Timestamp};
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -391,7 +391,7 @@ impl BulkAction {
     /// Returns true for a step that is a dead letter, although its workflow has not failed: it is a failed compensation, or another
     /// caller has joined it.
     async fn stands_alone(&self, step: &TaskSummary) -> Result<bool, StoreError> {
-        if step.status != Status::DeadLettered || !is_workflow(step.max_attempts) && step.key().is_none() {
+        if step.status != Status::DeadLettered || !step.is_workflow && step.key().is_none() {
             return Ok(false);
         }
         let client = &self.tasks.client;

@@ -10,6 +10,7 @@ use super::requeue_guard::RequeueGuard;
 use crate::admin::edited_arguments;
 use crate::client::Client;
 use crate::client::validation::{TOO_DEEP, is_too_deep};
+use crate::registry::definition::Definition;
 
 /// The error returned by [`Requeue::send`]. Tasks that were requeued before the error stay requeued.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -157,10 +158,13 @@ impl Requeue {
         for id in &self.ids {
             let mut payload = edited.clone();
             if let Some(task) = self.client.get(id).await? {
-                let known = key_arguments::KnownTask::find(&self.client, &task.task).await?;
-                payload = edited_arguments::merge_secrets(&self.client, &known, &task.payload, edited)
+                let definition = match self.guard.function(&task.task) {
+                    Some(function) => Definition::of(function.signature()),
+                    None => Definition::find(&self.client, None, &task.task).await?,
+                };
+                payload = edited_arguments::merge_secrets(&self.client, &definition, &task.payload, edited)
                     .map_err(|detail| RequeueError::Secret { id: id.clone(), detail })?;
-                self.client.with_secrets(|| key_arguments::check_unchanged(&known, &task, &payload))?;
+                self.client.with_secrets(|| key_arguments::check_unchanged(&definition, &task, &payload))?;
             }
             payloads.push(Some(payload));
         }

@@ -9,7 +9,7 @@ use super::BulkReport;
 use super::requeue_guard::RequeueGuard;
 use super::unavailable::{FLEET, Unavailable};
 use crate::client::Client;
-use crate::task::definition_json::DefinitionView;
+use crate::registry::definition::Definition;
 
 /// A dry run of one action, over any number of calls.
 pub(super) struct DryRun {
@@ -26,7 +26,7 @@ impl DryRun {
         // On a cluster, a requeue must work while the node with the definitions is down.
         let definitions = Unavailable::default().skip(client, FLEET, definitions)?.unwrap_or_default();
         let mut names = BTreeMap::new();
-        for definition in definitions.values().filter_map(|text| serde_json::from_str::<DefinitionView>(text).ok()) {
+        for definition in definitions.values().filter_map(|text| serde_json::from_str::<Definition>(text).ok()) {
             names.extend(definition.aliases.into_iter().map(|alias| (alias, definition.name.clone())));
         }
         Ok(Self { is_requeue, holders: BTreeMap::new(), names })

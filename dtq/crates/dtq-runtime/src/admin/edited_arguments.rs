@@ -7,15 +7,15 @@ use dtq_core::internal::canonical;
 use dtq_core::types::stored_secrets::{self, REDACTED};
 use serde_json::value::RawValue;
 
-use super::key_arguments::KnownTask;
 use crate::client::Client;
+use crate::registry::definition::Definition;
 
 type Arguments<'a> = BTreeMap<String, &'a RawValue>;
 
 /// Returns the payload to store. An argument that is unchanged keeps its secrets, and new secrets get their stored form.
 pub(super) fn merge_secrets(
     client: &Client,
-    known: &KnownTask,
+    definition: &Definition,
     stored: &[u8],
     edited: &Bytes,
 ) -> Result<Bytes, String> {
@@ -37,7 +37,7 @@ pub(super) fn merge_secrets(
                 "the changed argument `{name}` still contains {REDACTED}: replace it with the secret's real value"
             ));
         }
-        if known.signature.is_none() {
+        if definition.signature.is_none() {
             return Err(format!(
                 "the argument `{name}` contains a secret, which only a program with the task function can change: \
                  requeue the task \
@@ -48,14 +48,11 @@ pub(super) fn merge_secrets(
 
     secret.retain(|name, _| kept.contains_key(name));
     let payload = if kept.is_empty() { edited.clone() } else { encode(&others.into_iter().chain(secret).collect()) };
-    match known {
+    match &definition.signature {
         // Arguments that do not decode may have a secret after the error.
-        KnownTask { signature: Some(signature), .. } if stored_secrets::any(stored) => {
-            client.with_secrets(|| (signature.reencode)(&payload))
-        }
-        KnownTask { signature: Some(signature), .. } => signature.protect_secrets(client, payload),
-        KnownTask { definition: Some(definition), .. } => definition.reject_plain_secrets(&changed).map(|()| payload),
-        _ => Ok(payload),
+        Some(signature) if stored_secrets::any(stored) => client.with_secrets(|| (signature.reencode)(&payload)),
+        Some(signature) => signature.protect_secrets(client, payload),
+        None => definition.reject_plain_secrets(&changed).map(|()| payload),
     }
 }
 

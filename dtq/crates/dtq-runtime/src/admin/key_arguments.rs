@@ -4,16 +4,13 @@
 use std::collections::BTreeMap;
 
 use dtq_core::internal::canonical;
-use dtq_core::store::StoreError;
 use dtq_core::types::Record;
 use serde_json::value::RawValue;
 
-use super::enqueue_by_name::stored_definition;
 use crate::admin::RequeueError;
-use crate::client::Client;
-use crate::registry::linked;
+use crate::registry::Keys;
+use crate::registry::definition::Definition;
 use crate::registry::signature::Signature;
-use crate::task::definition_json::DefinitionView;
 
 /// The canonical text of each argument.
 type Arguments = BTreeMap<String, Vec<u8>>;
@@ -23,7 +20,7 @@ fn arguments(payload: &[u8]) -> Arguments {
     values.into_iter().map(|(name, value)| (name, canonical::text(value.get().as_bytes()))).collect()
 }
 
-impl DefinitionView {
+impl Definition {
     /// Returns the first argument in a template whose value differs.
     fn changed_argument<'t>(&self, template: &'t str, old: &Arguments, new: &Arguments) -> Option<&'t str> {
         let differs = |argument: &&str| match (old.get(*argument), new.get(*argument)) {
@@ -38,51 +35,31 @@ impl DefinitionView {
 /// Returns whether the idempotency key, the unique key and the group of a task certainly stay valid.
 fn still_valid(signature: Option<&Signature>, task: &Record, payload: &[u8]) -> [bool; 3] {
     let keys_of = |payload| signature.and_then(|signature| (signature.keys)(payload).ok()).unwrap_or_default();
-    let (idempotency, unique, group) = keys_of(payload);
+    let Keys { idempotency, unique, group } = keys_of(payload);
     [
         task.idempotency_key.is_none() || task.idempotency_key == idempotency.map(|new| new.key),
         task.unique_key.is_none() || task.unique_key == unique.map(|new| new.key),
-        group.is_some() && group == keys_of(&task.payload).2,
+        group.is_some() && group == keys_of(&task.payload).group,
     ]
-}
-
-/// What a program knows about a stored task.
-pub(super) struct KnownTask {
-    /// Its signature, if the program has its function or its declaration.
-    pub(super) signature: Option<Signature>,
-    /// The definition in that signature, or else the one that a worker has stored.
-    pub(super) definition: Option<DefinitionView>,
-}
-
-impl KnownTask {
-    pub(super) async fn find(client: &Client, name: &str) -> Result<Self, StoreError> {
-        let function = linked::tasks().find(|function| function.def.has_name(name));
-        let signature = function.map(|function| function.signature()).or_else(|| Signature::declared(name));
-        let definition = match &signature {
-            Some(signature) => Some(DefinitionView::new(&signature.def)),
-            None => stored_definition(client, name).await?,
-        };
-        Ok(Self { signature, definition })
-    }
 }
 
 /// Returns an error if new arguments would give a task another key or group.
 ///
 /// A program with the signature computes the keys. Any other program compares the arguments in the templates that a
 /// worker has stored. Without either, nothing is known about the keys, and the arguments are accepted.
-pub(super) fn check_unchanged(known: &KnownTask, task: &Record, payload: &[u8]) -> Result<(), RequeueError> {
-    let KnownTask { signature, definition: Some(templates) } = known else { return Ok(()) };
-
+pub(super) fn check_unchanged(definition: &Definition, task: &Record, payload: &[u8]) -> Result<(), RequeueError> {
     let old = arguments(&task.payload);
     let new = arguments(payload);
     let parts = [
-        ("idempotency key", &templates.idempotency_key),
-        ("unique key", &templates.unique),
-        ("group", &templates.group),
+        ("idempotency key", &definition.idempotency_key),
+        ("unique key", &definition.unique),
+        ("group", &definition.group),
     ];
-    for ((part, template), is_valid) in parts.into_iter().zip(still_valid(signature.as_ref(), task, payload)) {
+    for ((part, template), is_valid) in
+        parts.into_iter().zip(still_valid(definition.signature.as_deref(), task, payload))
+    {
         if let Some(template) = template.as_deref().filter(|_| !is_valid)
-            && let Some(argument) = templates.changed_argument(template, &old, &new)
+            && let Some(argument) = definition.changed_argument(template, &old, &new)
         {
             return Err(RequeueError::ChangesKey { id: task.id.clone(), part, argument: argument.to_owned() });
         }

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use dtq_core::store::{ActionOutcome, ActionRequest, StoreError, Target, TaskAction};
-use dtq_core::types::{Actor, Record, Status, TaskId, TaskSummary, cut, is_workflow};
+use dtq_core::types::{Actor, Record, Status, TaskId, TaskSummary, cut};
 use futures_util::future::try_join_all;
 
 use crate::client::Client;
@@ -41,8 +41,7 @@ impl RequeueGuard {
         let TaskAction::Requeue { ref payload, restart, cancel, .. } = request.action else {
             return client.store().act(request).await;
         };
-        let ordinary =
-            listed.iter().filter(|task| !task.is_step && task.key().is_none() && !is_workflow(task.max_attempts));
+        let ordinary = listed.iter().filter(|task| !task.is_step && task.key().is_none() && !task.is_workflow);
         let ordinary: BTreeSet<&TaskId> = ordinary.map(|task| &task.id).collect();
         let needs_review = |target: &Target| !ordinary.contains(&target.id);
         let review =
@@ -60,7 +59,7 @@ impl RequeueGuard {
         Ok(verdicts.into_iter().filter_map(|verdict| verdict.err().or_else(|| outcomes.next())).collect())
     }
 
-    fn function(&self, name: &str) -> Option<Registration> {
+    pub(super) fn function(&self, name: &str) -> Option<Registration> {
         match &self.registry {
             Some(registry) => registry.get(name).copied(),
             None => linked::tasks().find(|function| function.def.has_name(name)),
@@ -99,7 +98,7 @@ impl Review<'_> {
         if !task.status.is_terminal() {
             return Ok(Err(ActionOutcome::InvalidStatus(task.status)));
         }
-        if task.parent.is_none() && !task.is_shared && !is_workflow(task.policy.max_attempts) {
+        if task.parent.is_none() && !task.is_shared && !task.policy.workflow {
             return Ok(Ok(target));
         }
 

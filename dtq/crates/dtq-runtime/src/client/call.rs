@@ -7,31 +7,24 @@ use std::sync::atomic::Ordering;
 use std::task::{self, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
 use dtq_core::internal::poll_or_keep;
-use dtq_core::types::{Delay, Idempotency, Metadata, NewTask, Policy, Priority, QueueName, Timestamp, Unique};
+use dtq_core::types::{Delay, Idempotency, NewTask, Timestamp, Unique};
 use tokio::time::Instant;
 
+use super::overrides::Overrides;
 use super::payloads::Payloads;
 use super::request::{Request, enqueue, handles, only_handle};
-use super::validation::check_order_overrides;
 use super::{Client, Encoder, EnqueueError, Handle, current};
 use crate::context::Context;
 use crate::task::arguments::Fields;
 use crate::task::definition::{Task, TaskDef};
+use crate::task::keys::Keys;
 
-/// The options of a call, which start as those of its task.
+/// Everything about a call except its arguments.
 #[derive(Debug, Clone)]
 struct Options {
     def: &'static TaskDef,
-    queue: Option<String>,
-    priority: u8,
-    policy: Policy,
-    delay: Delay,
-    idempotency: Option<Idempotency>,
-    unique: Option<Unique>,
-    group: Option<String>,
-    metadata: Metadata,
+    overrides: Overrides,
     client: Option<Client>,
     /// The deadline of the attempt that makes the call, from `within`.
     deadline: Option<Instant>,
@@ -39,19 +32,7 @@ struct Options {
 
 impl Options {
     fn of(def: &'static TaskDef) -> Self {
-        Self {
-            def,
-            queue: None,
-            priority: def.priority,
-            policy: def.policy(),
-            delay: Delay::None,
-            idempotency: None,
-            unique: None,
-            group: None,
-            metadata: Metadata::new(),
-            client: None,
-            deadline: None,
-        }
+        Self { def, overrides: Overrides::default(), client: None, deadline: None }
     }
 
     /// Returns the task to enqueue. `limit` is the maximum size of the arguments in bytes.
@@ -59,7 +40,7 @@ impl Options {
         let template = self.template()?;
         let payload = args.append_payload(Vec::with_capacity(Fields::CAPACITY), limit);
         let payload = payload.map_err(|error| unencodable(self.def, &error, limit))?.into();
-        Ok(self.with_keys(NewTask { payload, ..template }, args))
+        Ok(self.with_keys(NewTask { payload, ..template }, Keys::of(args)))
     }
 
     /// Returns the tasks of many calls. They share the options, and their arguments share buffers.
@@ -74,7 +55,7 @@ impl Options {
         for (index, args) in calls.iter().enumerate() {
             let added = payloads.add(args, limit);
             added.map_err(|error| unencodable(self.def, &error, limit).of_many(index, calls.len()))?;
-            tasks.push(self.with_keys(template.clone(), args));
+            tasks.push(self.with_keys(template.clone(), Keys::of(args)));
             if payloads.is_buffer_full() {
                 payloads.assign_to(&mut tasks);
             }
@@ -85,43 +66,23 @@ impl Options {
 
     /// Returns the task without its arguments and the keys derived from them.
     fn template(&self) -> Result<NewTask, EnqueueError> {
-        let mut policy = Policy { ttl: self.ttl()?, ..self.policy.clone() };
-        if self.def.workflow {
-            policy.max_attempts = self.def.policy().max_attempts;
+        let mut task = self.overrides.resolve(self.def.defaults())?;
+        if let Some(deadline) = self.deadline {
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Err(EnqueueError::DeadlineExceeded { task: task.task });
+            }
+            task.policy.ttl = Some(task.policy.ttl.map_or(left, |ttl| ttl.min(left)));
         }
-        let queue = self.queue.as_deref().unwrap_or(self.def.queue);
-        let task = new_task(self.def.name, queue, self.priority, policy, Bytes::new())?;
-        let task = NewTask {
-            delay: self.delay,
-            ordered: self.def.ordered,
-            on_failure: self.def.failure_handler(),
-            metadata: self.metadata.clone(),
-            ..task
-        };
-        check_order_overrides(&task, self.def.queue, self.def.priority)?;
         Ok(task)
     }
 
-    fn with_keys<T: Task>(&self, mut task: NewTask, args: &T) -> NewTask {
-        task.unique = self.unique.clone().or_else(|| args.unique());
-        task.group = self.group.clone().or_else(|| args.group());
-        if let Some(key) = self.idempotency.clone().or_else(|| args.idempotency()) {
-            task = task.idempotent(key);
-        }
+    fn with_keys(&self, task: NewTask, built: Keys) -> NewTask {
+        let mut task = self.overrides.add_keys(task, built);
         if task.uses_aliases() {
             task.aliases = self.def.aliases.iter().map(|&alias| alias.to_owned()).collect();
         }
         task
-    }
-
-    /// Returns the time to live: the option `ttl` or the time left until the deadline, whichever is shorter.
-    fn ttl(&self) -> Result<Option<Duration>, EnqueueError> {
-        let Some(deadline) = self.deadline else { return Ok(self.policy.ttl) };
-        let left = deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Err(EnqueueError::DeadlineExceeded { task: self.def.name.to_owned() });
-        }
-        Ok(Some(self.policy.ttl.map_or(left, |ttl| ttl.min(left))))
     }
 
     /// Returns the complete and checked tasks of calls. Opens no store.
@@ -148,13 +109,13 @@ macro_rules! option_methods {
     () => {
         /// Enqueues the task in this queue instead of the task's own.
         pub fn queue(mut self, name: impl Into<String>) -> Self {
-            self.options.queue = Some(name.into());
+            self.options.overrides.queue = Some(name.into());
             self
         }
 
         /// Sets the priority within the queue, from 0 (claimed last) to 9 (claimed first). The default is 5.
         pub fn priority(mut self, level: u8) -> Self {
-            self.options.priority = level;
+            self.options.overrides.priority = Some(level);
             self
         }
 
@@ -162,13 +123,13 @@ macro_rules! option_methods {
         ///
         /// The delay can be at most [`ClientLimits::max_delay`](crate::ClientLimits::max_delay), 366 days by default.
         pub fn delay(mut self, delay: Duration) -> Self {
-            self.options.delay = Delay::After(delay);
+            self.options.overrides.delay = Delay::After(delay);
             self
         }
 
         /// Delays the task until the given time on the store's clock. A time in the past means no delay.
         pub fn at(mut self, instant: impl Into<Timestamp>) -> Self {
-            self.options.delay = Delay::At(instant.into());
+            self.options.overrides.delay = Delay::At(instant.into());
             self
         }
 
@@ -176,20 +137,20 @@ macro_rules! option_methods {
         ///
         /// This has no effect on a workflow.
         pub fn max_attempts(mut self, attempts: u32) -> Self {
-            self.options.policy.max_attempts = dtq_core::types::finite_attempts(attempts);
+            self.options.overrides.max_attempts = Some(attempts);
             self
         }
 
         /// Sets the time limit of each attempt, which must not be zero. By default there is none.
         pub fn timeout(mut self, timeout: Duration) -> Self {
-            self.options.policy.timeout = Some(timeout);
+            self.options.overrides.timeout = Some(timeout);
             self
         }
 
         /// Sets how long the record and the result are kept after the task finishes. The default is one hour, and zero
         /// keeps nothing. A dead letter is always kept for 30 days.
         pub fn retention(mut self, retention: Duration) -> Self {
-            self.options.policy.retention = retention;
+            self.options.overrides.retention = Some(retention);
             self
         }
 
@@ -197,7 +158,7 @@ macro_rules! option_methods {
         ///
         /// No retry starts after that time either. By default a task never expires.
         pub fn ttl(mut self, ttl: Duration) -> Self {
-            self.options.policy.ttl = Some(ttl);
+            self.options.overrides.ttl = Some(ttl);
             self
         }
 
@@ -213,7 +174,7 @@ macro_rules! option_methods {
 
         /// Sets whether the task is kept as a dead letter if it fails permanently. The default is true.
         pub fn dead_letter(mut self, keep: bool) -> Self {
-            self.options.policy.dead_letter = keep;
+            self.options.overrides.dead_letter = Some(keep);
             self
         }
 
@@ -224,7 +185,7 @@ macro_rules! option_methods {
         /// [`Idempotency`] to change that time. Keys are scoped to the queue and the task name. This overrides the
         /// task's `idempotency_key` option.
         pub fn idempotency_key(mut self, key: impl Into<Idempotency>) -> Self {
-            self.options.idempotency = Some(key.into());
+            self.options.overrides.keys.idempotency = Some(key.into());
             self
         }
 
@@ -234,7 +195,7 @@ macro_rules! option_methods {
         /// task. Pass a string of 1 to 512 bytes, or a [`Unique`] to change this. This overrides the task's `unique`
         /// option.
         pub fn unique(mut self, key: impl Into<Unique>) -> Self {
-            self.options.unique = Some(key.into());
+            self.options.overrides.keys.unique = Some(key.into());
             self
         }
 
@@ -243,14 +204,14 @@ macro_rules! option_methods {
         /// For example, put a large import in its own group so that it does not delay the tenant's other tasks. This
         /// has no effect on a task without the `group` option.
         pub fn group(mut self, group: impl Into<String>) -> Self {
-            self.options.group = Some(group.into());
+            self.options.overrides.keys.group = Some(group.into());
             self
         }
 
         /// Adds a pair to the task's [`Metadata`]. It replaces an inherited pair with the same key. The enqueue fails
         /// with [`EnqueueError::Invalid`] if the metadata exceeds its limits.
         pub fn meta(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
-            self.options.metadata.insert(key, value);
+            self.options.overrides.metadata.insert(key, value);
             self
         }
 
@@ -471,22 +432,6 @@ impl<T: Task> fmt::Debug for CallMany<T> {
             .field("calls", &self.calls.len())
             .finish_non_exhaustive()
     }
-}
-
-/// Returns a task without delay and keys.
-pub(crate) fn new_task(
-    task: &str,
-    queue: &str,
-    priority: u8,
-    policy: Policy,
-    payload: impl Into<Bytes>,
-) -> Result<NewTask, EnqueueError> {
-    let priority = Priority::new(priority).map_err(|_| EnqueueError::Invalid {
-        task: task.to_owned(),
-        option: "priority",
-        rule: "priorities range from 0 (lowest) to 9 (highest)",
-    })?;
-    Ok(NewTask { priority, policy, ..NewTask::new(QueueName::new(queue)?, task, payload) })
 }
 
 fn unencodable(def: &TaskDef, error: &serde_json::Error, limit: usize) -> EnqueueError {

@@ -74,7 +74,7 @@ impl ClientLimits {
     pub fn check(&self, task: &NewTask) -> Result<(), EnqueueError> {
         check_task_name(&task.task)?;
         let invalid = |option, rule| Err(EnqueueError::Invalid { task: task.task.clone(), option, rule });
-        if task.policy.max_attempts == 0 {
+        if task.policy.max_attempts == Some(0) {
             return invalid("max_attempts", "it must be at least 1");
         }
         if task.policy.timeout.is_some_and(|timeout| timeout.is_zero()) {
@@ -145,20 +145,6 @@ fn order_conflict(task: &NewTask) -> Option<(&'static str, &'static str)> {
     } else {
         None
     }
-}
-
-/// Rejects a call of an ordered task that overrides the queue or the priority in the task's definition.
-pub(crate) fn check_order_overrides(task: &NewTask, queue: &str, priority: u8) -> Result<(), EnqueueError> {
-    let (option, rule) = match task.ordered {
-        Some(_) if task.queue.as_str() != queue => {
-            ("queue", "an ordered group exists in only one queue: leave out this option")
-        }
-        Some(_) if task.priority.level() != priority => {
-            ("priority", "an ordered task cannot overtake earlier tasks in its group: leave out this option")
-        }
-        _ => return Ok(()),
-    };
-    Err(EnqueueError::Invalid { task: task.task.clone(), option, rule })
 }
 
 /// Returns true when an argument in this JSON object is nested too deeply to be decoded.

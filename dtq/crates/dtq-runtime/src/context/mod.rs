@@ -58,7 +58,7 @@ struct Inner {
     task: &'static str,
     lease: Lease,
     metadata: Metadata,
-    max_attempts: u32,
+    max_attempts: Option<u32>,
     enqueued_at: Timestamp,
     timeout: Option<Duration>,
     started: Instant,
@@ -115,7 +115,7 @@ impl Context {
             task: "detached",
             lease: Lease { task_id, attempt: 1, token: String::new() },
             metadata: Metadata::new(),
-            max_attempts: 1,
+            max_attempts: Some(1),
             enqueued_at: Timestamp::default(),
             timeout: None,
             started: Instant::now(),
@@ -154,14 +154,14 @@ impl Context {
         self.inner.lease.attempt
     }
 
-    /// Returns the maximum number of attempts, including the first.
-    pub fn max_attempts(&self) -> u32 {
+    /// Returns the maximum number of attempts, including the first, or `None` if there is no limit.
+    pub fn max_attempts(&self) -> Option<u32> {
         self.inner.max_attempts
     }
 
     /// Returns true if this is the last attempt, so that an error fails the task.
     pub fn is_last_attempt(&self) -> bool {
-        self.inner.lease.attempt >= self.inner.max_attempts
+        self.max_attempts().is_some_and(|limit| self.attempt() >= limit)
     }
 
     /// Returns when the task was enqueued, by the store's clock.

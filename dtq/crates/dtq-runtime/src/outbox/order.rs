@@ -46,7 +46,7 @@ impl Resolver<'_> {
         let option = |name: &str| options[name].as_str().map(str::to_owned);
         let workflow = match Options::read(&content.options) {
             Ok(Options::Resolved(Resolved::Task(stored))) => {
-                return Ok(self.order_of_task(&stored.into_task(queue, &content.name, String::new())?));
+                return Ok(self.order_of_task(&stored.into_task(queue, &content.name, String::new())));
             }
             Ok(Options::Resolved(Resolved::SignalById(id))) => Some(WorkflowRef::Id(id)),
             Ok(Options::Resolved(Resolved::SignalByKey { names, key })) => Some(WorkflowRef::Key { names, key }),
@@ -61,9 +61,11 @@ impl Resolver<'_> {
 
         let definition = self.definition(&content.name).await?;
         let [idempotency, unique, group] = definition.templates();
-        let (source, (name, template)) = if definition.is_ordered() {
+        let (source, (name, template)) = if definition.ordered.is_some() {
             (Source::Group, group)
-        } else if unique.1.is_some() && idempotency.1.is_none() {
+        } else if unique.1.is_some() && idempotency.1.is_none()
+            || option("on_conflict").or(option("debounce")).is_some()
+        {
             (Source::UniqueKey, unique)
         } else {
             (Source::Workflow, idempotency)

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use dtq_core::internal::decode_errors::without_values;
 use dtq_core::internal::suggest;
-use dtq_core::internal::times::{duration, rfc3339};
 use dtq_core::store::{RowAction, StoreError, WorkflowRef};
-use dtq_core::types::{Delay, Idempotency, NewTask, QueueName, TaskId, Unique, stored_secrets};
+use dtq_core::types::{Delay, NewTask, QueueName, TaskId, stored_secrets};
 use serde_json::value::RawValue;
 
 use super::expiry::{self, SIGNAL_TTL};
-use super::row_format::{CallOptions, Options, Resolved, SignalOptions, check_conflict_rule, field_names};
+use super::row_format::{Options, Resolved, SignalOptions, check_conflict_rule, field_names};
 use super::table::Content;
-use crate::admin::enqueue_by_name::{Definition, NamedCall};
+use crate::admin::enqueue_by_name::{CallError, NamedCall};
 use crate::client::{Client, EnqueueError};
+use crate::registry::definition::Definition;
 use crate::registry::{PayloadError, Registry};
 use crate::workflow::signals;
 
@@ -80,15 +80,14 @@ impl<'a> Resolver<'a> {
         match Options::read(&options).map_err(invalid)? {
             Options::Resolved(Resolved::Task(stored)) => {
                 field_names("payload", &payload).map_err(invalid)?;
-                self.enqueue(stored.into_task(queue, &name, payload)?, age)
+                self.enqueue(stored.into_task(queue, &name, payload), age)
             }
             Options::Resolved(Resolved::SignalById(id)) => signal(queue, WorkflowRef::Id(id), name, &payload, age),
             Options::Resolved(Resolved::SignalByKey { names, key }) => {
                 signal(queue, WorkflowRef::Key { names, key }, name, &payload, age)
             }
-            Options::Call(options) => {
-                let call = NamedCall { task: name, payload, queue: Some(queue.to_string()), ..NamedCall::default() };
-                let task = self.complete_call(call, options).await?;
+            Options::Call(overrides) => {
+                let task = self.complete_call(queue, NamedCall { task: name, payload, overrides: *overrides }).await?;
                 self.enqueue(task, age)
             }
             Options::Signal(options) => {
@@ -118,26 +117,14 @@ impl<'a> Resolver<'a> {
     }
 
     /// Gives a call the options and the keys of its task.
-    async fn complete_call(&mut self, call: NamedCall, options: CallOptions) -> Result<NewTask, ResolveError> {
-        let CallOptions { queue, priority, max_attempts, ttl, delay, at, idempotency_key, unique, group, meta } =
-            options;
-        let delay = match (parse("delay", delay, duration)?, parse("at", at, rfc3339)?) {
-            (Some(_), Some(_)) => return Err(invalid("`options` has both `delay` and `at`: remove one of them")),
-            (delay, at) => delay.map(Delay::After).or(at.map(Delay::At)).unwrap_or_default(),
-        };
-        let ttl = parse("ttl", ttl, duration)?;
-        let call = NamedCall { priority, max_attempts, ttl, delay, metadata: meta.unwrap_or_default(), ..call };
-        let keys = (idempotency_key.map(Idempotency::new), unique.map(Unique::new), group);
-
+    async fn complete_call(&mut self, queue: &QueueName, call: NamedCall) -> Result<NewTask, ResolveError> {
         let client = self.client;
         let definition = self.definition(&call.task).await?;
-        check_queue(&call, queue.as_deref(), definition)?;
+        check_queue(queue.as_str(), &call, definition)?;
         let complete = || {
             let name = call.task.clone();
-            let of_task = |error: &dyn std::fmt::Display| invalid(format!("task {name:?}: {error}"));
-            definition.check_payload(call.payload.as_bytes()).map_err(|error| of_task(&without_value(error)))?;
-            let task = definition.new_task(client, call)?;
-            let mut task = definition.with_keys(client, task, keys).map_err(|error| of_task(&error))?;
+            let mut task =
+                definition.resolve(client, call).map_err(|error| invalid(without_value(error).describe(&name)))?;
             client.complete_metadata(std::slice::from_mut(&mut task));
             Ok(task)
         };
@@ -203,7 +190,7 @@ impl<'a> Resolver<'a> {
             let definition = Definition::find(self.client, Some(self.registry), name).await?;
             self.definitions.insert(name.to_owned(), definition);
         }
-        self.definitions.get(name).filter(|definition| !matches!(definition, Definition::Unknown)).ok_or_else(|| {
+        self.definitions.get(name).filter(|definition| !definition.is_unknown).ok_or_else(|| {
             let names: Vec<_> = self.registry.all_names().collect();
             let remedy = suggest::nearest(name, &names)
                 .map_or("correct the name, or deploy a worker that has the task".into(), |name| {
@@ -216,9 +203,8 @@ impl<'a> Resolver<'a> {
 
 /// Rejects a row in another queue than that of its task, unless its options confirm that. A misspelled queue has no worker, and keys
 /// apply only within a queue.
-fn check_queue(call: &NamedCall, confirmed: Option<&str>, definition: &Definition) -> Result<(), ResolveError> {
-    let queue = call.queue.as_deref().unwrap_or_default();
-    let expected = confirmed.unwrap_or(definition.queue());
+fn check_queue(queue: &str, call: &NamedCall, definition: &Definition) -> Result<(), ResolveError> {
+    let expected = call.overrides.queue.as_ref().unwrap_or(&definition.queue);
     if queue == expected {
         return Ok(());
     }
@@ -229,9 +215,11 @@ fn check_queue(call: &NamedCall, confirmed: Option<&str>, definition: &Definitio
 }
 
 /// Removes the value that a decoder has quoted. It may contain a secret, and the error is logged and reported to the store.
-fn without_value(error: PayloadError) -> PayloadError {
+fn without_value(error: CallError) -> CallError {
     match error {
-        PayloadError::Type { name, detail } => PayloadError::Type { name, detail: without_values(&detail) },
+        CallError::Payload(PayloadError::Type { name, detail }) => {
+            PayloadError::Type { name, detail: without_values(&detail) }.into()
+        }
         other => other,
     }
 }
@@ -253,12 +241,4 @@ fn signal(
         .and_then(|value| signals::encode(&name, &value))
         .map_err(|detail| invalid(format!("signal {name:?}: {detail}")))?;
     Ok(RowAction::Signal { workflow, name, value, age })
-}
-
-fn parse<T>(
-    option: &str,
-    text: Option<String>,
-    parse: fn(&str) -> Result<T, String>,
-) -> Result<Option<T>, ResolveError> {
-    text.map(|text| parse(&text)).transpose().map_err(|error| invalid(format!("the `{option}` option: {error}")))
 }

@@ -1,7 +1,7 @@
 //! The content of an outbox row.
 //!
 //! A row that dtq writes is complete: its `options` column is `{"resolved": ..}`, and a relay needs no definition of its task. Any
-//! other row has the options of [`CallOptions`] or [`SignalOptions`], and a relay completes it.
+//! other row has [`Overrides`] or [`SignalOptions`], and a relay completes it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use dtq_core::internal::codec::json;
 use dtq_core::types::{
-    Delay, FailureHandler, Idempotency, MAX_KEY_LEN, Metadata, NewTask, NonExhaustive, OnConflict, OnDeadLetter,
-    QueueName, StoredPolicy, TaskId, Timestamp, Unique, Until, millis,
+    Delay, FailureHandler, Idempotency, MAX_KEY_LEN, Metadata, NewTask, OnConflict, OnDeadLetter, Policy, Priority,
+    QueueName, TaskId, Timestamp, Unique, millis,
 };
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use crate::client::{EnqueueError, new_task};
+use crate::client::EnqueueError;
+use crate::client::overrides::Overrides;
 use crate::registry::payload_check::without_position;
 use crate::workflow::SignalError;
 use crate::workflow::signals::{EncodedSignal, Recipient};
@@ -26,25 +27,8 @@ pub(super) type Columns = (QueueName, String, String, String);
 /// The `options` column.
 pub(super) enum Options {
     Resolved(Resolved),
-    Call(CallOptions),
+    Call(Box<Overrides>),
     Signal(SignalOptions),
-}
-
-/// The options of a task in a row that is written in SQL. They are those of `POST /tasks`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct CallOptions {
-    /// Confirms that the row is meant for another queue than that of its task.
-    pub(super) queue: Option<String>,
-    pub(super) priority: Option<u8>,
-    pub(super) max_attempts: Option<u32>,
-    pub(super) ttl: Option<String>,
-    pub(super) delay: Option<String>,
-    pub(super) at: Option<String>,
-    pub(super) idempotency_key: Option<String>,
-    pub(super) unique: Option<String>,
-    pub(super) group: Option<String>,
-    pub(super) meta: Option<Metadata>,
 }
 
 /// The recipient of a signal in a row that is written in SQL.
@@ -75,16 +59,16 @@ pub(super) enum Resolved {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct StoredTask {
-    priority: u8,
-    policy: StoredPolicy,
+    priority: Priority,
+    policy: Policy,
     #[serde(skip_serializing_if = "Option::is_none")]
     delay_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     at_ms: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    idempotency: Option<StoredIdempotency>,
+    idempotency: Option<Idempotency>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    unique: Option<StoredUnique>,
+    unique: Option<Unique>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     aliases: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -95,80 +79,6 @@ pub(super) struct StoredTask {
     on_failure: Option<FailureHandler>,
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]
     meta: Metadata,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct StoredIdempotency {
-    key: String,
-    keep_ms: u64,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct StoredUnique {
-    key: String,
-    until: StoredUntil,
-    on_conflict: StoredOnConflict,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum StoredUntil {
-    Started,
-    Finished,
-    PeriodMs(u64),
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum StoredOnConflict {
-    Skip,
-    Replace,
-    Reschedule,
-    Error,
-    Debounce { wait_ms: u64, max_wait_ms: u64 },
-}
-
-impl From<Unique> for StoredUnique {
-    fn from(Unique { key, until, on_conflict, _non_exhaustive }: Unique) -> Self {
-        let until = match until {
-            Until::Started => StoredUntil::Started,
-            Until::Finished => StoredUntil::Finished,
-            Until::Period(period) => StoredUntil::PeriodMs(millis(period)),
-        };
-        let on_conflict = match on_conflict {
-            OnConflict::Skip => StoredOnConflict::Skip,
-            OnConflict::Replace => StoredOnConflict::Replace,
-            OnConflict::Reschedule => StoredOnConflict::Reschedule,
-            OnConflict::Error => StoredOnConflict::Error,
-            OnConflict::Debounce { wait, max_wait } => {
-                StoredOnConflict::Debounce { wait_ms: millis(wait), max_wait_ms: millis(max_wait) }
-            }
-        };
-        Self { key, until, on_conflict }
-    }
-}
-
-impl From<StoredUnique> for Unique {
-    fn from(StoredUnique { key, until, on_conflict }: StoredUnique) -> Self {
-        let until = match until {
-            StoredUntil::Started => Until::Started,
-            StoredUntil::Finished => Until::Finished,
-            StoredUntil::PeriodMs(period) => Until::Period(Duration::from_millis(period)),
-        };
-        let on_conflict = match on_conflict {
-            StoredOnConflict::Skip => OnConflict::Skip,
-            StoredOnConflict::Replace => OnConflict::Replace,
-            StoredOnConflict::Reschedule => OnConflict::Reschedule,
-            StoredOnConflict::Error => OnConflict::Error,
-            StoredOnConflict::Debounce { wait_ms, max_wait_ms } => OnConflict::Debounce {
-                wait: Duration::from_millis(wait_ms),
-                max_wait: Duration::from_millis(max_wait_ms),
-            },
-        };
-        Unique { key, until, on_conflict, _non_exhaustive: NonExhaustive }
-    }
 }
 
 /// Rejects a task whose conflicts only its caller could handle.
@@ -211,13 +121,12 @@ pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
         Delay::At(at) => (None, Some(at.as_millis())),
     };
     let stored = StoredTask {
-        priority: priority.level(),
-        policy: (&policy).into(),
+        priority,
+        policy,
         delay_ms,
         at_ms,
-        idempotency: idempotency
-            .map(|Idempotency { key, keep, _non_exhaustive }| StoredIdempotency { key, keep_ms: millis(keep) }),
-        unique: unique.map(StoredUnique::from),
+        idempotency,
+        unique,
         aliases,
         group,
         ordered,
@@ -269,20 +178,20 @@ pub(super) fn field_names(column: &str, json: &str) -> Result<Vec<String>, Strin
 }
 
 impl StoredTask {
-    pub(super) fn into_task(self, queue: &QueueName, name: &str, payload: String) -> Result<NewTask, EnqueueError> {
+    pub(super) fn into_task(self, queue: &QueueName, name: &str, payload: String) -> NewTask {
         let delay = self.delay_ms.map(|delay| Delay::After(Duration::from_millis(delay)));
-        let idempotency =
-            |StoredIdempotency { key, keep_ms }| Idempotency::new(key).keep(Duration::from_millis(keep_ms));
-        Ok(NewTask {
+        NewTask {
             aliases: self.aliases,
+            priority: self.priority,
             delay: delay.or(self.at_ms.map(|at| Delay::At(Timestamp::from_millis(at)))).unwrap_or_default(),
-            idempotency: self.idempotency.map(idempotency),
-            unique: self.unique.map(Unique::from),
+            policy: self.policy,
+            idempotency: self.idempotency,
+            unique: self.unique,
             group: self.group,
             ordered: self.ordered,
             on_failure: self.on_failure.map(Arc::new),
             metadata: self.meta,
-            ..new_task(name, queue.as_str(), self.priority, self.policy.into(), payload)?
-        })
+            ..NewTask::new(queue.clone(), name, payload)
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! The tasks of a program by name. Invalid definitions are reported when the program starts.
 
+pub mod definition;
 pub(crate) mod linked;
 pub(crate) mod middleware;
 pub mod payload_check;
@@ -14,16 +15,16 @@ use std::sync::Arc;
 use dtq_core::schedule::RecurrenceError;
 use dtq_core::types::{NameError, NewTask, Priority, PriorityError, QueueName, ScheduleSpec, check_task_name};
 
+use self::definition::Definition;
 use self::middleware::Middleware;
 pub use self::payload_check::PayloadError;
 use self::redaction::ErrorRedaction;
 pub use self::registration::Registration;
-use crate::client::new_task;
+use crate::client::overrides::Overrides;
 pub use crate::context::shared_state::StateType;
 use crate::context::shared_state::States;
 pub use crate::handler::{ExecutionCall, HandlerFuture};
 use crate::task::definition::TaskDef;
-use crate::task::definition_json::DefinitionView;
 pub use crate::task::keys::Keys;
 
 /// A problem with the registered tasks that prevents a worker from starting.
@@ -191,7 +192,7 @@ impl Registry {
     /// Returns the definitions as JSON, by name and by alias.
     pub(crate) fn definitions(&self) -> BTreeMap<String, String> {
         let entry = |name: &str| {
-            let json = serde_json::to_string(&DefinitionView::new(&self.get(name)?.def)).ok()?;
+            let json = serde_json::to_string(&Definition::of(self.get(name)?.signature())).ok()?;
             Some((name.to_owned(), json))
         };
         self.all_names().filter_map(entry).collect()
@@ -272,8 +273,7 @@ fn check(def: &TaskDef) -> Result<(), RegistryError> {
 /// Returns the schedule in a task's options. The registry has already checked the options.
 fn declared(def: &TaskDef) -> Option<ScheduleSpec> {
     // All arguments have a default, so that the payload can be empty.
-    let task = new_task(def.name, def.queue, def.priority, def.policy(), "{}").ok()?;
-    let task = NewTask { on_failure: def.failure_handler(), ..task };
+    let task = NewTask { payload: "{}".into(), ..Overrides::default().resolve(def.defaults()).ok()? };
     let spec = ScheduleSpec::new(def.name, def.recurrence().ok()??.timing().clone(), task).ok()?;
     Some(ScheduleSpec { missed: def.missed, overlap: def.overlap, ..spec })
 }

@@ -58,7 +58,7 @@ impl Registration {
         }
     }
 
-    pub(crate) const fn signature(&self) -> Signature {
+    pub const fn signature(&self) -> Signature {
         Signature { def: self.def, keys: self.keys, reencode: self.reencode }
     }
 

@@ -9,8 +9,8 @@ use dtq_core::internal::codec;
 use dtq_core::internal::decode_errors::without_values;
 use dtq_core::schedule::{Recurrence, RecurrenceError};
 use dtq_core::types::{
-    Backoff, FailureHandler, Idempotency, MissedRunPolicy, NonExhaustive, OnDeadLetter, OverlapPolicy, Policy,
-    Priority, QueueName, Rate, Unique, finite_attempts,
+    Backoff, FailureHandler, Idempotency, MissedRunPolicy, OnDeadLetter, OverlapPolicy, Policy, Priority, QueueName,
+    Rate, Unique,
 };
 
 use super::arguments::{Fields, Payload};
@@ -138,66 +138,82 @@ pub struct TaskDef {
     pub queue: &'static str,
     /// The priority, 0 to 9.
     pub priority: u8,
-    /// The maximum number of attempts.
-    pub max_attempts: u32,
-    /// The timeout of one attempt.
-    pub timeout: Option<Duration>,
-    /// How long the record and the result of a finished task are kept.
-    pub retention: Duration,
-    /// The time to live: how long after the enqueue an attempt may still start.
-    pub ttl: Option<Duration>,
-    /// Whether a task that failed permanently is kept as a dead letter.
-    pub dead_letter: bool,
+    /// The attempts, the time limits and the retention, as they are written in the attribute.
+    pub policy: Policy,
     /// The concurrency limit in its queue, across all workers.
+    #[doc(hidden)]
     pub concurrency: Option<u32>,
     /// The rate limit in its queue, across all workers.
+    #[doc(hidden)]
     pub rate: Option<Rate>,
     /// The burst size, see [`Rate::burst`].
+    #[doc(hidden)]
     pub burst: Option<u32>,
     /// The template of the group.
+    #[doc(hidden)]
     pub group: Option<&'static str>,
     /// The concurrency limit of each group.
+    #[doc(hidden)]
     pub group_concurrency: Option<u32>,
     /// The rate limit of each group.
+    #[doc(hidden)]
     pub group_rate: Option<Rate>,
     /// Set if each task of a group starts only after the previous one has finished.
+    #[doc(hidden)]
     pub ordered: Option<OnDeadLetter>,
     /// The task to enqueue when this one fails permanently.
+    #[doc(hidden)]
     pub on_failure: Option<&'static TaskDef>,
     /// How its tasks are collected, if its function takes many at once.
+    #[doc(hidden)]
     pub batch: Option<BatchOptions>,
     /// The delay between attempts.
+    #[doc(hidden)]
     pub backoff: Backoff,
     /// The template of the idempotency key.
+    #[doc(hidden)]
     pub idempotency_key: Option<&'static str>,
     /// The template of the unique key.
+    #[doc(hidden)]
     pub unique: Option<&'static str>,
     /// True if `unique` is the key of the `debounce` option.
+    #[doc(hidden)]
     pub debounced: bool,
     /// The names of the payload arguments.
+    #[doc(hidden)]
     pub arguments: &'static [&'static str],
     /// Other names of payload arguments, such as their former names.
+    #[doc(hidden)]
     pub argument_aliases: &'static [&'static str],
     /// The names and aliases of the arguments whose written types mention [`Secret`](crate::Secret).
+    #[doc(hidden)]
     pub secret_arguments: &'static [&'static str],
     /// Other stored names of the task, such as its former names.
     pub aliases: &'static [&'static str],
     /// The cron expression of the schedule that its workers declare. The schedule has the name and the queue of the
     /// task, and its payload is empty.
+    #[doc(hidden)]
     pub cron: Option<&'static str>,
     /// The time zone of `cron`: a name from the IANA database.
+    #[doc(hidden)]
     pub tz: &'static str,
     /// The interval of the schedule, instead of `cron`.
+    #[doc(hidden)]
     pub every: Option<Duration>,
     /// What happens to missed runs of the schedule.
+    #[doc(hidden)]
     pub missed: MissedRunPolicy,
     /// What happens when the task of the previous run is not finished.
+    #[doc(hidden)]
     pub overlap: OverlapPolicy,
     /// True for a plain function, which runs on a thread of its own.
+    #[doc(hidden)]
     pub blocking: bool,
     /// True for a [workflow](crate::Flow).
+    #[doc(hidden)]
     pub workflow: bool,
     /// True for a task without a body. Only its implementation knows whether it is a plain function or a workflow.
+    #[doc(hidden)]
     pub is_declaration: bool,
     /// The location of the definition.
     pub location: &'static Location<'static>,
@@ -221,7 +237,7 @@ impl TaskDef {
         let handler = self.on_failure?;
         Some(Arc::new(FailureHandler {
             priority: Priority::new(handler.priority).unwrap_or_default(),
-            policy: handler.policy(),
+            policy: handler.stored_policy(),
             ..FailureHandler::new(handler.name, *handler.arguments.first()?)
         }))
     }
@@ -241,11 +257,7 @@ impl TaskDef {
             name,
             queue: QueueName::DEFAULT,
             priority: 5,
-            max_attempts: Policy::DEFAULT.max_attempts,
-            timeout: None,
-            retention: Policy::DEFAULT.retention,
-            ttl: None,
-            dead_letter: Policy::DEFAULT.dead_letter,
+            policy: Policy::DEFAULT,
             concurrency: None,
             rate: None,
             burst: None,
@@ -288,17 +300,25 @@ impl TaskDef {
     }
 
     /// Returns the options that are stored with a task, for a call that overrides none.
-    pub const fn policy(&self) -> Policy {
-        Policy {
-            // Only what its function returns ends a workflow.
-            max_attempts: if self.workflow { u32::MAX } else { finite_attempts(self.max_attempts) },
-            timeout: self.timeout,
-            retention: self.retention,
-            dead_letter: self.dead_letter,
-            ttl: self.ttl,
-            _non_exhaustive: NonExhaustive,
-        }
+    pub(crate) const fn stored_policy(&self) -> Policy {
+        if self.workflow { self.policy.for_workflow() } else { self.policy }
     }
+
+    /// Returns what a call starts from.
+    pub(crate) fn defaults(&self) -> Defaults<'static> {
+        let Self { name, queue, priority, ordered, .. } = *self;
+        Defaults { name, queue, priority, policy: self.stored_policy(), ordered, on_failure: self.failure_handler() }
+    }
+}
+
+/// The part of a task's definition that a call needs. It borrows, so that a typed call copies no definition.
+pub(crate) struct Defaults<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) queue: &'a str,
+    pub(crate) priority: u8,
+    pub(crate) policy: Policy,
+    pub(crate) ordered: Option<OnDeadLetter>,
+    pub(crate) on_failure: Option<Arc<FailureHandler>>,
 }
 
 /// Compares two texts in a constant.

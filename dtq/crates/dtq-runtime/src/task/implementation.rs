@@ -97,8 +97,8 @@ pub const fn implementation_conflict(def: &TaskDef, arguments: usize, each: Opti
         (None, None) => true,
         _ => false,
     };
-    let has_limits = def.timeout.is_some()
-        || def.max_attempts != Policy::DEFAULT.max_attempts
+    let has_limits = def.policy.timeout.is_some()
+        || !matches!((def.policy.max_attempts, Policy::DEFAULT.max_attempts), (Some(own), Some(default)) if own == default)
         || def.concurrency.is_some()
         || def.rate.is_some()
         || def.group.is_some()

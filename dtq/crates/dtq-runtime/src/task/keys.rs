@@ -6,8 +6,22 @@ use dtq_core::types::{Idempotency, Unique};
 
 use super::definition::Task;
 
-/// The idempotency key, the unique key and the group of a call.
-pub type Keys = (Option<Idempotency>, Option<Unique>, Option<String>);
+/// What a task builds from the arguments of a call.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Keys {
+    /// The idempotency key.
+    pub idempotency: Option<Idempotency>,
+    /// The unique key.
+    pub unique: Option<Unique>,
+    /// The group.
+    pub group: Option<String>,
+}
+
+impl Keys {
+    pub(crate) fn of(call: &impl Task) -> Self {
+        Self { idempotency: call.idempotency(), unique: call.unique(), group: call.group() }
+    }
+}
 
 /// Returns the key of a template such as `order-{order}`. `arguments` are the values of the names in braces, in order.
 /// The macros check the template.
@@ -40,7 +54,7 @@ pub fn key(template: &str, arguments: &[&dyn Display]) -> String {
 /// Returns the keys of a stored call. The error may quote a value.
 pub(crate) fn of_payload<T: Task>(payload: &[u8]) -> Result<Keys, String> {
     let call = super::definition::decode_verbosely::<T>(payload)?;
-    Ok((call.idempotency(), call.unique(), call.group()))
+    Ok(Keys::of(&call))
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 pub(crate) mod arguments;
 pub mod definition;
-pub mod definition_json;
 pub(crate) mod failed_task;
 pub(crate) mod implementation;
 pub(crate) mod keys;

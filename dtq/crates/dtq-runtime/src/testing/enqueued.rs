@@ -258,7 +258,7 @@ mod tests {
             task: task.task.clone(),
             payload: task.payload.clone(),
             priority: task.priority,
-            policy: task.policy.clone(),
+            policy: task.policy,
             enqueued_at: Timestamp::default(),
             expires_at: None,
             ready_at: Timestamp::default(),

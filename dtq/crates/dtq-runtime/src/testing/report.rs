@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dtq_core::internal::{codec, counts};
 use dtq_core::store::{SettleOutcome, Settlement, Transition};
 use dtq_core::types::stored_secrets::redacted_text;
-use dtq_core::types::{ErrorKind, EventKind, Failure, Record, Status, TaskId, attempt_limit};
+use dtq_core::types::{ErrorKind, EventKind, Failure, Record, Status, TaskId};
 use serde::de::DeserializeOwned;
 
 use super::format_duration;
@@ -26,7 +26,7 @@ pub struct AttemptReport {
     /// lost its worker.
     pub attempt: u32,
     /// The maximum number of attempts.
-    pub max_attempts: u32,
+    pub max_attempts: Option<u32>,
     /// The status after the attempt: `succeeded`, `retrying`, `dead_lettered` and so on. It is `running` when the lease
     /// was lost.
     pub status: Status,
@@ -79,7 +79,7 @@ impl AttemptReport {
         let failure = record.as_ref().and_then(|record| record.last_failure().cloned());
         let (task, arguments, max_attempts) = match record {
             Some(record) => (record.task, record.payload, record.policy.max_attempts),
-            None => (String::from("?"), Bytes::new(), 0),
+            None => (String::from("?"), Bytes::new(), None),
         };
         Self { id, task, attempt: 0, max_attempts, status, failure, due_in: None, arguments, result: None }
     }
@@ -116,7 +116,7 @@ impl fmt::Display for AttemptReport {
             }
             (attempt, _) if self.status != Status::Succeeded => {
                 write!(f, " after attempt {attempt}")?;
-                if let Some(limit) = attempt_limit(self.max_attempts) {
+                if let Some(limit) = self.max_attempts {
                     write!(f, " of {limit}")?;
                 }
             }

@@ -120,6 +120,7 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Job
         status: head.status,
         attempt: head.attempt,
         max_attempts: head.policy.max_attempts,
+        is_workflow: head.policy.workflow,
         priority: head.priority,
         enqueued_at: head.enqueued_at,
         status_since: match head.status {

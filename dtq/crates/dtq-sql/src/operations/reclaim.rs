@@ -79,7 +79,7 @@ fn reclaim(
             txn.add_attempt(&head, &failure)?;
             txn.queue.event(EventKind::Reclaimed, head.attempt, head.id());
             let attempt = head.attempt.saturating_add(1);
-            if head.flags.was_reclaimed() || attempt == head.policy.max_attempts {
+            if head.flags.was_reclaimed() || head.policy.is_last_attempt(attempt) {
                 suspects::add(txn, &head, attempt, OPEN, txn.now)?;
             } else {
                 if head.flags.is_started_workflow() {
@@ -102,7 +102,7 @@ fn task_end(head: &Head, lost: &Failure) -> Option<TaskEnd<'static>> {
     {
         return Some(TaskEnd::by_store(head, Status::Cancelled, Some(Failure::new(ErrorKind::Cancelled, reason))));
     }
-    (head.attempt >= head.policy.max_attempts).then(|| TaskEnd::failed(head, lost.clone(), OPEN))
+    head.policy.is_last_attempt(head.attempt).then(|| TaskEnd::failed(head, lost.clone(), OPEN))
 }
 
 fn failure(txn: &QueueTxn<'_>, head: &Head, cause: Cause) -> JobResult<Failure> {

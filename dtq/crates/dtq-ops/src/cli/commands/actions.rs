@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args};
 use dtq_core::store::TaskAction;
-use dtq_core::types::{Effect, Failure, QueueName, Status, TaskId, is_workflow};
+use dtq_core::types::{Effect, Failure, QueueName, Status, TaskId};
 use dtq_runtime::admin::bulk::{Action, BulkAction, Preview};
 use dtq_runtime::admin::requeue_guard::RequeueGuard;
 use dtq_runtime::admin::{ActionOutcome, BulkError, BulkReport, RequeueError, TaskFilter};
@@ -274,7 +274,7 @@ async fn workflow_hint(session: &Session, id: &TaskId, outcome: &ActionOutcome) 
     };
     // An error of this read is not an error of the command.
     match session.client.get(id).await {
-        Ok(Some(task)) if is_workflow(task.policy.max_attempts) => hint,
+        Ok(Some(task)) if task.policy.workflow => hint,
         _ => "",
     }
 }

@@ -12,9 +12,8 @@ use dtq_runtime::workflow::runtime::{Host, Runtime};
 use crate::cli::error::{CliError, CliResult, exit};
 use crate::cli::output::{Table, name_column, note, number_column, text_column};
 use crate::cli::session::Session;
-use crate::diagnostics::incompatible_tasks::{Checker, Report};
+use crate::diagnostics::incompatible_tasks::{Checker, IncompatibleTasksView, Report};
 use crate::text::phrases::count;
-use crate::views::IncompatibleTasksView;
 
 /// The number of workflows that the text output names for each reason.
 const NAMED_WORKFLOWS: usize = 20;

@@ -6,8 +6,7 @@ use clap::{ArgGroup, Args};
 use dtq_core::internal::times::duration;
 use dtq_core::types::stored_secrets::redacted_text;
 use dtq_core::types::{
-    Attempt, ErrorKind, Progress, QueueName, RawJson, Record, RequeueInfo, Status, TaskId, Timestamp, attempt_limit,
-    is_workflow,
+    Attempt, ErrorKind, Progress, QueueName, RawJson, Record, RequeueInfo, Status, TaskId, Timestamp,
 };
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventState};
 
@@ -104,7 +103,7 @@ impl Get {
 /// Prints what a replay of a workflow needs. Returns false if there is no such workflow.
 async fn export(session: &mut Session, record: &Record) -> CliResult<bool> {
     let id = &record.id;
-    if !is_workflow(record.policy.max_attempts) && session.client.history(id).await?.events.is_empty() {
+    if !record.policy.workflow && session.client.history(id).await?.events.is_empty() {
         note(&format!("{id}: {} is not a workflow, so it has no history", record.task));
         return Ok(false);
     }
@@ -238,7 +237,7 @@ fn outcome(event: &HistoryEvent, now: Timestamp) -> String {
 fn attempts(record: &Record) -> String {
     let is_started = match record.status {
         // A workflow waits after it has run, and a task of an ordered group before.
-        Status::Waiting => attempt_limit(record.policy.max_attempts).is_none(),
+        Status::Waiting => record.policy.workflow,
         Status::Cancelled => record.attempts.iter().any(|entry| entry.number == record.attempt && has_started(entry)),
         status => !precedes_attempt(status),
     };
@@ -247,8 +246,8 @@ fn attempts(record: &Record) -> String {
 }
 
 /// Formats a number of attempts and the maximum, which a workflow does not have.
-pub(super) fn attempts_of_max(count: u32, max: u32) -> String {
-    attempt_limit(max).map_or_else(|| count.to_string(), |max| format!("{count} of {max}"))
+pub(super) fn attempts_of_max(count: u32, max: Option<u32>) -> String {
+    max.map_or_else(|| count.to_string(), |max| format!("{count} of {max}"))
 }
 
 /// Returns true when the current attempt of a task has not started.

@@ -1,7 +1,7 @@
 //! The `list` command: lists the tasks that match a filter.
 
 use clap::Args;
-use dtq_core::types::{Status, TaskSummary, Timestamp, is_workflow};
+use dtq_core::types::{Status, TaskSummary, Timestamp};
 use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::admin::scan::Scan;
 
@@ -92,7 +92,7 @@ fn table(tasks: &[TaskSummary], now: Timestamp, unknown: impl Fn(&TaskSummary) -
             _ if task.cancel_requested => "cancellation requested".to_owned(),
             (Some(due), _) if waits_for.is_empty() => format!("due {}", relative(due, now)),
             (Some(due), _) => {
-                let timer = if is_workflow(task.max_attempts) { "timer " } else { "" };
+                let timer = if task.is_workflow { "timer " } else { "" };
                 format!("waiting for {waits_for} ({timer}due {})", relative(due, now))
             }
             _ if !waits_for.is_empty() => format!("waiting for {waits_for}"),

@@ -4,8 +4,8 @@ use clap::Args;
 use dtq_core::types::{OnDeadLetter, QueueName};
 use dtq_runtime::outbox::Outbox;
 use dtq_runtime::registry::Registry;
+use dtq_runtime::registry::definition::{self, Definition};
 use dtq_runtime::task::definition::TaskDef;
-use dtq_runtime::task::definition_json::{self, DefinitionView};
 
 use super::check;
 use crate::cli::error::CliResult;
@@ -47,7 +47,7 @@ impl Tasks {
 
     pub(in crate::cli) fn list(&self, registry: &Registry, out: &mut Output) -> CliResult {
         if self.json {
-            return registry.iter().try_for_each(|task| out.json(&DefinitionView::new(&task.def)));
+            return registry.iter().try_for_each(|task| out.json(&Definition::of(task.signature())));
         }
         let headings = [
             name_column("task"),
@@ -64,8 +64,8 @@ impl Tasks {
                 def.name.into(),
                 def.queue.into(),
                 def.priority.into(),
-                if def.workflow { "no limit".into() } else { def.max_attempts.into() },
-                definition_json::backoff(def).unwrap_or_default().into(),
+                def.policy.max_attempts.filter(|_| !def.workflow).map_or("no limit".into(), Into::into),
+                definition::backoff(def).unwrap_or_default().into(),
                 def.arguments.join(", ").into(),
                 details(def).into(),
             ]);
@@ -93,7 +93,7 @@ fn details(def: &TaskDef) -> String {
     [
         workflow,
         batch,
-        definition_json::recurrence(def),
+        definition::recurrence(def),
         aliases,
         limit,
         rate,

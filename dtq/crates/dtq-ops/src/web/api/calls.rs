@@ -1,17 +1,20 @@
 //! The fields that describe a call of a task, for a new task and for a schedule.
 
-use dtq_core::internal::times::duration;
-use dtq_core::types::{Delay, Metadata, NewTask, Priority, QueueName, check_task_name};
-use dtq_runtime::admin::enqueue_by_name::{Definition, NamedCall};
+use dtq_core::types::schemas::{integer, string};
+use dtq_core::types::{MAX_KEY_LEN, Priority, QueueName, check_task_name};
+use dtq_runtime::admin::enqueue_by_name::NamedCall;
+use dtq_runtime::client::named_options::{NamedOption, ValueKind};
+use dtq_runtime::client::overrides::Overrides;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use utoipa::ToSchema;
+use utoipa::openapi::schema::{ObjectBuilder, OneOfBuilder, Type};
+use utoipa::openapi::{RefOr, Schema};
+use utoipa::{PartialSchema, ToSchema};
 
-use super::fields::{invalid, parse_field};
+use super::fields::{Fields, FromFields, invalid};
 use crate::web::Site;
 use crate::web::errors::HttpError;
 
-/// A call without a delay. Missing options come from the definition of the task.
 #[derive(Deserialize, ToSchema)]
 pub(super) struct CallFields {
     /// The name of the task.
@@ -20,47 +23,65 @@ pub(super) struct CallFields {
     /// The arguments, keyed by name.
     #[schema(value_type = Option<Object>)]
     payload: Option<Box<RawValue>>,
-    #[schema(value_type = Option<QueueName>)]
-    queue: Option<String>,
-    #[schema(value_type = Option<Priority>)]
-    priority: Option<u8>,
-    #[schema(minimum = 1, maximum = 4294967295u32, format = Int64)]
-    max_attempts: Option<u32>,
-    /// The time to live: the task expires if it has not started by then.
-    #[schema(examples("1h"))]
-    ttl: Option<String>,
-    /// The group, such as a tenant.
-    #[schema(min_length = 1, max_length = 512)]
-    pub(super) group: Option<String>,
-    /// Up to 16 string key-value pairs. A key is 1 to 64 characters from `a-z A-Z 0-9 _ - .`, and a value is at most
-    /// 256 bytes.
-    #[schema(value_type = Option<std::collections::BTreeMap<String, String>>)]
-    meta: Option<Metadata>,
 }
 
 impl CallFields {
-    pub(super) fn parse(&self) -> Result<NamedCall, HttpError> {
+    pub(super) fn parse(&self, site: &Site, overrides: Overrides) -> Result<NamedCall, HttpError> {
         check_task_name(&self.task).map_err(|error| invalid("task", error))?;
-        parse_field("queue", self.queue.as_deref(), QueueName::new)?;
-        Ok(NamedCall {
-            task: self.task.clone(),
-            payload: self.payload.as_deref().map_or("{}", RawValue::get).to_owned(),
-            queue: self.queue.clone(),
-            priority: self.priority,
-            max_attempts: self.max_attempts,
-            ttl: parse_field("ttl", self.ttl.as_deref(), duration)?,
-            delay: Delay::None,
-            metadata: self.meta.clone().unwrap_or_default(),
-        })
+        let payload = self.payload.as_deref().map_or("{}", RawValue::get);
+        let limit = site.client.limits().max_payload;
+        if payload.len() > limit {
+            return Err(HttpError::too_large("the payload", payload.len(), limit).at("payload"));
+        }
+        Ok(NamedCall { task: self.task.clone(), payload: payload.to_owned(), overrides })
     }
 }
 
-/// Checks the payload of a call. Returns its task, without keys.
-pub(super) fn new_task(site: &Site, definition: &Definition, call: NamedCall) -> Result<NewTask, HttpError> {
-    let limit = site.client.limits().max_payload;
-    if call.payload.len() > limit {
-        return Err(HttpError::too_large("the payload", call.payload.len(), limit).at("payload"));
+/// The options of a call. Missing ones come from the definition of the task.
+#[derive(Default)]
+pub(super) struct OptionFields<const IN_SCHEDULE: bool> {
+    pub(super) overrides: Overrides,
+    /// The first of them that a restricted API key may not set.
+    pub(super) privileged: Option<&'static str>,
+}
+
+pub(super) type TaskOptionFields = OptionFields<false>;
+pub(super) type ScheduleOptionFields = OptionFields<true>;
+
+impl<const IN_SCHEDULE: bool> FromFields for OptionFields<IN_SCHEDULE> {
+    fn from_fields(fields: &mut Fields) -> Result<Self, HttpError> {
+        let mut options = Self::default();
+        for option in NamedOption::all(IN_SCHEDULE) {
+            let Some(value) = fields.take(option.name)? else { continue };
+            (option.set)(&mut options.overrides, value).map_err(|error| invalid(option.name, error))?;
+            options.privileged = options.privileged.or((!option.is_unprivileged).then_some(option.name));
+        }
+        Ok(options)
     }
-    definition.check_payload(call.payload.as_bytes())?;
-    Ok(definition.new_task(&site.client, call)?)
+}
+
+impl<const IN_SCHEDULE: bool> PartialSchema for OptionFields<IN_SCHEDULE> {
+    fn schema() -> RefOr<Schema> {
+        let add = |object: ObjectBuilder, option: &NamedOption| {
+            let nullable =
+                OneOfBuilder::new().item(ObjectBuilder::new().schema_type(Type::Null)).item(schema_of(option.kind));
+            object.property(option.name, nullable.description(Some(format!("{}.", option.help))))
+        };
+        NamedOption::all(IN_SCHEDULE).fold(ObjectBuilder::new(), add).into()
+    }
+}
+
+impl<const IN_SCHEDULE: bool> ToSchema for OptionFields<IN_SCHEDULE> {}
+
+fn schema_of(kind: ValueKind) -> RefOr<Schema> {
+    match kind {
+        ValueKind::Queue => QueueName::schema(),
+        ValueKind::Priority => Priority::schema(),
+        ValueKind::Count => integer().minimum(Some(1)).maximum(Some(u32::MAX)).into(),
+        ValueKind::Duration => string().examples(["10m"]).into(),
+        ValueKind::Time | ValueKind::Mode => string().into(),
+        ValueKind::Boolean => bool::schema(),
+        ValueKind::Key => string().min_length(Some(1)).max_length(Some(MAX_KEY_LEN)).into(),
+        ValueKind::Pairs => ObjectBuilder::new().additional_properties(Some(string())).into(),
+    }
 }

@@ -8,10 +8,9 @@ use axum::http::header::LOCATION;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
-use dtq_core::internal::times::{duration, rfc3339};
-use dtq_core::types::{Delay, Idempotency, Timestamp, Unique};
-use dtq_runtime::admin::enqueue_by_name::{Definition, NamedCall};
-use dtq_runtime::registry::Keys;
+use dtq_core::types::{Delay, Timestamp};
+use dtq_runtime::admin::enqueue_by_name::NamedCall;
+use dtq_runtime::registry::definition::Definition;
 use serde::de::{self, Deserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -19,15 +18,15 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::body::Body;
-use super::calls::{self, CallFields};
-use super::fields::{Fields, invalid, parse_field};
+use super::calls::{CallFields, TaskOptionFields};
+use super::fields::{Fields, invalid};
 use super::request::request_body;
 use crate::common::overview::read_each;
-use crate::common::submission::{Submission, submit};
 use crate::text::times::span;
 use crate::views::EnqueuedView;
 use crate::web::errors::{HttpError, Problem};
 use crate::web::extract::{HandlerResult, SiteState};
+use crate::web::submission::{Submission, submit};
 use crate::web::{Access, Role, Site};
 
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
@@ -58,23 +57,8 @@ request_body! {
 request_body! {
     struct TaskRequest {
         call: CallFields,
-        options: EnqueueFields,
+        options: TaskOptionFields,
     }
-}
-
-/// The options that a schedule does not have.
-#[derive(Deserialize, ToSchema)]
-struct EnqueueFields {
-    /// How long to delay the task. Cannot be combined with `at`.
-    #[schema(examples("10m"))]
-    delay: Option<String>,
-    /// Delays the task until this time in UTC, such as `2026-11-30T13:22:16Z`.
-    at: Option<String>,
-    #[schema(min_length = 1, max_length = 512)]
-    idempotency_key: Option<String>,
-    /// The unique key.
-    #[schema(min_length = 1, max_length = 512)]
-    unique: Option<String>,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -132,11 +116,11 @@ pub(super) async fn one(
 ) -> HandlerResult {
     let request: EnqueueRequest = body.into_request()?;
     let token = request.token.or_random()?;
-    let (call, mut keys) = request.task.parse(&access)?;
+    let mut call = request.task.parse(&site, &access)?;
     if let Some(header) = headers.get(IDEMPOTENCY_KEY) {
         let key = str::from_utf8(header.as_bytes())
             .map_err(|_| HttpError::invalid("Idempotency-Key: the value must be valid UTF-8"))?;
-        if keys.0.replace(key.into()).is_some() {
+        if call.overrides.keys.idempotency.replace(key.into()).is_some() {
             return Err(invalid("idempotency_key", "send either this field or the Idempotency-Key header, not both"));
         }
     }
@@ -144,7 +128,7 @@ pub(super) async fn one(
     let reply = async {
         let now = if has_start_time(&call) { Some(site.client.store().now().await?) } else { None };
         check_start(&site, &call, now)?;
-        let submission = submission(&site, &access, &site.definition(&call.task).await?, (call, keys), &token)?;
+        let submission = submission(&site, &access, &site.definition(&call.task).await?, call, &token)?;
         let result = submit(&site.client, &[submission]).await?.pop();
         let task = result.ok_or_else(|| HttpError::unavailable("the store returned no reply for the task"))??;
         let status = if task.created { StatusCode::ACCEPTED } else { StatusCode::OK };
@@ -226,37 +210,37 @@ async fn check_batch(
     token: &str,
 ) -> Result<Vec<Submission>, HttpError> {
     let at_task = |index: usize| move |error: HttpError| error.at(&index.to_string()).at("tasks");
-    let parse = |json| Fields::from_json(Some(json))?.into_request::<TaskRequest>()?.parse(access);
+    let parse = |json| Fields::from_json(Some(json))?.into_request::<TaskRequest>()?.parse(site, access);
     let mut calls = Vec::with_capacity(tasks.len());
     for (index, json) in tasks.iter().enumerate() {
         calls.push(parse(json).map_err(at_task(index))?);
     }
 
-    let needs_clock = calls.iter().any(|(call, _)| has_start_time(call));
+    let needs_clock = calls.iter().any(has_start_time);
     let now = if needs_clock { Some(site.client.store().now().await?) } else { None };
-    for (index, (call, _)) in calls.iter().enumerate() {
+    for (index, call) in calls.iter().enumerate() {
         check_start(site, call, now).map_err(at_task(index))?;
     }
 
-    let names = Vec::from_iter(calls.iter().map(|(call, _)| call.task.clone()).collect::<BTreeSet<_>>());
+    let names = Vec::from_iter(calls.iter().map(|call| call.task.clone()).collect::<BTreeSet<_>>());
     let found = read_each(&names, |name| site.definition(name)).await;
     let found = found.into_iter().collect::<Result<Vec<_>, _>>()?;
     let definitions: HashMap<_, _> = names.iter().zip(found).collect();
 
     let submissions = calls.into_iter().enumerate().map(|(index, call)| {
-        submission(site, access, &definitions[&call.0.task], call, &format!("{token}/{index}")).map_err(at_task(index))
+        submission(site, access, &definitions[&call.task], call, &format!("{token}/{index}")).map_err(at_task(index))
     });
     submissions.collect()
 }
 
 fn has_start_time(call: &NamedCall) -> bool {
-    matches!(call.delay, Delay::At(_))
+    matches!(call.overrides.delay, Delay::At(_))
 }
 
 /// Applies the limit of a delay to `at`. `now` is the store's time, which is read only for calls that have a start time.
 fn check_start(site: &Site, call: &NamedCall, now: Option<Timestamp>) -> Result<(), HttpError> {
     let limit = site.client.limits().max_delay;
-    match (&call.delay, now) {
+    match (&call.overrides.delay, now) {
         (Delay::At(at), Some(now)) if at.since(now) > limit => {
             Err(invalid("at", format!("it is more than {} from now (ClientLimits::max_delay)", span(limit))))
         }
@@ -286,33 +270,17 @@ fn repeatable(error: HttpError, token: &str) -> HttpError {
 }
 
 impl TaskRequest {
-    fn parse(self, access: &Access) -> Result<(NamedCall, Keys), HttpError> {
-        let call = self.call.parse()?;
+    fn parse(self, site: &Site, access: &Access) -> Result<NamedCall, HttpError> {
+        let call = self.call.parse(site, self.options.overrides)?;
         if !access.permits_task(&call.task) {
             return Err(HttpError::forbidden(format!("this API key may not enqueue the task {}", call.task)).at("task"));
         }
 
-        let overrides = [
-            ("queue", call.queue.is_some()),
-            ("priority", call.priority.is_some()),
-            ("max_attempts", call.max_attempts.is_some()),
-            ("ttl", call.ttl.is_some()),
-        ];
-        if let Some((option, _)) = overrides.into_iter().find(|(_, is_set)| *is_set && access.is_restricted()) {
+        if let Some(option) = self.options.privileged.filter(|_| access.is_restricted()) {
             let detail = format!("this API key is restricted, so it may not override the task's `{option}`");
             return Err(HttpError::forbidden(detail).at(option));
         }
-
-        let EnqueueFields { delay, at, idempotency_key, unique } = self.options;
-        let delay = parse_field("delay", delay.as_deref(), duration)?;
-        let at = parse_field("at", at.as_deref(), rfc3339)?;
-        if delay.is_some() && at.is_some() {
-            return Err(invalid("at", "send either `at` or `delay`, not both"));
-        }
-
-        let delay = delay.map(Delay::After).or(at.map(Delay::At)).unwrap_or_default();
-        let keys = (idempotency_key.map(Idempotency::new), unique.map(Unique::new), self.call.group);
-        Ok((NamedCall { delay, ..call }, keys))
+        Ok(call)
     }
 }
 
@@ -321,21 +289,21 @@ fn submission(
     site: &Site,
     access: &Access,
     definition: &Definition,
-    (call, keys): (NamedCall, Keys),
+    call: NamedCall,
     token: &str,
 ) -> Result<Submission, HttpError> {
-    if access.is_restricted_to_groups() && !matches!(definition, Definition::Own(_)) {
+    if access.is_restricted_to_groups() && definition.signature.is_none() {
         let detail = "this API key is restricted to certain groups, but this server cannot build the group from the arguments: \
                       send the request to a program that defines the task";
         return Err(HttpError::forbidden(detail).at("group"));
     }
     // A submitter could otherwise use up the limits of another tenant.
-    if access.role() == Role::Submit && keys.2.is_some() && matches!(definition, Definition::Own(_)) {
+    if access.role() == Role::Submit && call.overrides.keys.group.is_some() && definition.signature.is_some() {
         return Err(
             HttpError::forbidden("the server builds the group from the arguments: leave out `group`").at("group")
         );
     }
-    let task = definition.with_keys(&site.client, calls::new_task(site, definition, call)?, keys)?;
+    let task = definition.resolve(&site.client, call)?;
     if !access.permits_group(task.group.as_deref()) {
         let detail = match &task.group {
             Some(group) => format!("this API key may not enqueue tasks in the group {group:?}"),

@@ -86,11 +86,7 @@ impl Fields {
     pub(super) fn read<T>(mut self, read: impl FnOnce(&mut Self) -> Result<T, HttpError>) -> Result<T, HttpError> {
         let value = read(&mut self)?;
         let Some(name) = self.values.keys().find(|name| !self.known.contains(&name.as_str())) else { return Ok(value) };
-        let hint = match suggest::nearest(name, &self.known) {
-            Some(suggestion) => format!("did you mean `{suggestion}`?"),
-            None => format!("the fields are {}", suggest::list(&self.known)),
-        };
-        Err(HttpError::invalid(format!("unknown field `{name}`: {hint}")).at(name))
+        Err(HttpError::invalid(suggest::unknown_field(name, &self.known)).at(name))
     }
 }
 

@@ -4,9 +4,8 @@ use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use dtq_core::types::QueueName;
-use dtq_runtime::admin::enqueue_by_name::all_definitions;
 use dtq_runtime::admin::unavailable::Unavailable;
-use dtq_runtime::task::definition_json::DefinitionView;
+use dtq_runtime::registry::definition::Definition;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -49,10 +48,10 @@ pub(super) async fn workers(State(site): SiteState) -> HandlerResult {
     get,
     path = "/definitions",
     operation_id = "listDefinitions",
-    responses((status = 200, body = Page<DefinitionView>))
+    responses((status = 200, body = Page<Definition>))
 )]
 pub(super) async fn definitions(State(site): SiteState) -> HandlerResult {
-    Ok(Page::new(all_definitions(&site.client, site.registry()).await?).into_response())
+    Ok(Page::new(Definition::all(&site.client, site.registry()).await?).into_response())
 }
 
 #[derive(Deserialize, IntoParams)]

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::body::Body;
-use super::calls::{self, CallFields};
+use super::calls::{CallFields, ScheduleOptionFields};
 use super::fields::{Fields, invalid, parse_field};
 use super::lists::{Page, selected_queues};
 use super::request::{Reason, request_body};
@@ -56,6 +56,7 @@ request_body! {
 request_body! {
     struct ChangeScheduleRequest {
         call: CallFields,
+        options: ScheduleOptionFields,
         timing: TimingFields,
         reason: Reason,
     }
@@ -136,7 +137,8 @@ pub(super) async fn add(
     Body(body): Body,
 ) -> HandlerResult {
     let AddScheduleRequest { name, change: request } = body.into_request()?;
-    let schedule = request.schedule(&site, &name.name, request.call.parse()?).await?;
+    let schedule =
+        request.schedule(&site, &name.name, request.call.parse(&site, request.options.overrides.clone())?).await?;
     let id = schedules_for(&site, &access, request.reason).add(schedule).await?;
     show(&site, &access, id).await
 }
@@ -164,8 +166,8 @@ pub(super) async fn change(
 ) -> HandlerResult {
     let id = path.id()?;
     let request: ChangeScheduleRequest = body.into_request()?;
-    let mut call = request.call.parse()?;
-    if call.queue.get_or_insert_with(|| id.queue().to_string()) != id.queue().as_str() {
+    let mut call = request.call.parse(&site, request.options.overrides.clone())?;
+    if call.overrides.queue.get_or_insert_with(|| id.queue().to_string()) != id.queue().as_str() {
         return Err(invalid("queue", "a schedule cannot move to another queue: remove it and add a new one"));
     }
 
@@ -284,8 +286,7 @@ impl ChangeScheduleRequest {
         let recurrence = self.timing.recurrence()?;
 
         let definition = site.definition(&call.task).await?;
-        let task =
-            definition.scheduled(&site.client, calls::new_task(site, &definition, call)?, self.call.group.clone())?;
+        let task = definition.resolve_scheduled(&site.client, call)?;
         Ok(NewSchedule::from_task(name, recurrence, task)?
             .missed(missed.unwrap_or_default())
             .overlap(overlap.unwrap_or_default()))

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dtq_core::internal::lock;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::store::{Settlement, Transition};
-use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Metadata, attempt_limit};
+use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Metadata};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -54,9 +54,9 @@ impl Executor {
     pub(crate) fn start(&self, mut delivery: Delivery, permits: Permits) {
         let def = self.worker.registry.get(&delivery.task).map(|task| &task.def);
         let may_be_workflow = def.is_none_or(|def| def.workflow);
-        if let Some(workflow) = def.filter(|def| def.workflow) {
+        if def.is_some_and(|def| def.workflow) {
             // A caller without its definition has stored the default, but a blocked workflow must not run out of attempts.
-            delivery.policy.max_attempts = workflow.policy().max_attempts;
+            delivery.policy = delivery.policy.for_workflow();
         }
         let started = def.map(|def| (def.name, delivery.claimed_at));
         let isolation = self.worker.isolation.guard(&delivery);
@@ -338,7 +338,7 @@ impl Executor {
                 _ => "attempt failed",
             };
             tracing::warn!(id = %lease.task_id, task = %delivery.task, attempt = lease.attempt, error = ?failure.message,
-                kind = failure.kind.as_str(), max_attempts = attempt_limit(delivery.policy.max_attempts), retry_in,
+                kind = failure.kind.as_str(), max_attempts = delivery.policy.max_attempts, retry_in,
                 meta = delivery.metadata.log_field(), "{event}");
         }
         transition

@@ -22,7 +22,7 @@ pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, policy: &Policy, backo
         AttemptOutcome::Retry { failure, .. } if failure.kind == ErrorKind::MissingKey => {
             Transition::Postpone { delay: MISSING_KEY_DELAY, failure }
         }
-        AttemptOutcome::Retry { failure, .. } if attempt >= policy.max_attempts => Transition::Failed { failure },
+        AttemptOutcome::Retry { failure, .. } if policy.is_last_attempt(attempt) => Transition::Failed { failure },
         AttemptOutcome::Retry { after, failure } => {
             Transition::Retry { delay: after.unwrap_or_else(|| delay(backoff, attempt, roll)), failure }
         }
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn the_last_attempt_fails_for_good() {
-        let policy = Policy { max_attempts: 2, ..Policy::DEFAULT };
+        let policy = Policy { max_attempts: Some(2), ..Policy::DEFAULT };
         assert_eq!(delay_of(decide(again(), 1, &policy, &Backoff::DEFAULT, 0.5)), Duration::from_secs(1));
         assert!(matches!(decide(again(), 2, &policy, &Backoff::DEFAULT, 0.5), Transition::Failed { .. }));
     }

@@ -7,8 +7,10 @@ use dtq_core::internal::times::duration;
 use dtq_core::schedule::Recurrence;
 use dtq_core::types::{MissedRunPolicy, OverlapPolicy, Timing};
 use dtq_runtime::client::NewSchedule;
+use dtq_runtime::registry::definition::Definition;
 
 use super::{print_json, to_cli_error};
+use crate::cli::call_options::ScheduleOptionArgs;
 use crate::cli::commands::enqueue::CallArgs;
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::session::Session;
@@ -24,6 +26,9 @@ pub(in crate::cli) struct ScheduleArgs {
 
     #[command(flatten)]
     call: CallArgs,
+
+    #[command(flatten)]
+    options: ScheduleOptionArgs,
 
     /// A cron expression: minute, hour, day, month, day of the week, such as "30 2 * * *"
     #[arg(long, value_name = "EXPRESSION", conflicts_with = "every")]
@@ -84,7 +89,7 @@ impl ScheduleArgs {
         let recurrence = recurrence.map_err(CliError::usage)?;
         let words = recurrence.to_string();
         let next = recurrence.next_after(session.now().await?);
-        let task = self.call.scheduled(session).await?;
+        let task = self.call.task(session, &self.options.0, Definition::resolve_scheduled).await?;
         let schedule = NewSchedule::from_task(&self.name, recurrence, task).map_err(CliError::usage)?;
         let schedule = schedule.missed(self.missed()).overlap(self.overlap());
         let id = schedule.id().clone();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dtq_core::types::{NonExhaustive, QueueName, Status, TaskSummary, attempt_limit};
+use dtq_core::types::{NonExhaustive, QueueName, Status, TaskSummary};
 use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::admin::scan::Scan;
 use dtq_runtime::admin::{TaskFilter, TaskPage};
@@ -189,7 +189,7 @@ fn footer(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Markup {
 fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
     let has_started = task.attempt > 1
         || !matches!(task.status, Status::Queued | Status::Delayed | Status::Waiting | Status::Expired);
-    let limit = attempt_limit(task.max_attempts).map(|limit| format!(" of {limit}")).unwrap_or_default();
+    let limit = task.max_attempts.map(|limit| format!(" of {limit}")).unwrap_or_default();
     html! {
         tr {
             th {

@@ -11,7 +11,7 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use dtq_core::store::StoreError;
 use dtq_core::types::stored_secrets::redact;
-use dtq_core::types::{ErrorKind, Metadata, Record, Status, Timestamp, attempt_limit, is_workflow};
+use dtq_core::types::{ErrorKind, Metadata, Record, Status, Timestamp};
 use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::workflow::{HistoryEventKind, HistoryEventState, WorkflowHistory};
@@ -116,7 +116,7 @@ fn state(task: &Record, now: Timestamp) -> (Severity, String, String) {
     let time = |at: Option<Timestamp>| at.map(|at| minute(at, now) + &time_of_day(at)[5..]).unwrap_or_default();
     let due = time(task.due_at);
     let finished = time(task.finished_at);
-    let limit = attempt_limit(task.policy.max_attempts).map(|limit| format!(" of {limit}")).unwrap_or_default();
+    let limit = task.policy.max_attempts.map(|limit| format!(" of {limit}")).unwrap_or_default();
     let attempts = count(task.total_attempts(), "attempt");
     let plain = |state: &str, detail: &str| (Severity::Plain, state.to_owned(), detail.to_owned());
     let is_blocked = task.last_failure().is_some_and(|failure| failure.kind == ErrorKind::Blocked);
@@ -125,7 +125,7 @@ fn state(task: &Record, now: Timestamp) -> (Severity, String, String) {
             let cancellation = if task.cancel_requested { " Its cancellation was requested." } else { "" };
             (Severity::Bad, "is blocked".into(), format!("A worker will retry it at {due}.{cancellation}"))
         }
-        _ if task.cancel_requested && is_workflow(task.policy.max_attempts) => {
+        _ if task.cancel_requested && task.policy.workflow => {
             plain("is being cancelled", "It will end once its steps and any compensation have finished.")
         }
         (Status::Delayed, _) => plain("is delayed", &format!("It starts at {due}.")),
@@ -150,7 +150,7 @@ fn state(task: &Record, now: Timestamp) -> (Severity, String, String) {
 
 fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
     let form = || Form::new(visit).hidden("id", &task.id);
-    let is_workflow = is_workflow(task.policy.max_attempts) || !history.events.is_empty();
+    let is_workflow = task.policy.workflow || !history.events.is_empty();
     let is_dead_letter = task.status == Status::DeadLettered && task.discarded_at.is_none();
     html! {
         @if !task.status.is_terminal() {

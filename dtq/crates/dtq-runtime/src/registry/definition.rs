@@ -1,29 +1,30 @@
-//! The JSON form of a task's definition. Workers store it, so that programs without the task function can enqueue the task.
+//! What a program knows about a task name. Workers store it as JSON, so that programs without the function can enqueue the task.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, attempt_limit, millis};
+use dtq_core::store::StoreError;
+use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use super::definition::TaskDef;
+use super::Registry;
+use super::signature::Signature;
+use crate::client::Client;
+use crate::task::definition::{Defaults, TaskDef};
 
 /// The options and arguments of a task function.
 // A worker of another version may have stored it, so a new field must be optional.
 #[derive(Serialize, Deserialize)]
-#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Definition))]
-pub struct DefinitionView {
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+pub struct Definition {
     pub(crate) name: String,
     pub(crate) aliases: Vec<String>,
     pub(crate) queue: String,
     pub(crate) priority: u8,
-    /// `null` if there is no limit, as for a workflow.
-    pub(crate) max_attempts: Option<u32>,
-    pub(crate) timeout_ms: Option<u64>,
-    pub(crate) retention_ms: u64,
-    pub(crate) ttl_ms: Option<u64>,
-    pub(crate) dead_letter: bool,
+    #[serde(flatten)]
+    #[cfg_attr(feature = "web", schema(inline))]
+    pub(crate) policy: Policy,
     pub(crate) concurrency: Option<u32>,
     /// `null` for a workflow.
     pub(crate) backoff: Option<String>,
@@ -41,7 +42,6 @@ pub struct DefinitionView {
     /// The name and the options of the task that is enqueued when this one fails permanently.
     #[cfg_attr(feature = "web", schema(value_type = Option<Object>))]
     pub(crate) on_failure: Option<FailureHandler>,
-    pub(crate) workflow: bool,
     pub(crate) blocking: bool,
     pub(crate) batch: bool,
     pub(crate) arguments: Vec<String>,
@@ -52,21 +52,55 @@ pub struct DefinitionView {
     /// The source file of the task function.
     pub(crate) file: String,
     pub(crate) line: u32,
+
+    /// Set if this program has the task's function or its declaration.
+    #[serde(skip)]
+    pub signature: Option<Box<Signature>>,
+    /// True if neither this program nor a worker defines the task. It then has default options.
+    #[serde(skip)]
+    pub is_unknown: bool,
 }
 
-impl DefinitionView {
-    pub fn new(def: &TaskDef) -> Self {
+impl Definition {
+    /// Finds a task in the program, or else in the store.
+    pub async fn find(client: &Client, own: Option<&Registry>, task: &str) -> Result<Self, StoreError> {
+        if let Some(signature) = Signature::find(own, task) {
+            return Ok(Self::of(signature));
+        }
+        let Some(text) = client.store().definitions(Some(task)).await?.remove(task) else {
+            return Ok(Self { name: task.to_owned(), is_unknown: true, ..Self::new(&TaskDef::new("")) });
+        };
+        serde_json::from_str(&text).map_err(|error| StoreError::Corrupt {
+            operation: "definitions",
+            store: client.store().address().to_owned(),
+            detail: format!("the definition of {task:?}: {error}"),
+        })
+    }
+
+    /// Returns the definitions that workers have stored, by name. Those of this program replace them.
+    pub async fn all(client: &Client, own: Option<&Registry>) -> Result<Vec<Self>, StoreError> {
+        let mut stored = client.store().definitions(None).await?;
+        stored.extend(own.into_iter().flat_map(Registry::definitions));
+        // A definition is also stored under each of its aliases.
+        let without_aliases = |(name, json): (String, String)| {
+            serde_json::from_str(&json).ok().filter(|definition: &Self| definition.name == name)
+        };
+        Ok(stored.into_iter().filter_map(without_aliases).collect())
+    }
+
+    /// Returns the definition of one of this program's tasks.
+    pub fn of(signature: Signature) -> Self {
+        Self { signature: Some(Box::new(signature)), ..Self::new(&signature.def) }
+    }
+
+    fn new(def: &TaskDef) -> Self {
         let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect();
         Self {
             name: def.name.to_owned(),
             aliases: owned(def.aliases),
             queue: def.queue.to_owned(),
             priority: def.priority,
-            max_attempts: attempt_limit(def.policy().max_attempts),
-            timeout_ms: def.timeout.map(millis),
-            retention_ms: millis(def.retention),
-            ttl_ms: def.ttl.map(millis),
-            dead_letter: def.dead_letter,
+            policy: def.stored_policy(),
             concurrency: def.concurrency,
             backoff: backoff(def),
             idempotency_key: def.idempotency_key.map(str::to_owned),
@@ -75,7 +109,6 @@ impl DefinitionView {
             group: def.group.map(str::to_owned),
             ordered: def.ordered,
             on_failure: def.failure_handler().map(Arc::unwrap_or_clone),
-            workflow: def.workflow,
             blocking: def.blocking,
             batch: def.batch.is_some(),
             arguments: owned(def.arguments),
@@ -84,7 +117,32 @@ impl DefinitionView {
             schedule: recurrence(def),
             file: def.location.file().to_owned(),
             line: def.location.line(),
+            signature: None,
+            is_unknown: false,
         }
+    }
+
+    /// Returns whether the task is a workflow, if that is known. A declaration does not say it.
+    pub fn is_workflow(&self) -> Option<bool> {
+        let is_declaration = self.signature.as_ref().is_some_and(|own| own.def.is_declaration);
+        (!self.is_unknown && !is_declaration).then_some(self.policy.workflow)
+    }
+
+    /// Returns what a call starts from. `name` may be an alias.
+    pub(crate) fn defaults<'a>(&'a self, name: &'a str) -> Defaults<'a> {
+        let Self { ref queue, priority, policy, ordered, .. } = *self;
+        Defaults { name, queue, priority, policy, ordered, on_failure: self.on_failure.clone().map(Arc::new) }
+    }
+
+    /// Returns the name and the aliases of the task, except the one that a call uses.
+    pub(crate) fn other_names(&self, used: &str) -> Vec<String> {
+        std::iter::once(&self.name).chain(&self.aliases).filter(|name| *name != used).cloned().collect()
+    }
+
+    /// Returns the options that give a task its keys, each with its template.
+    pub(crate) fn templates(&self) -> [(&'static str, Option<&str>); 3] {
+        [("idempotency_key", &self.idempotency_key), ("unique", &self.unique), ("group", &self.group)]
+            .map(|(option, template)| (option, template.as_deref()))
     }
 
     /// Returns an error if arguments that were written as JSON have a secret that would be stored as a plain value.

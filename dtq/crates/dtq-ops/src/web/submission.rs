@@ -8,12 +8,13 @@ use std::time::Duration;
 use dtq_core::internal::canonical::payload_hash;
 use dtq_core::store::StoreError;
 use dtq_core::types::{Idempotency, NewTask, OnConflict, Record, TaskId, WorkerInfo};
-use dtq_runtime::admin::enqueue_by_name::{Definition, unknown_task_hint};
+use dtq_runtime::admin::enqueue_by_name::unknown_task_hint;
 use dtq_runtime::client::validation::RESERVED_KEY_PREFIX;
 use dtq_runtime::client::{Client, EnqueueError, Handle};
+use dtq_runtime::registry::definition::Definition;
 use serde_json::Value;
 
-use super::overview::read_each;
+use crate::common::overview::read_each;
 use crate::views::EnqueuedView;
 
 /// How long a token is remembered after the end of its task.
@@ -85,7 +86,7 @@ impl Submission {
         if let Some(namespace) = namespace {
             namespace.add_to_keys(&mut task);
         }
-        Ok(Self { task, uses_token, has_definition: !matches!(definition, Definition::Unknown) })
+        Ok(Self { task, uses_token, has_definition: !definition.is_unknown })
     }
 
     /// Returns the earlier task that has this task's key, if its payload differs.

@@ -1,0 +1,78 @@
+//! The options that are stored with each task.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::NonExhaustive;
+use super::timestamp::{as_millis, as_optional_millis};
+
+/// The options that are stored with each task. The store and the worker enforce them.
+///
+/// Start with [`Policy::DEFAULT`] and set its fields. In JSON, durations are milliseconds.
+// Definitions, schedules, outbox rows and `on_failure` options all store this JSON, so a new field must be optional.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(
+    feature = "web",
+    derive(utoipa::ToSchema),
+    schema(description = "The options that are stored with each task.")
+)]
+pub struct Policy {
+    /// The maximum number of attempts, if there is a limit; at least 1.
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub max_attempts: Option<u32>,
+    /// The time limit of one attempt, if there is one.
+    #[serde(rename = "timeout_ms", with = "as_optional_millis", default)]
+    #[cfg_attr(feature = "web", schema(value_type = Option<u64>))]
+    pub timeout: Option<Duration>,
+    /// How long the record and the result of a finished task are kept. With zero nothing is kept.
+    #[serde(rename = "retention_ms", with = "as_millis")]
+    #[cfg_attr(feature = "web", schema(value_type = u64))]
+    pub retention: Duration,
+    /// The time to live: the task expires when it has not started this long after it was enqueued.
+    #[serde(rename = "ttl_ms", with = "as_optional_millis", default)]
+    #[cfg_attr(feature = "web", schema(value_type = Option<u64>))]
+    pub ttl: Option<Duration>,
+    /// Whether a task that failed permanently is kept as a dead letter.
+    pub dead_letter: bool,
+    /// True for a workflow. If its caller did not know that, this is false until the workflow starts.
+    #[serde(default)]
+    pub workflow: bool,
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl Policy {
+    /// 5 attempts, no timeout, one hour of retention, dead letters kept, no time to live.
+    pub const DEFAULT: Self = Self {
+        max_attempts: Some(5),
+        timeout: None,
+        retention: Duration::from_secs(3600),
+        ttl: None,
+        dead_letter: true,
+        workflow: false,
+        _non_exhaustive: NonExhaustive,
+    };
+
+    /// How long dead letters are kept: 30 days.
+    pub const DEAD_LETTER_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
+
+    /// Returns this policy for a workflow. Only its function ends a workflow, so its attempts have no limit.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn for_workflow(self) -> Self {
+        Self { max_attempts: None, workflow: true, ..self }
+    }
+
+    /// Returns true if no retry may follow this attempt. The first attempt is 1.
+    pub fn is_last_attempt(&self, attempt: u32) -> bool {
+        self.max_attempts.is_some_and(|limit| attempt >= limit)
+    }
+}
+
+impl Default for Policy {
+    fn default() -> Self {
+        Self::DEFAULT
+    }
+}

@@ -1,0 +1,74 @@
+//! The flags that override the options of a task. There is one for each [`NamedOption`].
+
+use clap::error::ErrorKind;
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use dtq_runtime::admin::filter::parse_pair;
+use dtq_runtime::client::named_options::{NamedOption, ValueKind};
+use dtq_runtime::client::overrides::Overrides;
+use serde_json::Value;
+
+/// The options of a call, as flags.
+#[derive(Debug, Clone, Default)]
+pub(super) struct OptionArgs<const IN_SCHEDULE: bool>(pub(super) Overrides);
+
+pub(super) type TaskOptionArgs = OptionArgs<false>;
+pub(super) type ScheduleOptionArgs = OptionArgs<true>;
+
+fn long_name(option: &NamedOption) -> String {
+    option.name.replace('_', "-")
+}
+
+fn flag(option: &'static NamedOption) -> Arg {
+    let flag =
+        Arg::new(option.name).long(long_name(option)).help(option.help).help_heading("Overrides of the task's options");
+    match option.kind {
+        ValueKind::Queue => flag.value_name("NAME"),
+        ValueKind::Priority => flag.value_name("0..9").value_parser(str::parse::<u8>),
+        ValueKind::Count => flag.value_name("N").value_parser(str::parse::<u32>),
+        ValueKind::Duration => flag.value_name("DURATION"),
+        ValueKind::Time => flag.value_name("TIME"),
+        ValueKind::Boolean => flag.value_name("BOOL").value_parser(clap::value_parser!(bool)),
+        ValueKind::Key => flag.value_name("KEY"),
+        ValueKind::Mode => flag.value_name("MODE"),
+        ValueKind::Pairs => flag.value_name("KEY=VALUE").value_parser(parse_pair).action(ArgAction::Append),
+    }
+}
+
+fn value(&NamedOption { name, kind, .. }: &NamedOption, matches: &ArgMatches) -> Option<Value> {
+    Some(match kind {
+        ValueKind::Priority => Value::from(*matches.get_one::<u8>(name)?),
+        ValueKind::Count => Value::from(*matches.get_one::<u32>(name)?),
+        ValueKind::Boolean => Value::from(*matches.get_one::<bool>(name)?),
+        ValueKind::Pairs => matches.get_many::<(String, String)>(name)?.cloned().collect(),
+        ValueKind::Queue | ValueKind::Duration | ValueKind::Time | ValueKind::Key | ValueKind::Mode => {
+            matches.get_one::<String>(name)?.as_str().into()
+        }
+    })
+}
+
+impl<const IN_SCHEDULE: bool> Args for OptionArgs<IN_SCHEDULE> {
+    fn augment_args(command: Command) -> Command {
+        command.args(NamedOption::all(IN_SCHEDULE).map(flag))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl<const IN_SCHEDULE: bool> FromArgMatches for OptionArgs<IN_SCHEDULE> {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut overrides = Overrides::default();
+        for option in NamedOption::all(IN_SCHEDULE) {
+            let Some(value) = value(option, matches) else { continue };
+            (option.set)(&mut overrides, value).map_err(|error| {
+                clap::Error::raw(ErrorKind::InvalidValue, format!("invalid '--{}': {error}\n", long_name(option)))
+            })?;
+        }
+        Ok(Self(overrides))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|new| *self = new)
+    }
+}

@@ -1,0 +1,263 @@
+//! The options of a call by name. This table defines the flags of the command line, the fields of the HTTP API, and the `options`
+//! of an outbox row.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use dtq_core::internal::suggest;
+use dtq_core::internal::times::{duration, rfc3339};
+use dtq_core::types::{Delay, OnConflict, QueueName, Unique, Until};
+use serde::de::{self, DeserializeOwned, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+use super::overrides::Overrides;
+
+/// One option of a call.
+#[derive(Debug)]
+pub struct NamedOption {
+    /// Its name in JSON. Its flag has hyphens instead of underscores.
+    pub name: &'static str,
+    /// The kind of its value.
+    pub kind: ValueKind,
+    /// Its description, for `--help` and the OpenAPI document.
+    pub help: &'static str,
+    /// False if a schedule cannot have it.
+    in_schedules: bool,
+    /// True if a restricted API key may set it.
+    pub is_unprivileged: bool,
+    /// Checks and sets a value.
+    pub set: Setter,
+}
+
+type Setter = fn(&mut Overrides, Value) -> Result<(), String>;
+
+/// The kind of an option's value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ValueKind {
+    /// The name of a queue.
+    Queue,
+    /// An integer from 0 to 9.
+    Priority,
+    /// A positive integer.
+    Count,
+    /// A text such as `10m`.
+    Duration,
+    /// A text in the format of RFC 3339.
+    Time,
+    /// True or false.
+    Boolean,
+    /// A text of 1 to 512 bytes.
+    Key,
+    /// One of the texts that the description lists.
+    Mode,
+    /// An object of texts.
+    Pairs,
+}
+
+impl NamedOption {
+    /// Returns the options of a call, or those of a schedule's call, in the order in which they must be set.
+    pub fn all(in_schedule: bool) -> impl Iterator<Item = &'static Self> {
+        OPTIONS.iter().filter(move |option| option.in_schedules || !in_schedule)
+    }
+
+    const fn new(name: &'static str, kind: ValueKind, help: &'static str, set: Setter) -> Self {
+        Self { name, kind, help, in_schedules: true, is_unprivileged: false, set }
+    }
+
+    const fn not_in_schedules(self) -> Self {
+        Self { in_schedules: false, ..self }
+    }
+
+    const fn unprivileged(self) -> Self {
+        Self { is_unprivileged: true, ..self }
+    }
+}
+
+/// All options. The settings of a key follow that key.
+const OPTIONS: &[NamedOption] = &[
+    NamedOption::new("queue", ValueKind::Queue, "The queue", |call, value| {
+        let queue = QueueName::new(&text(value)?).map_err(|error| error.to_string())?;
+        set(&mut call.queue, queue.to_string())
+    }),
+    NamedOption::new("priority", ValueKind::Priority, "The priority, from 0 (lowest) to 9 (highest)", |call, value| {
+        set(&mut call.priority, decode(value)?)
+    }),
+    NamedOption::new("max_attempts", ValueKind::Count, "The maximum number of attempts", |call, value| {
+        set(&mut call.max_attempts, decode(value)?)
+    }),
+    NamedOption::new("timeout", ValueKind::Duration, "The time limit of each attempt, such as 30s", |call, value| {
+        set(&mut call.timeout, duration(&text(value)?)?)
+    }),
+    NamedOption::new("retention", ValueKind::Duration, "How long the finished task is kept", |call, value| {
+        set(&mut call.retention, duration(&text(value)?)?)
+    }),
+    NamedOption::new("ttl", ValueKind::Duration, "The time after which the task expires unstarted", |call, value| {
+        set(&mut call.ttl, duration(&text(value)?)?)
+    }),
+    NamedOption::new(
+        "dead_letter",
+        ValueKind::Boolean,
+        "Whether a failed task becomes a dead letter",
+        |call, value| set(&mut call.dead_letter, decode(value)?),
+    ),
+    NamedOption::new("group", ValueKind::Key, "The group, such as a tenant", |call, value| {
+        set(&mut call.keys.group, text(value)?)
+    })
+    .unprivileged(),
+    NamedOption::new("meta", ValueKind::Pairs, "Metadata, as up to 16 key-value pairs", |call, value| {
+        decode(value).map(|metadata| call.metadata = metadata)
+    })
+    .unprivileged(),
+    NamedOption::new("delay", ValueKind::Duration, "How long to delay the task, such as 10m", |call, value| {
+        duration(&text(value)?).map(|delay| call.delay = Delay::After(delay))
+    })
+    .not_in_schedules()
+    .unprivileged(),
+    NamedOption::new("at", ValueKind::Time, "When the task becomes ready, such as 2026-05-01T08:00:00Z", set_start)
+        .not_in_schedules()
+        .unprivileged(),
+    NamedOption::new("idempotency_key", ValueKind::Key, "Calls with this key return the same task", |call, value| {
+        set(&mut call.keys.idempotency, text(value)?.into())
+    })
+    .not_in_schedules()
+    .unprivileged(),
+    NamedOption::new(
+        "idempotency_keep",
+        ValueKind::Duration,
+        "How long the idempotency key is remembered; 24h by default",
+        set_keep,
+    )
+    .not_in_schedules(),
+    NamedOption::new("unique", ValueKind::Key, "A key that only one task can hold at a time", |call, value| {
+        set(&mut call.keys.unique, text(value)?.into())
+    })
+    .not_in_schedules()
+    .unprivileged(),
+    NamedOption::new(
+        "unique_until",
+        ValueKind::Mode,
+        "How long the unique key is held: finished (the default), started, or a duration",
+        set_until,
+    )
+    .not_in_schedules(),
+    NamedOption::new(
+        "on_conflict",
+        ValueKind::Mode,
+        "What to do if the unique key is held: skip (the default), replace, reschedule or error",
+        set_on_conflict,
+    )
+    .not_in_schedules(),
+    NamedOption::new(
+        "debounce",
+        ValueKind::Duration,
+        "The task starts once its unique key has had no call for this long",
+        set_debounce,
+    )
+    .not_in_schedules(),
+    NamedOption::new(
+        "debounce_max_wait",
+        ValueKind::Duration,
+        "The longest wait after the first call; ten times the debounce by default",
+        set_max_wait,
+    )
+    .not_in_schedules(),
+];
+
+fn set<T>(option: &mut Option<T>, value: T) -> Result<(), String> {
+    *option = Some(value);
+    Ok(())
+}
+
+fn decode<T: DeserializeOwned>(value: Value) -> Result<T, String> {
+    serde_json::from_value(value).map_err(|error| error.to_string())
+}
+
+fn text(value: Value) -> Result<String, String> {
+    decode(value)
+}
+
+fn set_start(call: &mut Overrides, value: Value) -> Result<(), String> {
+    if call.delay != Delay::None {
+        return Err("use either `at` or `delay`, not both".to_owned());
+    }
+    call.delay = Delay::At(rfc3339(&text(value)?)?);
+    Ok(())
+}
+
+fn set_keep(call: &mut Overrides, value: Value) -> Result<(), String> {
+    let key = call.keys.idempotency.as_mut().ok_or("it needs the option that sets the idempotency key")?;
+    key.keep = duration(&text(value)?)?;
+    Ok(())
+}
+
+fn unique(call: &mut Overrides) -> Result<&mut Unique, String> {
+    call.keys.unique.as_mut().ok_or_else(|| "it needs the `unique` option".to_owned())
+}
+
+fn set_until(call: &mut Overrides, value: Value) -> Result<(), String> {
+    unique(call)?.until = match text(value)?.as_str() {
+        "started" => Until::Started,
+        "finished" => Until::Finished,
+        period => Until::Period(duration(period).map_err(|_| "write finished, started, or a duration such as 1h")?),
+    };
+    Ok(())
+}
+
+fn set_on_conflict(call: &mut Overrides, value: Value) -> Result<(), String> {
+    unique(call)?.on_conflict = decode(text(value)?.into()).map_err(|_| "write skip, replace, reschedule or error")?;
+    Ok(())
+}
+
+fn set_debounce(call: &mut Overrides, value: Value) -> Result<(), String> {
+    let unique = unique(call)?;
+    if unique.on_conflict != OnConflict::default() || matches!(unique.until, Until::Period(_)) {
+        return Err("it replaces the other settings of the unique key: leave them out".to_owned());
+    }
+    let wait = duration(&text(value)?)?;
+    *unique = unique.clone().debounce(wait, wait.saturating_mul(10));
+    Ok(())
+}
+
+fn set_max_wait(call: &mut Overrides, value: Value) -> Result<(), String> {
+    let OnConflict::Debounce { max_wait, .. } = &mut unique(call)?.on_conflict else {
+        return Err("it needs the `debounce` option".to_owned());
+    };
+    *max_wait = duration(&text(value)?)?;
+    Ok(())
+}
+
+/// Reads an object of options. `null` counts as missing.
+impl<'de> Deserialize<'de> for Overrides {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Overrides {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut fields: A) -> Result<Self, A::Error> {
+        let mut values = BTreeMap::new();
+        while let Some((name, value)) = fields.next_entry::<String, Option<Value>>()? {
+            let index = OPTIONS.iter().position(|option| option.name == name).ok_or_else(|| unknown_field(&name))?;
+            if values.insert(index, value).is_some() {
+                return Err(de::Error::duplicate_field(OPTIONS[index].name));
+            }
+        }
+        for (index, value) in values {
+            let (NamedOption { name, set, .. }, Some(value)) = (&OPTIONS[index], value) else { continue };
+            set(&mut self, value).map_err(|error| de::Error::custom(format!("the `{name}` option: {error}")))?;
+        }
+        Ok(self)
+    }
+}
+
+fn unknown_field<E: de::Error>(name: &str) -> E {
+    let known = Vec::from_iter(OPTIONS.iter().map(|option| option.name));
+    E::custom(suggest::unknown_field(name, &known))
+}

@@ -1,0 +1,80 @@
+//! The options of one call. Rust, the command line, the HTTP API and outbox rows all resolve their calls here.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtq_core::types::{Delay, Metadata, NewTask, NonExhaustive, Policy, Priority, QueueName};
+
+use super::EnqueueError;
+use crate::task::definition::Defaults;
+use crate::task::keys::Keys;
+
+/// The options that a call sets itself. All others come from the definition of its task.
+#[derive(Debug, Clone, Default)]
+pub struct Overrides {
+    /// The name of the queue, which may be invalid.
+    pub queue: Option<String>,
+    /// When the task becomes ready.
+    pub delay: Delay,
+    /// The keys that replace those built from the arguments.
+    pub keys: Keys,
+    pub(super) priority: Option<u8>,
+    pub(super) max_attempts: Option<u32>,
+    pub(super) timeout: Option<Duration>,
+    pub(super) retention: Option<Duration>,
+    pub(super) ttl: Option<Duration>,
+    pub(super) dead_letter: Option<bool>,
+    pub(super) metadata: Metadata,
+}
+
+impl Overrides {
+    /// Returns the task of a call, without its arguments and its keys. Many calls can share it.
+    pub(crate) fn resolve(&self, task: Defaults<'_>) -> Result<NewTask, EnqueueError> {
+        let invalid = |option, rule| EnqueueError::Invalid { task: task.name.to_owned(), option, rule };
+        let priority = Priority::new(self.priority.unwrap_or(task.priority))
+            .map_err(|_| invalid("priority", "priorities range from 0 (lowest) to 9 (highest)"))?;
+        let queue = QueueName::new(self.queue.as_deref().unwrap_or(task.queue))?;
+        if task.ordered.is_some() && queue.as_str() != task.queue {
+            return Err(invalid("queue", "an ordered group exists in only one queue: leave out this option"));
+        }
+        if task.ordered.is_some() && priority.level() != task.priority {
+            return Err(invalid(
+                "priority",
+                "an ordered task cannot overtake earlier tasks in its group: leave out this option",
+            ));
+        }
+
+        Ok(NewTask {
+            priority,
+            delay: self.delay,
+            policy: self.policy(task.policy),
+            ordered: task.ordered,
+            on_failure: task.on_failure,
+            metadata: self.metadata.clone(),
+            ..NewTask::new(queue, task.name, Bytes::new())
+        })
+    }
+
+    fn policy(&self, own: Policy) -> Policy {
+        Policy {
+            max_attempts: self.max_attempts.filter(|_| !own.workflow).or(own.max_attempts),
+            timeout: self.timeout.or(own.timeout),
+            retention: self.retention.unwrap_or(own.retention),
+            ttl: self.ttl.or(own.ttl),
+            dead_letter: self.dead_letter.unwrap_or(own.dead_letter),
+            workflow: own.workflow,
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+
+    /// Gives a resolved task its keys. `built` are those of its arguments.
+    pub(crate) fn add_keys(&self, mut task: NewTask, built: Keys) -> NewTask {
+        let Keys { idempotency, unique, group } = self.keys.clone();
+        task.unique = unique.or(built.unique);
+        task.group = group.or(built.group);
+        match idempotency.or(built.idempotency) {
+            Some(key) => task.idempotent(key),
+            None => task,
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! A call has the same options in Rust, on the command line and over HTTP. `outbox/sql_rows.rs` covers rows.
+
+use std::time::Duration;
+
+use axum::http::{Request, StatusCode};
+use dtq::types::{Record, TaskId};
+use dtq::web::Role;
+use dtq::{Call, Idempotency, OnConflict, Unique, Until};
+use dtq_tests::{ProgramFixture, World, on_both_stores};
+use serde_json::{Value, json};
+
+use crate::dashboard::{send, site};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+#[dtq::task]
+async fn with_options(_number: u32) {}
+
+type Methods = fn(Call<with_options>) -> Call<with_options>;
+
+fn cases() -> [(Value, Methods); 5] {
+    [
+        (
+            json!({"priority": 8, "max_attempts": 2, "timeout": "1h", "retention": "2h", "ttl": "3h", "dead_letter": false}),
+            |call| call.priority(8).max_attempts(2).timeout(HOUR).retention(2 * HOUR).ttl(3 * HOUR).dead_letter(false),
+        ),
+        (json!({"idempotency_key": "i", "idempotency_keep": "48h", "delay": "1h"}), |call| {
+            call.idempotency_key(Idempotency::new("i").keep(48 * HOUR)).delay(HOUR)
+        }),
+        (json!({"unique": "replaced", "unique_until": "started", "on_conflict": "replace"}), |call| {
+            call.unique(Unique::new("replaced").until(Until::Started).on_conflict(OnConflict::Replace))
+        }),
+        (json!({"unique": "refused", "unique_until": "1h", "on_conflict": "error"}), |call| {
+            call.unique(Unique::new("refused").until(Until::Period(HOUR)).on_conflict(OnConflict::Error))
+        }),
+        (json!({"unique": "debounced", "debounce": "1h", "debounce_max_wait": "2h"}), |call| {
+            call.unique(Unique::new("debounced").debounce(HOUR, 2 * HOUR))
+        }),
+    ]
+}
+
+async fn by_command(w: &World, number: u32, options: &Value) -> Result<TaskId, String> {
+    let flag = |(name, value): (&String, &Value)| {
+        format!("--{}={}", name.replace('_', "-"), value.to_string().trim_matches('"'))
+    };
+    let flags: Vec<_> = options.as_object().unwrap().iter().map(flag).collect();
+    let payload = json!({"number": number}).to_string();
+    let mut arguments = vec!["enqueue", "with_options", &payload, "--queue=cli"];
+    arguments.extend(flags.iter().map(String::as_str));
+    let ended = ProgramFixture::new(w).dtq(&arguments);
+    ended.out.trim().parse().map_err(|_| ended.err)
+}
+
+async fn by_request(w: &World, number: u32, options: &Value) -> Result<TaskId, String> {
+    let mut body = options.clone();
+    (body["task"], body["queue"], body["payload"]) = (json!("with_options"), json!("http"), json!({"number": number}));
+    let request = Request::post("/api/v1/tasks").header("content-type", "application/json");
+    let reply = send(&site(w, Role::Operate), request, &body.to_string()).await;
+    let json: Value = serde_json::from_str(&reply.body).unwrap();
+    if reply.status < StatusCode::BAD_REQUEST {
+        Ok(json["id"].as_str().unwrap().parse().unwrap())
+    } else {
+        Err(reply.body)
+    }
+}
+
+/// Makes two calls, and describes the task of the first and the reply to the second.
+async fn effect(w: &World, call: impl AsyncFn(u32) -> Result<TaskId, String>) -> String {
+    let first = call(1).await.unwrap();
+    let is_same_task = call(2).await.ok().map(|second| second == first);
+    let Record { status, priority, policy, payload, unique_key, .. } = w.record(&first).await;
+    format!("{status} {priority:?} {policy:?} {payload:?} {unique_key:?} {is_same_task:?}")
+}
+
+async fn every_front_end_stores_the_same_task(w: &World) {
+    let client = w.client();
+    for (options, methods) in cases() {
+        let typed = async |number| {
+            let handle = methods(with_options::enqueue(number)).on(&client).await;
+            handle.map(|handle| handle.id().clone()).map_err(|error| error.to_string())
+        };
+        let expected = effect(w, typed).await;
+        assert_eq!(effect(w, async |number| by_command(w, number, &options).await).await, expected, "{options}");
+        assert_eq!(effect(w, async |number| by_request(w, number, &options).await).await, expected, "{options}");
+    }
+}
+
+async fn no_option_is_ignored(w: &World) {
+    for (options, remedy) in [
+        (json!({"on_conflict": "replace"}), "needs the `unique` option"),
+        (json!({"idempotency_keep": "1h"}), "sets the idempotency key"),
+        (json!({"unique": "u", "debounce_max_wait": "1h"}), "needs the `debounce` option"),
+        (json!({"unique": "u", "debounce": "1h", "on_conflict": "error"}), "leave them out"),
+        (json!({"unique": "u", "on_conflict": "debounce"}), "skip, replace, reschedule or error"),
+        (json!({"timeout": "0s"}), "longer than zero"),
+    ] {
+        for reply in [by_command(w, 1, &options).await, by_request(w, 1, &options).await] {
+            assert!(reply.as_ref().is_err_and(|error| error.contains(remedy)), "{options}: {reply:?}");
+        }
+    }
+}
+
+on_both_stores! {
+    every_front_end_stores_the_same_task,
+    no_option_is_ignored,
+}
