@@ -66,9 +66,13 @@ impl Driver<'_> {
         let found = self.command(&format!("tasks --check{queues}")).await?;
         let mut ledger = self.run.ledger();
         let at = ledger.note(format!("tasks --check: {found:?}"));
-        for reason in found.iter().filter_map(|tasks| tasks["reason"].as_str()) {
+        for tasks in &found {
+            let reason = tasks["reason"].as_str().unwrap_or_default();
+            let workflows: Vec<dtq::types::TaskId> =
+                serde_json::from_value(tasks["workflows"].clone()).unwrap_or_default();
+            let is_deterministic = workflows.iter().any(|id| !ledger.in_unbiased_race.contains(id));
             let is_blocked = reason.contains("would be blocked") && !reason.contains(ON_PURPOSE);
-            if is_blocked && promises::can_replay_all(self.run, &ledger, self.version) {
+            if is_blocked && is_deterministic && promises::can_replay_all(self.run, &ledger, self.version) {
                 ledger.report(Promise::SafeCodeIsNeverBlocked, format!("tasks --check: {reason}"));
             }
         }
