@@ -270,6 +270,8 @@ pub use dtq_macros::subscriber;
 /// | `--drain-timeout` | `30s` | how long a shutdown waits for running tasks |
 /// | `--cancel-grace` | `10s` | how long a cancelled task may keep running |
 /// | `--retention-size` | `512MiB`, or a tenth of `maxmemory` | the space for records of finished tasks in each queue |
+/// | `--max-result` | `16MiB` | the largest encoded result |
+/// | `--workflow-cache` | `16MiB` | the size of the cache of suspended workflows |
 /// | `--unknown-task-timeout` | `24h` | how long a task may wait for a worker that has its function |
 /// | `--outbox-poll` | `100ms` | the polling interval of an idle outbox relay |
 /// | `--subscribe-url` | the store | the server that subscribers read from |

@@ -59,7 +59,7 @@ async fn a_worker_whose_runtime_is_gone_is_gone(w: &World) {
 async fn a_result_that_is_too_large_fails_its_task_and_no_other(w: &World) {
     let fixture = WorkerFixture::new(w);
     let mut config = WorkerFixture::config();
-    config.max_result = 1000;
+    config = config.max_result(1000);
     let worker = fixture.worker_with(config).await;
     let large = gives_a_bulky_text::enqueue(2000).on(&fixture.client).await.unwrap();
     let error = large.result(TIMEOUT).await.unwrap_err().to_string();

@@ -103,6 +103,7 @@ fn a_wrong_setting_is_named_with_the_place_it_came_from() {
         ("", vec![("DTQ_QUEUES", "a=0")], vec![], vec!["queues (from DTQ_QUEUES)", "a weight must be a whole number"]),
         ("", vec![], vec!["--log-format", "xml"], vec!["log-format (from --log-format)", "neither text nor json"]),
         ("lease = \"30s\"\nlaese = 1\n", vec![], vec![], vec!["dtq.toml", "line 2", "laese"]),
+        ("max-result = \"big\"", vec![], vec![], vec!["max-result (from dtq.toml)", "not a size"]),
         ("lease = 30", vec![], vec![], vec!["dtq.toml", "line 1", "string"]),
         ("lease = ", vec![], vec![], vec!["dtq.toml", "line 1"]),
         ("", vec![], vec!["--config", "none.toml"], vec!["none.toml cannot be read"]),

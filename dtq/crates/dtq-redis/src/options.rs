@@ -6,8 +6,7 @@ use super::credentials::CredentialsProvider;
 
 pub(super) const DEFAULT_PREFIX: &str = "dtq";
 
-/// Options of a Redis or Valkey store, for [`Client::redis`]. Each field has a setter with the
-/// same name.
+/// Options of a Redis or Valkey store, for [`Client::redis`].
 ///
 /// ```
 /// let options = dtq::RedisOptions::default().prefix("shop").event_log_size(10_000);
@@ -15,23 +14,13 @@ pub(super) const DEFAULT_PREFIX: &str = "dtq";
 ///
 /// [`Client::redis`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.redis
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct RedisOptions {
-    /// The prefix of all keys. Deployments with different prefixes are independent. Default: `dtq`. The `prefix` option
-    /// of the URL also sets it.
-    pub prefix: String,
-    /// The maximum wait for a reply. For commands that block, it is added to their own time limit. Default: 5 s.
-    pub response_timeout: Duration,
-    /// The maximum wait for a connection. Default: 5 s.
-    pub connect_timeout: Duration,
-    /// The approximate maximum number of entries in each event log. An entry holds the events of one transition.
-    /// Default: 4096.
-    pub event_log_size: usize,
-    /// Accepts a server that may evict unfinished tasks when its memory is full. Default: false.
-    pub allow_eviction: bool,
-    /// A callback for the login of each new connection, in place of a password in the URL. Sentinels do not get these
-    /// credentials. Default: none.
-    pub credentials: Option<CredentialsProvider>,
+    pub(crate) prefix: String,
+    pub(crate) response_timeout: Duration,
+    pub(crate) connect_timeout: Duration,
+    pub(crate) event_log_size: usize,
+    pub(crate) allow_eviction: bool,
+    pub(crate) credentials: Option<CredentialsProvider>,
 }
 
 impl Default for RedisOptions {
@@ -48,37 +37,40 @@ impl Default for RedisOptions {
 }
 
 impl RedisOptions {
-    /// Sets [`prefix`](#structfield.prefix).
+    /// Sets the prefix of all keys. Deployments with different prefixes are independent. Default: `dtq`. The `prefix` option
+    /// of the URL also sets it.
     #[must_use]
     pub fn prefix(self, prefix: impl Into<String>) -> Self {
         Self { prefix: prefix.into(), ..self }
     }
 
-    /// Sets [`response_timeout`](#structfield.response_timeout).
+    /// Sets the maximum wait for a reply. For commands that block, it is added to their own time limit. Default: 5 s.
     #[must_use]
     pub fn response_timeout(self, response_timeout: Duration) -> Self {
         Self { response_timeout, ..self }
     }
 
-    /// Sets [`connect_timeout`](#structfield.connect_timeout).
+    /// Sets the maximum wait for a connection. Default: 5 s.
     #[must_use]
     pub fn connect_timeout(self, connect_timeout: Duration) -> Self {
         Self { connect_timeout, ..self }
     }
 
-    /// Sets [`event_log_size`](#structfield.event_log_size).
+    /// Sets the approximate maximum number of entries in each event log. An entry holds the events of one transition.
+    /// Default: 4096.
     #[must_use]
     pub fn event_log_size(self, event_log_size: usize) -> Self {
         Self { event_log_size, ..self }
     }
 
-    /// Sets [`allow_eviction`](#structfield.allow_eviction).
+    /// Accepts a server that may evict unfinished tasks when its memory is full. Default: false.
     #[must_use]
     pub fn allow_eviction(self, allow_eviction: bool) -> Self {
         Self { allow_eviction, ..self }
     }
 
-    /// Sets [`credentials`](#structfield.credentials).
+    /// Sets a callback for the login of each new connection, in place of a password in the URL. Sentinels do not get these
+    /// credentials. Default: none.
     #[must_use]
     pub fn credentials(self, credentials: CredentialsProvider) -> Self {
         Self { credentials: Some(credentials), ..self }

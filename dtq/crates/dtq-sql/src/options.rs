@@ -16,8 +16,7 @@ pub enum Synchronous {
     Normal,
 }
 
-/// Options of a SQLite store, for [`Client::sqlite`]. Each field has a setter with the same
-/// name.
+/// Options of a SQLite store, for [`Client::sqlite`].
 ///
 /// ```
 /// let options = dtq::SqliteOptions::default().synchronous(dtq::Synchronous::Normal);
@@ -25,17 +24,11 @@ pub enum Synchronous {
 ///
 /// [`Client::sqlite`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.sqlite
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct SqliteOptions {
-    /// The durability of commits. Default: [`Synchronous::Full`].
-    pub synchronous: Synchronous,
-    /// How long a call waits for another process's write before it fails. Default: 5 seconds.
-    pub busy_timeout: Duration,
-    /// The approximate maximum number of events in the event log. Default: 100,000.
-    pub event_log_size: u64,
-    /// The store's clock. Default: the system clock.
-    #[doc(hidden)]
-    pub clock: Clock,
+    pub(crate) synchronous: Synchronous,
+    pub(crate) busy_timeout: Duration,
+    pub(crate) event_log_size: u64,
+    pub(crate) clock: Clock,
 }
 
 impl Default for SqliteOptions {
@@ -50,19 +43,19 @@ impl Default for SqliteOptions {
 }
 
 impl SqliteOptions {
-    /// Sets [`synchronous`](#structfield.synchronous).
+    /// Sets the durability of commits. Default: [`Synchronous::Full`].
     #[must_use]
     pub fn synchronous(self, synchronous: Synchronous) -> Self {
         Self { synchronous, ..self }
     }
 
-    /// Sets [`busy_timeout`](#structfield.busy_timeout).
+    /// Sets how long a call waits for another process's write before it fails. Default: 5 seconds.
     #[must_use]
     pub fn busy_timeout(self, busy_timeout: Duration) -> Self {
         Self { busy_timeout, ..self }
     }
 
-    /// Sets [`event_log_size`](#structfield.event_log_size).
+    /// Sets the approximate maximum number of events in the event log. Default: 100,000.
     #[must_use]
     pub fn event_log_size(self, event_log_size: u64) -> Self {
         Self { event_log_size, ..self }

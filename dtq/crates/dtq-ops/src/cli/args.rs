@@ -1,13 +1,16 @@
 //! Command line arguments.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Arg, ArgAction, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use dtq_runtime::environment::worker_settings::{SETTINGS, WorkerSetting};
 
 use super::commands::StoreCommand;
 use super::commands::completions::{Completions, named};
 use super::commands::outbox::OutboxCommand;
 use super::commands::tasks::Tasks;
+use super::settings::variable;
 
 /// The help section for settings that only a worker reads.
 const WORKER: &str = "Worker settings";
@@ -69,61 +72,8 @@ pub(super) struct StoreArgs {
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = WORKER)]
 pub(super) struct WorkerArgs {
-    /// The queues to claim tasks from, in order of preference; write NAME=WEIGHT to serve them by weight instead [env:
-    /// DTQ_QUEUES] [default: the queues of the program's tasks]
-    #[arg(long, value_delimiter = ',', value_name = "NAME,...")]
-    pub(super) queues: Option<Vec<String>>,
-
-    /// The maximum number of tasks that run at once [env: DTQ_CONCURRENCY] [default: 64]
-    #[arg(long, value_name = "N")]
-    pub(super) concurrency: Option<String>,
-
-    /// The maximum number of blocking (non-async) task functions that run at once [env: DTQ_THREADS] [default: the
-    /// number of CPU cores]
-    #[arg(long, value_name = "N")]
-    pub(super) threads: Option<String>,
-
-    /// How long a lease lasts without renewal, such as 30s [env: DTQ_LEASE] [default: 30s]
-    #[arg(long, value_name = "DURATION")]
-    pub(super) lease: Option<String>,
-
-    /// How long a shutdown waits for running tasks, such as 30s [env: DTQ_DRAIN_TIMEOUT] [default: 30s]
-    #[arg(long, value_name = "DURATION")]
-    pub(super) drain_timeout: Option<String>,
-
-    /// How long a task may keep running after it is cancelled or loses its lease [env: DTQ_CANCEL_GRACE] [default:
-    /// 10s]
-    #[arg(long, value_name = "DURATION")]
-    pub(super) cancel_grace: Option<String>,
-
-    /// The server that subscribers read messages from, as redis://HOST:PORT/DB [env: DTQ_SUBSCRIBE_URL] [default: the
-    /// store]
-    #[arg(long, value_name = "URL")]
-    pub(super) subscribe_url: Option<String>,
-
-    /// How often to poll an outbox that has no due rows [env: DTQ_OUTBOX_POLL] [default: 100ms]
-    #[arg(long, value_name = "DURATION")]
-    pub(super) outbox_poll: Option<String>,
-
-    /// The worker fails its readiness probe after being unable to claim tasks for this long [env: DTQ_READY_THRESHOLD]
-    /// [default: 10s]
-    #[arg(long, value_name = "DURATION")]
-    pub(super) ready_threshold: Option<String>,
-
-    /// The worker fails its liveness probe when one of its loops is stuck for this long [env: DTQ_STALL_TIMEOUT]
-    /// [default: 2m]
-    #[arg(long, value_name = "DURATION")]
-    pub(super) stall_timeout: Option<String>,
-
-    /// How much space the records of finished tasks may use in each queue, such as 100MiB [env: DTQ_RETENTION_SIZE]
-    /// [default: 512MiB, or a tenth of Redis's maxmemory]
-    #[arg(long, value_name = "SIZE")]
-    pub(super) retention_size: Option<String>,
-
-    /// How long a task may wait for a worker that has its task function before it becomes a dead letter [env:
-    /// DTQ_UNKNOWN_TASK_TIMEOUT] [default: 24h]
-    #[arg(long, value_name = "DURATION")]
-    pub(super) unknown_task_timeout: Option<String>,
+    #[command(flatten)]
+    pub(super) config: ConfigArgs,
 
     /// A file that exists only while the worker is ready, for probes [env: DTQ_READY_FILE] [default: none]
     #[arg(long, value_name = "FILE")]
@@ -147,23 +97,49 @@ impl WorkerArgs {
     /// `worker`.
     pub(super) fn or(self, others: Self) -> Self {
         Self {
-            queues: self.queues.or(others.queues),
-            concurrency: self.concurrency.or(others.concurrency),
-            threads: self.threads.or(others.threads),
-            lease: self.lease.or(others.lease),
-            drain_timeout: self.drain_timeout.or(others.drain_timeout),
-            cancel_grace: self.cancel_grace.or(others.cancel_grace),
-            subscribe_url: self.subscribe_url.or(others.subscribe_url),
-            outbox_poll: self.outbox_poll.or(others.outbox_poll),
-            ready_threshold: self.ready_threshold.or(others.ready_threshold),
-            stall_timeout: self.stall_timeout.or(others.stall_timeout),
-            retention_size: self.retention_size.or(others.retention_size),
-            unknown_task_timeout: self.unknown_task_timeout.or(others.unknown_task_timeout),
+            config: ConfigArgs(others.config.0.into_iter().chain(self.config.0).collect()),
             ready_file: self.ready_file.or(others.ready_file),
             listen: self.listen.or(others.listen),
             label: self.label.or(others.label),
             log_format: self.log_format.or(others.log_format),
         }
+    }
+}
+
+/// The flags of the worker's [`SETTINGS`], by name.
+#[derive(Debug, Clone, Default)]
+pub(super) struct ConfigArgs(BTreeMap<&'static str, String>);
+
+impl ConfigArgs {
+    pub(super) fn get(&self, name: &str) -> Option<String> {
+        self.0.get(name).cloned()
+    }
+}
+
+impl Args for ConfigArgs {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        command.args(SETTINGS.iter().map(|setting @ &WorkerSetting { name, help, default, .. }| {
+            Arg::new(name)
+                .long(name)
+                .value_name(setting.value_name())
+                .help(format!("{help} [env: {}] [default: {default}]", variable(name)))
+                .action(if setting.is_list() { ArgAction::Append } else { ArgAction::Set })
+        }))
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for ConfigArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let value = |name| Some((name, Vec::from_iter(matches.get_many::<String>(name)?.cloned()).join(",")));
+        Ok(Self(SETTINGS.iter().filter_map(|setting| value(setting.name)).collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|new| self.0.extend(new.0))
     }
 }
 
@@ -240,6 +216,9 @@ mod tests {
         let args = ProgramArgs::parse_from(["app", "--concurrency=7", "--lease=1m", "worker", "--lease", "2m"]);
         let Some(Command::Worker(flags)) = args.command else { panic!("{args:?}") };
         let flags = flags.or(args.worker);
-        assert_eq!((flags.concurrency.as_deref(), flags.lease.as_deref()), (Some("7"), Some("2m")));
+        assert_eq!(
+            (flags.config.get("concurrency").as_deref(), flags.config.get("lease").as_deref()),
+            (Some("7"), Some("2m"))
+        );
     }
 }

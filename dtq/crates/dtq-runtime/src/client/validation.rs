@@ -21,15 +21,12 @@ pub(crate) const TOO_DEEP: &str = "they are nested more than 127 levels deep, an
 ///
 /// Start with `ClientLimits::default()`, and pass the result to [`Client::with_limits`](crate::Client::with_limits).
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ClientLimits {
-    /// The maximum size of the encoded arguments in bytes; 1 MiB by default.
+    #[doc(hidden)]
     pub max_payload: usize,
-    /// The longest delay; 366 days by default.
+    #[doc(hidden)]
     pub max_delay: Duration,
-    /// The time limit for enqueuing up to 128 tasks; 10 s by default. It grows in proportion for larger calls.
-    /// When a store is unreachable, its own time limits usually end the call earlier.
-    pub enqueue_timeout: Duration,
+    pub(crate) enqueue_timeout: Duration,
 }
 
 impl Default for ClientLimits {
@@ -43,21 +40,22 @@ impl Default for ClientLimits {
 }
 
 impl ClientLimits {
-    /// Sets [`ClientLimits::max_payload`](#structfield.max_payload).
+    /// Sets the maximum size of the encoded arguments in bytes; 1 MiB by default.
     #[must_use]
     pub fn max_payload(mut self, bytes: usize) -> Self {
         self.max_payload = bytes;
         self
     }
 
-    /// Sets [`ClientLimits::max_delay`](#structfield.max_delay).
+    /// Sets the longest delay; 366 days by default.
     #[must_use]
     pub fn max_delay(mut self, delay: Duration) -> Self {
         self.max_delay = delay;
         self
     }
 
-    /// Sets [`ClientLimits::enqueue_timeout`](#structfield.enqueue_timeout).
+    /// Sets the time limit for enqueuing up to 128 tasks; 10 s by default. It grows in proportion for larger calls.
+    /// When a store is unreachable, its own time limits usually end the call earlier.
     #[must_use]
     pub fn enqueue_timeout(mut self, timeout: Duration) -> Self {
         self.enqueue_timeout = timeout;

@@ -1,39 +1,31 @@
 //! The settings file dtq.toml. Clients and workers that run in the same directory share it.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
+use dtq_core::internal::suggest;
+use toml::{Spanned, Value};
+
+use super::worker_settings::{SETTINGS, WorkerSetting};
 
 const FILE: &str = "dtq.toml";
 
-/// The settings in dtq.toml.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct ConfigFile {
-    url: Option<String>,
-    pub queues: Option<Vec<String>>,
-    pub concurrency: Option<usize>,
-    pub threads: Option<usize>,
-    pub lease: Option<String>,
-    pub drain_timeout: Option<String>,
-    pub cancel_grace: Option<String>,
-    pub subscribe_url: Option<String>,
-    pub outbox_poll: Option<String>,
-    pub ready_threshold: Option<String>,
-    pub stall_timeout: Option<String>,
-    pub retention_size: Option<String>,
-    pub unknown_task_timeout: Option<String>,
-    pub ready_file: Option<PathBuf>,
-    pub log_format: Option<String>,
-    pub listen: Option<String>,
-    pub label: Option<String>,
-    pub keys: Option<Vec<String>>,
-}
+/// The settings that concern the process rather than its worker.
+const OF_PROCESS: [&str; 6] = ["url", "ready-file", "log-format", "listen", "label", "keys"];
+
+/// The settings in dtq.toml, each in the form of its environment variable.
+#[derive(Debug, Default)]
+pub struct ConfigFile(BTreeMap<String, String>);
 
 impl ConfigFile {
+    /// Returns the value of a setting.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
     /// Returns the store's URL. An empty URL counts as missing.
-    pub fn url(&self) -> Option<&str> {
-        self.url.as_deref().filter(|url| !url.is_empty())
+    pub(super) fn url(&self) -> Option<&str> {
+        self.get("url").filter(|url| !url.is_empty())
     }
 
     /// Reads the given file, or dtq.toml if it exists, and returns the settings with the path.
@@ -49,12 +41,38 @@ impl ConfigFile {
             }
             Err(error) => return Err(format!("the settings file {} cannot be read: {error}", path.display())),
         };
-        // The parser's full message quotes the line, and a line with a URL may contain a password. Only the short
-        // message is kept.
-        let file = toml::from_str(&text).map_err(|error| {
-            let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
-            format!("the settings file {}, line {line}: {}", path.display(), error.message())
-        })?;
+        let error_at = |offset: usize, message: &str| {
+            let line = text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1;
+            format!("the settings file {}, line {line}: {message}", path.display())
+        };
+        // The parser's full message quotes the line, and a line with a URL may contain a password.
+        let entries: BTreeMap<Spanned<String>, Value> = toml::from_str(&text)
+            .map_err(|error| error_at(error.span().map_or(0, |span| span.start), error.message()))?;
+
+        let mut file = Self::default();
+        for (name, value) in entries {
+            let value = as_text(name.get_ref(), &value).map_err(|error| error_at(name.span().start, &error))?;
+            file.0.insert(name.into_inner(), value);
+        }
         Ok((file, path))
     }
+}
+
+/// Checks the name and the type of a setting.
+fn as_text(name: &str, value: &Value) -> Result<String, String> {
+    let setting = SETTINGS.iter().find(|setting| setting.name == name);
+    if setting.is_none() && !OF_PROCESS.contains(&name) {
+        let known = Vec::from_iter(OF_PROCESS.into_iter().chain(SETTINGS.iter().map(|setting| setting.name)));
+        return Err(suggest::unknown_field(name, &known));
+    }
+
+    let (text, expected) = if name == "keys" || setting.is_some_and(WorkerSetting::is_list) {
+        let items = value.as_array().and_then(|items| items.iter().map(Value::as_str).collect::<Option<Vec<_>>>());
+        (items.map(|items| items.join(",")), "an array of strings")
+    } else if setting.is_some_and(WorkerSetting::is_integer) {
+        (value.as_integer().map(|number| number.to_string()), "an integer")
+    } else {
+        (value.as_str().map(str::to_owned), "a string")
+    };
+    text.ok_or_else(|| format!("`{name}` must be {expected}"))
 }

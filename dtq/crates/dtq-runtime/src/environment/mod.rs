@@ -1,4 +1,4 @@
-//! What a process takes from its surroundings: its store, its settings file, its shutdown signals and its traces.
+//! What a process takes from its surroundings: its store, its settings, its shutdown signals and its traces.
 
 #[cfg(feature = "cli")]
 pub mod config_file;
@@ -6,3 +6,6 @@ pub mod connect;
 pub mod signals;
 #[cfg_attr(not(feature = "otel"), path = "no_traces.rs")]
 pub(crate) mod traces;
+pub(crate) mod worker_config;
+#[cfg(feature = "cli")]
+pub mod worker_settings;

@@ -31,6 +31,7 @@ use super::ownership;
 use super::status::{Activity, RETRY_PAUSE, Status};
 use super::table::{Batch, Omit, Outbox, Postponement, RowState};
 use crate::client::Client;
+use crate::environment::worker_config::DEFAULT_OUTBOX_POLL;
 use crate::registry::{Registry, RegistryError};
 use crate::workflow::relay_progress::RelayProgress;
 
@@ -79,7 +80,7 @@ pub struct Relay {
 
 impl Relay {
     /// The default time between two reads of an outbox without due rows.
-    pub const DEFAULT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+    pub const DEFAULT_POLL_INTERVAL: Duration = DEFAULT_OUTBOX_POLL;
 
     /// Creates a relay from the outbox in a database to the store of a client.
     ///

@@ -18,13 +18,13 @@ use super::attempt::settle::Finished;
 use super::claim::claim_request;
 use super::claim::queue::Queue;
 use super::claim::schedule_runs::{self, FailedRuns};
-use super::config::WorkerConfig;
 use super::declared_schedules::DeclaredSchedules;
 use super::leases::reports;
 use super::state::WorkerState;
 use super::state::capacity::{Capacity, Permits};
 use crate::client::Client;
 use crate::context::shared_state::States;
+use crate::environment::worker_config::WorkerConfig;
 use crate::registry::Registry;
 use crate::workflow::runtime::Host;
 

@@ -5,7 +5,6 @@ pub mod app;
 pub(crate) mod attempt;
 mod by_queue;
 mod claim;
-pub(crate) mod config;
 mod declared_schedules;
 pub(crate) mod errors;
 pub mod health;
@@ -20,7 +19,6 @@ pub(crate) mod state;
 mod subscriptions;
 mod unreadable_workflows;
 
-pub use config::{QueueOrder, WorkerConfig};
 pub use errors::WorkerError;
 pub use health::liveness::Liveness;
 pub use health::readiness::Readiness;
@@ -28,3 +26,5 @@ pub use health::subscriber_stats::SubscriberStats;
 pub use lifecycle::{RunningWorker, ShutdownReport, Worker};
 #[cfg(feature = "sqlite")]
 pub(crate) use manual::{Claimed, ManualWorker, run_due_schedules};
+
+pub use crate::environment::worker_config::{QueueOrder, WorkerConfig};

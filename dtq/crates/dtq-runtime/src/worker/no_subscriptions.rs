@@ -4,13 +4,13 @@ use std::sync::{Arc, Mutex};
 
 use dtq_core::store::StoreError;
 
-use super::config::WorkerConfig;
 use super::errors::WorkerError;
 use super::health::readiness::LoopMonitor;
 use super::health::subscriber_stats::SubscriberStats;
 use super::state::WorkerState;
 use crate::client::Client;
 use crate::context::shared_state::States;
+use crate::environment::worker_config::WorkerConfig;
 
 #[derive(Debug, Default)]
 pub(crate) struct Subscribers;

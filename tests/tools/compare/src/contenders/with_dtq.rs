@@ -57,7 +57,9 @@ impl Dtq {
             _ => vec!["high".parse()?],
         };
         let mut config = WorkerConfig::new().queues(queues);
-        config.concurrency = concurrency.unwrap_or(config.concurrency);
+        if let Some(concurrency) = concurrency {
+            config = config.concurrency(concurrency);
+        }
         Ok(Self { url: url.to_owned(), client, scenario, config, worker: None })
     }
 }

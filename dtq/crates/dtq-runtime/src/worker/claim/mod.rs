@@ -24,11 +24,11 @@ use schedule_runs::FailedRuns;
 use tokio::time::Instant;
 
 use super::attempt::execute::Executor;
-use super::config::{QueueOrder, WorkerConfig};
 use super::health::outage::Outage;
 use super::health::readiness::LoopMonitor;
 use super::state::WorkerState;
 use super::state::capacity::Capacity;
+use crate::environment::worker_config::{QueueOrder, WorkerConfig};
 
 pub(crate) struct ClaimLoop {
     kind: ClaimKind,

@@ -13,7 +13,7 @@ use super::activity::{QueueActivity, Visit};
 use super::functions::needs_thread;
 use super::queue::Queue;
 use super::{ClaimLoop, claim_request};
-use crate::worker::config::QueueOrder;
+use crate::environment::worker_config::QueueOrder;
 use crate::worker::state::capacity::Permits;
 
 /// The result of a claim round.

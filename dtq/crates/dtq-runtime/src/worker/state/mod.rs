@@ -21,7 +21,6 @@ use self::isolation::Isolation;
 use self::leases::HeldLeases;
 use self::slots::Slots;
 use self::unknown_tasks::UnknownTasks;
-use super::config::WorkerConfig;
 use super::health::contact::StoreContact;
 use super::health::counts::AttemptMetrics;
 use super::health::liveness::Liveness;
@@ -30,6 +29,7 @@ use super::pruning::Pruner;
 use crate::client::Client;
 use crate::context::progress::PendingReports;
 use crate::context::shared_state::States;
+use crate::environment::worker_config::WorkerConfig;
 use crate::registry::Registry;
 use crate::workflow::runtime::{Host, Runtime};
 

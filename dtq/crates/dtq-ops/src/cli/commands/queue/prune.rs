@@ -3,11 +3,11 @@
 use bytesize::ByteSize;
 use clap::Args;
 use dtq_core::types::QueueName;
+use dtq_runtime::environment::worker_settings::size;
 
 use crate::cli::confirm::Confirmation;
 use crate::cli::error::CliResult;
 use crate::cli::session::Session;
-use crate::cli::settings::size;
 use crate::common::queues::queues_or_all;
 use crate::text::phrases::count;
 use crate::views::PrunedView;

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use dtq_core::types::QueueName;
 
-use crate::outbox::Relay;
+pub(crate) const DEFAULT_OUTBOX_POLL: Duration = Duration::from_millis(100);
 
 /// The number of missed heartbeats after which other workers reclaim a worker's tasks.
 const MISSED_HEARTBEATS: u32 = 4;
 
 /// The settings of a [`Worker`](crate::Worker).
 ///
-/// Start with [`WorkerConfig::new`] and chain the setters, or assign to the fields. [`Worker::new`](crate::Worker::new)
+/// Start with [`WorkerConfig::new`] and chain the setters. [`Worker::new`](crate::Worker::new)
 /// validates the result. A [`#[dtq::main]`](https://docs.rs/dtq/latest/dtq/attr.main.html) program builds its settings from flags, environment
 /// variables and `dtq.toml` instead.
 ///
@@ -30,67 +30,28 @@ const MISSED_HEARTBEATS: u32 = 4;
 /// # Ok::<(), dtq::types::NameError>(())
 /// ```
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct WorkerConfig {
-    /// The queues to claim from, with their weights. If empty, the worker uses every queue that a registered
-    /// task names, with equal weights so that none of them starves.
-    pub queues: Vec<(QueueName, u32)>,
-    /// How the worker chooses between the queues in `queues`; [`QueueOrder::Strict`] by default.
-    pub order: QueueOrder,
-    /// The maximum number of tasks that run at the same time; 64 by default.
-    pub concurrency: usize,
-    /// The maximum number of plain functions that run at the same time; the number of CPU cores by default. Raise it
-    /// for functions that mostly wait, such as for a database.
-    pub threads: usize,
-    /// The duration of a lease; 30 s by default. The worker renews it after a third of this time, so it does not limit
-    /// how long a task may run.
-    ///
-    /// Each lease carries a fencing token (Kleppmann, *Designing Data-Intensive Applications*, chapter 8). Once a task
-    /// has been reclaimed, the store rejects results and reports that carry the old token. Give all workers of a queue
-    /// the same lease.
+    pub(crate) queues: Vec<(QueueName, u32)>,
+    pub(crate) order: QueueOrder,
+    pub(crate) concurrency: usize,
+    pub(crate) threads: usize,
+    #[doc(hidden)]
     pub lease: Duration,
-    /// How long a shutdown waits for running tasks; 30 s by default.
-    pub drain_timeout: Duration,
-    /// How long an async function may keep running after its task is cancelled or its lease is lost, before the worker
-    /// drops it; 10 s by default.
-    pub cancel_grace: Duration,
-    /// The time between heartbeats; 2 s by default, and at most a quarter of the lease.
-    ///
-    /// The heartbeat timeout is four times as long. If a worker sends no heartbeat for that time, other
-    /// workers reclaim its tasks. A worker reclaims tasks only after a whole heartbeat timeout of contact
-    /// with the store. This also applies after its start and after an outage.
+    pub(crate) drain_timeout: Duration,
+    pub(crate) cancel_grace: Duration,
+    #[doc(hidden)]
     pub heartbeat: Duration,
-    /// The largest encoded result in bytes; 16 MiB by default. A larger result fails its task.
-    pub max_result: usize,
-    /// The size of the cache of suspended [workflows](crate::Flow) in bytes; 16 MiB by default, or about 1,500
-    /// workflows. The worker replays the whole history of a workflow that is not cached. Zero turns the cache off.
-    pub workflow_cache: usize,
-    /// How long an idle worker waits before it polls the store; 3 s by default. The interval is shorter if
-    /// leases or heartbeats are short.
-    ///
-    /// New tasks and due tasks wake a worker without polling. Polling finds the tasks of workers that died.
+    pub(crate) max_result: usize,
+    pub(crate) workflow_cache: usize,
+    #[doc(hidden)]
     pub poll: Duration,
-    /// The time between two reads of an [outbox](crate::App::outbox) without due rows; 100 ms by default.
-    pub outbox_poll: Duration,
-    /// How long store calls may fail before the worker is not ready; 10 s by default. See
-    /// [`Readiness`](crate::Readiness).
-    pub ready_threshold: Duration,
-    /// How long a loop of the worker may be stuck before the worker is stalled; 2 min by default. See
-    /// [`Liveness`](crate::Liveness).
-    pub stall_timeout: Duration,
-    /// The approximate number of bytes that the records of finished tasks may use in each queue. Beyond that, the
-    /// worker [prunes](crate::Queue::prune) the records that would expire soonest.
-    ///
-    /// The default (`None`) is 512 MiB. On a Redis server with `maxmemory`, it is a tenth of that memory, or a
-    /// hundredth while the server is over 80 % full.
-    pub retention_size: Option<u64>,
-    /// How long a task may wait for a worker that has its task function; 24 h by default. After that it
-    /// becomes a dead letter, unless a live worker of its queue has the function.
-    pub unknown_task_timeout: Duration,
-    /// The version of the program, which the dashboard shows. The default is the value of `DTQ_VERSION`. Without it,
-    /// `#[dtq::main]` uses the version of its package.
+    pub(crate) outbox_poll: Duration,
+    pub(crate) ready_threshold: Duration,
+    pub(crate) stall_timeout: Duration,
+    pub(crate) retention_size: Option<u64>,
+    pub(crate) unknown_task_timeout: Duration,
+    #[doc(hidden)]
     pub version: String,
-    /// The server that subscribers read from; the store's server by default.
     pub(crate) subscribe_url: Option<ServerUrl>,
 }
 
@@ -132,7 +93,7 @@ impl Default for WorkerConfig {
             max_result: 16 * 1024 * 1024,
             workflow_cache: 16 * 1024 * 1024,
             poll: Duration::from_secs(3),
-            outbox_poll: Relay::DEFAULT_POLL_INTERVAL,
+            outbox_poll: DEFAULT_OUTBOX_POLL,
             ready_threshold: Duration::from_secs(10),
             stall_timeout: Duration::from_secs(120),
             retention_size: None,
@@ -150,6 +111,8 @@ impl WorkerConfig {
     }
 
     /// Claims from these queues, in this order. See [`QueueOrder::Strict`].
+    ///
+    /// By default, the worker uses every queue that a registered task names, with equal weights so that none of them starves.
     pub fn queues(mut self, queues: impl IntoIterator<Item = QueueName>) -> Self {
         self.queues = queues.into_iter().map(|queue| (queue, 1)).collect();
         self.order = QueueOrder::Strict;
@@ -170,33 +133,52 @@ impl WorkerConfig {
     }
 
     /// Sets the maximum number of plain functions that run at once. It must be at least 1; the default is the number of
-    /// CPU cores.
+    /// CPU cores. Raise it for functions that mostly wait, such as for a database.
     pub fn threads(mut self, functions: usize) -> Self {
         self.threads = functions;
         self
     }
 
-    /// Sets the [largest encoded result](#structfield.max_result) in bytes. The default is 16 MiB.
+    /// Sets the largest encoded result in bytes; 16 MiB by default. A larger result fails its task.
     pub fn max_result(mut self, bytes: usize) -> Self {
         self.max_result = bytes;
         self
     }
 
-    /// Sets the [size of the workflow cache](#structfield.workflow_cache) in bytes. The default is 16 MiB.
+    /// Sets the size of the cache of suspended [workflows](crate::Flow) in bytes; 16 MiB by default, or about 1,500
+    /// workflows. The worker replays the whole history of a workflow that is not cached. Zero turns the cache off.
     pub fn workflow_cache(mut self, bytes: usize) -> Self {
         self.workflow_cache = bytes;
         self
     }
 
-    /// Sets the [lease duration](#structfield.lease), from 100 ms to 24 h. The default is 30 s.
+    /// Sets the duration of a lease, from 100 ms to 24 h; 30 s by default. The worker renews it after a third of this time, so it does not limit
+    /// how long a task may run.
+    ///
+    /// Each lease carries a fencing token (Kleppmann, *Designing Data-Intensive Applications*, chapter 8). Once a task
+    /// has been reclaimed, the store rejects results and reports that carry the old token. Give all workers of a queue
+    /// the same lease.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;
         self
     }
 
-    /// Sets the [heartbeat interval](#structfield.heartbeat), from 100 ms to 24 h. The default is 2 s.
+    /// Sets the time between heartbeats, from 100 ms to 24 h; 2 s by default, and at most a quarter of the lease.
+    ///
+    /// The heartbeat timeout is four times as long. If a worker sends no heartbeat for that time, other
+    /// workers reclaim its tasks. A worker reclaims tasks only after a whole heartbeat timeout of contact
+    /// with the store. This also applies after its start and after an outage.
     pub fn heartbeat(mut self, interval: Duration) -> Self {
         self.heartbeat = interval;
+        self
+    }
+
+    /// Sets how long an idle worker waits before it polls the store; 3 s by default. The interval is shorter if
+    /// leases or heartbeats are short.
+    ///
+    /// New tasks and due tasks wake a worker without polling. Polling finds the tasks of workers that died.
+    pub fn poll(mut self, interval: Duration) -> Self {
+        self.poll = interval;
         self
     }
 
@@ -233,8 +215,11 @@ impl WorkerConfig {
         self
     }
 
-    /// Sets the [space for records of finished tasks](#structfield.retention_size) in each queue, in bytes. The
-    /// default is 512 MiB, or a tenth of Redis's `maxmemory` if that is set.
+    /// Sets the approximate number of bytes that the records of finished tasks may use in each queue. Beyond that, the
+    /// worker [prunes](crate::Queue::prune) the records that would expire soonest.
+    ///
+    /// The default is 512 MiB. On a Redis server with `maxmemory`, it is a tenth of that memory, or a
+    /// hundredth while the server is over 80 % full.
     pub fn retention_size(mut self, bytes: u64) -> Self {
         self.retention_size = Some(bytes);
         self
@@ -291,8 +276,7 @@ impl WorkerConfig {
         self.poll.min(self.heartbeat_interval() * 3 / 2)
     }
 
-    #[doc(hidden)]
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         const MIN_LEASE: Duration = Duration::from_millis(100);
         const MIN_POLL: Duration = Duration::from_millis(1);
         const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);

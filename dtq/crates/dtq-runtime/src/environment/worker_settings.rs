@@ -1,0 +1,203 @@
+//! The settings of a worker by name. This table defines their flags, their environment variables and their keys in dtq.toml.
+
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use dtq_core::types::QueueName;
+
+use super::worker_config::WorkerConfig;
+
+/// One setting of a worker.
+#[derive(Debug)]
+pub struct WorkerSetting {
+    /// Its flag without the leading hyphens, which is also its key in dtq.toml.
+    pub name: &'static str,
+    /// Its description.
+    pub help: &'static str,
+    /// The description of its default.
+    pub default: &'static str,
+    setter: Setter,
+}
+
+/// A method of [`WorkerConfig`], by the kind of its value.
+#[derive(Debug)]
+enum Setter {
+    Queues,
+    Count(fn(WorkerConfig, usize) -> WorkerConfig),
+    Duration(fn(WorkerConfig, Duration) -> WorkerConfig),
+    Size(fn(WorkerConfig, u64) -> WorkerConfig),
+    Memory(fn(WorkerConfig, usize) -> WorkerConfig),
+    Url(fn(WorkerConfig, String) -> WorkerConfig),
+}
+
+/// All settings.
+pub const SETTINGS: &[WorkerSetting] = &[
+    WorkerSetting {
+        name: "queues",
+        help: "The queues to claim tasks from, in order of preference; write NAME=WEIGHT to serve them by weight instead",
+        default: "the queues of the program's tasks",
+        setter: Setter::Queues,
+    },
+    WorkerSetting {
+        name: "concurrency",
+        help: "The maximum number of tasks that run at once",
+        default: "64",
+        setter: Setter::Count(WorkerConfig::concurrency),
+    },
+    WorkerSetting {
+        name: "threads",
+        help: "The maximum number of blocking (non-async) task functions that run at once",
+        default: "the number of CPU cores",
+        setter: Setter::Count(WorkerConfig::threads),
+    },
+    WorkerSetting {
+        name: "lease",
+        help: "How long a lease lasts without renewal",
+        default: "30s",
+        setter: Setter::Duration(WorkerConfig::lease),
+    },
+    WorkerSetting {
+        name: "drain-timeout",
+        help: "How long a shutdown waits for running tasks",
+        default: "30s",
+        setter: Setter::Duration(WorkerConfig::drain_timeout),
+    },
+    WorkerSetting {
+        name: "cancel-grace",
+        help: "How long a task may keep running after it is cancelled or loses its lease",
+        default: "10s",
+        setter: Setter::Duration(WorkerConfig::cancel_grace),
+    },
+    WorkerSetting {
+        name: "subscribe-url",
+        help: "The server that subscribers read messages from, as redis://HOST:PORT/DB",
+        default: "the store",
+        setter: Setter::Url(WorkerConfig::subscribe_url),
+    },
+    WorkerSetting {
+        name: "outbox-poll",
+        help: "How often to poll an outbox that has no due rows",
+        default: "100ms",
+        setter: Setter::Duration(WorkerConfig::outbox_poll),
+    },
+    WorkerSetting {
+        name: "ready-threshold",
+        help: "The worker fails its readiness probe after being unable to claim tasks for this long",
+        default: "10s",
+        setter: Setter::Duration(WorkerConfig::ready_threshold),
+    },
+    WorkerSetting {
+        name: "stall-timeout",
+        help: "The worker fails its liveness probe when one of its loops is stuck for this long",
+        default: "2m",
+        setter: Setter::Duration(WorkerConfig::stall_timeout),
+    },
+    WorkerSetting {
+        name: "retention-size",
+        help: "How much space the records of finished tasks may use in each queue",
+        default: "512MiB, or a tenth of Redis's maxmemory",
+        setter: Setter::Size(WorkerConfig::retention_size),
+    },
+    WorkerSetting {
+        name: "max-result",
+        help: "The largest encoded result; a larger one fails its task",
+        default: "16MiB",
+        setter: Setter::Memory(WorkerConfig::max_result),
+    },
+    WorkerSetting {
+        name: "workflow-cache",
+        help: "The size of the cache of suspended workflows; 0 turns it off",
+        default: "16MiB",
+        setter: Setter::Memory(WorkerConfig::workflow_cache),
+    },
+    WorkerSetting {
+        name: "unknown-task-timeout",
+        help: "How long a task may wait for a worker that has its task function before it becomes a dead letter",
+        default: "24h",
+        setter: Setter::Duration(WorkerConfig::unknown_task_timeout),
+    },
+];
+
+impl WorkerSetting {
+    /// Parses a value, and sets it in valid settings.
+    pub fn apply(&self, config: WorkerConfig, text: &str) -> Result<WorkerConfig, String> {
+        let config = match self.setter {
+            Setter::Queues => queues(config, text)?,
+            Setter::Count(set) => set(config, count(text)?),
+            Setter::Duration(set) => set(config, duration(text)?),
+            Setter::Size(set) => set(config, size(text)?),
+            Setter::Memory(set) => set(config, size(text)?.try_into().unwrap_or(usize::MAX)),
+            Setter::Url(set) => set(config, text.to_owned()),
+        };
+        config.check().map(|()| config)
+    }
+
+    /// Returns true if the value is a list, separated by commas.
+    pub const fn is_list(&self) -> bool {
+        matches!(self.setter, Setter::Queues)
+    }
+
+    pub(super) const fn is_integer(&self) -> bool {
+        matches!(self.setter, Setter::Count(_))
+    }
+
+    /// Returns the placeholder of the value in `--help`.
+    pub const fn value_name(&self) -> &'static str {
+        match self.setter {
+            Setter::Queues => "NAME,...",
+            Setter::Count(_) => "N",
+            Setter::Duration(_) => "DURATION",
+            Setter::Size(_) | Setter::Memory(_) => "SIZE",
+            Setter::Url(_) => "URL",
+        }
+    }
+}
+
+fn duration(text: &str) -> Result<Duration, String> {
+    humantime::parse_duration(text).map_err(|error| format!("{text:?} is not a duration such as 30s or 1m30s: {error}"))
+}
+
+/// Parses a size into bytes.
+pub fn size(text: &str) -> Result<u64, String> {
+    text.parse().map(|ByteSize(bytes)| bytes).map_err(|_| format!("{text:?} is not a size such as 100MiB or 2GB"))
+}
+
+fn count(text: &str) -> Result<usize, String> {
+    text.trim().parse().map_err(|_| format!("{text:?} is not a whole number such as 8"))
+}
+
+fn queues(config: WorkerConfig, list: &str) -> Result<WorkerConfig, String> {
+    let invalid = |text: &str, rule: String| format!("{text:?}: {rule}");
+    let mut plain = Vec::new();
+    let mut weighted = Vec::new();
+    for text in list.split(',').filter(|_| !list.is_empty()) {
+        let (name, weight) = text.split_once('=').map_or((text, None), |(name, weight)| (name, Some(weight)));
+        let name = QueueName::new(name.trim()).map_err(|error| invalid(text, error.to_string()))?;
+        match weight {
+            None => plain.push(name),
+            Some(weight) => match weight.trim().parse::<u32>() {
+                Ok(weight @ 1..) => weighted.push((name, weight)),
+                _ => return Err(invalid(text, "a weight must be a whole number, 1 or more".into())),
+            },
+        }
+    }
+    match (plain.is_empty(), weighted.is_empty()) {
+        (true, true) => Err(invalid("", "name at least one queue".into())),
+        (false, true) => Ok(config.queues(plain)),
+        (true, false) => Ok(config.weighted_queues(weighted)),
+        (false, false) => Err(invalid(list, "give either all queues or none of them a weight".into())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_help_names_the_real_defaults() {
+        for setting in SETTINGS.iter().filter(|setting| !setting.default.contains(' ')) {
+            let config = setting.apply(WorkerConfig::new(), setting.default).unwrap();
+            assert_eq!(format!("{config:?}"), format!("{:?}", WorkerConfig::new()), "{}", setting.name);
+        }
+    }
+}
