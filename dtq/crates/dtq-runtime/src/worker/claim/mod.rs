@@ -15,9 +15,9 @@ use dtq_core::internal::lock;
 use dtq_core::store::{BATCH, Claim, ClaimKind, Result, WaitRequest};
 use dtq_core::types::{QueueName, WorkerId};
 use functions::{Functions, ThreadRequest};
-use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use queue::Queue;
 use round::Round;
 use schedule_runs::FailedRuns;
@@ -29,19 +29,18 @@ use super::health::readiness::LoopMonitor;
 use super::state::WorkerState;
 use super::state::capacity::Capacity;
 use crate::environment::worker_config::{QueueOrder, WorkerConfig};
+use crate::worker::health::observer::CallObserver;
 
 pub(crate) struct ClaimLoop {
     kind: ClaimKind,
     executor: Executor,
-    monitor: LoopMonitor,
+    observer: CallObserver,
     capacity: Capacity,
     functions: Functions,
     queues: Vec<Queue>,
     failed_runs: FailedRuns,
     /// True while the loop has capacity, but no ready tasks. It then claims by itself when a schedule is due.
     idle: AtomicBool,
-    /// True if the latest claim failed.
-    is_failing: AtomicBool,
 }
 
 /// The maximum number of concurrent claim rounds while the queues are long.
@@ -76,13 +75,12 @@ impl ClaimLoop {
         let claim_loop = |(kind, queues, capacity)| Self {
             kind,
             executor: executor.clone(),
-            monitor: monitor.for_another_loop(),
+            observer: CallObserver::new(monitor, &worker.liveness),
             capacity,
             functions: Functions::new(kind, registry, executor.worker.slots.functions.clone()),
             queues,
             failed_runs: FailedRuns::default(),
             idle: AtomicBool::new(false),
-            is_failing: AtomicBool::new(false),
         };
         used.map(claim_loop).collect()
     }
@@ -218,10 +216,8 @@ impl ClaimLoop {
             }
         };
 
-        self.monitor.call_started(Instant::now() + timeout);
-        let _pending = worker.liveness.blocking_call("wait for tasks", timeout);
-        let waited = worker.stopping.run_until_cancelled(woken).await.transpose()?;
-        self.monitor.call_succeeded();
+        let wait = worker.stopping.run_until_cancelled(woken).map(Option::transpose);
+        let waited = self.observer.observe_blocking("wait for tasks", timeout, wait).await?;
         let Some(names) = waited else { return Ok(()) };
 
         let positions =

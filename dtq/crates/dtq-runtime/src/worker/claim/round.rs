@@ -1,6 +1,7 @@
 //! A claim round: claims from the queues that may have work, in the configured order, until the permits are used up.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -85,17 +86,12 @@ impl ClaimLoop {
     /// show whether it works again, because a store that rejects writes still answers a lookup.
     pub(super) async fn look_up(&self, positions: Vec<usize>, lacks_threads: bool) -> Vec<(usize, Option<Duration>)> {
         let mut times = vec![Some(Duration::ZERO); positions.len()];
-        if !self.is_failing.load(Ordering::Relaxed) {
+        if !self.observer.is_failing() {
             let worker = self.worker();
-            self.monitor.call_started(Instant::now());
-            let _pending = worker.liveness.call("claim tasks");
             let queues = positions.iter().map(|&position| self.queues[position].name.clone()).collect();
             let query = WorkQuery { kind: self.kind, queues, unknown: self.skipped_names(lacks_threads) };
-            match worker.store().next_work(query).await {
-                Ok(found) => {
-                    self.monitor.call_succeeded();
-                    times = found;
-                }
+            match self.observer.observe("claim tasks", worker.store().next_work(query)).await {
+                Ok(found) => times = found,
                 Err(error) => tracing::debug!(%error, "idle queues could not be identified; claiming from every queue"),
             }
         }
@@ -150,15 +146,14 @@ impl ClaimLoop {
     }
 
     pub(super) async fn claim(&self, queue: &Queue, options: ClaimOptions) -> Result<ClaimReply> {
+        self.observer.observe("claim tasks", pin!(self.send_claim(queue, options))).await
+    }
+
+    async fn send_claim(&self, queue: &Queue, options: ClaimOptions) -> Result<ClaimReply> {
         let ClaimOptions { max, functions, accepts_suspect, redeliver } = options;
         let worker = self.worker();
-        self.monitor.call_started(Instant::now());
-        let _pending = worker.liveness.call("claim tasks");
         if self.claims_tasks() {
-            queue
-                .declare_limits(worker.store())
-                .await
-                .inspect_err(|_| self.is_failing.store(true, Ordering::Relaxed))?;
+            queue.declare_limits(worker.store()).await?;
             failpoint::reach("claim", "before");
         }
 
@@ -178,10 +173,8 @@ impl ClaimLoop {
             failpoint::reach("reclaim", "applied");
         }
 
-        self.is_failing.store(claimed.is_err(), Ordering::Relaxed);
         match &claimed {
             Ok(claimed) => {
-                self.monitor.call_succeeded();
                 if self.claims_tasks() {
                     queue.claimed(claimed);
                 }

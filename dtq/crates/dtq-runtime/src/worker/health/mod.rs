@@ -3,6 +3,7 @@
 pub(crate) mod contact;
 pub mod counts;
 pub(crate) mod liveness;
+pub(crate) mod observer;
 pub(crate) mod outage;
 pub(crate) mod readiness;
 pub(crate) mod subscriber_stats;

@@ -85,7 +85,7 @@ impl Subscriptions {
             let inbox = broker.open(&registration.def, &WorkerId::named(format!("{}.{n}", worker.id)));
             let subscription = Arc::new(Subscription::new(*registration, inbox, worker.clone(), shared_outage.clone()));
             log_start(&subscription, broker.address());
-            let reader = Reader::new(subscription.clone(), monitor.for_another_loop());
+            let reader = Reader::new(subscription.clone(), monitor);
             let over = subscription.reader_stopped.clone();
             worker.tracker.spawn(in_process(async move {
                 supervise("read messages", || reader.run()).await;

@@ -8,19 +8,21 @@ use tokio::time::Instant;
 
 use super::MAX_BLOCK;
 use super::subscription::Subscription;
+use crate::worker::health::observer::CallObserver;
 use crate::worker::health::readiness::LoopMonitor;
 
 pub(crate) struct Reader {
     subscription: Arc<Subscription>,
     /// One permit for each message that this worker may hold for the subscriber.
     permits: Arc<Semaphore>,
-    monitor: LoopMonitor,
+    observer: CallObserver,
 }
 
 impl Reader {
-    pub(crate) fn new(subscription: Arc<Subscription>, monitor: LoopMonitor) -> Self {
+    pub(crate) fn new(subscription: Arc<Subscription>, monitor: &LoopMonitor) -> Self {
+        let observer = CallObserver::new(monitor, &subscription.worker.liveness);
         let permits = subscription.max_messages().min(Semaphore::MAX_PERMITS);
-        Self { subscription, permits: Arc::new(Semaphore::new(permits)), monitor }
+        Self { subscription, permits: Arc::new(Semaphore::new(permits)), observer }
     }
 
     /// Reads messages until the worker stops. A pending read is never dropped, because its messages would be
@@ -60,20 +62,14 @@ impl Reader {
     }
 
     async fn prepare(&self) -> Result<()> {
-        self.monitor.call_started(Instant::now());
-        self.subscription.inbox.prepare().await?;
-        self.monitor.call_succeeded();
-        Ok(())
+        self.observer.observe("read messages", self.subscription.inbox.prepare()).await
     }
 
     /// Reads messages and starts them. Returns true if any was a suspect.
     async fn read(&self, permits: OwnedSemaphorePermit) -> Result<bool> {
         let block = self.subscription.worker.config.poll.min(MAX_BLOCK);
-        self.monitor.call_started(Instant::now() + block);
-        let pending = self.subscription.worker.liveness.blocking_call("read messages", block);
-        let messages = self.subscription.inbox.read(permits.num_permits(), block).await?;
-        drop(pending);
-        self.monitor.call_succeeded();
+        let read = self.subscription.inbox.read(permits.num_permits(), block);
+        let messages = self.observer.observe_blocking("read messages", block, read).await?;
         Ok(self.subscription.start_isolated(messages, permits).await)
     }
 }
