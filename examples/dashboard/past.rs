@@ -79,9 +79,7 @@ async fn add_load(client: &Client) -> anyhow::Result<()> {
             continue;
         }
         let retried = u64::from(queue == "webhooks" && fastrand::u8(..10) == 0);
-        let mut counts = AttemptCounts::default();
-        counts.succeeded = tasks as u64;
-        counts.retried = retried;
+        let mut counts = AttemptCounts { succeeded: tasks as u64, retried, ..AttemptCounts::default() };
         for _ in 0..tasks {
             counts.waits.record(Duration::from_millis(fastrand::u64(..20)));
             counts.durations.record(Duration::from_millis(fastrand::u64(100..1500)));

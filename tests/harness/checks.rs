@@ -74,7 +74,7 @@ fn run(world: impl Future<Output = World>, check: Check) -> World {
 macro_rules! with {
     ($base:expr, $($field:ident = $value:expr),+ $(,)?) => {{
         let mut changed = $base;
-        $(changed.$field = $value;)+
+        $({ changed.$field = $value; })+
         changed
     }};
 }

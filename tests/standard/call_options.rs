@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use axum::http::{Request, StatusCode};
+use axum::http::Request;
 use dtq::types::{Record, TaskId};
 use dtq::web::Role;
 use dtq::{Call, Idempotency, OnConflict, Unique, Until};
@@ -55,13 +55,9 @@ async fn by_request(w: &World, number: u32, options: &Value) -> Result<TaskId, S
     let mut body = options.clone();
     (body["task"], body["queue"], body["payload"]) = (json!("with_options"), json!("http"), json!({"number": number}));
     let request = Request::post("/api/v1/tasks").header("content-type", "application/json");
-    let reply = send(&site(w, Role::Operate), request, &body.to_string()).await;
-    let json: Value = serde_json::from_str(&reply.body).unwrap();
-    if reply.status < StatusCode::BAD_REQUEST {
-        Ok(json["id"].as_str().unwrap().parse().unwrap())
-    } else {
-        Err(reply.body)
-    }
+    let reply = send(&site(w, Role::Operate), request, body.to_string()).await;
+    let json: Value = serde_json::from_str(&reply.html).unwrap();
+    if reply.status < 400 { Ok(json["id"].as_str().unwrap().parse().unwrap()) } else { Err(reply.html) }
 }
 
 /// Makes two calls, and describes the task of the first and the reply to the second.

@@ -54,6 +54,6 @@ fn main() {
     let _ = nothing::enqueue();
     #[allow(deprecated)]
     let _ = old::enqueue(vec![(1, None)]);
-    assert_eq!((nested::DEF.policy.max_attempts.unwrap(), nested::DEF.aliases), (7, &["older"][..]));
+    assert_eq!((nested::DEF.policy.max_attempts, nested::DEF.aliases), (Some(7), &["older"][..]));
     assert_eq!(two_of_one_name::enqueue(3, 1).args().argument, 3);
 }

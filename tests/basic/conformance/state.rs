@@ -112,7 +112,6 @@ async fn every_transition_writes_an_event(w: &World) {
             (_, DeadLettered) => &[EventKind::DeadLettered],
             (_, Cancelled) => &[EventKind::Cancelled],
             (_, Expired) => &[EventKind::Expired],
-            (_, other) => panic!("add the events of {other} to this table"),
         };
         assert_eq!(&w.events_of(&id).await[before..], expected, "{from} to {to}");
     }

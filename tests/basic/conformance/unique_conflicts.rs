@@ -179,7 +179,7 @@ async fn a_waiting_task_can_be_brought_forward(w: &World) {
 
 async fn a_task_that_is_rescheduled_keeps_all_but_its_time_to_live(w: &World) {
     let policy = unique(OnConflict::Error).payload("\"old\"").priority(8).max_attempts(3);
-    let id = put_off(w, Status::Queued, policy.ttl(MINUTE * 300)).await;
+    let id = put_off(w, Status::Queued, policy.clone().ttl(MINUTE * 300)).await;
     let record = w.record(&id).await;
     assert_eq!((record.status, record.policy, record.priority.level()), (Status::Delayed, policy.build().policy, 8));
     assert_eq!((record.payload.as_ref(), record.unique_key.as_deref()), (&b"\"old\""[..], Some("k")));

@@ -68,8 +68,7 @@ impl Driver<'_> {
         let at = ledger.note(format!("tasks --check: {found:?}"));
         for tasks in &found {
             let reason = tasks["reason"].as_str().unwrap_or_default();
-            let workflows: Vec<dtq::types::TaskId> =
-                serde_json::from_value(tasks["workflows"].clone()).unwrap_or_default();
+            let workflows: Vec<TaskId> = serde_json::from_value(tasks["workflows"].clone()).unwrap_or_default();
             let is_deterministic = workflows.iter().any(|id| !ledger.in_unbiased_race.contains(id));
             let is_blocked = reason.contains("would be blocked") && !reason.contains(ON_PURPOSE);
             if is_blocked && is_deterministic && promises::can_replay_all(self.run, &ledger, self.version) {

@@ -401,6 +401,5 @@ fn count(stats: &mut QueueStats, status: Status) -> &mut u64 {
         Status::DeadLettered => &mut stats.dead_lettered,
         Status::Cancelled => &mut stats.cancelled,
         Status::Expired => &mut stats.expired,
-        other => panic!("the model does not count {other}"),
     }
 }

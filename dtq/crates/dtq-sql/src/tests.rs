@@ -10,8 +10,8 @@ use dtq_core::store::{
     TaskQuery, TaskStore, TelemetryStore, Transition, WaitRequest,
 };
 use dtq_core::types::{
-    Actor, Delivery, ErrorKind, EventCursor, EventKind, Failure, NewTask, Policy, Priority, QueueName, Status, TaskId,
-    Timestamp, WorkerId,
+    Actor, Delivery, ErrorKind, EventCursor, EventKind, Failure, NewTask, NonExhaustive, Policy, Priority, QueueName,
+    Status, TaskId, Timestamp, WorkerId,
 };
 use futures_util::FutureExt;
 use uuid::Uuid;
@@ -242,7 +242,10 @@ async fn the_log_is_bounded_and_read_in_pages() {
     let mut after = EventCursor::start();
     loop {
         let queues = vec![queue()];
-        let page = store.events(EventQuery { queues, after, limit: 100, wait: Duration::ZERO }).await.unwrap();
+        let page = store
+            .events(EventQuery { queues, after, limit: 100, wait: Duration::ZERO, _non_exhaustive: NonExhaustive })
+            .await
+            .unwrap();
         if page.events.is_empty() {
             break;
         }
@@ -274,7 +277,7 @@ async fn the_id_of_a_deleted_task_is_not_given_out_again() {
     let policy = Policy { retention: Duration::ZERO, ..Policy::DEFAULT };
     let mut ids = Vec::new();
     for _ in 0..3 {
-        ids.push(add(&store, NewTask { policy: policy, ..task() }).await);
+        ids.push(add(&store, NewTask { policy, ..task() }).await);
         settle(&store, &one(&store).await, Transition::Succeeded { result: None }).await;
     }
     assert_eq!(ids[0].time(), ids[2].time(), "the clock stands still");

@@ -14,6 +14,7 @@ static CALLS: Mutex<BTreeMap<&str, Calls>> = Mutex::new(BTreeMap::new());
 /// The calls of one operation.
 #[derive(Clone, Default)]
 pub struct Calls {
+    /// How long they took.
     pub durations: Histogram,
     /// By kind.
     pub errors: BTreeMap<&'static str, u64>,

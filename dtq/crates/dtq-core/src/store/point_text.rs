@@ -71,7 +71,15 @@ pub fn read(at: Timestamp, text: &str) -> Option<SeriesPoint> {
     let mut times = || Histogram { sum: Duration::from_micros(next()), buckets: std::array::from_fn(|_| next()) };
     Some(SeriesPoint {
         at,
-        counts: AttemptCounts { succeeded, retried, failed, other, waits: times(), durations: times() },
+        counts: AttemptCounts {
+            succeeded,
+            retried,
+            failed,
+            other,
+            waits: times(),
+            durations: times(),
+            _non_exhaustive: NonExhaustive,
+        },
         sample: (sampled > 0).then_some(QueueSample {
             queued,
             running,

@@ -109,6 +109,7 @@ mod tests {
             on_failure: Some(Arc::new(FailureHandler::new("alert", "failed"))),
             metadata: Metadata::from_iter([("team", "billing")]),
             policy: Policy { ttl: Some(Duration::from_millis(5)), ..Policy::DEFAULT },
+            _non_exhaustive: NonExhaustive,
         }
     }
 

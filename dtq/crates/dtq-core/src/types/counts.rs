@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use super::NonExhaustive;
+
 /// A histogram of durations, with fixed buckets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Histogram {
@@ -63,7 +65,6 @@ impl Histogram {
 
 /// Attempts that ended. An attempt whose worker was lost counts as `retried` or `failed`, without times.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AttemptCounts {
     /// Attempts that succeeded.
     pub succeeded: u64,
@@ -77,6 +78,8 @@ pub struct AttemptCounts {
     pub waits: Histogram,
     /// How long task functions ran. A batch counts once.
     pub durations: Histogram,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
 }
 
 impl AttemptCounts {

@@ -23,8 +23,8 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Returns the first word of the token, which names what the store has granted. Two leases of a queue have the same one only
-    /// if the store has lost the first claim.
+    /// Identifies the claimed entry. A Redis failover can lose a claim and deliver the same entry again. The worker then holds two
+    /// leases with one grant, and must drop the older one.
     pub fn grant(&self) -> &str {
         self.token.split_once(' ').map_or(&self.token, |(grant, _)| grant)
     }

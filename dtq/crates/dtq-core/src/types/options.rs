@@ -11,7 +11,7 @@ use super::keys::{Idempotency, OnConflict, Unique};
 use super::metadata::Metadata;
 use super::name::{Priority, QueueName};
 use super::on_failure::FailureHandler;
-pub use super::policy::Policy;
+use super::policy::Policy;
 use super::timestamp::Timestamp;
 use super::workflow::WorkflowStep;
 

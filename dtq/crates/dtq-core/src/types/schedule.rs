@@ -14,7 +14,8 @@ use super::id::TaskId;
 use super::metadata::Metadata;
 use super::name::{NameError, Priority, QueueName, check_schedule_name};
 use super::on_failure::FailureHandler;
-use super::options::{NewTask, Policy};
+use super::options::NewTask;
+use super::policy::Policy;
 use super::timestamp::Timestamp;
 
 /// The id of a schedule: a queue and a name within it. Its text is `queue:name`.

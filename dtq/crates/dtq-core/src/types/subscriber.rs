@@ -5,7 +5,7 @@ use std::fmt;
 use std::panic::Location;
 use std::time::Duration;
 
-use super::Backoff;
+use super::{Backoff, NonExhaustive};
 
 /// The kind of a message source. It determines how messages can be settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,7 +84,6 @@ pub enum DelayedRetry {
 
 /// The message source and the options of a subscriber.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct SubscriberDef {
     /// The name in log lines.
     pub name: &'static str,
@@ -130,6 +129,8 @@ pub struct SubscriberDef {
     pub blocking: bool,
     /// The location of the definition.
     pub location: &'static Location<'static>,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
 }
 
 impl SubscriberDef {
@@ -157,6 +158,7 @@ impl SubscriberDef {
             needs_ack: false,
             blocking: false,
             location: Location::caller(),
+            _non_exhaustive: NonExhaustive,
         }
     }
 

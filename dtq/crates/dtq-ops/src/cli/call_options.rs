@@ -9,7 +9,7 @@ use serde_json::Value;
 
 /// The options of a call, as flags.
 #[derive(Debug, Clone, Default)]
-pub(super) struct OptionArgs<const IN_SCHEDULE: bool>(pub(super) Overrides);
+pub(super) struct OptionArgs<const IN_SCHEDULE: bool>(pub(super) Box<Overrides>);
 
 pub(super) type TaskOptionArgs = OptionArgs<false>;
 pub(super) type ScheduleOptionArgs = OptionArgs<true>;
@@ -65,7 +65,7 @@ impl<const IN_SCHEDULE: bool> FromArgMatches for OptionArgs<IN_SCHEDULE> {
                 clap::Error::raw(ErrorKind::InvalidValue, format!("invalid '--{}': {error}\n", long_name(option)))
             })?;
         }
-        Ok(Self(overrides))
+        Ok(Self(Box::new(overrides)))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -4,10 +4,7 @@
 use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use bytesize::ByteSize;
-use dtq_core::types::QueueName;
 use dtq_runtime::environment::config_file::ConfigFile;
 use dtq_runtime::environment::connect::{DEFAULT_URL, named_config_file};
 use dtq_runtime::environment::worker_settings::{SETTINGS, WorkerSetting};
@@ -75,7 +72,7 @@ impl Sources {
     }
 
     fn in_file<T: Variable>(&self, name: &str) -> Option<Setting<T>> {
-        Some(Setting { value: T::read(self.file.get(name)?.into())?, source: self.path.display().to_string() })
+        Some(Setting { value: T::read_from_file(self.file.get(name)?)?, source: self.path.display().to_string() })
     }
 }
 
@@ -98,6 +95,10 @@ pub(super) fn variable(name: &str) -> String {
 trait Variable: Sized {
     /// Returns `None` when the text is invalid.
     fn read(text: OsString) -> Option<Self>;
+
+    fn read_from_file(text: &str) -> Option<Self> {
+        Self::read(text.into())
+    }
 }
 
 impl Variable for String {
@@ -115,6 +116,11 @@ impl Variable for PathBuf {
 impl Variable for Vec<String> {
     fn read(text: OsString) -> Option<Self> {
         Some(String::read(text)?.split(',').map(str::to_owned).collect())
+    }
+
+    /// An empty array is deliberate, unlike an empty variable.
+    fn read_from_file(text: &str) -> Option<Self> {
+        if text.is_empty() { Some(Vec::new()) } else { Self::read(text.into()) }
     }
 }
 

@@ -331,7 +331,7 @@ mod tests {
         let point = |digit: u8| {
             let retried = u64::from(digit - b'0');
             let counts = AttemptCounts { retried, succeeded: 10 - retried, ..AttemptCounts::default() };
-            SeriesPoint { at: Timestamp::default(), counts, sample: None }
+            SeriesPoint { at: Timestamp::default(), counts, sample: None, _non_exhaustive: NonExhaustive }
         };
         latest_run(&minutes.bytes().map(point).collect::<Vec<_>>(), SeriesSpan::Hour.step())
     }

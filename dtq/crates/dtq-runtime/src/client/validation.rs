@@ -26,7 +26,8 @@ pub struct ClientLimits {
     pub max_payload: usize,
     #[doc(hidden)]
     pub max_delay: Duration,
-    pub(crate) enqueue_timeout: Duration,
+    #[doc(hidden)]
+    pub enqueue_timeout: Duration,
 }
 
 impl Default for ClientLimits {

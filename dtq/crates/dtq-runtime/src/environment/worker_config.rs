@@ -37,8 +37,10 @@ pub struct WorkerConfig {
     pub(crate) threads: usize,
     #[doc(hidden)]
     pub lease: Duration,
-    pub(crate) drain_timeout: Duration,
-    pub(crate) cancel_grace: Duration,
+    #[doc(hidden)]
+    pub drain_timeout: Duration,
+    #[doc(hidden)]
+    pub cancel_grace: Duration,
     #[doc(hidden)]
     pub heartbeat: Duration,
     pub(crate) max_result: usize,

@@ -58,6 +58,7 @@ impl Registration {
         }
     }
 
+    /// Returns the definition and the argument types.
     pub const fn signature(&self) -> Signature {
         Signature { def: self.def, keys: self.keys, reencode: self.reencode }
     }

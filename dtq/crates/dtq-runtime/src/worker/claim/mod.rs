@@ -75,7 +75,7 @@ impl ClaimLoop {
         let claim_loop = |(kind, queues, capacity)| Self {
             kind,
             executor: executor.clone(),
-            observer: CallObserver::new(monitor, &worker.liveness),
+            observer: CallObserver::new(monitor, &executor.worker.liveness),
             capacity,
             functions: Functions::new(kind, registry, executor.worker.slots.functions.clone()),
             queues,

@@ -113,6 +113,7 @@ mod tests {
             on_failure: None,
             metadata: dtq_core::types::Metadata::new(),
             policy: Policy::DEFAULT,
+            _non_exhaustive: NonExhaustive,
         };
         let next = Some(Timestamp::from_millis(HOUR));
         let schedule = Schedule {
@@ -127,6 +128,7 @@ mod tests {
             last_task_id: None,
             enqueued: 0,
             skipped: 0,
+            _non_exhaustive: NonExhaustive,
         };
         DueSchedule { schedule, now: Timestamp::from_millis(minutes * 60_000) }
     }

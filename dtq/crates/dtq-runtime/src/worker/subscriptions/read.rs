@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use dtq_core::store::{BATCH, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
 
 use super::MAX_BLOCK;
 use super::subscription::Subscription;
