@@ -84,9 +84,10 @@ async fn every_front_end_stores_the_same_task(w: &World) {
 async fn no_option_is_ignored(w: &World) {
     for (options, remedy) in [
         (json!({"on_conflict": "replace"}), "needs the `unique` option"),
-        (json!({"idempotency_keep": "1h"}), "sets the idempotency key"),
+        (json!({"idempotency_keep": "1h"}), "needs the `idempotency_key` option"),
         (json!({"unique": "u", "debounce_max_wait": "1h"}), "needs the `debounce` option"),
-        (json!({"unique": "u", "debounce": "1h", "on_conflict": "error"}), "leave them out"),
+        (json!({"unique": "u", "debounce": "1h", "on_conflict": "skip"}), "leave it out"),
+        (json!({"unique": "u", "debounce": "100years"}), "max_delay"),
         (json!({"unique": "u", "on_conflict": "debounce"}), "skip, replace, reschedule or error"),
         (json!({"timeout": "0s"}), "longer than zero"),
     ] {
@@ -96,7 +97,29 @@ async fn no_option_is_ignored(w: &World) {
     }
 }
 
+async fn only_an_operator_may_lift_a_limit(w: &World) {
+    for option in ["timeout", "retention", "idempotency_keep", "unique_until"] {
+        for (role, status) in [(Role::Submit, 403), (Role::Operate, 202)] {
+            let body = json!({"task": "with_options", "payload": {"number": 1}, "unique": option, option: "1000years"});
+            let request = Request::post("/api/v1/tasks").header("content-type", "application/json");
+            let reply = send(&site(w, role), request.header("idempotency-key", option), body.to_string()).await;
+            assert_eq!(reply.status, status, "{option}: {}", reply.html);
+        }
+    }
+}
+
+#[dtq::task]
+async fn flow_with_options(_flow: &dtq::Flow) {}
+
+async fn a_call_cannot_limit_a_workflow(w: &World) {
+    let handle = flow_with_options::enqueue().timeout(HOUR).max_attempts(1).on(&w.client()).await.unwrap();
+    let policy = w.record(handle.id()).await.policy;
+    assert_eq!((policy.workflow, policy.timeout, policy.max_attempts), (true, None, None));
+}
+
 on_both_stores! {
+    a_call_cannot_limit_a_workflow,
+    only_an_operator_may_lift_a_limit,
     every_front_end_stores_the_same_task,
     no_option_is_ignored,
 }

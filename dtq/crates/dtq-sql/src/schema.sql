@@ -50,7 +50,7 @@ CREATE TABLE tasks (
     started_at    INTEGER NOT NULL, -- of the latest attempt; of a task in the backlog, when it got its status
     finished_at   INTEGER NOT NULL, -- once the status is terminal
     enqueued_at   INTEGER NOT NULL,
-    max_attempts  INTEGER,
+    max_attempts  INTEGER,          -- NULL if there is no limit
     timeout_ms    INTEGER,
     retention_ms  INTEGER NOT NULL,
     dead_letter   INTEGER NOT NULL,

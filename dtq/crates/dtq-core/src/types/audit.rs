@@ -155,9 +155,7 @@ impl AuditEntry {
     pub fn task_id(&self) -> Option<TaskId> {
         self.target.split(' ').next()?.parse().ok().filter(|id: &TaskId| *id.queue() == self.queue)
     }
-}
 
-impl AuditEntry {
     /// The minimum number of entries that each queue's log keeps.
     pub const MAX_KEPT: usize = 10_000;
 }

@@ -156,13 +156,13 @@ impl fmt::Display for Priority {
     }
 }
 
-/// Serializes the priority as a number.
 impl<'de> Deserialize<'de> for Priority {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Self::new(u8::deserialize(deserializer)?).map_err(de::Error::custom)
     }
 }
 
+/// Serializes the priority as a number.
 impl Serialize for Priority {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_u8(self.0)

@@ -58,11 +58,11 @@ impl Policy {
     /// How long dead letters are kept: 30 days.
     pub const DEAD_LETTER_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 
-    /// Returns this policy for a workflow. Only its function ends a workflow, so its attempts have no limit.
+    /// Returns this policy for a workflow. Only its function ends a workflow, so it has no limit of attempts or time.
     #[doc(hidden)]
     #[must_use]
     pub const fn for_workflow(self) -> Self {
-        Self { max_attempts: None, workflow: true, ..self }
+        Self { max_attempts: None, timeout: None, workflow: true, ..self }
     }
 
     /// Returns true if no retry may follow this attempt. The first attempt is 1.

@@ -177,6 +177,7 @@ pub(super) struct KeyArgs {
 }
 
 #[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has only one")]
 pub(super) enum Command {
     /// Run the worker; this is the default command
     Worker(WorkerArgs),

@@ -30,7 +30,11 @@ fn flag(option: &'static NamedOption) -> Arg {
         ValueKind::Boolean => flag.value_name("BOOL").value_parser(clap::value_parser!(bool)),
         ValueKind::Key => flag.value_name("KEY"),
         ValueKind::Mode => flag.value_name("MODE"),
-        ValueKind::Pairs => flag.value_name("KEY=VALUE").value_parser(parse_pair).action(ArgAction::Append),
+        ValueKind::Pairs => flag
+            .value_name("KEY=VALUE")
+            .value_parser(parse_pair)
+            .action(ArgAction::Append)
+            .help(format!("{}; can be repeated", option.help)),
     }
 }
 

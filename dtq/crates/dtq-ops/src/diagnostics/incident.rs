@@ -324,6 +324,8 @@ pub(crate) fn span_since(at: Timestamp, now: Timestamp) -> SeriesSpan {
 
 #[cfg(test)]
 mod tests {
+    use dtq_core::types::NonExhaustive;
+
     use super::*;
 
     /// Each digit is a minute with ten attempts, of which so many failed.

@@ -103,7 +103,8 @@ impl Submission {
     /// Returns true if an earlier task has the same idempotency key, but is another call.
     fn reuses_key_of(&self, earlier: &Record) -> bool {
         let NewTask { payload, idempotency, unique, .. } = &self.task;
-        let on_conflict = unique.as_ref().map(|unique| unique.on_conflict);
+        let held = unique.as_ref().filter(|unique| earlier.unique_key.as_ref() == Some(&unique.key));
+        let on_conflict = held.map(|unique| unique.on_conflict);
         let may_be_replaced = matches!(on_conflict, Some(OnConflict::Replace | OnConflict::Debounce { .. }));
         let is_same_call = may_be_replaced || payload_hash(&earlier.payload) == payload_hash(payload);
         !is_same_call && earlier.idempotency_key.as_ref() == idempotency.as_ref().map(|idempotency| &idempotency.key)

@@ -142,6 +142,8 @@ macro_rules! option_methods {
         }
 
         /// Sets the time limit of each attempt, which must not be zero. By default there is none.
+        ///
+        /// This has no effect on a workflow.
         pub fn timeout(mut self, timeout: Duration) -> Self {
             self.options.overrides.timeout = Some(timeout);
             self
@@ -208,7 +210,8 @@ macro_rules! option_methods {
             self
         }
 
-        /// Adds a pair to the task's [`Metadata`]. It replaces an inherited pair with the same key. The enqueue fails
+        /// Adds a pair to the task's [`Metadata`](dtq_core::types::Metadata). It replaces an inherited pair with the same key.
+        /// The enqueue fails
         /// with [`EnqueueError::Invalid`] if the metadata exceeds its limits.
         pub fn meta(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
             self.options.overrides.metadata.insert(key, value);

@@ -24,13 +24,24 @@ pub struct NamedOption {
     pub help: &'static str,
     /// False if a schedule cannot have it.
     in_schedules: bool,
-    /// True if a restricted API key may set it.
-    pub is_unprivileged: bool,
+    /// The least trusted caller of the HTTP API who may set it.
+    pub trust: Trust,
     /// Checks and sets a value.
     pub set: Setter,
 }
 
 type Setter = fn(&mut Overrides, Value) -> Result<(), String>;
+
+/// How far a caller of the HTTP API is trusted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Trust {
+    /// A submit key for certain tasks or groups.
+    Restricted,
+    /// Any other submit key. It cannot lift a time limit, keep data for longer, or hide a failure.
+    Submitter,
+    /// A key with the `operate` role.
+    Operator,
+}
 
 /// The kind of an option's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,15 +73,15 @@ impl NamedOption {
     }
 
     const fn new(name: &'static str, kind: ValueKind, help: &'static str, set: Setter) -> Self {
-        Self { name, kind, help, in_schedules: true, is_unprivileged: false, set }
+        Self { name, kind, help, in_schedules: true, trust: Trust::Operator, set }
     }
 
     const fn not_in_schedules(self) -> Self {
         Self { in_schedules: false, ..self }
     }
 
-    const fn unprivileged(self) -> Self {
-        Self { is_unprivileged: true, ..self }
+    const fn open_to(self, trust: Trust) -> Self {
+        Self { trust, ..self }
     }
 }
 
@@ -79,22 +90,29 @@ const OPTIONS: &[NamedOption] = &[
     NamedOption::new("queue", ValueKind::Queue, "The queue", |call, value| {
         let queue = QueueName::new(&text(value)?).map_err(|error| error.to_string())?;
         set(&mut call.queue, queue.to_string())
-    }),
+    })
+    .open_to(Trust::Submitter),
     NamedOption::new("priority", ValueKind::Priority, "The priority, from 0 (lowest) to 9 (highest)", |call, value| {
         set(&mut call.priority, decode(value)?)
-    }),
+    })
+    .open_to(Trust::Submitter),
     NamedOption::new("max_attempts", ValueKind::Count, "The maximum number of attempts", |call, value| {
         set(&mut call.max_attempts, decode(value)?)
-    }),
+    })
+    .open_to(Trust::Submitter),
     NamedOption::new("timeout", ValueKind::Duration, "The time limit of each attempt, such as 30s", |call, value| {
         set(&mut call.timeout, duration(&text(value)?)?)
     }),
     NamedOption::new("retention", ValueKind::Duration, "How long the finished task is kept", |call, value| {
         set(&mut call.retention, duration(&text(value)?)?)
     }),
-    NamedOption::new("ttl", ValueKind::Duration, "The time after which the task expires unstarted", |call, value| {
-        set(&mut call.ttl, duration(&text(value)?)?)
-    }),
+    NamedOption::new(
+        "ttl",
+        ValueKind::Duration,
+        "The task expires unless it starts within this time",
+        |call, value| set(&mut call.ttl, duration(&text(value)?)?),
+    )
+    .open_to(Trust::Submitter),
     NamedOption::new(
         "dead_letter",
         ValueKind::Boolean,
@@ -104,24 +122,27 @@ const OPTIONS: &[NamedOption] = &[
     NamedOption::new("group", ValueKind::Key, "The group, such as a tenant", |call, value| {
         set(&mut call.keys.group, text(value)?)
     })
-    .unprivileged(),
-    NamedOption::new("meta", ValueKind::Pairs, "Metadata, as up to 16 key-value pairs", |call, value| {
-        decode(value).map(|metadata| call.metadata = metadata)
-    })
-    .unprivileged(),
+    .open_to(Trust::Restricted),
+    NamedOption::new(
+        "meta",
+        ValueKind::Pairs,
+        "Up to 16 pairs of metadata; keys have at most 64 characters, and values 256 bytes",
+        |call, value| decode(value).map(|metadata| call.metadata = metadata),
+    )
+    .open_to(Trust::Restricted),
     NamedOption::new("delay", ValueKind::Duration, "How long to delay the task, such as 10m", |call, value| {
         duration(&text(value)?).map(|delay| call.delay = Delay::After(delay))
     })
     .not_in_schedules()
-    .unprivileged(),
+    .open_to(Trust::Restricted),
     NamedOption::new("at", ValueKind::Time, "When the task becomes ready, such as 2026-05-01T08:00:00Z", set_start)
         .not_in_schedules()
-        .unprivileged(),
+        .open_to(Trust::Restricted),
     NamedOption::new("idempotency_key", ValueKind::Key, "Calls with this key return the same task", |call, value| {
         set(&mut call.keys.idempotency, text(value)?.into())
     })
     .not_in_schedules()
-    .unprivileged(),
+    .open_to(Trust::Restricted),
     NamedOption::new(
         "idempotency_keep",
         ValueKind::Duration,
@@ -133,7 +154,23 @@ const OPTIONS: &[NamedOption] = &[
         set(&mut call.keys.unique, text(value)?.into())
     })
     .not_in_schedules()
-    .unprivileged(),
+    .open_to(Trust::Restricted),
+    NamedOption::new(
+        "debounce",
+        ValueKind::Duration,
+        "The task starts once its unique key has had no call for this long",
+        set_debounce,
+    )
+    .not_in_schedules()
+    .open_to(Trust::Submitter),
+    NamedOption::new(
+        "debounce_max_wait",
+        ValueKind::Duration,
+        "The longest wait after the first call; ten times the debounce by default",
+        set_max_wait,
+    )
+    .not_in_schedules()
+    .open_to(Trust::Submitter),
     NamedOption::new(
         "unique_until",
         ValueKind::Mode,
@@ -147,21 +184,8 @@ const OPTIONS: &[NamedOption] = &[
         "What to do if the unique key is held: skip (the default), replace, reschedule or error",
         set_on_conflict,
     )
-    .not_in_schedules(),
-    NamedOption::new(
-        "debounce",
-        ValueKind::Duration,
-        "The task starts once its unique key has had no call for this long",
-        set_debounce,
-    )
-    .not_in_schedules(),
-    NamedOption::new(
-        "debounce_max_wait",
-        ValueKind::Duration,
-        "The longest wait after the first call; ten times the debounce by default",
-        set_max_wait,
-    )
-    .not_in_schedules(),
+    .not_in_schedules()
+    .open_to(Trust::Submitter),
 ];
 
 fn set<T>(option: &mut Option<T>, value: T) -> Result<(), String> {
@@ -186,7 +210,7 @@ fn set_start(call: &mut Overrides, value: Value) -> Result<(), String> {
 }
 
 fn set_keep(call: &mut Overrides, value: Value) -> Result<(), String> {
-    let key = call.keys.idempotency.as_mut().ok_or("it needs the option that sets the idempotency key")?;
+    let key = call.keys.idempotency.as_mut().ok_or("it needs the `idempotency_key` option")?;
     key.keep = duration(&text(value)?)?;
     Ok(())
 }
@@ -195,8 +219,17 @@ fn unique(call: &mut Overrides) -> Result<&mut Unique, String> {
     call.keys.unique.as_mut().ok_or_else(|| "it needs the `unique` option".to_owned())
 }
 
+fn unique_without_debounce(call: &mut Overrides) -> Result<&mut Unique, String> {
+    match unique(call)? {
+        Unique { on_conflict: OnConflict::Debounce { .. }, .. } => {
+            Err("`debounce` already decides this: leave it out".to_owned())
+        }
+        unique => Ok(unique),
+    }
+}
+
 fn set_until(call: &mut Overrides, value: Value) -> Result<(), String> {
-    unique(call)?.until = match text(value)?.as_str() {
+    unique_without_debounce(call)?.until = match text(value)?.as_str() {
         "started" => Until::Started,
         "finished" => Until::Finished,
         period => Until::Period(duration(period).map_err(|_| "write finished, started, or a duration such as 1h")?),
@@ -205,15 +238,13 @@ fn set_until(call: &mut Overrides, value: Value) -> Result<(), String> {
 }
 
 fn set_on_conflict(call: &mut Overrides, value: Value) -> Result<(), String> {
-    unique(call)?.on_conflict = decode(text(value)?.into()).map_err(|_| "write skip, replace, reschedule or error")?;
+    unique_without_debounce(call)?.on_conflict =
+        decode(text(value)?.into()).map_err(|_| "write skip, replace, reschedule or error")?;
     Ok(())
 }
 
 fn set_debounce(call: &mut Overrides, value: Value) -> Result<(), String> {
     let unique = unique(call)?;
-    if unique.on_conflict != OnConflict::default() || matches!(unique.until, Until::Period(_)) {
-        return Err("it replaces the other settings of the unique key: leave them out".to_owned());
-    }
     let wait = duration(&text(value)?)?;
     *unique = unique.clone().debounce(wait, wait.saturating_mul(10));
     Ok(())

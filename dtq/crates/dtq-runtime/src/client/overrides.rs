@@ -56,15 +56,16 @@ impl Overrides {
     }
 
     fn policy(&self, own: Policy) -> Policy {
-        Policy {
-            max_attempts: self.max_attempts.filter(|_| !own.workflow).or(own.max_attempts),
+        let policy = Policy {
+            max_attempts: self.max_attempts.or(own.max_attempts),
             timeout: self.timeout.or(own.timeout),
             retention: self.retention.unwrap_or(own.retention),
             ttl: self.ttl.or(own.ttl),
             dead_letter: self.dead_letter.unwrap_or(own.dead_letter),
             workflow: own.workflow,
             _non_exhaustive: NonExhaustive,
-        }
+        };
+        if own.workflow { policy.for_workflow() } else { policy }
     }
 
     /// Gives a resolved task its keys. `built` are those of its arguments.

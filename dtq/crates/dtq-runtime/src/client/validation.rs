@@ -21,6 +21,7 @@ pub(crate) const TOO_DEEP: &str = "they are nested more than 127 levels deep, an
 ///
 /// Start with `ClientLimits::default()`, and pass the result to [`Client::with_limits`](crate::Client::with_limits).
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct ClientLimits {
     #[doc(hidden)]
     pub max_payload: usize,
@@ -119,7 +120,7 @@ impl ClientLimits {
         if is_too_deep(&task.payload) {
             return Err(EnqueueError::Unencodable { task: task.task.clone(), detail: TOO_DEEP.into() });
         }
-        match task.delay {
+        match task.delay() {
             // `max_delay` does not apply to instants: checking it would need the client's clock.
             Delay::At(at) if at > Timestamp::NEVER => invalid("at", "it is later than the year 5138"),
             Delay::After(delay) if delay > self.max_delay => {

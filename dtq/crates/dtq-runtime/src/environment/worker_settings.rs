@@ -119,7 +119,7 @@ pub const SETTINGS: &[WorkerSetting] = &[
 ];
 
 impl WorkerSetting {
-    /// Parses a value, and sets it in valid settings.
+    /// Parses a value, applies it, and validates the result.
     pub fn apply(&self, config: WorkerConfig, text: &str) -> Result<WorkerConfig, String> {
         let config = match self.setter {
             Setter::Queues => queues(config, text)?,

@@ -61,11 +61,11 @@ impl Resolver<'_> {
 
         let definition = self.definition(&content.name).await?;
         let [idempotency, unique, group] = definition.templates();
+        let merges = matches!(option("on_conflict").as_deref(), Some("replace" | "reschedule"));
+        let row_merges_calls = option("unique").is_some() && (merges || option("debounce").is_some());
         let (source, (name, template)) = if definition.ordered.is_some() {
             (Source::Group, group)
-        } else if unique.1.is_some() && idempotency.1.is_none()
-            || option("on_conflict").or(option("debounce")).is_some()
-        {
+        } else if unique.1.is_some() && idempotency.1.is_none() || row_merges_calls {
             (Source::UniqueKey, unique)
         } else {
             (Source::Workflow, idempotency)

@@ -41,8 +41,7 @@ impl CallFields {
 #[derive(Default)]
 pub(super) struct OptionFields<const IN_SCHEDULE: bool> {
     pub(super) overrides: Overrides,
-    /// The first of them that a restricted API key may not set.
-    pub(super) privileged: Option<&'static str>,
+    pub(super) given: Vec<&'static NamedOption>,
 }
 
 pub(super) type TaskOptionFields = OptionFields<false>;
@@ -54,7 +53,7 @@ impl<const IN_SCHEDULE: bool> FromFields for OptionFields<IN_SCHEDULE> {
         for option in NamedOption::all(IN_SCHEDULE) {
             let Some(value) = fields.take(option.name)? else { continue };
             (option.set)(&mut options.overrides, value).map_err(|error| invalid(option.name, error))?;
-            options.privileged = options.privileged.or((!option.is_unprivileged).then_some(option.name));
+            options.given.push(option);
         }
         Ok(options)
     }

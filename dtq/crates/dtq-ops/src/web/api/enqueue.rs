@@ -10,6 +10,7 @@ use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use dtq_core::types::{Delay, Timestamp};
 use dtq_runtime::admin::enqueue_by_name::NamedCall;
+use dtq_runtime::client::named_options::{NamedOption, Trust};
 use dtq_runtime::registry::definition::Definition;
 use serde::de::{self, Deserializer, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
@@ -112,18 +113,19 @@ pub(super) async fn one(
     State(site): SiteState,
     Extension(access): Extension<Access>,
     headers: HeaderMap,
-    Body(body): Body,
+    Body(mut body): Body,
 ) -> HandlerResult {
-    let request: EnqueueRequest = body.into_request()?;
-    let token = request.token.or_random()?;
-    let mut call = request.task.parse(&site, &access)?;
     if let Some(header) = headers.get(IDEMPOTENCY_KEY) {
         let key = str::from_utf8(header.as_bytes())
             .map_err(|_| HttpError::invalid("Idempotency-Key: the value must be valid UTF-8"))?;
-        if call.overrides.keys.idempotency.replace(key.into()).is_some() {
+        if body.take::<String>("idempotency_key")?.is_some() {
             return Err(invalid("idempotency_key", "send either this field or the Idempotency-Key header, not both"));
         }
+        body.set("idempotency_key", key)?;
     }
+    let request: EnqueueRequest = body.into_request()?;
+    let token = request.token.or_random()?;
+    let call = request.task.parse(&site, &access)?;
 
     let reply = async {
         let now = if has_start_time(&call) { Some(site.client.store().now().await?) } else { None };
@@ -276,9 +278,14 @@ impl TaskRequest {
             return Err(HttpError::forbidden(format!("this API key may not enqueue the task {}", call.task)).at("task"));
         }
 
-        if let Some(option) = self.options.privileged.filter(|_| access.is_restricted()) {
-            let detail = format!("this API key is restricted, so it may not override the task's `{option}`");
-            return Err(HttpError::forbidden(detail).at(option));
+        let (trust, reason) = match access.role() {
+            _ if access.is_restricted() => (Trust::Restricted, "is restricted"),
+            Role::Operate => return Ok(call),
+            _ => (Trust::Submitter, "lacks the `operate` role"),
+        };
+        if let Some(NamedOption { name, .. }) = self.options.given.iter().find(|option| option.trust > trust) {
+            let detail = format!("this API key {reason}, so it may not override the task's `{name}`");
+            return Err(HttpError::forbidden(detail).at(name));
         }
         Ok(call)
     }

@@ -65,6 +65,12 @@ impl Fields {
         serde_json::from_str(json.get()).map_err(|error| undecodable(name, &error))
     }
 
+    /// Sets a field whose value was sent outside of the body.
+    pub(super) fn set(&mut self, name: &str, text: &str) -> Result<(), HttpError> {
+        self.values.insert(name.to_owned(), to_raw_value(text).map_err(|error| invalid(name, error))?);
+        Ok(())
+    }
+
     /// Takes a field, even if it is `null`.
     pub(super) fn take_value(&mut self, name: &'static str) -> Option<serde_json::Value> {
         self.known.push(name);

@@ -93,7 +93,7 @@ fn is_skipped(spec: &ScheduleSpec, run: Timestamp, now: Timestamp) -> bool {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use dtq_core::types::{Policy, Priority, Schedule, ScheduleOrigin, Timing};
+    use dtq_core::types::{NonExhaustive, Policy, Priority, Schedule, ScheduleOrigin, Timing};
 
     use super::*;
 
