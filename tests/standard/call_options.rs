@@ -48,7 +48,7 @@ async fn by_command(w: &World, number: u32, options: &Value) -> Result<TaskId, S
     let mut arguments = vec!["enqueue", "with_options", &payload, "--queue=cli"];
     arguments.extend(flags.iter().map(String::as_str));
     let ended = ProgramFixture::new(w).dtq(&arguments);
-    ended.out.trim().parse().map_err(|_| ended.err)
+    ended.out.trim().parse().map_err(|_| ended.err.replace("`--", "`").replace('-', "_"))
 }
 
 async fn by_request(w: &World, number: u32, options: &Value) -> Result<TaskId, String> {
@@ -99,7 +99,8 @@ async fn no_option_is_ignored(w: &World) {
 
 async fn only_an_operator_may_lift_a_limit(w: &World) {
     for option in ["timeout", "retention", "idempotency_keep", "unique_until"] {
-        for (role, status) in [(Role::Submit, 403), (Role::Operate, 202)] {
+        // `send` follows the `Location` of a new task.
+        for (role, status) in [(Role::Submit, 403), (Role::Operate, 200)] {
             let body = json!({"task": "with_options", "payload": {"number": 1}, "unique": option, option: "1000years"});
             let request = Request::post("/api/v1/tasks").header("content-type", "application/json");
             let reply = send(&site(w, role), request.header("idempotency-key", option), body.to_string()).await;

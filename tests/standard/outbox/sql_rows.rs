@@ -123,7 +123,7 @@ async fn each_invalid_row_gets_its_reason_and_blocks_no_other(w: &World) {
         (DEFAULT, "echo", r#"{"\u0000 é": 1}"#, "{}", r"unknown argument `\u{0} \u{e9}`"),
         (DEFAULT, "echo", &large, "{}", "larger than the limit of 1048576 bytes"),
         (DEFAULT, "echo", HELLO, "", "`options` is not a JSON object"),
-        (DEFAULT, "echo", HELLO, r#"{"dely": "1m"}"#, "unknown field `dely`, expected one of"),
+        (DEFAULT, "echo", HELLO, r#"{"dely": "1m"}"#, "unknown field `dely`: did you mean `delay`?"),
         (DEFAULT, "echo", HELLO, r#"{"delay": "10"}"#, "write 10s for seconds"),
         (DEFAULT, "echo", HELLO, r#"{"delay": "1s", "at": "2040-01-01T00:00:00Z"}"#, "both `delay` and `at`"),
         (DEFAULT, "echo", HELLO, r#"{"priority": 10}"#, "priorities range from 0"),

@@ -9,7 +9,8 @@ pub use dtq_core::types::{Backoff, Idempotency, OnConflict, OnDeadLetter, Unique
 pub use inventory;
 #[cfg(feature = "linkme")]
 pub use linkme;
-pub use tokio;
+// Exporting all of Tokio would make compiler errors name its types by this path.
+pub use tokio::select as tokio_select;
 
 pub use crate::client::{Call, CallMany, KeyLookup};
 pub use crate::context::Context;

@@ -1,4 +1,4 @@
-PRAGMA user_version = 3;
+PRAGMA user_version = 4;
 PRAGMA application_id = 1685352704;
 CREATE TABLE queues (
     id            INTEGER PRIMARY KEY,
@@ -44,7 +44,7 @@ CREATE TABLE tasks (
     started_at    INTEGER NOT NULL, -- of the latest attempt; of a task in the backlog, when it got its status
     finished_at   INTEGER NOT NULL, -- once the status is terminal
     enqueued_at   INTEGER NOT NULL,
-    max_attempts  INTEGER NOT NULL,
+    max_attempts  INTEGER,          -- NULL if there is no limit
     timeout_ms    INTEGER,
     retention_ms  INTEGER NOT NULL,
     dead_letter   INTEGER NOT NULL,
@@ -360,7 +360,7 @@ INSERT INTO limits VALUES (1, 'call', 3, NULL, NULL, NULL, 0, '1 5 1 1', 0, 0);
 INSERT INTO parked VALUES (1, 'call ann', 21992380039170, 13);
 INSERT INTO round_robin VALUES (1, 'call', 'ann', 1, 2147483653, 4000000240200000, 4000000240200, 0, 0);
 INSERT INTO round_robin VALUES (1, 'call', 'bob', 0, 2147483654, 4000000240200000, 4000000240200, 0, 0);
-INSERT INTO schedules VALUES (1, 2, 'nightly', '{"task":"report","payload_hash":"08f44b07b5901a25","every_ms":300000,"missed":"once","overlap":"allow","priority":5,"max_attempts":5,"retention_ms":3600000,"dead_letter":true}', X'7B7D', 0, 4000000000001, 0, NULL, 0, 0, 4000000000000, 4000000300000, 4000000300000, NULL, NULL, 0, 0);
+INSERT INTO schedules VALUES (1, 2, 'nightly', '{"task":"report","payload_hash":"08f44b07b5901a25","every_ms":300000,"missed":"once","overlap":"allow","priority":5,"max_attempts":5,"timeout_ms":null,"retention_ms":3600000,"ttl_ms":null,"dead_letter":true,"workflow":false}', X'7B7D', 0, 4000000000001, 0, NULL, 0, 0, 4000000000000, 4000000300000, 4000000300000, NULL, NULL, 0, 0);
 INSERT INTO events VALUES (1, 4000000000000, NULL, X'577731');
 INSERT INTO events VALUES (10, 4000000060000, 2, X'510501000000602A9552A303010000000000510701000000602A9552A303020000000000510501000000602A9552A303030000000000510501000000602A9552A303040000000000510501000000602A9552A303050000000000510501000000602A9552A303060000000000510501000000602A9552A303070000000000510501000000602A9552A303080000000000510501000000602A9552A303090000000000');
 INSERT INTO events VALUES (12, 4000000060000, 3, X'510501000000602A9552A3030A0000000000510501000000602A9552A3030B0000000000');

@@ -304,7 +304,7 @@ end
 local OPTIONS = {
   id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
   max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
-  enqueued = is_millis, ttl_from = is_millis, requeued = is_requeued,
+  workflow = is_flag, enqueued = is_millis, ttl_from = is_millis, requeued = is_requeued,
   group = is_text, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
   idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
   unique_key = is_text, unique_until = is_text, unique_period = is_period, payload_hash = is_text,
@@ -685,7 +685,7 @@ modules['tasks'] = (function(...)
 --   suspect                                see suspects.lua
 --   ready                                  when the task became ready, if that is not the time in the entry's name
 --   enqueued                               when it was enqueued, if that is not the time in its id
---   max_attempts, timeout, retention, dead_letter, ttl
+--   max_attempts (0 for no limit), timeout, retention, dead_letter, ttl, workflow
 --   ttl_from                               when `ttl` began, if at a merged call or at the insert into an outbox
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
@@ -3764,7 +3764,8 @@ function attempt.close(q, task, outcome, delay, kind, text)
     queue.event(q, 'retry_scheduled', task.id, task.attempt)
     return 'retrying'
   end
-  local max_attempts = is_workflow and math.huge or task.options.max_attempts or attempt.MAX_ATTEMPTS
+  local is_unlimited = is_workflow or task.options.max_attempts == 0
+  local max_attempts = is_unlimited and math.huge or task.options.max_attempts or attempt.MAX_ATTEMPTS
   if outcome == 'lost' and task.attempt < max_attempts then
     queue.event(q, 'reclaimed', task.id, task.attempt)
     task.attempt, task.is_reclaimed = task.attempt + 1, true

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 /// The options of a call, as flags.
 #[derive(Debug, Clone, Default)]
-pub(super) struct OptionArgs<const IN_SCHEDULE: bool>(pub(super) Box<Overrides>);
+pub(super) struct OptionArgs<const IN_SCHEDULE: bool>(pub(super) Overrides);
 
 pub(super) type TaskOptionArgs = OptionArgs<false>;
 pub(super) type ScheduleOptionArgs = OptionArgs<true>;
@@ -50,6 +50,17 @@ fn value(&NamedOption { name, kind, .. }: &NamedOption, matches: &ArgMatches) ->
     })
 }
 
+/// Returns the error of a flag. Other options in the message are named by their flags, too.
+fn invalid(option: &NamedOption, value: &Value, mut message: String) -> clap::Error {
+    for other in NamedOption::all(false) {
+        message = message.replace(&format!("`{}`", other.name), &format!("`--{}`", long_name(other)));
+    }
+    clap::Error::raw(
+        ErrorKind::InvalidValue,
+        format!("invalid value {value} for `--{}`: {message}\n", long_name(option)),
+    )
+}
+
 impl<const IN_SCHEDULE: bool> Args for OptionArgs<IN_SCHEDULE> {
     fn augment_args(command: Command) -> Command {
         command.args(NamedOption::all(IN_SCHEDULE).map(flag))
@@ -65,11 +76,9 @@ impl<const IN_SCHEDULE: bool> FromArgMatches for OptionArgs<IN_SCHEDULE> {
         let mut overrides = Overrides::default();
         for option in NamedOption::all(IN_SCHEDULE) {
             let Some(value) = value(option, matches) else { continue };
-            (option.set)(&mut overrides, value).map_err(|error| {
-                clap::Error::raw(ErrorKind::InvalidValue, format!("invalid '--{}': {error}\n", long_name(option)))
-            })?;
+            (option.set)(&mut overrides, value.clone()).map_err(|error| invalid(option, &value, error))?;
         }
-        Ok(Self(Box::new(overrides)))
+        Ok(Self(overrides))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

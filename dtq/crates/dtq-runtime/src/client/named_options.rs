@@ -203,7 +203,7 @@ fn text(value: Value) -> Result<String, String> {
 
 fn set_start(call: &mut Overrides, value: Value) -> Result<(), String> {
     if call.delay != Delay::None {
-        return Err("use either `at` or `delay`, not both".to_owned());
+        return Err("the call has both `delay` and `at`: remove one of them".to_owned());
     }
     call.delay = Delay::At(rfc3339(&text(value)?)?);
     Ok(())

@@ -6,15 +6,16 @@ use bytes::Bytes;
 
 use super::signature::{self, Signature};
 use crate::context::shared_state::StateType;
+use crate::handler;
 use crate::handler::{ExecutionCall, HandlerFuture, batch};
 use crate::task::definition::TaskDef;
 use crate::task::implementation::Implementation;
 use crate::task::keys;
 use crate::task::keys::Keys;
+use crate::workflow;
 use crate::workflow::function::EntryPoint;
 use crate::workflow::runtime::Runtime;
 use crate::workflow::{Forecast, HistoryExport, ReplayError};
-use crate::{handler, workflow};
 
 /// A registered task. The linker collects registrations, and an app can add some.
 #[derive(Debug, Clone, Copy)]

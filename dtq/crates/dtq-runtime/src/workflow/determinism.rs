@@ -44,7 +44,7 @@ macro_rules! select {
         $crate::select! { $($branches)* }
     };
     ($($branches:tt)*) => {
-        $crate::__private::tokio::select! { biased; $($branches)* }
+        $crate::__private::tokio_select! { biased; $($branches)* }
     };
 }
 
