@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+/// Returns false.
 pub const fn is_active() -> bool {
     false
 }
@@ -10,6 +11,7 @@ pub(crate) const fn elapsed() -> Option<Duration> {
     None
 }
 
+/// Returns the future unchanged.
 pub const fn in_process<F: Future>(future: F) -> F {
     future
 }
