@@ -217,3 +217,14 @@ fn the_deployment_check_replays_a_dead_letter_as_a_requeue_would() {
         [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200)],
     ));
 }
+
+/// A replay matches changed timers by their order, so a random order could make the other branch win.
+#[test]
+fn a_deployment_changes_the_timers_of_a_race_that_polls_at_random() {
+    let race = UnbiasedRace(vec![Sleep(1)], vec![Sleep(3600)]);
+    let scenario = Scenario::new(
+        [workflow(0, [race, Step(call(1)), Receive(0), Step(call(1))]), task(1, [])],
+        [Start(0, V1, vec![]), Enqueue(Call(0, vec![Many(6)])), Wait(12_000), Stop(0), Start(1, V2, vec![])],
+    );
+    check(&Scenario { changes: vec![DoubleTimers], ..scenario });
+}

@@ -10,7 +10,7 @@ use crate::types::{Timestamp, Timing};
 pub struct Due {
     /// The latest due runs, in order. The caller limits their number.
     pub runs: Vec<Timestamp>,
-    /// The number of all due runs, at most [`MAX_COUNT`].
+    /// The number of all due runs, at most `MAX_COUNT`.
     pub count: usize,
     /// The first run after now.
     pub next: Option<Timestamp>,

@@ -141,7 +141,7 @@ impl<'a> Scan<'a> {
         Some(format!("{status} {queue} {}", self.within.as_deref().unwrap_or_default()))
     }
 
-    /// Skips to a [cursor](Self::cursor) of an earlier scan. Queues may have appeared or become unavailable since.
+    /// Skips to a cursor of an earlier scan. Queues may have appeared or become unavailable since.
     pub fn resume(mut self, cursor: Option<&str>) -> Result<Self, StoreError> {
         let Some(cursor) = cursor else { return Ok(self) };
         let invalid = || StoreError::InvalidCursor(cursor.to_owned());
