@@ -12,12 +12,17 @@
 //! `use anyhow::Context` shadows dtq's [`Context`]. Write `use anyhow::Context as _` instead.
 
 #[cfg(feature = "sqlite")]
+#[doc(no_inline)]
 pub use crate::testing::TestApp;
+#[doc(no_inline)]
 pub use crate::types::{QueueName, TaskId};
+#[doc(no_inline)]
 pub use crate::{
     App, Call, Client, Context, EnqueueError, FailedTask, Flow, Handle, Outcome, ResultExt, Secret, Signal, Task,
     TaskError, TaskOutput,
 };
 #[cfg(feature = "subscribers")]
+#[doc(no_inline)]
 pub use crate::{Fields, Json, Message};
+#[doc(no_inline)]
 pub use dtq_macros::{implement, subscriber, task};

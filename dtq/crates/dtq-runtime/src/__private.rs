@@ -31,7 +31,7 @@ pub use crate::task::implementation::{Declaration, Implementation, ResultOf, arg
 pub use crate::task::keys::key;
 pub use crate::task::outcome::{AttemptOutcome, IntoOutcome, Storable, permanent_if, settled};
 #[cfg(feature = "sqlite")]
-pub use crate::testing::{TestApp, TestReturn, run as test};
+pub use crate::testing::{TestApp, harness::TestReturn, harness::run as test};
 pub use crate::worker::app::App;
 pub use crate::workflow::function::current_flow;
 

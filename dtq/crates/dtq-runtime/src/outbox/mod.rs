@@ -58,7 +58,6 @@ pub use dtq_core::types::outbox::{Backlog, DatabaseError, DatabaseProblem, Relay
 pub use inbox::{InboxError, InboxKey, first_time, first_time_blocking};
 pub(crate) use ownership::find_other_owner;
 pub use relay::Relay;
-#[doc(hidden)]
 pub use table::Outbox;
 #[cfg(feature = "sqlite")]
 pub(crate) use test_relay::relay_for_test;

@@ -29,6 +29,7 @@ const EXPIRY_BATCH: usize = 1000;
 
 /// The tables of dtq in one database of the application.
 #[derive(Clone)]
+#[doc(hidden)]
 pub struct Outbox {
     database: Arc<dyn Database<()>>,
 }

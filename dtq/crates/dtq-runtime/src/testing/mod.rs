@@ -26,7 +26,7 @@
 mod drain;
 mod duration;
 mod enqueued;
-mod harness;
+pub(crate) mod harness;
 mod outbox;
 mod replay;
 mod report;
@@ -49,8 +49,6 @@ use dtq_core::types::task_error::TaskError;
 pub use duration::IntoDuration;
 use enqueued::CallLog;
 pub use enqueued::EnqueuedCall;
-#[doc(hidden)]
-pub use harness::{TestReturn, run};
 pub use report::{AttemptReport, DrainReport};
 use schedules::Schedules;
 
