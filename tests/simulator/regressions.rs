@@ -228,3 +228,20 @@ fn a_deployment_changes_the_timers_of_a_race_that_polls_at_random() {
     );
     check(&Scenario { changes: vec![DoubleTimers], ..scenario });
 }
+
+#[test]
+fn a_restart_does_not_ship_an_order_that_the_function_has_chosen_to_refund() {
+    let order = Try(vec![Step(call(1)), Fail], vec![Step(Call(1, vec![Does(FailPermanently)]))]);
+    check(&Scenario::new(
+        [workflow(0, [order]), task(1, [])],
+        [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200), Operate(Restart(Fitting(0)))],
+    ));
+}
+
+#[test]
+fn expired_records_do_not_fill_the_pages_of_a_listing() {
+    check(&Scenario::new(
+        [task(0, [Retention(60)]), task(1, [])],
+        [Start(0, V1, vec![]), Enqueue(Call(0, vec![Many(20)])), Enqueue(call(1)), Wait(1200), Kill(0), Pause(120)],
+    ));
+}

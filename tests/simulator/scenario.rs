@@ -465,7 +465,23 @@ impl Scenario {
             Change::RenameFailureHandlers | Change::DoubleTimers => true,
         };
         let mut commands = self.functions.iter().flat_map(Function::commands);
-        self.changes.iter().all(is_safe) && !commands.any(|command| matches!(command, Command::Unguarded(_)))
+        let is_unsafe = |command: &Command| match command {
+            Command::Patched(added) => added.iter().any(|command| self.may_be_invalid(command)),
+            command => matches!(command, Command::Unguarded(_)),
+        };
+        self.changes.iter().all(is_safe) && !commands.any(is_unsafe)
+    }
+
+    /// Returns true for a step that delays an ordered task or overrides its options. A patch that adds an invalid call blocks the
+    /// workflows that the previous version has started.
+    fn may_be_invalid(&self, command: &Command) -> bool {
+        let Command::Step(Call(id, options)) = command else { return false };
+        let mut of_task =
+            self.functions.iter().filter(|function| function.id == *id).flat_map(|function| &function.options);
+        of_task.any(|option| matches!(option, TaskOption::Ordered { .. }))
+            && options
+                .iter()
+                .any(|option| matches!(option, CallOption::Delay(_) | CallOption::At(_) | CallOption::With(_)))
     }
 
     /// Returns true if a branch of an unbiased race may end without waiting. Such a race is a random number, which no workflow may

@@ -45,7 +45,9 @@ async fn a_refund_must_be_confirmed_wherever_it_ran(w: &World) {
             assert_eq!(unconfirmed(requeue).await, ["ran:step_refund"]);
         }
         let restart = requeue_of(&fixture, handle).restart().confirm(["ran:step_refund"]);
-        assert_eq!(unconfirmed(restart).await, ["ran:step_refund", "skip:step_pay"]);
+        let of_steps =
+            Vec::from_iter(unconfirmed(restart).await.into_iter().filter(|effect| effect != "ran:flow_refunded"));
+        assert_eq!(of_steps, ["ran:step_gated", "ran:step_refund", "skip:step_pay"]);
         assert_eq!(handle.record().await.unwrap(), Some(before));
     }
     let letters = fixture.client.queue("default").dead_letters();
@@ -194,7 +196,10 @@ async fn a_restart_does_not_take_earlier_rounds_for_harmless(w: &World) {
     let worker = fixture.worker().await;
     let handle = flow_refunded_earlier::enqueue(false).on(&fixture.client).await.unwrap();
     dead_letter(&fixture, &handle).await;
-    assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["unknown:flow_refunded_earlier"]);
+    assert_eq!(
+        unconfirmed(requeue_of(&fixture, &handle).restart()).await,
+        ["ran:step_gated", "unknown:flow_refunded_earlier"]
+    );
     worker.stop().await;
 }
 

@@ -369,7 +369,14 @@ async fn a_succeeded_workflow_runs_from_the_beginning(w: &World) {
     let worker = fixture.worker().await;
     let handle = flow_chain::enqueue("a".into()).on(&fixture.client).await.unwrap();
     handle.result(TIMEOUT).await.unwrap();
-    fixture.client.requeue([handle.id().clone()]).include_succeeded().send("").await.unwrap();
+    fixture
+        .client
+        .requeue([handle.id().clone()])
+        .include_succeeded()
+        .confirm(["ran:step_note"])
+        .send("")
+        .await
+        .unwrap();
     fixture.probe.wait_for("a 1! 2", 2).await;
     worker.stop().await;
 }

@@ -68,7 +68,7 @@ async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
     for option in ["--cancel", "--restart", "--include-succeeded", "--arguments={}"] {
         assert_eq!(fixture.dtq(&["requeue", &id, option, "--dry-run"]).code, Some(2), "{option}");
     }
-    fixture.stdout(&["requeue", &id, "--restart"]);
+    fixture.stdout(&["requeue", &id, "--restart", "--confirm=ran:sample_charge"]);
     run_until(w, order.id(), "approved").await;
     assert_ne!(first_step(), before);
     for (command, option) in [("cancel", "--force"), ("requeue", "--restart")] {

@@ -96,6 +96,8 @@ async fn a_long_history_is_folded_around_its_failure(w: &World) {
     assert_eq!(rows(&open(w, &format!("{}&from=900&to=0", path(import.id()))).await), folded);
 }
 
+const CONFIRM: &str = "Requeue despite the checked effects";
+
 async fn a_dead_letter_gets_a_signal_and_is_restarted(w: &World) {
     let order = started_order(w, 100).await;
     let page = open(w, &path(order.id())).await;
@@ -104,13 +106,13 @@ async fn a_dead_letter_gets_a_signal_and_is_restarted(w: &World) {
     step.follow("Open workflow").await.shows("sample_order failed permanently");
 
     page.press("Send", &[("signal", "approved"), ("value", "\"ann\"")]).await.shows("unread \"ann\"");
-    page.press("Restart workflow", &[]).await.shows("sample_order is queued.");
+    let question = page.press("Restart workflow", &[]).await;
+    question.press(CONFIRM, &[("effect", "ran:sample_charge")]).await.shows("sample_order is queued.");
     let export = serde_json::to_string(&w.client().export_history(order.id()).await.unwrap()).unwrap();
     assert!(export.contains(r#""restart":true"#), "{export}");
 }
 
 async fn a_requeue_asks_to_confirm_each_effect(w: &World) {
-    const CONFIRM: &str = "Requeue despite the checked effects";
     let id = refunded_order(w).await;
     let question = open(w, &path(&id)).await.press("Requeue", &[]).await;
     question.press(CONFIRM, &[]).await.shows("sample_refund has already run");

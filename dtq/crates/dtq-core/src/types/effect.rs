@@ -24,8 +24,8 @@ pub struct Effect {
 #[non_exhaustive]
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
 pub enum EffectKind {
-    /// A step, a detached task or an `on_failure` task was started after a failure. A requeue does not undo it, and the workflow
-    /// may run it again.
+    /// A step, a detached task or an `on_failure` task was started after a failure, or at any time before a restart.
+    /// A requeue does not undo it, and the workflow may run it again.
     Ran,
     /// A restart does not run the task again while its earlier run holds its key.
     Skipped,

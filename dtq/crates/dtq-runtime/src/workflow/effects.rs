@@ -103,13 +103,8 @@ impl Reader<'_> {
         let rewind = Rewind::new(journal);
         let started = match self.mode {
             RequeueMode::Continue => rewind.started_since(),
-            // The history does not show when the function decided to fail.
-            RequeueMode::Restart if workflow.status != Status::Succeeded && rewind.has_no_failure() => {
-                started_from(journal, 0).filter(|recorded| !recorded.keeps_key).collect()
-            }
             // These also go back behind earlier failures, or compensate for them again.
-            RequeueMode::Restart => rewind.attempted_since_first_failure(),
-            RequeueMode::Cancel => rewind.started_since_first_failure(),
+            RequeueMode::Restart | RequeueMode::Cancel => rewind.started_since_first_failure(),
         };
         self.add_started(journal, started.into_iter());
         for (step, tasks) in rewind.steps() {
@@ -158,7 +153,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Adds what a restart skips or forgets.
+    /// Adds what a restart repeats, skips or forgets. Any task may be a refund, because the history does not show why the function
+    /// called it.
     fn add_restart(&mut self, workflow: &Record, journal: &Journal) {
         if journal.round > 0 {
             self.add(EffectKind::Unknown, &workflow.task);
@@ -170,9 +166,7 @@ impl Reader<'_> {
             self.add_failure_task(recorded, tasks);
             let has_result =
                 !recorded.command.is_step() || tasks.ends.values().any(|end| end.status == Status::Succeeded);
-            if recorded.keeps_key && has_result {
-                self.add(EffectKind::Skipped, &call.task);
-            }
+            self.add(if recorded.keeps_key && has_result { EffectKind::Skipped } else { EffectKind::Ran }, &call.task);
             self.add_children(recorded, tasks, |status| !recorded.keeps_key || status != Status::Succeeded);
         }
     }

@@ -45,11 +45,6 @@ impl<'a> Rewind<'a> {
         self.started_from(self.first_failure)
     }
 
-    /// The same with the failed steps that followed an earlier failure. One of them may be a refund that has partly succeeded.
-    pub(super) fn attempted_since_first_failure(&self) -> Vec<&'a Recorded> {
-        started_from(self.journal, self.first_failure.unwrap_or(usize::MAX)).collect()
-    }
-
     fn started_from(&self, turn: Option<usize>) -> Vec<&'a Recorded> {
         let failed = self.turns.iter().filter_map(|&turn| Some(self.journal.turns[turn].received?.command));
         let failed: BTreeSet<_> = failed.collect();

@@ -41,6 +41,11 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
         Some(cursor) => Cursor::read(cursor).ok_or_else(|| JobError::InvalidCursor(cursor.clone()))?,
         None => Cursor { key: first, seq: first },
     };
+    // The key of a finished task is the end of its retention. Expired rows must not use up the scan.
+    let now = view.now.as_millis();
+    if query.status.is_terminal() && !newest && last.key <= now {
+        last = Cursor { key: now, seq: i64::MAX };
+    }
 
     let mut index = view.conn.prepare_cached(&statement(query.status, newest))?;
     let mut by_seq = view.conn.prepare_cached(concat!(
@@ -65,7 +70,7 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
         examined += 1 + payload(row)?.len() / BYTES_PER_TASK;
         last = Cursor { key: head.place(), seq: head.seq };
         if head.is_past_retention(view.now) {
-            continue;
+            break;
         }
         let task = summary(view, query, row, head)?;
         if (query.predicate)(&task, view.now) {
