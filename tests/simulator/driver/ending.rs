@@ -83,7 +83,7 @@ impl Driver<'_> {
         let mut idle_rounds = 0;
         let mut patience = Patience::new(self, MAX_IDLE_ROUNDS);
         loop {
-            let progress = (self.run.ledger().progress(), self.database.rows());
+            let progress = (self.run.ledger().progress(), self.database.rows(), self.attempts_left());
             self.pause_schedules().await?;
             let time = match idle_rounds {
                 0 => SECOND / 4,
@@ -101,7 +101,7 @@ impl Driver<'_> {
             {
                 return self.pause_schedules().await;
             }
-            if progress != (self.run.ledger().progress(), self.database.rows()) {
+            if progress != (self.run.ledger().progress(), self.database.rows(), self.attempts_left()) {
                 (idle_rounds, patience) = (0, Patience::new(self, MAX_IDLE_ROUNDS));
             } else {
                 idle_rounds += 1;
@@ -122,6 +122,12 @@ impl Driver<'_> {
                 self.platform.skip(LONG).await;
             }
         }
+    }
+
+    /// Returns how many retries the unfinished tasks have left. Under a rate limit, many can pass before the first task ends.
+    fn attempts_left(&self) -> u32 {
+        let unfinished = self.listing.iter().filter(|task| !task.status.is_terminal());
+        unfinished.filter_map(|task| Some(task.max_attempts?.saturating_sub(task.attempt))).sum()
     }
 
     fn has_running_tasks(&self) -> bool {
