@@ -47,6 +47,12 @@ async fn a_signal_counts_from_its_insert(w: &World) {
     fixture.db.age_rows(2 * HOUR).await;
     commit_signals(&fixture, "1", [400]).await;
     let worker = fixture.worker().await;
+    // The deadline is checked again after a pause, and the clock of the SQLite store moves only when it is advanced.
+    let has_finished = || async {
+        w.advance(Duration::from_millis(100));
+        w.status(handle.id()).await.is_terminal().then_some(())
+    };
+    eventually("the deadline wins", has_finished).await;
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), Vec::from_iter(0..400));
     worker.stop().await;
 }

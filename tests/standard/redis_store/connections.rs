@@ -8,11 +8,12 @@ async fn occupies_a_connection(#[state] probe: &Probe, n: u32) -> u32 {
     n
 }
 
-/// The latest command of each connection, except this one.
+/// The latest command of each connection, except those of this test. The server may not have closed the previous one yet.
 fn connected(w: &World) -> Vec<String> {
     let clients: String = w.server().command(&["CLIENT", "LIST"]);
     let commands = clients.lines().filter_map(|client| client.split(' ').find_map(|word| word.strip_prefix("cmd=")));
-    let mut commands: Vec<_> = commands.filter(|command| *command != "client|list").map(ToOwned::to_owned).collect();
+    let mut commands: Vec<_> =
+        commands.filter(|command| !["client|list", "info"].contains(command)).map(ToOwned::to_owned).collect();
     commands.sort();
     commands
 }
@@ -32,13 +33,13 @@ async fn commands_share_one_connection_and_waits_another_on_each_runtime() {
     let w = World::redis().await;
     let fixture = WorkerFixture::new(&w);
     let worker = fixture.worker().await;
-    // It has run a task, so it has opened all its connections.
+    // While it runs a task, it uses all its connections.
     let first = occupies_a_connection::enqueue(0).on(&fixture.client).await.unwrap();
     let all = |connected: &[String]| {
         let blocked = |command: &str| connected.iter().filter(|client| *client == command).count();
-        blocked("bzpopmin") == 2 && blocked("xread") == 1
+        blocked("bzpopmin") == 2 && blocked("xread") == 1 && connected.len() >= 5
     };
-    eventually("both kinds of waits are there", || async { all(&connected(&w)).then_some(()) }).await;
+    eventually("all connections are open", || async { all(&connected(&w)).then_some(()) }).await;
     let before = taken(&w);
     fixture.probe.open(101);
     let calls = (1..=100).map(|n| {
