@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use dtq::clock::{Clock, ManualClock};
-use dtq::store::{Claim, ClaimKind, Heartbeat, Measurement, Settlement, Transition, sampling};
+use dtq::store::{Claim, ClaimKind, Heartbeat, Measurement, Member, Settlement, Transition, sampling};
 use dtq::types::limits::LimitChanges;
 use dtq::types::metrics::AttemptCounts;
 use dtq::types::worker::{WorkerId, WorkerInfo};
@@ -57,7 +57,7 @@ pub(crate) async fn remove_workers(client: &Client, real: usize) -> anyhow::Resu
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     for version in [STABLE, BROKEN] {
-        client.store().deregister_worker(&WorkerId::named(version)).await?;
+        client.store().deregister(version).await?;
     }
     Ok(())
 }
@@ -66,7 +66,7 @@ async fn start_version(client: &Client, version: &str) -> anyhow::Result<()> {
     let mut worker = WorkerInfo::new(WorkerId::named(version));
     worker.version = version.into();
     worker.concurrency = 0;
-    client.store().heartbeat(Heartbeat::new(worker, HOURS, Vec::new())).await?;
+    client.store().heartbeat(Heartbeat::new(Member::Worker(worker), HOURS)).await?;
     Ok(())
 }
 
@@ -96,13 +96,12 @@ fn claim() -> anyhow::Result<Claim> {
         worker: WorkerId::named(STABLE),
         max: 12,
         lease: HOURS,
-        heartbeat_timeout: HOURS,
         reclaim_until: None,
         sweep: false,
         holding: None,
         unknown: Vec::new(),
         accepts_suspect: true,
-        functions: None,
+        quota: None,
     })
 }
 

@@ -54,7 +54,11 @@ async fn child_on_a_small_disk() {
     };
     assert_full(&error, "enqueue", &dir);
     assert!(accepted > 10);
-    assert_eq!(store.stats(&queue("default")).await.unwrap().queued, accepted as u64, "what was refused is not there");
+    assert_eq!(
+        store.queue_status(&queue("default")).await.unwrap().stats.queued,
+        accepted as u64,
+        "what was refused is not there"
+    );
     nothing_is_half_claimed(&store, &dir, accepted).await;
     std::fs::remove_file(ballast).unwrap();
     works_to_the_end(&store, accepted).await;
@@ -82,7 +86,7 @@ async fn nothing_is_half_claimed(store: &SqliteStore, dir: &Path, tasks: usize) 
             }
         }
     }
-    let stats = store.stats(&queue("default")).await.unwrap();
+    let stats = store.queue_status(&queue("default")).await.unwrap().stats;
     assert_eq!((stats.running, stats.queued), (claimed as u64, (tasks - claimed) as u64));
 }
 

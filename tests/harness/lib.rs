@@ -50,8 +50,7 @@ pub use servers::*;
 pub use simulation::{SimulatedDatabase, SimulatedProcess, StoreCall, run_simulated, simulate};
 pub use statuses::{CreatedTask, TTL};
 pub use tasks::{
-    DEFAULT, HEARTBEAT_TIMEOUT, LEASE, RETENTION, TaskBuilder, claim_request, failure, info, queue, task, unknown_id,
-    worker,
+    DEFAULT, LEASE, RETENTION, TaskBuilder, claim_request, failure, info, queue, task, unknown_id, worker,
 };
 pub use transitions::TRANSITIONS;
 pub use worker_fixture::{Probe, WorkerFixture, failures};

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq::store::{
-    ActionOutcome, ActionRequest, CancelOutcome, CancelRequest, Claim, ClaimReply, EnqueueOutcome, EventQuery,
-    Heartbeat, RenewOutcome, Renewal, RequeueFrom, SettleOutcome, Settlement, Target, TaskAction, TaskQuery,
-    Transition,
+    ActionOutcome, ActionRequest, Claim, ClaimReply, EnqueueOutcome, EventQuery, Heartbeat, Member, RenewOutcome,
+    Renewal, RequeueFrom, SettleOutcome, Settlement, Target, TaskAction, TaskQuery, Transition,
 };
 use dtq::types::event::{Event, EventCursor, EventKind};
 use dtq::types::worker::WorkerInfo;
@@ -42,8 +41,7 @@ impl World {
 
     /// Sends a heartbeat.
     pub async fn heartbeat(&self, worker: WorkerInfo, ttl: Duration) {
-        let holding = worker.queues.clone();
-        self.store().heartbeat(Heartbeat::new(worker, ttl, holding)).await.expect("heartbeat");
+        self.store().heartbeat(Heartbeat::new(Member::Worker(worker), ttl)).await.expect("heartbeat");
     }
 
     /// Enqueues a batch.
@@ -171,9 +169,9 @@ impl World {
     }
 
     /// Cancels a task with the reason `"withdrawn"`.
-    pub async fn cancel(&self, id: &TaskId) -> CancelOutcome {
-        let request = CancelRequest { id: id.clone(), actor: Actor::new("tests", "withdrawn") };
-        self.store().cancel(request).await.expect("cancel")
+    pub async fn cancel(&self, id: &TaskId) -> ActionOutcome {
+        let request = ActionRequest::cancel(id, false, Actor::new("tests", "withdrawn"));
+        request.send_one(&*self.store()).await.expect("cancel")
     }
 
     /// The first task with an idempotency key in the default queue.
@@ -246,7 +244,7 @@ impl World {
 
     /// The counts of a queue.
     pub async fn stats_of(&self, name: &str) -> QueueStats {
-        self.store().stats(&queue(name)).await.expect("stats")
+        self.store().queue_status(&queue(name)).await.expect("stats").stats
     }
 
     /// The dead letters of the default queue.

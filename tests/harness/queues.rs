@@ -1,7 +1,8 @@
 //! Helpers for limits, pauses and purges.
 
 use dtq::admin::{BulkReport, Tasks};
-use dtq::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest};
+use dtq::store::{Declaration, ManifestPart, QueueManifest};
+use dtq::store::{DeclaredLimits, QueueChange, QueueRequest};
 use dtq::types::limits::{LimitChanges, QueueLimits};
 use dtq::types::{Actor, TaskSummary};
 
@@ -22,13 +23,19 @@ impl World {
 
     async fn set_paused(&self, name: &str, pause: bool) -> bool {
         let actor = Actor::new("tests", if pause { "pause" } else { "resume" });
-        self.store().pause(PauseRequest { queue: queue(name), pause, actor }).await.expect("pause")
+        self.store()
+            .change_queue(QueueRequest { queue: queue(name), change: QueueChange::Paused(pause), actor })
+            .await
+            .expect("pause")
     }
 
     /// Changes limits of the default queue.
     pub async fn set_limits(&self, changes: LimitChanges) {
         let actor = Actor::new("tests", "to test them");
-        self.store().set_limits(LimitsRequest { queue: queue(DEFAULT), changes, actor }).await.expect("set_limits");
+        self.store()
+            .change_queue(QueueRequest { queue: queue(DEFAULT), change: QueueChange::Limits(changes), actor })
+            .await
+            .expect("set_limits");
     }
 
     /// Declares the concurrency limit of a task of the default queue.
@@ -38,8 +45,14 @@ impl World {
 
     /// Declares the limits of a task of the default queue.
     pub async fn declare_limits(&self, task: &str, limits: DeclaredLimits) {
-        let declaration = LimitsDeclaration { queue: queue(DEFAULT), tasks: vec![(task.to_owned(), limits)] };
-        self.store().declare_limits(declaration).await.expect("declare_limits");
+        let manifest =
+            QueueManifest { queue: queue(DEFAULT), limits: vec![(task.to_owned(), limits)], schedules: Vec::new() };
+        self.declare_part(ManifestPart::Queue(manifest)).await;
+    }
+
+    /// Declares a part of a manifest as a worker does that has just started.
+    pub async fn declare_part(&self, part: ManifestPart) {
+        self.store().declare(Declaration { part, stamp: None }).await.expect("declare");
     }
 
     /// The limits of the default queue.

@@ -1,10 +1,10 @@
 //! Helpers for schedules.
 
+use dtq::store::{Declaration, ManifestPart, QueueManifest};
 use std::time::Duration;
 
 use dtq::store::{
-    DeclareOutcome, DueSchedule, RunOutcome, ScheduleAction, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest,
-    ScheduleRun,
+    DeclareOutcome, DueSchedule, RunOutcome, ScheduleAction, ScheduleOutcome, ScheduleRequest, ScheduleRun,
 };
 use dtq::types::schedule::{Schedule, ScheduleId, ScheduleSpec, Timing};
 use dtq::types::{Actor, NewTask, TaskId, Timestamp};
@@ -64,8 +64,10 @@ impl World {
 
     /// Declares schedules as a worker does. Returns its stamp and the first outcome.
     pub async fn declare(&self, specs: &[ScheduleSpec], stamp: Option<Timestamp>) -> (Timestamp, DeclareOutcome) {
-        let declaration = ScheduleDeclaration { specs: specs.to_vec(), stamp };
-        let declared = self.store().declare_schedules(declaration).await.expect("declare_schedules");
+        let manifest =
+            QueueManifest { queue: specs[0].id.queue().clone(), limits: Vec::new(), schedules: specs.to_vec() };
+        let declared =
+            self.store().declare(Declaration { part: ManifestPart::Queue(manifest), stamp }).await.expect("declare");
         assert_eq!(declared.outcomes.len(), specs.len());
         (declared.stamp, declared.outcomes[0])
     }

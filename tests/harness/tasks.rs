@@ -19,9 +19,6 @@ pub const LEASE: Duration = Duration::from_secs(600);
 /// The default retention of tasks.
 pub const RETENTION: Duration = Policy::DEFAULT.retention;
 
-/// The heartbeat timeout of checks. It is longer than any lease, so that it only matters in checks that set it.
-pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10_000 * 24 * 3600);
-
 /// A queue's name.
 ///
 /// # Panics
@@ -53,13 +50,12 @@ pub fn claim_request(max: usize) -> Claim {
         worker: worker("w1"),
         max,
         lease: LEASE,
-        heartbeat_timeout: HEARTBEAT_TIMEOUT,
         reclaim_until: Some(Timestamp::MAX),
         sweep: false,
         holding: None,
         unknown: Vec::new(),
         accepts_suspect: true,
-        functions: None,
+        quota: None,
     }
 }
 

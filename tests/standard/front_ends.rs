@@ -234,7 +234,7 @@ impl Fixture {
 
     fn dashboard_link(&self, case: &Case) -> String {
         let terms: Vec<_> = self.fields(case).iter().map(|(name, value)| format!("{name}:{}", json!(value))).collect();
-        format!("/tasks?scan=yes&filter={}", encode(&terms.join(" ")))
+        format!("/tasks?filter={}", encode(&terms.join(" ")))
     }
 
     /// Returns the labels of the tasks that a front end lists, sorted.

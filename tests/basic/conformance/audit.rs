@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{AuditQuery, CancelOutcome, CancelRequest};
+use dtq::store::{ActionOutcome, ActionRequest, AuditQuery};
 use dtq::types::{Actor, AuditAction, AuditEntry, TaskId};
 use dtq_tests::{DEFAULT, World, on_both_stores, queue, task, unknown_id};
 use futures_util::future::join_all;
@@ -11,8 +11,8 @@ async fn log(w: &World, before: Option<String>, limit: usize) -> Vec<AuditEntry>
     w.store().audit(AuditQuery { queue: queue(DEFAULT), before, limit }).await.expect("audit")
 }
 
-async fn cancel(w: &World, id: &TaskId, actor: Actor) -> CancelOutcome {
-    w.store().cancel(CancelRequest { id: id.clone(), actor }).await.expect("cancel")
+async fn cancel(w: &World, id: &TaskId, actor: Actor) -> ActionOutcome {
+    ActionRequest::cancel(id, false, actor).send_one(&*w.store()).await.expect("cancel")
 }
 
 async fn an_action_is_kept_with_its_actor_and_reason(w: &World) {
@@ -30,8 +30,8 @@ async fn an_action_is_kept_with_its_actor_and_reason(w: &World) {
 async fn what_changed_nothing_is_not_kept(w: &World) {
     let held = w.running(task("t")).await;
     let id = &held.lease.task_id;
-    assert_eq!(cancel(w, id, Actor::new("ann", "first")).await, CancelOutcome::Requested);
-    assert_eq!(cancel(w, id, Actor::new("bob", "second")).await, CancelOutcome::Requested);
+    assert_eq!(cancel(w, id, Actor::new("ann", "first")).await, ActionOutcome::Requested);
+    assert_eq!(cancel(w, id, Actor::new("bob", "second")).await, ActionOutcome::Requested);
     w.drop_task(&held).await;
     cancel(w, id, Actor::new("eve", "too late")).await;
     cancel(w, &unknown_id(DEFAULT), Actor::new("eve", "unknown")).await;

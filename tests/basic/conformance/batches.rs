@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq::store::{
-    BATCH, BeginOnceRequest, CancelOutcome, EndOnceRequest, OnceState, RenewOutcome, SettleOutcome, Settlement,
+    ActionOutcome, BATCH, BeginOnceRequest, EndOnceRequest, OnceState, RenewOutcome, SettleOutcome, Settlement,
     TaskAction, Transition,
 };
 use dtq::types::event::EventKind;
@@ -73,15 +73,12 @@ async fn one_is_cancelled_while_it_waits(w: &World) {
         let row = w.enqueue_many(ROW, || task("a").retention(retention)).await;
         let others = neighbours(&row);
         let before = records(w, &neighbours(&row)).await;
-        assert_eq!(w.cancel(&row[AT]).await, CancelOutcome::Cancelled);
+        assert_eq!(w.cancel(&row[AT]).await, ActionOutcome::Done);
         assert_eq!(records(w, &others).await, before);
         let kept = (!retention.is_zero()).then_some(Status::Cancelled);
         assert_eq!(w.get(&row[AT]).await.map(|record| record.status), kept);
-        let again = if retention.is_zero() {
-            CancelOutcome::NotFound
-        } else {
-            CancelOutcome::AlreadyFinished(Status::Cancelled)
-        };
+        let again =
+            if retention.is_zero() { ActionOutcome::NotFound } else { ActionOutcome::InvalidStatus(Status::Cancelled) };
         assert_eq!(w.cancel(&row[AT]).await, again);
         assert_run_out(w, &others).await;
     }
@@ -106,7 +103,7 @@ async fn one_ends(w: &World, like: &TaskBuilder, asked: bool, transition: Transi
     let others = neighbours(&held);
     let before = records(w, &ids(&others)).await;
     if asked {
-        assert_eq!(w.cancel(&one.lease.task_id).await, CancelOutcome::Requested);
+        assert_eq!(w.cancel(&one.lease.task_id).await, ActionOutcome::Requested);
     }
     let obeys = asked && !matches!(transition, Transition::Succeeded { .. });
     let status = if obeys { Status::Cancelled } else { transition.status(one.policy.dead_letter) };

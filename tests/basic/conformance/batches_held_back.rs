@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, EnqueueOutcome, Refusal, Transition};
+use dtq::store::{ActionOutcome, EnqueueOutcome, Refusal, Transition};
 use dtq::types::Status;
 use dtq::types::limits::LimitChanges;
 use dtq_tests::{Reply, World, on_both_stores, task};
@@ -88,7 +88,7 @@ async fn those_that_were_held_back_start_when_the_limit_goes(w: &World) {
     w.set_limits(LimitChanges::new().task_concurrency("a", 1)).await;
     let held = w.claim(ROW).await;
     assert_eq!(held.len(), 1);
-    assert_eq!(w.cancel(&row[AT]).await, CancelOutcome::Cancelled);
+    assert_eq!(w.cancel(&row[AT]).await, ActionOutcome::Done);
     w.set_limits(LimitChanges::new().no_task_concurrency("a")).await;
     succeed_all(w, &held).await;
     assert_run_out(w, &neighbours(&row)[1..]).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, RenewOutcome, SettleOutcome, Transition};
+use dtq::store::{ActionOutcome, ActionRequest, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Actor, ErrorKind, Status, TaskId};
 use dtq_tests::{World, failure, on_both_stores, task, unknown_id};
@@ -17,7 +17,7 @@ const WORKED: Duration = Duration::from_secs(7);
 async fn a_task_that_does_not_run_is_cancelled_at_once(w: &World) {
     for status in [Status::Delayed, Status::Queued, Status::Retrying] {
         let id = w.create_with_status(status).await.id;
-        assert_eq!(w.cancel(&id).await, CancelOutcome::Cancelled, "{status}");
+        assert_eq!(w.cancel(&id).await, ActionOutcome::Done, "{status}");
         let record = w.record(&id).await;
         assert_eq!((record.status, record.due_at), (Status::Cancelled, None), "{status}");
         assert!(record.finished_at.is_some(), "{status}");
@@ -51,7 +51,7 @@ async fn the_reason_is_kept_in_the_record(w: &World) {
 async fn a_running_task_continues_with_its_cancellation_requested(w: &World) {
     let delivery = w.running(task("a")).await;
     let id = &delivery.lease.task_id;
-    assert_eq!(w.cancel(id).await, CancelOutcome::Requested);
+    assert_eq!(w.cancel(id).await, ActionOutcome::Requested);
     let record = w.record(id).await;
     assert_eq!((record.status, record.cancel_requested, record.finished_at), (Status::Running, true, None));
     assert_eq!(w.events_of(id).await, [EventKind::Queued, EventKind::Started]);
@@ -117,7 +117,7 @@ async fn a_task_that_finishes_in_spite_of_the_request_is_finished(w: &World) {
     let delivery = w.running(task("a")).await;
     w.cancel(&delivery.lease.task_id).await;
     w.succeed(&delivery).await;
-    assert_eq!(w.cancel(&delivery.lease.task_id).await, CancelOutcome::AlreadyFinished(Status::Succeeded));
+    assert_eq!(w.cancel(&delivery.lease.task_id).await, ActionOutcome::InvalidStatus(Status::Succeeded));
     assert_eq!(w.stats().await.cancelled, 0);
 }
 
@@ -125,15 +125,15 @@ async fn a_finished_task_is_left_as_it_is(w: &World) {
     for status in Status::ALL.into_iter().filter(|status| status.is_terminal()) {
         let id = w.create_with_status(status).await.id;
         let before = (w.snapshot(&id).await, w.events_of(&id).await);
-        assert_eq!(w.cancel(&id).await, CancelOutcome::AlreadyFinished(status));
+        assert_eq!(w.cancel(&id).await, ActionOutcome::InvalidStatus(status));
         assert_eq!((w.snapshot(&id).await, w.events_of(&id).await), before, "{status}");
     }
 }
 
 async fn an_unknown_task_is_not_found(w: &World) {
     w.enqueue(task("a")).await;
-    assert_eq!(w.cancel(&unknown_id("default")).await, CancelOutcome::NotFound);
-    assert_eq!(w.cancel(&unknown_id("never")).await, CancelOutcome::NotFound);
+    assert_eq!(w.cancel(&unknown_id("default")).await, ActionOutcome::NotFound);
+    assert_eq!(w.cancel(&unknown_id("never")).await, ActionOutcome::NotFound);
     assert_eq!(w.stats().await.cancelled, 0);
 }
 
@@ -211,11 +211,8 @@ async fn a_task_with_a_requested_cancellation_that_fails_is_cancelled(w: &World)
 async fn the_first_reason_stands(w: &World) {
     let delivery = w.running(task("a")).await;
     w.cancel(&delivery.lease.task_id).await;
-    let again = dtq::store::CancelRequest {
-        id: delivery.lease.task_id.clone(),
-        actor: Actor::new("another client", "another"),
-    };
-    assert_eq!(w.store().cancel(again).await.unwrap(), CancelOutcome::Requested);
+    let again = ActionRequest::cancel(&delivery.lease.task_id, false, Actor::new("another client", "another"));
+    assert_eq!(again.send_one(&*w.store()).await.unwrap(), ActionOutcome::Requested);
     assert_eq!(w.renew(&[&delivery.lease]).await, [RenewOutcome::CancelRequested("withdrawn".into())]);
 }
 
@@ -225,7 +222,7 @@ async fn a_cancelled_task_is_remembered_for_its_retention(w: &World) {
     assert_eq!(w.status(&id).await, Status::Cancelled);
     w.advance(Duration::from_secs(61));
     assert_eq!(w.get(&id).await, None);
-    assert_eq!(w.cancel(&id).await, CancelOutcome::NotFound);
+    assert_eq!(w.cancel(&id).await, ActionOutcome::NotFound);
     assert!(w.claim(10).await.is_empty());
 }
 

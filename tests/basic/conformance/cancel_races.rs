@@ -13,15 +13,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, CancelRequest, Claim, SettleOutcome, Settlement, Store, Transition};
+use dtq::store::{ActionOutcome, ActionRequest, Claim, SettleOutcome, Settlement, Store, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Actor, Delivery, Status, TaskId};
 use dtq_tests::{LEASE, World, claim_request, failure, on_both_stores, promptly, task, worker};
 
 const ROUNDS: usize = 60;
 
-async fn cancel(store: Arc<dyn Store>, id: TaskId) -> CancelOutcome {
-    store.cancel(CancelRequest { id, actor: Actor::new("a test", "withdrawn") }).await.unwrap()
+async fn cancel(store: Arc<dyn Store>, id: TaskId) -> ActionOutcome {
+    ActionRequest::cancel(&id, false, Actor::new("a test", "withdrawn")).send_one(&*store).await.unwrap()
 }
 
 async fn settle(store: Arc<dyn Store>, delivery: Delivery, verdict: Transition) -> SettleOutcome {
@@ -39,7 +39,7 @@ async fn beside(
     w: &World,
     verdict: &Transition,
     cancel_first: bool,
-) -> (CancelOutcome, SettleOutcome, TaskId) {
+) -> (ActionOutcome, SettleOutcome, TaskId) {
     let delivery = w.running(task("a")).await;
     let id = delivery.lease.task_id.clone();
     let settles = tokio::spawn(settle(stores.0.clone(), delivery, verdict.clone()));
@@ -71,7 +71,7 @@ async fn a_success_wins(w: &World) {
     for round in 0..ROUNDS {
         let verdict = Transition::Succeeded { result: None };
         let (outcome, settled, id) = beside(&stores, w, &verdict, round % 2 == 0).await;
-        assert!(matches!(outcome, CancelOutcome::Requested | CancelOutcome::AlreadyFinished(Status::Succeeded)));
+        assert!(matches!(outcome, ActionOutcome::Requested | ActionOutcome::InvalidStatus(Status::Succeeded)));
         assert_eq!(settled, SettleOutcome::Applied(Status::Succeeded));
         assert_one_end(w, &id, Status::Succeeded).await;
     }
@@ -83,8 +83,8 @@ async fn a_failure_for_good_wins_only_when_it_came_first(w: &World) {
         let verdict = Transition::Failed { failure: failure("broke") };
         let (outcome, settled, id) = beside(&stores, w, &verdict, round % 2 == 0).await;
         let status = match outcome {
-            CancelOutcome::Requested => Status::Cancelled,
-            CancelOutcome::AlreadyFinished(Status::DeadLettered) => Status::DeadLettered,
+            ActionOutcome::Requested => Status::Cancelled,
+            ActionOutcome::InvalidStatus(Status::DeadLettered) => Status::DeadLettered,
             other => panic!("{other:?}"),
         };
         assert_eq!(settled, SettleOutcome::Applied(status));
@@ -104,9 +104,9 @@ async fn a_cancellation_wins_over_a_retry(w: &World) {
         let (outcome, settled, id) = beside(&stores, w, verdict, round % 2 == 0).await;
         match outcome {
             // Before the settlement, which then cancelled the task.
-            CancelOutcome::Requested => assert_eq!(settled, SettleOutcome::Applied(Status::Cancelled)),
+            ActionOutcome::Requested => assert_eq!(settled, SettleOutcome::Applied(Status::Cancelled)),
             // After it.
-            CancelOutcome::Cancelled => assert_eq!(settled, SettleOutcome::Applied(*waits)),
+            ActionOutcome::Done => assert_eq!(settled, SettleOutcome::Applied(*waits)),
             other => panic!("{other:?}"),
         }
         assert_one_end(w, &id, Status::Cancelled).await;
@@ -128,14 +128,14 @@ async fn a_cancellation_during_a_reclaim_is_not_lost(w: &World) {
         let taken = promptly("sweep", takes).await.unwrap();
         match (outcome, taken.first()) {
             // Before: the claim that reclaims the task ends it.
-            (CancelOutcome::Requested, None) => {}
+            (ActionOutcome::Requested, None) => {}
             // After: the new worker gets the request, and the old one cannot settle.
-            (CancelOutcome::Requested, Some(next)) => {
+            (ActionOutcome::Requested, Some(next)) => {
                 assert_eq!(w.settle(&lost, Transition::Succeeded { result: None }).await, SettleOutcome::Stale);
                 let verdict = Transition::Retry { delay: Duration::ZERO, failure: failure("stops") };
                 assert_eq!(w.settle(next, verdict).await, SettleOutcome::Applied(Status::Cancelled));
             }
-            (CancelOutcome::AlreadyFinished(_), _) => panic!("no worker finished it"),
+            (ActionOutcome::InvalidStatus(_), _) => panic!("no worker finished it"),
             other => panic!("{other:?}"),
         }
         assert_one_end(w, &id, Status::Cancelled).await;
@@ -151,8 +151,8 @@ async fn a_cancellation_during_a_claim_prevents_it_or_reaches_the_worker(w: &Wor
         let outcome = promptly("cancel", cancel(stores.1.clone(), id.clone())).await;
         let claimed = promptly("claim", claims).await.unwrap();
         match (outcome, claimed.first()) {
-            (CancelOutcome::Cancelled, None) => {}
-            (CancelOutcome::Requested, Some(held)) => {
+            (ActionOutcome::Done, None) => {}
+            (ActionOutcome::Requested, Some(held)) => {
                 w.settle_to(held, Transition::Release, Status::Cancelled).await;
             }
             other => panic!("{other:?}"),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dtq::store::{CancellationQuery, Cancellations, Store};
+use dtq::store::{ActionRequest, CancellationQuery, Cancellations, Store};
 use dtq::types::{Actor, Delivery, TaskId};
 use dtq_tests::{DEFAULT, World, on_both_stores, promptly, queue, task};
 
@@ -70,8 +70,8 @@ async fn news(w: &World, canceller: Arc<dyn Store>) -> (Vec<TaskId>, TaskId, Dur
     let store = w.store();
     let waits = tokio::spawn(async move { ask(&store, &[DEFAULT, "other"], next, LONG).await.tasks });
     let began = Instant::now();
-    let request = dtq::store::CancelRequest { id: id.clone(), actor: Actor::new("a test", "x") };
-    canceller.cancel(request).await.unwrap();
+    let request = ActionRequest::cancel(&id, false, Actor::new("a test", "x"));
+    request.send_one(&*canceller).await.unwrap();
     let cancellations = promptly("the news", waits).await.unwrap();
     (cancellations, id, began.elapsed())
 }

@@ -109,16 +109,9 @@ async fn leases_begin_again(w: &World) {
     assert_start_after_the_wait(w, 2).await;
 }
 
-async fn heartbeat_timeouts_begin_again(w: &World) {
-    w.enqueue(task("a")).await;
-    w.claim_with(Claim { lease: 2 * DAY, heartbeat_timeout: WAIT, ..claim_request(1) }).await;
-    w.set_back(DAY);
-    assert_start_after_the_wait(w, 1).await;
-}
-
 async fn each_process_continues_to_look_for_lost_workers(w: &World) {
     w.enqueue(task("a")).await;
-    w.claim_with(Claim { lease: 2 * DAY, heartbeat_timeout: WAIT, ..claim_request(1) }).await;
+    w.claim_with(Claim { lease: WAIT, ..claim_request(1) }).await;
     assert_eq!(started(w).await, 0);
     w.set_back(DAY);
     w.second_store().await.claim(Claim { worker: worker("w3"), ..claim_request(1) }).await.unwrap();
@@ -129,7 +122,7 @@ async fn a_dead_worker_is_not_listed_for_as_long_as_the_step(w: &World) {
     w.heartbeat(info("dead"), WAIT).await;
     w.set_back(DAY);
     w.heartbeat(info("alive"), WAIT).await;
-    let listed: Vec<_> = w.store().workers().await.unwrap().into_iter().map(|listed| listed.id).collect();
+    let listed: Vec<_> = w.store().fleet().await.unwrap().workers.into_iter().map(|listed| listed.id).collect();
     assert_eq!(listed, [worker("alive")]);
 }
 
@@ -272,7 +265,6 @@ on_both_stores! {
     a_clock_that_was_ahead_for_a_moment_shortens_no_delay,
     an_instant_stays_the_same,
     leases_begin_again,
-    heartbeat_timeouts_begin_again,
     each_process_continues_to_look_for_lost_workers,
     a_dead_worker_is_not_listed_for_as_long_as_the_step,
     the_hold_of_a_name_begins_again,

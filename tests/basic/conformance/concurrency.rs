@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, CancelRequest, Claim, SettleOutcome, Settlement, Store, Transition};
+use dtq::store::{ActionOutcome, ActionRequest, Claim, SettleOutcome, Settlement, Store, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Actor, Delivery, Status, TaskId};
 use dtq_tests::{LEASE, Reply, World, claim_request, failure, on_both_stores, promptly, task, worker};
@@ -126,13 +126,13 @@ async fn a_cancellation_and_a_claim_agree_on_who_was_first(w: &World) {
     for _ in 0..ROUNDS {
         let id = w.enqueue(task("a")).await;
         let store = w.store();
-        let request = CancelRequest { id: id.clone(), actor: Actor::new("tests", "race") };
-        let cancelling = tokio::spawn(async move { store.cancel(request).await.unwrap() });
+        let request = ActionRequest::cancel(&id, false, Actor::new("tests", "race"));
+        let cancelling = tokio::spawn(async move { request.send_one(&*store).await.unwrap() });
         let claiming = tokio::spawn(claim_all(second.clone(), "claimer".into()));
         let (outcome, claimed) = promptly("the race", async { tokio::join!(cancelling, claiming) }).await;
         match (outcome.unwrap(), claimed.unwrap().pop()) {
-            (CancelOutcome::Cancelled, None) => assert_eq!(w.status(&id).await, Status::Cancelled),
-            (CancelOutcome::Requested, Some(delivery)) => {
+            (ActionOutcome::Done, None) => assert_eq!(w.status(&id).await, Status::Cancelled),
+            (ActionOutcome::Requested, Some(delivery)) => {
                 assert!(w.record(&id).await.cancel_requested);
                 w.drop_task(&delivery).await;
             }
@@ -184,7 +184,7 @@ async fn producers_and_workers_at_once_run_everything_once(w: &World) {
                     deliveries.into_iter().map(|delivery| Settlement { delivery, transition: done.clone() }).collect();
                 let answers = store.settle(settlements).await.unwrap();
                 assert!(answers.iter().all(|&settled| settled == SettleOutcome::Applied(Status::Succeeded)));
-                if store.stats(&queue).await.unwrap().succeeded == 100 {
+                if store.queue_status(&queue).await.unwrap().stats.succeeded == 100 {
                     return;
                 }
             }

@@ -148,7 +148,7 @@ async fn several_queues_can_be_read_on_together(w: &World) {
 
 async fn worker_events_come_whatever_the_queues(w: &World) {
     w.heartbeat(with!(info("w9"), queues = vec![queue("elsewhere")]), LEASE).await;
-    w.store().deregister_worker(&worker("w9")).await.unwrap();
+    w.store().deregister("w9").await.unwrap();
     for queues in [&["default"][..], &[]] {
         let events = page(w, queues, EventCursor::start(), 10).await.events;
         assert_eq!(kinds(&events), [EventKind::WorkerStarted, EventKind::WorkerStopped]);
@@ -202,9 +202,9 @@ async fn reads_leave_no_trace(w: &World) {
     for _ in 0..3 {
         w.get(&id).await;
         w.stats().await;
-        w.store().stats(&unknown).await.unwrap();
+        w.store().queue_status(&unknown).await.unwrap();
         w.store().queues().await.unwrap();
-        w.store().workers().await.unwrap();
+        w.store().fleet().await.unwrap();
         w.dead_letters().await;
     }
     assert_eq!(w.events(&[queue("default"), unknown]).await.len(), 1);

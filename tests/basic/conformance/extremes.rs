@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, ClaimKind, EventQuery, RenewOutcome, Renewal, TaskQuery, Transition, WaitRequest};
+use dtq::store::{
+    ActionRequest, Claim, ClaimKind, EventQuery, RenewOutcome, Renewal, TaskQuery, Transition, WaitRequest,
+};
 use dtq::types::event::EventCursor;
 use dtq::types::worker::WorkerInfo;
 use dtq::types::{Actor, Status};
@@ -127,7 +129,7 @@ async fn a_position_that_no_store_gave_is_no_panic(w: &World) {
 async fn odd_worker_names_work_like_any(w: &World) {
     for name in ["with space", "line\nbreak\r\n", "nul\0", "é🦀", "a,b:c{d}", "\\n", "-", "$"] {
         w.heartbeat(info(name), Duration::from_secs(60)).await;
-        let listed = w.store().workers().await.unwrap();
+        let listed = w.store().fleet().await.unwrap().workers;
         assert!(listed.iter().any(|info| info.id == worker(name)), "{name:?} is not among {listed:?}");
         w.enqueue(task("a")).await;
         let claim = Claim { worker: worker(name), ..claim_request(1) };
@@ -137,9 +139,9 @@ async fn odd_worker_names_work_like_any(w: &World) {
         let taken = w.sweep(1).await.remove(0);
         assert_eq!(w.record(&held.lease.task_id).await.attempts.len(), 1, "{name:?}");
         w.succeed(&taken).await;
-        w.store().deregister_worker(&worker(name)).await.unwrap();
+        w.store().deregister(name).await.unwrap();
     }
-    assert_eq!(w.store().workers().await.unwrap(), []);
+    assert_eq!(w.store().fleet().await.unwrap().workers, []);
 }
 
 async fn a_worker_of_no_queue_and_of_many_survives(w: &World) {
@@ -148,7 +150,7 @@ async fn a_worker_of_no_queue_and_of_many_survives(w: &World) {
     w.advance(Duration::from_secs(1));
     w.heartbeat(many.clone(), Duration::MAX).await;
     w.advance(Duration::from_secs(86_400));
-    let listed = w.store().workers().await.unwrap();
+    let listed = w.store().fleet().await.unwrap().workers;
     assert_eq!(listed.len(), 2);
     assert_eq!((&listed[0].queues, listed[0].concurrency, listed[0].running), (&vec![], u32::MAX, u32::MAX));
     assert_eq!(listed[1].queues, many.queues);
@@ -157,9 +159,8 @@ async fn a_worker_of_no_queue_and_of_many_survives(w: &World) {
 async fn a_long_reason_and_a_long_result_are_kept_whole(w: &World) {
     let held = w.running(task("a")).await;
     let reason = "because ".repeat(500);
-    let request =
-        dtq::store::CancelRequest { id: held.lease.task_id.clone(), actor: Actor::new("tests", reason.clone()) };
-    w.store().cancel(request).await.unwrap();
+    let request = ActionRequest::cancel(&held.lease.task_id, false, Actor::new("tests", reason.clone()));
+    request.send_one(&*w.store()).await.unwrap();
     assert_eq!(w.renew(&[&held.lease]).await, [RenewOutcome::CancelRequested(reason)]);
     let result = bytes::Bytes::from(vec![b'1'; 3_000_000]);
     w.settle_to(&held, Transition::Succeeded { result: Some(result.clone()) }, Status::Succeeded).await;

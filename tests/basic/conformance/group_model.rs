@@ -132,8 +132,7 @@ async fn compare(w: &World, seed: u64, limits: Limits) {
             1 | 2 => model.enqueue(n, w.enqueue_many(rng.usize(1..6), || task("a").group(n.to_string())).await),
             3..=5 => {
                 let slots = rng.usize(1..8);
-                let started =
-                    w.claim_with(Claim { lease: DAY, heartbeat_timeout: DAY, ..claim_request(slots) }).await.deliveries;
+                let started = w.claim_with(Claim { lease: DAY, ..claim_request(slots) }).await.deliveries;
                 let is_full = started.len() == slots;
                 running.extend(started.into_iter().map(|one| (model.start(&one.lease.task_id), one)));
                 assert!(is_full || model.permitted().is_empty(), "another task may start: {model:?}");

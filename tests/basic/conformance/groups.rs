@@ -346,7 +346,7 @@ async fn any_sequence_of_calls_keeps_the_limits(w: &World) {
             match rng.u8(..if is_ending { 5 } else { 10 }) {
                 0 => w.advance(Duration::from_secs(rng.u64(1..200))),
                 1 | 2 => {
-                    let claim = Claim { lease: DAY, heartbeat_timeout: DAY, ..claim_request(rng.usize(1..8)) };
+                    let claim = Claim { lease: DAY, ..claim_request(rng.usize(1..8)) };
                     let unknown = if !is_ending && rng.u8(..4) == 0 { vec!["a".to_owned()] } else { Vec::new() };
                     held.extend(w.claim_with(Claim { unknown, ..claim }).await.deliveries);
                     let mut running: HashMap<&str, usize> = HashMap::new();

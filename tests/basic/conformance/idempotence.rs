@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, CancelRequest, RenewOutcome, SettleOutcome, Transition};
+use dtq::store::{ActionOutcome, ActionRequest, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Actor, Status};
-use dtq_tests::{LEASE, World, failure, info, on_both_stores, task, worker};
+use dtq_tests::{LEASE, World, failure, info, on_both_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -122,18 +122,18 @@ async fn a_claim_whose_reply_was_lost_gives_other_tasks_the_second_time(w: &Worl
 
 async fn a_cancellation_can_be_sent_twice(w: &World) {
     let id = w.enqueue(task("a")).await;
-    assert_eq!(w.cancel(&id).await, CancelOutcome::Cancelled);
+    assert_eq!(w.cancel(&id).await, ActionOutcome::Done);
     let before = (w.snapshot(&id).await, w.events_of(&id).await);
-    assert_eq!(w.cancel(&id).await, CancelOutcome::AlreadyFinished(Status::Cancelled));
+    assert_eq!(w.cancel(&id).await, ActionOutcome::InvalidStatus(Status::Cancelled));
     assert_eq!((w.snapshot(&id).await, w.events_of(&id).await), before);
 }
 
 async fn a_running_task_can_be_asked_twice(w: &World) {
     let held = w.running(task("a")).await;
-    assert_eq!(w.cancel(&held.lease.task_id).await, CancelOutcome::Requested);
+    assert_eq!(w.cancel(&held.lease.task_id).await, ActionOutcome::Requested);
     let before = (w.snapshot(&held.lease.task_id).await, w.events_of(&held.lease.task_id).await);
-    let again = CancelRequest { id: held.lease.task_id.clone(), actor: Actor::new("tests", "withdrawn") };
-    assert_eq!(w.store().cancel(again).await.unwrap(), CancelOutcome::Requested);
+    let again = ActionRequest::cancel(&held.lease.task_id, false, Actor::new("tests", "withdrawn"));
+    assert_eq!(again.send_one(&*w.store()).await.unwrap(), ActionOutcome::Requested);
     assert_eq!((w.snapshot(&held.lease.task_id).await, w.events_of(&held.lease.task_id).await), before);
 }
 
@@ -161,9 +161,9 @@ async fn heartbeat_and_deregistration_can_be_sent_twice(w: &World) {
     for _ in 0..2 {
         w.heartbeat(info("w1"), MINUTE).await;
     }
-    assert_eq!(w.store().workers().await.unwrap().len(), 1);
+    assert_eq!(w.store().fleet().await.unwrap().workers.len(), 1);
     for _ in 0..2 {
-        w.store().deregister_worker(&worker("w1")).await.unwrap();
+        w.store().deregister("w1").await.unwrap();
     }
     let kinds: Vec<_> = w.events(&[]).await.into_iter().map(|event| event.kind).collect();
     assert_eq!(kinds, [EventKind::WorkerStarted, EventKind::WorkerStopped]);

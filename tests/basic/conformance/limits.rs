@@ -42,7 +42,7 @@ impl Gauge {
 /// Runs its tasks until none is left.
 async fn work(store: Arc<dyn Store>, gauge: Arc<Gauge>, n: u64) {
     let mut rng = Rng::with_seed(n);
-    while store.stats(&queue(DEFAULT)).await.unwrap().unfinished() > 0 {
+    while store.queue_status(&queue(DEFAULT)).await.unwrap().stats.unfinished() > 0 {
         let claim =
             Claim { worker: worker(&format!("racer-{n}")), sweep: rng.u8(..8) == 0, ..claim_request(rng.usize(1..4)) };
         for delivery in store.claim(claim).await.unwrap().deliveries {

@@ -21,7 +21,7 @@ async fn next_work(w: &World) -> Option<Duration> {
 /// A cluster leaves the question to the claims.
 async fn assert_no_work_now(w: &World, query: WorkQuery) {
     let times = w.store().next_work(query).await.unwrap();
-    assert!(w.store().cluster().is_some() || !times.contains(&NOW), "{times:?}");
+    assert!(w.store().location().is_cluster || !times.contains(&NOW), "{times:?}");
 }
 
 async fn a_ready_task_is_found_among_many_queues(w: &World) {
@@ -33,12 +33,12 @@ async fn a_ready_task_is_found_among_many_queues(w: &World) {
     let queues = names.iter().map(|name| queue(name)).chain([queue(DEFAULT)]).collect();
     let mut times = w.store().next_work(query(queues)).await.unwrap();
     assert_eq!((times.len(), times.remove(200), times.remove(0)), (names.len() + 1, NOW, NOW));
-    assert!(w.store().cluster().is_some() || times.iter().all(Option::is_none), "{times:?}");
+    assert!(w.store().location().is_cluster || times.iter().all(Option::is_none), "{times:?}");
 }
 
 async fn a_delayed_task_is_work_when_it_is_due(w: &World) {
     w.enqueue(task("a").delay(HOUR)).await;
-    if w.store().cluster().is_none() {
+    if !w.store().location().is_cluster {
         w.assert_left(next_work(w).await, HOUR);
     }
     w.advance(2 * HOUR);

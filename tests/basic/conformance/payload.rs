@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq::store::{CancelRequest, Transition};
+use dtq::store::{ActionRequest, Transition};
 use dtq::types::{Actor, ErrorKind, Failure, Record, Status};
 use dtq_tests::{World, on_both_stores, task};
 
@@ -109,8 +109,8 @@ async fn the_longest_error_text_is_kept_whole(w: &World) {
 async fn odd_reasons_never_block_a_cancellation(w: &World) {
     for text in ODD {
         let held = w.running(task("a")).await;
-        let request = CancelRequest { id: held.lease.task_id.clone(), actor: Actor::new("tests", text) };
-        w.store().cancel(request).await.unwrap();
+        let request = ActionRequest::cancel(&held.lease.task_id, false, Actor::new("tests", text));
+        request.send_one(&*w.store()).await.unwrap();
         let renewed = w.renew(&[&held.lease]).await.remove(0);
         assert_eq!(renewed, dtq::store::RenewOutcome::CancelRequested(text.into()));
         w.settle_to(&held, Transition::Cancelled { reason: text.into() }, Status::Cancelled).await;

@@ -155,11 +155,11 @@ async fn records_below_the_minimum_age_stay_and_block_no_older_one(w: &World) {
     let old = succeeded(w, large().retention(600 * MINUTE)).await;
     w.advance(10 * MINUTE);
     let new = succeeded(w, large()).await;
-    let request = PruneRequest { queue: queue("default"), keep: 0, min_age: 5 * MINUTE, actor: None };
-    assert_eq!(w.store().prune(request.clone()).await.unwrap().kept_bytes / SIZE, 1);
+    let request = PruneRequest { queue: queue("default"), keep: Some(0), min_age: 5 * MINUTE, actor: None };
+    assert_eq!(w.store().prune(request.clone()).await.unwrap().report.kept_bytes / SIZE, 1);
     assert_eq!(are_kept(w, [&old, &new]).await, [false, true]);
     w.advance(5 * MINUTE);
-    assert_eq!(w.store().prune(request).await.unwrap().tasks, 1);
+    assert_eq!(w.store().prune(request).await.unwrap().report.tasks, 1);
 }
 
 on_both_stores! {

@@ -186,7 +186,7 @@ async fn other_changes_do_not_restart_a_rate(w: &World) {
 async fn tasks_that_run_when_a_limit_is_set_are_no_starts(w: &World) {
     w.set_limits(at_most(Rate::per_hour(1))).await;
     w.enqueue(task("a")).await;
-    let held = w.claim_with(Claim { lease: MINUTE * 600, heartbeat_timeout: MINUTE * 600, ..claim_request(1) }).await;
+    let held = w.claim_with(Claim { lease: MINUTE * 600, ..claim_request(1) }).await;
     assert_eq!(held.deliveries.len(), 1);
     w.advance(61 * MINUTE);
     w.set_limits(LimitChanges::new().concurrency(10)).await;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{
-    EnqueueOutcome, HistoryCursor, MAX_UNREAD_SIGNALS, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION,
-    Refusal, RelayOutcome, RowAction, SignalOutcome, WorkflowRef,
+    EnqueueOutcome, Heartbeat, HistoryCursor, MAX_UNREAD_SIGNALS, Member, OutboxRow, RECEIPT_RETENTION,
+    RELEASED_RECEIPT_RETENTION, Refusal, RelayOutcome, RowAction, SignalOutcome, WorkflowRef,
 };
 use dtq::types::limits::LimitChanges;
 use dtq::types::outbox::RelayInfo;
@@ -259,16 +259,16 @@ async fn a_report_lasts_until_it_expires_or_is_removed(w: &World) {
     let info = |id: &str| with!(RelayInfo::default(), id = id.into(), slow_read = Some(MINUTE));
     let store = w.store();
     for id in ["c", "b", "a", "b"] {
-        store.report_relay(id, Some(info(id))).await.unwrap();
+        store.heartbeat(Heartbeat::new(Member::Relay(info(id)), RelayInfo::TTL)).await.unwrap();
     }
-    store.report_relay("c", None).await.unwrap();
-    assert_eq!(store.relays().await.unwrap(), [info("a"), info("b")]);
+    store.deregister("c").await.unwrap();
+    assert_eq!(store.fleet().await.unwrap().relays, [info("a"), info("b")]);
 
     w.advance(RelayInfo::TTL);
-    assert_eq!(store.relays().await.unwrap(), []);
-    store.report_relay("a", Some(info("a"))).await.unwrap();
+    assert_eq!(store.fleet().await.unwrap().relays, []);
+    store.heartbeat(Heartbeat::new(Member::Relay(info("a")), RelayInfo::TTL)).await.unwrap();
     w.set_back(DAY);
-    assert_eq!(store.relays().await.unwrap(), []);
+    assert_eq!(store.fleet().await.unwrap().relays, []);
 }
 
 on_both_stores! {

@@ -14,7 +14,7 @@ async fn a_delayed_task_is_queued_once(w: &World) {
     assert_eq!(w.act_on(&id, TaskAction::RunNow).await, ActionOutcome::Done);
     assert_eq!(w.act_on(&id, TaskAction::RunNow).await, ActionOutcome::InvalidStatus(Status::Queued));
     assert_eq!((w.stats().await.delayed, w.stats().await.queued), (0, 1));
-    assert_eq!(w.store().next_due(&queue(DEFAULT)).await.unwrap(), None);
+    assert_eq!(w.store().queue_status(&queue(DEFAULT)).await.unwrap().next_due, None);
 
     let delivery = w.claim_one().await;
     assert_eq!((&delivery.lease.task_id, delivery.lease.attempt), (&id, 1));

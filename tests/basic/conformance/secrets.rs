@@ -28,9 +28,11 @@ async fn a_key_comparison_ignores_the_ciphertext_even_after_pruning(w: &World) {
     w.succeed(&w.running(call(7, "AAAA")).await).await;
     assert_only_other_arguments_differ(w).await;
 
-    let pruned =
-        w.store().prune(PruneRequest { queue: queue(DEFAULT), keep: 0, min_age: Duration::ZERO, actor: None }).await;
-    assert_eq!(pruned.unwrap().tasks, 1);
+    let pruned = w
+        .store()
+        .prune(PruneRequest { queue: queue(DEFAULT), keep: Some(0), min_age: Duration::ZERO, actor: None })
+        .await;
+    assert_eq!(pruned.unwrap().report.tasks, 1);
     assert_only_other_arguments_differ(w).await;
 }
 

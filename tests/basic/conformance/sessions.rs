@@ -18,12 +18,12 @@ async fn has(w: &World, owner: &str, number: usize) -> bool {
 async fn a_session_lasts_until_it_ends_or_expires(w: &World) {
     // Each call may be sent twice.
     for (number, ttl) in [(0, HOUR * 3), (0, HOUR * 3), (1, HOUR * 3), (2, HOUR)] {
-        w.store().start_session(&session("ann", number), ttl).await.unwrap();
+        w.store().set_session(&session("ann", number), Some(ttl)).await.unwrap();
     }
     assert_eq!([has(w, "ann", 0).await, has(w, "ann", 3).await, has(w, "ben", 0).await], [true, false, false]);
 
     for _ in 0..2 {
-        w.second_store().await.end_session(&session("ann", 0)).await.unwrap();
+        w.second_store().await.set_session(&session("ann", 0), None).await.unwrap();
     }
     assert_eq!([has(w, "ann", 0).await, has(w, "ann", 1).await, has(w, "ann", 2).await], [false, true, true]);
     w.advance(HOUR * 2);
@@ -31,10 +31,10 @@ async fn a_session_lasts_until_it_ends_or_expires(w: &World) {
 }
 
 async fn an_owner_with_too_many_sessions_loses_its_oldest(w: &World) {
-    w.store().start_session(&session("ben", 0), HOUR).await.unwrap();
-    w.store().start_session(&session("ann", 0), HOUR).await.unwrap();
+    w.store().set_session(&session("ben", 0), Some(HOUR)).await.unwrap();
+    w.store().set_session(&session("ann", 0), Some(HOUR)).await.unwrap();
     for number in 1..=MAX_SESSIONS {
-        w.store().start_session(&session("ann", number), HOUR * 2).await.unwrap();
+        w.store().set_session(&session("ann", number), Some(HOUR * 2)).await.unwrap();
     }
     assert_eq!([has(w, "ann", 0).await, has(w, "ben", 0).await], [false, true]);
     for number in 1..=MAX_SESSIONS {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, SettleOutcome, Transition};
+use dtq::store::{ActionOutcome, SettleOutcome, Transition};
 use dtq::types::Status;
 use dtq::types::event::EventKind;
 use dtq_tests::{World, claim_request, on_both_stores, task};
@@ -81,7 +81,7 @@ async fn a_snooze_of_no_time_is_ready_at_once(w: &World) {
 async fn a_snoozed_task_can_be_cancelled(w: &World) {
     let first = w.running(task("a")).await;
     w.snooze(&first, MINUTE).await;
-    assert_eq!(w.cancel(&first.lease.task_id).await, CancelOutcome::Cancelled);
+    assert_eq!(w.cancel(&first.lease.task_id).await, ActionOutcome::Done);
     w.advance(MINUTE * 2);
     assert!(w.claim(1).await.is_empty());
     assert_eq!(w.stats().await.delayed, 0);

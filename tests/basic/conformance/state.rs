@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, Claim, RenewOutcome, SettleOutcome, Transition};
+use dtq::store::{ActionOutcome, Claim, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Delivery, OnConflict, Status, TaskId, Unique};
 use dtq_tests::{LEASE, TRANSITIONS, World, claim_request, existing, failure, on_both_stores, task};
@@ -53,7 +53,7 @@ async fn cause(w: &World, id: &TaskId, delivery: Option<&Delivery>, from: Status
             let settled = w.settle(delivery.unwrap(), transition(to).unwrap()).await;
             assert_eq!(settled, SettleOutcome::Applied(to));
         }
-        (_, Cancelled) => assert_eq!(w.cancel(id).await, CancelOutcome::Cancelled),
+        (_, Cancelled) => assert_eq!(w.cancel(id).await, ActionOutcome::Done),
         (Queued, Delayed) => {
             let later = Unique::new("k").on_conflict(OnConflict::Reschedule);
             let later = task("mover").queue(id.queue().as_str()).unique(later).delay(HOUR);
@@ -172,7 +172,7 @@ async fn what_is_finished_is_never_claimed_or_cancelled(w: &World) {
         let id = w.create_with_status(status).await.id;
         let before = w.snapshot(&id).await;
         assert!(claim_from(w, &id, 10).await.is_empty(), "{status}");
-        assert_eq!(w.cancel(&id).await, CancelOutcome::AlreadyFinished(status));
+        assert_eq!(w.cancel(&id).await, ActionOutcome::InvalidStatus(status));
         w.advance(LEASE * 2);
         assert!(claim_from(w, &id, 10).await.is_empty(), "{status}");
         assert_eq!(w.snapshot(&id).await, before, "{status}");

@@ -88,7 +88,7 @@ async fn both_handles_count_alike(w: &World) {
     w.enqueue_many(5, || task("a")).await;
     let deliveries = w.claim(3).await;
     w.succeed(&deliveries[0]).await;
-    assert_eq!(second.stats(&queue(DEFAULT)).await.unwrap(), w.stats().await);
+    assert_eq!(second.queue_status(&queue(DEFAULT)).await.unwrap().stats, w.stats().await);
 }
 
 async fn dead_letters_count_while_they_are_listed(w: &World) {
@@ -108,7 +108,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// For how many minutes the oldest ready task has been ready.
 async fn oldest(w: &World) -> Option<u64> {
-    Some(w.now().since(w.store().oldest_ready(&queue(DEFAULT)).await.unwrap()?).as_secs() / 60)
+    Some(w.now().since(w.store().queue_status(&queue(DEFAULT)).await.unwrap().oldest_ready?).as_secs() / 60)
 }
 
 async fn the_oldest_ready_task_may_have_any_priority(w: &World) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{CancelOutcome, Claim, ClaimReply, DeclaredLimits, Transition};
+use dtq::store::{ActionOutcome, Claim, ClaimReply, DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{Delivery, Status, TaskId};
 use dtq_tests::{LEASE, TaskBuilder, World, claim_request, failure, on_both_stores, task};
@@ -61,6 +61,20 @@ async fn a_task_with_one_attempt_left_is_a_suspect_after_one_crash(w: &World) {
     // The other task may have caused the crash, so the claim that reclaims it delivers no suspect.
     let claimed = w.claim_with(Claim { sweep: true, ..claim_request(100) }).await;
     assert_eq!((claimed.deliveries.len(), &claimed.deliveries[0].lease.task_id), (1, &other));
+    assert_eq!(the_next_suspect(w).await.lease.task_id, last);
+}
+
+async fn suspects_wait_for_the_other_leases_of_their_dead_worker(w: &World) {
+    let last = w.running(task("a").max_attempts(2)).await.lease.task_id;
+    w.advance(LEASE / 3);
+    let poison = w.running(task("a")).await.lease.task_id;
+    w.advance(LEASE * 3 / 4);
+    let claimed = w.claim_with(Claim { sweep: true, ..claim_request(100) }).await;
+    assert!(claimed.deliveries.is_empty() && claimed.has_suspects, "{claimed:?}");
+    assert!(claimed.next_upkeep.unwrap() <= LEASE / 3, "{claimed:?}");
+
+    w.advance(LEASE / 3);
+    assert_eq!(w.claim_one().await.lease.task_id, poison);
     assert_eq!(the_next_suspect(w).await.lease.task_id, last);
 }
 
@@ -141,7 +155,7 @@ async fn a_waiting_suspect_can_be_paused_cancelled_and_requeued(w: &World) {
     w.pause("default").await;
     assert!(w.claim(1).await.is_empty());
     w.resume("default").await;
-    assert_eq!(w.cancel(&id).await, CancelOutcome::Cancelled);
+    assert_eq!(w.cancel(&id).await, ActionOutcome::Done);
     let claimed = w.claim_with(claim_request(1)).await;
     assert!(claimed.deliveries.is_empty() && !claimed.has_suspects);
 
@@ -213,6 +227,7 @@ async fn suspects_wait_while_their_name_is_held(w: &World) {
 
 on_both_stores! {
     tasks_that_lost_two_attempts_start_one_by_one,
+    suspects_wait_for_the_other_leases_of_their_dead_worker,
     a_task_with_one_attempt_left_is_a_suspect_after_one_crash,
     no_claim_delivers_a_suspect_together_with_another_reclaimed_task,
     the_same_holds_for_tasks_that_wait_in_a_group,

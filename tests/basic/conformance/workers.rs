@@ -30,7 +30,7 @@ async fn beat(w: &World, name: &str, running: u32) {
 }
 
 async fn listed(w: &World) -> Vec<WorkerInfo> {
-    w.store().workers().await.unwrap()
+    w.store().fleet().await.unwrap().workers
 }
 
 async fn event_kinds(w: &World) -> Vec<EventKind> {
@@ -89,20 +89,20 @@ async fn only_the_first_heartbeat_writes_an_event(w: &World) {
 async fn a_deregistration_removes_the_worker_and_writes_an_event(w: &World) {
     beat(w, "w1", 0).await;
     beat(w, "w2", 0).await;
-    w.store().deregister_worker(&worker("w1")).await.unwrap();
+    w.store().deregister("w1").await.unwrap();
     assert_eq!(listed(w).await.into_iter().map(|info| info.id).collect::<Vec<_>>(), [worker("w2")]);
     assert_eq!(event_kinds(w).await, [EventKind::WorkerStarted, EventKind::WorkerStarted, EventKind::WorkerStopped]);
 }
 
 async fn a_deregistration_of_a_stranger_is_no_error(w: &World) {
-    w.store().deregister_worker(&worker("stranger")).await.unwrap();
+    w.store().deregister("stranger").await.unwrap();
     assert_eq!(listed(w).await, []);
 }
 
 async fn leases_stay_after_a_deregistration(w: &World) {
     beat(w, "w1", 1).await;
     let held = w.running(task("a")).await;
-    w.store().deregister_worker(&worker("w1")).await.unwrap();
+    w.store().deregister("w1").await.unwrap();
     assert!(w.sweep(1).await.is_empty());
     w.succeed(&held).await;
 }
@@ -120,7 +120,7 @@ async fn workers_are_listed_by_start_time(w: &World) {
 async fn a_worker_is_seen_by_every_handle(w: &World) {
     beat(w, "w1", 2).await;
     let second = w.second_store().await;
-    assert_eq!(second.workers().await.unwrap(), listed(w).await);
+    assert_eq!(second.fleet().await.unwrap().workers, listed(w).await);
 }
 
 async fn start(w: &World, name: &str, version: &str) {
@@ -134,7 +134,7 @@ async fn a_version_starts_with_its_first_worker_and_again_after_a_rollback(w: &W
     w.advance(TTL * 2);
     start(w, "restarted", "1.8 beta").await;
     start(w, "rolled-back", "1.7").await;
-    let versions = w.store().versions().await.unwrap();
+    let versions = w.store().fleet().await.unwrap().versions;
     assert!(versions.iter().map(|version| &version.name).eq(["1.7", "1.8 beta", "1.7"]), "{versions:?}");
     w.assert_passed(versions[2].since.since(versions[1].since), TTL * 2);
 }
@@ -143,7 +143,7 @@ async fn only_the_latest_versions_are_kept(w: &World) {
     for number in 0..=ProgramVersion::MAX_KEPT {
         start(w, &format!("w{number}"), &number.to_string()).await;
     }
-    let versions = w.store().versions().await.unwrap();
+    let versions = w.store().fleet().await.unwrap().versions;
     assert_eq!((versions.len(), &*versions[0].name), (ProgramVersion::MAX_KEPT, "1"));
 }
 

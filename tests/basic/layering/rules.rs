@@ -96,7 +96,7 @@ pub(super) fn check_simulation(file: &str, text: &str) -> Vec<Violation> {
     let clocks = words(code, "use std::time::").filter(imports_instant).chain(words(code, "std::time::Instant::"));
     let tasks = words(code, "spawn").filter(|&at| !is_followed_by(at, '(', "in_process("));
     let selects = words(code, "tokio::select")
-        .filter(|&at| !is_followed_by(at, '{', "biased;") && file != "runtime/__private.rs");
+        .filter(|&at| !is_followed_by(at, '{', "biased;") && !code[at..].starts_with("tokio::select as "));
 
     let found = (clocks.map(|at| (at, "use tokio::time::Instant")))
         .chain(tasks.map(|at| (at, "wrap the future in simulation::in_process")))

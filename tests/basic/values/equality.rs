@@ -42,8 +42,8 @@ async fn a_key_compares_values_even_after_pruning(w: &World) {
     w.succeed(&running).await;
     assert_holds(w, keyed, 6).await;
 
-    let request = PruneRequest { queue: queue(DEFAULT), keep: 0, min_age: Duration::ZERO, actor: None };
-    assert_eq!(w.store().prune(request).await.unwrap().tasks, 1);
+    let request = PruneRequest { queue: queue(DEFAULT), keep: Some(0), min_age: Duration::ZERO, actor: None };
+    assert_eq!(w.store().prune(request).await.unwrap().report.tasks, 1);
     assert_holds(w, keyed, 6).await;
 }
 

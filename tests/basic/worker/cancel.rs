@@ -1,9 +1,9 @@
 //! Cancelling tasks.
 
+use dtq::store::{ActionOutcome, ActionRequest};
 use std::time::{Duration, Instant};
 
 use dtq::prelude::*;
-use dtq::store::CancelOutcome;
 use dtq::types::event::EventKind;
 use dtq::types::{ErrorKind, Status};
 use dtq::{ResultError, WorkerConfig};
@@ -48,11 +48,11 @@ fn short_grace() -> WorkerConfig {
 async fn a_queued_task_is_cancelled_at_once_and_never_runs(w: &World) {
     let fixture = WorkerFixture::new(w);
     let handle = listens::enqueue("finish".into()).on(&fixture.client).await.unwrap();
-    assert_eq!(handle.cancel("not needed").await.unwrap(), CancelOutcome::Cancelled);
+    assert_eq!(handle.cancel("not needed").await.unwrap(), ActionOutcome::Done);
     let worker = fixture.worker().await;
     let error = handle.result(TIMEOUT).await.unwrap_err();
     assert!(matches!(error, ResultError::NotSucceeded { status: Status::Cancelled, .. }), "{error:?}");
-    assert_eq!(handle.cancel("again").await.unwrap(), CancelOutcome::AlreadyFinished(Status::Cancelled));
+    assert_eq!(handle.cancel("again").await.unwrap(), ActionOutcome::InvalidStatus(Status::Cancelled));
     worker.stop().await;
     assert!(fixture.probe.notes().is_empty());
 }
@@ -61,7 +61,7 @@ async fn a_queued_task_is_cancelled_at_once_and_never_runs(w: &World) {
 async fn call_off(fixture: &WorkerFixture<'_>, how: &str) -> Status {
     let handle = listens::enqueue(how.into()).on(&fixture.client).await.unwrap();
     fixture.probe.wait_for("runs", 1).await;
-    assert_eq!(handle.cancel("not needed").await.unwrap(), CancelOutcome::Requested);
+    assert_eq!(handle.cancel("not needed").await.unwrap(), ActionOutcome::Requested);
     fixture.probe.wait_for("cancelled", 1).await;
     let ended = handle.result(TIMEOUT).await;
     let record = fixture.w.record(handle.id()).await;
@@ -115,7 +115,7 @@ async fn a_running_task_on_another_node_is_cancelled_within_a_quarter_of_a_secon
         let handle = listens::enqueue("fail".into()).on(&elsewhere).await.unwrap();
         fixture.probe.wait_for("runs", round).await;
         let asked = Instant::now();
-        assert_eq!(handle.cancel("not needed").await.unwrap(), CancelOutcome::Requested);
+        assert_eq!(handle.cancel("not needed").await.unwrap(), ActionOutcome::Requested);
         fixture.probe.wait_for("cancelled", round).await;
         waits.push(asked.elapsed());
         let error = handle.result(TIMEOUT).await.unwrap_err();
@@ -136,15 +136,15 @@ async fn a_task_that_is_cancelled_during_its_delivery_stops(w: &World) {
     for round in 1..=30 {
         let handle = listens::enqueue("fail".into()).on(&fixture.client).await.unwrap();
         let actor = dtq::types::Actor::new("a test", "not needed");
-        let request = dtq::store::CancelRequest { id: handle.id().clone(), actor };
+        let request = ActionRequest::cancel(handle.id(), false, actor);
         let outcome = eventually("it runs", || async {
             let record = elsewhere.get(handle.id()).await.unwrap()?;
             if record.status != Status::Running {
                 return None;
             }
-            Some(elsewhere.cancel(request.clone()).await.unwrap())
+            Some(request.clone().send_one(&*elsewhere).await.unwrap())
         });
-        assert_eq!(outcome.await, CancelOutcome::Requested, "round {round}");
+        assert_eq!(outcome.await, ActionOutcome::Requested, "round {round}");
         fixture.reaches(&handle, Status::Cancelled).await;
     }
     worker.stop().await;

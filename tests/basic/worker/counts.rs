@@ -107,7 +107,7 @@ mod redis_only {
         w.heartbeat(dtq_tests::info("old"), dtq_tests::LEASE).await;
         let text = r#"1 600000 {"concurrency":7,"running":0,"hanging":0,"queues":[],"tasks":[]}"#;
         w.server().command::<()>(&["HSET", "dtq:{@fleet}:workers", "old", text]);
-        let info = w.store().workers().await.unwrap().remove(0);
+        let info = w.store().fleet().await.unwrap().workers.remove(0);
         assert_eq!((info.concurrency, &*info.version), (7, ""));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{ActionOutcome, CancelOutcome};
+use dtq::store::ActionOutcome;
 use dtq::types::{MAX_KEY_LEN, Status};
 use dtq::{Call, EnqueueError, Idempotency, OnConflict, ResultError, Unique, Until};
 use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, claim_request, on_both_stores, task};
@@ -69,7 +69,7 @@ async fn a_task_with_a_key_is_kept_as_long_as_its_key(w: &World) {
 async fn a_failed_task_is_answered_as_failed(w: &World) {
     let fixture = WorkerFixture::new(w);
     let first = pays_once::enqueue(17, 500).on(&fixture.client).await.unwrap();
-    assert_eq!(first.cancel("a mistake").await.unwrap(), CancelOutcome::Cancelled);
+    assert_eq!(first.cancel("a mistake").await.unwrap(), ActionOutcome::Done);
     let again = pays_once::enqueue(17, 500).on(&fixture.client).await.unwrap();
     assert!(again.is_duplicate());
     let error = again.result(TIMEOUT).await.unwrap_err();

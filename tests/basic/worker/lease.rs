@@ -52,7 +52,6 @@ async fn an_async_handler_keeps_its_lease(w: &World) {
     assert_eq!(w.events_of(task.id()).await, [Queued, Started, Succeeded]);
 }
 
-/// The owner of the task sends no heartbeats, and its heartbeat timeout is longer than its lease.
 async fn a_task_is_reclaimed_when_its_lease_ends(w: &World) {
     let fixture = WorkerFixture::new(w);
     let task = holds_a_lease::enqueue(false).on(&fixture.client).await.unwrap();
@@ -65,27 +64,44 @@ async fn a_task_is_reclaimed_when_its_lease_ends(w: &World) {
     assert_eq!(task.result(5 * SECOND).await.unwrap(), 2);
 }
 
-async fn the_tasks_of_a_killed_worker_run_elsewhere_within_ten_seconds(w: &World) {
+async fn a_worker_keeps_its_tasks_through_a_pause_of_two_thirds_of_its_lease(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let task = holds_a_lease::enqueue(false).on(&fixture.client).await.unwrap();
+    let worker = fixture.process_with(WorkerFixture::defaults().lease(5 * MINUTE)).await;
+    fixture.probe.wait_for("started 1", 1).await;
+    fixture.process().await;
+    lasting(Duration::from_secs(fastrand::u64(..120))).await;
+
+    worker.freeze();
+    lasting(199 * SECOND).await;
+    assert_eq!(fixture.client.workers().await.unwrap().len(), 1);
+    worker.resume();
+    lasting(2 * MINUTE).await;
+    fixture.probe.open(1);
+    assert_eq!(task.result(SECOND).await.unwrap(), 1);
+}
+
+async fn the_tasks_of_a_killed_worker_run_elsewhere_within_twelve_seconds(w: &World) {
     let fixture = WorkerFixture::new(w);
     let (doomed, task) = running(&fixture, false).await;
     fixture.process().await;
-    // The seed decides when the worker dies, relative to its heartbeats and to the start of the other one.
+    // The seed decides when the worker dies, relative to its renewals and to the start of the other one.
     lasting(Duration::from_millis(fastrand::u64(..20_000))).await;
     doomed.kill();
 
     lasting(5 * SECOND).await;
-    assert_eq!(fixture.probe.notes(), ["started 1"], "the heartbeat timeout has not ended");
-    lasting(5 * SECOND).await;
+    assert_eq!(fixture.probe.notes(), ["started 1"], "the lease has not expired");
+    lasting(7 * SECOND).await;
     assert_eq!(fixture.probe.notes(), ["started 1", "started 2"]);
 
     fixture.probe.open(1);
     assert_eq!(task.result(SECOND).await.unwrap(), 2);
     let record = w.record(task.id()).await;
     let [(1, ErrorKind::WorkerLost, message)] = failures(&record)[..] else { panic!("{record:?}") };
-    assert!(message.ends_with("died or was cut off: its heartbeats stopped"), "{message}");
+    assert!(message.ends_with("died or was paused longer than its lease"), "{message}");
 }
 
-async fn a_worker_that_starts_after_the_last_one_died_reclaims_its_tasks_within_ten_seconds(w: &World) {
+async fn a_worker_that_starts_after_the_last_one_died_reclaims_its_tasks_within_twelve_seconds(w: &World) {
     let fixture = WorkerFixture::new(w);
     running(&fixture, false).await.0.kill();
     lasting(Duration::from_millis(fastrand::u64(..60_000))).await;
@@ -93,7 +109,7 @@ async fn a_worker_that_starts_after_the_last_one_died_reclaims_its_tasks_within_
 
     lasting(7 * SECOND).await;
     assert_eq!(fixture.probe.notes(), ["started 1"], "the worker needs a heartbeat timeout of contact");
-    lasting(3 * SECOND).await;
+    lasting(5 * SECOND).await;
     assert_eq!(fixture.probe.notes(), ["started 1", "started 2"]);
 }
 
@@ -249,9 +265,10 @@ async fn waits_longer_than_a_lease_end_once_though_a_worker_is_killed(w: &World)
 
 on_simulated_time! {
     an_async_handler_keeps_its_lease,
+    a_worker_keeps_its_tasks_through_a_pause_of_two_thirds_of_its_lease,
     a_task_is_reclaimed_when_its_lease_ends,
-    the_tasks_of_a_killed_worker_run_elsewhere_within_ten_seconds,
-    a_worker_that_starts_after_the_last_one_died_reclaims_its_tasks_within_ten_seconds,
+    the_tasks_of_a_killed_worker_run_elsewhere_within_twelve_seconds,
+    a_worker_that_starts_after_the_last_one_died_reclaims_its_tasks_within_twelve_seconds,
     a_killed_workers_task_keeps_its_place_under_a_limit_and_its_end_frees_it,
     once_repeats_its_work_after_the_death_of_its_worker_but_never_after_it_completed,
     a_paused_worker_is_cancelled_and_its_success_rejected,

@@ -49,11 +49,12 @@ async fn a_worker_whose_runtime_is_gone_is_gone(w: &World) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let running = runtime.spawn(worker.start()).await.unwrap().unwrap();
     fixture.probe.wait_for("at the gate", 1).await;
-    let listed = || async { (w.store().workers().await.unwrap().len() == 1).then_some(()) };
+    let listed = || async { (w.store().fleet().await.unwrap().workers.len() == 1).then_some(()) };
     eventually("it is listed", listed).await;
     runtime.shutdown_background();
     drop(running);
-    eventually("it takes its leave", || async { w.store().workers().await.unwrap().is_empty().then_some(()) }).await;
+    eventually("it takes its leave", || async { w.store().fleet().await.unwrap().workers.is_empty().then_some(()) })
+        .await;
 }
 
 async fn a_result_that_is_too_large_fails_its_task_and_no_other(w: &World) {

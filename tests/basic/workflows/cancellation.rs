@@ -1,5 +1,6 @@
 //! Cancellation and compensation.
 
+use dtq::store::ActionOutcome;
 use dtq_tests::drains;
 
 use super::*;

@@ -1,6 +1,7 @@
 //! A requeue ships no refunded order unless the operator has confirmed that.
 
 use super::*;
+use dtq::store::ActionOutcome;
 
 #[dtq::task]
 async fn step_refund(#[state] probe: &Probe) {

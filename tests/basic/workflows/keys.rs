@@ -1,5 +1,6 @@
 //! Steps with idempotency keys and unique keys.
 
+use dtq::store::ActionOutcome;
 use dtq::{OnConflict, Unique};
 
 use super::*;

@@ -1,6 +1,7 @@
 //! What a requeue of a workflow repeats.
 
 use super::*;
+use dtq::store::ActionOutcome;
 
 #[dtq::task]
 async fn flow_repaired(flow: &Flow) -> Result<u32, TaskError> {

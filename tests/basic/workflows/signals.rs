@@ -1,6 +1,7 @@
 //! Signals, and workflows that continue as new.
 
 use dtq::SignalError;
+use dtq::store::ActionOutcome;
 
 use super::*;
 

@@ -163,7 +163,10 @@ async fn a_client_leaves_a_former_primary_that_denies_its_calls() {
     enqueue(&store, "b").await.unwrap();
     cluster.move_slot("{b}", 1).unwrap();
     cluster.nodes()[0].query::<()>("ACL SETUSER default resetkeys").unwrap();
-    assert!(eventually("the new node replies", || async { store.stats(&queue("b")).await.ok() }).await.queued == 1);
+    assert!(
+        eventually("the new node replies", || async { store.queue_status(&queue("b")).await.ok() }).await.stats.queued
+            == 1
+    );
 }
 
 #[tokio::test]

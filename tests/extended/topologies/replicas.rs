@@ -50,12 +50,12 @@ async fn an_enqueue_that_waits_delays_no_other_call_and_waits_again_on_a_new_con
     let producer = store.clone();
     let waiting = tokio::spawn(async move { enqueue(&producer, DEFAULT).await });
     until_blocked("the enqueue waits", &cluster).await;
-    assert_eq!(promptly("another call", store.stats(&queue(DEFAULT))).await.unwrap().queued, 2);
+    assert_eq!(promptly("another call", store.queue_status(&queue(DEFAULT))).await.unwrap().stats.queued, 2);
     cluster.nodes()[0].query::<()>("CLIENT KILL TYPE normal").unwrap();
     until_blocked("the enqueue waits again", &cluster).await;
     replication::restore(&cluster.replicas()[0]).unwrap();
     promptly("the replica confirms", waiting).await.unwrap().unwrap();
-    assert_eq!(store.stats(&queue(DEFAULT)).await.unwrap().queued, 2);
+    assert_eq!(store.queue_status(&queue(DEFAULT)).await.unwrap().stats.queued, 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

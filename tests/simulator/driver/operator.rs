@@ -1,12 +1,13 @@
 //! The actions of an operator.
 
+use dtq::store::ActionOutcome;
 use std::time::Duration;
 
 use dtq::admin::{BulkError, BulkReport};
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::schedule::{ScheduleId, ScheduleSpec};
 use dtq::types::{Status, TaskId, TaskSummary};
-use dtq::{CancelOutcome, NewSchedule, Recurrence, ScheduleError};
+use dtq::{NewSchedule, Recurrence, ScheduleError};
 
 use super::Driver;
 use crate::program::{HOURLY, policies};
@@ -379,8 +380,8 @@ fn bulk_answer(report: Result<BulkReport, BulkError>, announced: Option<u64>) ->
     }
 }
 
-fn is_applied(outcome: CancelOutcome) -> bool {
-    matches!(outcome, CancelOutcome::Cancelled | CancelOutcome::Requested)
+fn is_applied(outcome: ActionOutcome) -> bool {
+    matches!(outcome, ActionOutcome::Done | ActionOutcome::Requested)
 }
 
 fn schedule_answer<T>(result: Result<T, ScheduleError>) -> Checked<Answer> {

@@ -23,7 +23,9 @@ use crate::scenario::Scenario;
 const LASTING_TABLES: &[&str] = &[
     "audit",
     "clock",
+    "declarations",
     "definitions",
+    "manifests",
     "identity",
     "events",
     "limits",

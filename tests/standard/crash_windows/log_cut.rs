@@ -37,7 +37,7 @@ async fn look(server: &RedisServer, id: &TaskId) -> Seen {
         status: record.status,
         attempts: record.attempts,
         result: record.result,
-        stats: store.stats(&queue(DEFAULT)).await.unwrap(),
+        stats: store.queue_status(&queue(DEFAULT)).await.unwrap().stats,
         letters: store.list(letters).await.unwrap().tasks.len(),
         events: store.events(events).await.unwrap().events.into_iter().map(|event| event.kind).collect(),
     }

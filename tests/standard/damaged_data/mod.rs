@@ -77,7 +77,7 @@ async fn inspect(w: &World, damaged: &TaskId) -> Vec<TaskId> {
         assert!(error.to_string().contains(&damaged.to_string()), "{error}");
     }
     w.limits().await;
-    w.store().oldest_ready(&queue(DEFAULT)).await.unwrap();
+    w.store().queue_status(&queue(DEFAULT)).await.unwrap();
 
     let mut listed = Vec::new();
     for status in Status::ALL {

@@ -69,7 +69,7 @@ async fn readers_see_no_payload_no_address_and_no_button(w: &World) {
     let reader = site(w, Role::Read);
     let id = w.find_by_key(KEY).await.unwrap();
     for page in crawl(&reader, "/").await {
-        for hidden in ["secret", "method=\"post\"", w.store().address()] {
+        for hidden in ["secret", "method=\"post\"", w.store().location().address.as_str()] {
             assert!(!page.html.contains(hidden), "{hidden} is on {}", page.path);
         }
     }

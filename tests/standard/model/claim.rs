@@ -26,7 +26,7 @@ impl Model {
         self.promote(request.queue);
         let mut lost = self.fail_exhausted(request.queue);
         lost.retain(|&number| !self.set_aside(number));
-        let suspect = self.choose_suspect(request, &actual).filter(|_| lost.is_empty());
+        let suspect = self.choose_suspect(request, &actual).filter(|_| !self.has_overdue_lease(request.queue));
         let mut delivered = Vec::from_iter(suspect.map(|task| self.grant(task, request, true)));
         let actual = actual.get(delivered.len()..).unwrap_or_default();
 
@@ -112,6 +112,13 @@ impl Model {
         true
     }
 
+    /// True if half of a lease has passed. That includes the lost tasks that this claim takes over.
+    fn has_overdue_lease(&self, queue: usize) -> bool {
+        let mut running =
+            self.of_status(queue, Status::Running).into_iter().filter_map(|number| self.tasks[number].as_ref());
+        running.any(|task| 2 * task.lease_end <= 2 * self.now + task.lease_length)
+    }
+
     /// Returns the suspect that a claim delivers. The order of suspects is not defined.
     fn choose_suspect(&mut self, request: &ClaimRequest, actual: &[usize]) -> Option<usize> {
         let mut suspects = self.of_status(request.queue, Status::Queued);
@@ -179,6 +186,7 @@ impl Model {
         let task = self.task(number);
         task.grant = Some(grant);
         task.lease_end = end;
+        task.lease_length = request.lease;
         task.reclaimed = reclaimed;
         task.settled_by = None;
         let attempt = task.attempt;

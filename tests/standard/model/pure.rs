@@ -28,6 +28,7 @@ pub(super) struct Task {
     /// The latest lease, and its end.
     pub(super) grant: Option<usize>,
     pub(super) lease_end: Ticks,
+    pub(super) lease_length: Ticks,
     /// True while it runs after it was reclaimed, or waits for that as a resumption.
     pub(super) reclaimed: bool,
     /// True while it waits as a suspect.
@@ -156,6 +157,7 @@ impl Model {
             forgotten: Ticks::MAX,
             grant: None,
             lease_end: 0,
+            lease_length: 0,
             reclaimed: false,
             suspect: false,
             cancel_requested: false,
@@ -189,6 +191,7 @@ impl Model {
         let end = self.now + lease;
         let task = self.task(self.grants[grant].task);
         task.lease_end = end;
+        task.lease_length = lease;
         if task.cancel_requested { Renewed::AskedToStop } else { Renewed::Held }
     }
 

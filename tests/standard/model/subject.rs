@@ -1,19 +1,20 @@
 //! The counterpart of the model: a store.
 
+use futures_util::TryFutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dtq::store::{
-    ActionOutcome, ActionRequest, AdvanceRequest, CancelOutcome, CancelRequest, CancelStepsRequest, Claim, ClaimKind,
-    EnqueueOutcome, EventQuery, History, HistoryEntry, PauseRequest, Refusal, RenewOutcome, Renewal, Replacement,
-    SettleOutcome, Settlement, SignalRequest, StepEnd, StoreError, Suspension, TaskAction, TaskQuery, Transition,
+    ActionOutcome, ActionRequest, AdvanceRequest, CancelStepsRequest, Claim, ClaimKind, EnqueueOutcome, EventQuery,
+    History, HistoryEntry, QueueChange, QueueRequest, Refusal, RenewOutcome, Renewal, Replacement, SettleOutcome,
+    Settlement, SignalRequest, StepEnd, StoreError, Suspension, TaskAction, TaskQuery, Transition,
 };
 use dtq::types::event::EventCursor;
 use dtq::types::{
     Actor, Delay, Delivery, Idempotency, NewTask, QueueName, Record, TaskId, Timestamp, Unique, Until, WorkflowStep,
 };
-use dtq_tests::{HEARTBEAT_TIMEOUT, World, failure, queue, task, unknown_id, worker};
+use dtq_tests::{World, failure, queue, task, unknown_id, worker};
 use futures_util::future::{try_join, try_join_all, try_join3};
 use tokio::runtime::Runtime;
 
@@ -149,18 +150,27 @@ impl<'r> Store<'r> {
                 let outcome = if force {
                     dtq::Client::with_store(store).force_cancel(&id, WITHDRAWN.1).await?
                 } else {
-                    store.cancel(CancelRequest { id, actor: Actor::new("tests", WITHDRAWN.1) }).await?
+                    ActionRequest::cancel(&id, false, Actor::new("tests", WITHDRAWN.1)).send_one(&*store).await?
                 };
                 Answer::Cancelled(match outcome {
-                    CancelOutcome::Cancelled => Cancelled::Now,
-                    CancelOutcome::Requested => Cancelled::Asked,
-                    CancelOutcome::AlreadyFinished(status) => Cancelled::Finished(status),
-                    CancelOutcome::NotFound => Cancelled::NotFound,
+                    ActionOutcome::Done => Cancelled::Now,
+                    ActionOutcome::Requested => Cancelled::Asked,
+                    ActionOutcome::InvalidStatus(status) => Cancelled::Finished(status),
+                    ActionOutcome::NotFound => Cancelled::NotFound,
+                    other => panic!("not an outcome of a cancellation: {other}"),
                 })
             }
             &Step::Pause { queue: number, pause } => {
                 let actor = Actor::new("tests", "for a while");
-                Answer::Paused(store.pause(PauseRequest { queue: queue(QUEUES[number]), pause, actor }).await?)
+                Answer::Paused(
+                    store
+                        .change_queue(QueueRequest {
+                            queue: queue(QUEUES[number]),
+                            change: QueueChange::Paused(pause),
+                            actor,
+                        })
+                        .await?,
+                )
             }
             Step::Purge(number) => {
                 let waiting = dtq::Client::with_store(store).queue(QUEUES[*number]).tasks().backlog();
@@ -325,13 +335,12 @@ impl<'r> Store<'r> {
             worker: worker(WORKERS[request.worker]),
             max: request.max,
             lease: time(request.lease),
-            heartbeat_timeout: HEARTBEAT_TIMEOUT,
             reclaim_until: Some(Timestamp::MAX),
             sweep: request.sweep,
             holding: None,
             unknown: Vec::new(),
             accepts_suspect: request.accepts_suspect(),
-            functions: None,
+            quota: None,
         };
         let claimed = self.handle_of(request.worker).claim(claim).await?;
         let delivered = claimed.deliveries.iter().map(|delivery| Delivered {
@@ -358,7 +367,7 @@ impl<'r> Store<'r> {
         // All at once, which is faster.
         let (records, mut stats, letters) = try_join3(
             try_join_all(tasks.iter().map(|&number| self.see_task(&self.ids[number]))),
-            try_join_all(queues.iter().map(|queue| store.stats(queue))),
+            try_join_all(queues.iter().map(|queue| store.queue_status(queue).map_ok(|status| status.stats))),
             try_join_all(queues.iter().map(letters_of)),
         )
         .await?;

@@ -1,8 +1,8 @@
 //! Waiting for results, and cancelling, during outages.
 
+use dtq::store::ActionOutcome;
 use std::time::{Duration, Instant};
 
-use dtq::store::CancelOutcome;
 use dtq::types::Status;
 use dtq::{Client, Handle, ResultError};
 use dtq_tests::{Fault, ProgramFixture, RedisServer, TIMEOUT, World, eventually, lasting, on_both_stores, task};
@@ -90,7 +90,7 @@ async fn a_task_cancelled_while_no_worker_was_running_never_runs(w: &World) {
     let queued = fixture.send::<u64>(nap(1).build()).await;
     let delayed = fixture.send::<u64>(nap(2).delay(Duration::from_millis(300)).build()).await;
     for id in [queued.id(), delayed.id(), retrying.id()] {
-        assert_eq!(fixture.client.cancel(id, "not needed").await.unwrap(), CancelOutcome::Cancelled);
+        assert_eq!(fixture.client.cancel(id, "not needed").await.unwrap(), ActionOutcome::Done);
     }
     let program = fixture.worker(&[]).await;
     // A later task shows that these were skipped.
@@ -100,7 +100,7 @@ async fn a_task_cancelled_while_no_worker_was_running_never_runs(w: &World) {
     assert_eq!(queued.status().await.unwrap(), Some(Status::Cancelled));
     // A second or late cancellation returns a result, not an error.
     for handle in [&queued, &last] {
-        assert!(matches!(handle.cancel("again").await.unwrap(), CancelOutcome::AlreadyFinished(_)));
+        assert!(matches!(handle.cancel("again").await.unwrap(), ActionOutcome::InvalidStatus(_)));
     }
 }
 
@@ -128,7 +128,7 @@ async fn a_running_task_that_was_cancelled_in_an_outage_stops_afterwards() {
     site.fixture.reported("started 1").await;
     site.proxy.set(Fault::Refuse);
     program.logs("store call failed", 1).await;
-    assert_eq!(slow.cancel("not needed").await.unwrap(), CancelOutcome::Requested);
+    assert_eq!(slow.cancel("not needed").await.unwrap(), ActionOutcome::Requested);
     let back = Instant::now();
     site.proxy.set(Fault::None);
     site.fixture.reported("cancelled 1").await;

@@ -1,5 +1,6 @@
 //! Rows that triggers and programs in other languages write.
 
+use dtq::store::ManifestPart;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -87,7 +88,7 @@ async fn a_task_of_another_program_gets_its_stored_definition(w: &World) {
     let keyed = stored.await.replace("charge", "foreign");
     let plain = keyed.replace(r#""order-{order}""#, "null");
     worker.stop().await;
-    w.store().store_definitions(BTreeMap::from([("plain".into(), plain), ("keyed".into(), keyed)])).await.unwrap();
+    w.declare_part(ManifestPart::Definitions(BTreeMap::from([("plain".into(), plain), ("keyed".into(), keyed)]))).await;
 
     for task in ["plain", "keyed"] {
         f.db.insert_row("high", task, r#"{"order": 17}"#, "{}").await;
@@ -242,7 +243,7 @@ async fn a_damaged_row_spoils_only_itself(w: &World) {
 
     // Afterwards, each row that is due was either applied or has an error.
     let is_counted =
-        eventually("the relay counts its rows", || async { w.store().relays().await.unwrap().pop()?.backlog });
+        eventually("the relay counts its rows", || async { w.store().fleet().await.unwrap().relays.pop()?.backlog });
     f.relay_until(async { tokio::join!(f.db.relayed(), is_counted) }).await;
 
     let payloads: Vec<_> = f.records::<numbered>().await.into_iter().map(|record| record.payload.to_vec()).collect();

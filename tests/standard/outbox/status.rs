@@ -1,5 +1,6 @@
 //! What operators see of an outbox.
 
+use dtq::store::{Heartbeat, Member};
 use std::time::Duration;
 
 use dtq::outbox::{Database, DatabaseFuture, Dialect, Relay};
@@ -137,7 +138,7 @@ async fn doctor_shows_slow_reads_and_old_rows() {
     w.server().stop_clock(w.now());
     let backlog = with!(Backlog::default(), waiting = 10_000, oldest = Duration::from_secs(600));
     let info = with!(RelayInfo::default(), backlog = Some(backlog), slow_read = Some(Duration::from_millis(300)));
-    w.store().report_relay("r1", Some(info)).await.unwrap();
+    w.store().heartbeat(Heartbeat::new(Member::Relay(info), RelayInfo::TTL)).await.unwrap();
 
     let report = ProgramFixture::new(&w).dtq(&["doctor"]).out;
     assert!(report.contains("Reading the outbox takes 0.3 s."), "{report}");

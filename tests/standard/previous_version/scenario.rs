@@ -5,8 +5,8 @@ use std::time::Duration;
 use dtq::Client;
 use dtq::store::{
     AdvanceRequest, AuditQuery, BeginOnceRequest, CancelStepsRequest, Claim, ClaimKind, DeclaredLimits, EndOnceRequest,
-    HistoryCursor, LimitsDeclaration, Measurement, OnceState, Replacement, Report, SignalOutcome, SignalRequest,
-    Suspension, Transition,
+    HistoryCursor, ManifestPart, Measurement, OnceState, QueueManifest, Replacement, Report, SignalOutcome,
+    SignalRequest, Suspension, Transition,
 };
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::metrics::{AttemptCounts, SeriesSpan};
@@ -67,10 +67,11 @@ async fn begin_once(w: &World, held: &Delivery) -> OnceState {
 
 async fn declare(w: &World) -> String {
     w.heartbeat(info("w1"), HOUR).await;
-    w.store().store_definitions([("plain".into(), "{}".into())].into()).await.unwrap();
+    w.declare_part(ManifestPart::Definitions([("plain".into(), "{}".into())].into())).await;
     let groups = Some(GroupLimits::new(Some(1), Some(Rate::per_second(5))));
     let tasks = vec![("call".into(), DeclaredLimits { concurrency: Some(3), groups, ..DeclaredLimits::default() })];
-    w.store().declare_limits(LimitsDeclaration { queue: queue(GROUPS), tasks }).await.unwrap();
+    w.declare_part(ManifestPart::Queue(QueueManifest { queue: queue(GROUPS), limits: tasks, schedules: Vec::new() }))
+        .await;
     w.planned(every(300, NIGHTLY), 5 * MINUTE).await.to_string()
 }
 
@@ -217,7 +218,7 @@ async fn read(w: &World) -> String {
         w.dead_letters().await,
         store.schedules(&default).await.unwrap(),
         store.audit(AuditQuery { queue: default, before: None, limit: 100 }).await.unwrap(),
-        store.workers().await.unwrap(),
+        store.fleet().await.unwrap().workers,
         store.definitions(None).await.unwrap(),
     );
     let series = Client::with_store(store).queue(DEFAULT).series(SeriesSpan::Hour).await.unwrap();

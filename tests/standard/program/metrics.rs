@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;
 
-use dtq::store::Measurement;
+use dtq::store::{Heartbeat, Measurement, Member};
 use dtq::types::Status;
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::metrics::AttemptCounts;
@@ -69,7 +69,7 @@ async fn a_sum_over_processes_counts_nothing_twice(w: &World) {
         processes += &metrics;
     }
     let relay = with!(RelayInfo::default(), backlog = Some(Backlog::default()));
-    w.store().report_relay("r1", Some(relay)).await.unwrap();
+    w.store().heartbeat(Heartbeat::new(Member::Relay(relay), RelayInfo::TTL)).await.unwrap();
     let path = CONFIG.lines().find_map(|line| line.trim().strip_prefix("metrics_path: ")).unwrap();
     let fleet = scrape(&workers[0].http_address().await, path).await;
     assert_eq!((sum(&processes, "dtq_attempts_total"), sum(&fleet, "dtq_queue_finished_total")), (150, 150));

@@ -153,13 +153,14 @@ async fn raw_keys_no_task_waits_beside_an_idle_worker() {
 }
 
 #[tokio::test]
-async fn raw_keys_only_a_hundred_idle_workers_claim_at_the_end_of_a_heartbeat_timeout() {
+async fn raw_keys_only_a_hundred_idle_workers_claim_when_an_overdue_lease_expires() {
     const ALERTED: &str = "dtq:{default}:alerted";
     let w = World::redis().await;
     w.enqueue(task("a")).await;
-    w.claim_with(Claim { worker: worker("owner"), heartbeat_timeout: Duration::from_secs(600), ..claim_request(1) })
-        .await;
+    w.claim_with(Claim { worker: worker("owner"), lease: Duration::from_secs(600), ..claim_request(1) }).await;
     let is_alerted = async || w.claim_with(claim_request(1)).await.next_upkeep.is_some();
+    assert!(!is_alerted().await);
+    w.advance(Duration::from_secs(300));
     assert!(is_alerted().await);
     w.advance(Duration::from_secs(1));
     // The first count has expired. This one does not expire, however slow the test is.

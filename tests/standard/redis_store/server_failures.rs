@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::{
-    AdvanceRequest, BeginOnceRequest, CancelOutcome, Claim, ClaimKind, EndOnceRequest, Heartbeat, OnceState, Report,
-    RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, SettleOutcome, Settlement, Store, StoreError, Suspension, TaskStore,
-    TelemetryStore, Transition,
+    ActionOutcome, AdvanceRequest, BeginOnceRequest, Claim, ClaimKind, EndOnceRequest, OnceState, Report, RunOutcome,
+    SCHEDULE_VISIBILITY_TIMEOUT, SettleOutcome, Settlement, Store, StoreError, Suspension, TaskStore, TelemetryStore,
+    Transition,
 };
 use dtq::types::Status;
 use dtq::{Context, TaskError};
 use dtq_tests::{
     LEASE, NIGHTLY, Probe, RedisServer, TIMEOUT, WorkerFixture, World, claim_request, due_run, eventually, every,
-    failure, info, promptly, queue, task, with, worker,
+    failure, promptly, queue, task, worker,
 };
 
 use crate::advance::first_advance;
@@ -275,8 +275,8 @@ async fn raw_keys_tasks_are_cancelled_and_report_progress_when_memory_runs_out()
     let waits = w.enqueue(task("b")).await;
     let _: () = w.server().command(&["CONFIG", "SET", "maxmemory", "1"]);
     w.report_everything(&held).await;
-    assert_eq!(w.cancel(&waits).await, CancelOutcome::Cancelled, "cancelling frees memory");
-    assert_eq!(w.cancel(&held.lease.task_id).await, CancelOutcome::Requested);
+    assert_eq!(w.cancel(&waits).await, ActionOutcome::Done, "cancelling frees memory");
+    assert_eq!(w.cancel(&held.lease.task_id).await, ActionOutcome::Requested);
     w.settle_to(&held, Transition::Release, Status::Cancelled).await;
 }
 
@@ -304,26 +304,6 @@ async fn raw_keys_a_workflow_starts_steps_in_a_new_queue_when_memory_runs_out() 
     assert!(w.store().advance(advance).await.unwrap(), "a workflow that cannot continue never frees its memory");
     assert!(w.store().queues().await.unwrap().contains(&queue("steps")));
     assert_eq!(w.claim_with(Claim { queue: queue("steps"), ..claim_request(1) }).await.deliveries.len(), 1);
-}
-
-#[tokio::test]
-async fn raw_keys_a_queue_that_takes_no_sign_of_life_does_not_silence_a_worker_in_others() {
-    let w = World::redis().await;
-    let silence = Duration::from_secs(60);
-    let wish = |name: &str| Claim { worker: worker(name), heartbeat_timeout: silence, sweep: true, ..claim_request(1) };
-    w.enqueue(task("a")).await;
-    let held = w.claim_with(wish("w1")).await.deliveries.remove(0);
-    let _: () = w.server().command(&["SET", "dtq:{another}:owners", "of another program"]);
-    for _ in 0..8 {
-        w.advance(silence / 5);
-        let reader = with!(info("w1"), queues = vec![queue("another"), queue("default")]);
-        let holding = reader.queues.clone();
-        w.store().heartbeat(Heartbeat::new(reader, silence, holding)).await.unwrap_err();
-        w.heartbeat(info("w2"), silence).await;
-    }
-    assert!(w.claim_with(wish("w2")).await.deliveries.is_empty());
-    assert_eq!(w.store().workers().await.unwrap().len(), 2);
-    w.succeed(&held).await;
 }
 
 #[tokio::test]
@@ -358,14 +338,17 @@ async fn raw_keys_a_server_that_does_not_reply_is_a_timeout_and_its_late_replies
     let old = task("a").key("k").build();
     eventually("it replies", || async { store.enqueue(vec![old.clone()]).await.ok() }).await;
     server.pause();
-    let error = promptly("the call gives up", store.stats(&queue("default"))).await.unwrap_err();
+    let error = promptly("the call gives up", store.queue_status(&queue("default"))).await.unwrap_err();
     assert!(error.is_transient(), "{error:?}");
     assert!(matches!(error, StoreError::Timeout { .. } | StoreError::Unreachable { .. }), "{error:?}");
     let new = task("b").key("k").build();
     assert!(promptly("the call gives up", store.enqueue(vec![new.clone()])).await.unwrap_err().is_transient());
     server.resume();
     eventually("it replies again", || async { store.enqueue(vec![new.clone()]).await.ok() }).await;
-    assert_eq!(eventually("it counts", || async { store.stats(&queue("default")).await.ok() }).await.queued, 2);
+    assert_eq!(
+        eventually("it counts", || async { store.queue_status(&queue("default")).await.ok() }).await.stats.queued,
+        2
+    );
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Server settings that users should know of, and passwords that must not be shown.
 
 use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq::store::{AdminStore, EnqueueOutcome, Store, StoreError, TaskStore};
+use dtq::store::{AdminStore, EnqueueOutcome, PruneRequest, Store, StoreError, TaskStore};
 use dtq_tests::{RedisServer, claim_request, promptly, task, worker_rights};
 
 fn store(url: &str) -> RedisStore {
@@ -137,5 +137,8 @@ async fn raw_keys_a_server_without_info_is_warned_of() {
     let warnings = store.probe().await.unwrap();
     assert!(warnings.iter().any(|warning| warning.message.contains("settings are unknown")), "{warnings:?}");
     store.describe().await.unwrap();
-    store.default_retention_size(&Default::default()).await.unwrap();
+    store
+        .prune(PruneRequest { queue: Default::default(), keep: None, min_age: Default::default(), actor: None })
+        .await
+        .unwrap();
 }

@@ -1,5 +1,6 @@
 //! `POST /tasks` and `POST /tasks/batch`: each status, and tokens.
 
+use dtq::store::ManifestPart;
 use std::time::Duration;
 
 use dtq_tests::{RedisServer, claim_request, eventually, info};
@@ -240,7 +241,7 @@ async fn a_stored_definition_gives_options_and_demands_keys(w: &World) {
     let definition = eventually("the definition", stored).await.replace("web_order", "remote");
     worker.stop().await;
     for json in ["an earlier version".to_owned(), definition] {
-        w.store().store_definitions([("remote".to_owned(), json)].into()).await.unwrap();
+        w.declare_part(ManifestPart::Definitions([("remote".to_owned(), json)].into())).await;
     }
     assert!(api.get("/definitions").await["items"].as_array().unwrap().iter().any(|task| task["name"] == "remote"));
     let call = json!({ "task": "remote", "payload": { "shop": "3", "order": 17 } });

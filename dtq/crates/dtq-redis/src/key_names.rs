@@ -33,11 +33,6 @@ impl Keys {
         self.fleet() + "queues"
     }
 
-    /// Returns the key of the starts of versions.
-    pub(crate) fn versions(&self) -> String {
-        self.fleet() + "versions"
-    }
-
     /// Returns the key of the hash with the definitions of tasks.
     pub(crate) fn definitions(&self) -> String {
         self.fleet() + "definitions"
@@ -63,11 +58,6 @@ impl Keys {
         self.root(queue) + "audit"
     }
 
-    /// Returns the key of the queue's first due time.
-    pub(crate) fn next(&self, queue: &QueueName) -> String {
-        self.root(queue) + "next"
-    }
-
     /// Returns the key of the notification for idle workers of a queue.
     pub(crate) fn wake(&self, queue: &QueueName) -> String {
         self.root(queue) + "wake"
@@ -91,11 +81,6 @@ impl Keys {
     /// Returns a pattern for the [`priorities`](Self::priorities) of all queues.
     pub(crate) fn all_priorities(&self) -> String {
         literal(&self.prefix) + ":{*}:priorities"
-    }
-
-    /// Returns a pattern for the keys that store a queue's finished tasks.
-    pub(crate) fn finished(&self, queue: &QueueName) -> String {
-        literal(&self.root(queue)) + "done:*"
     }
 }
 
@@ -126,7 +111,7 @@ mod tests {
         let queue = QueueName::new("high").unwrap();
         assert_eq!(keys.root(&queue), "dtq:{high}:");
         assert_eq!(keys.wake(&queue), "dtq:{high}:wake");
-        assert_eq!(Keys::new("d*q").finished(&queue), "d\\*q:{high}:done:*");
+        assert_eq!(Keys::new("d*q").all_priorities(), "d\\*q:{*}:priorities");
     }
 
     #[test]

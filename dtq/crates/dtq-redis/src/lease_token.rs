@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use dtq_core::types::{Lease, TaskId, Timestamp, WorkerId};
+use serde_json::{Value, json};
 
 use super::task_format;
 
@@ -13,7 +14,7 @@ const NUMBERS_LEN: usize = 24;
 /// A parsed token. Each attempt has its own stream entry, and the lease is current as long as its worker holds that entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Token<'a> {
-    /// The id of the stream entry. It comes first, because it is the [grant](Lease::grant).
+    /// The id of the stream entry.
     pub(crate) entry: &'a str,
     /// The id of the task within its queue, as written by [`task_format::place`].
     pub(crate) task: &'a str,
@@ -35,6 +36,12 @@ impl<'a> Token<'a> {
         // A worker's id may contain any character, so the last line break separates it from the options.
         text.extend(options.split('\n'));
         text
+    }
+
+    /// Returns the `lease` object of a request.
+    pub(crate) fn to_json(&self) -> Value {
+        let Self { entry, task, attempt, started, worker, options: _ } = self;
+        json!({ "entry": entry, "id": task, "attempt": attempt, "started": started.as_millis(), "worker": worker })
     }
 
     /// Parses the token of a lease. Returns `None` if this store did not create it.
@@ -80,12 +87,12 @@ mod tests {
         };
         let first = Token { entry: later.task, attempt: 1, options: "{\"timeout\":1}", ..later.clone() };
         for token in [&later, &first] {
-            let lease = Lease { task_id: task.clone(), attempt: token.attempt, token: token.write() };
+            let lease = Lease { task_id: task.clone(), attempt: token.attempt, token: token.write(), grant: 0 };
             assert_eq!(Token::of(&lease).as_ref(), Some(token));
             assert_eq!(Token::of(&Lease { attempt: 3, ..lease.clone() }), None);
             let other = "high:5-1796025140123-8".parse().unwrap();
             assert_eq!(Token::of(&Lease { task_id: other, ..lease }), None);
         }
-        assert_eq!(Token::of(&Lease { task_id: task, attempt: 1, token: "forged".into() }), None);
+        assert_eq!(Token::of(&Lease { task_id: task, attempt: 1, token: "forged".into(), grant: 0 }), None);
     }
 }

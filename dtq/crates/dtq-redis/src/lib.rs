@@ -4,15 +4,13 @@
 //! describe the keys and the format of a task. `key_names.rs` contains the key names that Rust uses, and
 //! `task_format.rs` parses tasks.
 //!
-//! `operations/` builds the calls and parses their replies. `connection/` sends them to the right server.
+//! `operations/` builds the calls and parses their replies, see `protocol.rs`. `connection/` sends them to the right server.
 //!
 //! How this store implements the contract:
 //!
 //! - A lease is the idle time of a stream entry in the consumer group's pending list. A renewal resets it to zero. The
 //!   consumer name contains the length of the lease, and a claim of any worker reclaims entries that were idle for
 //!   longer.
-//! - A worker sends its heartbeat to each queue in which it owns tasks, so that each operation only needs the keys of
-//!   one queue.
 //! - The record of a task contains the entry of its latest settlement, which distinguishes a repeated settlement from a
 //!   stale one. Without a record (retention zero), both return
 //!   [`SettleOutcome::Stale`](dtq_core::store::SettleOutcome::Stale) without an event.
@@ -33,6 +31,7 @@ mod library;
 mod messages;
 mod operations;
 mod options;
+mod protocol;
 mod reply;
 mod script;
 mod task_format;
@@ -40,7 +39,7 @@ mod task_format;
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 
-use dtq_core::store::StoreError;
+use dtq_core::store::{StoreError, StoreLocation};
 use dtq_core::types::QueueName;
 use tokio::runtime::Handle;
 
@@ -49,9 +48,11 @@ use self::connection::server::Settings;
 use self::connection::url::Url;
 pub use self::credentials::{Credentials, CredentialsProvider};
 use self::key_names::Keys;
+use self::library::Function;
 use self::operations::{enqueue, transfers, wait};
 use self::options::DEFAULT_PREFIX;
 pub use self::options::RedisOptions;
+use self::protocol::Request;
 
 /// A store that keeps tasks in Redis or Valkey: one server, the primary that Sentinel names, or a cluster.
 #[derive(Debug)]
@@ -66,8 +67,7 @@ pub struct RedisStore {
     /// The queues that this handle has added to the set of queues.
     listed: Mutex<HashSet<QueueName>>,
     senders: enqueue::Senders,
-    /// Held during a scan of all keys, so that concurrent listings cannot keep the server busy.
-    keyspace_scan: tokio::sync::Mutex<()>,
+    location: StoreLocation,
 }
 
 impl RedisStore {
@@ -94,6 +94,16 @@ impl RedisStore {
         Ok(Self::on(url, options, None))
     }
 
+    /// Starts a request on the keys of a queue.
+    fn request(&self, function: &'static Function, queue: &QueueName) -> Request {
+        Request::new(function, self.keys.root(queue))
+    }
+
+    /// Starts a request on the keys that belong to no queue.
+    fn fleet_request(&self, function: &'static Function) -> Request {
+        Request::new(function, self.keys.fleet())
+    }
+
     /// `home` is the runtime that runs the connections, or `None` for that of each caller.
     fn on(url: Url, options: RedisOptions, home: Option<Handle>) -> Self {
         let keys = Keys::new(&options.prefix);
@@ -106,6 +116,9 @@ impl RedisStore {
 
         let waiting = wait::Waiters::new(router.clone(), keys.clone());
         let exchanges = transfers::Exchanges::new(router.clone(), keys.clone());
+        let address = router.url().address.to_string();
+        let unique_name = format!("{address} with the prefix {}", router.options().prefix);
+        let location = StoreLocation { address, unique_name, is_cluster: router.is_cluster() };
         Self {
             router,
             replicated,
@@ -114,7 +127,7 @@ impl RedisStore {
             waiting,
             listed: Mutex::default(),
             senders: Default::default(),
-            keyspace_scan: Default::default(),
+            location,
         }
     }
 }

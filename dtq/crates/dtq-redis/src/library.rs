@@ -12,8 +12,10 @@ use super::script::Script;
 
 /// An operation of the library.
 pub(crate) struct Function {
-    name: String,
-    operation: &'static str,
+    pub(crate) operation: &'static str,
+    access: Access,
+    /// Its name on the server.
+    name: OnceLock<String>,
     code: &'static str,
     /// The same operation for a server without functions. It contains all modules, so it is built only when needed.
     script: OnceLock<Script>,
@@ -29,13 +31,17 @@ macro_rules! modules {
 const MODULES: &[(&str, &str)] = modules![
     "trim_before",
     "queue",
+    "protocol",
+    "flags",
     "parse",
     "ready",
     "reports",
     "tasks",
-    "retained",
+    "finished",
+    "leases",
     "suspects",
-    "workers",
+    "manifest",
+    "registry",
     "due",
     "keys",
     "order",
@@ -47,6 +53,7 @@ const MODULES: &[(&str, &str)] = modules![
     "limits/round_robin",
     "limits/eligible",
     "limits",
+    "limit_changes",
     "transfers",
     "workflows",
     "create",
@@ -67,72 +74,59 @@ const MODULES: &[(&str, &str)] = modules![
     "series",
 ];
 
-/// Operations that a server without free memory rejects. All others stay available, so that workers can finish tasks
-/// and workflows.
-const NEED_MEMORY: [&str; 5] = ["enqueue", "relay", "run_schedule", "declare_schedules", "change_schedule"];
-
-/// Operations that only read. They stay available on a server that rejects writes, such as a replica.
-const READ_ONLY: [&str; 16] = [
-    "next_work",
-    "may_start",
-    "get",
-    "find_by_key",
-    "stats",
-    "list",
-    "list_finished",
-    "history",
-    "steps",
-    "get_limits",
-    "workers",
-    "relays",
-    "schedules",
-    "oldest_ready",
-    "series",
-    "has_session",
-];
+/// What an operation needs from its server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    /// It stays available on a server that rejects writes, such as a replica.
+    Read,
+    /// It stays available on a server without free memory, so that workers can finish tasks and workflows.
+    Write,
+    /// It adds work, which a server without free memory rejects.
+    Create,
+}
 
 macro_rules! operations {
-    ($($name:ident)+) => {
-        /// The library with its operations.
+    ($($access:ident: $($name:ident)+;)+) => {
+        /// The operations of the library.
         pub(crate) struct Library {
-            text: Text,
-            $(pub(crate) $name: Function,)+
+            $($(pub(crate) $name: Function,)+)+
         }
 
-        const OPERATIONS: &[(&str, &str)] =
-            &[$((stringify!($name), include_str!(concat!("lua/operations/", stringify!($name), ".lua"))),)+];
+        /// The library of this version.
+        pub(crate) static LIBRARY: Library = Library {
+            $($($name: Function {
+                operation: stringify!($name),
+                access: Access::$access,
+                name: OnceLock::new(),
+                code: include_str!(concat!("lua/operations/", stringify!($name), ".lua")),
+                script: OnceLock::new(),
+            },)+)+
+        };
 
-        impl Library {
-            fn build() -> Self {
-                let (prefix, text) = functions();
-                let function = |&(operation, code)| Function {
-                    name: format!("{prefix}_{operation}"),
-                    operation,
-                    code,
-                    script: OnceLock::new(),
-                };
-                let mut operations = OPERATIONS.iter().map(function);
-                $(let $name = operations.next();)+
-                let built = (|| Some(Self { text, $($name: $name?,)+ }))();
-                // Both lists are built from the same names.
-                built.unwrap_or_else(|| unreachable!("an operation without text"))
-            }
-        }
+        static OPERATIONS: &[&Function] = &[$($(&LIBRARY.$name,)+)+];
     };
 }
 
 operations! {
-    enqueue claim next_work may_start settle renew report cancel requeue run_now discard prune get find_by_key stats list
-    list_finished begin_once end_once advance history steps cancel_steps signal pause set_limits get_limits heartbeat register_worker deregister_worker workers
-    declare_schedules change_schedule run_schedule schedules
-    relay release_receipts report_relay relays identity
-    oldest_ready add_to_series series try_lock_sampling exchange list_queue
-    due_kept_steps delete_kept_steps with_unreadable_signals drop_signals
-    start_session has_session end_session
+    Create: enqueue relay run_schedule change_schedule;
+    Write:
+        claim settle renew report begin_once end_once
+        advance cancel_steps signal exchange due_kept_steps delete_kept_steps
+        cancel requeue run_now discard drop_signals prune pause set_limits list_queue
+        heartbeat deregister declare release_receipts identity
+        add_to_series try_lock_sampling set_session;
+    Read:
+        next_work may_start get find_by_key list history steps with_unreadable_signals
+        queue_status limits schedules fleet series has_session;
 }
 
-/// The library of this version.
-pub(crate) static LIBRARY: LazyLock<Library> = LazyLock::new(Library::build);
+/// The code for FUNCTION LOAD, and the prefix of its function names.
+struct Loadable {
+    prefix: String,
+    text: Text,
+}
+
+static LOADABLE: LazyLock<Loadable> = LazyLock::new(functions);
 
 /// Lua code joined from several files.
 #[derive(Default)]
@@ -169,19 +163,18 @@ impl Text {
     }
 }
 
-/// Returns the code for FUNCTION LOAD and the prefix of its function names.
-fn functions() -> (String, Text) {
+fn functions() -> Loadable {
     let mut text = Text::common();
-    for (name, code) in OPERATIONS {
+    for Function { operation: name, code, .. } in OPERATIONS {
         text.add(&format!("operations/{name}"), &format!("operations/{name}.lua"), code);
     }
 
     let prefix = format!("dtq_{}", &Script::new(text.code.clone()).hash()[..8]);
-    for (name, _) in OPERATIONS {
-        let flags = match name {
-            _ if READ_ONLY.contains(name) => "'no-writes', 'allow-oom'",
-            _ if NEED_MEMORY.contains(name) => "",
-            _ => "'allow-oom'",
+    for Function { operation: name, access, .. } in OPERATIONS {
+        let flags = match access {
+            Access::Read => "'no-writes', 'allow-oom'",
+            Access::Create => "",
+            Access::Write => "'allow-oom'",
         };
         text.code.push_str(&format!(
             "redis.register_function{{ function_name = '{prefix}_{name}', callback = modules['operations/{name}'], \
@@ -192,14 +185,14 @@ fn functions() -> (String, Text) {
     let header = format!("#!lua name={prefix}\n");
     text.code.insert_str(0, &header);
     text.files.iter_mut().for_each(|(start, _)| *start += header.len());
-    (prefix, text)
+    Loadable { prefix, text }
 }
 
 /// Returns the code of one operation for EVALSHA.
-fn script(name: &str, code: &str) -> Script {
+fn script(Function { operation: name, code, access, .. }: &Function) -> Script {
     let mut text = Text::common();
     text.add("operation", &format!("operations/{name}.lua"), code);
-    if !NEED_MEMORY.contains(&name) && !READ_ONLY.contains(&name) {
+    if *access == Access::Write {
         // A server without free memory checks a script at its first write. PERSIST is never rejected, so the script can
         // continue.
         text.code.push_str("redis.call('PERSIST', KEYS[1])\n");
@@ -212,7 +205,7 @@ impl Library {
     /// Returns the command that loads the library.
     pub(crate) fn load(&self) -> Cmd {
         let mut command = redis::cmd("FUNCTION");
-        command.arg("LOAD").arg(&self.text.code);
+        command.arg("LOAD").arg(&LOADABLE.text.code);
         command
     }
 
@@ -225,7 +218,7 @@ impl Library {
             let (before, from) = rest.split_at(at);
             let digits = from[MARK.len()..].bytes().take_while(u8::is_ascii_digit).count();
             let (line, behind) = from[MARK.len()..].split_at(digits);
-            let place = line.parse().ok().and_then(|line| self.text.place(line));
+            let place = line.parse().ok().and_then(|line| LOADABLE.text.place(line));
             named.extend([before, place.as_deref().unwrap_or(line)]);
             rest = behind;
         }
@@ -247,7 +240,8 @@ impl Function {
     pub(crate) fn call_with(&self, root: &str, bytes: usize) -> Cmd {
         // The command does not grow bit by bit.
         let mut command = Cmd::with_capacity(ARGUMENTS, BYTES + bytes);
-        command.arg("FCALL").arg(&self.name).arg(1).arg(root);
+        let name = self.name.get_or_init(|| format!("{}_{}", LOADABLE.prefix, self.operation));
+        command.arg("FCALL").arg(name).arg(1).arg(root);
         command
     }
 
@@ -265,7 +259,7 @@ impl Function {
 
     /// Returns the script that [`Function::as_script`] calls.
     pub(crate) fn script(&self) -> &Script {
-        self.script.get_or_init(|| script(self.operation, self.code))
+        self.script.get_or_init(|| script(self))
     }
 }
 
@@ -275,7 +269,7 @@ mod tests {
 
     #[test]
     fn an_error_names_the_file_and_the_line() {
-        let text = &LIBRARY.text;
+        let text = &LOADABLE.text;
         let line = text.code.lines().position(|line| line == "function queue.open(root, max_events)").unwrap() + 1;
         let own =
             include_str!("lua/queue.lua").lines().position(|line| line.starts_with("function queue.open")).unwrap() + 1;
@@ -289,7 +283,8 @@ mod tests {
     /// Lua would report these mistakes only when a call reaches them.
     #[test]
     fn each_file_requires_earlier_modules_and_uses_only_what_they_define() {
-        for (position, (file, code)) in MODULES.iter().chain(OPERATIONS).enumerate() {
+        let operations = OPERATIONS.iter().map(|function| (function.operation, function.code));
+        for (position, (file, code)) in MODULES.iter().copied().chain(operations).enumerate() {
             let requires = code.lines().filter_map(|line| line.strip_prefix("local ")?.split_once(" = require('"));
             for (alias, name) in requires {
                 let name = name.trim_end_matches("')");

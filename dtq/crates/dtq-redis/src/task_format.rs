@@ -11,12 +11,10 @@ use dtq_core::types::{
     OnConflict, OnDeadLetter, Policy, Priority, QueueName, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary,
     Timestamp, Unique, Until, WorkerId, WorkflowStep,
 };
-use redis::Value;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::lease_token::Token;
-use super::reply;
 
 /// The maximum duration that can be stored: a hundred years.
 const MAX_MILLIS: u64 = 100 * 366 * 24 * 3600 * 1000;
@@ -198,7 +196,7 @@ impl Options {
     }
 
     fn with_keys(mut self, idempotency: Option<&Idempotency>, unique: Option<&Unique>) -> Self {
-        if let Some(Idempotency { key, keep, .. }) = idempotency {
+        if let Some(Idempotency { key, keep, _non_exhaustive: _ }) = idempotency {
             self.idempotency_key = Some(key.clone());
             self.key_retention = Some(millis(*keep).max(1));
         }
@@ -475,10 +473,15 @@ impl From<StoredFailure> for Attempt {
     }
 }
 
-/// The fields of a record that Rust reads.
+/// A task as `tasks.describe` in `lua/tasks.lua` returns it.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct StoredFields {
+struct Description {
+    status: String,
+    name: String,
+    options: Options,
+    /// When the task got its status.
+    since: Option<i64>,
     due: Option<i64>,
     started: Option<i64>,
     worker: Option<String>,
@@ -486,52 +489,49 @@ struct StoredFields {
     cancel: Option<String>,
     discarded: Option<i64>,
     suspended: Option<String>,
-    /// See `lua/reports.lua`.
-    reports: String,
     failures: Vec<StoredFailure>,
+    is_started_workflow: bool,
+    wants_dead_letter: bool,
+    has_waiters: bool,
 }
 
-/// The status, name, options and record of a task.
-struct Parts {
-    status: Status,
-    name: String,
-    options: Options,
-    known: StoredFields,
-}
+impl Description {
+    fn read(text: &[u8]) -> Option<Self> {
+        serde_json::from_slice(String::from_utf8_lossy(text).as_bytes()).ok()
+    }
 
-impl Parts {
-    fn record(self, id: &TaskId, payload: Bytes, result: Option<Bytes>) -> Record {
-        let Self { status, name, options, known } = self;
+    fn record(self, id: &TaskId) -> Option<Record> {
+        let (status, options) = (status(&self.status)?, self.options);
         let instant = |millis: Option<i64>| millis.map(Timestamp::from_millis);
         let mut policy = options.policy();
-        if known.reports.contains('h') {
+        if self.is_started_workflow {
             // The caller of a declared task did not know that it is a workflow.
             policy = policy.for_workflow();
         }
-        policy.dead_letter |= known.reports.contains('d');
-        let waits_for_group = status == Status::Waiting && options.ordered.is_some() && known.suspended.is_none();
-        let waits_for = if waits_for_group { Some(Record::WAITS_FOR_GROUP.to_owned()) } else { known.suspended };
-        Record {
+        policy.dead_letter |= self.wants_dead_letter;
+        let waits_for_group = status == Status::Waiting && options.ordered.is_some() && self.suspended.is_none();
+        let waits_for = if waits_for_group { Some(Record::WAITS_FOR_GROUP.to_owned()) } else { self.suspended };
+        Some(Record {
             id: id.clone(),
-            task: name,
+            task: self.name,
             status,
             attempt: options.attempt(),
             priority: id.priority(),
             policy,
-            payload,
-            result,
+            payload: Bytes::new(),
+            result: None,
             enqueued_at: options.enqueued_at(id),
-            due_at: instant(known.due)
+            due_at: instant(self.due)
                 .filter(|_| status.has_due_time())
                 .filter(|due| waits_for.is_none() || *due < Timestamp::NEVER),
             waits_for,
             parent: options.step.as_ref().or(options.was_step.as_ref()).and_then(Step::workflow),
-            is_shared: known.reports.contains('w'),
-            started_at: instant(known.started).filter(|_| known.worker.is_some()),
-            worker: known.worker.map(WorkerId::named),
-            finished_at: instant(known.ended),
-            attempts: known.failures.into_iter().map(Attempt::from).collect(),
-            cancel_requested: !status.is_terminal() && known.cancel.is_some(),
+            is_shared: self.has_waiters,
+            started_at: instant(self.started).filter(|_| self.worker.is_some()),
+            worker: self.worker.map(WorkerId::named),
+            finished_at: instant(self.ended),
+            attempts: self.failures.into_iter().map(Attempt::from).collect(),
+            cancel_requested: !status.is_terminal() && self.cancel.is_some(),
             requeued: options.requeued(),
             idempotency_key: options.idempotency_key,
             unique_key: options.unique_key,
@@ -541,9 +541,9 @@ impl Parts {
             progress: None,
             log: Vec::new(),
             checkpoint: None,
-            discarded_at: instant(known.discarded),
+            discarded_at: instant(self.discarded),
             _non_exhaustive: NonExhaustive,
-        }
+        })
     }
 }
 
@@ -552,42 +552,19 @@ pub(crate) fn status(name: &str) -> Option<Status> {
     Status::ALL.into_iter().find(|status| status.as_str() == name)
 }
 
-/// Parses the reply of `lua/operations/get.lua`, except for the reported data.
-pub(crate) fn record(id: &TaskId, values: &mut impl Iterator<Item = Value>) -> Option<Record> {
-    let parts = Parts {
-        status: status(&reply::text(values.next()?)?)?,
-        name: reply::lossy_text(values.next()?)?,
-        options: Options::read(reply::lossy_text(values.next()?)?.as_bytes())?,
-        known: serde_json::from_str(&reply::lossy_text(values.next()?)?).ok()?,
-    };
-    let payload = reply::bytes(values.next()?)?;
-    Some(parts.record(id, payload, values.next().and_then(reply::bytes)))
+/// Parses the description of a task. The record lacks the payload, the result and the reported data.
+pub(crate) fn record(id: &TaskId, description: &[u8]) -> Option<Record> {
+    Description::read(description)?.record(id)
 }
 
-/// A task in a list, see `tasks.summary` in `lua/tasks.lua`.
-#[derive(Deserialize)]
-struct Listed {
-    status: String,
-    name: String,
-    options: Options,
-    record: StoredFields,
-    since: Option<i64>,
-    #[serde(default)]
-    is_step: bool,
-}
-
-/// Parses a summary. Also returns the task's retention.
-pub(crate) fn summary(id: &TaskId, text: &[u8]) -> Option<(TaskSummary, Duration)> {
+/// Parses a summary, see `tasks.summary` in `lua/tasks.lua`.
+pub(crate) fn summary(id: &TaskId, text: &[u8]) -> Option<TaskSummary> {
     let mut lines = text.splitn(2, |byte| *byte == b'\n');
-    let Listed { status: name, name: task, options, record: known, since, is_step } =
-        serde_json::from_str(&String::from_utf8_lossy(lines.next()?)).ok()?;
-    let status_since = since.map(Timestamp::from_millis);
+    let description = Description::read(lines.next()?)?;
+    let status_since = description.since.map(Timestamp::from_millis);
     let payload_preview = TaskSummary::start_of(lines.next()?);
-    let record = Parts { status: status(&name)?, name: task, options, known }.record(id, Bytes::new(), None);
-    Some((
-        TaskSummary { status_since, is_step, payload_preview, ..TaskSummary::from(&record) },
-        record.policy.retention,
-    ))
+    let record = description.record(id)?;
+    Some(TaskSummary { status_since, is_step: record.parent.is_some(), payload_preview, ..TaskSummary::from(&record) })
 }
 
 #[cfg(test)]

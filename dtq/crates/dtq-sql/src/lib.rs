@@ -22,19 +22,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
-use dtq_core::store::call_counts::counted;
-use dtq_core::store::{BATCH, Result, StoreError};
+use dtq_core::store::{BATCH, Result, StoreError, StoreLocation};
 use engine::connection::{self, Location};
+use engine::job::{Call, Job, Read, Reply, Write};
 use engine::opening::Opening;
 use engine::other_processes::ChangeDetector;
 use engine::reader::{ReadJob, Reader, View};
 use engine::transaction::Txn;
 use engine::waiters::{Waiters, Watcher};
-use engine::writer::{Call, Message, Writer, WriterHandle};
+use engine::writer::{Message, Writer, WriterHandle};
 use errors::{JobError, JobResult, unusable};
 pub use options::{SqliteOptions, Synchronous};
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 /// A store that keeps tasks in a SQLite database. Clones share the same store; its threads end with the last clone.
 #[derive(Clone)]
@@ -45,6 +44,7 @@ pub struct SqliteStore {
 struct Inner {
     /// The path, for error messages.
     name: Arc<str>,
+    location: StoreLocation,
     options: SqliteOptions,
     waiters: Arc<Waiters>,
     writer: WriterHandle,
@@ -124,20 +124,9 @@ impl SqliteStore {
         let watch = ChangeDetector { waiters: Arc::clone(&waiters), shared, seen: None };
         let writer = WriterHandle::start(writing, move |database| Writer::new(database, clock, watch, event_log_size));
         let writer = writer.map_err(|error| no_thread(&name, &error))?;
-        Ok(Self { inner: Arc::new(Inner { name, options, waiters, writer, reader }) })
-    }
-
-    /// Sends `work` to the writer thread. It runs even if the returned receiver is dropped.
-    fn send_job<T, F>(&self, operation: &'static str, work: F) -> Result<Answer<T>>
-    where
-        T: Send + 'static,
-        F: Fn(&mut Txn<'_>) -> JobResult<T> + Send + 'static,
-    {
-        let (reply, answer) = oneshot::channel();
-        let store = Arc::clone(&self.inner.name);
-        let job = Box::new(Call { operation, store, work, value: None, reply });
-        self.inner.writer.send(Message::Job(job)).map_err(|_| self.ended(operation))?;
-        Ok(answer)
+        let unique_name = if shared { name.to_string() } else { format!("memory at {waiters:p}") };
+        let location = StoreLocation { address: name.to_string(), unique_name, is_cluster: false };
+        Ok(Self { inner: Arc::new(Inner { name, location, options, waiters, writer, reader }) })
     }
 
     /// Registers a waiting call until the guard is dropped. While calls are waiting, the writer checks for commits of
@@ -151,13 +140,13 @@ impl SqliteStore {
         watcher
     }
 
-    async fn write<T, F>(&self, operation: &'static str, work: F) -> Result<T>
-    where
-        T: Send + 'static,
-        F: Fn(&mut Txn<'_>) -> JobResult<T> + Send + 'static,
-    {
-        let answer = self.send_job(operation, work)?;
-        self.await_answer(operation, answer).await
+    /// Sends `work` to the writer thread. It runs even if the returned future is dropped.
+    fn write<T: Send + 'static>(
+        &self,
+        operation: &'static str,
+        work: impl Fn(&mut Txn<'_>) -> JobResult<T> + Send + 'static,
+    ) -> Reply<'_, T> {
+        self.send_write(operation, Box::new(move |txn| Ok(Box::new(work(txn)?)))).reply()
     }
 
     /// Writes a long list in transitions of [`BATCH`] items. All are sent to the writer at once, so they can share a
@@ -171,22 +160,33 @@ impl SqliteStore {
         let mut answers = Vec::with_capacity(items.len().div_ceil(BATCH));
         for batch in batches(items) {
             let work = work.clone();
-            answers.push(self.send_job(operation, move |txn| work(txn, &batch))?);
+            answers.push(self.write(operation, move |txn| work(txn, &batch)));
         }
         let mut all = Vec::new();
         for answer in answers {
-            all.extend(self.await_answer(operation, answer).await?);
+            all.extend(answer.await?);
         }
         Ok(all)
     }
 
-    async fn read<T, F>(&self, operation: &'static str, work: F) -> Result<T>
-    where
-        T: Send + 'static,
-        F: Fn(&View<'_>) -> JobResult<T> + Send + 'static,
-    {
+    fn read<T: Send + 'static>(
+        &self,
+        operation: &'static str,
+        work: impl Fn(&View<'_>) -> JobResult<T> + Send + 'static,
+    ) -> Reply<'_, T> {
+        self.send_read(operation, Box::new(move |view| Ok(Box::new(work(view)?)))).reply()
+    }
+
+    fn send_write(&self, operation: &'static str, work: Write) -> Call<'_> {
+        let (job, answer) = Job::new(operation, Arc::clone(&self.inner.name), work);
+        // If the thread has ended, the job is dropped, which the caller notices.
+        let _ = self.inner.writer.send(Message::Job(job));
+        Call::new(&self.inner.name, operation, answer)
+    }
+
+    fn send_read(&self, operation: &'static str, work: Read) -> Call<'_> {
         let Some(reader) = &self.inner.reader else {
-            return self.write(operation, move |txn| work(&txn.view()?)).await;
+            return self.send_write(operation, Box::new(move |txn| work(&txn.view()?)));
         };
         let (reply, answer) = oneshot::channel();
         let name = Arc::clone(&self.inner.name);
@@ -197,22 +197,10 @@ impl SqliteStore {
                 .and_then(|reader| reader.view(work).map_err(|fault| fault.to_error(operation, &name)));
             let _ = reply.send(value);
         });
-        reader.send(job).map_err(|_| self.ended(operation))?;
-        self.await_answer(operation, answer).await
-    }
-
-    async fn await_answer<T>(&self, operation: &'static str, answer: Answer<T>) -> Result<T> {
-        let began = Instant::now();
-        counted(operation, began, answer.await.unwrap_or_else(|_| Err(self.ended(operation))))
-    }
-
-    /// The error of a store whose thread has ended. Only a panic ends a thread before its last handle is dropped.
-    fn ended(&self, operation: &'static str) -> StoreError {
-        unusable(&self.inner.name, format!("{operation}: the store's thread has ended; open the store again"))
+        let _ = reader.send(job);
+        Call::new(&self.inner.name, operation, answer)
     }
 }
-
-type Answer<T> = oneshot::Receiver<Result<T>>;
 
 fn no_thread(name: &str, error: &std::io::Error) -> StoreError {
     unusable(name, format!("a thread could not be started: {error}"))

@@ -8,7 +8,7 @@ use super::errors::{JobError, JobResult};
 const APPLICATION: i64 = 0x6474_7100;
 
 /// The version of the tables, stored as the file's `user_version`. Increment it with each change of the tables.
-const VERSION: i64 = 4;
+const VERSION: i64 = 5;
 
 /// Creates the tables in a new file.
 pub(crate) fn create(conn: &mut Connection) -> JobResult<()> {

@@ -224,9 +224,10 @@ CREATE TABLE identity (id TEXT NOT NULL) STRICT;
 
 -- The latest report of each relay.
 CREATE TABLE relays (
-    id   TEXT    NOT NULL PRIMARY KEY,
-    at   INTEGER NOT NULL,
-    info TEXT    NOT NULL -- JSON: `RelayInfo` in types/outbox.rs
+    id     TEXT    NOT NULL PRIMARY KEY,
+    at     INTEGER NOT NULL,
+    ttl_ms INTEGER NOT NULL,
+    info   TEXT    NOT NULL -- JSON: `RelayInfo` in types/outbox.rs
 ) STRICT;
 
 -- Limits by task name. A row stays as long as tasks of its name are parked.
@@ -282,7 +283,6 @@ CREATE TABLE schedules (
     revision       INTEGER NOT NULL,
     paused         INTEGER NOT NULL,
     undeclared_at  INTEGER,          -- when no worker declared it any more
-    stamp          INTEGER NOT NULL, -- of the worker that declared it
     declared_until INTEGER NOT NULL,
     since          INTEGER NOT NULL,
     next_at        INTEGER,          -- the next run; NULL until it is computed
@@ -328,13 +328,12 @@ CREATE TABLE workers (
     started_at  INTEGER,          -- NULL: no heartbeat yet, or the worker has stopped
     seen_at     INTEGER NOT NULL, -- its latest heartbeat
     expires_at  INTEGER NOT NULL, -- when that heartbeat expires
-    timeout_at  INTEGER NOT NULL, -- when the heartbeat timeout ends, counted from the latest heartbeat or claim
+    active_at   INTEGER NOT NULL, -- a recent heartbeat or claim
     tasks       TEXT    NOT NULL DEFAULT '', -- the names of the tasks that it knows, separated by commas
     hanging     INTEGER NOT NULL DEFAULT 0,  -- slots held by functions that still run after their attempt ended
     stalled     TEXT,                        -- what it fails to do; NULL if it is not stalled
     version     TEXT    NOT NULL DEFAULT '', -- of its program
     longest     TEXT    NOT NULL DEFAULT '[]', -- its longest running tasks, as JSON
-    timeout_ms  INTEGER NOT NULL DEFAULT 0,  -- its heartbeat timeout
     named_until INTEGER NOT NULL DEFAULT 0   -- the latest end of a long retention among the tasks that it finished
 ) STRICT;
 -- Numbers keep their stored width from here on.
@@ -362,6 +361,21 @@ CREATE INDEX series_by_expiry ON series (expires_at);
 -- One row: the start of the latest minute in which a process sampled the queues.
 CREATE TABLE sampled (at INTEGER NOT NULL) STRICT;
 INSERT INTO sampled VALUES (-1);
+
+-- The manifests that the store has recently asked a worker for.
+CREATE TABLE manifests (
+    hash         TEXT    NOT NULL PRIMARY KEY,
+    requested_at INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+
+-- The current declarations. They decide between workers whose manifests differ.
+CREATE TABLE declarations (
+    subject     TEXT    NOT NULL PRIMARY KEY, -- `definition`, `limits` or `schedule`, and a name
+    value       TEXT    NOT NULL,             -- only compared
+    stamp       INTEGER NOT NULL,             -- of the newest worker that has declared it
+    declared_at INTEGER NOT NULL
+) STRICT;
+CREATE INDEX declarations_by_time ON declarations (declared_at);
 
 -- The definitions of tasks that workers have stored, for programs that enqueue tasks by name.
 CREATE TABLE definitions (

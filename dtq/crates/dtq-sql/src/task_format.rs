@@ -432,7 +432,7 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, grant: &Grant<'_>) -
     let token = Token::new(head.seq, grant.number, grant.worker);
     let reclaimed = head.flags.was_reclaimed();
     Delivery {
-        lease: Lease { task_id: id, attempt: head.attempt, token: token.to_string() },
+        lease: Lease::new(id, head.attempt, token.to_string(), (token.row, token.grant)),
         task: body.name,
         payload: body.payload,
         priority: head.priority,

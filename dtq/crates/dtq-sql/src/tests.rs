@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use dtq_core::internal::clock::{Clock, ManualClock};
 use dtq_core::store::{
-    AdminStore, CancelOutcome, CancelRequest, Claim, ClaimKind, EnqueueOutcome, EventQuery, SettleOutcome, Settlement,
+    ActionOutcome, ActionRequest, AdminStore, Claim, ClaimKind, EnqueueOutcome, EventQuery, SettleOutcome, Settlement,
     TaskQuery, TaskStore, TelemetryStore, Transition, WaitRequest,
 };
 use dtq_core::types::{
@@ -70,13 +70,12 @@ fn claim(max: usize) -> Claim {
         worker,
         max,
         lease: Duration::from_secs(30),
-        heartbeat_timeout: Duration::from_secs(30),
         reclaim_until: Some(Timestamp::MAX),
         sweep: true,
         holding: None,
         unknown: Vec::new(),
         accepts_suspect: true,
-        functions: None,
+        quota: None,
     }
 }
 
@@ -99,21 +98,21 @@ async fn a_failing_job_spoils_only_itself() {
     let scratch = Scratch::new();
     let store = scratch.open();
     // The writer sleeps in the first job, so the others surely share its transaction.
-    let slow = store.send_job("test", |_| {
+    let slow = store.write("test", |_| {
         std::thread::sleep(Duration::from_millis(2));
         Ok(())
     });
-    let before = store.enqueue(vec![task()]);
+    let before = store.write("test", move |txn| enqueue::run(txn, &[task()]));
     let bad = store.write("test", move |txn| {
         enqueue::run(txn, &[task()])?;
         Err::<(), _>(JobError::Data("no".into()))
     });
     let after = store.enqueue(vec![task(), task()]);
     let (before, bad, after) = tokio::join!(before, bad, after);
-    slow.unwrap().await.unwrap().unwrap();
+    slow.await.unwrap();
     assert_eq!((before.unwrap().len(), after.unwrap().len()), (1, 2));
     assert!(matches!(bad, Err(StoreError::Corrupt { .. })));
-    assert_eq!(store.stats(&queue()).await.unwrap().queued, 3);
+    assert_eq!(store.queue_status(&queue()).await.unwrap().stats.queued, 3);
     assert_eq!(store.claim(claim(9)).await.unwrap().deliveries.len(), 3);
 }
 
@@ -301,8 +300,8 @@ async fn an_id_that_differs_in_one_part_is_of_no_task() {
         TaskId::new(queue(), id.priority(), u64::MAX, u64::MAX),
     ] {
         assert_eq!(store.get(&wrong).await.unwrap(), None, "{wrong}");
-        let cancel = CancelRequest { id: wrong.clone(), actor: Actor::new("", "") };
-        assert_eq!(store.cancel(cancel).await.unwrap(), CancelOutcome::NotFound, "{wrong}");
+        let cancel = ActionRequest::cancel(&wrong, false, Actor::new("", ""));
+        assert_eq!(cancel.send_one(&store).await.unwrap(), ActionOutcome::NotFound, "{wrong}");
     }
 }
 
@@ -321,7 +320,7 @@ async fn a_lost_worker_s_task_is_taken_over_until_its_attempts_are_used_up() {
     let letters = store.list(TaskQuery::new(queue(), Status::DeadLettered, 9)).await.unwrap().tasks;
     let kind = letters[0].last_failure.as_ref().unwrap().kind;
     assert_eq!((letters.len(), kind, letters[0].attempt), (1, ErrorKind::WorkerLost, 2));
-    let stats = store.stats(&queue()).await.unwrap();
+    let stats = store.queue_status(&queue()).await.unwrap().stats;
     assert_eq!((stats.unfinished(), stats.dead_lettered), (0, 1));
 }
 

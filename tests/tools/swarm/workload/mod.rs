@@ -5,12 +5,13 @@
 pub(crate) mod producer;
 pub(crate) mod workflows;
 
+use dtq::store::ActionOutcome;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Status, TaskId};
-use dtq::{Call, CancelOutcome, Client, EnqueueError, Idempotency, Task};
+use dtq::{Call, Client, EnqueueError, Idempotency, Task};
 use fastrand::Rng;
 use futures_util::future::try_join_all;
 use redis::FromRedisValue;
@@ -132,9 +133,9 @@ impl Caller<'_> {
         sleep(after).await;
         self.ledger.write(Event::Cancelling(id.clone()));
         let is_cancelled = match eventually(async || self.client.cancel(id, "swarm").await).await? {
-            CancelOutcome::Cancelled => true,
+            ActionOutcome::Done => true,
             // The reply to an earlier call was lost. A workflow may have started by then, and its steps can outlast it.
-            CancelOutcome::AlreadyFinished(Status::Cancelled) => matches!(promise, Promise::Task(_)),
+            ActionOutcome::InvalidStatus(Status::Cancelled) => matches!(promise, Promise::Task(_)),
             _ => false,
         };
         if is_cancelled {

@@ -7,6 +7,7 @@ pub mod codec;
 pub mod counts;
 pub mod decode_errors;
 pub mod failpoint;
+mod futures;
 pub mod ids;
 pub mod labels;
 pub mod lossy_values;
@@ -21,6 +22,7 @@ pub mod times;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
+pub use futures::{boxed, boxed_local, join_boxed};
 use futures_util::FutureExt;
 
 /// Locks a mutex. Ignores poisoning, because no code panics in the middle of a change.

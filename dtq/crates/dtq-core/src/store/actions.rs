@@ -4,6 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
+use super::{Result, Store};
 use crate::types::{Actor, AuditAction, Effect, QueueName, Status, TaskId, Timestamp};
 
 /// A request to act on tasks of one queue.
@@ -21,6 +22,25 @@ pub struct ActionRequest {
     pub actor: Actor,
     /// True to change nothing. The outcome is [`ActionOutcome::Done`] for each task to which the action would apply by itself.
     pub dry_run: bool,
+}
+
+impl ActionRequest {
+    /// Returns a request to cancel one task. `force`: a workflow ends without compensation.
+    pub fn cancel(id: &TaskId, force: bool, actor: Actor) -> Self {
+        Self {
+            queue: id.queue().clone(),
+            description: id.to_string(),
+            targets: vec![id.clone().into()],
+            action: TaskAction::Cancel { statuses: Vec::new(), force },
+            actor,
+            dry_run: false,
+        }
+    }
+
+    /// Sends a request with one target, and returns its outcome.
+    pub async fn send_one(self, store: &dyn Store) -> Result<ActionOutcome> {
+        Ok(store.act(self).await?.pop().unwrap_or(ActionOutcome::NotFound))
+    }
 }
 
 /// A task to act on.
@@ -68,7 +88,7 @@ pub enum TaskAction {
     Discard,
     /// Deletes dead letters and their records.
     Purge,
-    /// Cancels unfinished tasks, as [`super::AdminStore::cancel`] does.
+    /// Cancels unfinished tasks, as [`super::AdminStore::act`] does.
     Cancel {
         /// Cancels only tasks with one of these statuses; empty for all unfinished tasks.
         statuses: Vec<Status>,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::time::Instant;
 
@@ -9,7 +10,13 @@ use super::{Result, StoreError};
 use crate::internal::lock;
 use crate::types::Histogram;
 
-static CALLS: Mutex<BTreeMap<&str, Calls>> = Mutex::new(BTreeMap::new());
+/// Each thread uses one shard, so that threads rarely wait for each other.
+static SHARDS: [Mutex<BTreeMap<&str, Calls>>; 32] = [const { Mutex::new(BTreeMap::new()) }; _];
+static THREADS: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    static SHARD: usize = THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS.len();
+}
 
 /// The calls of one operation.
 #[derive(Clone, Default)]
@@ -23,15 +30,19 @@ pub struct Calls {
 /// Counts a call that has ended, and returns its result.
 pub fn counted<T>(operation: &'static str, began: Instant, result: Result<T>) -> Result<T> {
     if cfg!(feature = "web") {
-        let time = began.elapsed();
-        let mut all = lock(&CALLS);
-        let calls = all.entry(operation).or_default();
-        calls.durations.record(time);
-        if let Err(error) = &result {
-            *calls.errors.entry(kind(error)).or_default() += 1;
-        }
+        count(operation, began, result.as_ref().err());
     }
     result
+}
+
+fn count(operation: &'static str, began: Instant, error: Option<&StoreError>) {
+    let time = began.elapsed();
+    let mut shard = lock(SHARD.with(|&shard| &SHARDS[shard]));
+    let calls = shard.entry(operation).or_default();
+    calls.durations.record(time);
+    if let Some(error) = error {
+        *calls.errors.entry(kind(error)).or_default() += 1;
+    }
 }
 
 fn kind(error: &StoreError) -> &'static str {
@@ -51,5 +62,15 @@ fn kind(error: &StoreError) -> &'static str {
 
 /// Returns the calls by operation.
 pub fn all() -> BTreeMap<&'static str, Calls> {
-    lock(&CALLS).clone()
+    let mut all = BTreeMap::<_, Calls>::new();
+    for shard in &SHARDS {
+        for (&operation, calls) in &*lock(shard) {
+            let total = all.entry(operation).or_default();
+            total.durations.add(&calls.durations);
+            for (kind, count) in &calls.errors {
+                *total.errors.entry(kind).or_default() += count;
+            }
+        }
+    }
+    all
 }

@@ -51,9 +51,6 @@ pub enum ListOrder {
     OldestFirst,
     /// The reverse order.
     NewestFirst,
-    /// The cheapest order, for reading all tasks. It is oldest first for a status with an index. Otherwise a page may exceed
-    /// its limit, and a task may rarely be returned twice.
-    Any,
 }
 
 /// The reply to a [`TaskQuery`].

@@ -6,7 +6,7 @@
 //!
 //! - Each call is one atomic transition in the store, or one per queue when a batch spans several queues.
 //! - Instants are on the store's clock. No decision compares them with the clock of a caller.
-//! - After the clock was set back, the next claim restarts the delays, leases, heartbeat timeouts and holds that began
+//! - After the clock was set back, the next claim restarts the delays, leases and holds that began
 //!   in the future, and returns each active schedule as due.
 //! - The events of a transition are written in the same transition.
 //! - An unfinished task is never removed, trimmed or given an expiry time.
@@ -19,6 +19,7 @@ mod actions;
 mod admin;
 mod errors;
 mod listing;
+mod manifest;
 #[cfg(feature = "subscribers")]
 pub mod messages;
 mod outbox;
@@ -40,34 +41,37 @@ use std::sync::Arc;
 
 pub use actions::{ActionOutcome, ActionRequest, OutcomeName, RequeueFrom, Target, TaskAction};
 pub use admin::{
-    AdminStore, AuditQuery, CancelOutcome, CancelRequest, DEFAULT_RETENTION_SIZE, LimitsRequest, PauseRequest,
-    PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD,
+    AdminStore, AuditQuery, DEFAULT_RETENTION_SIZE, PruneReply, PruneReport, PruneRequest, QueueChange, QueueRequest,
+    RECORD_OVERHEAD, SMALL_PAYLOAD,
 };
 use async_trait::async_trait;
 pub use errors::{Result, StoreError};
 pub use listing::{ListOrder, ListedTasks, MAX_SCAN, TaskPredicate, TaskQuery};
+pub use manifest::{
+    DECLARATION_INTERVAL, DECLARATION_TTL, Declaration, DeclareOutcome, DeclareReply, DeclaredLimits, ManifestPart,
+    QueueManifest,
+};
 pub use outbox::{
     OutboxRow, OutboxStore, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction, WorkflowRef,
 };
 pub use schedules::{
-    DECLARATION_TTL, DeclareOutcome, DeclareReply, DueSchedule, MAX_SCHEDULES, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT,
-    ScheduleAction, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
-    UNDECLARED_RETENTION,
+    DueSchedule, MAX_SCHEDULES, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleAction, ScheduleOutcome,
+    ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, UNDECLARED_RETENTION,
 };
 pub use sessions::{MAX_SESSIONS, SessionId, SessionStore};
 pub use tasks::{
     BeginOnceRequest, CancellationQuery, Cancellations, Claim, ClaimKind, ClaimReply, EndOnceRequest, EnqueueOutcome,
-    FunctionLimit, LostAttempt, ONCE_IN_PROGRESS_TTL, OnceState, QueueFull, Refusal, RenewOutcome, Renewal, Report,
+    LostAttempt, ONCE_IN_PROGRESS_TTL, OnceState, QueueFull, Quota, Refusal, RenewOutcome, Renewal, Report,
     SettleOutcome, Settlement, TaskStore, Transition, WaitRequest, WorkQuery,
 };
-pub use telemetry::{EventQuery, Measurement, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore};
-pub use workers::{DeclaredLimits, Heartbeat, HeartbeatScope, LimitsDeclaration, WorkerStore};
+pub use telemetry::{EventQuery, Measurement, QueueStatus, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore};
+pub use workers::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, WorkerStore};
 pub use workflows::{
     AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, KeptStep, MAX_UNREAD_SIGNALS,
     MAX_WAITING_STEPS, Replacement, SignalOutcome, SignalRequest, StepEnd, Suspension, WorkflowStore,
 };
 
-use crate::types::{QueueName, Timestamp};
+use crate::types::Timestamp;
 
 /// The maximum number of tasks in one atomic transition. Longer batches are split.
 pub const BATCH: usize = 128;
@@ -85,13 +89,8 @@ pub trait Store:
     + TelemetryStore
     + 'static
 {
-    /// Returns the store's address as errors show it, without the password.
-    fn address(&self) -> &str;
-
-    /// Returns a text that tells this store apart from others in the process, including those at the same address.
-    fn location(&self) -> String {
-        self.address().to_owned()
-    }
+    /// Returns where the store is.
+    fn location(&self) -> &StoreLocation;
 
     /// Connects to the store and checks for settings that endanger tasks. The worker calls it once at startup.
     ///
@@ -111,21 +110,19 @@ pub trait Store:
         None
     }
 
-    /// Returns the operations of a cluster, or `None` if all queues are in one place.
-    fn cluster(&self) -> Option<&dyn ClusterStore> {
-        None
-    }
-
     /// Returns a handle whose I/O runs on the calling runtime, so that a blocked main runtime cannot starve it.
     async fn dedicated(&self) -> Result<Arc<dyn Store>>;
 }
 
-/// A store whose queues are on several nodes. Each queue can have an outage of its own, and has the clock of its node.
-#[async_trait]
-pub trait ClusterStore: Send + Sync {
-    /// Returns the queues that have held tasks on the nodes that reply, sorted by name. It scans the keys of these
-    /// nodes, so use it only if [`AdminStore::queues`] fails.
-    async fn reachable_queues(&self) -> Result<Vec<QueueName>>;
+/// Where a store is.
+#[derive(Debug)]
+pub struct StoreLocation {
+    /// The address as errors show it, without the password.
+    pub address: String,
+    /// A text that tells the store apart from others in the process, including those at the same address.
+    pub unique_name: String,
+    /// True if the queues are on several nodes. Each queue can then have an outage of its own, and has the clock of its node.
+    pub is_cluster: bool,
 }
 
 /// The product, version and settings of a store, for operators.

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 use super::errors::Result;
 use super::tasks::{EnqueueOutcome, Refusal};
 use super::workflows::SignalOutcome;
-use crate::types::{NewTask, QueueName, RelayInfo, TaskId};
+use crate::types::{NewTask, QueueName, TaskId};
 
 /// How long the store keeps a receipt that no relay has released.
 pub const RECEIPT_RETENTION: Duration = Duration::from_secs(90 * 24 * 3600);
@@ -34,12 +34,6 @@ pub trait OutboxStore: Send + Sync {
 
     /// Returns the random id by which outboxes know this store. A store that has none takes `proposed`.
     async fn identity(&self, proposed: &str) -> Result<String>;
-
-    /// Stores the report of a relay for [`RelayInfo::TTL`]. `None` removes it.
-    async fn report_relay(&self, id: &str, info: Option<RelayInfo>) -> Result<()>;
-
-    /// Returns the current reports, sorted by id.
-    async fn relays(&self) -> Result<Vec<RelayInfo>>;
 }
 
 /// A row of an outbox.

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-
-use super::{Measurement, Result, Store};
+use super::{Measurement, QueueStatus, Result, Store};
+use crate::internal::join_boxed;
 use crate::types::{QueueName, QueueSample, Timestamp};
 
 /// Samples all queues with unfinished tasks, unless another caller has the turn of this minute.
@@ -17,17 +16,17 @@ pub async fn sample_queues(store: &dyn Store) -> Result<()> {
     let Some(now) = store.try_lock_sampling().await? else { return Ok(()) };
     let mut results = Vec::new();
     for queues in store.queues().await?.chunks(AT_ONCE) {
-        results.extend(join_all(queues.iter().map(|queue| sample(store, queue, now))).await);
+        results.extend(join_boxed(queues.iter().map(|queue| sample(store, queue, now))).await);
     }
     results.into_iter().collect()
 }
 
 async fn sample(store: &dyn Store, queue: &QueueName, now: Timestamp) -> Result<()> {
-    let stats = store.stats(queue).await?;
+    let QueueStatus { stats, oldest_ready, .. } = store.queue_status(queue).await?;
     if stats.unfinished() == 0 {
         return Ok(());
     }
-    let oldest = now.since(store.oldest_ready(queue).await?.unwrap_or(now));
+    let oldest = now.since(oldest_ready.unwrap_or(now));
     let sample = QueueSample { queued: stats.queued, running: stats.running, oldest, expired: stats.expired };
     store.add_to_series(queue, Measurement::Sample(sample)).await
 }

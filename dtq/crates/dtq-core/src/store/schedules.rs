@@ -9,22 +9,15 @@ use crate::types::{Actor, AuditAction, NewTask, QueueName, Schedule, ScheduleId,
 
 /// The maximum number of schedules in one queue.
 pub const MAX_SCHEDULES: usize = 1_000;
-/// How long a schedule in code stays active after the last worker that declared it.
-pub const DECLARATION_TTL: Duration = Duration::from_secs(60);
-/// How long a suspended schedule in code is kept after that, with its pause and its next run.
+/// How long a schedule in code is kept after its declaration has expired, with its pause and its next run.
 pub const UNDECLARED_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 /// How long a due schedule is hidden from other claims after one worker received it. This only avoids duplicate work:
 /// [`super::ScheduleStore::run_schedule`] makes sure that each run applies once.
 pub const SCHEDULE_VISIBILITY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The operations that declare, change and run schedules.
+/// The operations that change, run and list schedules.
 #[async_trait]
 pub trait ScheduleStore: Send + Sync {
-    /// Declares the schedules in a worker's code for one queue. Missing schedules are created. A different stored
-    /// schedule is replaced if this worker's stamp is later, or if no worker declares the stored one any more. A paused
-    /// schedule stays paused.
-    async fn declare_schedules(&self, declaration: ScheduleDeclaration) -> Result<DeclareReply>;
-
     /// Creates, changes, pauses, resumes or removes a schedule. A schedule declared in code can only be paused and
     /// resumed. The audit log records each call that changed something.
     async fn change_schedule(&self, request: ScheduleRequest) -> Result<ScheduleOutcome>;
@@ -38,37 +31,6 @@ pub trait ScheduleStore: Send + Sync {
 
     /// Returns a queue's schedules, sorted by name.
     async fn schedules(&self, queue: &QueueName) -> Result<Schedules>;
-}
-
-/// The schedules in a worker's code for one queue.
-#[derive(Debug, Clone)]
-pub struct ScheduleDeclaration {
-    /// The schedules; at most [`MAX_SCHEDULES`].
-    pub specs: Vec<ScheduleSpec>,
-    /// [`DeclareReply::stamp`] of this worker's first declaration; `None` in the first one.
-    pub stamp: Option<Timestamp>,
-}
-
-/// The reply to a [`ScheduleDeclaration`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeclareReply {
-    /// The stamp of the worker, which orders its declarations among those of other workers.
-    pub stamp: Timestamp,
-    /// The result for each schedule, in the order given.
-    pub outcomes: Vec<DeclareOutcome>,
-}
-
-/// The result of declaring one schedule.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DeclareOutcome {
-    /// The schedule is stored as declared.
-    Stored,
-    /// Rejected: a worker that started later declares another schedule with this name.
-    Outdated,
-    /// Rejected: a client created a schedule with this name.
-    Taken,
-    /// Rejected: the queue already has [`MAX_SCHEDULES`].
-    Full,
 }
 
 /// An action on a schedule.

@@ -14,13 +14,12 @@ pub const MAX_SESSIONS: usize = 100;
 pub trait SessionStore: Send + Sync {
     /// Stores a session that expires after `ttl`. If its owner then has more than [`MAX_SESSIONS`], ends the others that
     /// expire first. A Redis server without free memory accepts this call, so that an operator can log in and free some.
-    async fn start_session(&self, session: &SessionId, ttl: Duration) -> Result<()>;
+    ///
+    /// `None` ends the session, if there is one.
+    async fn set_session(&self, session: &SessionId, ttl: Option<Duration>) -> Result<()>;
 
     /// Returns true if a session has started, and has neither ended nor expired.
     async fn has_session(&self, session: &SessionId) -> Result<bool>;
-
-    /// Ends a session. Does nothing if there is none.
-    async fn end_session(&self, session: &SessionId) -> Result<()>;
 }
 
 /// Identifies a session in the store. Neither part is a credential.

@@ -66,15 +66,17 @@ pub trait TaskStore: Send + Sync {
     ///    increases by one. Event: `Retried` for a retry, `Queued` for a delayed task.
     /// 2. If `Claim::holding` is set, redelivers tasks of this queue that the worker owns but does not list there. They
     ///    keep their attempt and get a new lease (at most [`BATCH`]). No event, because no attempt began.
-    /// 3. Reclaims running tasks whose lease has expired or whose worker exceeded its `Claim::heartbeat_timeout` (at
-    ///    most [`BATCH`]). The attempt increases by one, the lost attempt is recorded as `WorkerLost`, and the caller
+    /// 3. Reclaims running tasks whose lease has expired (at most [`BATCH`]).
+    ///    The attempt increases by one, the lost attempt is recorded as `WorkerLost`, and the caller
     ///    gets the task with a new lease. Events: `Reclaimed`, then `Started`.
     ///
     ///    A task without attempts left fails, as with [`Transition::Failed`] and `WorkerLost`. A task with a requested
     ///    cancellation is cancelled. The step applies only until [`Claim::reclaim_until`].
     ///
     ///    A task that becomes a [suspect](crate::types::Delivery::suspect) stays `queued` until a claim accepts one, the
-    ///    other reclaimed tasks have started or waited for a minute, and the limits permit its start. It stays a suspect if it is released.
+    ///    other reclaimed tasks have started or waited for a minute, and the limits permit its start. It stays a suspect
+    ///    if it is released. It also waits while a lease in the queue is *overdue*, which means that half of it has passed: the
+    ///    leases of a dead worker expire one by one, and the task that crashed it may be the last.
     ///
     ///    A store may skip this step in some claims. It runs at least every second, and always if
     ///    `Claim::sweep` is set. [`ClaimReply::lost`] lists the lost attempts, so that the worker can log them.
@@ -82,7 +84,7 @@ pub trait TaskStore: Send + Sync {
     ///    live becomes `expired` instead. Delayed and retrying tasks are checked for this when they are due.
     ///
     ///    The claim starts no more tasks than the queue's concurrency limit permits across all workers. It skips a task
-    ///    whose own limit is reached, whose name is in [`Claim::unknown`], or that exceeds [`Claim::functions`]. A
+    ///    whose own limit is reached, whose name is in [`Claim::unknown`], or that exceeds [`Claim::quota`]. A
     ///    skipped task stays `queued`, does not block other tasks, and keeps its place in the order.
     ///
     ///    A task counts towards the limits from its claim to the end of its attempt. A reclaimed task counts once. The
@@ -152,9 +154,6 @@ pub trait TaskStore: Send + Sync {
 
     /// Returns the record of a task, or `None` if the task never existed or its retention is over.
     async fn get(&self, id: &TaskId) -> Result<Option<Record>>;
-
-    /// Returns the time until a claim has to promote a task or to process a schedule; zero if that is overdue.
-    async fn next_due(&self, queue: &QueueName) -> Result<Option<Duration>>;
 }
 
 /// The reply to one task of an enqueue call.
@@ -240,11 +239,8 @@ pub struct Claim {
     pub max: usize,
     /// How long the leases last without renewal. Each lease expires by its own length, whichever worker reclaims.
     pub lease: Duration,
-    /// The worker's heartbeat timeout. Without a heartbeat, or a claim that returned tasks, for this long, the worker
-    /// counts as gone. Then other workers reclaim all that it holds, however long the leases last.
-    pub heartbeat_timeout: Duration,
     /// The store's time until which the claim may reclaim tasks; `None` means that it reclaims none. A worker sets it
-    /// once its heartbeats have reached the store without a gap for a heartbeat timeout. Before that, other workers may
+    /// once its heartbeats have reached the store without a gap for a while. Before that, other workers may
     /// still be recovering from the same outage.
     pub reclaim_until: Option<Timestamp>,
     /// True to look for tasks to reclaim now, even if the store did so recently.
@@ -257,17 +253,17 @@ pub struct Claim {
     /// True if the claim may deliver one [suspect](Delivery::suspect), before all other tasks. It delivers none if
     /// it reclaims other tasks, because one of those may be the poison task.
     pub accepts_suspect: bool,
-    /// Set if the worker has threads for fewer than `max` plain functions.
-    pub functions: Option<FunctionLimit>,
+    /// Names that the claim skips once it has delivered a number of their tasks.
+    pub quota: Option<Quota>,
 }
 
-/// How many plain functions a [`Claim`] may deliver. It skips further ones, as it skips [`Claim::unknown`].
+/// How many tasks with certain names a [`Claim`] may deliver. It skips further ones, as it skips [`Claim::unknown`].
 #[derive(Debug, Clone)]
-pub struct FunctionLimit {
-    /// The names of the tasks that need a thread.
+pub struct Quota {
+    /// The names that share the quota.
     pub names: Arc<[String]>,
-    /// The number of threads that the worker has reserved for them.
-    pub threads: usize,
+    /// The maximum number of their tasks.
+    pub max: usize,
 }
 
 /// The reply to a [`Claim`].
@@ -282,12 +278,12 @@ pub struct ClaimReply {
     /// Time until the next delayed or retrying task, or the next run of a schedule, of this queue is due. A store may
     /// add a second while another idle worker waits for it.
     pub next_due: Option<Duration>,
-    /// Time until the store needs another claim for its own work: to find that a worker which owns tasks of this queue is
-    /// gone, or to continue deleting expired records. `None` if there is no such work, or if enough other idle workers claim
+    /// Time until the store needs another claim for its own work: to reclaim a task whose lease may expire,
+    /// or to continue deleting expired records. `None` if there is no such work, or if enough other idle workers claim
     /// again then.
     pub next_upkeep: Option<Duration>,
-    /// True if skipped tasks may be waiting for nothing but a thread: see [`Claim::functions`].
-    pub needs_threads: bool,
+    /// True if skipped tasks could start if [`Claim::quota`] were larger.
+    pub over_quota: bool,
     /// True when the queue is paused.
     pub paused: bool,
     /// Schedules that are due.

@@ -14,11 +14,8 @@ use crate::types::{
 /// The operations that record and report what happens in the queues.
 #[async_trait]
 pub trait TelemetryStore: Send + Sync {
-    /// Returns the task counts of a queue, or zeros if the queue never held a task.
-    async fn stats(&self, queue: &QueueName) -> Result<QueueStats>;
-
-    /// Returns since when the oldest ready task is ready. Examines the first tasks of each priority, also skipped ones.
-    async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>>;
+    /// Returns the counts and waiting times of a queue. They are empty if the queue never held a task.
+    async fn queue_status(&self, queue: &QueueName) -> Result<QueueStatus>;
 
     /// Returns events after a cursor, oldest first. Waits up to `wait` for the first one. The log is bounded: old
     /// events are dropped, even if no client has read them.
@@ -36,6 +33,17 @@ pub trait TelemetryStore: Send + Sync {
 
     /// Returns the store's time to the first caller in each minute, which then [samples](super::sampling) the queues.
     async fn try_lock_sampling(&self) -> Result<Option<Timestamp>>;
+}
+
+/// How many tasks a queue has, and how long they wait.
+#[derive(Debug, Clone, Copy)]
+pub struct QueueStatus {
+    /// The task counts.
+    pub stats: QueueStats,
+    /// When the oldest ready task became ready. The store examines the first tasks of each priority, including skipped ones.
+    pub oldest_ready: Option<Timestamp>,
+    /// The time until a claim has to promote a task or to process a schedule; zero if that is overdue.
+    pub next_due: Option<Duration>,
 }
 
 /// A query for a page of the event log. Pass it to [`Client::events`].

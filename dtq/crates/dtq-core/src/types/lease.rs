@@ -1,6 +1,6 @@
 //! Leases and deliveries.
 
-use std::hash::{Hash, Hasher};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::Bytes;
 
@@ -20,13 +20,17 @@ pub struct Lease {
     /// The fencing token: opaque, and different for each lease of the same attempt. See Kleppmann, *Designing
     /// Data-Intensive Applications*, chapter 8.
     pub token: String,
+    /// Identifies what was claimed. A Redis failover can lose a claim and deliver the same entry again. The worker then holds two
+    /// leases with one grant, and must drop the older one.
+    pub grant: u64,
 }
 
 impl Lease {
-    /// Identifies the claimed entry. A Redis failover can lose a claim and deliver the same entry again. The worker then holds two
-    /// leases with one grant, and must drop the older one.
-    pub fn grant(&self) -> &str {
-        self.token.split_once(' ').map_or(&self.token, |(grant, _)| grant)
+    /// Creates a lease. `grant` identifies what was claimed within the task's queue.
+    pub fn new(task_id: TaskId, attempt: u32, token: String, grant: impl Hash) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (task_id.queue(), grant).hash(&mut hasher);
+        Self { task_id, attempt, token, grant: hasher.finish() }
     }
 }
 

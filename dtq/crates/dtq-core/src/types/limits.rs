@@ -221,8 +221,14 @@ impl GroupLimits {
     /// Formats the limits for a store.
     #[doc(hidden)]
     pub fn write(self) -> String {
+        self.parts().map(|part| part.to_string()).join(" ")
+    }
+
+    /// Returns the stored numbers: the concurrency limit and the parts of the rate, with zeros for no limit.
+    #[doc(hidden)]
+    pub fn parts(self) -> [u32; 4] {
         let [starts, seconds, burst] = self.rate.map_or([0; 3], Rate::parts);
-        format!("{} {starts} {seconds} {burst}", self.concurrency.unwrap_or(0))
+        [self.concurrency.unwrap_or(0), starts, seconds, burst]
     }
 
     /// Returns the limits from their stored numbers.

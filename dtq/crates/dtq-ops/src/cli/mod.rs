@@ -24,7 +24,7 @@ use std::process::ExitCode;
 
 use args::{Command, ProgramArgs, StoreArgs, ToolArgs, WorkerArgs, parse_as};
 use commands::StoreCommand;
-use dtq_core::internal::suggest;
+use dtq_core::internal::{boxed_local, suggest};
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::client::Client;
 use dtq_runtime::environment::connect;
@@ -105,8 +105,9 @@ fn run_program(
             let store = store?;
             with_app(&store, set_up, tasks.set_up, |registry, outboxes| {
                 if tasks.check {
-                    with_existing_store(program, &store, None, async |session| {
-                        tasks.check(session, &registry, outboxes).await
+                    store.exists()?;
+                    with_session(program, &store, None, async |session| {
+                        boxed_local(tasks.check(session, &registry, outboxes)).await
                     })
                 } else {
                     tasks.list(&registry, &mut Output::standard())
@@ -175,24 +176,10 @@ fn run_store_command(
     store: &StoreSettings,
     registry: Option<Registry>,
 ) -> CliResult {
-    let creates_store = command.creates_store();
-    let work = async |session: &mut Session| command.run(session).await;
-    if creates_store {
-        with_session(program, store, registry, work)
-    } else {
-        with_existing_store(program, store, registry, work)
+    if !command.creates_store() {
+        store.exists()?;
     }
-}
-
-/// Runs a command on a store that must exist.
-fn with_existing_store(
-    program: &'static str,
-    store: &StoreSettings,
-    registry: Option<Registry>,
-    work: impl AsyncFnOnce(&mut Session) -> CliResult,
-) -> CliResult {
-    store.exists()?;
-    with_session(program, store, registry, work)
+    with_session(program, store, registry, async |session| command.run(session).await)
 }
 
 fn with_session(

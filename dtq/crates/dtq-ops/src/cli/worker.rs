@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dtq_core::internal::boxed;
 use dtq_runtime::client::Client;
 use dtq_runtime::environment::signals::Signals;
 use dtq_runtime::worker::app::App;
@@ -63,7 +64,7 @@ fn work(
     let control = Builder::new_current_thread().enable_all().build().map_err(CliError::failure)?;
     let mut signals = control.block_on(async { Signals::listen() }).map_err(CliError::failure)?;
     let worker = Worker::new(client, app, settings.worker).map_err(CliError::usage)?;
-    let starting = handlers.spawn(worker.start());
+    let starting = handlers.spawn(boxed(worker.start()));
     let started = control.block_on(async {
         tokio::select! {
             started = starting => Some(started),
@@ -75,7 +76,7 @@ fn work(
     let running = started.map_err(CliError::failure)?.map_err(CliError::usage)?;
     let readiness = running.readiness();
     let _ = observed.set(observe(&running));
-    control.spawn(systemd::follow(readiness.clone(), running.liveness()));
+    control.spawn(boxed(systemd::follow(readiness.clone(), running.liveness())));
     let code = control.block_on(async {
         let follow = async {
             if let Some(file) = &ready_file {
@@ -102,12 +103,12 @@ async fn run_until_signal(running: RunningWorker, mut signals: Signals) -> u8 {
         Signals::listen().unwrap_or(signals).next().await;
     };
     tokio::select! {
-        stopped = running.stop() => match stopped {
-            ShutdownReport { drained: true , ..} => 0,
-            ShutdownReport { drained: false , ..} => exit::NOT_DRAINED,
+        stopped = boxed(running.stop()) => match stopped {
+            ShutdownReport { drained: true, .. } => 0,
+            ShutdownReport { drained: false, .. } => exit::NOT_DRAINED,
         },
         () = second => {
-            tracing::warn!("second signal: exiting at once; other workers reclaim unfinished tasks within about ten seconds");
+            tracing::warn!("second signal: exiting at once; other workers reclaim unfinished tasks when their leases expire");
             exit::INTERRUPTED
         }
     }

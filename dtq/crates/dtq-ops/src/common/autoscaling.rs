@@ -31,7 +31,8 @@ pub(crate) async fn desired_slots(
     if slots > 0 {
         return Ok(slots);
     }
-    Ok((stats.queued > 0 || client.store().next_due(queue).await?.is_some_and(|due| due <= LOOKAHEAD)).into())
+    Ok((stats.queued > 0 || client.store().queue_status(queue).await?.next_due.is_some_and(|due| due <= LOOKAHEAD))
+        .into())
 }
 
 fn for_ready_tasks(ready: u64, limits: &QueueLimits, minutes: &[SeriesPoint]) -> u64 {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use dtq_core::store::{StoreError, StoreInfo};
+use dtq_core::internal::join_boxed;
+use dtq_core::store::{Fleet, QueueStatus, StoreError, StoreInfo};
 use dtq_core::types::{
     Backlog, NonExhaustive, ProgramVersion, QueueLimits, QueueName, QueueStats, RelayInfo, SeriesPoint, SeriesSpan,
     Timestamp, WorkerInfo,
@@ -10,7 +11,6 @@ use dtq_core::types::{
 use dtq_runtime::admin::unavailable::{FLEET, Unavailable};
 use dtq_runtime::client::{Client, ScheduleInfo};
 use futures_util::FutureExt;
-use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::common::unknown_tasks::{self, UnknownTasks};
@@ -81,15 +81,15 @@ impl Overview {
         let mut unavailable = Unavailable::default();
         let names = unavailable.queues(client).await?;
         let fleet_error = unavailable.0.pop().map(|(_, error)| error);
-        let (workers, relays, versions) = match fleet_error {
-            None => tokio::try_join!(client.workers(), client.relays(), client.versions())?,
+        let Fleet { workers, relays, versions } = match fleet_error {
+            None => client.store().fleet().await?,
             Some(_) => Default::default(),
         };
         let began = Instant::now();
         let mut overview = Self {
             store: client.store().describe().await?,
             latency: began.elapsed(),
-            address: client.store().address().to_owned(),
+            address: client.store().location().address.clone(),
             queues: Vec::new(),
             unreadable: Vec::new(),
             fleet_error,
@@ -127,10 +127,9 @@ impl Overview {
                 .await
                 .or_else(|error| if error.is_transient() { Err(error) } else { Ok(Vec::new()) })
         };
-        let (stats, limits, minutes, schedules) =
-            tokio::try_join!(queue.stats(), queue.limits(), minutes, queue.schedules())?;
-        let ready_at = if stats.queued > 0 { queue.oldest_ready().await? } else { None };
-        let oldest = ready_at.map(|at| self.now().since(at));
+        let (QueueStatus { stats, oldest_ready, .. }, limits, minutes, schedules) =
+            tokio::try_join!(client.store().queue_status(name), queue.limits(), minutes, queue.schedules())?;
+        let oldest = oldest_ready.map(|at| self.now().since(at));
         let unknown = unknown_tasks::find(client, name, &stats, &self.workers, self.sample_size).await?;
         let retrying_workflows = RetryingWorkflows::read(client, name, &stats, self.sample_size).await?;
         Ok(QueueState { name: name.clone(), stats, limits, oldest, minutes, schedules, unknown, retrying_workflows })
@@ -177,14 +176,14 @@ impl Overview {
 
 /// Calls `read` for each item, several at the same time. Returns the results in order. They end early if the store does not
 /// reply.
-pub(crate) async fn read_each<'a, I, T, F: Future<Output = Result<T, StoreError>>>(
+pub(crate) async fn read_each<'a, I, T: Send, F: Future<Output = Result<T, StoreError>> + Send>(
     items: &'a [I],
     read: impl Fn(&'a I) -> F,
 ) -> Vec<Result<T, StoreError>> {
     let mut results = Vec::with_capacity(items.len());
     for items in items.chunks(CONCURRENT_READS) {
         let reads: Vec<_> = items.iter().map(&read).collect();
-        results.extend(join_all(reads).await);
+        results.extend(join_boxed(reads).await);
         if matches!(results.last(), Some(Err(error)) if error.is_transient()) {
             break;
         }

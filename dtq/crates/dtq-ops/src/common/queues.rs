@@ -77,7 +77,7 @@ pub(crate) async fn audit_logs(
 }
 
 /// Calls `read` for each queue. Queues whose cluster node is down are added to `unavailable`.
-async fn read_available<T, F: Future<Output = Result<T, StoreError>>>(
+async fn read_available<T: Send, F: Future<Output = Result<T, StoreError>> + Send>(
     client: &Client,
     queues: &[QueueName],
     unavailable: &mut Unavailable,

@@ -36,7 +36,7 @@ pub(super) async fn find(client: &Client, overview: &Overview) -> Result<Vec<Fin
 /// Detects a store that replies but rejects writes, because of a full disk, a read-only server or too few replicas.
 /// Removing a worker that does not exist is a write without effect.
 async fn rejected_writes(client: &Client, depth: CheckDepth) -> Result<Option<Finding>, StoreError> {
-    match client.store().deregister_worker(&WorkerId::random()).await {
+    match client.store().deregister(WorkerId::random().as_str()).await {
         Ok(()) => Ok(None),
         Err(error @ StoreError::Refused { .. }) => Ok(Some(writes_finding(error))),
         Err(error) if error.is_transient() => Err(error),

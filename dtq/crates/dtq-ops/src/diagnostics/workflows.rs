@@ -78,7 +78,7 @@ pub(super) fn stuck(queue: &QueueState) -> Option<Finding> {
 
 /// Dead letters of one workflow function, some of which have failed because of the same step.
 ///
-/// A failed step is not a dead letter, and Redis has no index of such tasks. Its error is found in the history of its workflow.
+/// A failed step is not a dead letter, and its record may have expired. Its error is found in the history of its workflow.
 #[derive(Debug, Clone)]
 pub(crate) struct FailedWorkflows {
     pub(crate) queue: QueueName,

@@ -165,7 +165,7 @@ impl TaskLimitsView {
 }
 
 impl HeldGroupView {
-    fn new(HeldGroup { task, group, dead_letter, since, waiting, .. }: HeldGroup) -> Self {
+    fn new(HeldGroup { task, group, dead_letter, since, waiting, _non_exhaustive: _ }: HeldGroup) -> Self {
         Self { task, group, dead_letter, since, waiting }
     }
 }

@@ -1,6 +1,6 @@
 //! Views of listed, enqueued and cancelled tasks, and of error groups.
 
-use dtq_core::store::CancelOutcome;
+use dtq_core::store::ActionOutcome;
 use dtq_core::types::{ErrorKind, Failure, Metadata, Priority, QueueName, Status, TaskId, TaskSummary, Timestamp};
 use dtq_runtime::admin::ErrorGroup;
 use dtq_runtime::client::Handle;
@@ -144,12 +144,12 @@ pub(crate) struct CancellationView {
 }
 
 impl CancellationView {
-    pub(crate) fn new(id: &TaskId, outcome: CancelOutcome) -> Self {
+    pub(crate) fn new(id: &TaskId, outcome: &ActionOutcome) -> Self {
         let (outcome, status) = match outcome {
-            CancelOutcome::Cancelled => ("cancelled", None),
-            CancelOutcome::Requested => ("requested", None),
-            CancelOutcome::AlreadyFinished(status) => ("already_finished", Some(status)),
-            CancelOutcome::NotFound => ("not_found", None),
+            ActionOutcome::Done => ("cancelled", None),
+            ActionOutcome::Requested => ("requested", None),
+            ActionOutcome::InvalidStatus(status) => ("already_finished", Some(*status)),
+            _ => ("not_found", None),
         };
         Self { id: id.clone(), outcome, status }
     }

@@ -26,7 +26,7 @@ impl Site {
     pub(super) async fn start_session(&self, key: &Key) -> Result<String, StoreError> {
         let token = random_token();
         let session = session_id(key, &token);
-        self.client.store().start_session(&session, LIFETIME).await?;
+        self.client.store().set_session(&session, Some(LIFETIME)).await?;
         Ok(format!("{}.{token}", session.owner))
     }
 
@@ -43,7 +43,7 @@ impl Site {
     /// Ends the session of a request, if it has one.
     pub(super) async fn end_session(&self, headers: &HeaderMap) -> Result<(), StoreError> {
         let Some((_, session)) = self.presented_session(headers) else { return Ok(()) };
-        self.client.store().end_session(&session).await
+        self.client.store().set_session(&session, None).await
     }
 
     /// Returns the session that a request claims to have, with its key.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use dtq_core::internal::lock;
+use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Result, StoreError};
 use futures_util::stream::FuturesUnordered;
 use tokio::runtime;
@@ -201,7 +201,7 @@ impl Node {
         let reply = call(self.connections.clone()).await;
         if is_no_reply(&reply, began) {
             let runtime = self.connections.runtime();
-            let task = runtime.spawn(ping_while_silent(self.connections.clone()));
+            let task = runtime.spawn(boxed(ping_while_silent(self.connections.clone())));
             lock(&self.pinging).insert(runtime.id(), AbortOnDropHandle::new(task));
         }
         reply

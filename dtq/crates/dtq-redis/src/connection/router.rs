@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dtq_core::internal::{boxed, join_boxed};
 use dtq_core::store::{Result, StoreError};
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{BoxFuture, try_join_all};
 use redis::{Arg, Cmd, Pipeline, Value};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -69,56 +70,79 @@ impl Router {
     }
 
     /// Calls an operation of the library.
-    pub(crate) async fn call(&self, operation: &'static str, function: &Function, call: &Cmd) -> Result<Value> {
-        // The words are FCALL, the name, the number of keys and the root.
-        self.send(operation, word(call, 3), |server| async move { server.call(operation, function, call).await }).await
+    pub(crate) fn call<'a>(
+        &'a self,
+        operation: &'static str,
+        function: &'a Function,
+        call: &'a Cmd,
+    ) -> BoxFuture<'a, Result<Value>> {
+        boxed(async move {
+            // The words are FCALL, the name, the number of keys and the root.
+            self.send(operation, word(call, 3), |server| async move { server.call(operation, function, call).await })
+                .await
+        })
     }
 
     /// Runs a command whose first argument is its key.
-    pub(crate) async fn run(&self, operation: &'static str, command: &Cmd) -> Result<Value> {
-        self.send(operation, word(command, 1), |server| async move { server.run(operation, command).await }).await
+    pub(crate) fn run<'a>(&'a self, operation: &'static str, command: &'a Cmd) -> BoxFuture<'a, Result<Value>> {
+        boxed(async move {
+            self.send(operation, word(command, 1), |server| async move { server.run(operation, command).await }).await
+        })
     }
 
     /// Runs any command on the server that has the keys under `root`.
-    pub(crate) async fn run_at(&self, operation: &'static str, root: &str, command: &Cmd) -> Result<Value> {
-        let call = |server: Arc<Connections>| async move {
-            if self.is_cluster() && word(command, 0) == b"SCAN" {
-                // A node that has lost the slot would find nothing. It replies MOVED only to a command with a key.
-                server.run(operation, redis::cmd("EXISTS").arg(root)).await?;
-            }
-            server.run(operation, command).await
-        };
-        self.send(operation, root.as_bytes(), call).await
+    pub(crate) fn run_at<'a>(
+        &'a self,
+        operation: &'static str,
+        root: &'a str,
+        command: &'a Cmd,
+    ) -> BoxFuture<'a, Result<Value>> {
+        boxed(async move {
+            self.send(operation, root.as_bytes(), |server| async move { server.run(operation, command).await }).await
+        })
     }
 
     /// Runs commands as [`Router::run`] does, all at the same time.
-    pub(crate) async fn run_all(&self, operation: &'static str, commands: &Pipeline) -> Result<Vec<Value>> {
-        if let Some(server) = self.only_server() {
-            return server.run_all(operation, commands).await;
-        }
-        let calls: Vec<_> = commands.cmd_iter().map(|command| self.run(operation, command)).collect();
-        try_join_all(calls).await
+    pub(crate) fn run_all<'a>(
+        &'a self,
+        operation: &'static str,
+        commands: &'a Pipeline,
+    ) -> BoxFuture<'a, Result<Vec<Value>>> {
+        boxed(async move {
+            if let Some(server) = self.only_server() {
+                return server.run_all(operation, commands).await;
+            }
+            let calls: Vec<_> = commands.cmd_iter().map(|command| self.run(operation, command)).collect();
+            try_join_all(calls).await
+        })
     }
 
     /// Runs a command whose first argument is its key, and which blocks for up to `block`.
-    pub(crate) async fn run_blocking(&self, operation: &'static str, command: &Cmd, block: Duration) -> Result<Value> {
-        let call =
-            |server: Arc<Connections>| async move { server.run_on_own_connection(operation, command, block).await };
-        self.send(operation, word(command, 1), call).await
+    pub(crate) fn run_blocking<'a>(
+        &'a self,
+        operation: &'static str,
+        command: &'a Cmd,
+        block: Duration,
+    ) -> BoxFuture<'a, Result<Value>> {
+        boxed(async move {
+            let call =
+                |server: Arc<Connections>| async move { server.run_on_own_connection(operation, command, block).await };
+            self.send(operation, word(command, 1), call).await
+        })
     }
 
     /// Runs `call` on each primary. Returns each reply with its host, if that is a node of a cluster.
-    pub(crate) async fn on_primaries<T, F: Future<Output = Result<T>>>(
+    pub(crate) async fn on_primaries<T: Send, F: Future<Output = Result<T>> + Send>(
         &self,
         operation: &'static str,
-        call: impl Fn(Arc<Connections>) -> F,
+        call: impl Fn(Arc<Connections>) -> F + Sync,
     ) -> Result<Vec<(Option<Host>, Result<T>)>> {
         let nodes = match &self.route {
             Route::One(server) => return Ok(vec![(None, call(server.clone()).await)]),
             Route::Cluster(cluster) => cluster.primaries(operation).await?,
         };
         let calls: Vec<_> = nodes.iter().map(|node| node.send(operation, &call)).collect();
-        let replies = join_all(calls).await;
+        let replies = join_boxed(calls).await;
         Ok(nodes.iter().map(|node| Some(node.host.clone())).zip(replies).collect())
     }
 

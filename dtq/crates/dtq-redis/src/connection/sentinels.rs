@@ -8,9 +8,9 @@ use std::io;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use dtq_core::internal::lock;
+use dtq_core::internal::{join_boxed, lock};
 use futures_util::StreamExt;
-use futures_util::future::{join_all, select_ok};
+use futures_util::future::select_ok;
 use futures_util::stream::FuturesUnordered;
 use redis::{ErrorKind, RedisError, RedisResult, Value};
 use tokio::runtime;
@@ -136,7 +136,7 @@ impl Sentinels {
         let checks = self.addresses.iter().map(|sentinel| async {
             self.ask(sentinel, &mut None, CHECK_INTERVAL).await.is_err().then(|| sentinel.place().to_string())
         });
-        join_all(checks).await.into_iter().flatten().collect()
+        join_boxed(checks).await.into_iter().flatten().collect()
     }
 
     /// Returns the shared state of a primary, and logs a change of the primary.

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dtq_core::internal::{failpoint, lock};
+use dtq_core::internal::{boxed, failpoint, lock};
 use dtq_core::store::call_counts::counted;
 use dtq_core::store::{Result, StoreError};
 use futures_util::FutureExt;
@@ -195,27 +195,42 @@ impl Connections {
     }
 
     /// Calls a script by its hash, and by its text if the server does not know it.
-    pub(crate) async fn eval(&self, operation: &'static str, script: &Script, call: &Cmd) -> Result<Value> {
-        self.on_shared(operation, async |mut connection| {
-            let answer = match call.query_async(&mut connection).await {
-                Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoScript) => {
-                    script.with_text(call).query_async(&mut connection).await?
-                }
-                outcome => outcome?,
-            };
-            self.applied(operation, answer, connection).await
+    pub(crate) fn eval<'a>(
+        &'a self,
+        operation: &'static str,
+        script: &'a Script,
+        call: &'a Cmd,
+    ) -> BoxFuture<'a, Result<Value>> {
+        boxed(async move {
+            self.on_shared(operation, async |mut connection| {
+                let answer = match call.query_async(&mut connection).await {
+                    Err(error) if error.kind() == ErrorKind::Server(ServerErrorKind::NoScript) => {
+                        script.with_text(call).query_async(&mut connection).await?
+                    }
+                    outcome => outcome?,
+                };
+                self.applied(operation, answer, connection).await
+            })
+            .await
         })
-        .await
     }
 
     /// Runs one command on the shared connection.
-    pub(crate) async fn run(&self, operation: &'static str, command: &Cmd) -> Result<Value> {
-        self.on_shared(operation, async |mut connection| command.query_async(&mut connection).await).await
+    pub(crate) fn run<'a>(&'a self, operation: &'static str, command: &'a Cmd) -> BoxFuture<'a, Result<Value>> {
+        boxed(async move {
+            self.on_shared(operation, async |mut connection| command.query_async(&mut connection).await).await
+        })
     }
 
     /// Runs commands in one round trip on the shared connection.
-    pub(crate) async fn run_all(&self, operation: &'static str, commands: &Pipeline) -> Result<Vec<Value>> {
-        self.on_shared(operation, async |mut connection| commands.query_async(&mut connection).await).await
+    pub(crate) fn run_all<'a>(
+        &'a self,
+        operation: &'static str,
+        commands: &'a Pipeline,
+    ) -> BoxFuture<'a, Result<Vec<Value>>> {
+        boxed(async move {
+            self.on_shared(operation, async |mut connection| commands.query_async(&mut connection).await).await
+        })
     }
 
     async fn on_shared<T, F: Future<Output = RedisResult<T>>>(
@@ -301,8 +316,8 @@ impl Connections {
     }
 
     /// Opens a connection for commands that block.
-    pub(crate) async fn blocking(&self, operation: &'static str) -> Result<Connection> {
-        self.dial(Purpose::Blocking).await.map_err(|error| self.explain_dial(operation, &error))
+    pub(crate) fn blocking(&self, operation: &'static str) -> BoxFuture<'_, Result<Connection>> {
+        boxed(async move { self.dial(Purpose::Blocking).await.map_err(|error| self.explain_dial(operation, &error)) })
     }
 
     /// Opens a connection on which the server sends messages to `listener`.
@@ -316,38 +331,42 @@ impl Connections {
     }
 
     /// Runs a command that blocks for up to `block`. After an error, drop the connection.
-    pub(crate) async fn run_blocking(
-        &self,
+    pub(crate) fn run_blocking<'a>(
+        &'a self,
         operation: &'static str,
-        connection: &mut Connection,
-        command: &Cmd,
+        connection: &'a mut Connection,
+        command: &'a Cmd,
         block: Duration,
-    ) -> Result<Value> {
-        let limit = block + self.options().response_timeout;
-        match tokio::time::timeout(limit, command.query_async(connection)).await {
-            Ok(outcome) => outcome.map_err(|error| self.failed(operation, limit, &error)),
-            Err(_) => Err(StoreError::Timeout { operation, store: self.address.to_string(), after: limit }),
-        }
+    ) -> BoxFuture<'a, Result<Value>> {
+        boxed(async move {
+            let limit = block + self.options().response_timeout;
+            match tokio::time::timeout(limit, command.query_async(connection)).await {
+                Ok(outcome) => outcome.map_err(|error| self.failed(operation, limit, &error)),
+                Err(_) => Err(StoreError::Timeout { operation, store: self.address.to_string(), after: limit }),
+            }
+        })
     }
 
     /// Runs a command that blocks, on its own connection. If the future is dropped, the connection is closed, which
     /// also ends the command.
-    pub(crate) async fn run_on_own_connection(
-        &self,
+    pub(crate) fn run_on_own_connection<'a>(
+        &'a self,
         operation: &'static str,
-        command: &Cmd,
+        command: &'a Cmd,
         block: Duration,
-    ) -> Result<Value> {
-        let runtime = self.runtime().id();
-        let mut connection = match self.take_idle_blocking(runtime) {
-            Some(connection) if connection.is_alive(self.options().response_timeout).await => connection,
-            _ => self.blocking(operation).await?,
-        };
+    ) -> BoxFuture<'a, Result<Value>> {
+        boxed(async move {
+            let runtime = self.runtime().id();
+            let mut connection = match self.take_idle_blocking(runtime) {
+                Some(connection) if connection.is_alive(self.options().response_timeout).await => connection,
+                _ => self.blocking(operation).await?,
+            };
 
-        let answer = self.run_blocking(operation, &mut connection, command, block).await?;
-        connection.driver().record_reply();
-        lock(&self.idle_blocking).push((runtime, connection));
-        Ok(answer)
+            let answer = self.run_blocking(operation, &mut connection, command, block).await?;
+            connection.driver().record_reply();
+            lock(&self.idle_blocking).push((runtime, connection));
+            Ok(answer)
+        })
     }
 
     fn take_idle_blocking(&self, runtime: runtime::Id) -> Option<Connection> {
@@ -371,7 +390,7 @@ impl Connections {
         // The I/O task of a connection runs on the runtime that opens it.
         match &self.settings.home {
             None => dial,
-            Some(home) => home.spawn(dial).map(|joined| joined.map_err(io::Error::other)?).boxed(),
+            Some(home) => home.spawn(boxed(dial)).map(|joined| joined.map_err(io::Error::other)?).boxed(),
         }
     }
 

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use dtq_core::internal::lock;
+use dtq_core::internal::{boxed, lock};
 use futures_util::FutureExt;
 use futures_util::future::select_ok;
 use redis::aio::{AsyncPushSender, ConnectionLike, MultiplexedConnection, SendError};
@@ -55,7 +55,7 @@ pub(crate) struct Driver {
 
 impl Driver {
     fn new(task: impl Future<Output = ()> + Send + 'static) -> Arc<Self> {
-        let task = AbortOnDropHandle::new(tokio::spawn(task));
+        let task = AbortOnDropHandle::new(tokio::spawn(boxed(task)));
         Arc::new(Self {
             task,
             runtime: Handle::current(),
@@ -122,14 +122,14 @@ impl Connection {
     /// Closes the connection when `end` completes. Calls that wait for a reply fail then.
     pub(crate) fn close_after(&self, end: impl Future<Output = ()> + Send + 'static) {
         let task = self.driver.task.abort_handle();
-        self.driver.closer.get_or_init(|| AbortOnDropHandle::new(tokio::spawn(end.map(move |()| task.abort()))));
+        self.driver.closer.get_or_init(|| AbortOnDropHandle::new(tokio::spawn(boxed(end.map(move |()| task.abort())))));
     }
 
     /// Waits up to `limit` until so many replicas have all writes of this connection. Concurrent callers share a WAIT, because
     /// the server would run theirs one after the other.
     pub(crate) async fn await_replicas(self, replicas: u32, limit: Duration) -> RedisResult<()> {
         // In a task of its own, because a caller that is no longer polled would keep the lock.
-        let waiting = self.driver.runtime.clone().spawn(self.wait_in_turn(replicas, limit));
+        let waiting = self.driver.runtime.clone().spawn(boxed(self.wait_in_turn(replicas, limit)));
         waiting.await.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::BrokenPipe).into()))
     }
 

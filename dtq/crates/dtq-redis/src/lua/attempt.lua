@@ -1,6 +1,8 @@
 -- attempt.lua: ends attempts, and finishes tasks.
 
 local due = require('due')
+local finished = require('finished')
+local flags = require('flags')
 local keys = require('keys')
 local limits = require('limits')
 local on_failure = require('on_failure')
@@ -8,7 +10,6 @@ local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
-local retained = require('retained')
 local suspects = require('suspects')
 local tasks = require('tasks')
 local transfers = require('transfers')
@@ -20,7 +21,7 @@ local attempt = { MAX_ATTEMPTS = 5 }
 function attempt.finish(q, task, status, result)
   if task.record.damaged then reports.recover(q, task) end
   local retention, size = tasks.write_finished(q, task, status, result)
-  retained.add(q, task, status, retention, size)
+  finished.add(q, task, status, retention, size)
   transfers.cancel_orphans(q, task)
   reports.finish(q, task, retention)
   keys.finish(q, task, status, status == 'cancelled' and task.record.dropped and 0 or retention)
@@ -57,7 +58,7 @@ end
 function attempt.fail(q, task)
   -- The parent of a cancelled workflow may no longer wait for it, so a failed compensation would go unnoticed.
   local is_compensation = (task.options.step or task.options.was_step) and task.record.cancel and tasks.is_started_workflow(task)
-  local is_kept = task.options.dead_letter ~= false or is_compensation or reports.has(task, 'd')
+  local is_kept = task.options.dead_letter ~= false or is_compensation or flags.has(task, flags.WANTS_DEAD_LETTER)
   local status = is_kept and 'dead_lettered' or 'failed'
   attempt.finish(q, task, status)
   if task.options.on_failure then on_failure(q, task) end

@@ -8,17 +8,17 @@
 
 local due = require('due')
 local limits = require('limits')
+local manifest = require('manifest')
 local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
 local schedules = require('schedules')
 local tasks = require('tasks')
-local workers = require('workers')
 
 local clock_steps = {}
 
 -- Keys that only space out periodic work. Without them, that work is due.
-local TIMERS = { 'sweep', 'cleanup', 'watch', 'alerted', 'exchanged', 'reclaimed' }
+local TIMERS = { 'sweep', 'expiry', 'cleanup', 'watch', 'alerted', 'exchanged', 'reclaimed' }
 
 -- How many members one ZSCAN reads. It is small, because each may have a large payload.
 local SCAN_COUNT = 16
@@ -45,11 +45,11 @@ local function restart_schedule(q, name)
   local schedule = schedules.read(q, name)
   if not schedule then return end
   schedule.revision = schedule.revision + 1
-  schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + schedules.DECLARATION_TTL)
+  schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + manifest.TTL)
   -- A suspended schedule gets its next run when a worker declares it again.
   if schedule.left and schedule.next and schedule.next > q.now then schedule.next, schedule.since = nil, q.now end
   schedules.write(q, name, schedule)
-  if not schedule.left then redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, '@' .. name) end
+  if not schedule.left then redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, due.schedule(name)) end
 end
 
 -- Restarts the delay of a member of `due` if it is a task. Returns the size of its record.
@@ -84,7 +84,6 @@ function clock_steps.recover(q, priorities, cursor)
     q.clock = q.now
     redis.call('SET', q.root .. 'clock', q.now)
     for _, name in ipairs(TIMERS) do redis.call('DEL', q.root .. name) end
-    workers.restart_timeouts(q)
     restart_leases(q, priorities)
     limits.restart_waits(q)
     for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do restart_schedule(q, name) end

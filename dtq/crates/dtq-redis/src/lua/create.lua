@@ -1,12 +1,12 @@
 -- create.lua: creates tasks, unless another task has one of their keys.
 
 local due = require('due')
+local flags = require('flags')
 local keys = require('keys')
 local limits = require('limits')
 local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
-local reports = require('reports')
 local tasks = require('tasks')
 local workflows = require('workflows')
 
@@ -73,10 +73,10 @@ local function resolve(q, name, payload, options, how, holder, id)
   if not rule and holder then workflows.join(q, holder, options) end
   if not rule then return existing('existing', holder or tasks.find(q, id), payload, options, id) end
   -- A workflow that has begun is like a running task.
-  local is_waiting = holder and holder.status ~= 'running' and not holder.defect and not reports.has(holder, 'f')
+  local is_waiting = holder and holder.status ~= 'running' and not holder.defect and not flags.has(holder, flags.WORKFLOW_KEYS)
   if rule == 'error' or not is_waiting then return 'unique ' .. id end
   -- A workflow must get the result of exactly the call that it made.
-  local is_awaited = holder.options.step or holder.options.was_step or reports.has(holder, 'w')
+  local is_awaited = holder.options.step or holder.options.was_step or flags.has(holder, flags.WAITERS)
   if options.step or is_awaited or holder.options.ordered then return 'unique ' .. id end
 
   -- A task that would expire before it is due has no due time to keep.

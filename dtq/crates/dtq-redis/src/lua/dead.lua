@@ -3,11 +3,12 @@
 --   dead   stream: an entry for each dead letter, with `id` and `summary` (see tasks.lua). The record of the task
 --          contains the id of the entry.
 
+local finished = require('finished')
+local flags = require('flags')
 local keys = require('keys')
 local order = require('order')
 local queue = require('queue')
 local reports = require('reports')
-local retained = require('retained')
 local tasks = require('tasks')
 local workflows = require('workflows')
 
@@ -25,20 +26,21 @@ end
 
 -- Deletes a finished task with its keys, reports and record.
 function dead.delete(q, task)
+  finished.remove(q, task)
   tasks.delete_finished(q, task)
   reports.delete(q, task)
   keys.finish(q, task, task.status, 0)
 end
 
--- Returns why a finished task cannot run again, or nil: `unique <id>` if another task holds its unique key, `steps` if it has
--- steps that have not ended, or `pruned` or `damaged` if its payload is gone.
+-- Returns why a finished task cannot run again, or nil: `unique` and the id of the task that holds its unique key, `steps` if
+-- it has steps that have not ended, or `pruned` or `damaged` if its payload is gone.
 function dead.obstacle(q, task)
   if task.name == tasks.UNKNOWN_NAME then return 'damaged' end
   if tasks.is_pruned(task) then return 'pruned' end
   if workflows.has_steps(q, task) then return 'steps' end
   if task.options.unique_key then
     local _, other = keys.holder(q, task.name, task.options)
-    if other and other ~= task.id then return 'unique ' .. other end
+    if other and other ~= task.id then return 'unique', other end
   end
 end
 
@@ -46,7 +48,7 @@ end
 -- may have `payload`, its new arguments, with their `payload_hash`; `step`, the step that it performs; and `restart`, if it
 -- discards its checkpoint or history.
 function dead.requeue(q, task, changes)
-  retained.remove(q, task)
+  finished.remove(q, task)
   if tasks.is_kept_step(task, task.status) then redis.call('ZREM', q.root .. 'kept_steps', task.id) end
   local options = task.options
   local owner = options.idempotency_key and keys.owner(q, task.name, options)
@@ -54,7 +56,8 @@ function dead.requeue(q, task, changes)
   options.requeued = { times + 1, attempts + task.attempt, q.now }
   options.was_step = options.step or options.was_step
   task.record.cancel, options.ttl_from, options.step = nil, nil, changes.step
-  task.record.reports = task.record.reports and (string.gsub(task.record.reports, '[xo]', ''))
+  flags.clear(task, flags.CREATOR_LEFT)
+  flags.clear(task, flags.JOINED)
   task.attempt, task.payload = 1, changes.payload or task.payload
   if changes.payload then tasks.set_payload_hash(task, changes.payload_hash) end
   tasks.delete_finished(q, task)
@@ -77,9 +80,9 @@ function dead.requeue(q, task, changes)
   queue.event(q, 'requeued', task.id, 1)
 end
 
--- Returns why an action does not apply to a task, or nil if it applies. `statuses`: with a space after each.
+-- Returns why an action does not apply to a task, or nil if it applies. `statuses`: a set.
 function dead.refusal(task, statuses, may_be_discarded)
-  if not string.find(statuses, task.status .. ' ', 1, true) then return task.status end
+  if not statuses[task.status] then return task.status end
   if task.record.discarded and not may_be_discarded then return 'discarded' end
 end
 

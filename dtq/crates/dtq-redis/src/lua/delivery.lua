@@ -4,12 +4,12 @@ local attempt = require('attempt')
 local config = require('limits/config')
 local due = require('due')
 local eligible = require('limits/eligible')
+local flags = require('flags')
 local keys = require('keys')
 local limits = require('limits')
 local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
-local reports = require('reports')
 local suspects = require('suspects')
 local tasks = require('tasks')
 
@@ -18,11 +18,11 @@ local MAX_READ_AHEAD = 1024
 
 local delivery = {}
 
--- Sets how many more plain functions a claim may deliver. Without a thread, it skips them like unknown tasks.
-function delivery.set_threads(claim, count)
-  claim.threads = count
+-- Sets what is left of the quota of a claim. When it is used up, the claim skips its names like unknown ones.
+function delivery.set_quota(claim, count)
+  claim.quota_left = count
   if count ~= 0 then return end
-  for name in pairs(claim.functions) do
+  for name in pairs(claim.quota_names) do
     claim.unknown[name] = true
     if claim.candidates then claim.candidates[name] = nil end
   end
@@ -36,7 +36,7 @@ local function deliver(claim, entry, name, head, payload)
 
   claim.slots = claim.slots - 1
   claim.bytes = claim.bytes - #payload
-  if claim.functions[name] then delivery.set_threads(claim, claim.threads - 1) end
+  if claim.quota_names[name] then delivery.set_quota(claim, claim.quota_left - 1) end
 end
 
 -- Adds a task that was read from an entry to the reply. `has_changed`: its options differ from those of the entry.
@@ -240,11 +240,11 @@ function delivery.has_ready(q, claim, priorities)
   return config.is_by_name(q) and next(eligible.candidates(q, claim.unknown, 0)) ~= nil
 end
 
--- Returns whether a plain function could start if the worker had another thread.
-function delivery.has_parked_functions(q, claim)
+-- Returns whether a task could start if the quota were larger.
+function delivery.is_over_quota(q, claim)
   if not config.is_by_name(q) then return false end
   for _, name in ipairs(eligible.names(q)) do
-    if claim.functions[name] then return true end
+    if claim.quota_names[name] then return true end
   end
   return false
 end
@@ -262,7 +262,7 @@ local function start_first_suspect(q, claim)
   if task then
     if try_start(q, claim, task.entry, fields) then limits.suspect_started(q, task) end
   elseif earliest < math.huge then
-    due.set(q, '~', earliest)
+    due.set(q, due.limit(), earliest)
   end
 end
 
@@ -270,7 +270,7 @@ end
 function delivery.start_suspect(q, claim)
   if not suspects.any_waiting(q) then return false, false end
   local slots = claim.slots
-  if claim.accepts_suspect and slots > 0 and not suspects.others_start_first(q) then start_first_suspect(q, claim) end
+  if claim.accepts_suspect and slots > 0 and not suspects.others_start_first(q, claim) then start_first_suspect(q, claim) end
   return suspects.any_waiting(q), claim.slots < slots
 end
 
@@ -313,7 +313,7 @@ function delivery.redeliver(q, claim, priorities)
           if claim.slots == 0 or claim.bytes <= 0 then return false end
           redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, 0, pending[1], 'JUSTID')
           local task = tasks.load(q, entry, fields)
-          task.options.checkpoint = reports.has(task, 'c') or nil
+          task.options.checkpoint = flags.has(task, flags.CHECKPOINT) or nil
           deliver_task(claim, task, fields, task.options.checkpoint or task.record.merged)
         end
         from = '(' .. pending[1]

@@ -1,8 +1,6 @@
 -- due.lua: delayed, retrying and waiting tasks, and the times of schedules and rates.
 --
---   due    sorted set, by time (ms): ids of tasks, `@<name>` of schedules (see schedules.lua), and `~<name>` of task names
---          that wait for a time, or `~` for a queue that does (see limits/eligible.lua), and `!<id>` of dead letters that
---          hold a group (see order.lua)
+--   due    sorted set, by time (ms): ids of tasks, and the members below
 --   next   the first of these times. A claim reads only this string while nothing is due.
 --   timers sorted set: the started workflows in `due` that have a time, for the claims of resumptions. The score is 0 if the
 --          workflow is due and its cancellation was requested, because a pause does not stop it.
@@ -13,6 +11,24 @@ local tasks = require('tasks')
 
 -- NEVER: the due time of a workflow without a timer, as `Timestamp::NEVER`.
 local due = { NEVER = 99999999999999 }
+
+-- The kinds of members that are not tasks, by their first character.
+local KINDS = { ['@'] = 'schedule', ['~'] = 'limit', ['!'] = 'hold' }
+
+-- Returns the member for the next check of a schedule, see schedules.lua.
+function due.schedule(name) return '@' .. name end
+
+-- Returns the member for a task name that waits for a time, or without a name for a queue that does. See limits/eligible.lua.
+function due.limit(name) return '~' .. (name or '') end
+
+-- Returns the member for the end of a dead letter that holds a group, see order.lua.
+function due.hold(id) return '!' .. id end
+
+-- Returns the kind and the name of a member; nil for a task.
+function due.parse(member)
+  local kind = KINDS[string.sub(member, 1, 1)]
+  return kind, kind and string.sub(member, 2)
+end
 
 -- Updates `next`. Notifies an idle worker if it is earlier than before, because workers wait until the time that they
 -- know. `q.is_watched`: a worker learns of it from the reply.
@@ -103,15 +119,15 @@ function due.promote_task(q, task, expire)
 end
 
 -- Promotes due tasks, up to BATCH tasks and a number of bytes. Calls `expire(task)` for tasks whose time to live has
--- ended, and `others[prefix](name)` for the members that are not tasks.
+-- ended, and `others[kind](name)` for the members that are not tasks.
 function due.promote(q, expire, others)
   -- All tasks are read first, because the expiry of a step changes the record of its workflow.
   local found = {}
   local bytes = 0
   for _, member in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'due', '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
-    local kind, name = string.match(member, '^([@~!])(.*)$')
+    local kind, name = due.parse(member)
     local task = not name and tasks.find_unfinished(q, member)
-    if kind ~= '@' then redis.call('ZREM', q.root .. 'due', member) end
+    if kind ~= 'schedule' then redis.call('ZREM', q.root .. 'due', member) end
     if kind then others[kind](name) end
     if task and task.record.due then
       found[#found + 1] = task

@@ -149,10 +149,10 @@ function limits.name_due(q, name)
   if holds.expire_name(q, name) then eligible.invalidate(q, name) end
 end
 
--- Lets a worker claim again when the rate of the queue permits the next start. `~` in `due` stands for the queue.
+-- Lets a worker claim again when the rate of the queue permits the next start.
 function limits.await_queue_rate(q)
   local time = rate.next_start(q, rate.QUEUE, config.read(q).rate)
-  if time > q.now then due.set(q, '~', math.ceil(time)) end
+  if time > q.now then due.set(q, due.limit(), math.ceil(time)) end
 end
 
 -- Continues a backfill of permits, if one is in progress.

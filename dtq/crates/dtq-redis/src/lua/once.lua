@@ -19,4 +19,8 @@ function once.write(q, key, entry, run, result, retention)
   redis.call('SET', q.root .. 'once:' .. key, line .. '\n' .. (result or ''), 'PX', retention or once.IN_PROGRESS_TTL)
 end
 
+function once.delete(q, key)
+  redis.call('DEL', q.root .. 'once:' .. key)
+end
+
 return once

@@ -7,7 +7,7 @@
 --   holders                hash, by id: the `name`, `group` and `aliases` of each, because its record expires
 --
 -- The `ordered` option is `release` or `hold`. A task is in the group of its name and of each of its aliases, so that the order
--- holds while it is renamed. It starts when it is the first in all of them. `!<id>` in `due` ends the hold of a dead letter
+-- holds while it is renamed. It starts when it is the first in all of them. A member of `due` ends the hold of a dead letter
 -- when its retention does.
 
 local due = require('due')
@@ -89,7 +89,7 @@ local function hold(q, id, name, options)
   local holder = { name = name, group = options.group, aliases = options.aliases }
   redis.call('HSET', q.root .. 'holders', id, cjson.encode(holder))
   redis.call('ZADD', q.root .. 'held_groups', q.now, id)
-  redis.call('ZADD', q.root .. 'due', q.now + tasks.DEAD_LETTER_RETENTION, '!' .. id)
+  redis.call('ZADD', q.root .. 'due', q.now + tasks.DEAD_LETTER_RETENTION, due.hold(id))
   due.refresh(q)
 end
 
@@ -137,7 +137,7 @@ local function end_hold(q, id)
   if not text then return nil end
   redis.call('HDEL', q.root .. 'holders', id)
   redis.call('ZREM', q.root .. 'held_groups', id)
-  redis.call('ZREM', q.root .. 'due', '!' .. id)
+  redis.call('ZREM', q.root .. 'due', due.hold(id))
   due.refresh(q)
   return cjson.decode(text)
 end
@@ -162,17 +162,18 @@ function order.rejoin(q, task)
   return order.is_first(q, task.id, task.name, task.options)
 end
 
--- Returns the number of held groups. Then, for the `count` that have been held longest: the dead letter, the time of its
--- failure, the task name, the group, and the number of waiting tasks.
+-- Returns the number of held groups, and a list of the `count` that have been held longest. See `HeldGroup`.
 function order.held_groups(q, count)
-  local list = { redis.call('ZCARD', q.root .. 'held_groups') }
+  local list = {}
   local oldest = redis.call('ZRANGE', q.root .. 'held_groups', 0, count - 1, 'WITHSCORES')
   for i = 1, #oldest, 2 do
     local holder = cjson.decode(redis.call('HGET', q.root .. 'holders', oldest[i]))
     local waiting = redis.call('ZCARD', key(q, holder.name, holder.group)) - 1
-    queue.extend(list, { oldest[i], tonumber(oldest[i + 1]), holder.name, holder.group, waiting })
+    list[#list + 1] = {
+      dead_letter = oldest[i], since = tonumber(oldest[i + 1]), task = holder.name, group = holder.group, waiting = waiting,
+    }
   end
-  return list
+  return redis.call('ZCARD', q.root .. 'held_groups'), list
 end
 
 return order

@@ -121,7 +121,7 @@ local RECORD = {
   since = is_millis, due = is_millis, delay = is_millis, started = is_millis, ended = is_millis, discarded = is_millis,
   cancel = is_text, interrupted = is_flag, suspended = is_text, worker = is_text, result = is_count, damaged = is_flag,
   permit = is_lane, failures = are_failures, dropped = is_step, payload_hash = is_text,
-  reports = function(value) return matches(value, '^%l*$') end,
+  flags = function(value) return matches(value, '^%l*$') end,
   dead = function(value) return has_stream_id(value, '^') end,
 }
 
@@ -155,7 +155,7 @@ end
 
 local SCHEDULE = {
   revision = is_millis, since = is_millis, next = is_millis, last = is_millis, runs = is_millis, skipped = is_millis,
-  stamp = is_millis, declared_until = is_millis, paused = is_flag, skips_overlaps = is_flag, left = is_flag, last_task = is_id,
+  declared_until = is_millis, paused = is_flag, skips_overlaps = is_flag, left = is_flag, last_task = is_id,
 }
 
 -- Returns the state of a schedule, and its definition.
@@ -163,7 +163,7 @@ function parse.schedule(text)
   local state, definition = decode(text, SCHEDULE)
   local is_complete = state and definition and state.revision and state.since and state.runs and state.skipped
     and state.paused ~= nil and state.skips_overlaps ~= nil
-    and (state.origin == 'client' or state.origin == 'code' and state.stamp and state.declared_until)
+    and (state.origin == 'client' or state.origin == 'code' and state.declared_until)
   if is_complete then return state, definition end
 end
 

@@ -6,7 +6,7 @@
 --
 --   events     stream, an entry for each call: pairs of a kind of event and task ids. `/2` after an id is the
 --              attempt, if not 1.
---   counters   hash: numbers of tasks by status, of retries, of missed schedule runs, and of bytes (see retained.lua)
+--   counters   hash: numbers of tasks by status, of retries, of missed schedule runs, and of bytes (see finished.lua)
 --   wake       sorted set with at most one member: the notification for which idle workers wait. It wakes one of them.
 --              `others`, `backlog` and `watch` limit who is woken: see claim.lua.
 --   resume     like `wake`, for the claims of resumptions (see resumptions.lua)
@@ -69,6 +69,26 @@ end
 -- Formats an integer below 2^31 as an argument of a command. The server is slow to format a number itself.
 function queue.integer(number)
   return string.format('%d', number)
+end
+
+-- Formats an integer of any size. Some servers would write a round one with an exponent.
+function queue.digits(number)
+  return string.format('%.0f', number)
+end
+
+-- Returns the items of a list, which may be nil, as a set.
+function queue.set_of(list)
+  local set = {}
+  for i = 1, list and #list or 0 do set[list[i]] = true end
+  return set
+end
+
+-- Returns the values of a hash by field.
+function queue.read_hash(key)
+  local values = {}
+  local fields = redis.call('HGETALL', key)
+  for i = 1, #fields, 2 do values[fields[i]] = fields[i + 1] end
+  return values
 end
 
 -- Appends the items of `more` to a list, and returns it. Without a list, returns `more` itself.
@@ -145,10 +165,10 @@ function queue.acknowledge(q, stream, ids)
   q.ended[stream] = queue.extend(q.ended[stream], ids)
 end
 
--- Adds a manual action to the audit log. `by`: the actor and the reason. `tasks`: the number of tasks that changed.
-function queue.audit(q, action, target, tasks, by)
+-- Adds a manual action to the audit log. `audit`: see protocol.lua. `count`: the number of tasks that changed.
+function queue.audit(q, action, audit, count)
   redis.call('XADD', q.root .. 'audit', 'MAXLEN', '~', queue.AUDIT_ENTRIES, '*',
-    'action', action, 'target', target, 'tasks', tasks, 'actor', by[1], 'reason', by[2])
+    'action', action, 'target', audit.target, 'tasks', count, 'actor', audit.actor, 'reason', audit.reason)
 end
 
 local function write_finished(q)

@@ -170,6 +170,14 @@ function ready.count(q, priorities)
   return total - running, running
 end
 
+-- Returns the number of tasks in the backlog, and the number of running ones.
+function ready.depth(q, priorities)
+  local queued, running = ready.count(q, priorities)
+  local counters = redis.call('HMGET', q.root .. 'counters', 'delayed', 'retrying', 'waiting')
+  for i = 1, #counters do queued = queued + (tonumber(counters[i]) or 0) end
+  return queued, running
+end
+
 -- Returns whether there are tasks that were never delivered. `last_read`: the entry that this call has read last, if any.
 function ready.has_unread(q, priorities, last_read)
   local read_stream, read_id

@@ -1,19 +1,20 @@
--- reclaim.lua: reclaims tasks of workers that are gone, and removes old data.
+-- reclaim.lua: reclaims tasks whose lease has expired, and removes old data.
 --
 --   sweep           when a claim checks for lost attempts next
+--   expiry          when the first lease expires that this check found overdue, see leases.lua
 --   cleanup         when a claim removes old dead letters and the names of old workers next
 --   order_checked   how many waiting tasks `check_some_waiting` has checked in its current pass
 
 local attempt = require('attempt')
 local due = require('due')
+local finished = require('finished')
+local leases = require('leases')
 local limits = require('limits')
 local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
-local retained = require('retained')
 local tasks = require('tasks')
 local trim_before = require('trim_before')
-local workers = require('workers')
 local workflows = require('workflows')
 
 local MAX_CHECKED = 32
@@ -47,23 +48,14 @@ local function close(q, entry, worker, reason, idle, lost)
   return #task.payload
 end
 
--- Ends the lost attempts of one stream. `budget`: remaining tasks and bytes.
-local function sweep_stream(q, priority, lease, timed_out, budget, lost)
-  local stream = q.root .. 'p' .. priority
-  local summary = redis.pcall('XPENDING', stream, ready.GROUP)
-  for _, consumer in ipairs(not summary.err and summary[4] or {}) do
-    local worker, own_lease = workers.parse(consumer[1])
-    local idle = own_lease or lease
-    local cause = 'died or was paused longer than its lease'
-    if timed_out[worker] then idle, cause = 0, 'died or was cut off: its heartbeats stopped' end
-    if budget.tasks == 0 then return end
-    local page = redis.call('XPENDING', stream, ready.GROUP, 'IDLE', idle, '-', '+', budget.tasks, consumer[1])
-    for _, pending in ipairs(page) do
-      if budget.bytes <= 0 then return end
-      local reason = 'worker ' .. worker .. ' ' .. cause
-      budget.bytes = budget.bytes - close(q, priority .. '-' .. pending[1], worker, reason, pending[3], lost)
-      budget.tasks = budget.tasks - 1
-    end
+-- Ends the lost attempts of an owner of overdue leases. `budget`: remaining tasks and bytes.
+local function close_expired(q, owner, budget, lost)
+  if budget.tasks == 0 then return end
+  local reason = 'worker ' .. owner.worker .. ' died or was paused longer than its lease'
+  for _, pending in ipairs(leases.older_than(owner, owner.length, budget.tasks)) do
+    if budget.bytes <= 0 then return end
+    budget.bytes = budget.bytes - close(q, owner.priority .. '-' .. pending[1], owner.worker, reason, pending[3], lost)
+    budget.tasks = budget.tasks - 1
   end
 end
 
@@ -92,12 +84,12 @@ local function check_some_waiting(q)
   redis.call('SET', q.root .. 'order_checked', checked, 'PX', POSITION_RETENTION)
 end
 
--- Removes old dead letters, the sizes of expired records, and the names of workers that own nothing and have been gone for
+-- Removes old dead letters, the index entries of expired records, and the names of workers that own nothing and have been gone for
 -- long. Their names are never used again.
 local function clean_up(q, priorities, consumer)
   trim_before(q.root .. 'dead', (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
   check_some_waiting(q)
-  local _, has_more = retained.remove_expired(q)
+  local _, has_more = finished.remove_expired(q)
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     local found = redis.pcall('XINFO', 'CONSUMERS', stream, ready.GROUP)
@@ -112,20 +104,23 @@ local function clean_up(q, priorities, consumer)
   redis.call('SET', q.root .. 'cleanup', has_more and q.now or q.now + reclaim.CLEANUP_INTERVAL)
 end
 
--- Ends lost attempts. Their tasks are ready or finished afterwards. Adds to `lost`, for each: task id, task name, attempt,
--- new status, reason, metadata. Returns when a claim must check next, and whether this one changed anything.
-function reclaim.run(q, consumer, priorities, cleanup_at, lost)
-  local worker, lease = workers.parse(consumer)
-  local list, timed_out = workers.timed_out(q, worker)
+-- Ends lost attempts. Their tasks are ready or finished afterwards. Sets `claim.lost`, which has for each: task id, task name,
+-- attempt, new status, reason, metadata. Updates `sweep` and `expiry` in `state`, and returns whether anything else has changed.
+function reclaim.run(q, claim, state)
+  local owners = leases.overdue_owners(q, claim)
   local budget = { tasks = queue.BATCH, bytes = ready.BYTES }
-  for priority in string.gmatch(priorities, '%d+') do sweep_stream(q, priority, lease, timed_out, budget, lost) end
+  claim.lost = {}
+  for _, owner in ipairs(owners) do close_expired(q, owner, budget, claim.lost) end
+
+  local expiry = leases.next_expiry(q, owners)
+  if expiry then redis.call('SET', q.root .. 'expiry', expiry) elseif state.expiry then redis.call('DEL', q.root .. 'expiry') end
   local is_complete = budget.tasks > 0 and budget.bytes > 0
-  if is_complete and list[1] then workers.remove(q, list) end
-  local pause = is_complete and reclaim.INTERVAL or 0
-  redis.call('SET', q.root .. 'sweep', q.now + pause)
-  local is_cleanup_due = q.now >= tonumber(cleanup_at or 0)
-  if is_cleanup_due then clean_up(q, ready.refresh(q), consumer) end
-  return q.now + pause, is_cleanup_due or budget.tasks < queue.BATCH
+  state.expiry, state.sweep = expiry, is_complete and q.now + reclaim.INTERVAL or q.now
+  redis.call('SET', q.root .. 'sweep', state.sweep)
+
+  local is_cleanup_due = q.now >= tonumber(state.cleanup or 0)
+  if is_cleanup_due then clean_up(q, ready.refresh(q), claim.consumer) end
+  return is_cleanup_due or budget.tasks < queue.BATCH
 end
 
 return reclaim

@@ -8,15 +8,14 @@
 --                 next, last  times of the next run (absent: to be computed) and of the latest one
 --                 last_task   id of the latest task
 --                 runs, skipped, skips_overlaps
---               only for `code`: stamp (of the latest worker that declared it), declared_until, left (set if no worker
---               declares it any more)
+--               only for `code`: declared_until, left (set if no worker declares it any more)
 --
 -- The set `due` contains the time at which a worker checks a schedule: its next run, or the end of its retention.
 
 local due = require('due')
 local parse = require('parse')
 
-local schedules = { MAX = 1000, DECLARATION_TTL = 60000, UNDECLARED_RETENTION = 30 * 86400000, VISIBILITY_TIMEOUT = 2000 }
+local schedules = { MAX = 1000, UNDECLARED_RETENTION = 30 * 86400000, VISIBILITY_TIMEOUT = 2000 }
 
 -- Returns a schedule, and its text; nil if there is none of this name. Returns nil and the text if it is damaged, so
 -- that a declaration or an addition replaces it.
@@ -35,15 +34,18 @@ function schedules.write(q, name, schedule)
   schedule.definition = definition
 end
 
--- Returns whether a schedule has this definition. The first line has a hash of the payload that follows it.
+-- Returns the part by which definitions are compared: the first line, which has a hash of the payload that follows it.
+function schedules.signature(definition)
+  return string.match(definition, '^[^\n]*')
+end
+
 function schedules.is_defined_as(schedule, skips_overlaps, definition)
-  return schedule.skips_overlaps == skips_overlaps
-    and string.match(schedule.definition, '^[^\n]*') == string.match(definition, '^[^\n]*')
+  return schedule.skips_overlaps == skips_overlaps and schedules.signature(schedule.definition) == schedules.signature(definition)
 end
 
 function schedules.remove(q, name)
   redis.call('HDEL', q.root .. 'schedules', name)
-  due.remove(q, '@' .. name)
+  due.remove(q, due.schedule(name))
 end
 
 function schedules.is_full(q)
@@ -52,7 +54,7 @@ end
 
 -- Sets when a worker checks the schedule next, or never if `time` is nil.
 function schedules.set_next_check(q, name, time)
-  if time then due.set(q, '@' .. name, time) else due.remove(q, '@' .. name) end
+  if time then due.set(q, due.schedule(name), time) else due.remove(q, due.schedule(name)) end
 end
 
 -- Returns a new schedule. Its revision was never used before, because a worker may still compute the next run of a
@@ -75,19 +77,19 @@ end
 function schedules.claim(q, name, found)
   local schedule, text = schedules.read(q, name)
   if not text or schedule and schedule.paused and not schedule.left then
-    redis.call('ZREM', q.root .. 'due', '@' .. name)
+    redis.call('ZREM', q.root .. 'due', due.schedule(name))
   elseif not schedule or schedule.origin == 'client' or q.now < schedule.declared_until then
     found[#found + 1] = name
     found[#found + 1] = schedule and text or ''
     -- Hidden from other workers in the meantime.
-    redis.call('ZADD', q.root .. 'due', q.now + schedules.VISIBILITY_TIMEOUT, '@' .. name)
+    redis.call('ZADD', q.root .. 'due', q.now + schedules.VISIBILITY_TIMEOUT, due.schedule(name))
   elseif not schedule.left then
     schedule.left = true
     schedules.write(q, name, schedule)
-    redis.call('ZADD', q.root .. 'due', q.now + schedules.UNDECLARED_RETENTION, '@' .. name)
+    redis.call('ZADD', q.root .. 'due', q.now + schedules.UNDECLARED_RETENTION, due.schedule(name))
   else
     redis.call('HDEL', q.root .. 'schedules', name)
-    redis.call('ZREM', q.root .. 'due', '@' .. name)
+    redis.call('ZREM', q.root .. 'due', due.schedule(name))
   end
 end
 

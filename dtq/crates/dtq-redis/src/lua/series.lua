@@ -8,15 +8,49 @@
 
 local series = {}
 
--- Returns the key of a series. `name` is empty for the whole queue.
-function series.key(q, span, name)
-  return q.root .. 'series:' .. span .. (name ~= '' and ':' .. name or '')
+-- Returns the key of a series. `span` has its `name`, its `step` in ms and its number of `points`. `task` is empty for the whole queue.
+local function key_of(q, span, task)
+  return q.root .. 'series:' .. span.name .. (task ~= '' and ':' .. task or '')
 end
 
 -- Returns the start and the field of the point that is `back` steps before the current one.
-function series.locate(q, step, points, back)
-  local number = math.floor(q.now / step) - back
-  return number * step, number % points
+local function locate(q, span, back)
+  local number = math.floor(q.now / span.step) - back
+  return number * span.step, number % span.points
+end
+
+-- Lists a task name that has a new point, and removes the names whose points have left the span.
+local function list_name(key, name, start, length)
+  redis.call('ZADD', key, start, name)
+  redis.call('ZREMRANGEBYSCORE', key, '-inf', start - length)
+  redis.call('PEXPIRE', key, length)
+end
+
+-- Merges numbers into the current point of a series. The first `maxima` of them are maxima, and the others are sums.
+function series.add(q, span, task, more, maxima)
+  local key, start, field = key_of(q, span, task), locate(q, span, 0)
+  local before = string.match(redis.call('HGET', key, field) or '', '^' .. start .. ' (.*)$')
+  local numbers = before and cjson.decode(before) or {}
+  for i, number in ipairs(more) do
+    numbers[i] = i <= maxima and math.max(numbers[i] or 0, number) or (numbers[i] or 0) + number
+  end
+  redis.call('HSET', key, field, start .. ' ' .. (numbers[1] and cjson.encode(numbers) or '[]'))
+  if before then return end
+  redis.call('PEXPIRE', key, span.step * span.points)
+  if task ~= '' then list_name(q.root .. 'counted:' .. span.name, task, start, span.step * span.points) end
+end
+
+-- Returns the series of one task name, or of each if `task` is nil: its `task` and its `values`. They include those of the latest
+-- `steps` points, and false for missing ones.
+function series.read(q, span, steps, task)
+  if task then return { { task = task, values = redis.call('HVALS', key_of(q, span, task)) } } end
+  local found, fields = {}, {}
+  local first
+  for back = 0, steps - 1 do first, fields[back + 1] = locate(q, span, back) end
+  for i, name in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'counted:' .. span.name, first, '+inf')) do
+    found[i] = { task = name, values = redis.call('HMGET', key_of(q, span, name), unpack(fields)) }
+  end
+  return found
 end
 
 return series

@@ -1,5 +1,6 @@
 -- signals.lua: adds signals to the histories of workflows.
 
+local flags = require('flags')
 local reports = require('reports')
 local tasks = require('tasks')
 local workflows = require('workflows')
@@ -15,7 +16,7 @@ function signals.send(q, task, entry, at)
   local sent, handled = unpack(redis.call('HMGET', counters, 'signals', 'handled'))
   if (sent or 0) - (handled or 0) >= workflows.MAX_UNREAD_SIGNALS then return 'too_many' end
 
-  workflows.mark(q, task, 'f')
+  workflows.mark(q, task, flags.WORKFLOW_KEYS)
   redis.call('HINCRBY', counters, 'signals', 1)
   workflows.append(q, task.id, entry, true, at)
   if task.ended then reports.finish(q, task, task.ended + tasks.DEAD_LETTER_RETENTION - q.now) end

@@ -3,9 +3,9 @@
 local cancellation = require('cancellation')
 local create = require('create')
 local dead = require('dead')
+local flags = require('flags')
 local keys = require('keys')
 local queue = require('queue')
-local reports = require('reports')
 local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
@@ -31,7 +31,7 @@ end
 local function share(q, step, task)
   local link = { queue = queue.name(q), id = task.id, shared = true }
   if task.ended then
-    if task.status ~= 'succeeded' then workflows.mark(q, task, 'w') end
+    if task.status ~= 'succeeded' then workflows.mark(q, task, flags.WAITERS) end
     return nil, workflows.step_entry(step, link, task.status, workflows.value_of(task, task.status, task.result))
   end
   if workflows.add_waiter(q, task, step) then return link end
@@ -67,10 +67,10 @@ local function continue_previous(q, call, step, how)
   local has_continued = redis.call('HEXISTS', (workflows.keys(to, id)), 'continued') == 1
   if not has_continued and not accepts_arguments(task, call) then return end
 
-  local obstacle = dead.obstacle(to, task)
+  local obstacle, holder = dead.obstacle(to, task)
   if obstacle == 'pruned' or obstacle == 'damaged' then return end
   if obstacle == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
-  if obstacle then return refuse(to, step, string.match(obstacle, '%S+$'), 'holds its unique key') end
+  if obstacle then return refuse(to, step, holder, 'holds its unique key') end
 
   local payload = not has_continued and call.payload or nil
   dead.requeue(to, task, { payload = payload, payload_hash = call.options.payload_hash, step = step })
@@ -102,7 +102,7 @@ local function create_step(q, call, step, how)
     return refuse(q, step, id, 'has the same key but other arguments: use another key, or pass the same arguments')
   end
   -- A failover has lost the call of the workflow, but not its task.
-  if not holder.ended and workflows.performs(holder, step) and not reports.has(holder, 'x') then return own(q, id) end
+  if not holder.ended and workflows.performs(holder, step) and not flags.has(holder, flags.CREATOR_LEFT) then return own(q, id) end
   if word == 'unique' then return refuse(q, step, id, 'holds its unique key') end
   return share(q, step, holder)
 end

@@ -8,12 +8,12 @@
 -- the order of the stream: `ids`, `stream_ids`, and `records` (see tasks.lua) from the field after `ended`.
 -- If the retention is zero, the records are not stored and have no payloads.
 
+local finished = require('finished')
 local keys = require('keys')
+local leases = require('leases')
 local limits = require('limits')
 local queue = require('queue')
-local retained = require('retained')
 local tasks = require('tasks')
-local workers = require('workers')
 
 local successes = {}
 
@@ -22,7 +22,7 @@ local successes = {}
 local function close_record(q, id, text)
   local task = { id = id, entry = id }
   tasks.attach(task, text)
-  if task.record.reports or task.defect then return false end
+  if task.record.flags or task.defect then return false end
   limits.release(q, task)
   tasks.delete_record(q, task)
   return true
@@ -30,7 +30,7 @@ end
 
 -- Removes the tasks that need the general path from a run, and calls `fall_back(position, task)` for each.
 local function remove_exceptions(q, run, stream, opening, fall_back)
-  local not_held = workers.not_held(stream, run.stream_ids, run.worker)
+  local not_held = leases.not_held(stream, run.stream_ids, run.worker)
   local running_records = tasks.records(q, run.ids)
   local removed = 0
   for position = 1, #running_records do
@@ -53,14 +53,14 @@ local function store_records(q, run, opening)
     size = size + #records[i]
   end
   tasks.store_finished(q, fields, run.retention)
-  if not run.has_keys then retained.add_simple(q, ids, run.retention, size) end
+  if not run.has_keys then finished.add_simple(q, ids, run.retention, size) end
 end
 
 local function finish_keys(q, run, opening)
   for i, id in ipairs(run.ids) do
     local text = opening .. run.records[i]
     local task = tasks.decode_finished(id, text)
-    retained.add(q, task, 'succeeded', run.retention, #text)
+    finished.add(q, task, 'succeeded', run.retention, #text)
     keys.finish(q, task, 'succeeded', run.retention)
   end
 end

@@ -28,7 +28,7 @@
 --                   started, worker   of the attempt that succeeded
 --                   dead, discarded   place among the dead letters, and the time at which that was given up
 --
--- All records may have: `failures`, a list of `[attempt, start, end, kind, message, worker]`; `reports`, see reports.lua;
+-- All records may have: `failures`, a list of `[attempt, start, end, kind, message, worker]`; `flags`, see flags.lua;
 -- `from`, the entry of the attempt whose settlement led here, which is left out after a first attempt that succeeded. Times
 -- are in ms.
 --
@@ -51,10 +51,10 @@
 -- A task with a damaged record has a `defect`, like one with an invalid entry. It does not start again: the claim or the
 -- settlement that finds it makes it a dead letter.
 
+local flags = require('flags')
 local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
-local reports = require('reports')
 
 local tasks = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20 }
 
@@ -73,7 +73,7 @@ end
 
 -- Returns whether a task is a workflow that has started.
 function tasks.is_started_workflow(task)
-  return reports.has(task, 'h')
+  return flags.has(task, flags.STARTED_WORKFLOW)
 end
 
 -- Returns the priority with which a task was enqueued.
@@ -185,7 +185,7 @@ function tasks.attach(task, text)
   if text then attach_record(task, decode_record(text)) end
 end
 
--- Returns what replaces the payload of a task when it is pruned (see retained.lua): a JSON string with its hash.
+-- Returns what replaces the payload of a task when it is pruned (see finished.lua): a JSON string with its hash.
 function tasks.pruned_payload(task)
   return '"pruned:' .. (task.options.payload_hash or redis.sha1hex(task.payload)) .. '"'
 end
@@ -301,7 +301,7 @@ function tasks.is_kept_step(task, status)
 end
 
 -- Returns for how many ms the record of a task is kept after it has ended with a status.
-local function retention_of(task, status)
+function tasks.retention(task, status)
   if status == 'dead_lettered' then return tasks.DEAD_LETTER_RETENTION end
   local own = task.options.retention or tasks.RETENTION
   return tasks.is_kept_step(task, status) and math.max(own, tasks.DEAD_LETTER_RETENTION) or own
@@ -325,16 +325,16 @@ end
 
 -- Returns a finished task from its stored record. Returns nil if its retention is over, and nil and true if the record is
 -- damaged.
-function tasks.open_finished(q, id, text)
+local function open_finished(q, id, text)
   local record, body = parse.finished(text)
   if not record then return nil, true end
   local task = finished_task(id, record, body)
-  return task.ended + retention_of(task, task.status) > q.now and task or nil
+  return task.ended + tasks.retention(task, task.status) > q.now and task or nil
 end
 
 -- Searches the dead letters since a task was enqueued, and returns the id of its entry. Only a damaged record needs this.
 function tasks.find_dead_entry(q, id)
-  local from = string.format('%.0f', ready.time(id))
+  local from = queue.digits(ready.time(id))
   repeat
     local page = redis.call('XRANGE', q.root .. 'dead', from, '+', 'COUNT', queue.BATCH)
     for _, entry in ipairs(page) do
@@ -350,7 +350,7 @@ function tasks.find_finished(q, id)
   local hashed = redis.call('HGET', finished_key(q, id), id)
   local text = hashed or redis.call('GET', q.root .. 'done:' .. id)
   if not text then return nil end
-  local task, is_damaged = tasks.open_finished(q, id, text)
+  local task, is_damaged = open_finished(q, id, text)
   if not is_damaged then return task end
 
   local dead = not hashed and tasks.find_dead_entry(q, id) or nil
@@ -396,7 +396,7 @@ function tasks.write_delayed(q, task, status, time, delay)
   tasks.write(q, task.id, {
     status = status, name = task.name, options = own_options(task) or {}, due = time, delay = delay, since = q.now,
     from = task.from, dropped = record.dropped,
-    failures = record.failures, reports = record.reports, cancel = record.cancel, suspended = task.suspended,
+    failures = record.failures, flags = record.flags, cancel = record.cancel, suspended = task.suspended,
   }, task.payload)
 end
 
@@ -420,30 +420,34 @@ function tasks.make_ready(q, task, priority, time)
   local record = task.record
   options.id, options.ready, options.reclaimed = task.id, time, task.is_reclaimed
   options.suspect = priority == ready.SUSPECTS or nil
-  options.checkpoint = reports.has(task, 'c') or nil
+  options.checkpoint = flags.has(task, flags.CHECKPOINT) or nil
   local entry = tasks.add_entry(q, priority, task.name, task.payload, options, cjson.encode(options))
   tasks.write(q, task.id, {
-    entry = entry, from = task.from, failures = record.failures, reports = record.reports, cancel = record.cancel,
+    entry = entry, from = task.from, failures = record.failures, flags = record.flags, cancel = record.cancel,
     dropped = record.dropped, damaged = record.damaged,
   })
   if priority >= ready.RESUMED then queue.notify_resumptions(q) else queue.notify(q) end
   return entry
 end
 
--- Returns a task as listings show it: JSON with its status, name, options and record, of whose failures only the latest is
--- kept, and the time at which it got its status. Then follow a line break and the start of the payload.
-function tasks.summary(task)
+-- Returns a task as JSON for task_format.rs, with these of its failures.
+function tasks.describe(task, failures)
   local record = task.record
-  local failures = record.failures
   return cjson.encode({
-    status = task.status, name = task.name, options = task.options,
-    is_step = (task.options.step or task.options.was_step) and true,
-    since = task.status == 'queued' and tasks.ready_since(task) or record.since or record.ended,
-    record = {
-      due = record.due, ended = record.ended, cancel = record.cancel, suspended = record.suspended, reports = record.reports,
-      failures = failures and { failures[#failures] },
-    },
-  }) .. '\n' .. string.sub(task.payload, 1, PAYLOAD_PREVIEW)
+    status = task.status, name = task.name, options = task.options, failures = failures,
+    since = task.status == 'queued' and task.entry and tasks.ready_since(task) or record.since or record.ended,
+    due = record.due, started = record.started, ended = record.ended, discarded = record.discarded,
+    worker = record.worker, cancel = record.cancel, suspended = record.suspended,
+    is_started_workflow = tasks.is_started_workflow(task) or nil,
+    wants_dead_letter = flags.has(task, flags.WANTS_DEAD_LETTER) or nil,
+    has_waiters = flags.has(task, flags.WAITERS) or nil,
+  })
+end
+
+-- Returns a task as listings show it: its description with the latest failure, a line break, and the start of the payload.
+function tasks.summary(task)
+  local failures = task.record.failures
+  return tasks.describe(task, failures and { failures[#failures] }) .. '\n' .. string.sub(task.payload, 1, PAYLOAD_PREVIEW)
 end
 
 -- Adds a dead letter to the list, and returns the id of its entry there. The entry has the summary, so that a listing reads
@@ -451,7 +455,7 @@ end
 local function add_dead_letter(q, task)
   local summary = tasks.summary({
     status = 'dead_lettered', name = task.name, options = own_options(task) or {}, payload = task.payload,
-    record = { ended = q.now, failures = task.record.failures, reports = task.record.reports },
+    record = { ended = q.now, failures = task.record.failures, flags = task.record.flags },
   })
   return redis.call('XADD', q.root .. 'dead', '*', 'id', task.id, 'summary', summary)
 end
@@ -465,7 +469,7 @@ end
 -- list over. `retention`: in ms, more than 0.
 function tasks.store_finished(q, fields, retention)
   if retention ~= tasks.RETENTION then
-    local expiry = string.format('%.0f', retention)
+    local expiry = queue.digits(retention)
     for i = 1, #fields, 2 do redis.call('SET', q.root .. 'done:' .. fields[i], fields[i + 1], 'PX', expiry) end
     return
   end
@@ -483,12 +487,12 @@ end
 
 -- Writes the record of a task that finishes, and returns its retention in ms and its length.
 function tasks.write_finished(q, task, status, result)
-  local retention = retention_of(task, status)
+  local retention = tasks.retention(task, status)
   tasks.delete_record(q, task)
   if retention == 0 then return 0, 0 end
 
   local record = {
-    name = task.name, options = own_options(task), ended = q.now, failures = task.record.failures, reports = task.record.reports,
+    name = task.name, options = own_options(task), ended = q.now, failures = task.record.failures, flags = task.record.flags,
   }
   if status == 'succeeded' then
     record.started, record.worker, record.result = task.started, task.worker, result and #result

@@ -30,9 +30,9 @@
 -- the step again. If the orphan has a key, that call adopts it, so it is cancelled only when the workflow has ended.
 -- A failover of the step's queue can also create an orphan, by repeating the `enqueue` of a step that has ended.
 
+local flags = require('flags')
 local queue = require('queue')
 local ready = require('ready')
-local reports = require('reports')
 local trim_before = require('trim_before')
 
 local transfers = { RETENTION = 60000, MAX_DIGESTS = 1024, DIGEST_TTL = 86400000 }
@@ -73,7 +73,7 @@ end
 
 -- Called when a task finishes. Cancels the orphans of a workflow.
 function transfers.cancel_orphans(q, task)
-  local orphans = reports.has(task, 'f') and orphans_of(q, task) or {}
+  local orphans = flags.has(task, flags.WORKFLOW_KEYS) and orphans_of(q, task) or {}
   for _, orphan in ipairs(orphans) do cancel_orphan(q, orphan[1], orphan[2], orphan[3]) end
   if orphans[1] then redis.call('HDEL', q.root .. 'flow:' .. task.id, 'orphans') end
 end
@@ -97,14 +97,10 @@ local function is_after(id, other)
   return tonumber(number) > tonumber(other_number)
 end
 
--- Adds the id and the text of the next transfers to `list`. `applied`: the last one that the peer has.
-function transfers.read(q, peer, applied, list)
+-- Calls `visit(id, text)` for the next transfers. `applied`: the last one that the peer has.
+function transfers.read(q, peer, applied, visit)
   local passed = redis.call('HGET', q.root .. 'passed', peer) or '0-0'
-  if is_after(applied, passed) then
-    list[#list + 1] = passed
-    list[#list + 1] = '["rewind"]'
-    return
-  end
+  if is_after(applied, passed) then return visit(passed, '["rewind"]') end
 
   local key = q.root .. 'outbox:' .. peer
   local after = applied
@@ -114,8 +110,7 @@ function transfers.read(q, peer, applied, list)
     local entry = bytes < ready.BYTES and redis.call('XRANGE', key, '(' .. after, '+', 'COUNT', 1)[1]
     if not entry then break end
     after, bytes = entry[1], bytes + #entry[2][2]
-    list[#list + 1] = after
-    list[#list + 1] = entry[2][2]
+    visit(after, entry[2][2])
   end
   if is_after(after, passed) then redis.call('HSET', q.root .. 'passed', peer, after) end
 end

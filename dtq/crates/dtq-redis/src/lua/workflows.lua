@@ -16,15 +16,11 @@
 -- it may also have `transfer`, the id of the transfer that enqueues the task, and `cancel`, the arguments of its cancellation.
 --
 -- A *step* is a list: queue and id of the workflow, number of the step, and the position of one of many tasks. The task that a
--- step creates stores this list in its `step` option. The `reports` field of a task's record marks which of the keys above exist
--- (see reports.lua).
---
--- A task lives while anyone needs it, see `WorkflowStore::cancel_steps`. Three further letters record who does: `x`, the step
--- that created it has left; `o`, a caller outside of a step has joined it; `d`, that caller wants a dead letter.
+-- step creates stores this list in its `step` option. The flags of a task say which of the keys above exist, and who needs it.
 
 local due = require('due')
+local flags = require('flags')
 local queue = require('queue')
-local reports = require('reports')
 local tasks = require('tasks')
 local transfers = require('transfers')
 
@@ -50,11 +46,9 @@ function workflows.update(q, task)
   if task.record.status then tasks.write(q, task.id, task.record, task.payload) else tasks.update(q, task) end
 end
 
--- Adds a letter to the record of a task, see reports.lua.
-function workflows.mark(q, task, letter)
-  if reports.has(task, letter) then return end
-  task.record.reports = (task.record.reports or '') .. letter
-  workflows.update(q, task)
+-- Sets a flag of a task, and writes its record.
+function workflows.mark(q, task, flag)
+  if flags.set(task, flag) then workflows.update(q, task) end
 end
 
 -- Makes a workflow due that waits for an entry, a retry or a time.
@@ -75,6 +69,12 @@ function workflows.append(q, id, entry, resumes, at)
   local task = { id = id, record = {} }
   tasks.attach(task, tasks.text(q, id))
   if task.record.suspended then workflows.resume(q, task) elseif task.defect then due.hasten(q, id) end
+end
+
+-- Adds an entry with this time to the beginning of a history.
+function workflows.prepend(q, id, entry, at)
+  local _, history = workflows.keys(q, id)
+  redis.call('LPUSH', history, at .. ' ' .. entry)
 end
 
 -- Returns whether a workflow has unfinished steps.
@@ -174,15 +174,15 @@ function workflows.add_waiter(q, task, step)
   local waiters = q.root .. 'waiters:' .. task.id
   if redis.call('SCARD', waiters) >= workflows.MAX_WAITERS then return false end
   redis.call('SADD', waiters, cjson.encode(step))
-  workflows.mark(q, task, 'w')
+  workflows.mark(q, task, flags.WAITERS)
   return true
 end
 
 -- Records that a call outside of a step relies on the unfinished holder of its key. `options`: those of the call.
 function workflows.join(q, holder, options)
   if options.step or not (holder.options.step or holder.options.was_step) then return end
-  workflows.mark(q, holder, 'o')
-  if options.dead_letter ~= false then workflows.mark(q, holder, 'd') end
+  workflows.mark(q, holder, flags.JOINED)
+  if options.dead_letter ~= false then workflows.mark(q, holder, flags.WANTS_DEAD_LETTER) end
 end
 
 -- Returns whether a task was created for a step.
@@ -192,10 +192,10 @@ end
 
 -- Returns whether anyone but a step waits for a task of the queue `q`.
 function workflows.has_other_owner(q, task, step)
-  if not task.options.step or reports.has(task, 'o') then return true end
-  if not workflows.performs(task, step) and not reports.has(task, 'x') then return true end
+  if not task.options.step or flags.has(task, flags.JOINED) then return true end
+  if not workflows.performs(task, step) and not flags.has(task, flags.CREATOR_LEFT) then return true end
   local waiters = q.root .. 'waiters:' .. task.id
-  return reports.has(task, 'w') and redis.call('SCARD', waiters) > redis.call('SISMEMBER', waiters, cjson.encode(step))
+  return flags.has(task, flags.WAITERS) and redis.call('SCARD', waiters) > redis.call('SISMEMBER', waiters, cjson.encode(step))
 end
 
 -- Tells a workflow in any queue that a task of the queue `q` has ended.
@@ -211,7 +211,7 @@ end
 
 -- Ends a step as cancelled, while its task in the queue `q` continues.
 function workflows.leave(q, task, step, reason)
-  if workflows.performs(task, step) then workflows.mark(q, task, 'x') end
+  if workflows.performs(task, step) then workflows.mark(q, task, flags.CREATOR_LEFT) end
   redis.call('SREM', q.root .. 'waiters:' .. task.id, cjson.encode(step))
   report_end(q, step, { queue = queue.name(q), id = task.id, shared = true }, 'cancelled', cjson.encode(reason))
 end
@@ -222,7 +222,7 @@ function workflows.task_ended(q, task, status, result)
   if tasks.is_kept_step(task, status) then
     redis.call('ZADD', q.root .. 'kept_steps', q.now + (task.options.retention or tasks.RETENTION), task.id)
   end
-  local has_waiters = reports.has(task, 'w')
+  local has_waiters = flags.has(task, flags.WAITERS)
   if not task.options.step and not has_waiters then return end
   local value = workflows.value_of(task, status, result)
   local name = queue.name(q)

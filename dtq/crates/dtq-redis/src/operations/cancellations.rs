@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dtq_core::internal::join_boxed;
 use dtq_core::store::{CancellationQuery, Cancellations, Result};
 use dtq_core::types::{QueueName, TaskId};
-use futures_util::future::join_all;
 use redis::{Cmd, Value};
 
 use crate::connection::router::poll;
@@ -61,7 +61,7 @@ async fn read_each(store: &RedisStore, queues: &[QueueName], places: &BTreeMap<S
         store.router.run_at(OPERATION, &store.keys.root(&queue[0]), &command).await
     });
     let mut found = Vec::new();
-    for answer in join_all(reads).await {
+    for answer in join_boxed(reads).await {
         match answer {
             Err(error) if error.is_transient() => {}
             answer => found.extend(logs(store, answer?)?),

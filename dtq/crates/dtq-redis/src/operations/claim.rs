@@ -6,6 +6,7 @@ use dtq_core::store::{BATCH, Claim, ClaimKind, ClaimReply, LostAttempt, Result, 
 use dtq_core::types::{Delivery, Lease, QueueName, Timestamp};
 use redis::Value;
 use serde::Serialize;
+use serde_json::json;
 
 use super::schedules;
 use crate::lease_token::Token;
@@ -19,7 +20,6 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<ClaimRepl
         .arg(claim.worker.as_str())
         .arg(lease_token::consumer(&claim.worker, claim.lease))
         .arg(claim.max.min(BATCH))
-        .arg(task_format::millis(claim.heartbeat_timeout).max(1))
         .arg(claim.reclaim_until.map_or(0, task_format::instant))
         .arg(match claim.kind {
             ClaimKind::Resumptions => "resumptions",
@@ -44,23 +44,18 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<ClaimRepl
 
 /// Returns for each queue the time until a claim has work.
 pub(super) async fn next_work(store: &RedisStore, query: &WorkQuery) -> Result<Vec<Option<Duration>>> {
-    const OPERATION: &str = "next_work";
     let WorkQuery { kind, queues, unknown } = query;
     if store.router.is_cluster() {
         // Each queue would need its own call, so its claim may as well find out.
         return Ok(vec![Some(Duration::ZERO); queues.len()]);
     }
 
-    let skipped = format!("\n{}\n", unknown.join("\n"));
     let mut times = Vec::with_capacity(queues.len());
     for queues in queues.chunks(BATCH) {
         let roots: Vec<_> = queues.iter().map(|queue| store.keys.root(queue)).collect();
-        let mut call = LIBRARY.next_work.call(&roots[0]);
-        call.arg(if *kind == ClaimKind::Resumptions { "resumptions" } else { "" }).arg(&skipped).arg(&roots);
-        let answer = store.router.call(OPERATION, &LIBRARY.next_work, &call).await?;
-        let millis = redis::from_redis_value::<Vec<i64>>(answer).ok().filter(|millis| millis.len() == queues.len());
-        let millis = millis.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
-        times.extend(millis.into_iter().map(|millis| u64::try_from(millis).ok().map(Duration::from_millis)));
+        let fields = json!({ "roots": roots, "resumptions": *kind == ClaimKind::Resumptions, "skipped": unknown });
+        let reply = store.request(&LIBRARY.next_work, &queues[0]).with(fields).send(&store.router).await?;
+        times.extend(reply.fields().list("waits").iter().map(|wait| wait.as_u64().map(Duration::from_millis)));
     }
     Ok(times)
 }
@@ -71,10 +66,15 @@ struct RareArguments<'a> {
     sweep: bool,
     unknown: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
-    functions: Option<&'a [String]>,
-    threads: usize,
+    quota: Option<QuotaArgument<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     running: Option<Vec<&'a str>>,
+}
+
+#[derive(PartialEq, Serialize)]
+struct QuotaArgument<'a> {
+    names: &'a [String],
+    max: usize,
 }
 
 impl<'a> RareArguments<'a> {
@@ -83,8 +83,7 @@ impl<'a> RareArguments<'a> {
         Self {
             sweep: claim.sweep,
             unknown: &claim.unknown,
-            functions: claim.functions.as_ref().map(|limit| &*limit.names),
-            threads: claim.functions.as_ref().map_or(0, |limit| limit.threads),
+            quota: claim.quota.as_ref().map(|quota| QuotaArgument { names: &quota.names, max: quota.max }),
             running: claim.holding.as_ref().map(entries),
         }
     }
@@ -103,7 +102,7 @@ fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
     let due_schedules = schedules::due_schedules(&claim.queue, now, values.next()?);
     let lost = lost(&claim.queue, reply::list_or_nil(values.next()?)?)?;
     let has_suspects = values.next()? != Value::Nil;
-    let needs_threads = values.next()? != Value::Nil;
+    let over_quota = values.next()? != Value::Nil;
 
     let mut deliveries = Vec::with_capacity(values.len() / 3);
     while let Some(entry) = values.next() {
@@ -123,7 +122,7 @@ fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
         has_suspects,
         next_due,
         next_upkeep,
-        needs_threads,
+        over_quota,
         due_schedules,
         paused: state == "paused",
         lost,
@@ -177,6 +176,6 @@ fn delivery(claim: &Claim, now: Timestamp, entry: &str, head: Value, payload: Va
         suspect: options.suspect,
         resumes: options.checkpoint,
         metadata: options.meta,
-        lease: Lease { task_id: id, attempt, token },
+        lease: Lease::new(id, attempt, token, entry),
     })
 }

@@ -8,6 +8,7 @@ use dtq_core::types::{NewTask, QueueName};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use redis::Cmd;
+use serde_json::json;
 use uuid::Uuid;
 
 use super::calls::{self, Call, Item};
@@ -109,8 +110,12 @@ pub(super) async fn list_queue(store: &RedisStore, queue: &QueueName) -> Result<
         Ok(_) => {}
         // Workflows must still start their steps on a full server, and its queues must still be paused and limited.
         Err(error) if is_out_of_memory(&error) => {
-            let mut call = LIBRARY.list_queue.call(&store.keys.fleet());
-            store.router.call(OPERATION, &LIBRARY.list_queue, call.arg(queue.as_str())).await?;
+            store
+                .fleet_request(&LIBRARY.list_queue)
+                .named(OPERATION)
+                .with(json!({ "name": queue }))
+                .send(&store.router)
+                .await?;
         }
         // The set may be on another node, whose outage must not stop a queue that was listed before.
         Err(error) if store.router.is_cluster() && error.is_transient() && has_held_tasks(store, queue).await? => {}

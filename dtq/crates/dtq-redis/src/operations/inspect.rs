@@ -2,91 +2,96 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use dtq_core::store::Result;
-use dtq_core::types::{QueueName, QueueStats, Record, TaskId, Timestamp};
+use dtq_core::store::{QueueStatus, Result};
+use dtq_core::types::{Fraction, LogLine, NonExhaustive, Progress, QueueName, QueueStats, Record, TaskId, Timestamp};
 use redis::Value;
+use serde_json::json;
 
-use super::reports;
 use crate::connection::server::Connections;
 use crate::library::LIBRARY;
+use crate::protocol::Fields;
 use crate::{RedisStore, key_names, reply, task_format};
 
 pub(super) async fn get(store: &RedisStore, id: &TaskId) -> Result<Option<Record>> {
-    const OPERATION: &str = "get";
-    let mut call = LIBRARY.get.call(&store.keys.root(id.queue()));
-    call.arg(task_format::place(id));
-    let answer = store.router.call(OPERATION, &LIBRARY.get, &call).await?;
-    if matches!(answer, Value::Nil) {
+    let request = store.request(&LIBRARY.get, id.queue()).with(json!({ "id": task_format::place(id) }));
+    let reply = request.send(&store.router).await?;
+    if !reply.fields().flag("exists") {
         return Ok(None);
     }
-    let read = |answer| {
-        let mut values = reply::list(answer)?.into_iter();
-        let record = task_format::record(id, &mut values)?;
-        match (values.next(), values.next()) {
-            (Some(reports), Some(log)) => reports::read_into(record, reports, log),
-            _ => Some(record),
-        }
-    };
-    read(answer).map(Some).ok_or_else(|| store.router.corrupt(OPERATION, format!("the record of {id} cannot be read")))
+    reply.read(format_args!("the record of {id}"), |fields| record(id, fields)).map(Some)
+}
+
+fn record(id: &TaskId, fields: Fields<'_>) -> Option<Record> {
+    Some(Record {
+        payload: fields.attachment("payload")?,
+        result: fields.attachment("result"),
+        checkpoint: fields.attachment("checkpoint"),
+        progress: match fields.object("progress") {
+            Some(fields) => Some(progress(fields)?),
+            None => None,
+        },
+        log: fields.objects("log").map(log_line).collect::<Option<_>>()?,
+        ..task_format::record(id, &fields.attachment("description")?)?
+    })
+}
+
+fn progress(fields: Fields<'_>) -> Option<Progress> {
+    Some(Progress {
+        done: Fraction::from_millionths(fields.get("millionths")?),
+        message: fields.get("message")?,
+        attempt: fields.get("attempt")?,
+        at: fields.time("at")?,
+        _non_exhaustive: NonExhaustive,
+    })
+}
+
+fn log_line(fields: Fields<'_>) -> Option<LogLine> {
+    Some(LogLine {
+        at: fields.time("at")?,
+        attempt: fields.get("attempt")?,
+        text: fields.get("text")?,
+        _non_exhaustive: NonExhaustive,
+    })
 }
 
 pub(super) async fn find_by_key(store: &RedisStore, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
-    const OPERATION: &str = "find_by_key";
-    let mut call = LIBRARY.find_by_key.call(&store.keys.root(queue));
-    call.arg(key);
-    let read = |words: Vec<String>| {
-        words.chunks_exact(2).map(|pair| Some((pair[0].clone(), task_format::task_id(queue, &pair[1])?))).collect()
-    };
-    let answer = store.router.call(OPERATION, &LIBRARY.find_by_key, &call).await?;
-    reply::texts(answer).and_then(read).ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))
-}
-
-pub(super) async fn stats(store: &RedisStore, queue: &QueueName) -> Result<QueueStats> {
-    const OPERATION: &str = "stats";
-    let call = LIBRARY.stats.call(&store.keys.root(queue));
-    let answer = store.router.call(OPERATION, &LIBRARY.stats, &call).await?;
-    read_stats(answer).ok_or_else(|| store.router.corrupt(OPERATION, format!("the counts of {queue:?} cannot be read")))
-}
-
-fn read_stats(answer: Value) -> Option<QueueStats> {
-    let mut values = reply::list(answer)?.into_iter();
-    // A counter that was set to a negative value by hand is read as zero.
-    let mut count = || Some(u64::try_from(reply::int(&values.next()?)?).unwrap_or(0));
-    let mut stats = QueueStats { queued: count()?, running: count()?, dead_letters: count()?, ..QueueStats::default() };
-    while let (Some(name), Some(value)) = (values.next(), values.next()) {
-        let count = reply::text(value)?.parse().unwrap_or(0);
-        match reply::text(name)?.as_str() {
-            "delayed" => stats.delayed = count,
-            "retrying" => stats.retrying = count,
-            "waiting" => stats.waiting = count,
-            "succeeded" => stats.succeeded = count,
-            "failed" => stats.failed = count,
-            "dead_lettered" => stats.dead_lettered = count,
-            "cancelled" => stats.cancelled = count,
-            "expired" => stats.expired = count,
-            "retries" => stats.retries = count,
-            // A counter of a newer version.
-            _ => {}
+    let reply = store.request(&LIBRARY.find_by_key, queue).with(json!({ "key": key })).send(&store.router).await?;
+    reply.read("the tasks with this key", |reply| {
+        let mut found = BTreeMap::new();
+        for task in reply.objects("tasks") {
+            found.insert(task.get("name")?, task.task_id(queue, "id")?);
         }
+        Some(found)
+    })
+}
+
+pub(super) async fn queue_status(store: &RedisStore, queue: &QueueName) -> Result<QueueStatus> {
+    let reply = store.request(&LIBRARY.queue_status, queue).send(&store.router).await?;
+    reply.read(format_args!("the counts of {queue:?}"), |reply| {
+        let stats = stats(reply.object("counts")?);
+        Some(QueueStatus { stats, oldest_ready: reply.time("oldest_ready"), next_due: reply.duration("next_due") })
+    })
+}
+
+fn stats(counts: Fields<'_>) -> QueueStats {
+    // A counter that was set to a negative value by hand is read as zero.
+    let count = |name| counts.get(name).unwrap_or(0);
+    QueueStats {
+        queued: count("queued"),
+        running: count("running"),
+        delayed: count("delayed"),
+        retrying: count("retrying"),
+        waiting: count("waiting"),
+        dead_letters: count("dead_letters"),
+        succeeded: count("succeeded"),
+        failed: count("failed"),
+        dead_lettered: count("dead_lettered"),
+        cancelled: count("cancelled"),
+        expired: count("expired"),
+        retries: count("retries"),
+        _non_exhaustive: NonExhaustive,
     }
-    Some(stats)
-}
-
-pub(super) async fn oldest_ready(store: &RedisStore, queue: &QueueName) -> Result<Option<Timestamp>> {
-    let call = LIBRARY.oldest_ready.call(&store.keys.root(queue));
-    let answer = store.router.call("oldest_ready", &LIBRARY.oldest_ready, &call).await?;
-    Ok(reply::int(&answer).map(Timestamp::from_millis))
-}
-
-pub(super) async fn next_due(store: &RedisStore, queue: &QueueName) -> Result<Option<Duration>> {
-    let mut command = redis::cmd("GET");
-    command.arg(store.keys.next(queue));
-    let due = reply::text(store.router.run("next_due", &command).await?);
-    // The text is a score, which may have an exponent.
-    let Some(due) = due.and_then(|due| due.parse::<f64>().ok()) else { return Ok(None) };
-    Ok(Some(Timestamp::from_millis(due as i64).since(now(store, &store.keys.root(queue)).await?)))
 }
 
 pub(super) async fn queues(store: &RedisStore) -> Result<Vec<QueueName>> {

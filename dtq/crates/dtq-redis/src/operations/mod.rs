@@ -1,23 +1,21 @@
 //! The store contract on Redis. Each operation builds a call of its function in `lua/operations/` and parses the reply.
 
 mod actions;
+mod attempts;
 mod audit;
 mod calls;
 mod cancellations;
 mod claim;
-mod definitions;
 pub(super) mod enqueue;
 mod events;
 mod inspect;
 mod listing;
-mod may_start;
+mod manifest;
 mod once;
 mod outbox;
 mod probe;
 mod pruning;
 mod queues;
-mod renew;
-mod reports;
 mod schedules;
 mod series;
 mod sessions;
@@ -34,37 +32,23 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dtq_core::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BeginOnceRequest, CancelStepsRequest,
-    CancellationQuery, Cancellations, Claim, ClaimReply, ClusterStore, DeclareReply, EndOnceRequest, EnqueueOutcome,
-    EventQuery, Heartbeat, HeartbeatScope, History, HistoryCursor, KeptStep, LimitsDeclaration, LimitsRequest,
-    ListedTasks, Measurement, OnceState, OutboxRow, OutboxStore, PauseRequest, PruneReport, PruneRequest, RelayOutcome,
-    RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest,
-    ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement,
-    SignalOutcome, SignalRequest, Store, StoreInfo, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore,
-    WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
+    CancellationQuery, Cancellations, Claim, ClaimReply, Declaration, DeclareReply, EndOnceRequest, EnqueueOutcome,
+    EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor, KeptStep, ListedTasks, Measurement,
+    OnceState, OutboxRow, OutboxStore, PruneReply, PruneRequest, QueueRequest, QueueStatus, RelayOutcome, RenewOutcome,
+    Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
+    SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo,
+    StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkQuery,
+    WorkerStore, WorkflowStore,
 };
-use dtq_core::types::{
-    AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, RelayInfo,
-    Status, TaskId, Timestamp, WorkerId, WorkerInfo,
-};
+use dtq_core::types::{AuditEntry, Delivery, EventPage, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp};
 use tokio::runtime::Handle;
 
 use super::RedisStore;
 
 #[async_trait]
-impl ClusterStore for RedisStore {
-    async fn reachable_queues(&self) -> Result<Vec<QueueName>> {
-        inspect::reachable_queues(self).await
-    }
-}
-
-#[async_trait]
 impl Store for RedisStore {
-    fn address(&self) -> &str {
-        self.router.url().address.as_str()
-    }
-
-    fn location(&self) -> String {
-        format!("{} with the prefix {}", self.address(), self.router.options().prefix)
+    fn location(&self) -> &StoreLocation {
+        &self.location
     }
 
     async fn probe(&self) -> Result<Vec<StoreWarning>> {
@@ -82,10 +66,6 @@ impl Store for RedisStore {
     #[cfg(feature = "subscribers")]
     fn broker(&self) -> Option<Arc<dyn dtq_core::store::messages::Broker>> {
         Some(Arc::new(super::messages::RedisBroker::on(self.router.only_server()?.clone())))
-    }
-
-    fn cluster(&self) -> Option<&dyn ClusterStore> {
-        self.router.is_cluster().then_some(self)
     }
 
     async fn dedicated(&self) -> Result<Arc<dyn Store>> {
@@ -108,7 +88,7 @@ impl TaskStore for RedisStore {
     }
 
     async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>> {
-        may_start::may_start(self, &deliveries).await
+        attempts::may_start(self, &deliveries).await
     }
 
     async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>> {
@@ -116,7 +96,7 @@ impl TaskStore for RedisStore {
     }
 
     async fn renew(&self, renewal: Renewal) -> Result<Vec<RenewOutcome>> {
-        renew::renew(self, &renewal).await
+        attempts::renew(self, &renewal).await
     }
 
     async fn next_work(&self, query: WorkQuery) -> Result<Vec<Option<Duration>>> {
@@ -132,7 +112,7 @@ impl TaskStore for RedisStore {
     }
 
     async fn report(&self, reports: Vec<Report>) -> Result<Vec<bool>> {
-        reports::report(self, &reports).await
+        attempts::report(self, &reports).await
     }
 
     async fn begin_once(&self, request: BeginOnceRequest) -> Result<OnceState> {
@@ -145,10 +125,6 @@ impl TaskStore for RedisStore {
 
     async fn get(&self, id: &TaskId) -> Result<Option<Record>> {
         inspect::get(self, id).await
-    }
-
-    async fn next_due(&self, queue: &QueueName) -> Result<Option<Duration>> {
-        inspect::next_due(self, queue).await
     }
 }
 
@@ -189,10 +165,6 @@ impl WorkflowStore for RedisStore {
 
 #[async_trait]
 impl ScheduleStore for RedisStore {
-    async fn declare_schedules(&self, declaration: ScheduleDeclaration) -> Result<DeclareReply> {
-        schedules::declare(self, &declaration).await
-    }
-
     async fn change_schedule(&self, request: ScheduleRequest) -> Result<ScheduleOutcome> {
         schedules::change(self, &request).await
     }
@@ -219,48 +191,28 @@ impl OutboxStore for RedisStore {
     async fn identity(&self, proposed: &str) -> Result<String> {
         outbox::identity(self, proposed).await
     }
-
-    async fn report_relay(&self, id: &str, info: Option<RelayInfo>) -> Result<()> {
-        outbox::report(self, id, info.as_ref()).await
-    }
-
-    async fn relays(&self) -> Result<Vec<RelayInfo>> {
-        outbox::relays(self).await
-    }
 }
 
 #[async_trait]
 impl WorkerStore for RedisStore {
-    fn heartbeat_scopes(&self, queues: &[QueueName]) -> Vec<HeartbeatScope> {
-        workers::heartbeat_scopes(self, queues)
-    }
-
-    async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<Timestamp> {
+    async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<HeartbeatReply> {
         workers::heartbeat(self, &heartbeat).await
     }
 
-    async fn deregister_worker(&self, worker: &WorkerId) -> Result<()> {
-        workers::deregister_worker(self, worker).await
+    async fn deregister(&self, id: &str) -> Result<()> {
+        workers::deregister(self, id).await
     }
 
-    async fn workers(&self) -> Result<Vec<WorkerInfo>> {
-        workers::workers(self).await
+    async fn fleet(&self) -> Result<Fleet> {
+        workers::fleet(self).await
     }
 
-    async fn versions(&self) -> Result<Vec<ProgramVersion>> {
-        workers::versions(self).await
-    }
-
-    async fn store_definitions(&self, definitions: BTreeMap<String, String>) -> Result<()> {
-        definitions::define(self, &definitions).await
+    async fn declare(&self, declaration: Declaration) -> Result<DeclareReply> {
+        manifest::declare(self, &declaration).await
     }
 
     async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>> {
-        definitions::read(self, name).await
-    }
-
-    async fn declare_limits(&self, declaration: LimitsDeclaration) -> Result<()> {
-        queues::declare_limits(self, &declaration).await
+        manifest::definitions(self, name).await
     }
 }
 
@@ -274,32 +226,24 @@ impl AdminStore for RedisStore {
         listing::list(self, &query).await
     }
 
-    fn has_index(&self, status: Status) -> bool {
-        listing::has_index(status)
+    async fn reachable_queues(&self) -> Result<Vec<QueueName>> {
+        inspect::reachable_queues(self).await
     }
 
     async fn act(&self, request: ActionRequest) -> Result<Vec<ActionOutcome>> {
         actions::act(self, &request).await
     }
 
-    async fn pause(&self, request: PauseRequest) -> Result<bool> {
-        queues::pause(self, &request).await
-    }
-
-    async fn set_limits(&self, request: LimitsRequest) -> Result<()> {
-        queues::set_limits(self, &request).await
+    async fn change_queue(&self, request: QueueRequest) -> Result<bool> {
+        queues::change(self, &request).await
     }
 
     async fn limits(&self, queue: &QueueName) -> Result<QueueLimits> {
         queues::limits(self, queue).await
     }
 
-    async fn prune(&self, request: PruneRequest) -> Result<PruneReport> {
+    async fn prune(&self, request: PruneRequest) -> Result<PruneReply> {
         pruning::prune(self, &request).await
-    }
-
-    async fn default_retention_size(&self, queue: &QueueName) -> Result<u64> {
-        pruning::default_retention_size(self, queue).await
     }
 
     async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {
@@ -309,27 +253,19 @@ impl AdminStore for RedisStore {
 
 #[async_trait]
 impl SessionStore for RedisStore {
-    async fn start_session(&self, session: &SessionId, ttl: Duration) -> Result<()> {
-        sessions::start(self, session, ttl).await
+    async fn set_session(&self, session: &SessionId, ttl: Option<Duration>) -> Result<()> {
+        sessions::set(self, session, ttl).await
     }
 
     async fn has_session(&self, session: &SessionId) -> Result<bool> {
         sessions::exists(self, session).await
     }
-
-    async fn end_session(&self, session: &SessionId) -> Result<()> {
-        sessions::end(self, session).await
-    }
 }
 
 #[async_trait]
 impl TelemetryStore for RedisStore {
-    async fn stats(&self, queue: &QueueName) -> Result<QueueStats> {
-        inspect::stats(self, queue).await
-    }
-
-    async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>> {
-        inspect::oldest_ready(self, queue).await
+    async fn queue_status(&self, queue: &QueueName) -> Result<QueueStatus> {
+        inspect::queue_status(self, queue).await
     }
 
     async fn events(&self, query: EventQuery) -> Result<EventPage> {

@@ -1,22 +1,18 @@
-//! The rows of outboxes with their receipts, and the reports of relays.
-
-use std::collections::HashSet;
-use std::time::Duration;
+//! The rows of outboxes, and their receipts.
 
 use dtq_core::store::{
     HistoryEntry, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, Result, RowAction,
     WorkflowRef,
 };
-use dtq_core::types::{QueueName, RelayInfo};
-use redis::Cmd;
+use dtq_core::types::QueueName;
+use serde_json::{Value, json};
 
 use super::calls::{self, Call, Item};
 use super::{enqueue, workflows};
+use crate::RedisStore;
 use crate::library::LIBRARY;
-use crate::task_format::{self, json, millis};
-use crate::{RedisStore, reply};
-
-const RELAY: &str = "relay";
+use crate::protocol::{Fields, Request};
+use crate::task_format::{self, millis};
 
 pub(super) async fn relay(store: &RedisStore, queue: &QueueName, rows: &[OutboxRow]) -> Result<Vec<RelayOutcome>> {
     let size = |row: &OutboxRow| match &row.action {
@@ -29,19 +25,14 @@ pub(super) async fn relay(store: &RedisStore, queue: &QueueName, rows: &[OutboxR
     let mut outcomes: Vec<RelayOutcome> = Vec::with_capacity(rows.len());
     for call in calls::split(items) {
         let refused = rows.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_refusal());
-        let refused = refused.filter_map(|(row, _)| row.order_key.as_deref()).collect();
+        let refused: Vec<_> = refused.filter_map(|(row, _)| row.order_key.as_deref()).collect();
         outcomes.extend(send(store, rows, &call, &refused).await?);
     }
     Ok(outcomes)
 }
 
 /// `refused`: the order keys of the rows that earlier calls have refused.
-async fn send(
-    store: &RedisStore,
-    rows: &[OutboxRow],
-    call: &Call<'_>,
-    refused: &HashSet<&str>,
-) -> Result<Vec<RelayOutcome>> {
+async fn send(store: &RedisStore, rows: &[OutboxRow], call: &Call<'_>, refused: &[&str]) -> Result<Vec<RelayOutcome>> {
     let rows = call.items.iter().map(|&index| &rows[index]);
     // Only a task creates its queue.
     let has_tasks = rows.clone().any(|row| matches!(row.action, RowAction::Enqueue(_)));
@@ -49,87 +40,58 @@ async fn send(
         enqueue::list_queue_once(store, call.queue).await?;
     }
 
-    let mut command = LIBRARY.relay.call_with(&store.keys.root(call.queue), call.bytes);
-    command.arg(store.router.options().event_log_size).arg(millis(RECEIPT_RETENTION));
-    for OutboxRow { token, action, order_key } in rows {
-        let order_key = order_key.as_deref().unwrap_or_default();
-        command.arg(token).arg(order_key);
-        write_action(&mut command, if refused.contains(order_key) { &RowAction::Unknown } else { action });
-    }
-    let answer = store.replicated.call(RELAY, &LIBRARY.relay, &command).await?;
+    let mut request = store.request(&LIBRARY.relay, call.queue);
+    let rows = Value::from_iter(rows.map(|row| attach_row(&mut request, row)));
+    let request = request.with(json!({ "retention": millis(RECEIPT_RETENTION), "refused": refused, "rows": rows }));
 
-    let unexpected = || store.router.corrupt(RELAY, "an unexpected reply");
-    let text = reply::text(answer).ok_or_else(unexpected)?;
-    let mut lines = text.lines();
-    if lines.next() == Some("new") && has_tasks {
+    let reply = request.send(&store.replicated).await?;
+    if reply.fields().flag("is_new_queue") && has_tasks {
         // The server's data may have been deleted.
         enqueue::list_queue(store, call.queue).await.map_err(enqueue::partially_applied)?;
     }
-    lines.map(|line| read_outcome(call.queue, line)).collect::<Option<_>>().ok_or_else(unexpected)
+    reply.read("the outcomes", |reply| reply.objects("rows").map(|row| outcome(call.queue, row)).collect())
 }
 
-fn write_action(command: &mut Cmd, action: &RowAction) {
+fn attach_row(request: &mut Request, OutboxRow { token, action, order_key }: &OutboxRow) -> Value {
+    let mut row = json!({ "token": token, "order_key": order_key });
     match action {
         RowAction::Enqueue(task) => {
             let (options, how) = task_format::enqueue_arguments(task);
-            command
-                .arg("task")
-                .arg(task.priority.level())
-                .arg(&task.task)
-                .arg(options)
-                .arg(&*how)
-                .arg(&task.payload[..]);
+            row["task"] = request.attach_task(task, &options, &how);
         }
         RowAction::Signal { workflow, name, value, age } => {
             let workflow = match workflow {
-                WorkflowRef::Id(id) => serde_json::json!({ "id": task_format::place(id) }),
-                WorkflowRef::Key { names, key } => serde_json::json!({ "names": names, "key": key }),
+                WorkflowRef::Id(id) => json!({ "id": task_format::place(id) }),
+                WorkflowRef::Key { names, key } => json!({ "names": names, "key": key }),
             };
-            let entry = HistoryEntry::Signal { name: name.clone(), value: value.clone() };
-            command.arg("signal").arg(workflow.to_string()).arg(json(&entry)).arg(millis(*age));
+            let entry =
+                workflows::attach_entry(request, &HistoryEntry::Signal { name: name.clone(), value: value.clone() });
+            row["signal"] = json!({ "workflow": workflow, "entry": entry, "age": millis(*age) });
         }
-        RowAction::Unknown => {
-            command.arg("unknown");
-        }
+        RowAction::Unknown => {}
     }
+    row
 }
 
-fn read_outcome(queue: &QueueName, line: &str) -> Option<RelayOutcome> {
-    match line.split_once(' ')? {
-        ("repeated", age) => Some(RelayOutcome::Repeated { age: Duration::from_millis(age.parse().ok()?) }),
-        ("task", reply) => enqueue::read(queue, reply).map(RelayOutcome::Enqueue),
-        ("signal", reply) => workflows::read_signal_outcome(reply).map(RelayOutcome::Signal),
-        ("unknown", _) => Some(RelayOutcome::NotApplied),
-        _ => None,
+fn outcome(queue: &QueueName, row: Fields<'_>) -> Option<RelayOutcome> {
+    if let Some(age) = row.duration("receipt_age") {
+        Some(RelayOutcome::Repeated { age })
+    } else if let Some(line) = row.text("task") {
+        enqueue::read(queue, line).map(RelayOutcome::Enqueue)
+    } else if let Some(word) = row.text("signal") {
+        workflows::read_signal_outcome(word).map(RelayOutcome::Signal)
+    } else {
+        Some(RelayOutcome::NotApplied)
     }
 }
 
 pub(super) async fn release_receipts(store: &RedisStore, queue: &QueueName, tokens: &[String]) -> Result<()> {
-    let mut call = LIBRARY.release_receipts.call(&store.keys.root(queue));
-    call.arg(millis(RELEASED_RECEIPT_RETENTION)).arg(tokens);
-    enqueue::repeat_once(|| store.router.call("release_receipts", &LIBRARY.release_receipts, &call)).await.map(drop)
+    let fields = json!({ "tokens": tokens, "retention": millis(RELEASED_RECEIPT_RETENTION) });
+    let request = store.request(&LIBRARY.release_receipts, queue).with(fields);
+    enqueue::repeat_once(|| request.send(&store.router)).await.map(drop)
 }
 
 pub(super) async fn identity(store: &RedisStore, proposed: &str) -> Result<String> {
-    const OPERATION: &str = "identity";
-    let mut call = LIBRARY.identity.call(&store.keys.fleet());
-    let answer = store.router.call(OPERATION, &LIBRARY.identity, call.arg(proposed)).await?;
-    reply::text(answer).ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))
-}
-
-pub(super) async fn report(store: &RedisStore, id: &str, info: Option<&RelayInfo>) -> Result<()> {
-    let mut call = LIBRARY.report_relay.call(&store.keys.fleet());
-    call.arg(millis(RelayInfo::TTL)).arg(id).arg(info.map(json).unwrap_or_default());
-    store.router.call("report_relay", &LIBRARY.report_relay, &call).await.map(drop)
-}
-
-pub(super) async fn relays(store: &RedisStore) -> Result<Vec<RelayInfo>> {
-    const OPERATION: &str = "relays";
-    let mut call = LIBRARY.relays.call(&store.keys.fleet());
-    let answer = store.router.call(OPERATION, &LIBRARY.relays, call.arg(millis(RelayInfo::TTL))).await?;
-    let mut relays: Vec<RelayInfo> = reply::texts(answer)
-        .and_then(|texts| texts.iter().map(|text| serde_json::from_str(text).ok()).collect())
-        .ok_or_else(|| store.router.corrupt(OPERATION, "the list of relays cannot be read"))?;
-    relays.sort_by(|one, other| one.id.cmp(&other.id));
-    Ok(relays)
+    let request = store.fleet_request(&LIBRARY.identity).with(json!({ "proposed": proposed }));
+    request.send(&store.router).await?.read("the id of the store", |reply| reply.get("id"))
 }

@@ -53,8 +53,7 @@ pub(super) async fn probe(store: &RedisStore) -> Result<Vec<StoreWarning>> {
     let warnings = found.into_iter().map(with_nodes).collect();
 
     // Finds a server or a user without Lua calls that read undeclared keys. All other problems may be temporary.
-    let call = LIBRARY.stats.call(&store.keys.fleet());
-    match store.router.call(OPERATION, &LIBRARY.stats, &call).await {
+    match store.fleet_request(&LIBRARY.queue_status).named(OPERATION).send(&store.router).await {
         Err(error) if !error.is_transient() => Err(error),
         _ => Ok(warnings),
     }

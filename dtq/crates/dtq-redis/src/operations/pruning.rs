@@ -1,29 +1,39 @@
 //! Prunes the records of finished tasks.
 
-use dtq_core::store::{DEFAULT_RETENTION_SIZE, PruneReport, PruneRequest, Result};
+use dtq_core::store::{DEFAULT_RETENTION_SIZE, PruneReply, PruneReport, PruneRequest, Result};
 use dtq_core::types::{NonExhaustive, QueueName};
+use serde_json::json;
 
 use super::probe;
+use crate::RedisStore;
 use crate::library::LIBRARY;
-use crate::{RedisStore, task_format};
+use crate::protocol::audit;
+use crate::task_format::millis;
 
-const OPERATION: &str = "prune";
-
-pub(super) async fn prune(store: &RedisStore, request: &PruneRequest) -> Result<PruneReport> {
-    let mut call = LIBRARY.prune.call(&store.keys.root(&request.queue));
-    call.arg(request.keep).arg(task_format::millis(request.min_age));
-    if let Some(actor) = &request.actor {
-        call.arg(request.description()).arg(&actor.name).arg(&actor.reason);
-    }
-    let answer = store.router.call(OPERATION, &LIBRARY.prune, &call).await?;
-    let (tasks, freed_bytes, kept_bytes) =
-        redis::from_redis_value(answer).map_err(|_| store.router.corrupt(OPERATION, "an unexpected reply"))?;
-    Ok(PruneReport { tasks, freed_bytes, kept_bytes, _non_exhaustive: NonExhaustive })
+pub(super) async fn prune(store: &RedisStore, prune: &PruneRequest) -> Result<PruneReply> {
+    let keep = match prune.keep {
+        Some(keep) => keep,
+        None => default_retention_size(store, &prune.queue).await?,
+    };
+    let request = store.request(&LIBRARY.prune, &prune.queue).with(json!({
+        "keep": keep,
+        "min_age": millis(prune.min_age),
+        "audit": prune.actor.as_ref().map(|actor| audit(&PruneRequest::description(keep), actor)),
+    }));
+    let report = request.send(&store.router).await?.read("the sizes of the records", |reply| {
+        Some(PruneReport {
+            tasks: reply.get("tasks")?,
+            freed_bytes: reply.get("freed_bytes")?,
+            kept_bytes: reply.get("kept_bytes")?,
+            _non_exhaustive: NonExhaustive,
+        })
+    })?;
+    Ok(PruneReply { report, keep })
 }
 
 /// Derives the size from the memory of the queue's server.
-pub(super) async fn default_retention_size(store: &RedisStore, queue: &QueueName) -> Result<u64> {
-    let answer = store.router.run_at(OPERATION, &store.keys.root(queue), redis::cmd("INFO").arg("memory")).await;
+async fn default_retention_size(store: &RedisStore, queue: &QueueName) -> Result<u64> {
+    let answer = store.router.run_at("prune", &store.keys.root(queue), redis::cmd("INFO").arg("memory")).await;
     let (used, limit) = probe::memory(&probe::info_text(answer)?);
     Ok(match limit {
         0 => DEFAULT_RETENTION_SIZE,

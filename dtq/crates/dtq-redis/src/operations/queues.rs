@@ -1,193 +1,118 @@
 //! Pauses and limits queues.
 
-use std::collections::BTreeMap;
-
-use dtq_core::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest, Result};
+use dtq_core::store::{QueueChange, QueueRequest, Result};
 use dtq_core::types::{
-    Actor, GroupLimits, HeldGroup, Limit, NonExhaustive, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate,
-    TaskLimit, Timestamp,
+    Actor, GroupLimits, HeldGroup, Limit, LimitChanges, NonExhaustive, PauseInfo, QueueLimits, QueueName, QueuedGroup,
+    Rate, TaskLimit,
 };
-use redis::Value;
-use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::enqueue::list_queue;
-use super::inspect;
+use crate::RedisStore;
 use crate::library::LIBRARY;
-use crate::{RedisStore, reply, task_format};
+use crate::protocol::{Fields, audit};
 
-pub(super) async fn pause(store: &RedisStore, request: &PauseRequest) -> Result<bool> {
-    const OPERATION: &str = "pause";
-    list_queue(store, &request.queue).await?;
-    let mut call = LIBRARY.pause.call(&store.keys.root(&request.queue));
-    call.arg(if request.pause { "pause" } else { "resume" }).arg(request.queue.as_str());
-    call.arg(&request.actor.name).arg(&request.actor.reason);
-    let answer = store.router.call(OPERATION, &LIBRARY.pause, &call).await?;
-    Ok(matches!(answer, Value::Int(1)))
-}
+/// The stored override that lifts a declared limit, see `lua/limits/config.lua`.
+const UNLIMITED: i64 = -1;
 
-/// A changed limit: field, task name and value; see `lua/operations/set_limits.lua`.
-type Change = (&'static str, String, String);
-
-/// Formats a limit for the call; `None` removes it.
-fn format_limit<T: Copy>(limit: Option<Limit<T>>, write: impl Fn(T) -> String) -> String {
-    limit.map_or_else(String::new, |limit| limit.bound().map_or_else(|| "-1".to_owned(), write))
-}
-
-pub(super) async fn set_limits(store: &RedisStore, request: &LimitsRequest) -> Result<()> {
-    list_queue(store, &request.queue).await?;
-    let changes = &request.changes;
-    let number = |number: u32| number.to_string();
-    // An empty value removes the limit.
-    let bound = |limit: Limit| limit.bound().map_or_else(String::new, number);
-    let of_queue = [
-        ("depth", changes.depth.map(bound)),
-        ("concurrency", changes.concurrency.map(bound)),
-        ("rate", changes.rate.map(|rate| rate.bound().map_or_else(String::new, Rate::write))),
-    ];
-    let of_queue = of_queue.into_iter().filter_map(|(field, value)| Some((field, String::new(), value?)));
-    let of_tasks = changes.tasks.iter().map(|(task, limit)| ("set", task.clone(), format_limit(*limit, number)));
-    let rates = changes.rates.iter().map(|(task, rate)| ("set_rate", task.clone(), format_limit(*rate, Rate::write)));
-    let changes_of = of_queue.chain(of_tasks).chain(rates);
-    change(store, &request.queue, Some((&changes.to_string(), &request.actor)), changes_of).await
-}
-
-pub(super) async fn declare_limits(store: &RedisStore, declaration: &LimitsDeclaration) -> Result<()> {
-    let limits = declaration.tasks.iter().flat_map(|(task, DeclaredLimits { concurrency, rate, groups })| {
-        let concurrency = concurrency.map_or_else(String::new, |limit| limit.to_string());
-        let rate = rate.map_or_else(String::new, Rate::write);
-        let groups = groups.map_or_else(String::new, GroupLimits::write);
-        [
-            ("declared", task.clone(), concurrency),
-            ("declared_rate", task.clone(), rate),
-            ("groups", task.clone(), groups),
-        ]
-    });
-    change(store, &declaration.queue, None, limits).await
-}
-
-async fn change(
-    store: &RedisStore,
-    queue: &QueueName,
-    audit: Option<(&str, &Actor)>,
-    changes: impl Iterator<Item = Change>,
-) -> Result<()> {
-    let mut call = LIBRARY.set_limits.call(&store.keys.root(queue));
-    match audit {
-        Some((target, actor)) => call.arg(target).arg(&actor.name).arg(&actor.reason),
-        None => call.arg("").arg("").arg(""),
+pub(super) async fn change(store: &RedisStore, QueueRequest { queue, change, actor }: &QueueRequest) -> Result<bool> {
+    list_queue(store, queue).await?;
+    let request = match change {
+        QueueChange::Paused(pause) => {
+            store.request(&LIBRARY.pause, queue).with(json!({ "pause": pause, "audit": audit(queue.as_str(), actor) }))
+        }
+        QueueChange::Limits(changes) => {
+            let fields = json!({ "changes": limit_changes(changes), "audit": audit(&changes.to_string(), actor) });
+            store.request(&LIBRARY.set_limits, queue).with(fields)
+        }
     };
-    for (field, task, value) in changes {
-        call.arg(field).arg(task).arg(value);
+    Ok(request.named("change_queue").send(&store.router).await?.fields().flag("has_changed"))
+}
+
+/// Returns the changes for `lua/limit_changes.lua`.
+fn limit_changes(changes: &LimitChanges) -> Vec<Value> {
+    let mut list = Vec::new();
+    list.extend(changes.depth.map(|depth| json!({ "field": "depth", "limit": depth.bound() })));
+    list.extend(changes.concurrency.map(|limit| json!({ "field": "concurrency", "limit": limit.bound() })));
+    list.extend(changes.rate.map(|rate| json!({ "field": "rate", "limit": rate.bound().map(Rate::parts) })));
+    for (task, limit) in &changes.tasks {
+        let limit = limit.map(|limit| limit.bound().map_or(UNLIMITED, i64::from));
+        list.push(json!({ "field": "set", "task": task, "limit": limit }));
     }
-    store.router.call("set_limits", &LIBRARY.set_limits, &call).await.map(drop)
+    for (task, rate) in &changes.rates {
+        let limit = rate.map(|rate| rate.bound().map_or(json!(UNLIMITED), |rate| json!(rate.parts())));
+        list.push(json!({ "field": "set_rate", "task": task, "limit": limit }));
+    }
+    list
 }
 
 pub(super) async fn limits(store: &RedisStore, queue: &QueueName) -> Result<QueueLimits> {
-    const OPERATION: &str = "limits";
-    let mut call = LIBRARY.get_limits.call(&store.keys.root(queue));
-    call.arg(QueuedGroup::LISTED);
-    let answer = store.router.call(OPERATION, &LIBRARY.get_limits, &call).await?;
-    let detail = || format!("the limits of {queue:?} cannot be read");
-    let mut limits = read(queue, answer).ok_or_else(|| store.router.corrupt(OPERATION, detail()))?;
-    let stats = inspect::stats(store, queue).await?;
-    limits.depth = stats.backlog();
-    limits.running = stats.running;
-    Ok(limits)
+    let request = store.request(&LIBRARY.limits, queue).with(json!({ "groups": QueuedGroup::LISTED }));
+    request.send(&store.router).await?.read(format_args!("the limits of {queue:?}"), |reply| queue_limits(queue, reply))
 }
 
-/// The stored limits, see `lua/limits/config.lua`.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct StoredConfig {
-    /// Time, actor and reason.
-    paused: Option<(i64, String, String)>,
-    depth: Option<u32>,
-    concurrency: Option<u32>,
-    rate: Option<[u32; 3]>,
-    declared: BTreeMap<String, u32>,
-    set: BTreeMap<String, i64>,
-    declared_rate: BTreeMap<String, [u32; 3]>,
-    /// The parts of a rate, or -1.
-    set_rate: BTreeMap<String, serde_json::Value>,
-    held: BTreeMap<String, i64>,
-    groups: BTreeMap<String, [u32; 4]>,
+fn queue_limits(queue: &QueueName, fields: Fields<'_>) -> Option<QueueLimits> {
+    let mut tasks: Vec<_> = fields.objects("tasks").map(task_limit).collect::<Option<_>>()?;
+    tasks.sort_by(|one, other| one.task.cmp(&other.task));
+    Some(QueueLimits {
+        paused: match fields.object("paused") {
+            Some(fields) => Some(pause(fields)?),
+            None => None,
+        },
+        max_depth: fields.get("max_depth"),
+        concurrency: fields.get("concurrency"),
+        rate: fields.get("rate").map(Rate::of_parts),
+        // It is negative if a counter was changed by hand.
+        depth: fields.get("depth").unwrap_or(0),
+        running: fields.get("running")?,
+        held_group_count: fields.get("held_group_count")?,
+        held_groups: fields.objects("held_groups").map(|group| held_group(queue, group)).collect::<Option<_>>()?,
+        tasks,
+        _non_exhaustive: NonExhaustive,
+    })
 }
 
-fn read(queue: &QueueName, answer: Value) -> Option<QueueLimits> {
-    let mut values = reply::list(answer)?.into_iter();
-    let stored: StoredConfig = serde_json::from_slice(&reply::bytes(values.next()?)?).ok()?;
-    let (held_group_count, held_groups) = held_groups(queue, reply::list(values.next()?)?)?;
-    let mut limits = QueueLimits {
-        held_group_count,
-        held_groups,
-        paused: stored.paused.map(|(since, actor, reason)| PauseInfo {
-            since: Timestamp::from_millis(since),
-            actor: Actor::new(actor, reason),
-            _non_exhaustive: NonExhaustive,
-        }),
-        max_depth: stored.depth,
-        concurrency: stored.concurrency,
-        rate: stored.rate.map(Rate::of_parts),
-        ..QueueLimits::default()
-    };
-    let count = |value: Option<Value>| u64::try_from(reply::int(&value?)?).ok();
-    while let Some(task) = values.next() {
-        let task = reply::text(task)?;
-        limits.tasks.push(TaskLimit {
-            declared_concurrency: stored.declared.get(&task).copied(),
-            concurrency_override: stored
-                .set
-                .get(&task)
-                .map(|&limit| u32::try_from(limit).map_or(Limit::Unlimited, Limit::AtMost)),
-            declared_rate: stored.declared_rate.get(&task).copied().map(Rate::of_parts),
-            rate_override: stored.set_rate.get(&task).map(|rate| {
-                let parts = serde_json::from_value(rate.clone());
-                parts.map_or(Limit::Unlimited, |parts| Limit::AtMost(Rate::of_parts(parts)))
-            }),
-            groups: stored.groups.get(&task).copied().map(GroupLimits::read),
-            rate_limited_until: stored.held.get(&task).copied().map(Timestamp::from_millis),
-            running: count(values.next())?,
-            throttled: count(values.next())?,
-            queued_groups: count(values.next())?,
-            busiest_groups: groups(reply::list(values.next()?)?)?,
-            task,
-            _non_exhaustive: NonExhaustive,
-        });
-    }
-    limits.tasks.sort_by(|a, b| a.task.cmp(&b.task));
-    Some(limits)
+fn pause(fields: Fields<'_>) -> Option<PauseInfo> {
+    let actor = Actor::new(fields.text("actor")?, fields.text("reason")?);
+    Some(PauseInfo { since: fields.time("since")?, actor, _non_exhaustive: NonExhaustive })
 }
 
-/// Parses the list of `order.held_groups`.
-fn held_groups(queue: &QueueName, values: Vec<Value>) -> Option<(u64, Vec<HeldGroup>)> {
-    let mut values = values.into_iter();
-    let count = u64::try_from(reply::int(&values.next()?)?).ok()?;
-    let mut groups = Vec::new();
-    while let Some(id) = values.next() {
-        groups.push(HeldGroup {
-            dead_letter: task_format::task_id(queue, &reply::text(id)?)?,
-            since: Timestamp::from_millis(reply::int(&values.next()?)?),
-            task: reply::lossy_text(values.next()?)?,
-            group: reply::lossy_text(values.next()?)?,
-            waiting: u64::try_from(reply::int(&values.next()?)?).ok()?,
-            _non_exhaustive: NonExhaustive,
-        });
-    }
-    Some((count, groups))
+fn task_limit(fields: Fields<'_>) -> Option<TaskLimit> {
+    let is_lifted = |name| fields.get(name) == Some(UNLIMITED);
+    let concurrency = fields.get("concurrency_override").map(Limit::AtMost);
+    let rate = fields.get("rate_override").map(Rate::of_parts).map(Limit::AtMost);
+    Some(TaskLimit {
+        task: fields.get("task")?,
+        declared_concurrency: fields.get("declared_concurrency"),
+        concurrency_override: if is_lifted("concurrency_override") { Some(Limit::Unlimited) } else { concurrency },
+        declared_rate: fields.get("declared_rate").map(Rate::of_parts),
+        rate_override: if is_lifted("rate_override") { Some(Limit::Unlimited) } else { rate },
+        groups: fields.get("groups").map(GroupLimits::read),
+        rate_limited_until: fields.time("rate_limited_until"),
+        running: fields.get("running")?,
+        throttled: fields.get("throttled")?,
+        queued_groups: fields.get("queued_groups")?,
+        busiest_groups: fields.objects("busiest_groups").map(queued_group).collect::<Option<_>>()?,
+        _non_exhaustive: NonExhaustive,
+    })
 }
 
-fn groups(values: Vec<Value>) -> Option<Vec<QueuedGroup>> {
-    let mut values = values.into_iter();
-    let mut groups = Vec::new();
-    while let Some(group) = values.next() {
-        let queued = u64::try_from(reply::int(&values.next()?)?).ok()?;
-        let held_until = Some(reply::int(&values.next()?)?).filter(|time| *time > 0).map(Timestamp::from_millis);
-        groups.push(QueuedGroup {
-            group: reply::lossy_text(group)?,
-            queued,
-            rate_limited_until: held_until,
-            _non_exhaustive: NonExhaustive,
-        });
-    }
-    Some(groups)
+fn held_group(queue: &QueueName, fields: Fields<'_>) -> Option<HeldGroup> {
+    Some(HeldGroup {
+        dead_letter: fields.task_id(queue, "dead_letter")?,
+        since: fields.time("since")?,
+        task: fields.get("task")?,
+        group: fields.get("group")?,
+        waiting: fields.get("waiting")?,
+        _non_exhaustive: NonExhaustive,
+    })
+}
+
+fn queued_group(fields: Fields<'_>) -> Option<QueuedGroup> {
+    Some(QueuedGroup {
+        group: fields.get("group")?,
+        queued: fields.get("queued")?,
+        rate_limited_until: fields.time("rate_limited_until"),
+        _non_exhaustive: NonExhaustive,
+    })
 }

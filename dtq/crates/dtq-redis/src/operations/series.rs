@@ -1,62 +1,56 @@
 //! Writes and reads time series. `lua/series.lua` describes their keys.
 
-use dtq_core::store::point_text::{self, Addition};
-use dtq_core::store::{BATCH, Measurement, Result, SeriesQuery, SeriesSelector, StoredPoints};
+use dtq_core::store::{BATCH, Measurement, Result, SeriesQuery, SeriesSelector, StoredPoints, point_text};
 use dtq_core::types::{QueueName, SeriesSpan, Timestamp};
-use redis::{Cmd, Value};
+use serde_json::{Value, json};
 
+use crate::RedisStore;
 use crate::library::LIBRARY;
-use crate::{RedisStore, reply, task_format};
+use crate::protocol::Fields;
+use crate::task_format::millis;
 
 pub(super) async fn add(store: &RedisStore, queue: &QueueName, measurement: &Measurement) -> Result<()> {
     for additions in point_text::additions(measurement).chunks(BATCH) {
-        let mut call = LIBRARY.add_to_series.call(&store.keys.root(queue));
-        call.arg(point_text::MAXIMA);
-        for Addition { task, span, numbers } in additions {
-            with_span(&mut call, *span).arg(task).arg(task_format::json(numbers));
-        }
-        store.router.call("add_to_series", &LIBRARY.add_to_series, &call).await?;
+        let additions =
+            additions.iter().map(|one| json!({ "span": span(one.span), "task": one.task, "numbers": one.numbers }));
+        let fields = json!({ "maxima": point_text::MAXIMA, "additions": Value::from_iter(additions) });
+        store.request(&LIBRARY.add_to_series, queue).with(fields).send(&store.router).await?;
     }
     Ok(())
 }
 
-fn with_span(call: &mut Cmd, span: SeriesSpan) -> &mut Cmd {
-    call.arg(span.as_str()).arg(task_format::millis(span.step())).arg(span.points())
+fn span(span: SeriesSpan) -> Value {
+    json!({ "name": span.as_str(), "step": millis(span.step()), "points": span.points() })
 }
 
 pub(super) async fn read(store: &RedisStore, query: &SeriesQuery) -> Result<StoredPoints> {
-    const OPERATION: &str = "series";
     let task = match &query.of {
         SeriesSelector::Queue => Some(""),
         SeriesSelector::Task(name) => Some(name.as_str()),
         SeriesSelector::EachTask => None,
     };
-    let mut call = LIBRARY.series.call(&store.keys.root(&query.queue));
-    with_span(&mut call, query.span).arg(query.steps).arg(task);
-    points(query, store.router.call(OPERATION, &LIBRARY.series, &call).await?)
-        .ok_or_else(|| store.router.corrupt(OPERATION, format!("the series of {:?} cannot be read", query.queue)))
+    let fields = json!({ "span": span(query.span), "steps": query.steps, "task": task });
+    let reply = store.request(&LIBRARY.series, &query.queue).with(fields).send(&store.router).await?;
+    reply.read(format_args!("the series of {:?}", query.queue), |reply| points(query, reply))
 }
 
-fn points(query: &SeriesQuery, answer: Value) -> Option<StoredPoints> {
-    let mut values = reply::list(answer)?.into_iter();
-    let now = Timestamp::from_millis(reply::int(&values.next()?)?);
+fn points(query: &SeriesQuery, reply: Fields<'_>) -> Option<StoredPoints> {
+    let now = reply.time("now")?;
     let mut points = Vec::new();
-    while let (Some(task), Some(series)) = (values.next(), values.next()) {
-        let task = reply::text(task)?;
+    for series in reply.objects("series") {
+        let task: String = series.get("task")?;
         // A damaged point counts as missing.
-        let point = |text: String| {
+        let point = |text: &str| {
             let (at, numbers) = text.split_once(' ')?;
             let at =
                 Some(Timestamp::from_millis(at.parse().ok()?)).filter(|at| (query.start(now)..=now).contains(at))?;
             Some((task.clone(), point_text::read(at, numbers)?))
         };
-        points.extend(reply::list(series)?.into_iter().filter_map(reply::text).filter_map(point));
+        points.extend(series.texts("values").filter_map(point));
     }
     Some(StoredPoints { points, now })
 }
 
 pub(super) async fn try_lock_sampling(store: &RedisStore) -> Result<Option<Timestamp>> {
-    let call = LIBRARY.try_lock_sampling.call(&store.keys.fleet());
-    let answer = store.router.call("try_lock_sampling", &LIBRARY.try_lock_sampling, &call).await?;
-    Ok(reply::int(&answer).map(Timestamp::from_millis))
+    Ok(store.fleet_request(&LIBRARY.try_lock_sampling).send(&store.router).await?.fields().time("now"))
 }

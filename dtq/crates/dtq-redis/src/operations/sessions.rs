@@ -3,29 +3,22 @@
 use std::time::Duration;
 
 use dtq_core::store::{MAX_SESSIONS, Result, SessionId};
-use redis::{Cmd, Value};
+use serde_json::json;
 
-use crate::library::{Function, LIBRARY};
-use crate::{RedisStore, task_format};
+use crate::RedisStore;
+use crate::library::LIBRARY;
+use crate::task_format::millis;
 
-pub(super) async fn start(store: &RedisStore, session: &SessionId, ttl: Duration) -> Result<()> {
-    let mut call = call(store, &LIBRARY.start_session, session);
-    call.arg(task_format::millis(ttl)).arg(MAX_SESSIONS);
-    store.router.call("start_session", &LIBRARY.start_session, &call).await.map(drop)
+pub(super) async fn set(
+    store: &RedisStore,
+    SessionId { owner, hash }: &SessionId,
+    ttl: Option<Duration>,
+) -> Result<()> {
+    let fields = json!({ "owner": owner, "hash": hash, "ttl": ttl.map(millis), "max_sessions": MAX_SESSIONS });
+    store.fleet_request(&LIBRARY.set_session).with(fields).send(&store.router).await.map(drop)
 }
 
-pub(super) async fn exists(store: &RedisStore, session: &SessionId) -> Result<bool> {
-    let call = call(store, &LIBRARY.has_session, session);
-    Ok(matches!(store.router.call("has_session", &LIBRARY.has_session, &call).await?, Value::Int(1)))
-}
-
-pub(super) async fn end(store: &RedisStore, session: &SessionId) -> Result<()> {
-    let call = call(store, &LIBRARY.end_session, session);
-    store.router.call("end_session", &LIBRARY.end_session, &call).await.map(drop)
-}
-
-fn call(store: &RedisStore, function: &Function, session: &SessionId) -> Cmd {
-    let mut call = function.call(&store.keys.fleet());
-    call.arg(&session.owner).arg(&session.hash);
-    call
+pub(super) async fn exists(store: &RedisStore, SessionId { owner, hash }: &SessionId) -> Result<bool> {
+    let request = store.fleet_request(&LIBRARY.has_session).with(json!({ "owner": owner, "hash": hash }));
+    Ok(request.send(&store.router).await?.fields().flag("is_valid"))
 }

@@ -132,8 +132,7 @@ fn write_transition(command: &mut Cmd, transition: &Transition) {
     match transition {
         Transition::Succeeded { result: None } => command.arg("succeeded").arg("").arg("").arg(""),
         Transition::Succeeded { result: Some(result) } => {
-            // The prefix distinguishes an empty result from no result.
-            command.arg("succeeded").arg("").arg("").arg([b"=", &result[..]].concat())
+            command.arg("succeeded").arg("").arg("result").arg(&result[..])
         }
         Transition::Retry { delay, failure } | Transition::RateLimited { delay, failure } => command
             .arg(if matches!(transition, Transition::Retry { .. }) { "retry" } else { "rate_limited" })

@@ -10,21 +10,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
-use dtq_core::internal::lock;
+use dtq_core::internal::{boxed, join_boxed, lock};
 use dtq_core::store::Result;
 use dtq_core::types::QueueName;
-use futures_util::future::join_all;
+use serde_json::{Value, json};
 
 use crate::connection::router::Router;
 use crate::key_names::Keys;
 use crate::library::LIBRARY;
-use crate::reply;
+use crate::protocol::{Fields, Reply, Request};
 
-const OPERATION: &str = "exchange";
-
-/// The number of parts of a reply before its transfers.
-const HEADER: usize = 2;
 /// The calls of one exchange. Without a limit, an exchange between busy queues would never end.
 const MAX_CALLS: usize = 16;
 /// How long a workflow waits for the cancellation of its steps to reach their queues.
@@ -67,17 +62,17 @@ impl Exchanges {
             requested
         };
         let exchanges = self.clone();
-        self.router.runtime().spawn(async move {
+        self.router.runtime().spawn(boxed(async move {
             while exchanges.take_request(&pair, &requested) {
                 exchanges.finish(&pair[0], &pair[1]).await;
             }
-        });
+        }));
     }
 
     /// Exchanges the transfers for some peers, and waits for that up to [`FLUSH_TIMEOUT`]. The rest follows in the background,
     /// so that a peer that is down does not stop the caller.
     pub(crate) async fn flush(self: &Arc<Self>, queue: &QueueName, peers: &BTreeSet<QueueName>) {
-        let exchanges = join_all(peers.iter().map(|peer| self.finish(queue, peer)));
+        let exchanges = join_boxed(peers.iter().map(|peer| self.finish(queue, peer)));
         if tokio::time::timeout(FLUSH_TIMEOUT, exchanges).await.is_err() {
             peers.iter().for_each(|peer| self.start(queue, peer));
         }
@@ -116,34 +111,36 @@ impl Exchanges {
     /// 3. peer: the transfer `enqueued`
     /// 4. queue, then peer: no transfers
     async fn run(&self, queue: &QueueName, peer: &QueueName) -> Result<Remaining> {
-        let mut reply = self.call(peer, queue, &[]).await?;
+        let mut reply = self.call(peer, queue, None).await?;
         let mut other_is_empty = false;
         for (to, from) in [(queue, peer), (peer, queue)].into_iter().cycle().take(MAX_CALLS) {
-            reply = self.call(to, from, &reply).await?;
-            match reply.len() {
-                // The call refused the transfers, see `lua/operations/exchange.lua`.
-                0 => return Ok(Remaining::ToOthers),
-                HEADER if other_is_empty => return Ok(Remaining::Nothing),
-                parts => other_is_empty = parts == HEADER,
+            reply = self.call(to, from, reply.fields().object("batch")).await?;
+            // Without a batch, the call refused the transfers: see `lua/operations/exchange.lua`.
+            let Some(batch) = reply.fields().object("batch") else { return Ok(Remaining::ToOthers) };
+            let is_empty = batch.list("transfers").is_empty();
+            if is_empty && other_is_empty {
+                return Ok(Remaining::Nothing);
             }
+            other_is_empty = is_empty;
         }
         Ok(Remaining::More)
     }
 
-    async fn call(&self, queue: &QueueName, peer: &QueueName, reply_of_peer: &[Bytes]) -> Result<Vec<Bytes>> {
-        let mut call = LIBRARY.exchange.call(&self.keys.root(queue));
-        call.arg(self.router.options().event_log_size).arg(peer.as_str());
-        for part in reply_of_peer {
-            call.arg(&part[..]);
-        }
-        let parts = reply::list(self.router.call(OPERATION, &LIBRARY.exchange, &call).await?);
-        let parts: Option<Vec<_>> = parts.and_then(|parts| parts.into_iter().map(reply::bytes).collect());
-        let Some((errors, for_peer)) = parts.as_deref().and_then(<[_]>::split_first) else {
-            return Err(self.router.corrupt(OPERATION, "an unexpected reply"));
-        };
-        for error in String::from_utf8_lossy(errors).lines() {
+    async fn call(&self, queue: &QueueName, peer: &QueueName, batch: Option<Fields<'_>>) -> Result<Reply<'_>> {
+        let mut request = Request::new(&LIBRARY.exchange, self.keys.root(queue));
+        let batch = batch.map(|batch| attach_batch(&mut request, batch));
+        let reply = request.with(json!({ "peer": peer, "batch": batch })).send(&self.router).await?;
+        for error in reply.fields().texts("errors") {
             tracing::error!(%queue, %peer, error, "workflow transfer failed; later transfers continue");
         }
-        Ok(for_peer.to_vec())
+        Ok(reply)
     }
+}
+
+/// Copies a batch from the reply of one queue to the request for the other.
+fn attach_batch(request: &mut Request, batch: Fields<'_>) -> Value {
+    let transfers = batch.objects("transfers").map(|transfer| {
+        json!({ "id": transfer.text("id"), "text": transfer.attachment("text").map(|text| request.attach(text)) })
+    });
+    json!({ "applied": batch.text("applied"), "read_after": batch.text("read_after"), "transfers": Value::from_iter(transfers) })
 }

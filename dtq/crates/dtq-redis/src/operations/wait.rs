@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use dtq_core::internal::lock;
+use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{ClaimKind, Result, StoreError, WaitRequest};
 use dtq_core::types::QueueName;
 use futures_util::future::select_all;
@@ -139,7 +139,7 @@ impl Waiters {
         let router = self.router.clone();
         let watchers = self.watchers.clone();
         let shared = watcher.clone();
-        let task = self.router.runtime().spawn(async move {
+        let task = self.router.runtime().spawn(boxed(async move {
             loop {
                 shared.watch(&router).await;
                 let mut watchers = lock(&watchers);
@@ -149,7 +149,7 @@ impl Waiters {
                     return;
                 }
             }
-        });
+        }));
         Watched { watcher, task }
     }
 }
@@ -317,12 +317,12 @@ impl Drop for Token {
         }
         let router = self.router.clone();
         let key = std::mem::take(&mut self.key);
-        self.router.runtime().spawn(async move {
+        self.router.runtime().spawn(boxed(async move {
             let mut notify = redis::cmd("ZADD");
             notify.arg(key).arg(0).arg("claim");
             if let Err(error) = router.run(OPERATION, &notify).await {
                 tracing::debug!(%error, "notification could not be passed on");
             }
-        });
+        }));
     }
 }

@@ -7,65 +7,63 @@ use dtq_core::store::{
     SignalOutcome, SignalRequest,
 };
 use dtq_core::types::{NewTask, QueueName, TaskId, Timestamp};
-use redis::{Cmd, Value};
-use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::enqueue;
+use crate::RedisStore;
 use crate::lease_token::Token;
 use crate::library::LIBRARY;
-use crate::task_format::{self, json};
-use crate::{RedisStore, reply};
+use crate::protocol::{Fields, Request};
+use crate::task_format::{self, millis};
 
 /// The first and the last cursor of `HSCAN`.
 const SCAN_BOUNDARY: &str = "0";
 
 pub(super) async fn history(store: &RedisStore, workflow: &TaskId, after: &HistoryCursor) -> Result<History> {
-    const OPERATION: &str = "history";
-    let unreadable = || store.router.corrupt(OPERATION, format!("the history of {workflow} cannot be read"));
     let mut history = History { end: after.clone(), ..History::default() };
     loop {
-        let mut call = LIBRARY.history.call(&store.keys.root(workflow.queue()));
-        call.arg(task_format::place(workflow)).arg(history.end.position).arg(&history.end.fingerprint);
-        let answer = store.router.call(OPERATION, &LIBRARY.history, &call).await?;
-        let (mut page, has_more) = read_page(answer).ok_or_else(unreadable)?;
-
+        let fields = json!({ "id": task_format::place(workflow), "cursor": history_cursor(&history.end) });
+        let reply = store.request(&LIBRARY.history, workflow.queue()).with(fields).send(&store.router).await?;
+        let mut page = reply.read(format_args!("the history of {workflow}"), read_page)?;
         // The page begins at zero if the history was replaced meanwhile.
         if page.start() > 0 {
             history.entries.append(&mut page.entries);
             page.entries = history.entries;
         }
         history = page;
-        if !has_more {
+        if !reply.fields().flag("has_more") {
             return Ok(history);
         }
     }
 }
 
-/// Parses a page of a history, and whether there may be more.
-fn read_page(answer: Value) -> Option<(History, bool)> {
-    let mut values = reply::list(answer)?.into_iter();
-    let now = Timestamp::from_millis(reply::int(&values.next()?)?);
-    let mut count = || u64::try_from(reply::int(&values.next()?)?).ok();
-    let writes = count()?;
-    let wakes = count()?;
-    let signals = count()?;
-    let position = usize::try_from(count()?).ok()?;
-    let end = HistoryCursor { position, fingerprint: reply::text(values.next()?)? };
-    let has_more = values.next()? == Value::Int(1);
-    let entries = reply::list(values.next()?)?.into_iter().map(read_entry).collect::<Option<_>>()?;
-    Some((History { entries, end, now, writes, wakes, signals }, has_more))
+fn history_cursor(HistoryCursor { position, fingerprint }: &HistoryCursor) -> Value {
+    json!({ "position": position, "fingerprint": fingerprint })
 }
 
-fn read_entry(value: Value) -> Option<(Timestamp, HistoryEntry)> {
-    let text = reply::lossy_text(value)?;
+fn read_page(page: Fields<'_>) -> Option<History> {
+    Some(History {
+        entries: page.attachments.iter().map(|entry| read_entry(&String::from_utf8_lossy(entry))).collect(),
+        end: HistoryCursor { position: page.get("position")?, fingerprint: page.get("fingerprint")? },
+        now: page.time("now")?,
+        writes: page.get("writes")?,
+        wakes: page.get("wakes")?,
+        signals: page.get("signals")?,
+    })
+}
+
+fn read_entry(text: &str) -> (Timestamp, HistoryEntry) {
     // Without its time, an entry is damaged.
     let parts = text.split_once(' ').and_then(|(at, entry)| Some((at.parse().ok()?, entry)));
     let (at, entry) = parts.unwrap_or_default();
-    Some((Timestamp::from_millis(at), HistoryEntry::read(entry)))
+    (Timestamp::from_millis(at), HistoryEntry::read(entry))
+}
+
+pub(super) fn attach_entry(request: &mut Request, entry: &HistoryEntry) -> usize {
+    request.attach(task_format::json(entry).into())
 }
 
 pub(super) async fn advance(store: &RedisStore, advance: AdvanceRequest) -> Result<bool> {
-    const OPERATION: &str = "advance";
     let AdvanceRequest {
         lease,
         read,
@@ -84,81 +82,67 @@ pub(super) async fn advance(store: &RedisStore, advance: AdvanceRequest) -> Resu
         enqueue::list_queue_once(store, other).await?;
     }
 
-    let mut call = LIBRARY.advance.call(&store.keys.root(queue));
-    call.arg(store.router.options().event_log_size).arg(token.entry).arg(token.task).arg(token.worker);
-    call.arg(read.position).arg(read.fingerprint).arg(writes).arg(handled_signals);
-    call.arg(json(&HistoryEntry::Worker(entry))).arg(u8::from(has_unreadable_signals));
-    match &replace {
-        Some(replacement) => write_replacement(&mut call, replacement),
-        None => {
-            call.arg(if compensates { "compensate" } else { "append" });
-            write_tasks(&mut call, &tasks, store.router.is_cluster().then_some(queue));
-        }
-    }
+    let mut request = store.request(&LIBRARY.advance, queue);
+    let cluster_queue = store.router.is_cluster().then_some(queue);
+    let fields = json!({
+        "lease": token.to_json(),
+        "cursor": history_cursor(&read),
+        "writes": writes,
+        "handled_signals": handled_signals,
+        "has_unreadable_signals": has_unreadable_signals,
+        "compensates": compensates && replace.is_none(),
+        "entry": attach_entry(&mut request, &HistoryEntry::Worker(entry)),
+        "replacement": replace.map(|replacement| attach_replacement(&mut request, replacement)),
+        "steps": Value::from_iter(tasks.iter().map(|task| attach_step(&mut request, task, cluster_queue))),
+    });
 
-    let answer = store.router.call(OPERATION, &LIBRARY.advance, &call).await?;
+    let reply = request.with(fields).send(&store.router).await?;
     if store.router.is_cluster() {
         others.into_iter().for_each(|peer| store.exchanges.start(queue, peer));
     }
-    Ok(answer == Value::Int(1))
+    Ok(reply.fields().flag("is_applied"))
 }
 
-fn write_replacement(call: &mut Cmd, Replacement { kept, payload }: &Replacement) {
-    let with_hash = |payload: &[u8]| [task_format::payload_hash(payload).as_bytes(), b" ", payload].concat();
-    call.arg("replace").arg(payload.as_deref().map(with_hash).unwrap_or_default());
-    for (at, entry) in kept {
-        call.arg(format!("{} {}", at.as_millis(), json(entry)));
-    }
+fn attach_replacement(request: &mut Request, Replacement { kept, payload }: Replacement) -> Value {
+    let kept = kept.iter().map(|(at, entry)| json!({ "time": at.as_millis(), "entry": attach_entry(request, entry) }));
+    json!({
+        "kept": Value::from_iter(kept),
+        "payload_hash": payload.as_deref().map(task_format::payload_hash),
+        "payload": payload.map(|payload| request.attach(payload)),
+    })
 }
 
 /// `cluster_queue`: the queue of the workflow if the store is a cluster.
-fn write_tasks(call: &mut Cmd, tasks: &[NewTask], cluster_queue: Option<&QueueName>) {
-    for task in tasks {
-        call.arg(task.queue.as_str()).arg(task.priority.level()).arg(&task.task).arg(&task.payload[..]);
-        call.arg(task_format::options(task));
-        call.arg(match cluster_queue {
-            Some(queue) => task_format::enqueue_options_on_cluster(task, queue),
-            None => task_format::enqueue_options(task),
-        });
-    }
+fn attach_step(request: &mut Request, task: &NewTask, cluster_queue: Option<&QueueName>) -> Value {
+    let how = match cluster_queue {
+        Some(queue) => task_format::enqueue_options_on_cluster(task, queue),
+        None => task_format::enqueue_options(task),
+    };
+    json!({ "queue": task.queue, "task": request.attach_task(task, &task_format::options(task), &how) })
 }
 
-/// A link of `lua/workflows.lua`.
-#[derive(Deserialize)]
-struct Link {
-    queue: String,
-    /// `None` until the transfer that enqueues the task has been exchanged.
-    id: Option<String>,
+/// Reads the `queue` and the `id` of a task.
+fn task_in_any_queue(fields: Fields<'_>) -> Option<TaskId> {
+    fields.task_id(&QueueName::new(fields.text("queue")?).ok()?, "id")
 }
 
 pub(super) async fn unfinished_steps(store: &RedisStore, workflow: &TaskId) -> Result<Vec<(u32, TaskId)>> {
-    const OPERATION: &str = "steps";
-    let unreadable = || store.router.corrupt(OPERATION, format!("the steps of {workflow} cannot be read"));
     // A scan may return a field twice.
     let mut steps = BTreeSet::new();
     let mut cursor = SCAN_BOUNDARY.to_owned();
     loop {
-        let mut call = LIBRARY.steps.call(&store.keys.root(workflow.queue()));
-        call.arg(task_format::place(workflow)).arg(&cursor);
-        let answer = store.router.call(OPERATION, &LIBRARY.steps, &call).await?;
-        cursor = read_steps(answer, &mut steps).ok_or_else(unreadable)?;
+        let fields = json!({ "id": task_format::place(workflow), "cursor": cursor });
+        let reply = store.request(&LIBRARY.steps, workflow.queue()).with(fields).send(&store.router).await?;
+        cursor = reply.read(format_args!("the steps of {workflow}"), |reply| {
+            for step in reply.objects("steps") {
+                steps.insert((step.get("number")?, step.get::<u32>("part"), task_in_any_queue(step)?));
+            }
+            reply.get("cursor")
+        })?;
         if cursor == SCAN_BOUNDARY {
             return Ok(steps.into_iter().map(|(number, _, id)| (number, id)).collect());
         }
     }
-}
-
-/// Adds the number, the position and the task of each link to `steps`. Returns the next cursor.
-fn read_steps(answer: Value, steps: &mut BTreeSet<(u32, u32, TaskId)>) -> Option<String> {
-    let mut values = reply::list(answer)?.into_iter();
-    let cursor = reply::text(values.next()?)?;
-    for pair in reply::texts(values.next()?)?.chunks_exact(2) {
-        let (number, part) = pair[0].split_once('/').unwrap_or((&pair[0], "0"));
-        let Link { queue, id: Some(id) } = serde_json::from_str(&pair[1]).ok()? else { continue };
-        let task = task_format::task_id(&QueueName::new(&queue).ok()?, &id)?;
-        steps.insert((number.parse().ok()?, part.parse().ok()?, task));
-    }
-    Some(cursor)
 }
 
 pub(super) async fn with_unreadable_signals(
@@ -166,79 +150,62 @@ pub(super) async fn with_unreadable_signals(
     queue: &QueueName,
     limit: usize,
 ) -> Result<Vec<TaskId>> {
-    const OPERATION: &str = "with_unreadable_signals";
-    let mut call = LIBRARY.with_unreadable_signals.call(&store.keys.root(queue));
-    let answer = store.router.call(OPERATION, &LIBRARY.with_unreadable_signals, call.arg(limit)).await?;
-    let ids = reply::texts(answer).ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
-    Ok(ids.iter().filter_map(|id| task_format::task_id(queue, id)).collect())
+    let request = store.request(&LIBRARY.with_unreadable_signals, queue).with(json!({ "limit": limit }));
+    let reply = request.send(&store.router).await?;
+    Ok(reply.fields().texts("ids").filter_map(|id| task_format::task_id(queue, id)).collect())
 }
 
 pub(super) async fn due_kept_steps(store: &RedisStore, queue: &QueueName) -> Result<Vec<KeptStep>> {
-    const OPERATION: &str = "due_kept_steps";
-    let mut call = LIBRARY.due_kept_steps.call(&store.keys.root(queue));
-    call.arg(task_format::millis(KeptStep::MIN_PAUSE)).arg(task_format::millis(KeptStep::MAX_PAUSE));
-    let answer = store.router.call(OPERATION, &LIBRARY.due_kept_steps, &call).await?;
-    let rows: Vec<(String, i64, String, String, u32)> =
-        redis::from_redis_value(answer).map_err(|_| store.router.corrupt(OPERATION, "an unexpected reply"))?;
-
-    let step = |(id, finished_at, workflow_queue, workflow, number): (String, i64, String, String, u32)| {
+    let pauses = json!({ "min_pause": millis(KeptStep::MIN_PAUSE), "max_pause": millis(KeptStep::MAX_PAUSE) });
+    let reply = store.request(&LIBRARY.due_kept_steps, queue).with(pauses).send(&store.router).await?;
+    let read = |step: Fields<'_>| {
         Some(KeptStep {
-            id: task_format::task_id(queue, &id)?,
-            finished_at: Timestamp::from_millis(finished_at),
-            workflow: task_format::task_id(&QueueName::new(&workflow_queue).ok()?, &workflow)?,
-            number,
+            id: step.task_id(queue, "id")?,
+            finished_at: step.time("finished_at")?,
+            workflow: task_in_any_queue(step.object("workflow")?)?,
+            number: step.get("number")?,
         })
     };
     // If the id of its workflow is damaged, the step is kept for the full 30 days.
-    Ok(rows.into_iter().filter_map(step).collect())
+    Ok(reply.fields().objects("steps").filter_map(read).collect())
 }
 
 pub(super) async fn delete_kept_steps(store: &RedisStore, queue: &QueueName, steps: &[KeptStep]) -> Result<()> {
-    let mut call = LIBRARY.delete_kept_steps.call(&store.keys.root(queue));
-    for step in steps {
-        call.arg(task_format::place(&step.id)).arg(step.finished_at.as_millis());
-    }
-    store.router.call("delete_kept_steps", &LIBRARY.delete_kept_steps, &call).await.map(drop)
+    let step =
+        |step: &KeptStep| json!({ "id": task_format::place(&step.id), "finished_at": step.finished_at.as_millis() });
+    let fields = json!({ "steps": Value::from_iter(steps.iter().map(step)) });
+    store.request(&LIBRARY.delete_kept_steps, queue).with(fields).send(&store.router).await.map(drop)
 }
 
-pub(super) async fn cancel_steps(store: &RedisStore, request: &CancelStepsRequest) -> Result<()> {
-    const OPERATION: &str = "cancel_steps";
-    let Some(token) = Token::of(&request.lease) else { return Ok(()) };
-    let queue = request.lease.task_id.queue();
-    let numbers = match &request.numbers {
-        Some(numbers) => numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(" "),
-        None => "all".to_owned(),
-    };
-
+pub(super) async fn cancel_steps(
+    store: &RedisStore,
+    CancelStepsRequest { lease, numbers, reason, force }: &CancelStepsRequest,
+) -> Result<()> {
+    let Some(token) = Token::of(lease) else { return Ok(()) };
+    let queue = lease.task_id.queue();
     let mut peers = BTreeSet::new();
     let mut cursor = SCAN_BOUNDARY.to_owned();
     loop {
-        let mut call = LIBRARY.cancel_steps.call(&store.keys.root(queue));
-        call.arg(store.router.options().event_log_size).arg(token.task).arg(&cursor);
-        call.arg(&request.reason).arg(u8::from(request.force)).arg(&numbers).arg(token.entry).arg(token.worker);
-        let answer = store.router.call(OPERATION, &LIBRARY.cancel_steps, &call).await?;
-        let mut texts = reply::texts(answer).unwrap_or_default().into_iter();
-        cursor = texts.next().ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))?;
-        peers.extend(texts.filter_map(|peer| QueueName::new(&peer).ok()));
+        let fields =
+            json!({ "lease": token.to_json(), "cursor": cursor, "reason": reason, "force": force, "numbers": numbers });
+        let reply = store.request(&LIBRARY.cancel_steps, queue).with(fields).send(&store.router).await?;
+        cursor = reply.read("the cursor", |reply| reply.get("cursor"))?;
+        peers.extend(reply.fields().texts("peers").filter_map(|peer| QueueName::new(peer).ok()));
         if cursor == SCAN_BOUNDARY {
             break;
         }
     }
-
     store.exchanges.flush(queue, &peers).await;
     Ok(())
 }
 
 pub(super) async fn signal(store: &RedisStore, signal: SignalRequest) -> Result<SignalOutcome> {
-    const OPERATION: &str = "signal";
     let SignalRequest { workflow, id, name, value } = signal;
-    let mut call = LIBRARY.signal.call(&store.keys.root(workflow.queue()));
-    call.arg(store.router.options().event_log_size).arg(task_format::place(&workflow));
-    call.arg(id).arg(json(&HistoryEntry::Signal { name, value }));
-
-    let answer = enqueue::repeat_once(|| store.replicated.call(OPERATION, &LIBRARY.signal, &call)).await?;
-    let outcome = reply::text(answer).and_then(|word| read_signal_outcome(&word));
-    outcome.ok_or_else(|| store.router.corrupt(OPERATION, "an unexpected reply"))
+    let mut request = store.request(&LIBRARY.signal, workflow.queue());
+    let entry = attach_entry(&mut request, &HistoryEntry::Signal { name, value });
+    let request = request.with(json!({ "id": task_format::place(&workflow), "token": id, "entry": entry }));
+    let reply = enqueue::repeat_once(|| request.send(&store.replicated)).await?;
+    reply.read("the outcome", |reply| read_signal_outcome(reply.text("outcome")?))
 }
 
 pub(super) fn read_signal_outcome(word: &str) -> Option<SignalOutcome> {

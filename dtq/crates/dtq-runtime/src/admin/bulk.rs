@@ -267,7 +267,7 @@ impl BulkAction {
         tasks.filter.status = statuses.collect();
 
         // Workers take the oldest tasks, so a cancellation starts with the newest. The other actions keep the order.
-        tasks.order = if action.cancels() { ListOrder::NewestFirst } else { ListOrder::Any };
+        tasks.order = if action.cancels() { ListOrder::NewestFirst } else { ListOrder::OldestFirst };
         let as_of = match as_of {
             Some(as_of) => as_of,
             None => store_time(&tasks).await?,

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use dtq_core::internal::boxed;
 use dtq_core::store::{ListOrder, MAX_SCAN, StoreError, TaskPredicate, TaskQuery};
 use dtq_core::types::{NonExhaustive, QueueName, QueueStats, Status, TaskSummary, Timestamp};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::Tasks;
 use super::error_groups::{ErrorGroups, Grouper};
 use super::unavailable::Unavailable;
 
-/// The order of a listing without a status filter. The statuses that every store has an index for come first.
+/// The order of a listing without a status filter.
 const STATUS_ORDER: [Status; 10] = [
     Status::Running,
     Status::Retrying,
@@ -43,8 +45,8 @@ pub struct TaskPage {
     pub tasks: Vec<TaskSummary>,
     /// The cursor of the next page, or `None` on the last page.
     pub next: Option<String>,
-    /// True if the search stopped before the page was full, after about 25,000 tasks or five seconds; on Redis, a scan
-    /// of all keys finishes first. More tasks may match even if this page is empty: continue with `next`.
+    /// True if the search stopped before the page was full, after about 25,000 tasks or five seconds.
+    /// More tasks may match even if this page is empty: continue with `next`.
     pub incomplete: bool,
     #[doc(hidden)]
     pub _non_exhaustive: NonExhaustive,
@@ -73,8 +75,6 @@ pub struct Scan<'a> {
     counts: BTreeMap<QueueName, QueueStats>,
     /// The order of finished tasks.
     finished_order: ListOrder,
-    /// True if a page ends before the first status without an index.
-    is_index_only: bool,
     /// A queue whose clock is behind this time is an error.
     earliest_time: Option<Timestamp>,
 }
@@ -124,7 +124,6 @@ impl<'a> Scan<'a> {
             unavailable,
             counts: BTreeMap::new(),
             finished_order: tasks.order,
-            is_index_only: false,
             earliest_time: None,
         })
     }
@@ -163,24 +162,26 @@ impl<'a> Scan<'a> {
 
     /// Returns the next tasks, about `limit` at most, or `None` at the end. They have the same status and queue, and there may be
     /// none.
-    pub(super) async fn next(&mut self, limit: usize) -> Result<Option<Vec<TaskSummary>>, StoreError> {
-        let Some((status, queue)) = self.remaining.front().cloned() else { return Ok(None) };
-        let read = self.read(status, &queue, limit).await;
-        let read = match &mut self.unavailable {
-            Some(unavailable) => unavailable.skip(&self.tasks.client, &queue, read)?,
-            None => Some(read?),
-        };
+    pub(super) fn next(&mut self, limit: usize) -> BoxFuture<'_, Result<Option<Vec<TaskSummary>>, StoreError>> {
+        boxed(async move {
+            let Some((status, queue)) = self.remaining.front().cloned() else { return Ok(None) };
+            let read = self.read(status, &queue, limit).await;
+            let read = match &mut self.unavailable {
+                Some(unavailable) => unavailable.skip(&self.tasks.client, &queue, read)?,
+                None => Some(read?),
+            };
 
-        let Some((tasks, within)) = read else {
-            self.remaining.retain(|(_, other)| *other != queue);
-            self.within = None;
-            return Ok(Some(Vec::new()));
-        };
-        if within.is_none() {
-            self.remaining.pop_front();
-        }
-        self.within = within;
-        Ok(Some(tasks))
+            let Some((tasks, within)) = read else {
+                self.remaining.retain(|(_, other)| *other != queue);
+                self.within = None;
+                return Ok(Some(Vec::new()));
+            };
+            if within.is_none() {
+                self.remaining.pop_front();
+            }
+            self.within = within;
+            Ok(Some(tasks))
+        })
     }
 
     /// Makes one call to the store. Returns the tasks, and the store's cursor unless they are the last ones.
@@ -190,14 +191,7 @@ impl<'a> Scan<'a> {
         queue: &QueueName,
         limit: usize,
     ) -> Result<(Vec<TaskSummary>, Option<String>), StoreError> {
-        let store = self.tasks.client.store();
-        let is_empty = if self.counts.contains_key(queue) || store.has_index(status) {
-            !self.has_tasks(status, queue)
-        } else {
-            // Reading the counts is much cheaper than a scan of all keys.
-            store.stats(queue).await?.at_most(status) == 0
-        };
-        if is_empty {
+        if !self.has_tasks(status, queue) {
             return Ok((Vec::new(), None));
         }
 
@@ -210,7 +204,7 @@ impl<'a> Scan<'a> {
             limit,
             max_scan: self.tasks.max_scan,
         };
-        let listed = store.list(query).await?;
+        let listed = self.tasks.client.store().list(query).await?;
         let is_behind = self.earliest_time.is_some_and(|time| listed.now.plus(MAX_CLOCK_SKEW) < time);
         if is_behind && !listed.tasks.is_empty() {
             return Err(StoreError::ClockBehind(queue.clone()));
@@ -223,20 +217,12 @@ impl<'a> Scan<'a> {
         self.counts.get(queue).is_none_or(|counts| counts.at_most(status) > 0)
     }
 
-    /// Returns true if the next call would scan a status without an index, and the caller has ruled that out.
-    fn needs_forbidden_scan(&self) -> bool {
-        let needs_scan = |(status, queue): &(Status, QueueName)| {
-            !self.tasks.client.store().has_index(*status) && self.has_tasks(*status, queue)
-        };
-        self.is_index_only && self.remaining.front().is_some_and(needs_scan)
-    }
-
     /// Reads until the page is full, the listing ends, or the page has cost too much.
     pub async fn page(mut self, limit: usize) -> Result<TaskPage, StoreError> {
         let started = Instant::now();
         let mut tasks = Vec::new();
         let mut full_calls = 0;
-        while tasks.len() < limit && full_calls < MAX_FULL_CALLS && !self.needs_forbidden_scan() {
+        while tasks.len() < limit && full_calls < MAX_FULL_CALLS {
             let Some(found) = self.next(limit - tasks.len()).await? else { break };
             tasks.extend(found);
             full_calls += usize::from(self.within.is_some());
@@ -261,7 +247,6 @@ impl<'a> Scan<'a> {
     }
 
     pub(super) async fn count(mut self) -> Result<u64, StoreError> {
-        self.finished_order = ListOrder::Any;
         let mut count = 0;
         while let Some(found) = self.next(MAX_SCAN).await? {
             count += found.len() as u64;
@@ -271,7 +256,6 @@ impl<'a> Scan<'a> {
 
     /// Reads the remaining tasks, and groups them by their errors.
     pub async fn error_groups(mut self) -> Result<ErrorGroups, StoreError> {
-        self.finished_order = ListOrder::Any;
         let mut grouper = Grouper::default();
         while let Some(found) = self.next(MAX_SCAN).await? {
             found.into_iter().for_each(|task| grouper.add(task));
@@ -290,10 +274,5 @@ impl Scan<'_> {
     /// Lists finished tasks newest first, whatever the order of the others.
     pub fn latest_finished_first(self) -> Self {
         Self { finished_order: ListOrder::NewestFirst, ..self }
-    }
-
-    /// Ends the page as incomplete where the store would have to scan all of its keys.
-    pub fn index_only(self) -> Self {
-        Self { is_index_only: true, ..self }
     }
 }

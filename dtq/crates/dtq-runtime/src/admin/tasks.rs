@@ -26,8 +26,7 @@ use crate::client::{Client, Queue};
 /// # Ok(()) }
 /// ```
 ///
-/// A listing is ordered by status, and within a status by queue. Redis has no index of
-/// succeeded, failed, cancelled and expired tasks, so listing them scans all keys of the server in small steps.
+/// A listing is ordered by status, and within a status by queue.
 ///
 /// # Bulk actions
 ///

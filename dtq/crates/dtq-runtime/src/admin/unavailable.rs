@@ -31,9 +31,9 @@ impl Unavailable {
 
     /// Returns all queues. If the node with their list is down, records that and returns the queues of the other nodes.
     pub async fn queues(&mut self, client: &Client) -> Result<Vec<QueueName>, StoreError> {
-        match (self.skip(client, FLEET, client.queues().await)?, client.store().cluster()) {
-            (None, Some(cluster)) => cluster.reachable_queues().await,
-            (queues, _) => Ok(queues.unwrap_or_default()),
+        match self.skip(client, FLEET, client.queues().await)? {
+            Some(queues) => Ok(queues),
+            None => client.store().reachable_queues().await,
         }
     }
 
@@ -47,7 +47,7 @@ impl Client {
     /// Returns true if an error may concern only one node of a cluster.
     #[doc(hidden)]
     pub fn is_node_outage(&self, error: &StoreError) -> bool {
-        error.is_transient() && self.store().cluster().is_some()
+        error.is_transient() && self.store().location().is_cluster
     }
 
     /// Returns all queues, or `None` if the node with their list is down. Commands on one queue use it only for checks.

@@ -60,7 +60,7 @@ impl Batcher {
             }
             Turn::Later(reply) => {
                 let reply = reply.await.unwrap_or_else(|_| {
-                    let store = self.store.address().to_owned();
+                    let store = self.store.location().address.clone();
                     let detail = "the Tokio runtime of this call has shut down".into();
                     Err(StoreError::Unreachable { operation: "enqueue", store, detail, sent: true })
                 });

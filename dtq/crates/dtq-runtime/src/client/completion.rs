@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use dtq_core::internal::simulation::in_process;
-use dtq_core::internal::{backoff, lock};
+use dtq_core::internal::{backoff, boxed, lock};
 use dtq_core::store::{EventQuery, Store};
 use dtq_core::types::{Event, EventCursor, EventKind, QueueName, Status, TaskId};
 use tokio::runtime::{self, Handle};
@@ -88,7 +88,7 @@ impl CompletionWatcher {
             let guard = ReaderGuard { shared: shared.clone(), number: state.reader };
             // A runtime that is shutting down drops the task at once, and the guard then takes the lock.
             drop(state);
-            tokio::spawn(in_process(async move { read(&guard.shared).await }));
+            tokio::spawn(in_process(boxed(async move { read(&guard.shared).await })));
         } else {
             drop(state);
             if is_new_queue {

@@ -57,7 +57,7 @@ impl Candidates {
     fn of(client: &Client) -> Self {
         Self {
             first: client.clone(),
-            location: client.store().location(),
+            location: client.store().location().unique_name.clone(),
             other_location: None,
             has_keys: client.encoder.key_ring.has_keys(),
         }
@@ -136,7 +136,7 @@ fn connect_as_configured(enqueues: bool) -> Result<Client, StoreError> {
     let url = connect::configured_url()?;
     let is_new = enqueues && connect::missing_file(&url).is_some();
     let client = Client::connect(&url)?;
-    let store = client.store().address();
+    let store = client.store().location().address.as_str();
     if is_new {
         tracing::warn!(
             store,

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 
 use dtq_core::internal::labels::Labels;
-use dtq_core::internal::lock;
 use dtq_core::store::EnqueueOutcome;
 use dtq_core::types::NewTask;
 
-static COUNTS: LazyLock<Mutex<State>> = LazyLock::new(Mutex::default);
+/// Calls share the read lock, unless their task has no counter of its own.
+static COUNTS: LazyLock<RwLock<State>> = LazyLock::new(RwLock::default);
 
 #[derive(Default)]
 struct State {
@@ -27,13 +27,6 @@ pub(super) struct Counters {
 
 impl Counters {
     pub(super) fn of(tasks: &[NewTask]) -> Self {
-        let State { labels, counters } = &mut *lock(&COUNTS);
-        let counter = |task: &NewTask| {
-            let queue = labels.queues.value(task.queue.as_str());
-            let task = labels.tasks.value(&task.task);
-            let known = counters.get(queue).and_then(|tasks| tasks.get(task)).cloned();
-            known.unwrap_or_else(|| counters.entry(queue.into()).or_default().entry(task.into()).or_default().clone())
-        };
         let mut all = tasks.iter().map(counter);
         Self { first: all.next(), others: all.collect() }
     }
@@ -46,9 +39,19 @@ impl Counters {
     }
 }
 
+fn counter(task: &NewTask) -> Arc<AtomicU64> {
+    let find = |state: &State| state.counters.get(task.queue.as_str())?.get(&task.task).cloned();
+    if let Some(known) = find(&COUNTS.read().unwrap_or_else(PoisonError::into_inner)) {
+        return known;
+    }
+    let State { labels, counters } = &mut *COUNTS.write().unwrap_or_else(PoisonError::into_inner);
+    let of_queue = counters.entry(labels.queues.value(task.queue.as_str()).into()).or_default();
+    of_queue.entry(labels.tasks.value(&task.task).into()).or_default().clone()
+}
+
 /// Reserves label values for a task of this program and its queue.
 pub fn reserve(queue: &str, task: &str) {
-    let labels = &mut lock(&COUNTS).labels;
+    let labels = &mut COUNTS.write().unwrap_or_else(PoisonError::into_inner).labels;
     labels.queues.reserve(queue);
     labels.tasks.reserve(task);
 }
@@ -56,7 +59,7 @@ pub fn reserve(queue: &str, task: &str) {
 /// Returns the queue, the task name and the value of each counter.
 pub fn all() -> Vec<(String, String, u64)> {
     let mut all = Vec::new();
-    for (queue, tasks) in &lock(&COUNTS).counters {
+    for (queue, tasks) in &COUNTS.read().unwrap_or_else(PoisonError::into_inner).counters {
         all.extend(tasks.iter().map(|(task, count)| (queue.clone(), task.clone(), count.load(Ordering::Relaxed))));
     }
     all

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dtq_core::internal::codec;
-use dtq_core::store::{CancelOutcome, StoreError};
+use dtq_core::store::{ActionOutcome, StoreError};
 use dtq_core::types::{Progress, Record, Status, TaskId};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -120,7 +120,7 @@ impl<T> Handle<T> {
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
-    pub async fn cancel(&self, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
+    pub async fn cancel(&self, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
         self.client.cancel(&self.id, reason).await
     }
 

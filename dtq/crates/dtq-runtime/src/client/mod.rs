@@ -37,7 +37,7 @@ use completion::CompletionWatcher;
 pub use current::ClientScope;
 pub(crate) use defaults::RuntimeUser;
 use dtq_core::internal::failpoint;
-use dtq_core::store::{CancelOutcome, CancelRequest, EnqueueOutcome, EventQuery, Store, StoreError, StoreWarning};
+use dtq_core::store::{ActionOutcome, ActionRequest, EnqueueOutcome, EventQuery, Store, StoreError, StoreWarning};
 use dtq_core::types::{Actor, EventPage, NewTask, ProgramVersion, QueueName, Record, RelayInfo, TaskId, WorkerInfo};
 pub(crate) use encoder::Encoder;
 pub use enqueue_all::Calls;
@@ -338,7 +338,8 @@ impl Client {
 
         let store = &self.inner.store;
         let after = self.limits().time_for(count);
-        let too_late = || Err(StoreError::Timeout { operation: "enqueue", store: store.address().to_owned(), after });
+        let too_late =
+            || Err(StoreError::Timeout { operation: "enqueue", store: store.location().address.clone(), after });
         let replies = within(after, self.inner.batcher.enqueue(tasks)).await.unwrap_or_else(too_late);
         let replies = replies.map_err(|cause| EnqueueError::Store { tasks: count, cause })?;
 
@@ -379,10 +380,13 @@ impl Client {
     /// succeed. If it is still running after the [grace period](crate::WorkerConfig::cancel_grace), the worker drops
     /// its future. The reason is stored in the task's record and in the audit log.
     ///
+    /// The outcome is [`Done`](ActionOutcome::Done), [`Requested`](ActionOutcome::Requested), [`NotFound`](ActionOutcome::NotFound), or
+    /// [`InvalidStatus`](ActionOutcome::InvalidStatus) if the task has already finished.
+    ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
-    pub async fn cancel(&self, id: &TaskId, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
-        self.inner.store.cancel(CancelRequest { id: id.clone(), actor: self.actor(reason) }).await
+    pub async fn cancel(&self, id: &TaskId, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
+        ActionRequest::cancel(id, false, self.actor(reason)).send_one(&*self.inner.store).await
     }
 
     /// Returns a handle to the task with this id, whose result type is `T`. This does not contact the store.
@@ -403,7 +407,7 @@ impl Client {
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
     pub async fn workers(&self) -> Result<Vec<WorkerInfo>, StoreError> {
-        self.inner.store.workers().await
+        Ok(self.inner.store.fleet().await?.workers)
     }
 
     /// Returns the live relays of [outboxes](crate::outbox), with the backlog that each one last reported.
@@ -411,7 +415,7 @@ impl Client {
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
     pub async fn relays(&self) -> Result<Vec<RelayInfo>, StoreError> {
-        self.inner.store.relays().await
+        Ok(self.inner.store.fleet().await?.relays)
     }
 
     /// Returns the program versions that workers have run and when each one started, oldest first.
@@ -421,7 +425,7 @@ impl Client {
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
     pub async fn versions(&self) -> Result<Vec<ProgramVersion>, StoreError> {
-        self.inner.store.versions().await
+        Ok(self.inner.store.fleet().await?.versions)
     }
 
     /// Returns a page of the event log, starting after the query's cursor.

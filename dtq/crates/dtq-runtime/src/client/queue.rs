@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use dtq_core::store::{AuditQuery, LimitsRequest, PauseRequest, PruneReport, PruneRequest, StoreError};
+use dtq_core::store::{AuditQuery, PruneReport, PruneRequest, QueueChange, QueueRequest, StoreError};
 use dtq_core::types::{
     AuditEntry, LimitChanges, NameError, QueueLimits, QueueName, QueueStats, TaskId, Timestamp, check_task_name,
 };
@@ -77,8 +77,12 @@ impl Queue {
     }
 
     async fn set_paused(&self, pause: bool, reason: String) -> Result<bool, StoreError> {
-        let request = PauseRequest { queue: self.name()?.clone(), pause, actor: self.client.actor(reason) };
-        self.client.store().pause(request).await
+        let request = QueueRequest {
+            queue: self.name()?.clone(),
+            change: QueueChange::Paused(pause),
+            actor: self.client.actor(reason),
+        };
+        self.client.store().change_queue(request).await
     }
 
     /// Returns the number of tasks by status.
@@ -86,7 +90,7 @@ impl Queue {
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn stats(&self) -> Result<QueueStats, StoreError> {
-        self.client.store().stats(self.name()?).await
+        Ok(self.client.store().queue_status(self.name()?).await?.stats)
     }
 
     /// Returns the time at which the longest-waiting ready task became ready, or `None` if no task is ready.
@@ -94,7 +98,7 @@ impl Queue {
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn oldest_ready(&self) -> Result<Option<Timestamp>, StoreError> {
-        self.client.store().oldest_ready(self.name()?).await
+        Ok(self.client.store().queue_status(self.name()?).await?.oldest_ready)
     }
 
     /// Returns the limits of the queue, their current use, and whether the queue is paused.
@@ -114,8 +118,12 @@ impl Queue {
     /// fails.
     pub async fn set_limits(&self, changes: LimitChanges, reason: impl Into<String>) -> Result<(), StoreError> {
         changes.task_names().try_for_each(check_task_name)?;
-        let request = LimitsRequest { queue: self.name()?.clone(), changes, actor: self.client.actor(reason) };
-        self.client.store().set_limits(request).await
+        let request = QueueRequest {
+            queue: self.name()?.clone(),
+            change: QueueChange::Limits(changes),
+            actor: self.client.actor(reason),
+        };
+        self.client.store().change_queue(request).await.map(drop)
     }
 
     /// Deletes the records of finished tasks, with their payloads and results, until about `keep` bytes of them
@@ -140,11 +148,11 @@ impl Queue {
     pub async fn prune(&self, keep: u64, reason: impl Into<String>) -> Result<PruneReport, StoreError> {
         let request = PruneRequest {
             queue: self.name()?.clone(),
-            keep,
+            keep: Some(keep),
             min_age: Duration::ZERO,
             actor: Some(self.client.actor(reason)),
         };
-        request.complete(&**self.client.store()).await
+        Ok(request.complete(&**self.client.store()).await?.report)
     }
 
     /// Returns the schedules of the queue, ordered by name. [`Client::schedules`] changes them.

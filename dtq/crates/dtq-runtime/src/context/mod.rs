@@ -113,7 +113,7 @@ impl Context {
         let task_id = TaskId::new(QueueName::default(), Priority::default(), 0, fastrand::u64(..));
         let inner = Inner {
             task: "detached",
-            lease: Lease { task_id, attempt: 1, token: String::new() },
+            lease: Lease { task_id, attempt: 1, token: String::new(), grant: 0 },
             metadata: Metadata::new(),
             max_attempts: Some(1),
             enqueued_at: Timestamp::default(),

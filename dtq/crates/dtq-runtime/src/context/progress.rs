@@ -235,7 +235,7 @@ mod tests {
 
     fn lease() -> Lease {
         let task = TaskId::new(QueueName::default(), Priority::default(), 0, 1);
-        Lease { task_id: task, attempt: 1, token: "t".into() }
+        Lease { task_id: task, attempt: 1, token: "t".into(), grant: 0 }
     }
 
     #[tokio::test]

@@ -68,7 +68,8 @@ fn as_text(name: &str, value: &Value) -> Result<String, String> {
 
     let (text, expected) = if name == "keys" || setting.is_some_and(WorkerSetting::is_list) {
         let items = value.as_array().and_then(|items| items.iter().map(Value::as_str).collect::<Option<Vec<_>>>());
-        (items.map(|items| items.join(",")), "an array of strings")
+        let items = items.filter(|items| !items.iter().any(|item| item.contains(',')));
+        (items.map(|items| items.join(",")), "an array of strings without commas")
     } else if setting.is_some_and(WorkerSetting::is_integer) {
         (value.as_integer().map(|number| number.to_string()), "an integer")
     } else {

@@ -141,7 +141,7 @@ pub fn broker(url: &str) -> Result<Arc<dyn Broker>, StoreError> {
     let store = open(url)?;
     store.broker().ok_or_else(|| {
         unusable(
-            store.address(),
+            store.location().address.as_str(),
             "subscribers and publishers need a Redis or Valkey server; use redis://HOST:PORT or redis+sentinel://",
         )
     })

@@ -8,7 +8,7 @@ use dtq_core::types::QueueName;
 
 pub(crate) const DEFAULT_OUTBOX_POLL: Duration = Duration::from_millis(100);
 
-/// The number of missed heartbeats after which other workers reclaim a worker's tasks.
+/// The number of missed heartbeats after which a worker is no longer listed.
 const MISSED_HEARTBEATS: u32 = 4;
 
 /// The settings of a [`Worker`](crate::Worker).
@@ -88,7 +88,7 @@ impl Default for WorkerConfig {
             order: QueueOrder::Strict,
             concurrency: 64,
             threads: std::thread::available_parallelism().map_or(1, NonZero::get),
-            lease: Duration::from_secs(30),
+            lease: Duration::from_secs(10),
             drain_timeout: Duration::from_secs(30),
             cancel_grace: Duration::from_secs(10),
             heartbeat: Duration::from_secs(2),
@@ -154,8 +154,11 @@ impl WorkerConfig {
         self
     }
 
-    /// Sets the duration of a lease, from 100 ms to 24 h; 30 s by default. The worker renews it after a third of this time, so it does not limit
-    /// how long a task may run.
+    /// Sets the duration of a lease, from 100 ms to 24 h; 10 s by default. The worker keeps renewing its leases, so this does not
+    /// limit how long a task may run.
+    ///
+    /// The tasks of a dead worker run again after about this time. A worker that is paused or cut off for less than two thirds of
+    /// it keeps its tasks.
     ///
     /// Each lease carries a fencing token (Kleppmann, *Designing Data-Intensive Applications*, chapter 8). Once a task
     /// has been reclaimed, the store rejects results and reports that carry the old token. Give all workers of a queue
@@ -167,9 +170,9 @@ impl WorkerConfig {
 
     /// Sets the time between heartbeats, from 100 ms to 24 h; 2 s by default, and at most a quarter of the lease.
     ///
-    /// The heartbeat timeout is four times as long. If a worker sends no heartbeat for that time, other
-    /// workers reclaim its tasks. A worker reclaims tasks only after a whole heartbeat timeout of contact
-    /// with the store. This also applies after its start and after an outage.
+    /// Heartbeats keep the worker in the list of live workers, which it leaves after four missed ones. That has no effect on its
+    /// tasks. After its start and after an outage, a worker reclaims no tasks for four intervals, so that the others can renew
+    /// their leases first.
     pub fn heartbeat(mut self, interval: Duration) -> Self {
         self.heartbeat = interval;
         self
@@ -266,8 +269,7 @@ impl WorkerConfig {
         self.heartbeat.min((self.lease / MISSED_HEARTBEATS).max(MIN_INTERVAL))
     }
 
-    /// Returns the heartbeat timeout: other workers reclaim this worker's tasks if it sends no heartbeat for
-    /// that time.
+    /// Returns how long a heartbeat keeps the worker in the registry.
     pub(crate) fn heartbeat_timeout(&self) -> Duration {
         self.heartbeat_interval().saturating_mul(MISSED_HEARTBEATS)
     }

@@ -52,8 +52,8 @@ pub const SETTINGS: &[WorkerSetting] = &[
     },
     WorkerSetting {
         name: "lease",
-        help: "How long a lease lasts without renewal",
-        default: "30s",
+        help: "How long a lease lasts without renewal; the tasks of a dead or paused worker run again after this time",
+        default: "10s",
         setter: Setter::Duration(WorkerConfig::lease),
     },
     WorkerSetting {

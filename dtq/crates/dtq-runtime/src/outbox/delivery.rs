@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
+use dtq_core::internal::boxed;
 use dtq_core::store::{
     EnqueueOutcome, MAX_UNREAD_SIGNALS, OutboxRow, Refusal, RelayOutcome, RowAction, SignalOutcome, StoreError,
     WorkflowRef,
 };
 use dtq_core::types::{DatabaseError, QueueName};
+use futures_util::future::BoxFuture;
 
 use super::expiry::SIGNAL_TTL;
 use super::order::Order;
@@ -146,34 +148,36 @@ impl Obstacles {
 }
 
 /// Sends the rows of a queue in order.
-pub(super) async fn deliver(
-    outbox: &Outbox,
-    client: &Client,
-    registry: &Registry,
-    queue: &QueueName,
+pub(super) fn deliver<'a>(
+    outbox: &'a Outbox,
+    client: &'a Client,
+    registry: &'a Registry,
+    queue: &'a QueueName,
     due: Vec<DueRow>,
-) -> Result<Vec<Answered>, DeliveryError> {
-    let mut resolver = Resolver::new(client, registry);
-    let mut rows = Vec::with_capacity(due.len());
-    for row in due {
-        rows.push(Prepared::new(&mut resolver, queue, row).await?);
-    }
-    let mut obstacles = Obstacles::read(outbox, &rows).await?;
-    rows.iter().filter(|row| row.action.is_err()).for_each(|row| obstacles.add(row));
+) -> BoxFuture<'a, Result<Vec<Answered>, DeliveryError>> {
+    boxed(async move {
+        let mut resolver = Resolver::new(client, registry);
+        let mut rows = Vec::with_capacity(due.len());
+        for row in due {
+            rows.push(Prepared::new(&mut resolver, queue, row).await?);
+        }
+        let mut obstacles = Obstacles::read(outbox, &rows).await?;
+        rows.iter().filter(|row| row.action.is_err()).for_each(|row| obstacles.add(row));
 
-    // A row that must not be applied now may still have a receipt: from its first delivery, or from another relay.
-    let to_send = |row: &Prepared| match &row.action {
-        Ok(action) if !row.precedes_workflow && obstacles.before(row).is_none() => OutboxRow {
-            token: row.state.token.clone(),
-            action: action.clone(),
-            order_key: row.waits_on().map(str::to_owned),
-        },
-        _ => OutboxRow { token: row.state.token.clone(), action: RowAction::Unknown, order_key: None },
-    };
-    let outcomes = send(client, queue, rows.iter().map(to_send).collect()).await?;
+        // A row that must not be applied now may still have a receipt: from its first delivery, or from another relay.
+        let to_send = |row: &Prepared| match &row.action {
+            Ok(action) if !row.precedes_workflow && obstacles.before(row).is_none() => OutboxRow {
+                token: row.state.token.clone(),
+                action: action.clone(),
+                order_key: row.waits_on().map(str::to_owned),
+            },
+            _ => OutboxRow { token: row.state.token.clone(), action: RowAction::Unknown, order_key: None },
+        };
+        let outcomes = send(client, queue, rows.iter().map(to_send).collect()).await?;
 
-    let mut answers = Answers { queue, registry, obstacles, without_workflow: HashSet::new() };
-    Ok(rows.into_iter().zip(outcomes).map(|(row, outcome)| answers.next(row, outcome)).collect())
+        let mut answers = Answers { queue, registry, obstacles, without_workflow: HashSet::new() };
+        Ok(rows.into_iter().zip(outcomes).map(|(row, outcome)| answers.next(row, outcome)).collect())
+    })
 }
 
 /// Returns the reply to each row. If the store rejects the batch, sends the rows one by one to find the cause.

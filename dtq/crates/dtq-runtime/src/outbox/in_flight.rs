@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use dtq_core::internal::boxed;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::store::StoreError;
 use dtq_core::types::QueueName;
@@ -75,11 +76,11 @@ impl InFlight {
             let client = self.client.clone();
             let registry = self.registry.clone();
             self.busy.insert(queue.clone());
-            self.deliveries.spawn(in_process(async move {
+            self.deliveries.spawn(in_process(boxed(async move {
                 let answered =
                     before(read_at + MAX_BATCH_AGE, delivery::deliver(&outbox, &client, &registry, &queue, rows)).await;
                 (queue, answered.unwrap_or_else(|| Err(too_late(&client).into())))
-            }));
+            })));
         }
 
         let all_end = async {
@@ -137,7 +138,7 @@ async fn before<T>(deadline: Instant, future: impl Future<Output = T>) -> Option
 }
 
 fn too_late(client: &Client) -> StoreError {
-    StoreError::Timeout { operation: "relay", store: client.store().address().to_owned(), after: MAX_BATCH_AGE }
+    StoreError::Timeout { operation: "relay", store: client.store().location().address.clone(), after: MAX_BATCH_AGE }
 }
 
 #[cfg(test)]

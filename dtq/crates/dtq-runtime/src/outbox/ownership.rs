@@ -90,13 +90,13 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
 
 /// Returns true if a store is on this host.
 fn is_local(store: &dyn Store) -> bool {
-    let location = store.location();
+    let location = &store.location().unique_name;
     !location.starts_with("redis") || ["localhost", "127.0.0.1", "[::1]"].iter().any(|host| location.contains(host))
 }
 
 /// Returns the location of a store in ASCII, with the name of this host if it is local.
 fn location(store: &dyn Store) -> String {
-    let mut location = store.location();
+    let mut location = store.location().unique_name.clone();
     if is_local(store) {
         location += &format!(" on {}", hostname::get().unwrap_or_default().to_string_lossy());
     }

@@ -14,8 +14,8 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dtq_core::internal::failpoint;
 use dtq_core::internal::simulation::in_process;
+use dtq_core::internal::{boxed, failpoint};
 use dtq_core::store::BATCH;
 use dtq_core::types::DatabaseError;
 use tokio::sync::watch;
@@ -134,14 +134,14 @@ impl Relay {
         tokio::select! {
             biased;
             () = stop => {}
-            () = Rounds::new(&self, &status).run(is_owner, &stopping) => {}
-            () = ownership::keep_checking(&self.outbox, &**store, &status, owner_updates) => {}
-            () = status.run_upkeep() => {}
-            () = status.keep_reporting(&**store) => {}
+            () = boxed(Rounds::new(&self, &status).run(is_owner, &stopping)) => {}
+            () = boxed(ownership::keep_checking(&self.outbox, &**store, &status, owner_updates)) => {}
+            () = boxed(status.run_upkeep()) => {}
+            () = boxed(status.keep_reporting(&**store)) => {}
         }
 
         // Optional: without it, the report expires.
-        let _ = timeout(STOP_TIMEOUT, store.report_relay(status.id(), None)).await;
+        let _ = timeout(STOP_TIMEOUT, store.deregister(status.id())).await;
     }
 }
 
@@ -164,7 +164,7 @@ impl<'a> Rounds<'a> {
         while !stopping.is_cancelled()
             && stopping.run_until_cancelled(is_owner.wait_for(|is_owner| *is_owner)).await.is_some()
         {
-            let pause = self.status.observe(Activity::Relay, self.round()).await.unwrap_or(RETRY_PAUSE);
+            let pause = self.status.observe(Activity::Relay, boxed(self.round())).await.unwrap_or(RETRY_PAUSE);
             // The jitter keeps relays from reading the same rows at the same time.
             let jitter = 0.75 + fastrand::f64() / 4.0;
             stopping.run_until_cancelled(timeout(pause.mul_f64(jitter), self.in_flight.one_ends())).await;
@@ -252,11 +252,11 @@ impl<'a> Rounds<'a> {
         while self.releases.try_join_next().is_some() {}
         for (queue, tokens) in tokens {
             let store = self.relay.client.store().clone();
-            self.releases.spawn(in_process(async move {
+            self.releases.spawn(in_process(boxed(async move {
                 if let Err(error) = store.release_receipts(&queue, tokens).await {
                     tracing::debug!(%queue, %error, "outbox receipts could not be released; they expire later");
                 }
-            }));
+            })));
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use dtq_core::internal::lock;
-use dtq_core::store::Store;
+use dtq_core::store::{Heartbeat, Member, Store};
 use dtq_core::types::{Backlog, DatabaseError, DatabaseProblem, NonExhaustive, RelayInfo, WorkerId};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
@@ -212,8 +212,8 @@ impl Status {
     /// Sends the status to the store, regularly and after each change. Never returns.
     pub(super) async fn keep_reporting(&self, store: &dyn Store) {
         loop {
-            match store.report_relay(&self.id, Some(self.info())).await {
-                Ok(()) => drop(timeout(INTERVAL, self.changed.notified()).await),
+            match store.heartbeat(Heartbeat::new(Member::Relay(self.info()), RelayInfo::TTL)).await {
+                Ok(_) => drop(timeout(INTERVAL, self.changed.notified()).await),
                 Err(error) => {
                     tracing::debug!(%error, "outbox relay status could not be stored; retrying");
                     sleep(RETRY_PAUSE).await;

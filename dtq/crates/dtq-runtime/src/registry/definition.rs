@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use dtq_core::internal::boxed;
 use dtq_core::store::StoreError;
 use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy};
+use futures_util::future::BoxFuture;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
@@ -63,17 +65,23 @@ pub struct Definition {
 
 impl Definition {
     /// Finds a task in the program, or else in the store.
-    pub async fn find(client: &Client, own: Option<&Registry>, task: &str) -> Result<Self, StoreError> {
-        if let Some(signature) = Signature::find(own, task) {
-            return Ok(Self::of(signature));
-        }
-        let Some(text) = client.store().definitions(Some(task)).await?.remove(task) else {
-            return Ok(Self { name: task.to_owned(), is_unknown: true, ..Self::new(&TaskDef::new("")) });
-        };
-        serde_json::from_str(&text).map_err(|error| StoreError::Corrupt {
-            operation: "definitions",
-            store: client.store().address().to_owned(),
-            detail: format!("the definition of {task:?}: {error}"),
+    pub fn find<'a>(
+        client: &'a Client,
+        own: Option<&'a Registry>,
+        task: &'a str,
+    ) -> BoxFuture<'a, Result<Self, StoreError>> {
+        boxed(async move {
+            if let Some(signature) = Signature::find(own, task) {
+                return Ok(Self::of(signature));
+            }
+            let Some(text) = client.store().definitions(Some(task)).await?.remove(task) else {
+                return Ok(Self { name: task.to_owned(), is_unknown: true, ..Self::new(&TaskDef::new("")) });
+            };
+            serde_json::from_str(&text).map_err(|error| StoreError::Corrupt {
+                operation: "definitions",
+                store: client.store().location().address.clone(),
+                detail: format!("the definition of {task:?}: {error}"),
+            })
         })
     }
 

@@ -300,7 +300,8 @@ impl TaskDef {
     }
 
     /// Returns the options that are stored with a task, for a call that overrides none.
-    pub(crate) const fn stored_policy(&self) -> Policy {
+    #[doc(hidden)]
+    pub const fn stored_policy(&self) -> Policy {
         if self.workflow { self.policy.for_workflow() } else { self.policy }
     }
 

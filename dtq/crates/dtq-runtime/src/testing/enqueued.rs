@@ -254,7 +254,7 @@ mod tests {
         let id = TaskId::new(task.queue.clone(), task.priority, 0, 1);
         task.delay = Delay::After(Duration::from_secs(1));
         let delivery = Delivery {
-            lease: Lease { task_id: id.clone(), attempt: 1, token: String::new() },
+            lease: Lease { task_id: id.clone(), attempt: 1, token: String::new(), grant: 0 },
             task: task.task.clone(),
             payload: task.payload.clone(),
             priority: task.priority,

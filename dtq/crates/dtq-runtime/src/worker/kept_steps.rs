@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use dtq_core::internal::join_boxed;
 use dtq_core::store::{HistoryCursor, KeptStep, Result, Store};
 use dtq_core::types::{QueueName, Status, TaskId};
-use futures_util::future::join_all;
 
 use crate::workflow;
 
@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Checks the kept steps of some queues at intervals. The outage of one queue does not delay the others. Never returns.
 pub(super) async fn keep_checking(store: &dyn Store, queues: &[QueueName]) {
-    join_all(queues.iter().map(|queue| keep_checking_queue(store, queue))).await;
+    join_boxed(queues.iter().map(|queue| keep_checking_queue(store, queue))).await;
 }
 
 async fn keep_checking_queue(store: &dyn Store, queue: &QueueName) {

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use dtq_core::internal::lock;
 use dtq_core::internal::simulation::in_process;
+use dtq_core::internal::{boxed, join_boxed, lock};
 use dtq_core::store::StoreError;
 use dtq_core::types::WorkerId;
-use futures_util::future::{join, join_all};
+use futures_util::future::join;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
@@ -39,8 +39,8 @@ const MAX_LOGGED_NAMES: usize = 100;
 
 /// A worker that is configured but not yet running.
 ///
-/// A worker claims tasks from its queues, runs them, and stores their outcomes. It holds a lease on each running task
-/// and sends heartbeats, so that other workers can reclaim its tasks if it dies. It keeps running through an outage of
+/// A worker claims tasks from its queues, runs them, and stores their outcomes. It holds a lease on each running task,
+/// so that other workers can reclaim its tasks if it dies. It keeps running through an outage of
 /// the store.
 ///
 /// Use this type to embed a worker in your own program. It installs no signal handlers and no `tracing` subscriber. For
@@ -139,7 +139,7 @@ impl Worker {
             self.outboxes.into_iter().map(|outbox| (outbox, Arc::<RelayProgress>::default())).collect();
         let host = Host::Worker(outboxes.iter().map(|(_, progress)| progress.clone()).collect());
         let worker = WorkerState::new(self.client, self.registry, self.states, self.config, host)?;
-        tracing::info!(worker = %worker.id, store = worker.store().address(), tasks = worker.registry.names(MAX_LOGGED_NAMES),
+        tracing::info!(worker = %worker.id, store = worker.store().location().address.as_str(), tasks = worker.registry.names(MAX_LOGGED_NAMES),
             queues = worker.config.queue_list(), concurrency = worker.config.concurrency,
             threads = worker.config.threads, "worker started");
         Ok(RunningWorker::launch(worker, &self.subscriptions, outboxes)?)
@@ -229,31 +229,31 @@ impl RunningWorker {
         let (finished, when_finished) = mpsc::unbounded_channel();
         let executor = Executor::new(worker.clone(), finished, Duration::MAX);
         let claim_loops = ClaimLoop::all(&executor, &monitor, capacity.shared(!subscriptions.is_empty()));
-        let claim = tokio::spawn(in_process(async move {
+        let claim = tokio::spawn(in_process(boxed(async move {
             // The settler ends when the last executor is dropped, and a worker that only has subscribers has no claim loop.
             let executor = executor;
-            join_all(claim_loops.iter().map(|claim_loop| supervise("claim", || claim_loop.run()))).await;
+            join_boxed(claim_loops.iter().map(|claim_loop| supervise("claim", || claim_loop.run()))).await;
             executor.worker.stopping.cancelled().await;
-        }));
+        })));
 
         let watching = worker.clone();
-        worker.tracker.spawn(in_process(async move {
+        worker.tracker.spawn(in_process(boxed(async move {
             let watch = join(watching.slots.watch(monitor, &watching.liveness), watching.liveness.watch_runtime());
             watching.stopping.run_until_cancelled(watch).await;
-        }));
+        })));
 
         let settling = worker.clone();
-        let settle = tokio::spawn(in_process(async move {
+        let settle = tokio::spawn(in_process(boxed(async move {
             let _ends_renewal = ends_renewal;
             let when_finished = Mutex::new(when_finished);
             supervise("settle", || async { settle::run(&settling, &mut *when_finished.lock().await).await }).await;
             // Messages are settled by their own tokio tasks, and need heartbeats until then.
             settling.tracker.close();
             settling.tracker.wait().await;
-        }));
+        })));
 
         let relays =
-            outboxes.into_iter().map(|outbox| tokio::spawn(in_process(relay(worker.clone(), outbox)))).collect();
+            outboxes.into_iter().map(|outbox| tokio::spawn(in_process(boxed(relay(worker.clone(), outbox))))).collect();
         Ok(Self { worker, claim, settle, relays, renewal_ended, readiness, running_subscriptions })
     }
 
@@ -335,7 +335,7 @@ impl RunningWorker {
         let left = async {
             (&mut self.renewal_ended).await.ok();
             self.running_subscriptions.left().await;
-            join_all(self.relays).await;
+            join_boxed(self.relays).await;
         };
         let _ = tokio::time::timeout(FINAL_SETTLE_TIMEOUT, left).await;
 

@@ -6,9 +6,9 @@ use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use dtq_core::internal::lock;
 use dtq_core::internal::simulation::in_process;
-use dtq_core::store::{BATCH, Claim, ClaimKind, Result, SettleOutcome, Settlement, Store};
+use dtq_core::internal::{boxed, lock};
+use dtq_core::store::{BATCH, Claim, ClaimKind, ManifestPart, QueueManifest, Result, SettleOutcome, Settlement, Store};
 use dtq_core::types::{Delivery, QueueName, ScheduleSpec, Timestamp, WorkerId};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
@@ -16,12 +16,11 @@ use tokio_util::task::AbortOnDropHandle;
 use super::attempt::execute::Executor;
 use super::attempt::settle::Finished;
 use super::claim::claim_request;
-use super::claim::queue::Queue;
 use super::claim::schedule_runs::{self, FailedRuns};
-use super::declared_schedules::DeclaredSchedules;
 use super::leases::reports;
 use super::state::WorkerState;
 use super::state::capacity::{Capacity, Permits};
+use super::state::manifest::{Part, limits_in};
 use crate::client::Client;
 use crate::context::shared_state::States;
 use crate::environment::worker_config::WorkerConfig;
@@ -57,7 +56,8 @@ impl ManualWorker {
         let worker = WorkerState::new(client, registry, states, config, Host::Check)?;
         let (sender, finished) = mpsc::unbounded_channel();
         let reporting = worker.clone();
-        let reporter = tokio::spawn(in_process(async move { reports::run(&reporting, reporting.store()).await }));
+        let reporter =
+            tokio::spawn(in_process(boxed(async move { reports::run(&reporting, reporting.store()).await })));
         // The caller settles explicitly, so a finished task keeps its capacity until then.
         let capacity = Capacity::new(worker.slots.free.clone(), 0);
         // A batch takes the tasks that were claimed together.
@@ -82,7 +82,9 @@ impl ManualWorker {
         let mut claimed = Claimed::default();
         for queue in queues {
             if lock(&self.declared).insert(queue.clone()) {
-                Queue::new(queue.clone(), 1, &worker.registry).declare_limits(worker.store()).await?;
+                let limits = limits_in(&worker.registry, queue);
+                let part = ManifestPart::Queue(QueueManifest { queue: queue.clone(), limits, schedules: Vec::new() });
+                Part::new(part).declare(worker.store()).await?;
             }
             self.claim_from(queue, ClaimKind::Tasks, &self.capacity, &mut claimed).await?;
             self.claim_from(queue, ClaimKind::Resumptions, &self.resumptions, &mut claimed).await?;
@@ -151,7 +153,11 @@ const MAX_ROUNDS: usize = 100;
 pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSpec]) -> Result<Option<Duration>> {
     let mut queues: Vec<_> = schedules.iter().map(|spec| spec.id.queue().clone()).collect();
     queues.dedup();
-    DeclaredSchedules::new(schedules, &queues).declare(store).await?;
+    for queue in &queues {
+        let schedules = schedules.iter().filter(|spec| spec.id.queue() == queue).cloned().collect();
+        let part = ManifestPart::Queue(QueueManifest { queue: queue.clone(), limits: Vec::new(), schedules });
+        Part::new(part).declare(store).await?;
+    }
     for queue in store.queues().await? {
         if !queues.contains(&queue) && !store.schedules(&queue).await?.schedules.is_empty() {
             queues.push(queue);

@@ -5,7 +5,6 @@ pub mod app;
 pub(crate) mod attempt;
 mod by_queue;
 mod claim;
-mod declared_schedules;
 pub(crate) mod errors;
 pub mod health;
 mod kept_steps;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::internal::lock;
-use dtq_core::store::{PruneRequest, RECORD_OVERHEAD, Result, Settlement, Store, Transition};
+use dtq_core::store::{PruneReply, PruneRequest, RECORD_OVERHEAD, Result, Settlement, Store, Transition};
 use dtq_core::types::QueueName;
 use tokio::sync::Notify;
 
@@ -85,11 +85,8 @@ impl Pruner {
 
     /// Returns true if the records are within the limit afterwards.
     async fn prune(&self, store: &dyn Store, queue: &QueueName) -> Result<bool> {
-        let keep = match self.limit {
-            Some(limit) => limit,
-            None => store.default_retention_size(queue).await?,
-        };
-        let pruned = PruneRequest { queue: queue.clone(), keep, min_age: MIN_AGE, actor: None }.complete(store).await?;
+        let request = PruneRequest { queue: queue.clone(), keep: self.limit, min_age: MIN_AGE, actor: None };
+        let PruneReply { report: pruned, keep } = request.complete(store).await?;
         if pruned.tasks > 0 {
             tracing::debug!(%queue, tasks = pruned.tasks, keep, "records pruned before the end of their retention period");
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq_core::store::{CancelOutcome, StoreError};
+use dtq_core::store::{ActionOutcome, StoreError};
 use dtq_core::types::Record;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,14 +21,14 @@ impl<T: Task> KeyLookup<T> {
         SignalCall::new(Recipient::Key(self.query().clone()), signal, value)
     }
 
-    /// Cancels the task with this key. Returns [`CancelOutcome::NotFound`] if there is none.
+    /// Cancels the task with this key. Returns [`ActionOutcome::NotFound`] if there is none.
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
-    pub async fn cancel(self, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
+    pub async fn cancel(self, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
         match self.await? {
             Some(handle) => handle.cancel(reason).await,
-            None => Ok(CancelOutcome::NotFound),
+            None => Ok(ActionOutcome::NotFound),
         }
     }
 

@@ -332,7 +332,7 @@ impl Client {
     pub(super) fn unreadable_history(&self, detail: &dyn Display) -> StoreError {
         StoreError::Corrupt {
             operation: "history",
-            store: self.store().address().to_owned(),
+            store: self.store().location().address.clone(),
             detail: detail.to_string(),
         }
     }

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 
 use dtq_core::internal::ids::unique_id;
 use dtq_core::internal::{codec, poll_or_keep};
-use dtq_core::store::{ActionRequest, CancelOutcome, SignalOutcome, SignalRequest, StoreError, TaskAction};
+use dtq_core::store::{ActionOutcome, ActionRequest, SignalOutcome, SignalRequest, StoreError};
 use dtq_core::types::TaskId;
 use futures_util::future::BoxFuture;
 use serde::Serialize;
@@ -208,16 +208,8 @@ impl Client {
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
-    pub async fn force_cancel(&self, id: &TaskId, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
-        let request = ActionRequest {
-            queue: id.queue().clone(),
-            targets: vec![id.clone().into()],
-            action: TaskAction::Cancel { statuses: Vec::new(), force: true },
-            description: id.to_string(),
-            actor: self.actor(reason),
-            dry_run: false,
-        };
-        Ok(self.store().act(request).await?.first().map_or(CancelOutcome::NotFound, CancelOutcome::from))
+    pub async fn force_cancel(&self, id: &TaskId, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
+        ActionRequest::cancel(id, true, self.actor(reason)).send_one(&**self.store()).await
     }
 }
 
@@ -231,7 +223,7 @@ impl<R> Handle<R> {
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
-    pub async fn force_cancel(&self, reason: impl Into<String>) -> Result<CancelOutcome, StoreError> {
+    pub async fn force_cancel(&self, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
         self.client().force_cancel(self.id(), reason).await
     }
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod connection;
 pub(super) mod event_log;
+pub(crate) mod job;
 pub(super) mod locks;
 pub(super) mod notifications;
 pub(super) mod opening;

@@ -6,15 +6,16 @@ use dtq_core::internal::lock;
 use dtq_core::internal::simulation::{Fate, Process};
 use dtq_core::store::StoreError;
 
-use super::writer::{Job, Writer};
+use super::job::Job;
+use super::writer::Writer;
 use crate::errors::{JobError, unusable};
 
 /// The name of the store in errors.
 const STORE: &str = ":memory:";
 
 /// Applies a job at once if it reaches the store, and replies later.
-pub(crate) fn send(writer: &Mutex<Writer>, mut job: Box<dyn Job>) {
-    let operation = job.operation();
+pub(crate) fn send(writer: &Mutex<Writer>, mut job: Job) {
+    let operation = job.operation;
     let Some(process) = Process::current() else {
         let detail = format!("{operation} was called outside a simulated process: wrap the future in `Process::run`");
         return job.answer(Some(&JobError::Simulated(unusable(STORE, detail))));

@@ -20,8 +20,6 @@ const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Sweeps {
     /// When rows whose retention is over are deleted next.
     pub(crate) next_cleanup: HashMap<i64, Timestamp>,
-    /// When the tasks of workers that are gone are reclaimed next.
-    pub(crate) next_reclaim: HashMap<i64, Timestamp>,
     /// True if the file has shrunk since the last checkpoint.
     pub(crate) has_shrunk: bool,
     /// When the time is recorded next, see `clock_steps.rs`.

@@ -1,17 +1,15 @@
 //! The thread that owns the write connection. It runs all waiting jobs in one transaction (group commit) and replies
 //! after the commit.
 
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SendError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use dtq_core::internal::clock::Clock;
 use dtq_core::internal::failpoint;
-use dtq_core::store::StoreError;
 use rusqlite::{Connection, Row};
-use tokio::sync::oneshot;
 
 use super::connection::Database;
+use super::job::Job;
 use super::locks;
 use super::opening::Opening;
 use super::other_processes::ChangeDetector;
@@ -26,69 +24,20 @@ const GROUP_JOBS: usize = 256;
 /// The pause after a commit while other processes wait for the lock. They retry up to a millisecond apart.
 const YIELD_TIME: Duration = Duration::from_micros(500);
 
-/// A job for the writer. It may run twice: if another job of its transaction fails, it runs again in its own
-/// transaction.
-pub(crate) trait Job: Send {
-    /// Runs the job and keeps its result.
-    fn run(&mut self, txn: &mut Txn<'_>) -> JobResult<()>;
-    /// Returns the name of the store operation.
-    fn operation(&self) -> &'static str;
-    /// Replies to the caller. `failure` is set if the job was not committed.
-    fn answer(self: Box<Self>, failure: Option<&JobError>);
-}
-
 /// A message to the writer thread.
 pub(crate) enum Message {
     /// A job to run.
-    Job(Box<dyn Job>),
+    Job(Job),
     /// A call began to wait: check for commits of other processes.
     Check,
 }
 
 impl Message {
-    fn job(self) -> Option<Box<dyn Job>> {
+    fn job(self) -> Option<Job> {
         match self {
             Self::Job(job) => Some(job),
             Self::Check => None,
         }
-    }
-}
-
-/// A closure as a job.
-pub(crate) struct Call<T, F> {
-    pub(crate) operation: &'static str,
-    pub(crate) store: Arc<str>,
-    pub(crate) work: F,
-    pub(crate) value: Option<T>,
-    pub(crate) reply: oneshot::Sender<Result<T, StoreError>>,
-}
-
-impl<T, F> Job for Call<T, F>
-where
-    T: Send,
-    F: Fn(&mut Txn<'_>) -> JobResult<T> + Send,
-{
-    fn run(&mut self, txn: &mut Txn<'_>) -> JobResult<()> {
-        self.value = Some((self.work)(txn)?);
-        Ok(())
-    }
-
-    fn operation(&self) -> &'static str {
-        self.operation
-    }
-
-    fn answer(self: Box<Self>, failure: Option<&JobError>) {
-        if failure.is_none() {
-            failpoint::reach(self.operation, "applied");
-        }
-        let answer = match (failure, self.value) {
-            (Some(fault), _) => Err(fault.to_error(self.operation, &self.store)),
-            (None, Some(value)) => Ok(value),
-            // Dropping the sender tells the caller that the job did not run.
-            (None, None) => return,
-        };
-        // The caller may have dropped the receiver. The job is committed anyway.
-        let _ = self.reply.send(answer);
     }
 }
 
@@ -197,7 +146,7 @@ impl Writer {
         }
     }
 
-    fn reply_to_all(&mut self, group: Vec<Box<dyn Job>>, result: Result<(), Aborted>) {
+    fn reply_to_all(&mut self, group: Vec<Job>, result: Result<(), Aborted>) {
         match result {
             Ok(()) => group.into_iter().for_each(|job| job.answer(None)),
             Err(Aborted::Job(_)) if group.len() > 1 => self.run_separately(group),
@@ -208,7 +157,7 @@ impl Writer {
     }
 
     /// Runs each job in its own transaction, so that a failing job does not affect the others.
-    fn run_separately(&mut self, group: Vec<Box<dyn Job>>) {
+    fn run_separately(&mut self, group: Vec<Job>) {
         for job in group {
             let (job, failure) = self.run_alone(job);
             job.answer(failure.as_ref());
@@ -216,18 +165,14 @@ impl Writer {
     }
 
     /// Runs a job in its own transaction. Returns it with the reason if it was not committed.
-    pub(super) fn run_alone(&mut self, job: Box<dyn Job>) -> (Box<dyn Job>, Option<JobError>) {
+    pub(super) fn run_alone(&mut self, job: Job) -> (Job, Option<JobError>) {
         let mut alone = vec![job];
         let aborted = self.transaction(&mut alone, None).err();
         (alone.remove(0), aborted.map(|(Aborted::Job(fault) | Aborted::Whole(fault))| fault))
     }
 
     /// Runs the group in one transaction. Jobs from `arrivals` can join it.
-    fn transaction(
-        &mut self,
-        group: &mut Vec<Box<dyn Job>>,
-        arrivals: Option<&Receiver<Message>>,
-    ) -> Result<(), Aborted> {
+    fn transaction(&mut self, group: &mut Vec<Job>, arrivals: Option<&Receiver<Message>>) -> Result<(), Aborted> {
         if let Err(fault) = self.begin() {
             // Jobs that arrived in the meantime have waited as long.
             group.extend(arrivals.into_iter().flat_map(Receiver::try_iter).filter_map(Message::job));
@@ -249,11 +194,7 @@ impl Writer {
         execute(&self.database.conn, "BEGIN IMMEDIATE")
     }
 
-    fn run_and_commit(
-        &mut self,
-        group: &mut Vec<Box<dyn Job>>,
-        arrivals: Option<&Receiver<Message>>,
-    ) -> Result<(), Aborted> {
+    fn run_and_commit(&mut self, group: &mut Vec<Job>, arrivals: Option<&Receiver<Message>>) -> Result<(), Aborted> {
         let changes_before = self.database.conn.total_changes();
         // The clock is read under the write lock, so the times of all processes are in the order of their commits.
         let mut txn = Txn::new(&self.database.conn, self.clock.now(), self.event_log, &mut self.sweeps);
@@ -266,7 +207,7 @@ impl Writer {
         let changes = txn.into_changes();
         if failpoint::ENABLED {
             for job in &*group {
-                failpoint::reach(job.operation(), "uncommitted");
+                failpoint::reach(job.operation, "uncommitted");
             }
         }
         execute(&self.database.conn, "COMMIT").map_err(Aborted::Whole)?;
@@ -297,7 +238,7 @@ impl Writer {
     }
 }
 
-fn run_group(txn: &mut Txn<'_>, group: &mut Vec<Box<dyn Job>>, arrivals: Option<&Receiver<Message>>) -> JobResult<()> {
+fn run_group(txn: &mut Txn<'_>, group: &mut Vec<Job>, arrivals: Option<&Receiver<Message>>) -> JobResult<()> {
     let since = Instant::now();
     let mut next = 0;
     loop {

@@ -48,18 +48,18 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
     let has_suspects = start_tasks(&mut queue_txn, &mut claimed)?;
 
     let next_due = next_due(&queue_txn, claimed.next_start)?;
-    // A check costs little without a server, so the store does not compute when a heartbeat expires.
+    // A check costs little without a server, so the store does not compute when a lease expires.
     let waits = claimed.deliveries.is_empty() || claimed.free_slots() > 0;
     let next_upkeep = next_sweep.or((waits && queue_txn.queue.running() > 0).then_some(RECLAIM_INTERVAL));
     // Every worker gets the next due time, because that puts no load on a server.
-    let Deliveries { deliveries, more, needs_threads, lost, .. } = claimed;
+    let Deliveries { deliveries, more, over_quota, lost, .. } = claimed;
     Ok(ClaimReply {
         deliveries,
         more,
         has_suspects,
         next_due,
         next_upkeep,
-        needs_threads,
+        over_quota,
         paused: false,
         due_schedules,
         lost,

@@ -17,7 +17,6 @@ pub(super) fn recover(txn: &mut Txn<'_>) -> JobResult<()> {
     if txn.conn.prepare_cached("UPDATE clock SET at = ?1 WHERE at > ?1")?.execute([now])? == 0 {
         return Ok(());
     }
-    txn.conn.execute("UPDATE workers SET timeout_at = ?1 + timeout_ms WHERE timeout_at - ?1 > timeout_ms", [now])?;
 
     let mut select = txn.conn.prepare("SELECT name FROM queues")?;
     let names: Vec<String> = select.query_map((), |row| row.get(0))?.collect::<rusqlite::Result<_>>()?;

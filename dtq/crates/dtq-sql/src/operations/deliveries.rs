@@ -28,9 +28,9 @@ pub(super) struct Deliveries<'a> {
     pub(super) deliveries: Vec<Delivery>,
     pub(super) lost: Vec<LostAttempt>,
     pub(super) more: bool,
-    /// How many more plain functions the claim may deliver.
-    threads: usize,
-    pub(super) needs_threads: bool,
+    /// What is left of [`Claim::quota`].
+    quota_left: usize,
+    pub(super) over_quota: bool,
     /// When the next ready task may start that waits for a rate or is held.
     pub(super) next_start: Option<Timestamp>,
 }
@@ -48,8 +48,8 @@ impl<'a> Deliveries<'a> {
             deliveries: Vec::new(),
             lost: Vec::new(),
             more: false,
-            threads: claim.functions.as_ref().map_or(usize::MAX, |functions| functions.threads),
-            needs_threads: false,
+            quota_left: claim.quota.as_ref().map_or(usize::MAX, |quota| quota.max),
+            over_quota: false,
             next_start: None,
         }
     }
@@ -63,13 +63,13 @@ impl<'a> Deliveries<'a> {
         self.next_start = self.next_start.into_iter().chain(time).min();
     }
 
-    fn is_function(&self, name: &str) -> bool {
-        self.claim.functions.as_ref().is_some_and(|functions| functions.names.iter().any(|function| function == name))
+    fn has_quota(&self, name: &str) -> bool {
+        self.claim.quota.as_ref().is_some_and(|quota| quota.names.iter().any(|other| other == name))
     }
 
-    /// Returns true if the tasks with this name are plain functions, and the worker has no thread left for them.
-    pub(super) fn lacks_thread(&self, name: &str) -> bool {
-        self.threads == 0 && self.is_function(name)
+    /// Returns true if the quota applies to this name and is used up.
+    pub(super) fn exceeds_quota(&self, name: &str) -> bool {
+        self.quota_left == 0 && self.has_quota(name)
     }
 
     /// Reduces the number of free slots to what the concurrency limit and the rate of the queue permit. Returns true if that reduced it.
@@ -98,7 +98,7 @@ impl<'a> Deliveries<'a> {
                 } else if self.free_slots() == 0 || end.is_some() {
                     self.more = true;
                     return Ok(());
-                } else if self.lacks_thread(&body.name) {
+                } else if self.exceeds_quota(&body.name) {
                     return self.take_within_limits(txn);
                 } else {
                     self.grant(txn, &head, body)?;
@@ -122,7 +122,7 @@ impl<'a> Deliveries<'a> {
         let mut limits = TaskLimits::load(txn.conn, txn.now, txn.queue.id, &self.claim.unknown)?;
         let mut skips = BATCH;
         loop {
-            self.needs_threads = limits.skip_names(|name| self.lacks_thread(name));
+            self.over_quota = limits.skip_names(|name| self.exceeds_quota(name));
             let Some((head, body)) = next_task(txn, &limits)? else { break };
             if self.free_slots() == 0 || skips == 0 {
                 self.more = true;
@@ -158,7 +158,7 @@ impl<'a> Deliveries<'a> {
         let mut has_started = false;
         if let Some(end) = TaskEnd::before_start(head, &body, txn.now) {
             txn.finish(head, &end)?;
-        } else if self.claim.unknown.contains(&name) || self.lacks_thread(&name) {
+        } else if self.claim.unknown.contains(&name) || self.exceeds_quota(&name) {
             limits.add_skipped(&name);
             txn.park(head, &name)?;
             txn.add_name(&name)?;
@@ -180,12 +180,7 @@ impl<'a> Deliveries<'a> {
         let number = *self.grant.get_or_insert_with(|| txn.queue.next_sequence());
         let worker = match self.worker {
             Some(worker) => worker,
-            None => *self.worker.insert(workers::extend_timeout(
-                txn.conn,
-                txn.now,
-                &self.claim.worker,
-                self.claim.heartbeat_timeout,
-            )?),
+            None => *self.worker.insert(workers::record_activity(txn.conn, txn.now, &self.claim.worker)?),
         };
 
         let sql = "UPDATE tasks SET status = ?2, key = ?3, token = ?4, settled = ?5, started_at = ?6, worker = ?7
@@ -201,8 +196,8 @@ impl<'a> Deliveries<'a> {
             txn.queue.count_transition(Some(head.status), Status::Running);
             txn.queue.event(EventKind::Started, head.attempt, head.id());
         }
-        if self.is_function(&body.name) {
-            self.threads = self.threads.saturating_sub(1);
+        if self.has_quota(&body.name) {
+            self.quota_left = self.quota_left.saturating_sub(1);
         }
 
         let id = head.id().in_queue(&self.claim.queue);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dtq_core::store::QueueStatus;
 use dtq_core::types::{
     Attempt, ErrorKind, Failure, FailureHandler, NonExhaustive, QueueName, QueueStats, Record, RequeueInfo, Status,
     TaskId, Timestamp, WorkerId,
@@ -144,8 +145,16 @@ pub(super) fn stats(view: &View<'_>, queue: &QueueName) -> JobResult<QueueStats>
     Ok(counts.unwrap_or_default())
 }
 
+pub(super) fn queue_status(view: &View<'_>, queue: &QueueName) -> JobResult<QueueStatus> {
+    Ok(QueueStatus {
+        stats: stats(view, queue)?,
+        oldest_ready: oldest_ready(view, queue)?,
+        next_due: next_due(view, queue)?,
+    })
+}
+
 /// Returns since when the oldest ready task is ready. Reads the first task and the first skipped task of each priority.
-pub(super) fn oldest_ready(view: &View<'_>, queue: &QueueName) -> JobResult<Option<Timestamp>> {
+fn oldest_ready(view: &View<'_>, queue: &QueueName) -> JobResult<Option<Timestamp>> {
     let mut first = view.conn.prepare_cached(concat!(
         "SELECT ",
         head!(),
@@ -163,7 +172,7 @@ pub(super) fn oldest_ready(view: &View<'_>, queue: &QueueName) -> JobResult<Opti
 }
 
 /// Returns the time until the first task or schedule is due.
-pub(super) fn next_due(view: &View<'_>, queue: &QueueName) -> JobResult<Option<Duration>> {
+fn next_due(view: &View<'_>, queue: &QueueName) -> JobResult<Option<Duration>> {
     let sql = "SELECT schedules_at, (SELECT min(key) FROM tasks WHERE queue = queues.id AND status = ?2),
                (SELECT min(key) FROM tasks WHERE queue = queues.id AND status = ?3),
                (SELECT min(key) FROM tasks WHERE queue = queues.id AND status = ?4) FROM queues WHERE name = ?1";

@@ -6,13 +6,13 @@ mod cancellations;
 mod claim;
 mod cleanup;
 mod clock_steps;
-mod definitions;
 mod deliveries;
 pub(super) mod enqueue;
 mod events;
 mod inspect;
 mod kept_steps;
 mod listing;
+mod manifest;
 mod may_start;
 mod once;
 mod order;
@@ -46,30 +46,22 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dtq_core::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BATCH, BeginOnceRequest, CancelStepsRequest,
-    CancellationQuery, Cancellations, Claim, ClaimReply, DeclareReply, EndOnceRequest, EnqueueOutcome, EventQuery,
-    Heartbeat, History, HistoryCursor, KeptStep, LimitsDeclaration, LimitsRequest, ListedTasks, Measurement, OnceState,
-    OutboxRow, OutboxStore, PauseRequest, PruneReport, PruneRequest, RelayOutcome, RenewOutcome, Renewal, Report,
-    Result, RunOutcome, ScheduleDeclaration, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
-    SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo,
-    StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore,
-    WorkflowStore,
+    CancellationQuery, Cancellations, Claim, ClaimReply, DEFAULT_RETENTION_SIZE, Declaration, DeclareReply,
+    EndOnceRequest, EnqueueOutcome, EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor, KeptStep,
+    ListedTasks, Measurement, OnceState, OutboxRow, OutboxStore, PruneReply, PruneRequest, QueueRequest, QueueStatus,
+    RelayOutcome, RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun,
+    ScheduleStore, Schedules, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome,
+    SignalRequest, Store, StoreInfo, StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore,
+    WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
 };
-use dtq_core::types::{
-    AuditEntry, Delivery, EventPage, NewTask, ProgramVersion, QueueLimits, QueueName, QueueStats, Record, RelayInfo,
-    TaskId, Timestamp, WorkerId, WorkerInfo,
-};
+use dtq_core::types::{AuditEntry, Delivery, EventPage, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp};
 
 use super::SqliteStore;
 
 #[async_trait]
 impl Store for SqliteStore {
-    fn address(&self) -> &str {
-        &self.inner.name
-    }
-
-    fn location(&self) -> String {
-        let is_file = self.inner.reader.is_some();
-        if is_file { self.address().to_owned() } else { format!("memory at {:p}", self.inner) }
+    fn location(&self) -> &StoreLocation {
+        &self.inner.location
     }
 
     async fn probe(&self) -> Result<Vec<StoreWarning>> {
@@ -147,11 +139,6 @@ impl TaskStore for SqliteStore {
         let id = id.clone();
         self.read("get", move |view| inspect::get(view, &id)).await
     }
-
-    async fn next_due(&self, queue: &QueueName) -> Result<Option<Duration>> {
-        let queue = queue.clone();
-        self.read("next_due", move |view| inspect::next_due(view, &queue)).await
-    }
 }
 
 #[async_trait]
@@ -208,10 +195,6 @@ impl WorkflowStore for SqliteStore {
 
 #[async_trait]
 impl ScheduleStore for SqliteStore {
-    async fn declare_schedules(&self, declaration: ScheduleDeclaration) -> Result<DeclareReply> {
-        self.write("declare_schedules", move |txn| schedule_changes::declare(txn, &declaration)).await
-    }
-
     async fn change_schedule(&self, request: ScheduleRequest) -> Result<ScheduleOutcome> {
         self.write("change_schedule", move |txn| schedule_changes::change(txn, &request)).await
     }
@@ -241,47 +224,30 @@ impl OutboxStore for SqliteStore {
         let proposed = proposed.to_owned();
         self.write("identity", move |txn| outbox::identity(txn, &proposed)).await
     }
-
-    async fn report_relay(&self, id: &str, info: Option<RelayInfo>) -> Result<()> {
-        let id = id.to_owned();
-        self.write("report_relay", move |txn| outbox::report(txn, &id, info.as_ref())).await
-    }
-
-    async fn relays(&self) -> Result<Vec<RelayInfo>> {
-        self.read("relays", outbox::relays).await
-    }
 }
 
 #[async_trait]
 impl WorkerStore for SqliteStore {
-    async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<Timestamp> {
+    async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<HeartbeatReply> {
         self.write("heartbeat", move |txn| workers::heartbeat(txn, &heartbeat)).await
     }
 
-    async fn deregister_worker(&self, worker: &WorkerId) -> Result<()> {
-        let worker = worker.clone();
-        self.write("deregister_worker", move |txn| workers::deregister_worker(txn, &worker)).await
+    async fn deregister(&self, id: &str) -> Result<()> {
+        let id = id.to_owned();
+        self.write("deregister", move |txn| workers::deregister(txn, &id)).await
     }
 
-    async fn workers(&self) -> Result<Vec<WorkerInfo>> {
-        self.read("workers", workers::workers).await
+    async fn fleet(&self) -> Result<Fleet> {
+        self.read("fleet", workers::fleet).await
     }
 
-    async fn versions(&self) -> Result<Vec<ProgramVersion>> {
-        self.read("versions", workers::versions).await
-    }
-
-    async fn store_definitions(&self, definitions: BTreeMap<String, String>) -> Result<()> {
-        self.write("define", move |txn| definitions::define(txn, &definitions)).await
+    async fn declare(&self, declaration: Declaration) -> Result<DeclareReply> {
+        self.write("declare", move |txn| manifest::declare(txn, &declaration)).await
     }
 
     async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>> {
         let name = name.map(str::to_owned);
-        self.read("definitions", move |view| definitions::read(view, name.as_deref())).await
-    }
-
-    async fn declare_limits(&self, declaration: LimitsDeclaration) -> Result<()> {
-        self.write("declare_limits", move |txn| queues::declare(txn, &declaration)).await
+        self.read("definitions", move |view| manifest::definitions(view, name.as_deref())).await
     }
 }
 
@@ -301,12 +267,8 @@ impl AdminStore for SqliteStore {
         self.write_batches(operation, targets, move |txn, targets| actions::act(txn, &request, targets)).await
     }
 
-    async fn pause(&self, request: PauseRequest) -> Result<bool> {
-        self.write("pause", move |txn| queues::pause(txn, &request)).await
-    }
-
-    async fn set_limits(&self, request: LimitsRequest) -> Result<()> {
-        self.write("set_limits", move |txn| queues::set(txn, &request)).await
+    async fn change_queue(&self, request: QueueRequest) -> Result<bool> {
+        self.write("change_queue", move |txn| queues::change(txn, &request)).await
     }
 
     async fn limits(&self, queue: &QueueName) -> Result<QueueLimits> {
@@ -314,8 +276,9 @@ impl AdminStore for SqliteStore {
         self.read("limits", move |view| queues::limits(view, &queue)).await
     }
 
-    async fn prune(&self, request: PruneRequest) -> Result<PruneReport> {
-        self.write("prune", move |txn| pruning::run(txn, &request)).await
+    async fn prune(&self, request: PruneRequest) -> Result<PruneReply> {
+        let keep = request.keep.unwrap_or(DEFAULT_RETENTION_SIZE);
+        self.write("prune", move |txn| Ok(PruneReply { report: pruning::run(txn, &request, keep)?, keep })).await
     }
 
     async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {
@@ -325,32 +288,22 @@ impl AdminStore for SqliteStore {
 
 #[async_trait]
 impl SessionStore for SqliteStore {
-    async fn start_session(&self, session: &SessionId, ttl: Duration) -> Result<()> {
+    async fn set_session(&self, session: &SessionId, ttl: Option<Duration>) -> Result<()> {
         let session = session.clone();
-        self.write("start_session", move |txn| sessions::start(txn, &session, ttl)).await
+        self.write("set_session", move |txn| sessions::set(txn, &session, ttl)).await
     }
 
     async fn has_session(&self, session: &SessionId) -> Result<bool> {
         let session = session.clone();
         self.read("has_session", move |view| sessions::exists(view, &session)).await
     }
-
-    async fn end_session(&self, session: &SessionId) -> Result<()> {
-        let session = session.clone();
-        self.write("end_session", move |txn| sessions::end(txn, &session)).await
-    }
 }
 
 #[async_trait]
 impl TelemetryStore for SqliteStore {
-    async fn stats(&self, queue: &QueueName) -> Result<QueueStats> {
+    async fn queue_status(&self, queue: &QueueName) -> Result<QueueStatus> {
         let queue = queue.clone();
-        self.read("stats", move |view| inspect::stats(view, &queue)).await
-    }
-
-    async fn oldest_ready(&self, queue: &QueueName) -> Result<Option<Timestamp>> {
-        let queue = queue.clone();
-        self.read("oldest_ready", move |view| inspect::oldest_ready(view, &queue)).await
+        self.read("queue_status", move |view| inspect::queue_status(view, &queue)).await
     }
 
     async fn events(&self, query: EventQuery) -> Result<EventPage> {

@@ -3,19 +3,17 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use dtq_core::internal::codec::json;
 use dtq_core::store::{
     OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction, SignalOutcome, WorkflowRef,
 };
-use dtq_core::types::{QueueName, RelayInfo, TaskId, Timestamp};
+use dtq_core::types::{QueueName, TaskId, Timestamp};
 use rusqlite::{OptionalExtension, params};
 
 use super::task_keys::Kind;
 use super::{enqueue, workflows};
-use crate::engine::reader::View;
 use crate::engine::transaction::{QueueTxn, Txn};
-use crate::errors::{JobError, JobResult};
-use crate::task_format::{millis, sql_limit};
+use crate::errors::JobResult;
+use crate::task_format::sql_limit;
 
 /// Applies the rows that have no receipt.
 pub(super) fn relay(txn: &mut Txn<'_>, queue: &QueueName, rows: &[OutboxRow]) -> JobResult<Vec<RelayOutcome>> {
@@ -96,24 +94,4 @@ pub(super) fn identity(txn: &mut Txn<'_>, proposed: &str) -> JobResult<String> {
         .prepare_cached("INSERT INTO identity SELECT ?1 WHERE NOT EXISTS (SELECT 1 FROM identity)")?
         .execute([proposed])?;
     Ok(txn.conn.prepare_cached("SELECT id FROM identity")?.query_row((), |row| row.get(0))?)
-}
-
-/// Stores or removes the report of a relay, and deletes the expired ones.
-pub(super) fn report(txn: &mut Txn<'_>, id: &str, info: Option<&RelayInfo>) -> JobResult<()> {
-    let now = txn.now.as_millis();
-    let sql = "DELETE FROM relays WHERE id = ?1 OR abs(at - ?2) >= ?3";
-    txn.conn.prepare_cached(sql)?.execute(params![id, now, millis(RelayInfo::TTL)])?;
-    if let Some(info) = info {
-        let sql = "INSERT INTO relays (id, at, info) VALUES (?1, ?2, ?3)";
-        txn.conn.prepare_cached(sql)?.execute(params![id, now, json(info)])?;
-    }
-    Ok(())
-}
-
-/// Returns the current reports. After the clock was set back, a report may be in the future.
-pub(super) fn relays(view: &View<'_>) -> JobResult<Vec<RelayInfo>> {
-    let mut select = view.conn.prepare_cached("SELECT info FROM relays WHERE abs(at - ?1) < ?2 ORDER BY id")?;
-    let texts = select.query_map([view.now.as_millis(), millis(RelayInfo::TTL)], |row| row.get::<_, String>(0))?;
-    let unreadable = |error| JobError::Data(format!("the report of a relay cannot be read: {error}"));
-    texts.map(|text| serde_json::from_str(&text?).map_err(unreadable)).collect()
 }

@@ -86,16 +86,16 @@ pub(super) fn pruned_payload(payload: &[u8]) -> Vec<u8> {
     format!("{PRUNED}{:016x}\"", payload_hash(payload)).into_bytes()
 }
 
-pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest) -> JobResult<PruneReport> {
+pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest, keep: u64) -> JobResult<PruneReport> {
     let Some(mut queue_txn) = txn.queue(&request.queue)? else { return Ok(PruneReport::default()) };
     let before = queue_txn.queue.retained();
-    if before <= request.keep {
+    if before <= keep {
         return Ok(PruneReport { kept_bytes: before, ..PruneReport::default() });
     }
 
     let mut tasks = 0;
     for record in next_records(&queue_txn, request.min_age, MAX_TASKS)? {
-        if queue_txn.queue.retained() <= request.keep || before - queue_txn.queue.retained() >= MAX_BYTES {
+        if queue_txn.queue.retained() <= keep || before - queue_txn.queue.retained() >= MAX_BYTES {
             break;
         }
         record.prune(&mut queue_txn)?;
@@ -109,7 +109,7 @@ pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest) -> JobResult<PruneR
     }
 
     if let Some(actor) = request.actor.as_ref().filter(|_| tasks > 0) {
-        queue_txn.audit(AuditAction::Prune, &request.description(), tasks, actor)?;
+        queue_txn.audit(AuditAction::Prune, &PruneRequest::description(keep), tasks, actor)?;
     }
     let kept = queue_txn.queue.retained();
     Ok(PruneReport {

@@ -1,9 +1,9 @@
-//! `pause`, `set_limits`, `declare_limits`, `limits`: pauses and limits queues.
+//! `change_queue`, `limits`: pauses and limits queues.
 
-use dtq_core::store::{DeclaredLimits, LimitsDeclaration, LimitsRequest, PauseRequest};
+use dtq_core::store::{DeclaredLimits, QueueChange, QueueRequest};
 use dtq_core::types::{
-    Actor, AuditAction, Limit, NonExhaustive, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit,
-    Timestamp,
+    Actor, AuditAction, Limit, LimitChanges, NonExhaustive, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate,
+    TaskLimit, Timestamp,
 };
 use rusqlite::{OptionalExtension, params};
 
@@ -15,32 +15,36 @@ use crate::errors::{JobError, JobResult};
 use crate::limit_format::{effective_limit, manual_limit, rate_at, read_groups, read_rate};
 use crate::limits::permits::Permits;
 
-/// Pauses or resumes a queue. Returns false if it is already in that state.
-pub(super) fn pause(txn: &mut Txn<'_>, request: &PauseRequest) -> JobResult<bool> {
-    let mut queue_txn = txn.queue_or_create(&request.queue)?;
-    let was_held = !request.pause && (queue_txn.release_held_names()? | queue_txn.release_held_groups()?);
-    if queue_txn.queue.paused == request.pause && !was_held {
+/// Applies a manual change. Returns false if the queue is already in that state.
+pub(super) fn change(txn: &mut Txn<'_>, request: &QueueRequest) -> JobResult<bool> {
+    let queue_txn = txn.queue_or_create(&request.queue)?;
+    match &request.change {
+        QueueChange::Paused(pause) => set_paused(queue_txn, request, *pause),
+        QueueChange::Limits(changes) => set_limits(queue_txn, request, changes),
+    }
+}
+
+fn set_paused(mut queue_txn: QueueTxn<'_>, request: &QueueRequest, pause: bool) -> JobResult<bool> {
+    let was_held = !pause && (queue_txn.release_held_names()? | queue_txn.release_held_groups()?);
+    if queue_txn.queue.paused == pause && !was_held {
         return Ok(false);
     }
 
-    let since = request.pause.then_some(queue_txn.now.as_millis());
+    let since = pause.then_some(queue_txn.now.as_millis());
     let actor = &request.actor;
-    let (name, reason) = if request.pause { (actor.name.as_str(), actor.reason.as_str()) } else { ("", "") };
+    let (name, reason) = if pause { (actor.name.as_str(), actor.reason.as_str()) } else { ("", "") };
     let sql = "UPDATE queues SET paused_at = ?2, paused_by = ?3, paused_reason = ?4 WHERE id = ?1";
     queue_txn.prepare(sql)?.execute(params![queue_txn.queue.id, since, name, reason])?;
-    queue_txn.queue.paused = request.pause;
-    let action = if request.pause { AuditAction::Pause } else { AuditAction::Resume };
+    queue_txn.queue.paused = pause;
+    let action = if pause { AuditAction::Pause } else { AuditAction::Resume };
     queue_txn.audit(action, request.queue.as_str(), 0, actor)?;
-    if !request.pause {
+    if !pause {
         queue_txn.queue.wakes.all();
     }
     Ok(true)
 }
 
-/// Changes limits by hand.
-pub(super) fn set(txn: &mut Txn<'_>, request: &LimitsRequest) -> JobResult<()> {
-    let mut queue_txn = txn.queue_or_create(&request.queue)?;
-    let changes = &request.changes;
+fn set_limits(mut queue_txn: QueueTxn<'_>, request: &QueueRequest, changes: &LimitChanges) -> JobResult<bool> {
     let mut changed = false;
 
     if let Some(depth) = changes.depth.map(Limit::bound).filter(|depth| *depth != queue_txn.queue.max_depth) {
@@ -77,19 +81,19 @@ pub(super) fn set(txn: &mut Txn<'_>, request: &LimitsRequest) -> JobResult<()> {
     if changed {
         finish_change(&mut queue_txn, Some((&changes.to_string(), &request.actor)))?;
     }
-    Ok(())
+    Ok(changed)
 }
 
 /// Stores the limits that workers declare.
-pub(super) fn declare(txn: &mut Txn<'_>, declaration: &LimitsDeclaration) -> JobResult<()> {
+pub(super) fn declare(txn: &mut Txn<'_>, queue: &QueueName, tasks: &[&(String, DeclaredLimits)]) -> JobResult<()> {
     // A declaration without limits does not create the queue.
-    let limited = declaration.tasks.iter().any(|(_, limits)| *limits != DeclaredLimits::default());
-    if !limited && txn.queue(&declaration.queue)?.is_none() {
+    let limited = tasks.iter().any(|(_, limits)| *limits != DeclaredLimits::default());
+    if !limited && txn.queue(queue)?.is_none() {
         return Ok(());
     }
-    let mut queue_txn = txn.queue_or_create(&declaration.queue)?;
+    let mut queue_txn = txn.queue_or_create(queue)?;
     let mut changed = false;
-    for (name, DeclaredLimits { concurrency, rate, groups }) in &declaration.tasks {
+    for (name, DeclaredLimits { concurrency, rate, groups }) in tasks {
         let groups_changed = match groups {
             Some(groups) => {
                 let is_new = queue_txn.set_limit(name, "groups", &groups.write())?;

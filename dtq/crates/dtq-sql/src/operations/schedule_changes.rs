@@ -1,8 +1,7 @@
-//! `declare_schedules`, `change_schedule`: creates and changes schedules.
+//! Declares, creates and changes schedules.
 
 use dtq_core::store::{
-    DECLARATION_TTL, DeclareOutcome, DeclareReply, MAX_SCHEDULES, ScheduleAction, ScheduleDeclaration, ScheduleOutcome,
-    ScheduleRequest, schedule_text,
+    DECLARATION_TTL, DeclareOutcome, MAX_SCHEDULES, ScheduleAction, ScheduleOutcome, ScheduleRequest, schedule_text,
 };
 use dtq_core::types::ScheduleSpec;
 
@@ -11,18 +10,8 @@ use crate::engine::transaction::{QueueTxn, Txn};
 use crate::errors::JobResult;
 use crate::task_format::millis;
 
-/// Stores the schedules that a worker's code declares.
-pub(super) fn declare(txn: &mut Txn<'_>, declaration: &ScheduleDeclaration) -> JobResult<DeclareReply> {
-    let stamp = declaration.stamp.unwrap_or(txn.now);
-    let declare = |spec: &ScheduleSpec| {
-        let mut queue_txn = txn.queue_or_create(spec.id.queue())?;
-        declare_one(&mut queue_txn, spec, stamp.as_millis())
-    };
-    let outcomes = declaration.specs.iter().map(declare).collect::<JobResult<_>>()?;
-    Ok(DeclareReply { stamp, outcomes })
-}
-
-fn declare_one(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, stamp: i64) -> JobResult<DeclareOutcome> {
+/// Stores a schedule that a worker's code declares.
+pub(super) fn declare(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec) -> JobResult<DeclareOutcome> {
     let now = txn.now;
     let known = txn.stored_schedule(spec.id.name())?;
     let is_new = known.is_none();
@@ -37,9 +26,6 @@ fn declare_one(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, stamp: i64) -> JobRe
 
     let text = schedule_text::write(spec);
     let other = stored.spec != text;
-    if !is_new && other && stamp <= stored.stamp && stored.declared(now) {
-        return Ok(DeclareOutcome::Outdated);
-    }
     // The text has only a hash of the payload, so this also repairs a damaged one.
     stored.payload = spec.payload.clone();
     if other {
@@ -51,7 +37,6 @@ fn declare_one(txn: &mut QueueTxn<'_>, spec: &ScheduleSpec, stamp: i64) -> JobRe
     }
 
     stored.undeclared_at = None;
-    stored.stamp = stored.stamp.max(stamp);
     stored.declared_until = stored.declared_until.max(now.as_millis() + millis(DECLARATION_TTL));
     txn.save_schedule(&stored)?;
     Ok(DeclareOutcome::Stored)

@@ -12,7 +12,7 @@ use crate::task_format::{optional_text_at, text_at};
 
 /// The columns that [`StoredSchedule::read`] reads.
 const COLUMNS: &str =
-    "seq, name, spec, payload, in_code, revision, paused, undeclared_at, stamp, declared_until, since, next_at,
+    "seq, name, spec, payload, in_code, revision, paused, undeclared_at, declared_until, since, next_at,
     check_at, last_at, last_task, enqueued, skipped";
 
 /// The row of a schedule. Instants are milliseconds.
@@ -27,7 +27,6 @@ pub(super) struct StoredSchedule {
     pub(super) revision: i64,
     pub(super) paused: bool,
     pub(super) undeclared_at: Option<i64>,
-    pub(super) stamp: i64,
     pub(super) declared_until: i64,
     pub(super) since: i64,
     pub(super) next_at: Option<i64>,
@@ -51,7 +50,6 @@ impl StoredSchedule {
             revision: now.as_millis(),
             paused: false,
             undeclared_at: None,
-            stamp: 0,
             declared_until: 0,
             since: 0,
             next_at: None,
@@ -64,7 +62,7 @@ impl StoredSchedule {
     }
 
     fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
-        let last_task = optional_text_at(row, 14)?;
+        let last_task = optional_text_at(row, 13)?;
         Ok(Self {
             seq: Some(row.get(0)?),
             name: text_at(row, 1)?,
@@ -74,15 +72,14 @@ impl StoredSchedule {
             revision: row.get(5)?,
             paused: row.get(6)?,
             undeclared_at: row.get(7)?,
-            stamp: row.get(8)?,
-            declared_until: row.get(9)?,
-            since: row.get(10)?,
-            next_at: row.get(11)?,
-            check_at: row.get(12)?,
-            last_at: row.get(13)?,
+            declared_until: row.get(8)?,
+            since: row.get(9)?,
+            next_at: row.get(10)?,
+            check_at: row.get(11)?,
+            last_at: row.get(12)?,
             last_task: last_task.and_then(|id| id.parse().ok()),
-            enqueued: row.get(15)?,
-            skipped: row.get(16)?,
+            enqueued: row.get(14)?,
+            skipped: row.get(15)?,
         })
     }
 
@@ -150,8 +147,8 @@ impl QueueTxn<'_> {
     pub(super) fn save_schedule(&mut self, stored: &StoredSchedule) -> JobResult<()> {
         let sql =
             "INSERT OR REPLACE INTO schedules (seq, queue, name, spec, payload, in_code, revision, paused, undeclared_at,
-                       stamp, declared_until, since, next_at, check_at, last_at, last_task, enqueued, skipped)
-                   VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18)";
+                       declared_until, since, next_at, check_at, last_at, last_task, enqueued, skipped)
+                   VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17)";
         self.prepare(sql)?.execute(params![
             stored.seq,
             self.queue.id,
@@ -162,7 +159,6 @@ impl QueueTxn<'_> {
             stored.revision,
             stored.paused,
             stored.undeclared_at,
-            stored.stamp,
             stored.declared_until,
             stored.since,
             stored.next_at,

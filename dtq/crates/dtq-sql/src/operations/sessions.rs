@@ -9,7 +9,8 @@ use crate::engine::reader::View;
 use crate::engine::transaction::Txn;
 use crate::errors::JobResult;
 
-pub(super) fn start(txn: &Txn<'_>, session: &SessionId, ttl: Duration) -> JobResult<()> {
+pub(super) fn set(txn: &Txn<'_>, session: &SessionId, ttl: Option<Duration>) -> JobResult<()> {
+    let Some(ttl) = ttl else { return end(txn, session) };
     let SessionId { owner, hash } = session;
     txn.conn.prepare_cached("DELETE FROM sessions WHERE expires_at <= ?1")?.execute([txn.now.as_millis()])?;
     let sql = "DELETE FROM sessions WHERE owner = ?1 AND hash NOT IN
@@ -25,7 +26,7 @@ pub(super) fn exists(view: &View<'_>, session: &SessionId) -> JobResult<bool> {
     Ok(view.conn.prepare_cached(sql)?.exists(params![session.owner, session.hash, view.now.as_millis()])?)
 }
 
-pub(super) fn end(txn: &Txn<'_>, session: &SessionId) -> JobResult<()> {
+fn end(txn: &Txn<'_>, session: &SessionId) -> JobResult<()> {
     let sql = "DELETE FROM sessions WHERE owner = ?1 AND hash = ?2";
     txn.conn.prepare_cached(sql)?.execute([&session.owner, &session.hash])?;
     Ok(())

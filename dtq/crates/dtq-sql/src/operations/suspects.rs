@@ -40,7 +40,11 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
     if !any_waiting(txn.conn, txn.queue.id)? {
         return Ok(false);
     }
-    if !claimed.claim.accepts_suspect || claimed.free_slots() == 0 || others_start_first(txn)? {
+    if !claimed.claim.accepts_suspect
+        || claimed.free_slots() == 0
+        || others_start_first(txn)?
+        || has_overdue_lease(txn)?
+    {
         return Ok(true);
     }
 
@@ -82,6 +86,13 @@ fn others_start_first(txn: &QueueTxn<'_>) -> JobResult<bool> {
     Ok(any_from(0)? || any_from(PARKED)?)
 }
 
+/// Returns true if half of a lease has passed. Its task may have crashed the same worker, and is reclaimed soon.
+fn has_overdue_lease(txn: &QueueTxn<'_>) -> JobResult<bool> {
+    let sql =
+        "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2 AND key - ?3 <= coalesce(wait_ms, key - started_at) / 2";
+    Ok(txn.prepare(sql)?.exists([txn.queue.id, status_code(Status::Running), txn.now.as_millis()])?)
+}
+
 /// Returns the first suspect that the worker can run and the limits permit.
 fn first_permitted(
     txn: &QueueTxn<'_>,
@@ -92,7 +103,7 @@ fn first_permitted(
     let mut rows = select.query(parameters(txn.queue.id))?;
     while let Some(row) = rows.next()? {
         let body = Body::read(row)?;
-        if claimed.claim.unknown.contains(&body.name) || claimed.lacks_thread(&body.name) {
+        if claimed.claim.unknown.contains(&body.name) || claimed.exceeds_quota(&body.name) {
             continue;
         }
         match limits.suspect_start_time(txn.conn, &body)? {

@@ -109,7 +109,7 @@ impl QueueTxn<'_> {
 
     /// Assigns the keys of a new task. A previous holder loses them.
     pub(super) fn assign_keys(&self, id: LocalId, task: &NewTask) -> JobResult<()> {
-        if let Some(Idempotency { key, keep, .. }) = &task.idempotency {
+        if let Some(Idempotency { key, keep, _non_exhaustive: _ }) = &task.idempotency {
             self.take(id, task, Kind::Idempotency, key, (0, millis(*keep), NEVER))?;
         }
         if let Some(Unique { key, until, .. }) = &task.unique {
@@ -123,7 +123,7 @@ impl QueueTxn<'_> {
 
     /// Assigns the idempotency key of a call to the task into which the call was merged.
     pub(super) fn assign_merged_key(&self, id: LocalId, call: &NewTask) -> JobResult<()> {
-        let Some(Idempotency { key, keep, .. }) = &call.idempotency else { return Ok(()) };
+        let Some(Idempotency { key, keep, _non_exhaustive: _ }) = &call.idempotency else { return Ok(()) };
         let expires_at = self.now.as_millis().saturating_add(millis(*keep));
         self.take(id, call, Kind::Idempotency, key, (MERGED, millis(*keep), expires_at))
     }

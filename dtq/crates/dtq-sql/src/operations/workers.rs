@@ -1,11 +1,15 @@
-//! `heartbeat`, `deregister_worker`, `workers`: the registered workers.
+//! `heartbeat`, `deregister`, `fleet`: the registry of workers and relays.
 
 use std::time::Duration;
 
-use dtq_core::store::Heartbeat;
-use dtq_core::types::{EventKind, NonExhaustive, ProgramVersion, QueueName, Timestamp, WorkerId, WorkerInfo};
+use dtq_core::internal::codec::json;
+use dtq_core::store::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member};
+use dtq_core::types::{
+    EventKind, NonExhaustive, ProgramVersion, QueueName, RelayInfo, Timestamp, WorkerId, WorkerInfo,
+};
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
+use super::manifest;
 use crate::engine::reader::View;
 use crate::engine::transaction::Txn;
 use crate::errors::{JobError, JobResult};
@@ -15,13 +19,34 @@ use crate::task_format::{millis, queue_name};
 /// before.
 const WORKER_RETENTION: Duration = Duration::from_secs(24 * 3600);
 
-/// Stores a heartbeat and returns its time. Sets the worker's start if no earlier heartbeat is current.
-pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> JobResult<Timestamp> {
-    let Heartbeat { worker, ttl, info, .. } = heartbeat;
+/// How often the activity of a worker is recorded. Busy workers claim a thousand times a second.
+const ACTIVITY_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> JobResult<HeartbeatReply> {
+    if let HeartbeatScope::Registry(member, ttl) = &heartbeat.scope {
+        match &**member {
+            Member::Worker(worker) => register_worker(txn, worker, *ttl)?,
+            Member::Relay(relay) => register_relay(txn, relay, *ttl)?,
+        }
+    }
+    let needs_manifest = heartbeat.manifest.as_ref().map_or(Ok(false), |hash| manifest::is_needed(txn, hash))?;
+    Ok(HeartbeatReply { now: txn.now, needs_manifest })
+}
+
+fn register_relay(txn: &Txn<'_>, relay: &RelayInfo, ttl: Duration) -> JobResult<()> {
+    let now = txn.now.as_millis();
+    let sql = "DELETE FROM relays WHERE id = ?1 OR abs(at - ?2) >= ttl_ms";
+    txn.conn.prepare_cached(sql)?.execute(params![relay.id, now])?;
+    let sql = "INSERT INTO relays (id, at, ttl_ms, info) VALUES (?1, ?2, ?3, ?4)";
+    txn.conn.prepare_cached(sql)?.execute(params![relay.id, now, millis(ttl), json(relay)])?;
+    Ok(())
+}
+
+/// Stores the entry of a worker. Sets its start if no earlier heartbeat is current.
+fn register_worker(txn: &mut Txn<'_>, worker: &WorkerInfo, ttl: Duration) -> JobResult<()> {
     let now = txn.now.as_millis();
     delete_old(txn.conn, now)?;
-    let seq = extend_timeout(txn.conn, txn.now, worker, *ttl)?;
-    let Some(worker) = info else { return Ok(txn.now) };
+    let seq = record_activity(txn.conn, txn.now, &worker.id)?;
 
     let known = "SELECT started_at FROM workers WHERE seq = ?1 AND expires_at > ?2";
     let known = txn.conn.prepare_cached(known)?.query_row([seq, now], |row| row.get::<_, Option<i64>>(0)).optional()?;
@@ -30,21 +55,21 @@ pub(super) fn heartbeat(txn: &mut Txn<'_>, heartbeat: &Heartbeat) -> JobResult<T
         record_version(txn, seq, &worker.version)?;
     }
     let queues = worker.queues.iter().map(QueueName::as_str).collect::<Vec<_>>().join(",");
-    let expires_at = now.saturating_add(millis(*ttl));
+    let expires_at = now.saturating_add(millis(ttl));
     let sql = "UPDATE workers SET queues = ?2, concurrency = ?3, running = ?4, started_at = ?5, seen_at = ?6,
                expires_at = ?7, tasks = ?8, hanging = ?9, version = ?10, longest = ?11, stalled = ?12
                WHERE seq = ?1";
     let since = started_at.unwrap_or(now);
     let tasks = worker.tasks.join(",");
     let WorkerInfo { concurrency, running, hanging, version, stalled, .. } = worker;
-    let longest = serde_json::json!(worker.longest_running).to_string();
+    let longest = json(&worker.longest_running);
     let params =
         params![seq, queues, concurrency, running, since, now, expires_at, tasks, hanging, version, longest, stalled];
     txn.conn.prepare_cached(sql)?.execute(params)?;
     if started_at.is_none() {
         txn.worker_event(EventKind::WorkerStarted, worker.id.as_str())?;
     }
-    Ok(txn.now)
+    Ok(())
 }
 
 /// Records the start of a worker's version, unless it is the latest one, or this worker or a live one has reported it.
@@ -59,7 +84,7 @@ fn record_version(txn: &Txn<'_>, worker: i64, version: &str) -> JobResult<()> {
 }
 
 /// Returns the starts of versions, oldest first.
-pub(super) fn versions(view: &View<'_>) -> JobResult<Vec<ProgramVersion>> {
+fn versions(view: &View<'_>) -> JobResult<Vec<ProgramVersion>> {
     let mut statement = view.conn.prepare_cached("SELECT name, since FROM versions ORDER BY seq")?;
     let read = |row: &Row<'_>| {
         Ok(ProgramVersion {
@@ -72,7 +97,7 @@ pub(super) fn versions(view: &View<'_>) -> JobResult<Vec<ProgramVersion>> {
 }
 
 fn delete_old(conn: &Connection, now: i64) -> JobResult<()> {
-    let sql = "DELETE FROM workers WHERE timeout_at <= ?1 AND named_until <= ?2";
+    let sql = "DELETE FROM workers WHERE active_at <= ?1 AND named_until <= ?2";
     conn.prepare_cached(sql)?.execute([now.saturating_sub(millis(WORKER_RETENTION)), now])?;
     Ok(())
 }
@@ -93,46 +118,43 @@ pub(super) fn id_of(conn: &Connection, worker: i64) -> JobResult<Option<WorkerId
     Ok(statement.query_row([worker], |row| row.get::<_, String>(0)).optional()?.map(WorkerId::named))
 }
 
-/// Extends the heartbeat timeout of a worker and returns its row number.
-pub(super) fn extend_timeout(
-    conn: &Connection,
-    now: Timestamp,
-    worker: &WorkerId,
-    heartbeat_timeout: Duration,
-) -> JobResult<i64> {
-    let timeout_at = now.as_millis().saturating_add(millis(heartbeat_timeout));
-    let find = "SELECT seq, timeout_at FROM workers WHERE id = ?1";
-    let read = |row: &Row<'_>| Ok((row.get::<_, i64>(0)?, row.get::<_, i64>(1)?));
-    let found = conn.prepare_cached(find)?.query_row([worker.as_str()], read).optional()?;
-    match found {
-        // Skips the write if the timeout would hardly change. Busy workers claim a thousand times a second.
-        Some((seq, until)) if until >= timeout_at.saturating_sub(millis(heartbeat_timeout / 16)) => Ok(seq),
-        Some((seq, _)) => {
-            let sql = "UPDATE workers SET timeout_at = ?2, timeout_ms = ?3 WHERE seq = ?1";
-            conn.prepare_cached(sql)?.execute([seq, timeout_at, millis(heartbeat_timeout)])?;
-            Ok(seq)
-        }
-        None => {
-            let sql =
-                "INSERT INTO workers (id, queues, concurrency, running, seen_at, expires_at, timeout_at, timeout_ms)
-                       VALUES (?1, '', 0, 0, 0, 0, ?2, ?3)";
-            Ok(conn.prepare_cached(sql)?.insert(params![worker.as_str(), timeout_at, millis(heartbeat_timeout)])?)
-        }
+/// Keeps the row of a worker for [`WORKER_RETENTION`] from now, and returns its number.
+pub(super) fn record_activity(conn: &Connection, now: Timestamp, worker: &WorkerId) -> JobResult<i64> {
+    let sql = "SELECT seq FROM workers WHERE id = ?1 AND active_at > ?2";
+    let params = params![worker.as_str(), now.minus(ACTIVITY_INTERVAL).as_millis()];
+    if let Some(seq) = conn.prepare_cached(sql)?.query_row(params, |row| row.get(0)).optional()? {
+        return Ok(seq);
     }
+    let sql = "INSERT INTO workers (seq, id, queues, concurrency, running, seen_at, expires_at, active_at)
+               VALUES ((SELECT seq FROM workers WHERE id = ?1), ?1, '', 0, 0, 0, 0, ?2)
+               ON CONFLICT DO UPDATE SET active_at = ?2 RETURNING seq";
+    Ok(conn.prepare_cached(sql)?.query_row(params![worker.as_str(), now.as_millis()], |row| row.get(0))?)
 }
 
-/// Removes a heartbeat. The row is kept, because the worker may still own tasks until its heartbeat timeout.
-pub(super) fn deregister_worker(txn: &mut Txn<'_>, worker: &WorkerId) -> JobResult<()> {
-    let now = txn.now.as_millis();
+/// Removes a member from the registry. The row of a worker is kept, because tasks may refer to it.
+pub(super) fn deregister(txn: &mut Txn<'_>, id: &str) -> JobResult<()> {
+    txn.conn.prepare_cached("DELETE FROM relays WHERE id = ?1")?.execute([id])?;
     let sql = "UPDATE workers SET started_at = NULL, expires_at = 0
                WHERE id = ?1 AND started_at IS NOT NULL AND expires_at > ?2";
-    let lived = txn.conn.prepare_cached(sql)?.execute(params![worker.as_str(), now])? > 0;
-    if lived { txn.worker_event(EventKind::WorkerStopped, worker.as_str()) } else { Ok(()) }
+    let was_alive = txn.conn.prepare_cached(sql)?.execute(params![id, txn.now.as_millis()])? > 0;
+    if was_alive { txn.worker_event(EventKind::WorkerStopped, id) } else { Ok(()) }
+}
+
+pub(super) fn fleet(view: &View<'_>) -> JobResult<Fleet> {
+    Ok(Fleet { workers: workers(view)?, relays: relays(view)?, versions: versions(view)? })
+}
+
+/// Returns the relays with a current heartbeat, like [`workers`].
+fn relays(view: &View<'_>) -> JobResult<Vec<RelayInfo>> {
+    let mut select = view.conn.prepare_cached("SELECT info FROM relays WHERE abs(at - ?1) < ttl_ms ORDER BY id")?;
+    let texts = select.query_map([view.now.as_millis()], |row| row.get::<_, String>(0))?;
+    let unreadable = |error| JobError::Data(format!("the report of a relay cannot be read: {error}"));
+    texts.map(|text| serde_json::from_str(&text?).map_err(unreadable)).collect()
 }
 
 /// Returns the workers with a current heartbeat, sorted by start time. After the clock was set back, a heartbeat may be
 /// in the future. It counts only if it is less than its timeout ahead.
-pub(super) fn workers(view: &View<'_>) -> JobResult<Vec<WorkerInfo>> {
+fn workers(view: &View<'_>) -> JobResult<Vec<WorkerInfo>> {
     let sql = "SELECT id, queues, concurrency, running, started_at, seen_at, tasks, hanging, version, longest, stalled
                FROM workers WHERE started_at IS NOT NULL AND expires_at > ?1 AND seen_at - ?1 < expires_at - seen_at
                ORDER BY started_at, id";

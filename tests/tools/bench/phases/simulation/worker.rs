@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use dtq::store::{Claim, ClaimKind, Heartbeat, Settlement, Transition, WaitRequest};
+use dtq::store::{Claim, ClaimKind, Heartbeat, Member, Settlement, Transition, WaitRequest};
 use dtq::types::worker::{WorkerId, WorkerInfo};
 use dtq::types::{Delivery, QueueName, Timestamp};
 use dtq::{Client, WorkerConfig};
@@ -71,13 +71,12 @@ impl Simulated {
                 worker: self.id.clone(),
                 max: 1,
                 lease: config.lease,
-                heartbeat_timeout: HEARTBEAT_TIMEOUT,
                 reclaim_until: Some(Timestamp::MAX),
                 sweep: false,
                 holding: None,
                 unknown: Vec::new(),
                 accepts_suspect: false,
-                functions: None,
+                quota: None,
             };
             let mut claimed = store.claim(claim).await?;
             self.fleet.observed().claims += 1;
@@ -122,9 +121,8 @@ impl Simulated {
                 queues = vec![self.queue.clone()],
                 running = is_busy.into()
             );
-            let holding = if is_busy { worker.queues.clone() } else { Vec::new() };
             let sent = Instant::now();
-            self.client.store().heartbeat(Heartbeat::new(worker, HEARTBEAT_TIMEOUT, holding)).await?;
+            self.client.store().heartbeat(Heartbeat::new(Member::Worker(worker), HEARTBEAT_TIMEOUT)).await?;
             self.fleet.observed().heartbeats_ms.push(sent.elapsed().as_secs_f64() * 1e3);
             sleep(self.fleet.config.heartbeat).await;
         }

@@ -226,7 +226,7 @@ impl ActionOptions {
             all_succeeded &= succeeded;
 
             if self.json && action == Action::Cancel {
-                session.out.json(&views::CancellationView::new(id, outcome.into()))?;
+                session.out.json(&views::CancellationView::new(id, outcome))?;
             } else if self.json {
                 session.out.json(&view)?;
             } else if !succeeded {

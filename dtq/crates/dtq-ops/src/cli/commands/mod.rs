@@ -20,6 +20,7 @@ pub(super) mod tasks;
 mod workers;
 
 use clap::Subcommand;
+use dtq_core::internal::boxed_local;
 use dtq_runtime::admin::bulk::Action;
 
 use super::error::CliResult;
@@ -88,22 +89,22 @@ impl StoreCommand {
 
     pub(super) async fn run(self, session: &mut Session) -> CliResult {
         match self {
-            Self::Enqueue(command) => command.run(session).await,
-            Self::Get(command) => command.run(session).await,
-            Self::List(command) => command.run(session).await,
-            Self::Cancel(command) => command.run(session).await,
-            Self::RunNow(selection) => selection.run(session, Action::RunNow).await,
-            Self::Requeue(command) => command.run(session).await,
-            Self::Dlq(command) => command.run(session).await,
-            Self::Queue(command) => command.run(session).await,
-            Self::Schedule(command) => command.run(session).await,
-            Self::Signal(command) => command.run(session).await,
-            Self::DropSignals(selection) => selection.run(session, Action::DropSignals).await,
-            Self::Workers(command) => command.run(session).await,
-            Self::Events(command) => command.run(session).await,
-            Self::Audit(command) => command.run(session).await,
-            Self::Status(command) => command.run(session).await,
-            Self::Doctor(command) => command.run(session).await,
+            Self::Enqueue(command) => boxed_local(command.run(session)).await,
+            Self::Get(command) => boxed_local(command.run(session)).await,
+            Self::List(command) => boxed_local(command.run(session)).await,
+            Self::Cancel(command) => boxed_local(command.run(session)).await,
+            Self::RunNow(selection) => boxed_local(selection.run(session, Action::RunNow)).await,
+            Self::Requeue(command) => boxed_local(command.run(session)).await,
+            Self::Dlq(command) => boxed_local(command.run(session)).await,
+            Self::Queue(command) => boxed_local(command.run(session)).await,
+            Self::Schedule(command) => boxed_local(command.run(session)).await,
+            Self::Signal(command) => boxed_local(command.run(session)).await,
+            Self::DropSignals(selection) => boxed_local(selection.run(session, Action::DropSignals)).await,
+            Self::Workers(command) => boxed_local(command.run(session)).await,
+            Self::Events(command) => boxed_local(command.run(session)).await,
+            Self::Audit(command) => boxed_local(command.run(session)).await,
+            Self::Status(command) => boxed_local(command.run(session)).await,
+            Self::Doctor(command) => boxed_local(command.run(session)).await,
         }
     }
 }

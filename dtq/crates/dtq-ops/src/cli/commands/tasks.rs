@@ -64,7 +64,7 @@ impl Tasks {
                 def.name.into(),
                 def.queue.into(),
                 def.priority.into(),
-                def.policy.max_attempts.filter(|_| !def.workflow).map_or("no limit".into(), Into::into),
+                def.stored_policy().max_attempts.map_or("no limit".into(), Into::into),
                 definition::backoff(def).unwrap_or_default().into(),
                 def.arguments.join(", ").into(),
                 details(def).into(),

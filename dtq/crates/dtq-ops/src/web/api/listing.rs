@@ -153,11 +153,7 @@ async fn page(site: &Site, access: &Access, mut tasks: Tasks, paging: Paging) ->
     // A bulk action with this `as_of` reaches no task that is newer than the listing.
     let now = site.as_of(None).await?;
     let mut unavailable = Unavailable::default();
-    let mut scan = Scan::start(&tasks, Some(&mut unavailable)).await?;
-    // A client that polls the first page without a status must not cause a scan of all keys each time.
-    if tasks.filter().status.is_empty() && paging.after.is_none() {
-        scan = scan.index_only();
-    }
+    let scan = Scan::start(&tasks, Some(&mut unavailable)).await?;
     let page = scan.resume(paging.after.as_deref())?.page(limit).await?;
     reply(&site.client, access, page, now, &unavailable).await
 }

@@ -4,7 +4,7 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
-use dtq_core::store::{ActionOutcome, CancelOutcome};
+use dtq_core::store::ActionOutcome;
 use dtq_core::types::{RawJson, Status, TaskId};
 use dtq_runtime::admin::bulk::Action;
 use serde::{Deserialize, Serialize};
@@ -56,11 +56,11 @@ pub(super) async fn cancel(
         client.cancel(&id, reason).await?
     };
     let status = match outcome {
-        CancelOutcome::NotFound => return Err(HttpError::task_not_found()),
-        CancelOutcome::Requested => StatusCode::ACCEPTED,
-        CancelOutcome::Cancelled | CancelOutcome::AlreadyFinished(_) => StatusCode::OK,
+        ActionOutcome::NotFound => return Err(HttpError::task_not_found()),
+        ActionOutcome::Requested => StatusCode::ACCEPTED,
+        _ => StatusCode::OK,
     };
-    Ok((status, Json(CancellationView::new(&id, outcome))).into_response())
+    Ok((status, Json(CancellationView::new(&id, &outcome))).into_response())
 }
 
 #[derive(Deserialize, ToSchema)]

@@ -1,7 +1,7 @@
 -- limits/config.lua: the configured limits of a queue.
 --
 --   limits   string, exists while any of these JSON fields does:
---              paused                    `[time, actor, reason]`
+--              paused                    `since`, `actor` and `reason`
 --              depth, concurrency, rate  of the queue. A rate is `[starts, seconds, burst]`.
 --              declared, declared_rate   by task name: the concurrency limit and the rate in the code of workers
 --              set, set_rate             the same, set by hand. They take precedence, and -1 means no limit.

@@ -2,7 +2,7 @@
 --
 --   eligible   sorted set: the task names with such a task, by its position. A claim examines only these names.
 --
--- A name whose next task waits only for a time is in `due` instead, as `~<name>` (see due.lua).
+-- A name whose next task waits only for a time is in `due` instead.
 --
 -- A *candidate* is the parked task of a name that starts next: its `name`, `group`, `lane` and `member` (see parked.lua), its
 -- `position` among the tasks of all names, and the time `not_before` which its group may not start it.
@@ -79,7 +79,7 @@ end
 
 local function write_name(q, name)
   local candidate, time = eligible.candidate(q, name)
-  if time then due.set(q, '~' .. name, time) end
+  if time then due.set(q, due.limit(name), time) end
   if candidate then
     redis.call('ZADD', key(q), candidate.position, name)
   else

@@ -52,7 +52,7 @@ function holds.hold_name(q, name, delay)
     all.held = all.held or {}
     all.held[name] = q.now + delay
   end
-  due.set(q, '~' .. name, all.held[name])
+  due.set(q, due.limit(name), all.held[name])
   config.write(q)
 end
 
@@ -72,7 +72,7 @@ function holds.expire_name(q, name)
   local time = all.held and all.held[name]
   if not time then return true end
   if time > q.now then
-    due.set(q, '~' .. name, time)
+    due.set(q, due.limit(name), time)
     return false
   end
 
@@ -105,7 +105,7 @@ function holds.release_names(q)
   local all = config.read(q)
   local released = all.held or {}
   for name in pairs(released) do
-    due.remove(q, '~' .. name)
+    due.remove(q, due.limit(name))
     all.has_parked = true
   end
   all.held = nil
@@ -130,7 +130,7 @@ function holds.restart(q)
   local all = config.read(q)
   for name, time in pairs(all.held or {}) do
     all.held[name] = restarted(q, name, time)
-    due.set(q, '~' .. name, all.held[name])
+    due.set(q, due.limit(name), all.held[name])
   end
   config.write(q)
 

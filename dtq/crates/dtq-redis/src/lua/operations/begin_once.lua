@@ -1,18 +1,18 @@
 -- begin_once.lua: begins work that is done at most once per key.
--- KEYS   1 root
--- ARGV   1 key, 2 entry of the attempt, 3 its worker, 4 number of the run
--- Reply  `begun`, `busy` (another attempt does it), `lost` (the attempt has lost its lease), or `done` and the result
+-- Request  lease, key, run
+-- Reply    state: `begun`, `busy` (another attempt does it), `lost` (the lease is not current), or `done` with the result (attached)
 
+local leases = require('leases')
 local once = require('once')
+local protocol = require('protocol')
 local ready = require('ready')
-local workers = require('workers')
 
-return function(KEYS, ARGV)
-  local q, key, entry, worker, run = { root = KEYS[1] }, unpack(ARGV)
-  if not workers.holds(q, entry, worker) then return { 'lost' } end
-  local work, result = once.read(q, key)
-  if work and work.done then return { 'done', result } end
-  if work and work.entry ~= entry and ready.holder(q, work.entry) then return { 'busy' } end
-  once.write(q, key, entry, run)
-  return { 'begun' }
-end
+return protocol.operation(function(q, request)
+  local entry = request.lease.entry
+  if not leases.is_held(q, request.lease) then return { state = 'lost' } end
+  local work, result = once.read(q, request.key)
+  if work and work.done then return { state = 'done', result = protocol.attach(q, result) } end
+  if work and work.entry ~= entry and ready.holder(q, work.entry) then return { state = 'busy' } end
+  once.write(q, request.key, entry, request.run)
+  return { state = 'begun' }
+end)

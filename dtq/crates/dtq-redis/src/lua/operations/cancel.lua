@@ -1,22 +1,20 @@
 -- cancel.lua: cancels tasks, see ../cancellation.lua.
--- KEYS   1 root
--- ARGV   1 to 5 see ../actions.lua, 6 reason for the records, 7 statuses that are meant, with a space after each (empty: all
---        unfinished ones), 8 `force` if workflows end without compensation, `purge` if the tasks that end at once are deleted, or
---        empty, then the tasks
--- Reply  for each task: `done`, `requested`, `requested_before`, `not_found`, or its status if nothing changed
+-- Request  see ../actions.lua; reason, statuses (empty for all unfinished ones), force (workflows end without compensation),
+--          delete (the tasks that end at once)
+-- Reply    the outcomes `done`, `requested` and `requested_before`
 
 local actions = require('actions')
 local cancellation = require('cancellation')
+local protocol = require('protocol')
 local queue = require('queue')
 local workflows = require('workflows')
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local statuses, is_purge = ARGV[7], ARGV[8] == 'purge'
-  local action = { name = is_purge and 'purge_backlog' or 'cancel' }
+return protocol.operation(function(q, request)
+  local statuses = queue.set_of(request.statuses)
+  local action = {}
 
   function action.refusal(task)
-    if task.ended or statuses ~= '' and not string.find(statuses, task.status .. ' ', 1, true) then return task.status end
+    if task.ended or next(statuses) and not statuses[task.status] then return task.status end
   end
 
   function action.apply(task)
@@ -25,8 +23,8 @@ return function(KEYS, ARGV)
       task.record.dropped = nil
       workflows.update(q, task)
     end
-    return cancellation.apply(q, task, ARGV[6], ARGV[8] == 'force', is_purge)
+    return cancellation.apply(q, task, request.reason, request.force, request.delete)
   end
 
-  return actions.apply(q, action, ARGV, 9)
-end
+  return actions.apply(q, action, request)
+end)

@@ -1,9 +1,8 @@
 -- change_schedule.lua: adds, changes, pauses, resumes or removes a schedule.
--- KEYS   1 root
--- ARGV   1 action, 2 name, 3 target, 4 actor and 5 reason for the audit log; to add or change: 6 whether runs are
---        skipped while the last task is unfinished (1 or 0), 7 definition
--- Reply  `done`, `not_found`, `exists`, `in_code` (declared by workers), or `full`
+-- Request  action, name, audit; to add or change: schedule (skips_overlaps, and its definition, attached)
+-- Reply    outcome: `done`, `not_found`, `exists`, `in_code` (declared by workers), or `full`
 
+local protocol = require('protocol')
 local queue = require('queue')
 local schedules = require('schedules')
 
@@ -52,19 +51,19 @@ function actions.remove_schedule(q, name, _, in_code)
   schedules.remove(q, name)
 end
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local action = ARGV[1]
-  local name = ARGV[2]
+return protocol.operation(function(q, request, attachments)
+  local action = request.action
+  local name = request.name
+  local new = request.schedule or {}
   local schedule, text = schedules.read(q, name)
   -- A schedule that no worker declares any more can be replaced, but keeps its pause.
   local in_code = schedule and schedule.origin == 'code' and q.now < schedule.declared_until
   local needs_no_schedule = action == 'add_schedule' or action == 'remove_schedule' and text
-  if not schedule and not needs_no_schedule then return 'not_found' end
-  local refusal = actions[action](q, name, schedule, in_code, ARGV[6] == '1', ARGV[7])
-  if refusal == 'unchanged' then return 'done' end
-  if refusal then return refusal end
-  queue.audit(q, action, ARGV[3], 0, { ARGV[4], ARGV[5] })
+  if not schedule and not needs_no_schedule then return { outcome = 'not_found' } end
+  local refusal = actions[action](q, name, schedule, in_code, new.skips_overlaps, attachments[new.definition])
+  if refusal == 'unchanged' then return { outcome = 'done' } end
+  if refusal then return { outcome = refusal } end
+  queue.audit(q, action, request.audit, 0)
   queue.close(q)
-  return 'done'
-end
+  return { outcome = 'done' }
+end)

@@ -2,25 +2,24 @@
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream
 --        2 the worker
---        3 its name in the consumer groups (see workers.lua)
+--        3 its name in the consumer groups (see leases.lua)
 --        4 maximum number of tasks
---        5 heartbeat timeout of the worker in ms
---        6 time until which it may reclaim tasks, or 0
---        7 `suspect` if the worker accepts one (see suspects.lua), `resumptions` to claim only those
+--        5 time until which it may reclaim tasks, or 0
+--        6 `suspect` if the worker accepts one (see suspects.lua), `resumptions` to claim only those
 --          (see resumptions.lua), or empty
---        8 only if it has a field: a JSON object with
+--        7 only if it has a field: a JSON object with
 --            sweep       true to look for lost tasks now
 --            unknown     names of the tasks that the worker does not know
---            functions   names of plain functions, if the worker has only `threads` threads for them
+--            quota       `names` of tasks, and the `max` number of them to deliver
 --            running     if a reply to this worker may have been lost: the entries of all tasks that it runs
 -- Reply  1 time of the store
 --        2 `more` if other tasks are ready, `others` if the worker knows none of those, `paused`, or empty
 --        3 ms until the next task or schedule is due, or -1
---        4 ms until the heartbeat timeout of another worker may end, or -1
+--        4 ms until an overdue lease expires, or -1
 --        5 name and text of each schedule that is due, or nil
 --        6 lost attempts that ended (see reclaim.lua), or nil
 --        7 1 if suspects are waiting, or nil
---        8 1 if plain functions wait for a thread, or nil
+--        8 1 if tasks could start with a larger quota, or nil
 --        then for each task: its entry, head (see ready.lua) and payload
 --
 -- A worker with free slots claims again if more tasks are ready. Otherwise it waits for a notification.
@@ -38,6 +37,7 @@ local config = require('limits/config')
 local delivery = require('delivery')
 local due = require('due')
 local eligible = require('limits/eligible')
+local leases = require('leases')
 local limits = require('limits')
 local order = require('order')
 local queue = require('queue')
@@ -47,7 +47,6 @@ local reclaim = require('reclaim')
 local resumptions = require('resumptions')
 local schedules = require('schedules')
 local suspects = require('suspects')
-local workers = require('workers')
 
 local WATCH_GRACE = 1000
 
@@ -57,30 +56,23 @@ local RECLAIM_PAUSE = 500
 -- An empty table that is never changed.
 local NONE = {}
 
-local function set_of(list)
-  local set = {}
-  for i = 1, list and #list or 0 do set[list[i]] = true end
-  return set
-end
-
 -- Returns a claim: the request, what is left of its budget, and the reply so far. The phases add these fields when they apply:
 --
 --   is_limited               the limits of the queue permit fewer starts than the worker has slots
 --   is_at_limit              the claim has used all of these starts
 --   has_more                 the worker should claim again at once
 --   has_suspect_for_others   a suspect is left for another worker
---   status, next_due, next_timeout, schedules, lost, has_suspects, needs_threads   items of the reply
+--   status, next_due, next_expiry, schedules, lost, has_suspects, over_quota   items of the reply
 local function new_claim(ARGV)
-  local rare = ARGV[8] and cjson.decode(ARGV[8]) or NONE
+  local rare = ARGV[7] and cjson.decode(ARGV[7]) or NONE
   local claim = {
     -- The request.
     worker = ARGV[2],
     consumer = ARGV[3],
-    heartbeat_timeout = tonumber(ARGV[5]),
-    reclaims_until = tonumber(ARGV[6]),
-    accepts_suspect = ARGV[7] == 'suspect',
-    unknown = (rare.unknown or rare.functions) and set_of(rare.unknown) or NONE,
-    functions = rare.functions and set_of(rare.functions) or NONE,
+    reclaims_until = tonumber(ARGV[5]),
+    accepts_suspect = ARGV[6] == 'suspect',
+    unknown = rare.unknown and queue.set_of(rare.unknown) or NONE,
+    quota_names = rare.quota and queue.set_of(rare.quota.names) or NONE,
 
     -- The budget.
     slots = tonumber(ARGV[4]),
@@ -91,27 +83,27 @@ local function new_claim(ARGV)
     streams = '', -- all streams of the queue, including those of resumptions
     deliveries = {},
   }
-  if ARGV[8] then
+  if ARGV[7] then
     claim.forces_sweep = rare.sweep
-    claim.running = rare.running and set_of(rare.running) -- the set of entries that the worker has received
-    if rare.functions then delivery.set_threads(claim, rare.threads) end
+    claim.running = rare.running and queue.set_of(rare.running) -- the set of entries that the worker has received
+    if rare.quota then delivery.set_quota(claim, rare.quota.max) end
   end
   return claim
 end
 
 local function reply(q, claim)
   return {
-    q.now, claim.status or '', claim.next_due or -1, claim.next_timeout or -1, claim.schedules or false, claim.lost or false,
-    claim.has_suspects or false, claim.needs_threads or false, unpack(claim.deliveries),
+    q.now, claim.status or '', claim.next_due or -1, claim.next_expiry or -1, claim.schedules or false, claim.lost or false,
+    claim.has_suspects or false, claim.over_quota or false, unpack(claim.deliveries),
   }
 end
 
 -- Reads the state of the queue with one command.
 local function read_state(q, claim)
   local root = q.root
-  local config_text, next_due, priorities, backlog, sweep, cleanup, large, watch, clock, restarting = unpack(redis.call('MGET',
-    root .. 'limits', root .. 'next', root .. 'priorities', root .. 'backlog', root .. 'sweep', root .. 'cleanup',
-    root .. 'large', root .. 'watch', root .. 'clock', root .. 'restarting'))
+  local config_text, next_due, priorities, backlog, sweep, expiry, cleanup, large, watch, clock, restarting = unpack(redis.call(
+    'MGET', root .. 'limits', root .. 'next', root .. 'priorities', root .. 'backlog', root .. 'sweep', root .. 'expiry',
+    root .. 'cleanup', root .. 'large', root .. 'watch', root .. 'clock', root .. 'restarting'))
 
   config.load(q, config_text)
   q.clock = tonumber(clock or 0)
@@ -120,6 +112,7 @@ local function read_state(q, claim)
   return {
     has_limits = config_text and true, next_due = next_due and tonumber(next_due), priorities = (ready.split(claim.streams)),
     sweep = tonumber(sweep or 0), backlog = backlog, cleanup = cleanup, large = large, watch = watch, restarting = restarting,
+    expiry = expiry and tonumber(expiry),
   }
 end
 
@@ -133,17 +126,13 @@ local function promote_and_reclaim(q, claim, state)
   if is_due then
     claim.schedules = {}
     due.promote(q, function(task) attempt.expire(q, task) end, {
-      ['@'] = function(name) schedules.claim(q, name, claim.schedules) end,
-      ['~'] = function(name) limits.name_due(q, name) end,
-      ['!'] = function(id) order.release(q, id) end,
+      schedule = function(name) schedules.claim(q, name, claim.schedules) end,
+      limit = function(name) limits.name_due(q, name) end,
+      hold = function(id) order.release(q, id) end,
     })
   end
 
-  local has_reclaimed = false
-  if is_sweep then
-    claim.lost = {}
-    state.sweep, has_reclaimed = reclaim.run(q, claim.consumer, claim.streams, state.cleanup, claim.lost)
-  end
+  local has_reclaimed = is_sweep and reclaim.run(q, claim, state)
   return (is_due or has_reclaimed) and read_state(q, claim) or state
 end
 
@@ -243,25 +232,21 @@ local function announce_backlog(q, claim, state)
       redis.call('ZADD', q.root .. 'others', 0, 'claim')
     end
   end
-  if claim.threads == 0 then claim.needs_threads = delivery.has_parked_functions(q, claim) end
+  if claim.quota_left == 0 then claim.over_quota = delivery.is_over_quota(q, claim) end
 end
 
--- Counts a claim that delivers tasks as a heartbeat. Tells an idle worker when to look for the tasks of a dead one.
-local function watch_heartbeats(q, claim, state)
-  local until_other_timeout, own_timeout
-  if is_idle(claim) then until_other_timeout, own_timeout = workers.next_timeout(q, claim.worker) end
-  if claim.deliveries[1] then workers.heartbeat(q, claim.worker, claim.heartbeat_timeout, own_timeout) end
-  if until_other_timeout and workers.should_watch(q, until_other_timeout, claim.heartbeat_timeout) then
-    local pause = q.now <= claim.reclaims_until and 0 or RECLAIM_PAUSE
-    claim.next_timeout = math.max(until_other_timeout, state.sweep - q.now, pause)
-  end
+-- Tells an idle worker to claim again when an overdue lease expires.
+local function watch_leases(q, claim, state)
+  if not (state.expiry and is_idle(claim) and leases.should_watch(q)) then return end
+  local pause = q.now <= claim.reclaims_until and 0 or RECLAIM_PAUSE
+  claim.next_expiry = math.max(state.expiry - q.now, state.sweep - q.now, pause)
 end
 
 -- Ends the claim of a paused queue, which starts no task and needs no notifications.
 local function finish_paused(q, claim)
   claim.status = 'paused'
   redis.call('DEL', q.root .. 'wake', q.root .. 'watch')
-  if claim.deliveries[1] then workers.heartbeat(q, claim.worker, claim.heartbeat_timeout) end
+  if claim.deliveries[1] then queue.record_time(q) end
   return reply(q, claim)
 end
 
@@ -270,7 +255,7 @@ local function claim_resumptions(q, claim)
   local _, streams = ready.split(claim.streams)
   if claim.running then claim.has_more = not delivery.redeliver(q, claim, streams) end
   resumptions.claim(q, claim, function() read_state(q, claim) end)
-  if claim.deliveries[1] then workers.heartbeat(q, claim.worker, claim.heartbeat_timeout) end
+  if claim.deliveries[1] then queue.record_time(q) end
   queue.close(q)
   return reply(q, claim)
 end
@@ -279,7 +264,7 @@ return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   local claim = new_claim(ARGV)
   local state = read_state(q, claim)
-  if ARGV[7] == 'resumptions' then return claim_resumptions(q, claim) end
+  if ARGV[6] == 'resumptions' then return claim_resumptions(q, claim) end
 
   if claim.running then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
   if config.read(q).paused then return finish_paused(q, claim) end
@@ -292,7 +277,7 @@ return function(KEYS, ARGV)
 
   announce_backlog(q, claim, state)
   watch_due_time(q, claim, state)
-  watch_heartbeats(q, claim, state)
+  watch_leases(q, claim, state)
 
   queue.close(q)
   return reply(q, claim)

@@ -1,15 +1,13 @@
 -- drop_signals.lua: requests that workflows drop their unreadable signals.
--- KEYS   1 root
--- ARGV   1 to 5 see ../actions.lua, then the tasks
--- Reply  for each task: `done`, `not_found`, `no_signals`, or its status if it has finished
+-- Request  see ../actions.lua
+-- Reply    the outcomes `done` and `no_signals`
 
 local actions = require('actions')
-local queue = require('queue')
+local protocol = require('protocol')
 local workflows = require('workflows')
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local action = { name = 'drop_signals' }
+return protocol.operation(function(q, request)
+  local action = {}
 
   function action.refusal(task)
     if task.ended then return task.status end
@@ -21,5 +19,5 @@ return function(KEYS, ARGV)
     return 'done'
   end
 
-  return actions.apply(q, action, ARGV, 6)
-end
+  return actions.apply(q, action, request)
+end)

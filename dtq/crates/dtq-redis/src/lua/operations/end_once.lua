@@ -1,22 +1,23 @@
 -- end_once.lua: ends work that is done at most once per key.
--- KEYS   1 root
--- ARGV   1 key, 2 entry of the attempt, 3 its worker, 4 number of the run; if it was done: 5 for how many ms the result
---        is kept, 6 result
--- Reply  1 if the work belonged to this run, else 0
+-- Request  lease, key, run; if it was done: result (attached) and its retention
+-- Reply    is_applied: the work belonged to this run
 
+local leases = require('leases')
 local once = require('once')
-local workers = require('workers')
+local protocol = require('protocol')
+local queue = require('queue')
 
-return function(KEYS, ARGV)
-  local q, key, entry, worker, run, retention, result = { root = KEYS[1] }, unpack(ARGV)
-  local work = once.read(q, key)
-  if not work or work.entry ~= entry or work.run ~= run then return 0 end
-  if work.done then return retention and 1 or 0 end -- an earlier copy of this call
-  if not retention then
-    redis.call('DEL', q.root .. 'once:' .. key)
-    return 1
+return protocol.operation(function(q, request, attachments)
+  local entry, result = request.lease.entry, attachments[request.result]
+  local work = once.read(q, request.key)
+  if not work or work.entry ~= entry or work.run ~= request.run then return { is_applied = false } end
+  if work.done then return { is_applied = result ~= nil } end -- an earlier copy of this call
+  if result and not leases.is_held(q, request.lease) then return { is_applied = false } end
+
+  if result then
+    once.write(q, request.key, entry, request.run, result, queue.digits(request.retention))
+  else
+    once.delete(q, request.key)
   end
-  if not workers.holds(q, entry, worker) then return 0 end
-  once.write(q, key, entry, run, result, retention)
-  return 1
-end
+  return { is_applied = true }
+end)

@@ -32,8 +32,7 @@ local DEDUPLICATION_TTL = '600000'
 
 -- Returns how many tasks the depth limit still permits, and the depth.
 local function free_depth(q, priorities, limit)
-  local counters = redis.call('HMGET', q.root .. 'counters', 'delayed', 'retrying', 'waiting')
-  local depth = ready.count(q, priorities) + (counters[1] or 0) + (counters[2] or 0) + (counters[3] or 0)
+  local depth = ready.depth(q, priorities)
   return math.max(0, limit - depth), depth
 end
 

@@ -1,11 +1,13 @@
--- exchange.lua: applies the transfers of a peer, and returns those for it. See transfers.lua.
--- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 peer, then this queue's part of the peer's reply to this operation, if there is one
--- Reply  1 the errors of transfers that failed, one on each line. Then the part for the peer: 2 last transfer of the peer
---        that this queue has applied, 3 id after which the following transfers were read, then id and text of each
---        transfer for the peer. That part is empty if the peer's transfers are not the next ones: another process was
---        faster, or there was a failover.
+-- exchange.lua: applies the transfers of a peer, and returns those for it. See ../transfers.lua.
+-- Request  peer, and the batch in the peer's reply to this operation, if there is one
+-- Reply    errors (of transfers that failed), and a batch for the peer. There is no batch if the peer's transfers are not the
+--          next ones: another process was faster, or there was a failover.
+--
+-- A batch has `applied`, the last transfer of its receiver that the sender has applied; `transfers`, each with its id and its text
+-- (attached); and `read_after`, the id after which these were read.
 
+local flags = require('flags')
+local protocol = require('protocol')
 local queue = require('queue')
 local steps = require('steps')
 local tasks = require('tasks')
@@ -43,7 +45,7 @@ function apply.enqueued(q, peer, _, _, step, link, has_key)
     if link.cancel then steps.cancel(q, step, link, link.cancel) end
   elseif not link.shared then
     local workflow = has_key and tasks.find_unfinished(q, step[2])
-    if workflow then workflows.mark(q, workflow, 'f') end
+    if workflow then workflows.mark(q, workflow, flags.WORKFLOW_KEYS) end
     transfers.add_orphan(q, peer, step, link.id, workflow)
   end
 end
@@ -99,23 +101,22 @@ local function repeat_failed(q, peer)
   if failed then try_apply(q, peer, string.match(failed, '^(%S+) (.*)$')) end
 end
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local peer = ARGV[2]
-  local applied_there = ARGV[3]
-  local read_after = ARGV[4]
+return protocol.operation(function(q, request, attachments)
+  local peer, received = request.peer, request.batch or { transfers = {} }
   local applied = redis.call('HGET', q.root .. 'peers', peer) or '0-0'
-  if ARGV[5] and read_after ~= applied then return { '' } end
+  if received.transfers[1] and received.read_after ~= applied then return end
 
   repeat_failed(q, peer)
   local errors = {}
-  for i = 5, #ARGV, 2 do
-    applied = ARGV[i]
-    if transfers.receive(q, peer, applied, ARGV[i + 1]) then errors[#errors + 1] = try_apply(q, peer, applied, ARGV[i + 1]) end
+  for _, transfer in ipairs(received.transfers) do
+    local text = attachments[transfer.text]
+    applied = transfer.id
+    if transfers.receive(q, peer, applied, text) then errors[#errors + 1] = try_apply(q, peer, applied, text) end
   end
   queue.close(q)
 
-  local reply = { table.concat(errors, '\n'), applied, applied_there or '' }
-  if applied_there then transfers.read(q, peer, applied_there, reply) end
-  return reply
-end
+  local outgoing = {}
+  local function add(id, text) outgoing[#outgoing + 1] = { id = id, text = protocol.attach(q, text) } end
+  if received.applied then transfers.read(q, peer, received.applied, add) end
+  return { errors = errors, batch = { applied = applied, read_after = received.applied, transfers = outgoing } }
+end)

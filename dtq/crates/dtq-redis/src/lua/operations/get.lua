@@ -1,14 +1,14 @@
 -- get.lua: returns everything about a task.
--- KEYS   1 root
--- ARGV   1 task id
--- Reply  nil if the task is unknown; `damaged` if it has finished with an unknown status;
---        else: status, name, options and record (JSON, see tasks.lua), payload, result or
---        nil, fields of its reports or nil, lines of its log or nil (see reports.lua)
+-- Request  id
+-- Reply    exists; progress and log (see ../reports.lua); attached: description (see ../tasks.lua), payload, result, checkpoint.
+--          There is no description if the task has finished with an unknown status.
 
+local leases = require('leases')
+local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
+local reports = require('reports')
 local tasks = require('tasks')
-local workers = require('workers')
 
 -- How often a lease is read at most.
 local MAX_READS = 10
@@ -23,22 +23,20 @@ local function read_lease(q, entry)
   end
 end
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local task = tasks.find(q, ARGV[1])
-  if not task then return false end
-  if task.defect and task.status == 'failed' then return 'damaged' end
+return protocol.operation(function(q, request)
+  local task = tasks.find(q, request.id)
+  if not task or task.defect and task.status == 'failed' then return { exists = task ~= nil } end
   if task.status == 'running' then
     local consumer, leased_at = read_lease(q, task.entry)
-    task.record.started, task.record.worker = task.record.started or leased_at, workers.parse(consumer)
+    task.record.started, task.record.worker = task.record.started or leased_at, leases.parse(consumer)
   end
-  task.record.options = nil
-  local options = cjson.encode(task.options)
-  local record = cjson.encode(task.record)
-  local reply = { task.status, task.name, options, record, task.payload, task.result or false }
-  if task.record.reports then
-    reply[7] = redis.call('HGETALL', q.root .. 'reports:' .. task.id)
-    reply[8] = redis.call('LRANGE', q.root .. 'log:' .. task.id, 0, -1)
-  end
-  return reply
-end
+
+  local progress, log, checkpoint = reports.read(q, task)
+  return {
+    exists = true, progress = progress, log = log,
+    description = protocol.attach(q, tasks.describe(task, task.record.failures)),
+    payload = protocol.attach(q, task.payload),
+    result = protocol.attach(q, task.result),
+    checkpoint = protocol.attach(q, checkpoint),
+  }
+end)

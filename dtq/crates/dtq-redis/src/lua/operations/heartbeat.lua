@@ -1,12 +1,13 @@
--- heartbeat.lua: sends the heartbeat of a worker to one of its queues.
--- KEYS   1 root
--- ARGV   1 the worker if it owns tasks of the queue, or empty, 2 heartbeat timeout in ms, 3 `peers` on a cluster, or empty
--- Reply  time of the server, then the peers with which this worker exchanges transfers now (see transfers.lua)
+-- heartbeat.lua: sends a heartbeat to the registry, or to a queue of a cluster.
+-- Request  manifest (a hash); for the registry: member and max_versions (see ../registry.lua)
+-- Reply    now, needs_manifest; for a queue: the peers with which this worker exchanges transfers now (see ../transfers.lua)
 --
 --   exchanged   exists for a second after a worker got the peers, so that not every worker exchanges
 
+local manifest = require('manifest')
+local protocol = require('protocol')
 local queue = require('queue')
-local workers = require('workers')
+local registry = require('registry')
 
 -- Returns the queue's peers to one worker in each second, and an empty list to the others.
 local function lock_peers(q)
@@ -16,8 +17,16 @@ local function lock_peers(q)
   return peers
 end
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  if ARGV[1] ~= '' then workers.heartbeat(q, ARGV[1], ARGV[2]) end
-  return { q.now, ARGV[3] == 'peers' and lock_peers(q) or {} }
-end
+return protocol.operation(function(q, request)
+  local member = request.member
+  if member and registry.renew(q, member) and member.kind == 'workers' then
+    queue.event(q, 'worker_started', member.id, 1)
+    registry.record_version(q, member, request.max_versions)
+  end
+  queue.close(q)
+  return {
+    now = q.now,
+    needs_manifest = request.manifest and manifest.is_needed(q, request.manifest),
+    peers = not member and lock_peers(q) or nil,
+  }
+end)

@@ -1,10 +1,8 @@
 -- history.lua: returns a part of the history of a workflow. See `History` in workflows.rs.
--- KEYS   1 root
--- ARGV   1 task id, 2 position and 3 fingerprint of the cursor
--- Reply  time of the store; the counters `writes`, `wakes` and `signals`; position and fingerprint of the next cursor; 1 if
---        there may be more entries, else 0; a list of the entries, each after its time
+-- Request  id, cursor (position, fingerprint)
+-- Reply    now, writes, wakes, signals, position and fingerprint of the next cursor, has_more. The attachments are the entries.
 
-local queue = require('queue')
+local protocol = require('protocol')
 local ready = require('ready')
 local workflows = require('workflows')
 
@@ -26,18 +24,17 @@ local function read(history, position)
   return found, true
 end
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local counters, history = workflows.keys(q, ARGV[1])
+return protocol.operation(function(q, request)
+  local counters, history = workflows.keys(q, request.id)
   local writes, wakes, signals, generation = unpack(redis.call('HMGET', counters, 'writes', 'wakes', 'signals', 'generation'))
-
-  local position = tonumber(ARGV[2])
+  local position = request.cursor.position
   local last = position > 0 and redis.call('LINDEX', history, position - 1)
-  if not last or workflows.fingerprint(generation, last) ~= ARGV[3] then position, last = 0, false end
+  if not last or workflows.fingerprint(generation, last) ~= request.cursor.fingerprint then position, last = 0, false end
 
   local entries, has_more = read(history, position)
+  for i = 1, #entries do protocol.attach(q, entries[i]) end
   return {
-    q.now, tonumber(writes or 0), tonumber(wakes or 0), tonumber(signals or 0),
-    position + #entries, workflows.fingerprint(generation, entries[#entries] or last), has_more and 1 or 0, entries,
+    now = q.now, writes = tonumber(writes or 0), wakes = tonumber(wakes or 0), signals = tonumber(signals or 0),
+    position = position + #entries, fingerprint = workflows.fingerprint(generation, entries[#entries] or last), has_more = has_more,
   }
-end
+end)

@@ -1,11 +1,13 @@
 -- identity.lua: returns the id by which outboxes know this store.
--- KEYS   1 root, `dtq:{@fleet}:`
--- ARGV   1 the id to take if the store has none
+-- Request  proposed (the id to take if the store has none)
+-- Reply    id
 --
 --   identity   string
 
-return function(KEYS, ARGV)
-  local id = redis.call('GET', KEYS[1] .. 'identity')
-  if not id then redis.call('SET', KEYS[1] .. 'identity', ARGV[1]) end
-  return id or ARGV[1]
-end
+local protocol = require('protocol')
+
+return protocol.operation(function(q, request)
+  local id = redis.call('GET', q.root .. 'identity')
+  if not id then redis.call('SET', q.root .. 'identity', request.proposed) end
+  return { id = id or request.proposed }
+end)

@@ -1,12 +1,12 @@
--- list.lua: lists tasks with a status whose tasks are in a sorted key.
--- KEYS   1 root
--- ARGV   1 status: queued, running, delayed, retrying, waiting or dead_lettered, 2 the position in the last reply, or empty,
---        3 maximum number of tasks to examine, 4 `newest` to start with the newest
--- Reply  time of the store, position to continue from (empty at the end), then for each task: id, its position,
---        summary (see ../tasks.lua)
+-- list.lua: lists the tasks with a status.
+-- Request  status, after (a position in the last reply), count (of tasks to examine), newest_first
+-- Reply    now, next (the position to continue from), tasks: each with its id, position and summary (attached, see ../tasks.lua)
 --
 -- A call returns early if it has read many bytes, because a stream is read with its payloads.
 
+local due = require('due')
+local finished = require('finished')
+local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
@@ -115,7 +115,7 @@ local function list_due(q, listing, cursor)
     if listing.left == 0 or bytes > ready.BYTES then return false end
     local found = redis.call('ZRANGE', q.root .. 'due', at, at, 'WITHSCORES')
     listing.left, listing.reached = listing.left - 1, found[2] .. ' ' .. found[1]
-    local task = not string.find(found[1], '^[@~!]') and tasks.find_unfinished(q, found[1])
+    local task = not due.parse(found[1]) and tasks.find_unfinished(q, found[1])
     if task then bytes = bytes + #task.payload end
     if task and task.status == listing.status then listing.add(task.id, tasks.summary(task)) end
     at = at + (listing.is_newest and -1 or 1)
@@ -143,18 +143,58 @@ local function list_dead(q, listing, cursor)
   end)
 end
 
-return function(KEYS, ARGV)
-  local q, status, cursor = queue.open(KEYS[1]), ARGV[1], ARGV[2]
-  local reply = { q.now, '' }
-  local listing = { status = status, left = tonumber(ARGV[3]), is_newest = ARGV[4] == 'newest', reached = cursor }
-  function listing.add(id, summary)
-    reply[#reply + 1] = id
-    reply[#reply + 1] = listing.reached
-    reply[#reply + 1] = summary
-  end
-  local list = list_streams
-  if status == 'dead_lettered' then list = list_dead end
-  if status == 'delayed' or status == 'retrying' or status == 'waiting' then list = list_due end
-  if not list(q, listing, cursor) then reply[2] = listing.reached end
-  return reply
+-- Returns a text by which ids sort in the order of their enqueues.
+local function sort_key(id)
+  local priority, time, number = string.match(id, '^(%d+)%-(%d+)%-(%d+)$')
+  return priority and string.rep('0', 20 - #time) .. time .. string.rep('0', 20 - #number) .. number .. priority
 end
+
+-- Returns a set of ids as a list in the order of the listing. `last`: the id after which it begins, or nil.
+local function sorted_after(listing, ids, last)
+  local list, order_of = {}, { [last or ''] = last and sort_key(last) }
+  local function is_before(one, other)
+    if listing.is_newest then return order_of[one] > order_of[other] end
+    return order_of[one] < order_of[other]
+  end
+  for id in pairs(ids) do
+    order_of[id] = sort_key(id)
+    if order_of[id] and (not last or is_before(last, id)) then list[#list + 1] = id end
+  end
+  table.sort(list, is_before)
+  return list
+end
+
+-- Lists finished tasks other than dead letters. The summary of a damaged record is empty.
+local function list_finished(q, listing, cursor)
+  local expiry, last = string.match(cursor, '^(%d+) (.+)$')
+  expiry = tonumber(expiry) or finished.next_expiry(q, listing.status, nil, listing.is_newest)
+  local bytes = 0
+  while expiry do
+    for _, id in ipairs(sorted_after(listing, finished.expiring_at(q, listing.status, expiry), last)) do
+      if listing.left == 0 or bytes > ready.BYTES then return false end
+      listing.left, listing.reached = listing.left - 1, expiry .. ' ' .. id
+      local task = tasks.find_finished(q, id)
+      if task and (task.defect or task.status == listing.status and finished.expiry(task) == expiry) then
+        listing.add(id, task.defect and '' or tasks.summary(task))
+        bytes = bytes + #task.payload + #(task.result or '')
+      end
+    end
+    expiry, last = finished.next_expiry(q, listing.status, expiry, listing.is_newest), nil
+  end
+  return true
+end
+
+local BY_STATUS = {
+  queued = list_streams, running = list_streams, delayed = list_due, retrying = list_due, waiting = list_due,
+  dead_lettered = list_dead, succeeded = list_finished, failed = list_finished, cancelled = list_finished, expired = list_finished,
+}
+
+return protocol.operation(function(q, request)
+  local found = {}
+  local listing = { status = request.status, left = request.count, is_newest = request.newest_first, reached = request.after }
+  function listing.add(id, summary)
+    found[#found + 1] = { id = id, position = listing.reached, summary = protocol.attach(q, summary) }
+  end
+  local is_complete = BY_STATUS[request.status](q, listing, request.after or '')
+  return { now = q.now, next = not is_complete and listing.reached or nil, tasks = found }
+end)

@@ -1,14 +1,11 @@
--- next_work.lua: finds the queues that need a claim. Writes nothing. This is the only operation on unrelated queues, so a cluster
--- cannot run it.
--- KEYS   1 root of the first queue
--- ARGV   1 `resumptions` for the claims of resumptions, or empty
---        2 names of the tasks that the worker would skip, each between line breaks
---        then the root of each queue
--- Reply  for each queue: ms until a claim has work, or -1
+-- next_work.lua: finds the queues that need a claim. This is the only operation on unrelated queues, so a cluster cannot run it.
+-- Request  roots (of the queues), resumptions (true for their claims), skipped (names of tasks)
+-- Reply    waits: for each queue the time until a claim has work, or false
 
 local config = require('limits/config')
 local due = require('due')
 local eligible = require('limits/eligible')
+local protocol = require('protocol')
 local queue = require('queue')
 local rate = require('limits/rate')
 local ready = require('ready')
@@ -22,7 +19,7 @@ end
 
 local function has_eligible(q, skipped)
   for _, name in ipairs(config.is_by_name(q) and eligible.names(q) or {}) do
-    if not string.find(skipped, '\n' .. name .. '\n', 1, true) then return true end
+    if not skipped[name] then return true end
   end
   return false
 end
@@ -58,13 +55,13 @@ local function for_resumptions(q)
   return tonumber(redis.call('ZRANGE', q.root .. 'timers', '0', '0', 'WITHSCORES')[2] or due.NEVER)
 end
 
-return function(KEYS, ARGV)
-  local now = queue.open(KEYS[1]).now
-  local next_work = ARGV[1] == 'resumptions' and for_resumptions or for_tasks
-  local reply = {}
-  for i = 3, #ARGV do
-    local time = next_work({ root = ARGV[i], now = now }, ARGV[2])
-    reply[#reply + 1] = time < due.NEVER and math.max(0, time - now) or -1
+return protocol.operation(function(q, request)
+  local next_work = request.resumptions and for_resumptions or for_tasks
+  local skipped = queue.set_of(request.skipped)
+  local waits = {}
+  for i, root in ipairs(request.roots) do
+    local time = next_work({ root = root, now = q.now }, skipped)
+    waits[i] = time < due.NEVER and math.max(0, time - q.now)
   end
-  return reply
-end
+  return { waits = waits }
+end)

@@ -1,14 +1,15 @@
 -- release_receipts.lua: shortens the retention of receipts (see relay.lua).
--- KEYS   1 root
--- ARGV   1 the retention in ms, then the tokens
+-- Request  tokens, retention
 
-return function(KEYS, ARGV)
-  local receipts = KEYS[1] .. 'receipts'
-  for i = 2, #ARGV do
-    local applied_at = redis.call('ZSCORE', receipts, ARGV[i])
+local protocol = require('protocol')
+
+return protocol.operation(function(q, request)
+  local receipts = q.root .. 'receipts'
+  for _, token in ipairs(request.tokens) do
+    local applied_at = redis.call('ZSCORE', receipts, token)
     if applied_at then
-      redis.call('SET', KEYS[1] .. 'released:' .. ARGV[i], applied_at, 'PX', ARGV[1])
-      redis.call('ZREM', receipts, ARGV[i])
+      redis.call('SET', q.root .. 'released:' .. token, applied_at, 'PX', request.retention)
+      redis.call('ZREM', receipts, token)
     end
   end
-end
+end)

@@ -1,18 +1,16 @@
 -- run_now.lua: promotes delayed and retrying tasks before they are due, and resumes workflows that have unreadable signals.
--- KEYS   1 root
--- ARGV   1 to 5 see ../actions.lua, then the tasks
--- Reply  for each task: `done`, `not_found`, `expired` if its time to live has ended, or its status if nothing changed
+-- Request  see ../actions.lua
+-- Reply    the outcomes `done`, and `expired` if the time to live has ended
 
 local actions = require('actions')
 local due = require('due')
 local order = require('order')
-local queue = require('queue')
+local protocol = require('protocol')
 local tasks = require('tasks')
 local workflows = require('workflows')
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local action = { name = 'run_now' }
+return protocol.operation(function(q, request)
+  local action = {}
 
   function action.refusal(task)
     if task.status == 'waiting' and workflows.has_unreadable_signals(q, task) then return nil end
@@ -35,5 +33,5 @@ return function(KEYS, ARGV)
     return 'done'
   end
 
-  return actions.apply(q, action, ARGV, 6)
-end
+  return actions.apply(q, action, request)
+end)

@@ -1,10 +1,13 @@
 -- schedules.lua: returns the schedules of a queue.
--- KEYS   1 root
--- Reply  time of the store, then name and text of each schedule (see ../schedules.lua)
+-- Reply    now, schedules: each with its name and text (attached, see ../schedules.lua)
 
+local protocol = require('protocol')
 local queue = require('queue')
 
-return function(KEYS)
-  local q = queue.open(KEYS[1])
-  return { q.now, unpack(redis.call('HGETALL', q.root .. 'schedules')) }
-end
+return protocol.operation(function(q)
+  local found = {}
+  for name, text in pairs(queue.read_hash(q.root .. 'schedules')) do
+    found[#found + 1] = { name = name, text = protocol.attach(q, text) }
+  end
+  return { now = q.now, schedules = found }
+end)

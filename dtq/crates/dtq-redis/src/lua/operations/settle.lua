@@ -3,7 +3,7 @@
 -- ARGV   1 bound of the event stream, 2 number of attempts for the general path
 --        then for each of them, in the order of their entries:
 --        entry, task id, attempt number, when it began, worker, outcome (see attempt.lua), delay in ms or
---        empty, kind of failure or empty, text: the failure, the reason, or `=` and the result, or empty
+--        empty, kind of failure, `result` or empty, text: the failure, the reason, the result, or empty
 --        then for each run of successes (see successes.lua): worker, priority, retention, `keys` or empty, number of tasks,
 --        their ids in the stream, their records
 -- Reply  for each attempt that did not end as wanted: its position in the call, from 1, and
@@ -14,11 +14,11 @@
 -- task.
 
 local attempt = require('attempt')
+local leases = require('leases')
 local queue = require('queue')
 local ready = require('ready')
 local successes = require('successes')
 local tasks = require('tasks')
-local workers = require('workers')
 
 local ARGS_PER_ATTEMPT = 9
 
@@ -71,7 +71,7 @@ local function check_holders(q, settlements, sorted)
       if next_stream ~= stream or settlements[i].worker ~= worker then break end
       ids[#ids + 1] = next_id
     end
-    local not_held = workers.not_held(stream, ids, worker)
+    local not_held = leases.not_held(stream, ids, worker)
     for i = 1, #ids do settlements[first + i - 1].is_held = not not_held[i] end
     first = first + #ids
   end
@@ -102,7 +102,7 @@ local function read_settlements(ARGV)
   local at = 3
   for position = 1, tonumber(ARGV[2]) do
     local entry, id, number, started, worker, outcome, delay, kind, text = unpack(ARGV, at, at + ARGS_PER_ATTEMPT - 1)
-    if outcome == 'succeeded' then text = text ~= '' and string.sub(text, 2) or nil end
+    if outcome == 'succeeded' and kind ~= 'result' then text = nil end
     settlements[position] = {
       position = position, entry = entry, id = id, number = tonumber(number), started = tonumber(started), worker = worker,
       outcome = outcome, delay = tonumber(delay), kind = kind, text = text,

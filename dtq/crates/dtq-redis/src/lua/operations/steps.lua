@@ -1,8 +1,17 @@
 -- steps.lua: returns a part of the unfinished steps of a workflow.
--- KEYS   1 root
--- ARGV   1 task id, 2 cursor, first 0
--- Reply  next cursor, or 0; a list with the field and the link of each step (see workflows.lua)
+-- Request  id, cursor (of HSCAN)
+-- Reply    cursor, steps: each with its number, its part if it has many, and the queue and the id of its task
 
-return function(KEYS, ARGV)
-  return redis.call('HSCAN', KEYS[1] .. 'steps:' .. ARGV[1], ARGV[2], 'COUNT', 1000)
-end
+local protocol = require('protocol')
+local workflows = require('workflows')
+
+return protocol.operation(function(q, request)
+  local cursor, links = unpack(redis.call('HSCAN', q.root .. 'steps:' .. request.id, request.cursor, 'COUNT', 1000))
+  local found = {}
+  for i = 1, #links, 2 do
+    local step, link = workflows.step_at(q, request.id, links[i]), cjson.decode(links[i + 1])
+    -- There is no id until the transfer that enqueues the task has been exchanged.
+    if link.id then found[#found + 1] = { number = step[3], part = step[4], queue = link.queue, id = link.id } end
+  end
+  return { cursor = cursor, steps = found }
+end)

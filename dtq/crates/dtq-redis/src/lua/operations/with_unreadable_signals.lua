@@ -1,7 +1,10 @@
--- with_unreadable_signals.lua: returns the ids of workflows that have unreadable signals. See ../workflows.lua.
--- KEYS   1 root
--- ARGV   1 the maximum number
+-- with_unreadable_signals.lua: returns workflows that have unreadable signals. See ../workflows.lua.
+-- Request  limit
+-- Reply    ids
 
-return function(KEYS, ARGV)
-  return redis.call('ZRANGEBYSCORE', KEYS[1] .. 'unreadable', '-inf', '+inf', 'LIMIT', 0, ARGV[1])
-end
+local protocol = require('protocol')
+local queue = require('queue')
+
+return protocol.operation(function(q, request)
+  return { ids = redis.call('ZRANGEBYSCORE', q.root .. 'unreadable', '-inf', '+inf', 'LIMIT', 0, queue.digits(request.limit)) }
+end)

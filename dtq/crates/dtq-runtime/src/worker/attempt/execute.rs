@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq_core::internal::lock;
 use dtq_core::internal::simulation::in_process;
+use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Settlement, Transition};
 use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Metadata};
 use tokio::sync::mpsc;
@@ -75,7 +75,7 @@ impl Executor {
         let Permits { running, unsettled, functions } = permits;
         let this = self.clone();
         // Boxed, because a spawned future is moved several times.
-        self.worker.tracker.spawn(in_process(Box::pin(async move {
+        self.worker.tracker.spawn(in_process(boxed(async move {
             let attempt = panics::catch(this.attempt(&delivery, token, running, functions)).await;
             // After a panic outside of the handler, such as in a backoff function or in a destructor, the task's own
             // backoff is not used. Without a transition the worker would renew the lease forever.
@@ -116,7 +116,7 @@ impl Executor {
         drop(permits);
         let Some(opened) = self.batches.add(&batch, delivery, token, self.worker.client.key_ring()) else { return };
         let this = self.clone();
-        self.worker.tracker.spawn(in_process(Box::pin(async move {
+        self.worker.tracker.spawn(in_process(boxed(async move {
             let leave = |member: Member| this.release(member.delivery);
             let members = this.batches.members(&batch, opened, &this.worker, leave).await;
             this.run_batch(members).await;

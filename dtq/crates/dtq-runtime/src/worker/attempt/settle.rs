@@ -42,7 +42,7 @@ pub(crate) async fn run(worker: &WorkerState, finished: &mut mpsc::UnboundedRece
 }
 
 async fn run_queue(worker: &WorkerState, mut finished: mpsc::UnboundedReceiver<Finished>) {
-    let is_cluster = worker.store().cluster().is_some();
+    let is_cluster = worker.store().location().is_cluster;
     let mut backlog = Backlog::default();
     let mut calls = FuturesUnordered::new();
     let mut received = Vec::new();

@@ -40,7 +40,7 @@ enum Work {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct QueueActivity {
     work: Work,
-    /// See [`ClaimReply::needs_threads`].
+    /// See [`ClaimReply::over_quota`].
     needs_threads: bool,
     /// See [`ClaimReply::next_due`].
     due: Option<Instant>,
@@ -61,7 +61,7 @@ impl QueueActivity {
         };
         Self {
             work,
-            needs_threads: claimed.needs_threads,
+            needs_threads: claimed.over_quota,
             due: after(claimed.next_due),
             upkeep: after(claimed.next_upkeep),
         }

@@ -4,8 +4,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use dtq_core::internal::{boxed, join_boxed};
 use dtq_core::store::DueSchedule;
-use futures_util::future::join_all;
+use futures_util::future::BoxFuture;
 
 use super::queue::{Queue, SCHEDULE_INTERVAL};
 use super::round::ClaimOptions;
@@ -33,16 +34,18 @@ impl ClaimLoop {
     }
 
     /// Checks the queues at these positions.
-    pub(super) async fn check_all(&self, positions: Vec<usize>) {
-        let check = |position: usize| async move {
-            let queue = &self.queues[position];
-            match self.claim(queue, ClaimOptions::default()).await {
-                Ok(claimed) => self.start_runs(&claimed.due_schedules).await,
-                // The claims of the main loop report outages.
-                Err(error) => tracing::debug!(queue = %queue.name, %error, "queue could not be checked"),
-            }
-        };
-        join_all(positions.into_iter().map(check)).await;
+    pub(super) fn check_all(&self, positions: Vec<usize>) -> BoxFuture<'_, ()> {
+        boxed(async move {
+            let check = |position: usize| async move {
+                let queue = &self.queues[position];
+                match self.claim(queue, ClaimOptions::default()).await {
+                    Ok(claimed) => self.start_runs(&claimed.due_schedules).await,
+                    // The claims of the main loop report outages.
+                    Err(error) => tracing::debug!(queue = %queue.name, %error, "queue could not be checked"),
+                }
+            };
+            join_boxed(positions.into_iter().map(check)).await;
+        })
     }
 
     /// Starts the runs of due schedules.

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use dtq_core::store::{ClaimKind, FunctionLimit};
+use dtq_core::store::{ClaimKind, Quota};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, MaybeDone};
 use tokio::sync::Semaphore;
@@ -50,12 +50,12 @@ impl Functions {
         permits.add_threads(free);
     }
 
-    /// Returns the limit for a claim with these permits; `None` if all its tasks may be plain functions.
-    pub(super) fn limit(&self, permits: &Permits) -> Option<FunctionLimit> {
+    /// Returns the quota for a claim with these permits; `None` if all its tasks may be plain functions.
+    pub(super) fn quota(&self, permits: &Permits) -> Option<Quota> {
         let threads = permits.threads();
         // Batches that are collected while no thread is free would start together.
         let names = if threads == 0 { &self.names } else { &self.without_batches };
-        (threads < permits.count() && !names.is_empty()).then(|| FunctionLimit { names: names.clone(), threads })
+        (threads < permits.count() && !names.is_empty()).then(|| Quota { names: names.clone(), max: threads })
     }
 
     /// Returns a request that is not started.

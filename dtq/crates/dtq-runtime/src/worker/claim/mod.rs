@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use activity::Activity;
-use dtq_core::internal::lock;
+use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{BATCH, Claim, ClaimKind, Result, WaitRequest};
 use dtq_core::types::{QueueName, WorkerId};
 use functions::{Functions, ThreadRequest};
@@ -105,8 +105,8 @@ impl ClaimLoop {
 
     /// Claims tasks and starts the runs of schedules until the worker stops.
     pub(crate) async fn run(&self) {
-        let schedules = OptionFuture::from(self.claims_tasks().then(|| self.watch_schedules()));
-        tokio::join!(self.claim_tasks(), self.worker().stopping.run_until_cancelled(schedules));
+        let schedules = OptionFuture::from(self.claims_tasks().then(|| boxed(self.watch_schedules())));
+        tokio::join!(boxed(self.claim_tasks()), self.worker().stopping.run_until_cancelled(schedules));
     }
 
     /// Claims tasks until the worker stops.
@@ -134,7 +134,7 @@ impl ClaimLoop {
                 Some(mut permits) = self.capacity.acquire(min_permits, max_permits), if rounds.len() < state.max_rounds => {
                     self.functions.reserve(&mut permits, &mut state.thread, &self.capacity);
                     let visits = state.activity.plan_round(std::mem::take(&mut state.follows_wait));
-                    rounds.push(self.round(permits, visits, redeliver));
+                    rounds.push(boxed(self.round(permits, visits, redeliver)));
                     continue;
                 }
             };
@@ -238,13 +238,12 @@ pub(crate) fn claim_request(config: &WorkerConfig, worker: &WorkerId, queue: &Qu
         worker: worker.clone(),
         max,
         lease: config.lease,
-        heartbeat_timeout: config.heartbeat_timeout(),
         reclaim_until: None,
         sweep: false,
         holding: None,
         unknown: Vec::new(),
         accepts_suspect: false,
-        functions: None,
+        quota: None,
     }
 }
 

@@ -4,20 +4,11 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use dtq_core::internal::lock;
-use dtq_core::store::{ClaimReply, DeclaredLimits, LimitsDeclaration, Result, Store};
-use dtq_core::types::{GroupLimits, NonExhaustive, QueueName, Rate};
+use dtq_core::store::{ClaimReply, Store};
+use dtq_core::types::QueueName;
 use tokio::time::Instant;
 
 use crate::registry::Registry;
-use crate::task::definition::TaskDef;
-
-/// How often a worker repeats the declaration of its tasks' concurrency limits. The repetition restores the
-/// declaration after a store lost its data. After a rolling deployment, the remaining version declares last.
-const DECLARATION_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The interval if there is a limit. It is shorter, because a store that lost its data does not enforce limits until
-/// then.
-const LIMITED_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often a worker requests a redelivery. It is not part of each claim, because the store then compares all leases
 /// that the worker holds.
@@ -33,16 +24,12 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct Queue {
     pub(crate) name: QueueName,
     pub(crate) weight: u32,
-    /// The limits of the worker's tasks in this queue. They apply to all workers together.
-    limits: LimitsDeclaration,
     state: Mutex<State>,
 }
 
 #[derive(Debug)]
 struct State {
     paused: bool,
-    /// The time of the next declaration of limits; `None` before the first one.
-    declare_at: Option<Instant>,
     has_schedules: bool,
     /// When the worker last checked for due schedules.
     schedules_checked: Instant,
@@ -62,50 +49,9 @@ struct Redelivery {
 
 impl Queue {
     pub(crate) fn new(name: QueueName, weight: u32, registry: &Registry) -> Self {
-        let tasks = registry.iter().map(|task| &task.def).filter(|def| def.queue == name.as_str());
-        let names = tasks.flat_map(|def| def.names().map(move |name| (name, def)));
-        let limits = |def: &TaskDef| {
-            let with_burst = |rate: Rate| def.burst.map_or(rate, |burst| rate.burst(burst));
-            let of_groups = GroupLimits {
-                concurrency: def.group_concurrency,
-                rate: def.group_rate.map(with_burst),
-                _non_exhaustive: NonExhaustive,
-            };
-            let groups = def.group.map(|_| of_groups);
-            DeclaredLimits { concurrency: def.concurrency, rate: def.rate.map(with_burst), groups }
-        };
-        let tasks = names.map(|(name, def)| (name.to_owned(), limits(def))).collect();
-
         let has_schedules = registry.schedules().iter().any(|spec| *spec.id.queue() == name);
-        let state = State {
-            paused: false,
-            declare_at: None,
-            has_schedules,
-            schedules_checked: Instant::now(),
-            redelivery: None,
-        };
-        Self { limits: LimitsDeclaration { queue: name.clone(), tasks }, name, weight, state: Mutex::new(state) }
-    }
-
-    /// Declares the limits if the declaration is due.
-    ///
-    /// Returns an error only if the first declaration fails, because a claim could exceed the limits before
-    /// it. Later failures are logged.
-    pub(crate) async fn declare_limits(&self, store: &dyn Store) -> Result<()> {
-        let now = Instant::now();
-        let due = lock(&self.state).declare_at;
-        if self.limits.tasks.is_empty() || due.is_some_and(|due| now < due) {
-            return Ok(());
-        }
-        match store.declare_limits(self.limits.clone()).await {
-            Err(error) if due.is_none() => return Err(error),
-            Err(error) => {
-                tracing::debug!(queue = %self.name, %error, "limits could not be redeclared; retrying");
-            }
-            Ok(()) => {}
-        }
-        lock(&self.state).declare_at = Some(now + declaration_interval(&self.limits));
-        Ok(())
+        let state = State { paused: false, has_schedules, schedules_checked: Instant::now(), redelivery: None };
+        Self { name, weight, state: Mutex::new(state) }
     }
 
     /// Records the reply to a claim.
@@ -156,27 +102,9 @@ impl Queue {
     }
 }
 
-fn declaration_interval(limits: &LimitsDeclaration) -> Duration {
-    let limited = limits.tasks.iter().any(|(_, limits)| *limits != DeclaredLimits::default());
-    if limited { LIMITED_INTERVAL } else { DECLARATION_INTERVAL }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_queue_with_limits_gets_its_declaration_more_often() {
-        let declaration = |concurrency| LimitsDeclaration {
-            queue: QueueName::default(),
-            tasks: vec![
-                ("free".to_owned(), DeclaredLimits::default()),
-                ("bound".to_owned(), DeclaredLimits { concurrency, ..DeclaredLimits::default() }),
-            ],
-        };
-        assert_eq!(declaration_interval(&declaration(Some(1))), Duration::from_secs(5));
-        assert_eq!(declaration_interval(&declaration(None)), Duration::from_secs(60));
-    }
 
     #[test]
     fn a_redelivery_is_requested_at_once_and_every_second_until_a_lease_has_passed() {

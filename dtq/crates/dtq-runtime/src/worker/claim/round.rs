@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use dtq_core::internal::failpoint;
-use dtq_core::store::{Claim, ClaimReply, FunctionLimit, LostAttempt, Result, StoreError, WorkQuery};
+use dtq_core::store::{Claim, ClaimReply, LostAttempt, Quota, Result, StoreError, WorkQuery};
 use dtq_core::types::{Delivery, Status};
 use tokio::time::Instant;
 
@@ -37,7 +37,7 @@ pub(super) struct Round {
 #[derive(Default)]
 pub(super) struct ClaimOptions {
     max: usize,
-    functions: Option<FunctionLimit>,
+    quota: Option<Quota>,
     accepts_suspect: bool,
     /// Also requests the tasks whose delivery was lost.
     redeliver: bool,
@@ -110,7 +110,7 @@ impl ClaimLoop {
         let isolation = if redeliver || !self.claims_tasks() { None } else { self.worker().isolation.try_claim() };
         let accepts_suspect = isolation.is_some();
         let options =
-            ClaimOptions { max: permits.count(), functions: self.functions.limit(permits), accepts_suspect, redeliver };
+            ClaimOptions { max: permits.count(), quota: self.functions.quota(permits), accepts_suspect, redeliver };
         let mut claimed = match self.claim(queue, options).await {
             Ok(claimed) => claimed,
             Err(error) => {
@@ -121,7 +121,7 @@ impl ClaimLoop {
 
         // If the claim accepted a suspect and got no reclaimed task, the suspects wait for a limit.
         let is_limited = accepts_suspect && !claimed.deliveries.iter().any(|delivery| delivery.reclaimed);
-        round.needs_threads |= claimed.needs_threads;
+        round.needs_threads |= claimed.over_quota;
         round.has_backlog |= claimed.more && claimed.deliveries.len() >= *self.capacity.overlapping_claims().start();
         self.start(std::mem::take(&mut claimed.deliveries), permits);
         drop(isolation);
@@ -149,10 +149,13 @@ impl ClaimLoop {
     }
 
     async fn send_claim(&self, queue: &Queue, options: ClaimOptions) -> Result<ClaimReply> {
-        let ClaimOptions { max, functions, accepts_suspect, redeliver } = options;
+        let ClaimOptions { max, quota, accepts_suspect, redeliver } = options;
         let worker = self.worker();
         if self.claims_tasks() {
-            queue.declare_limits(worker.store()).await?;
+            // Otherwise the first claim could exceed the limits.
+            if let Some(part) = worker.manifest.queues.get(&queue.name).filter(|part| !part.is_declared()) {
+                part.declare(worker.store()).await?;
+            }
             failpoint::reach("claim", "before");
         }
 
@@ -164,7 +167,7 @@ impl ClaimLoop {
             holding: redeliver.then(|| worker.leases.of_queue(&queue.name)),
             unknown: worker.unknown_tasks.names(),
             accepts_suspect,
-            functions,
+            quota,
             ..claim_request(&worker.config, &worker.id, &queue.name, max)
         };
         let claimed = worker.store().claim(claim).await;

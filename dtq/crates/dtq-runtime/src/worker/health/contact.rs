@@ -53,8 +53,8 @@ impl StoreContact {
         long_enough.then(|| latest.plus(self.longest_gap()))
     }
 
-    /// Returns the longest gap between two heartbeats of one contact. After a longer gap, leases and
-    /// heartbeats of other workers may have expired.
+    /// Returns the longest gap between two heartbeats of one contact. After a longer gap, the leases
+    /// of other workers may have expired.
     fn longest_gap(&self) -> Duration {
         self.heartbeat_timeout / 2
     }

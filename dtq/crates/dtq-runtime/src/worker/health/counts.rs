@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use dtq_core::internal::lock;
+use dtq_core::internal::{join_boxed, lock};
 use dtq_core::store::{LostAttempt, Measurement, Store, Transition};
 use dtq_core::types::{AttemptCounts, Delivery, QueueName, Status};
-use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 
 /// How often a worker sends its counts.
@@ -87,7 +86,7 @@ impl AttemptMetrics {
                     tracing::debug!(%queue, %error, "attempt counts could not be stored");
                 }
             });
-            join_all(calls).await;
+            join_boxed(calls).await;
             if is_last {
                 return;
             }

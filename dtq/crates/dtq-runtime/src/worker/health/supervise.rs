@@ -5,14 +5,15 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use dtq_core::internal::boxed;
 use dtq_core::internal::simulation::{self, in_process};
 use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
 /// Runs a loop until it returns. If it panics, logs an error and starts it again.
-pub(crate) async fn supervise<F: Future<Output = ()>>(name: &'static str, mut start: impl FnMut() -> F) {
+pub(crate) async fn supervise<F: Future<Output = ()> + Send>(name: &'static str, mut start: impl FnMut() -> F) {
     const PAUSE: Duration = Duration::from_millis(500);
-    while catch_panic(name, start()).await.is_none() {
+    while catch_panic(name, boxed(start())).await.is_none() {
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -35,7 +36,7 @@ pub(crate) fn on_own_thread(
     future: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<oneshot::Receiver<()>> {
     let (ended, when_ended) = oneshot::channel();
-    let future = future.map(|()| {
+    let future = boxed(future).map(|()| {
         // The receiver may be dropped.
         let _ = ended.send(());
     });

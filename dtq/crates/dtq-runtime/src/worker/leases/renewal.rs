@@ -5,19 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtq_core::internal::simulation::in_process;
-use dtq_core::store::{
-    BATCH, CancellationQuery, Heartbeat, HeartbeatScope, RenewOutcome, Renewal, Result, Store, sampling,
-};
+use dtq_core::internal::{boxed, join_boxed};
+use dtq_core::store::{BATCH, CancellationQuery, RenewOutcome, Renewal, Result, Store, sampling};
 use dtq_core::types::{Lease, QueueName};
-use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::reports;
+use super::{heartbeats, reports};
 use crate::worker::attempt::blocking;
-use crate::worker::declared_schedules::DeclaredSchedules;
-use crate::worker::health::outage::Outage;
 use crate::worker::health::readiness::Readiness;
 use crate::worker::health::supervise::{on_own_thread, supervise};
 use crate::worker::state::WorkerState;
@@ -31,9 +27,9 @@ pub(crate) fn start(worker: Arc<WorkerState>, readiness: Readiness) -> std::io::
     on_own_thread("dtq-renew", async move {
         // Logged by this thread, because handlers may block the main runtime.
         let _watchers = [
-            tokio::spawn(in_process(readiness.log_changes())),
-            tokio::spawn(in_process(worker.liveness.clone().log_stalls())),
-            tokio::spawn(in_process(supervise("watch threads", blocking::watch_threads))),
+            tokio::spawn(in_process(boxed(readiness.log_changes()))),
+            tokio::spawn(in_process(boxed(worker.liveness.clone().log_stalls()))),
+            tokio::spawn(in_process(boxed(supervise("watch threads", blocking::watch_threads)))),
         ]
         .map(AbortOnDropHandle::new);
         supervise("renew", || run(&worker)).await;
@@ -45,18 +41,19 @@ async fn run(worker: &WorkerState) {
     let Some(store) = own_connection(worker).await else { return };
     let queues = worker.config.queue_names();
     let workflow_queues = if worker.registry.has_workflows() { &queues[..] } else { &[] };
+    let until_leaving = join_boxed([
+        boxed(sampling::keep_sampling(&*store)),
+        boxed(worker.pruner.run(&*store)),
+        boxed(kept_steps::keep_checking(&*store, &queues)),
+        boxed(unreadable_workflows::resume(&*store, workflow_queues)),
+        boxed(reports::run(worker, &*store)),
+    ]);
     tokio::join!(
-        renew(worker, &*store),
-        watch_cancellations(worker, &*store),
-        send_heartbeats(worker, &*store),
-        declare_schedules(worker, &*store),
-        worker.leaving.run_until_cancelled(store_definitions(worker, &*store)),
-        worker.counts.keep_sending(&*store, &worker.leaving),
-        worker.leaving.run_until_cancelled(sampling::keep_sampling(&*store)),
-        worker.leaving.run_until_cancelled(worker.pruner.run(&*store)),
-        worker.leaving.run_until_cancelled(kept_steps::keep_checking(&*store, &queues)),
-        worker.leaving.run_until_cancelled(unreadable_workflows::resume(&*store, workflow_queues)),
-        worker.leaving.run_until_cancelled(reports::run(worker, &*store)),
+        boxed(renew(worker, &*store)),
+        boxed(watch_cancellations(worker, &*store)),
+        boxed(heartbeats::run(worker, &*store)),
+        boxed(worker.counts.keep_sending(&*store, &worker.leaving)),
+        worker.leaving.run_until_cancelled(until_leaving),
     );
 }
 
@@ -73,10 +70,10 @@ async fn own_connection(worker: &WorkerState) -> Option<Arc<dyn Store>> {
     }
 }
 
-/// Renews leases after a third of their duration, so two renewals may fail before a lease expires. They are checked
-/// three times as often, so that no renewal is late.
+/// Renews leases after a quarter of their duration. They are checked three times as often, so two thirds of each lease are always
+/// left for a pause or an outage.
 async fn renew(worker: &WorkerState, store: &dyn Store) {
-    let age = worker.config.lease / 3;
+    let age = worker.config.lease / 4;
     let mut outage = worker.outage("renew leases");
     let next = || tokio::time::timeout(age / 3, worker.leases.urgent());
     while worker.leaving.run_until_cancelled(next()).await.is_some() {
@@ -125,87 +122,6 @@ async fn watch_cancellations(worker: &WorkerState, store: &dyn Store) {
     }
 }
 
-/// Sends heartbeats until the worker leaves, and then deregisters it.
-async fn send_heartbeats(worker: &WorkerState, store: &dyn Store) {
-    let scopes = store.heartbeat_scopes(&worker.config.queue_names());
-    join_all(scopes.iter().map(|scope| keep_contact(worker, store, scope))).await;
-
-    // Optional: without it, the heartbeat expires.
-    let deregistration = tokio::time::timeout(worker.config.heartbeat_interval(), store.deregister_worker(&worker.id));
-    if let Ok(Err(error)) = deregistration.await {
-        tracing::debug!(%error, "worker could not be deregistered; its heartbeat will expire");
-    }
-}
-
-/// Returns the worker's next heartbeat in a scope.
-fn heartbeat(worker: &WorkerState, scope: &HeartbeatScope) -> Heartbeat {
-    Heartbeat {
-        worker: worker.id.clone(),
-        ttl: worker.config.heartbeat_timeout(),
-        info: scope.has_registry.then(|| worker.info()),
-        queues: scope.queues.clone(),
-        holding: worker.leases.queues().into_iter().filter(|queue| scope.queues.contains(queue)).collect(),
-    }
-}
-
-/// Repeats the heartbeat of a scope, and records each reply as contact with its queues.
-async fn keep_contact(worker: &WorkerState, store: &dyn Store, scope: &HeartbeatScope) {
-    let mut outage = worker.outage("send a heartbeat");
-    let mut failed = false;
-    loop {
-        let pending = worker.liveness.call("send a heartbeat");
-        let sent = store.heartbeat(heartbeat(worker, scope)).await.map(|at| {
-            for queue in &scope.queues {
-                // The store may be reachable only for a moment: renew the leases now.
-                if worker.contact.heartbeat_at(queue, at) || failed {
-                    worker.leases.renew_at_once(|lease| lease.task_id.queue() == queue);
-                }
-            }
-        });
-        drop(pending);
-        failed = sent.is_err();
-        if pause_after(worker, sent, &mut outage).await.is_none() {
-            return;
-        }
-    }
-}
-
-/// Declares the schedules with each heartbeat. This restores them soon after a store lost its data.
-async fn declare_schedules(worker: &WorkerState, store: &dyn Store) {
-    let mut declarations = DeclaredSchedules::new(&worker.registry.schedules(), &worker.config.queue_names());
-    let mut outage = worker.outage("declare schedules");
-    while !declarations.is_empty() {
-        if pause_after(worker, declarations.declare(store).await, &mut outage).await.is_none() {
-            break;
-        }
-    }
-}
-
-/// Stores the definitions of the tasks. The repetition restores them after a loss of data, and after a worker of another
-/// version replaced them.
-async fn store_definitions(worker: &WorkerState, store: &dyn Store) {
-    const INTERVAL: Duration = Duration::from_secs(300);
-    let definitions = worker.registry.definitions();
-    while !definitions.is_empty() {
-        let stored = store.store_definitions(definitions.clone()).await;
-        // The heartbeat reports an outage.
-        let stored = stored.inspect_err(|error| tracing::debug!(%error, "task definitions could not be stored"));
-        tokio::time::sleep(if stored.is_ok() { INTERVAL } else { worker.config.heartbeat_interval() }).await;
-    }
-}
-
-/// Waits for the next heartbeat, or for the next retry after a failure.
-async fn pause_after(worker: &WorkerState, outcome: Result<()>, outage: &mut Outage) -> Option<()> {
-    let duration = match outcome {
-        Ok(()) => {
-            outage.record_success();
-            worker.config.heartbeat_interval()
-        }
-        Err(error) => outage.record_failure(&error),
-    };
-    pause(worker, duration).await
-}
-
 /// Waits for this duration. Returns `None` if the thread must stop.
 async fn pause(worker: &WorkerState, duration: Duration) -> Option<()> {
     worker.leaving.run_until_cancelled(tokio::time::sleep(duration)).await
@@ -221,7 +137,7 @@ impl WorkerState {
         }
         // The outage of one queue must not let the leases of others expire.
         let renewals: Vec<_> = due.iter().map(|(queue, leases)| self.renew_in(store, queue, leases)).collect();
-        join_all(renewals).await.into_iter().collect()
+        join_boxed(renewals).await.into_iter().collect()
     }
 
     async fn renew_in(&self, store: &dyn Store, queue: &QueueName, leases: &[Lease]) -> Result<()> {

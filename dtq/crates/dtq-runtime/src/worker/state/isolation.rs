@@ -111,7 +111,8 @@ mod tests {
             let isolation = Isolation::default();
             let leases = HeldLeases::default();
             let began = Instant::now();
-            let lease = Lease { task_id: "default:5-1000-0".parse().unwrap(), attempt: 3, token: String::new() };
+            let lease =
+                Lease { task_id: "default:5-1000-0".parse().unwrap(), attempt: 3, token: String::new(), grant: 0 };
             leases.add(lease, None, Some(isolation.guard_reclaimed(is_suspect)));
 
             leases.take_due(Duration::ZERO, began + probation - Duration::from_secs(1));

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, HashSet};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -55,21 +55,17 @@ struct State {
 
 impl State {
     fn get(&mut self, lease: &Lease) -> Option<&mut HeldLease> {
-        self.leases.get_mut(&grant_of(lease)).filter(|held| held.lease == *lease)
+        self.leases.get_mut(&lease.grant).filter(|held| held.lease == *lease)
     }
 
     fn remove(&mut self, lease: &Lease) -> Option<HeldLease> {
         self.get(lease)?;
-        self.leases.remove(&grant_of(lease))
+        self.leases.remove(&lease.grant)
     }
 
     fn all(&self) -> impl Iterator<Item = &Lease> {
         self.leases.values().map(|held| &held.lease)
     }
-}
-
-fn grant_of(lease: &Lease) -> u64 {
-    FixedHasher::new().hash_one((lease.task_id.queue(), lease.grant()))
 }
 
 /// An upper bound for the time until the reply of a claim arrives.
@@ -92,7 +88,7 @@ impl HeldLeases {
             self.urgent.notify_one();
         }
         let held = HeldLease { lease, started, renewed, token: token.clone(), cancelled: None, isolation };
-        if let Some(superseded) = state.leases.insert(grant_of(&held.lease), held) {
+        if let Some(superseded) = state.leases.insert(held.lease.grant, held) {
             superseded.token.cancel();
             self.cancellations.send_replace(());
         }
@@ -169,7 +165,7 @@ impl HeldLeases {
     }
 
     fn is_superseded(&self, lease: &Lease) -> bool {
-        lock(&self.state).leases.get(&grant_of(lease)).is_some_and(|held| held.lease != *lease)
+        lock(&self.state).leases.get(&lease.grant).is_some_and(|held| held.lease != *lease)
     }
 
     /// Cancels the handler of a task whose cancellation was requested.
@@ -231,14 +227,6 @@ impl HeldLeases {
             })
             .collect()
     }
-
-    /// Returns the queues of all held leases.
-    pub(crate) fn queues(&self) -> Vec<QueueName> {
-        let mut queues: Vec<_> = lock(&self.state).all().map(|lease| lease.task_id.queue().clone()).collect();
-        queues.sort();
-        queues.dedup();
-        queues
-    }
 }
 
 #[cfg(test)]
@@ -251,7 +239,7 @@ mod tests {
 
     fn lease(number: u64, token: &str) -> Lease {
         let task = TaskId::new(QueueName::default(), Priority::default(), 0, number);
-        Lease { task_id: task, attempt: 1, token: format!("{number} {token}") }
+        Lease::new(task, 1, token.to_owned(), number)
     }
 
     #[tokio::test]

@@ -3,6 +3,7 @@
 pub(crate) mod capacity;
 pub(crate) mod isolation;
 pub(crate) mod leases;
+pub(crate) mod manifest;
 pub(crate) mod slots;
 mod unknown_tasks;
 
@@ -19,6 +20,7 @@ use tokio_util::task::TaskTracker;
 
 use self::isolation::Isolation;
 use self::leases::HeldLeases;
+use self::manifest::Manifest;
 use self::slots::Slots;
 use self::unknown_tasks::UnknownTasks;
 use super::health::contact::StoreContact;
@@ -41,6 +43,7 @@ pub(crate) struct WorkerState {
     /// The client that handlers enqueue through, unless they name another.
     pub(crate) client: Client,
     pub(crate) registry: Registry,
+    pub(crate) manifest: Manifest,
     pub(crate) states: Arc<States>,
     pub(crate) leases: HeldLeases,
     pub(crate) isolation: Isolation,
@@ -85,6 +88,7 @@ impl WorkerState {
         Ok(Arc::new(Self {
             id: WorkerId::random(),
             client,
+            manifest: Manifest::new(&registry, &config.queue_names()),
             registry,
             states: Arc::new(states),
             leases: HeldLeases::default(),

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use dtq_core::internal::boxed;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::types::Metadata;
 use tokio::sync::{Semaphore, watch};
@@ -155,7 +156,7 @@ impl Slots {
     ) {
         self.hanging.send_modify(|hanging| *hanging += 1);
         let this = self.clone();
-        tokio::spawn(in_process(async move {
+        tokio::spawn(in_process(boxed(async move {
             if tokio::time::timeout(HANG_THRESHOLD, returned.cancelled()).await.is_err() {
                 tracing::warn!(
                     id,
@@ -176,6 +177,6 @@ impl Slots {
             }
             this.hanging.send_modify(|hanging| *hanging -= 1);
             drop(permit);
-        }));
+        })));
     }
 }

@@ -109,6 +109,6 @@ impl UnknownTasks {
 /// Returns true if a live worker of the task's queue may have its task function.
 async fn is_known(store: &dyn Store, delivery: &Delivery) -> Result<bool> {
     let queue = delivery.lease.task_id.queue();
-    let workers = store.workers().await?;
+    let workers = store.fleet().await?.workers;
     Ok(workers.iter().any(|worker| worker.queues.contains(queue) && worker.may_have_task(&delivery.task)))
 }

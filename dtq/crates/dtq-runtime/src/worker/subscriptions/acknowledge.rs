@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dtq_core::internal::lock;
 use dtq_core::internal::simulation::in_process;
+use dtq_core::internal::{boxed, lock};
 use dtq_core::store::messages::{AckOutcome, Disposition};
 use dtq_core::store::{Result, StoreError};
 use dtq_core::types::{ErrorKind, Incoming, SubscriptionForm};
@@ -59,12 +59,12 @@ pub(super) async fn release_suspect(subscription: &Subscription, message: &Incom
 /// Keeps a copy until its delay is over. If the worker stops first, the copy is sent early rather than lost.
 fn keep_copy(subscription: Arc<Subscription>, message: Incoming, delay: Duration, counted: bool) {
     let tracker = subscription.worker.tracker.clone();
-    tracker.spawn(in_process(async move {
+    tracker.spawn(in_process(boxed(async move {
         subscription.reader_stopped.run_until_cancelled(tokio::time::sleep(delay)).await;
         if persist(&subscription, &message, Sent::Copy { counted }).await.is_none() {
             subscription.worker.settlement_failed.store(true, Ordering::Release);
         }
-    }));
+    })));
 }
 
 /// What to send to the server.

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use dtq_core::internal::lock;
 use dtq_core::internal::simulation::in_process;
+use dtq_core::internal::{boxed, lock};
 use dtq_core::store::messages::Disposition;
 use dtq_core::types::{ErrorKind, Incoming, Metadata};
 use tokio::sync::OwnedSemaphorePermit;
@@ -34,10 +34,10 @@ impl Subscription {
             Ok(key) => Ok(key.map(|key| self.key_queues.enter(key))),
             Err(error) => Err(undecodable(error)),
         };
-        self.worker.tracker.spawn(in_process(async move {
+        self.worker.tracker.spawn(in_process(boxed(async move {
             this.handle(message, ticket).await;
             drop(permit);
-        }))
+        })))
     }
 
     async fn handle(self: &Arc<Self>, incoming: Incoming, ticket: Result<Option<Ticket>, Disposition>) {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dtq_core::internal::join_boxed;
 use dtq_core::store::Result;
 use dtq_core::store::messages::Consumer;
-use futures_util::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -29,7 +29,7 @@ pub(crate) fn start(
     subscriptions: Vec<Arc<Subscription>>,
 ) -> std::io::Result<oneshot::Receiver<()>> {
     on_own_thread("dtq-messages", async move {
-        join_all(
+        join_boxed(
             subscriptions.iter().map(|subscription| supervise("renew messages", || run(&worker.leaving, subscription))),
         )
         .await;

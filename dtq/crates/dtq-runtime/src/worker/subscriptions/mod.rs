@@ -14,6 +14,7 @@ mod suspects;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use dtq_core::internal::boxed;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::store::StoreError;
 use dtq_core::store::messages::Broker;
@@ -87,10 +88,10 @@ impl Subscriptions {
             log_start(&subscription, broker.address());
             let reader = Reader::new(subscription.clone(), monitor);
             let over = subscription.reader_stopped.clone();
-            worker.tracker.spawn(in_process(async move {
+            worker.tracker.spawn(in_process(boxed(async move {
                 supervise("read messages", || reader.run()).await;
                 over.cancel();
-            }));
+            })));
             subscriptions.push(subscription);
         }
         let heartbeat_ended = heartbeat::start(worker.clone(), subscriptions.clone())?;
@@ -106,7 +107,7 @@ fn broker(def: &SubscriberDef, client: &Client, config: &WorkerConfig) -> Result
     let missing = || SubscriberError::NoServer {
         subscriber: def.name,
         form: format!("{} {:?}", def.form, def.source),
-        store: client.store().address().to_owned(),
+        store: client.store().location().address.clone(),
     };
     Ok(client.store().broker().ok_or_else(missing)?)
 }

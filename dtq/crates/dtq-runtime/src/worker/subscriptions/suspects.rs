@@ -7,8 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use dtq_core::internal::join_boxed;
 use dtq_core::types::Incoming;
-use futures_util::future::join_all;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::acknowledge;
@@ -33,7 +33,7 @@ impl Subscription {
         let mut may_start_suspect = guard.is_some();
         let (started, released): (Vec<_>, Vec<_>) =
             messages.into_iter().partition(|message| !message.suspect || std::mem::take(&mut may_start_suspect));
-        join_all(released.iter().map(|message| acknowledge::release_suspect(self, message))).await;
+        join_boxed(released.iter().map(|message| acknowledge::release_suspect(self, message))).await;
 
         let mut suspect = None;
         for message in started {

@@ -48,10 +48,9 @@ async fn matching(visit: &Visit) -> Result<Page, HttpError> {
         return Err(HttpError::not_found(format!("queue {queue} does not exist or cannot be read")));
     }
 
-    let may_scan = visit.fields.get("scan").is_some();
-    let is_search = may_scan || has_conditions(&filter);
+    let is_search = has_conditions(&filter);
     let _permit = if is_search { Some(visit.site.search_permits.try_acquire(&visit.access)?) } else { None };
-    let page = list(visit, &filter, may_scan).await?;
+    let page = list(visit, &filter).await?;
     let main = html! {
         (filter_form(visit, html! { (buttons(visit, &filter)) (counts(visit, &filter)) }))
         (table(visit, &page.tasks))
@@ -71,18 +70,15 @@ fn queues<'a>(visit: &'a Visit, filter: &'a TaskFilter) -> impl Iterator<Item = 
     visit.overview().queues.iter().filter(|queue| filter.queue.is_empty() || filter.queue.contains(&queue.name))
 }
 
-/// Reads a page of tasks. Unless `may_scan` is set, it ends where Redis would have to scan all of its keys.
-async fn list(visit: &Visit, filter: &TaskFilter, may_scan: bool) -> Result<TaskPage, HttpError> {
+/// Reads a page of tasks.
+async fn list(visit: &Visit, filter: &TaskFilter) -> Result<TaskPage, HttpError> {
     let counts: BTreeMap<_, _> = queues(visit, filter).map(|queue| (queue.name.clone(), queue.stats)).collect();
     if counts.is_empty() {
         return Ok(TaskPage { tasks: Vec::new(), next: None, incomplete: false, _non_exhaustive: NonExhaustive });
     }
 
     let tasks = visit.client().tasks_matching(TaskFilter { queue: counts.keys().cloned().collect(), ..filter.clone() });
-    let mut scan = Scan::start(&tasks, None).await?.with_counts(counts).latest_finished_first();
-    if !may_scan {
-        scan = scan.index_only();
-    }
+    let scan = Scan::start(&tasks, None).await?.with_counts(counts).latest_finished_first();
     Ok(scan.resume(visit.fields.get("after"))?.page(ROWS).await?)
 }
 
@@ -176,7 +172,7 @@ fn footer(visit: &Visit, filter: &TaskFilter, page: &TaskPage) -> Markup {
             @match &page.next {
                 Some(next) if page.incomplete => {
                     "The search is incomplete, and more tasks may match. "
-                    a href=(visit.link_with(&[("after", next), ("scan", "yes")])) { "Continue the search" }
+                    a href=(visit.link_with(&[("after", next)])) { "Continue the search" }
                 },
                 Some(next) => a href=(visit.link_with(&[("after", next)])) { "Next " (ROWS) },
                 None if page.tasks.is_empty() => { "No task matches " code { (filter) } },

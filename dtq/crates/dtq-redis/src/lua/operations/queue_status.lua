@@ -1,8 +1,8 @@
--- oldest_ready.lua: returns since when the oldest ready task is ready.
--- KEYS   1 root
--- Reply  time in ms, or nil
+-- queue_status.lua: returns the counts and waiting times of a queue.
+-- Reply    counts (queued, running, dead_letters, and the counters of ../queue.lua), oldest_ready, next_due (the time until then)
 
 local config = require('limits/config')
+local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
@@ -33,10 +33,9 @@ local function first_ready(q, priority)
   return first_between(stream, '(' .. group['last-delivered-id'], '+')
 end
 
-return function(KEYS)
-  local q = queue.open(KEYS[1])
+local function oldest_ready(q, priorities)
   local oldest
-  for priority in string.gmatch(redis.call('GET', q.root .. 'priorities') or '', '%d+') do
+  for priority in string.gmatch(priorities, '%d+') do
     local first = first_ready(q, priority)
     if first then
       oldest = math.min(oldest or math.huge, tasks.ready_since(tasks.open(priority .. '-' .. first[1], first[2])))
@@ -44,3 +43,15 @@ return function(KEYS)
   end
   return oldest
 end
+
+return protocol.operation(function(q)
+  local priorities, next_due = unpack(redis.call('MGET', q.root .. 'priorities', q.root .. 'next'))
+  local counts = { dead_letters = redis.call('XLEN', q.root .. 'dead') }
+  counts.queued, counts.running = ready.count(q, priorities or '')
+  for name, count in pairs(queue.read_hash(q.root .. 'counters')) do counts[name] = tonumber(count) end
+  return {
+    counts = counts,
+    oldest_ready = counts.queued > 0 and oldest_ready(q, priorities) or nil,
+    next_due = tonumber(next_due) and math.max(0, math.floor(next_due - q.now)),
+  }
+end)

@@ -1,0 +1,213 @@
+-- finished.lua: the index of finished tasks, for listings and for pruning. Dead letters have their own, see dead.lua.
+--
+--   prunable:<status>   sorted set, by the end of the retention (ms): the records that may be pruned before then
+--   finished:<status>   the same for all other records
+--
+-- A member is a *batch* of tasks that finished in one call: their prunable size in bytes, `@` and the time of the call, and
+-- their ids, each after a space. The counter `retained` is the sum of the sizes.
+--
+-- Pruning deletes a record. If the task has a key, it deletes only the payload, because duplicate calls need the rest.
+
+local queue = require('queue')
+local reports = require('reports')
+local tasks = require('tasks')
+
+local STATUSES = { 'succeeded', 'failed', 'cancelled', 'expired' }
+
+-- The approximate number of tasks and of bytes after which a call stops pruning.
+local MAX_TASKS = 1024
+local MAX_BYTES = 4194304
+
+-- How many expired batches a call removes from a set whose members it need not read.
+local MAX_UNREAD = 16384
+
+-- The storage overhead of a record, in bytes.
+local OVERHEAD = 64
+
+-- A task with a key keeps a payload of up to this many bytes, as `SMALL_PAYLOAD` in Rust.
+local SMALL_PAYLOAD = 256
+
+local finished = {}
+
+local function key_of(q, status, is_prunable) return q.root .. (is_prunable and 'prunable:' or 'finished:') .. status end
+local function keys_of(q, status) return { key_of(q, status, true), key_of(q, status, false) } end
+local function has_key(task) return task.options.idempotency_key or task.options.unique_key end
+
+-- A workflow may need the record of a task that was requeued, and that of a child workflow that did not succeed.
+local function is_prunable(task, status)
+  if status == 'dead_lettered' or task.options.requeued or tasks.is_kept_step(task, status) then return false end
+  return not has_key(task) or #task.payload > SMALL_PAYLOAD
+end
+
+-- Returns when the retention of a finished task ends.
+function finished.expiry(task)
+  return task.ended + tasks.retention(task, task.status)
+end
+
+local function write(q)
+  for _, batch in ipairs(q.batches) do
+    redis.call('ZADD', batch.key, batch.expiry, string.format('%d@%s %s', batch.bytes, q.now_text, table.concat(batch.ids, ' ')))
+  end
+  q.batches = nil
+end
+
+-- Adds tasks to a set at the end of the call, which takes the list of ids over.
+local function add(q, key, expiry, ids, bytes)
+  if not q.batches then
+    q.batches = {}
+    queue.defer(q, function() write(q) end)
+  end
+  queue.count(q, 'retained', bytes)
+  for i = #q.batches, 1, -1 do
+    local batch = q.batches[i]
+    if batch.expiry == expiry and batch.key == key then
+      batch.ids, batch.bytes = queue.extend(batch.ids, ids), batch.bytes + bytes
+      return
+    end
+  end
+  q.batches[#q.batches + 1] = { key = key, expiry = expiry, ids = ids, bytes = bytes }
+end
+
+-- Called when a task finishes. `retention`: for how many ms its record is kept. `size`: the length of the record.
+function finished.add(q, task, status, retention, size)
+  if retention == 0 or status == 'dead_lettered' then return end
+  local may_prune = is_prunable(task, status)
+  local bytes = has_key(task) and #task.payload or size + OVERHEAD
+  add(q, key_of(q, status, may_prune), q.now + retention, { task.id }, may_prune and bytes or 0)
+end
+
+-- Like `add`, for first attempts without keys that succeeded and are kept. `size`: the total length of their records.
+function finished.add_simple(q, ids, retention, size)
+  add(q, key_of(q, 'succeeded', true), q.now + retention, { unpack(ids) }, size + #ids * OVERHEAD)
+end
+
+-- Removes a batch from a set. Returns its size in bytes.
+local function remove_batch(q, key, batch)
+  local bytes = tonumber(string.match(batch, '^%d+'))
+  redis.call('ZREM', key, batch)
+  queue.count(q, 'retained', -bytes)
+  return bytes
+end
+
+-- Called before a finished task is requeued or deleted. Only the size of a whole batch is known, so its last task takes the
+-- remainder.
+function finished.remove(q, task)
+  if task.status == 'dead_lettered' then return end
+  local key, expiry = key_of(q, task.status, is_prunable(task, task.status)), finished.expiry(task)
+  for _, batch in ipairs(redis.call('ZRANGEBYSCORE', key, expiry, expiry)) do
+    local first, last = string.find(batch .. ' ', ' ' .. task.id .. ' ', 1, true)
+    if first then
+      local bytes = math.max(0, remove_batch(q, key, batch) - #task.payload)
+      local others = string.match(string.sub(batch, 1, first - 1) .. string.sub(batch, last), '@%d+ .+')
+      if not others then return end
+      redis.call('ZADD', key, expiry, string.format('%d%s', bytes, others))
+      return queue.count(q, 'retained', bytes)
+    end
+  end
+end
+
+-- Removes some batches whose records have expired by themselves. Returns their size in bytes, and whether more are left.
+function finished.remove_expired(q)
+  local bytes, has_more = 0, false
+  for _, status in ipairs(STATUSES) do
+    local prunable, others = unpack(keys_of(q, status))
+    local expired = redis.call('ZRANGEBYSCORE', prunable, '-inf', q.now, 'LIMIT', 0, MAX_TASKS)
+    for _, batch in ipairs(expired) do bytes = bytes + remove_batch(q, prunable, batch) end
+    local count = math.min(redis.call('ZCOUNT', others, '-inf', q.now), MAX_UNREAD)
+    if count > 0 then redis.call('ZREMRANGEBYRANK', others, 0, count - 1) end
+    has_more = has_more or #expired == MAX_TASKS or count == MAX_UNREAD
+  end
+  return bytes, has_more
+end
+
+-- Returns the next time at which tasks with a status expire, after another one or, in reverse, before it. Without `from`, returns
+-- the first such time. Returns nil at the end.
+function finished.next_expiry(q, status, from, is_reverse)
+  local command, first, last, closest = 'ZRANGEBYSCORE', '(' .. math.max(from or 0, q.now), '+inf', math.min
+  if is_reverse then command, first, last, closest = 'ZREVRANGEBYSCORE', from and '(' .. from or '+inf', '(' .. q.now, math.max end
+  local found
+  for _, key in ipairs(keys_of(q, status)) do
+    local expiry = tonumber(redis.call(command, key, first, last, 'WITHSCORES', 'LIMIT', 0, 1)[2])
+    if expiry then found = closest(found or expiry, expiry) end
+  end
+  return found
+end
+
+-- Returns the set of tasks with a status that expire at a time.
+function finished.expiring_at(q, status, expiry)
+  local ids = {}
+  for _, key in ipairs(keys_of(q, status)) do
+    for _, batch in ipairs(redis.call('ZRANGEBYSCORE', key, expiry, expiry)) do
+      for id in string.gmatch(batch, ' (%S+)') do ids[id] = true end
+    end
+  end
+  return ids
+end
+
+local function prune_record(q, task)
+  if has_key(task) then
+    task.payload = tasks.pruned_payload(task)
+    tasks.rewrite_finished(q, task)
+    add(q, key_of(q, task.status, false), finished.expiry(task), { task.id }, 0)
+  else
+    tasks.delete_finished(q, task)
+    reports.delete(q, task)
+  end
+end
+
+-- Prunes the records of a batch. Returns their number.
+local function prune_batch(q, batch)
+  local count = 0
+  for id in string.gmatch(batch, ' (%S+)') do
+    local task = tasks.find_finished(q, id)
+    if task and is_prunable(task, task.status) then
+      prune_record(q, task)
+      count = count + 1
+    end
+  end
+  return count
+end
+
+-- Moves a cursor in a prunable set to the first batch that is at least `min_age` ms old. `expiry` is infinite at the end.
+local function seek(q, cursor, min_age)
+  while true do
+    local batch, expiry = unpack(redis.call('ZRANGE', cursor.key, cursor.skipped, cursor.skipped, 'WITHSCORES'))
+    cursor.batch, cursor.expiry = batch, tonumber(expiry) or math.huge
+    local age = batch and q.now - string.match(batch, '@(%d+)') -- It is negative after the clock was set back.
+    if not batch or age < 0 or age >= min_age then return cursor end
+    cursor.skipped = cursor.skipped + 1
+  end
+end
+
+-- Prunes about `excess` bytes of records, those that expire first. Returns their number, their size, and whether the sets are empty.
+local function prune_first(q, excess, min_age)
+  local cursors = {}
+  for i, status in ipairs(STATUSES) do cursors[i] = seek(q, { key = key_of(q, status, true), skipped = 0 }, min_age) end
+
+  local count, freed = 0, 0
+  while freed < math.min(excess, MAX_BYTES) and count < MAX_TASKS do
+    local first, skipped = cursors[1], 0
+    for _, cursor in ipairs(cursors) do
+      if cursor.expiry < first.expiry then first = cursor end
+      skipped = skipped + cursor.skipped
+    end
+    if not first.batch then return count, freed, skipped == 0 end
+    count, freed = count + prune_batch(q, first.batch), freed + remove_batch(q, first.key, first.batch)
+    seek(q, first, min_age)
+  end
+  return count, freed, false
+end
+
+-- Prunes records that are at least `min_age` ms old, while all records use more than `keep` bytes. Returns their number,
+-- their size, and the size of the others.
+function finished.prune(q, keep, min_age)
+  local expired, has_more = finished.remove_expired(q)
+  local total = tonumber(redis.call('HGET', q.root .. 'counters', 'retained') or 0) - expired
+  if has_more and expired > 0 or total <= keep then return 0, expired, math.max(0, total) end
+
+  local count, freed, is_empty = prune_first(q, total - keep, min_age)
+  if is_empty then queue.count(q, 'retained', freed - total) end -- Another program has deleted a set.
+  return count, expired + freed, is_empty and 0 or math.max(0, total - freed)
+end
+
+return finished

@@ -1,0 +1,34 @@
+-- flags.lua: the field `flags` in the record of a task. It has one letter for each flag, which only this file knows.
+
+local flags = {
+  -- Data outside the record, see reports.lua and workflows.lua.
+  REPORTS = 'p',
+  LOG = 'l',
+  CHECKPOINT = 'c',
+  WORKFLOW_KEYS = 'f',
+  WAITERS = 'w', -- Steps wait for the task, although they did not create it.
+
+  STARTED_WORKFLOW = 'h',
+
+  -- Who needs the task of a step, see `WorkflowStore::cancel_steps`.
+  CREATOR_LEFT = 'x', -- The step that created it no longer does.
+  JOINED = 'o', -- A caller outside of a step does.
+  WANTS_DEAD_LETTER = 'd', -- That caller wants a dead letter.
+}
+
+function flags.has(task, flag)
+  return task.record.flags ~= nil and string.find(task.record.flags, flag, 1, true) ~= nil
+end
+
+-- Sets a flag, and returns whether it is new. The caller writes the record.
+function flags.set(task, flag)
+  if flags.has(task, flag) then return false end
+  task.record.flags = (task.record.flags or '') .. flag
+  return true
+end
+
+function flags.clear(task, flag)
+  task.record.flags = task.record.flags and (string.gsub(task.record.flags, flag, ''))
+end
+
+return flags

@@ -1,0 +1,78 @@
+-- limit_changes.lua: changes limits. Running tasks continue, and count.
+--
+-- A change has a `field` of limits/config.lua, a `task` if that field is by task name, and the new `limit`, or none to remove it.
+
+local config = require('limits/config')
+local eligible = require('limits/eligible')
+local limits = require('limits')
+local parked = require('limits/parked')
+local permits = require('limits/permits')
+local queue = require('queue')
+local round_robin = require('limits/round_robin')
+
+local limit_changes = {}
+
+-- Stores a limit in a table. Returns whether it differs from the former one.
+local function assign(target, key, limit)
+  local before = target[key]
+  target[key] = limit
+  return cjson.encode({ limit }) ~= cjson.encode({ before })
+end
+
+-- Changes a limit of the queue in memory. Returns whether it has changed, and whether running tasks need permits now.
+local function set_for_queue(q, field, limit)
+  local all = config.read(q)
+  local is_new = limit and not all[field]
+  return assign(all, field, limit), field == 'concurrency' and is_new
+end
+
+-- The same for a limit of a task name.
+local function set_for_name(q, field, limit, name)
+  local all = config.read(q)
+  local had_limit = config.concurrency_of(q, name)
+  -- Groups with parked tasks lose their limits, but are still served round-robin. Workers repeat this declaration.
+  local loses_groups = field == 'groups' and not limit and all.groups and all.groups[name]
+  if loses_groups and round_robin.count(q, name) > 0 then limit = { 0, 0, 0, 0 } end
+
+  all[field] = all[field] or {}
+  local has_changed = assign(all[field], name, limit)
+  local limits_groups = field == 'groups' and has_changed and limit and limit[1] > 0
+  return has_changed, limits_groups or config.concurrency_of(q, name) and not had_limit
+end
+
+-- Stores the configuration after these changes, and updates what depends on it.
+local function write(q, changes)
+  local all = config.read(q)
+  for _, change in ipairs(changes) do
+    local name = change.task
+    if name and not config.concurrency_of(q, name) and parked.count(q, name) > 0 then all.has_parked = true end
+  end
+  config.write(q)
+  limits.backfill(q)
+
+  for _, change in ipairs(changes) do
+    local name = change.task
+    if change.field == 'groups' then round_robin.rescore_blocked(q, name) end
+    if name and not config.concurrency_of(q, name) then permits.clear(q, name) end
+    if name then eligible.invalidate(q, name) end
+  end
+  queue.notify(q)
+end
+
+-- Applies a list of changes. Returns whether any limit differs now.
+function limit_changes.apply(q, changes)
+  local effective, needs_backfill = {}, false
+  for _, change in ipairs(changes) do
+    local set = change.task and set_for_name or set_for_queue
+    local has_changed, needs_permits = set(q, change.field, change.limit, change.task)
+    if has_changed then effective[#effective + 1] = change end
+    needs_backfill = needs_backfill or needs_permits
+  end
+  if not effective[1] then return false end
+
+  if needs_backfill then permits.begin_backfill(q) end
+  write(q, effective)
+  return true
+end
+
+return limit_changes

@@ -1,0 +1,40 @@
+-- manifest.lua: decides when a worker sends its manifest, and whose declarations apply. See manifest.rs in the store contract.
+--
+--   manifest:<hash>   string: when the store last asked for this manifest
+--   declarations      hash, by subject: `<time> <stamp> <digest>`, which are when it was last declared, the stamp of the newest
+--                     worker that did so, and the digest of the value
+
+local queue = require('queue')
+
+-- As `DECLARATION_INTERVAL` and `DECLARATION_TTL`.
+local manifest = { INTERVAL = 10000, TTL = 60000 }
+
+-- Returns true to the first caller with this hash in each interval.
+function manifest.is_needed(q, hash)
+  local key = q.root .. 'manifest:' .. hash
+  if math.abs(q.now - (redis.call('GET', key) or 0)) < manifest.INTERVAL then return false end
+  redis.call('SET', key, q.now_text, 'PX', manifest.INTERVAL)
+  return true
+end
+
+-- Returns a function `try_declare(subject, value)`, which records that a worker declares a value. It returns false if a worker that
+-- started later declares another one. `stamp`: that of the worker, or nil in its first declaration.
+function manifest.declarer(q, stamp)
+  local key = q.root .. 'declarations'
+  local stored, accepted = queue.read_hash(key), {}
+  queue.defer(q, function()
+    queue.in_parts(accepted, function(...) redis.call('HSET', key, ...) end)
+    redis.call('PEXPIRE', key, manifest.TTL)
+  end)
+
+  return function(subject, value)
+    local digest = redis.sha1hex(value)
+    local time, newest, stored_digest = string.match(stored[subject] or '', '^(%d+) (%d+) (.*)$')
+    newest = time and math.abs(q.now - time) < manifest.TTL and tonumber(newest)
+    if newest and stamp and stamp <= newest and digest ~= stored_digest then return false end
+    queue.extend(accepted, { subject, q.now_text .. ' ' .. math.max(newest or 0, stamp or q.now) .. ' ' .. digest })
+    return true
+  end
+end
+
+return manifest

@@ -1,0 +1,46 @@
+-- limits.lua: returns the limits of a queue and whether it is paused.
+-- Request  groups (how many to list)
+-- Reply    the fields of `QueueLimits`. Limits have the form of ../limits/config.lua.
+
+local config = require('limits/config')
+local eligible = require('limits/eligible')
+local holds = require('limits/holds')
+local order = require('order')
+local parked = require('limits/parked')
+local permits = require('limits/permits')
+local protocol = require('protocol')
+local ready = require('ready')
+local round_robin = require('limits/round_robin')
+
+local function largest_groups(q, name, count)
+  local largest = round_robin.largest(q, name, count)
+  local list = {}
+  for i = 1, #largest, 2 do
+    local held = holds.group_until(q, name, largest[i])
+    list[#list + 1] = { group = largest[i], queued = tonumber(largest[i + 1]), rate_limited_until = held > q.now and held or nil }
+  end
+  return list
+end
+
+local function of_task(q, name, groups)
+  local function own(field) return (config.read(q)[field] or {})[name] end
+  return {
+    task = name, declared_concurrency = own('declared'), concurrency_override = own('set'),
+    declared_rate = own('declared_rate'), rate_override = own('set_rate'), groups = own('groups'),
+    rate_limited_until = own('held'), running = permits.count(q, name), throttled = parked.count(q, name),
+    queued_groups = round_robin.count(q, name), busiest_groups = largest_groups(q, name, groups),
+  }
+end
+
+return protocol.operation(function(q, request)
+  holds.drop_ended(q)
+  local all = config.read(q)
+  local reply = { paused = all.paused, max_depth = all.depth, concurrency = all.concurrency, rate = all.rate, tasks = {} }
+  reply.depth, reply.running = ready.depth(q, redis.call('GET', q.root .. 'priorities') or '')
+  reply.held_group_count, reply.held_groups = order.held_groups(q, request.groups)
+
+  local names = config.names(q)
+  for _, name in ipairs(eligible.names(q)) do names[name] = true end
+  for name in pairs(names) do table.insert(reply.tasks, of_task(q, name, request.groups)) end
+  return reply
+end)

@@ -1,0 +1,17 @@
+-- set_session.lua: starts or ends a login session of the dashboard. A start deletes the owner's expired and surplus sessions.
+-- Request  owner, hash (of the token), ttl (unless it ends), max_sessions (of one owner)
+--
+--   sessions:<owner>   sorted set: hashes by the time at which they expire. It expires with the last one.
+
+local protocol = require('protocol')
+local queue = require('queue')
+
+return protocol.operation(function(q, request)
+  local key, ttl = q.root .. 'sessions:' .. request.owner, request.ttl
+  redis.call('ZREM', key, request.hash)
+  if not ttl then return end
+  redis.call('ZREMRANGEBYSCORE', key, '-inf', q.now_text)
+  redis.call('ZREMRANGEBYRANK', key, 0, -request.max_sessions)
+  redis.call('ZADD', key, q.now + ttl, request.hash)
+  if redis.call('PTTL', key) < ttl then redis.call('PEXPIRE', key, queue.digits(ttl)) end
+end)

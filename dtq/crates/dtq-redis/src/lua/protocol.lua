@@ -1,0 +1,35 @@
+-- protocol.lua: how operations receive requests and return replies. protocol.rs is the other side. Only enqueue, claim and settle
+-- have positional arguments, because they run for every task.
+--
+-- KEYS[1] is the root of the keys. ARGV[1] is the request: a JSON object without nulls. The reply is a JSON object, too. Times are
+-- in ms. Payloads and other binary data follow the object as *attachments*, and their field has the position.
+--
+-- Several requests have these objects:
+--
+--   lease   `entry`, `id`, `attempt`, `started` and `worker` of an attempt
+--   audit   `target`, `actor` and `reason` for the audit log
+--   task    `priority`, `name`, `options`, `how` (see operations/enqueue.lua) and `payload` (attached) of a new task
+
+local queue = require('queue')
+
+local protocol = {}
+
+-- Returns the function that the server calls. `run(q, request, attachments)` returns the reply, if there is one.
+function protocol.operation(run)
+  return function(KEYS, ARGV)
+    local request = cjson.decode(ARGV[1])
+    local q = queue.open(KEYS[1], request.max_events)
+    q.reply = { '' }
+    q.reply[1] = cjson.encode(run(q, request, ARGV) or {})
+    return q.reply
+  end
+end
+
+-- Attaches a text to the reply, and returns its position. Returns nil if there is no text.
+function protocol.attach(q, text)
+  if not text then return nil end
+  q.reply[#q.reply + 1] = text
+  return #q.reply
+end
+
+return protocol

@@ -1,0 +1,71 @@
+-- registry.lua: the live workers and relays. The keys belong to no queue. A *kind* is `workers` or `relays`.
+--
+--   <kind>         hash, by id: `<started> <ms for which a heartbeat counts> <description>`
+--   alive:<kind>   sorted set: the ids, by the time at which their heartbeat expires
+--   versions       list, oldest first: `<time> <version>` for each start of a version
+
+local queue = require('queue')
+
+local registry = {}
+
+local function keys_of(q, kind) return q.root .. kind, q.root .. 'alive:' .. kind end
+
+-- Removes members by their ids, and returns whether there were any.
+function registry.remove(q, kind, ...)
+  local entries, alive = keys_of(q, kind)
+  redis.call('ZREM', alive, ...)
+  return redis.call('HDEL', entries, ...) > 0
+end
+
+-- Adds or renews the entry of a member, which has a `kind`, `id`, `ttl` and `description`. Returns whether it is new.
+function registry.renew(q, member)
+  local entries, alive = keys_of(q, member.kind)
+  local before = redis.call('HGET', entries, member.id)
+  local text = (before and string.match(before, '^%d+') or q.now) .. ' ' .. member.ttl .. ' ' .. member.description
+  if text ~= before then redis.call('HSET', entries, member.id, text) end
+  redis.call('ZADD', alive, q.now + member.ttl, member.id)
+  if before then return false end
+
+  local expired = redis.call('ZRANGEBYSCORE', alive, '-inf', q.now, 'LIMIT', 0, queue.BATCH)
+  if expired[1] then registry.remove(q, member.kind, unpack(expired)) end
+  return true
+end
+
+-- Returns the members with a current heartbeat, each with its `id`, `started_at`, `seen_at` and `description`.
+function registry.members(q, kind)
+  local entries, alive = keys_of(q, kind)
+  local members = {}
+  local found = redis.call('ZRANGEBYSCORE', alive, '(' .. q.now, '+inf', 'WITHSCORES')
+  for i = 1, #found, 2 do
+    local started, ttl, description = string.match(redis.call('HGET', entries, found[i]) or '', '^(%d+) (%d+) (.*)$')
+    local seen_at = started and found[i + 1] - ttl
+    -- After the clock was set back, a heartbeat may be in the future. It counts only if it is less than its timeout ahead.
+    if seen_at and seen_at < q.now + ttl then
+      members[#members + 1] = { id = found[i], started_at = tonumber(started), seen_at = seen_at, description = description }
+    end
+  end
+  return members
+end
+
+-- Returns the starts of versions, each with its `name` and `since`.
+function registry.versions(q)
+  local versions = {}
+  for i, text in ipairs(redis.call('LRANGE', q.root .. 'versions', 0, -1)) do
+    local since, name = string.match(text, '^(%d+) (.*)$')
+    versions[i] = { name = name, since = tonumber(since) }
+  end
+  return versions
+end
+
+-- Records the start of a new worker's `version`, unless it is the latest one or another live worker has it.
+function registry.record_version(q, worker, max_versions)
+  local key = q.root .. 'versions'
+  if worker.version == '' or string.match(redis.call('LINDEX', key, -1) or '', ' (.*)$') == worker.version then return end
+  for _, other in ipairs(registry.members(q, 'workers')) do
+    if other.id ~= worker.id and cjson.decode(other.description).version == worker.version then return end
+  end
+  redis.call('RPUSH', key, q.now .. ' ' .. worker.version)
+  redis.call('LTRIM', key, -max_versions, -1)
+end
+
+return registry

@@ -1,0 +1,72 @@
+//! Stores the manifests of workers, and reads the definitions of tasks.
+
+use std::collections::BTreeMap;
+
+use dtq_core::internal::lock;
+use dtq_core::store::{Declaration, DeclareOutcome, DeclareReply, DeclaredLimits, ManifestPart, QueueManifest, Result};
+use dtq_core::types::{GroupLimits, Rate};
+use serde_json::{Value, json};
+
+use super::{enqueue, schedules};
+use crate::library::LIBRARY;
+use crate::protocol::Request;
+use crate::task_format::{self};
+use crate::{RedisStore, reply};
+
+pub(super) async fn declare(store: &RedisStore, Declaration { part, stamp }: &Declaration) -> Result<DeclareReply> {
+    let request = match part {
+        ManifestPart::Definitions(definitions) => {
+            let definitions = definitions.iter().map(|(task, json)| json!({ "task": task, "json": json }));
+            store.fleet_request(&LIBRARY.declare).with(json!({ "definitions": Value::from_iter(definitions) }))
+        }
+        ManifestPart::Queue(manifest) => for_queue(store, manifest),
+    };
+    let reply = request.with(json!({ "stamp": stamp.map(task_format::instant) })).send(&store.router).await?;
+
+    if let ManifestPart::Queue(QueueManifest { queue, schedules, .. }) = part {
+        if reply.fields().texts("outcomes").any(|outcome| outcome == "new") {
+            // The server's data may have been deleted.
+            lock(&store.listed).remove(queue);
+        }
+        if !schedules.is_empty() {
+            enqueue::list_queue_once(store, queue).await?;
+        }
+    }
+    reply.read("the outcomes", |reply| {
+        Some(DeclareReply {
+            stamp: reply.time("stamp")?,
+            outcomes: reply.texts("outcomes").map(outcome).collect::<Option<_>>()?,
+        })
+    })
+}
+
+fn for_queue(store: &RedisStore, manifest: &QueueManifest) -> Request {
+    let mut request = store.request(&LIBRARY.declare, &manifest.queue);
+    let limits = manifest.limits.iter().map(|(task, DeclaredLimits { concurrency, rate, groups })| {
+        let (rate, groups) = (rate.map(Rate::parts), groups.map(GroupLimits::parts));
+        json!({ "task": task, "concurrency": concurrency, "rate": rate, "groups": groups })
+    });
+    let schedules = Value::from_iter(manifest.schedules.iter().map(|spec| schedules::attach(&mut request, spec)));
+    request.with(json!({ "limits": Value::from_iter(limits), "schedules": schedules }))
+}
+
+fn outcome(word: &str) -> Option<DeclareOutcome> {
+    match word {
+        "current" | "new" => Some(DeclareOutcome::Stored),
+        "outdated" => Some(DeclareOutcome::Outdated),
+        "taken" => Some(DeclareOutcome::Taken),
+        "full" => Some(DeclareOutcome::Full),
+        _ => None,
+    }
+}
+
+pub(super) async fn definitions(store: &RedisStore, name: Option<&str>) -> Result<BTreeMap<String, String>> {
+    const OPERATION: &str = "definitions";
+    let key = store.keys.definitions();
+    if let Some(name) = name {
+        let answer = store.router.run(OPERATION, redis::cmd("HGET").arg(key).arg(name)).await?;
+        return Ok(reply::text(answer).map(|text| (name.to_owned(), text)).into_iter().collect());
+    }
+    let answer = store.router.run(OPERATION, redis::cmd("HGETALL").arg(key)).await?;
+    redis::from_redis_value(answer).map_err(|_| store.router.corrupt(OPERATION, "an unexpected reply"))
+}

@@ -1,0 +1,112 @@
+//! Sends heartbeats. They keep the worker in the registry, measure its contact with the store, and tell it when to declare its
+//! manifest.
+
+use std::slice;
+
+use dtq_core::internal::join_boxed;
+use dtq_core::store::{Heartbeat, HeartbeatScope, Member, Result, Store};
+use dtq_core::types::QueueName;
+use futures_util::future::join;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use crate::worker::state::WorkerState;
+use crate::worker::state::manifest::Part;
+
+/// Sends heartbeats until the worker leaves, and then deregisters it.
+pub(super) async fn run(worker: &WorkerState, store: &dyn Store) {
+    let queues = worker.config.queue_names();
+    let scope =
+        |queues, has_registry| Scope { worker, store, queues, has_registry, manifest_needed: Notify::new() }.run();
+    if store.location().is_cluster {
+        let of_queues = queues.iter().map(|queue| scope(slice::from_ref(queue), false));
+        join_boxed(of_queues.chain([scope(&[], true)])).await;
+    } else {
+        scope(&queues, true).await;
+    }
+
+    // Optional: without it, the heartbeat expires.
+    if let Ok(Err(error)) = timeout(worker.config.heartbeat_interval(), store.deregister(worker.id.as_str())).await {
+        tracing::debug!(%error, "worker could not be deregistered; its heartbeat will expire");
+    }
+}
+
+/// A part of the store that fails as a whole: the whole store, or on a cluster one queue or the registry.
+struct Scope<'a> {
+    worker: &'a WorkerState,
+    store: &'a dyn Store,
+    queues: &'a [QueueName],
+    has_registry: bool,
+    manifest_needed: Notify,
+}
+
+impl Scope<'_> {
+    async fn run(self) {
+        join(self.keep_contact(), self.worker.leaving.run_until_cancelled(self.keep_declaring())).await;
+    }
+
+    /// Repeats the heartbeat. The last one is never abandoned, because it could arrive after the deregistration.
+    async fn keep_contact(&self) {
+        let mut outage = self.worker.outage("send a heartbeat");
+        let mut has_failed = false;
+        loop {
+            let sent = self.send(has_failed).await;
+            has_failed = sent.is_err();
+            let pause = match sent {
+                Ok(()) => {
+                    outage.record_success();
+                    self.worker.config.heartbeat_interval()
+                }
+                Err(error) => outage.record_failure(&error),
+            };
+            let Some(()) = self.worker.leaving.run_until_cancelled(sleep(pause)).await else { return };
+        }
+    }
+
+    /// Sends one heartbeat, and records its reply as contact with the queues.
+    async fn send(&self, follows_failure: bool) -> Result<()> {
+        let worker = self.worker;
+        let scope = match self.queues {
+            [queue] if !self.has_registry => HeartbeatScope::Queue(queue.clone()),
+            _ => HeartbeatScope::Registry(Box::new(Member::Worker(worker.info())), worker.config.heartbeat_timeout()),
+        };
+        let _pending = worker.liveness.call("send a heartbeat");
+        let reply = self.store.heartbeat(Heartbeat { scope, manifest: Some(worker.manifest.hash.clone()) }).await?;
+
+        for queue in self.queues {
+            // The store may be reachable only for a moment: renew the leases now.
+            if worker.contact.heartbeat_at(queue, reply.now) || follows_failure {
+                worker.leases.renew_at_once(|lease| lease.task_id.queue() == queue);
+            }
+        }
+        // A lost reply may have asked for the manifest.
+        if reply.needs_manifest || follows_failure || !self.parts().all(Part::is_declared) {
+            self.manifest_needed.notify_one();
+        }
+        Ok(())
+    }
+
+    fn parts(&self) -> impl Iterator<Item = &Part> {
+        let manifest = &self.worker.manifest;
+        let of_queues = self.queues.iter().filter_map(|queue| manifest.queues.get(queue));
+        of_queues.chain(self.has_registry.then_some(&manifest.definitions))
+    }
+
+    /// Declares the manifest whenever it is needed. This is a separate loop, so that many queues cannot delay a heartbeat.
+    async fn keep_declaring(&self) {
+        let mut outage = self.worker.outage("declare tasks");
+        loop {
+            self.manifest_needed.notified().await;
+            while let Err(error) = self.declare().await {
+                sleep(outage.record_failure(&error)).await;
+            }
+            outage.record_success();
+        }
+    }
+
+    /// Declares each part, even if another one fails.
+    async fn declare(&self) -> Result<()> {
+        let calls: Vec<_> = self.parts().map(|part| part.declare(self.store)).collect();
+        join_boxed(calls).await.into_iter().collect()
+    }
+}

@@ -1,0 +1,107 @@
+//! Declares the definitions, limits and schedules in a worker's code to the store. So they apply without a manual step, and return
+//! after a store has lost its data.
+
+use std::collections::{BTreeMap, HashSet};
+use std::hash::Hasher;
+use std::sync::{Mutex, OnceLock};
+
+use dtq_core::internal::lock;
+use dtq_core::store::{Declaration, DeclareOutcome, DeclaredLimits, ManifestPart, QueueManifest, Result, Store};
+use dtq_core::types::{GroupLimits, NonExhaustive, QueueName, Rate, ScheduleId, Timestamp};
+use fnv::FnvHasher;
+
+use crate::registry::Registry;
+use crate::task::definition::TaskDef;
+
+#[derive(Debug)]
+pub(crate) struct Manifest {
+    /// Equal for workers with the same code and the same queues.
+    pub(crate) hash: String,
+    pub(crate) definitions: Part,
+    /// The queues that the worker claims from, except those that none of its tasks names.
+    pub(crate) queues: BTreeMap<QueueName, Part>,
+}
+
+impl Manifest {
+    pub(crate) fn new(registry: &Registry, names: &[QueueName]) -> Self {
+        let definitions = Part::new(ManifestPart::Definitions(registry.definitions()));
+        let all_schedules = registry.schedules();
+        let mut queues = BTreeMap::new();
+        for queue in names {
+            let limits = limits_in(registry, queue);
+            let schedules = Vec::from_iter(all_schedules.iter().filter(|spec| spec.id.queue() == queue).cloned());
+            if !limits.is_empty() || !schedules.is_empty() {
+                let content = ManifestPart::Queue(QueueManifest { queue: queue.clone(), limits, schedules });
+                queues.insert(queue.clone(), Part::new(content));
+            }
+        }
+
+        // The format need not be stable: if equal manifests get two hashes, the store only asks for both.
+        let mut hasher = FnvHasher::default();
+        hasher.write(format!("{definitions:?} {queues:?}").as_bytes());
+        Self { hash: format!("{:016x}", hasher.finish()), definitions, queues }
+    }
+}
+
+/// A part of the manifest, and what the store has replied to it.
+#[derive(Debug)]
+pub(crate) struct Part {
+    content: ManifestPart,
+    stamp: OnceLock<Timestamp>,
+    /// The schedules whose rejection was logged.
+    rejected: Mutex<HashSet<ScheduleId>>,
+}
+
+impl Part {
+    pub(crate) fn new(content: ManifestPart) -> Self {
+        Self { content, stamp: OnceLock::new(), rejected: Mutex::default() }
+    }
+
+    /// Returns true if a declaration has succeeded.
+    pub(crate) fn is_declared(&self) -> bool {
+        self.stamp.get().is_some()
+    }
+
+    pub(crate) async fn declare(&self, store: &dyn Store) -> Result<()> {
+        let reply = store.declare(Declaration { part: self.content.clone(), stamp: self.stamp.get().copied() }).await?;
+        self.stamp.get_or_init(|| reply.stamp);
+        if let ManifestPart::Queue(queue) = &self.content {
+            for (spec, outcome) in queue.schedules.iter().zip(reply.outcomes) {
+                self.log_rejection(&spec.id, outcome);
+            }
+        }
+        Ok(())
+    }
+
+    fn log_rejection(&self, id: &ScheduleId, outcome: DeclareOutcome) {
+        let mut rejected = lock(&self.rejected);
+        let why = match outcome {
+            DeclareOutcome::Stored => {
+                rejected.remove(id);
+                return;
+            }
+            DeclareOutcome::Outdated => "a worker that started later declares another schedule with this name",
+            DeclareOutcome::Taken => "a client added a schedule with this name; remove it, or rename the task",
+            DeclareOutcome::Full => "the queue has reached its limit of schedules",
+        };
+        if rejected.insert(id.clone()) {
+            tracing::warn!(schedule = %id, why, "schedule declaration rejected");
+        }
+    }
+}
+
+/// Returns the names and aliases of the tasks in a queue, each with its limits.
+pub(crate) fn limits_in(registry: &Registry, queue: &QueueName) -> Vec<(String, DeclaredLimits)> {
+    let tasks = registry.iter().map(|task| &task.def).filter(|def| def.queue == queue.as_str());
+    tasks.flat_map(|def| def.names().map(|name| (name.to_owned(), limits_of(def)))).collect()
+}
+
+fn limits_of(def: &TaskDef) -> DeclaredLimits {
+    let with_burst = |rate: Rate| def.burst.map_or(rate, |burst| rate.burst(burst));
+    let groups = def.group.map(|_| GroupLimits {
+        concurrency: def.group_concurrency,
+        rate: def.group_rate.map(with_burst),
+        _non_exhaustive: NonExhaustive,
+    });
+    DeclaredLimits { concurrency: def.concurrency, rate: def.rate.map(with_burst), groups }
+}
