@@ -15,18 +15,6 @@ pub(crate) fn assign(entry: &Entry, private: &TokenStream, errors: &mut Errors) 
     Some(set(&entry.key, &value))
 }
 
-/// The same for an option that is stored with each task.
-pub(crate) fn assign_policy(entry: &Entry, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
-    let given = entry.set(errors)?;
-    let value = match &*entry.name() {
-        "dead_letter" => values::boolean(given, errors),
-        "max_attempts" => value("max_attempts", given, private, errors).map(some),
-        name => value(name, given, private, errors),
-    }?;
-    let field = function::without_lints(&entry.key);
-    Some(quote!(def.policy.#field = #value;))
-}
-
 /// Sets a field of `def`.
 pub(crate) fn set(field: &Ident, value: &TokenStream) -> TokenStream {
     let field = function::without_lints(field);
@@ -43,7 +31,8 @@ pub(crate) fn permanent_if(value: &Expr, errors: &mut Errors) -> Option<Path> {
     values::path(value, "the path of a function that takes a reference to the error and returns `bool`", errors)
 }
 
-fn value(name: &str, value: &Expr, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
+/// Parses the value of an option.
+pub(crate) fn value(name: &str, value: &Expr, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
     let text = |wanted: &str, errors: &mut Errors| values::string(value, wanted, errors).map(ToTokens::to_token_stream);
     let time =
         |min, errors: &mut Errors| values::millis(value, min, errors).map(|time| quote!(#private::millis(#time)));
@@ -59,8 +48,7 @@ fn value(name: &str, value: &Expr, private: &TokenStream, errors: &mut Errors) -
             values::integer(value, 1..=u32::MAX, "the number of attempts, 1 or more (1 means no retry)", errors)
         }
         "backoff" => backoff(value, private, errors),
-        "retention" => time(0, errors),
-        "timeout" | "ttl" => time(1, errors).map(some),
+        "timeout" => time(1, errors).map(some),
         "every" => time(1000, errors).map(some),
         "concurrency" | "group_concurrency" => {
             values::integer(value, 1..=u32::MAX, "the number of tasks that may run at once, 1 or more", errors)

@@ -144,9 +144,7 @@ impl Task {
             "batch" => self.batch(entry, errors),
             "ordered" => self.ordered(entry, errors),
             "on_failure" => self.on_failure(entry, errors),
-            "max_attempts" | "timeout" | "retention" | "ttl" | "dead_letter" => {
-                options::assign_policy(entry, &self.private, errors)
-            }
+            "max_attempts" | "timeout" | "retention" | "ttl" | "dead_letter" => self.policy(entry, errors),
             "aliases" => {
                 let Expr::Array(names) = values::peel(entry.set(errors)?) else {
                     errors.at(&entry.key, format!("write a list of names: `{}`", entry.example));
@@ -157,6 +155,21 @@ impl Task {
             }
             _ => options::assign(entry, &self.private, errors),
         }
+    }
+
+    /// An option that is stored with each task.
+    fn policy(&self, entry: &Entry, errors: &mut Errors) -> Option<TokenStream> {
+        let private = &self.private;
+        let given = entry.set(errors)?;
+        let duration = |millis| quote!(#private::millis(#millis));
+        let value = match &*entry.name() {
+            "dead_letter" => values::boolean(given, errors)?,
+            "max_attempts" => some(options::value("max_attempts", given, private, errors)?),
+            "retention" => duration(values::millis(given, 0, errors)?),
+            _ => some(duration(values::millis(given, 1, errors)?)),
+        };
+        let field = function::without_lints(&entry.key);
+        Some(quote!(def.policy.#field = #value;))
     }
 
     /// `idempotency_key`, `unique`, `debounce` or `group`: a template, or a list with the template as its `key`.

@@ -72,7 +72,6 @@ async fn a_rollback_applies_at_once(w: &World) {
 async fn a_new_worker_wins_after_the_clock_was_set_back(w: &World) {
     let mut old = Version::start(w, "a", Some(1)).await;
     w.set_back(DECLARATION_TTL * 60);
-    old.declare(w).await;
     let new = Version::start(w, "a", Some(5)).await;
     old.declare(w).await;
     new.assert_applies(w).await;

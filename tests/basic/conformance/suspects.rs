@@ -78,6 +78,14 @@ async fn suspects_wait_for_the_other_leases_of_their_dead_worker(w: &World) {
     assert_eq!(the_next_suspect(w).await.lease.task_id, last);
 }
 
+async fn suspects_do_not_wait_for_a_worker_that_died_later(w: &World) {
+    suspects(w, [task("a")]).await;
+    w.enqueue(task("b")).await;
+    assert_eq!(w.claim_with(Claim { accepts_suspect: false, ..claim_request(1) }).await.deliveries.len(), 1);
+    w.advance(LEASE * 3 / 4);
+    the_next_suspect(w).await;
+}
+
 async fn suspects_wait_for_the_other_reclaimed_tasks(w: &World, like: TaskBuilder) {
     let last = w.running(like.clone().max_attempts(2)).await.lease.task_id;
     for _ in 0..2 {
@@ -228,6 +236,7 @@ async fn suspects_wait_while_their_name_is_held(w: &World) {
 on_both_stores! {
     tasks_that_lost_two_attempts_start_one_by_one,
     suspects_wait_for_the_other_leases_of_their_dead_worker,
+    suspects_do_not_wait_for_a_worker_that_died_later,
     a_task_with_one_attempt_left_is_a_suspect_after_one_crash,
     no_claim_delivers_a_suspect_together_with_another_reclaimed_task,
     the_same_holds_for_tasks_that_wait_in_a_group,

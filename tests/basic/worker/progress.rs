@@ -215,8 +215,11 @@ mod redis_only {
         fixture.probe.wait_for("runs", 3).await;
         let mut monitor = Monitor::start(w.server());
         lasting(Duration::from_secs(2)).await;
-        let writes =
-            monitor.seen(w.server()).iter().filter(|line| line.contains("FCALL") && line.contains("500000 ")).count();
+        let writes = monitor
+            .seen(w.server())
+            .iter()
+            .filter(|line| line.contains("FCALL") && line.contains("millionths"))
+            .count();
         assert!((4..=10).contains(&writes), "{writes} reports in two seconds, of three tasks together");
         for handle in &handles {
             handle.cancel("enough").await.unwrap();

@@ -106,7 +106,7 @@ async fn a_full_queue_is_an_error_that_says_what_to_do(w: &World) {
     let mut call = wide::enqueue().idempotency_key("k").on(&fixture.client);
     let first = (&mut call).await.unwrap();
     let error = wide::enqueue().on(&fixture.client).await.unwrap_err();
-    let EnqueueError::QueueFull { queue: name, depth, limit, accepted } = &error else { panic!("{error:?}") };
+    let EnqueueError::QueueFull { queue: name, depth, limit, enqueued: accepted } = &error else { panic!("{error:?}") };
     assert_eq!((name, *depth, *limit, accepted.len()), (&queue(DEFAULT), 2, 2, 0));
     let expected = "queue \"default\" is full: its backlog is 2 and its depth limit is 2; try again later, or raise \
          the limit with Queue::set_limits";
@@ -121,7 +121,7 @@ async fn a_large_batch_reports_what_of_it_was_accepted(w: &World) {
     fixture.client.queue(DEFAULT).set_limits(LimitChanges::new().depth(200), "a small disk").await.unwrap();
     let mut calls = wide::enqueue_many((0..256).map(|_| ())).on(&fixture.client);
     let error = (&mut calls).await.unwrap_err();
-    let EnqueueError::QueueFull { accepted, .. } = &error else { panic!("{error:?}") };
+    let EnqueueError::QueueFull { enqueued: accepted, .. } = &error else { panic!("{error:?}") };
     assert_eq!((accepted.len(), w.stats().await.queued), (200, 200));
     assert!(error.to_string().ends_with("(this call enqueued 200 of its tasks)"), "{error}");
     fixture.client.queue(DEFAULT).set_limits(LimitChanges::new().depth(300), "a larger disk").await.unwrap();

@@ -13,6 +13,8 @@ use dtq_tests::{
 use super::{QUEUES, config, enqueue, fails_with, gated_anywhere, store, store_within, warnings, worker};
 use crate::installed;
 
+const SHORT_LEASE: Duration = Duration::from_secs(4);
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slot_that_moves_key_by_key_stops_only_its_queue_and_loses_nothing() {
     let cluster = Cluster::start(3).unwrap();
@@ -38,7 +40,7 @@ async fn a_slot_that_moves_key_by_key_stops_only_its_queue_and_loses_nothing() {
     let later = enqueue(&producer, "b").await.unwrap();
     let claimed = producer.claim(Claim { queue: queue("b"), ..claim_request(9) }).await.unwrap().deliveries;
     assert!(claimed.into_iter().map(|task| task.lease.task_id).eq([kept, later]));
-    // This client still has the old slots, and its listing begins with commands that have no key.
+    // This client still has the old slots.
     assert_eq!(idle.queue("b").tasks().status(Status::Cancelled).list(9).await.unwrap().len(), 1);
 }
 
@@ -47,16 +49,17 @@ async fn an_idle_worker_does_not_reclaim_running_tasks_after_the_outage_of_their
     let cluster = Cluster::start(2).unwrap();
     let probe = Probe::default();
     let client = Client::with_store(store(&cluster.url()));
-    let owner = worker(store(&cluster.url()), &probe, config(&["b"])).await;
+    let config = config(&["b"]).lease(SHORT_LEASE);
+    let owner = worker(store(&cluster.url()), &probe, config.clone()).await;
     let handle = gated_anywhere::enqueue("task".into()).queue("b").on(&client).await.unwrap();
     probe.wait_for("task", 1).await;
     let mut workers = vec![owner];
     for _ in 0..5 {
-        workers.push(worker(store(&cluster.url()), &probe, config(&["b"])).await);
+        workers.push(worker(store(&cluster.url()), &probe, config.clone()).await);
     }
     let moving = cluster.begin_move("{b}", 1).unwrap();
-    // Longer than the heartbeat timeout. The heartbeats to the slot of the workers continue.
-    lasting(Duration::from_secs(6)).await;
+    // The heartbeats continue, because the list of workers is in another slot.
+    lasting(SHORT_LEASE * 3 / 2).await;
     moving.finish().unwrap();
     let later = gated_anywhere::enqueue("later".into()).queue("b").on(&client).await.unwrap();
     probe.wait_for("later", 1).await;
@@ -101,7 +104,7 @@ async fn a_node_that_does_not_reply_stops_only_its_queues() {
     probe.open(100);
     probe.wait_for(&format!("{stopped} passed"), 1).await;
     // The worker cannot send the log line of that task, and the list of workers is on the same node.
-    let error = fails_with("the node is not responding", || impatient.stats(&name)).await;
+    let error = fails_with("the node is not responding", || impatient.queue_status(&name)).await;
     assert!(error.to_string().contains(&format!("(node 127.0.0.1:{})", node.port())), "{error}");
     for handle in [first, call(working).await.unwrap()] {
         eventually("a task of another node succeeds", || async {
@@ -112,6 +115,29 @@ async fn a_node_that_does_not_reply_stops_only_its_queues() {
     node.resume();
     assert_eq!(held.result(TIMEOUT).await.unwrap(), stopped);
     assert_eq!(probe.count(stopped), 1);
+    worker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_does_not_reply_does_not_delay_renewals_on_other_nodes() {
+    let w = World::cluster().await;
+    let probe = Probe::default();
+    let stopped = QUEUES[0];
+    let working = QUEUES.into_iter().find(|name| w.server_of(name).port() != w.server_of(stopped).port()).unwrap();
+    let client = Client::with_store(w.store());
+    let patient = store_within(&w.place(), TIMEOUT);
+    let worker = worker(patient, &probe, config(&[stopped, working]).lease(SHORT_LEASE)).await;
+    for name in [stopped, working] {
+        gated_anywhere::enqueue(name.into()).queue(name).on(&client).await.unwrap();
+        probe.wait_for(name, 1).await;
+    }
+    let node = w.server_of(stopped);
+    node.pause();
+    lasting(SHORT_LEASE * 2).await;
+    let claimed = w.store().claim(Claim { queue: queue(working), ..claim_request(1) }).await;
+    node.resume();
+    assert_eq!(claimed.unwrap().deliveries.len(), 0);
+    probe.open(9);
     worker.stop().await;
 }
 

@@ -29,10 +29,10 @@ const MAX_WAIT: Duration = Duration::from_millis(60);
 /// The real time of a [`LONG_WAIT`]. A worker reclaims tasks after two seconds without a step of the clock.
 const STEADY_TIME: Duration = Duration::from_secs(3);
 
-/// The keys that describe a queue, its workers and its schedules, and its logs. See docs/internals/redis-keys.md. `retained` is
-/// emptied by the search for lost tasks, for which each run would have to wait several seconds.
-const LASTING_KEYS: &str = "alerted audit backlog cleanup clock counted counters events keyed large limits next others owners \
-                            priorities relayed resume retained schedules series sweep timeouts wake watch";
+/// The keys that describe a queue, its workers and its schedules, and its logs. See docs/internals/redis-keys.md. The index of
+/// finished tasks is emptied by the search for lost tasks, for which each run would have to wait several seconds.
+const LASTING_KEYS: &str = "alerted audit backlog cleanup clock counted counters declarations events expiry finished keyed large \
+                            limits next others priorities prunable relayed resume schedules series sweep wake watch";
 
 /// Runs a scenario. The timing differs from run to run.
 pub(crate) fn run(scenario: &Scenario) -> Arc<Run> {

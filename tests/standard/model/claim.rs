@@ -26,7 +26,7 @@ impl Model {
         self.promote(request.queue);
         let mut lost = self.fail_exhausted(request.queue);
         lost.retain(|&number| !self.set_aside(number));
-        let suspect = self.choose_suspect(request, &actual).filter(|_| !self.has_overdue_lease(request.queue));
+        let suspect = self.choose_suspect(request, &actual).filter(|_| lost.is_empty());
         let mut delivered = Vec::from_iter(suspect.map(|task| self.grant(task, request, true)));
         let actual = actual.get(delivered.len()..).unwrap_or_default();
 
@@ -112,17 +112,19 @@ impl Model {
         true
     }
 
-    /// True if half of a lease has passed. That includes the lost tasks that this claim takes over.
-    fn has_overdue_lease(&self, queue: usize) -> bool {
+    /// True if half of a current lease had passed when a suspect was reclaimed.
+    fn awaits_overdue_lease(&mut self, queue: usize, suspect: usize) -> bool {
+        let lost_at = self.task(suspect).lost_at;
         let mut running =
             self.of_status(queue, Status::Running).into_iter().filter_map(|number| self.tasks[number].as_ref());
-        running.any(|task| 2 * task.lease_end <= 2 * self.now + task.lease_length)
+        running.any(|task| 2 * task.lease_end <= 2 * lost_at + task.lease_length)
     }
 
     /// Returns the suspect that a claim delivers. The order of suspects is not defined.
     fn choose_suspect(&mut self, request: &ClaimRequest, actual: &[usize]) -> Option<usize> {
         let mut suspects = self.of_status(request.queue, Status::Queued);
         suspects.retain(|&number| request.accepts_suspect() && self.task(number).suspect);
+        suspects.retain(|&number| !self.awaits_overdue_lease(request.queue, number));
         actual.first().filter(|first| suspects.contains(first)).or(suspects.first()).copied()
     }
 
@@ -169,6 +171,7 @@ impl Model {
         self.note(number, LOST);
         self.event(number, EventKind::Reclaimed);
         self.task(number).attempt += 1;
+        self.task(number).lost_at = self.now;
     }
 
     fn take_over(&mut self, number: usize, request: &ClaimRequest) -> Delivered {

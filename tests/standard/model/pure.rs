@@ -29,6 +29,8 @@ pub(super) struct Task {
     pub(super) grant: Option<usize>,
     pub(super) lease_end: Ticks,
     pub(super) lease_length: Ticks,
+    /// When it was last reclaimed.
+    pub(super) lost_at: Ticks,
     /// True while it runs after it was reclaimed, or waits for that as a resumption.
     pub(super) reclaimed: bool,
     /// True while it waits as a suspect.
@@ -158,6 +160,7 @@ impl Model {
             grant: None,
             lease_end: 0,
             lease_length: 0,
+            lost_at: 0,
             reclaimed: false,
             suspect: false,
             cancel_requested: false,

@@ -67,7 +67,7 @@ fn dump(server: &RedisServer) -> BTreeMap<String, (Value, i64)> {
             let fields: BTreeMap<String, Vec<u8>> = server.command(&["HGETALL", key]);
             fields.into_iter().map(|(name, text)| (name, parsed(&text))).collect()
         }
-        // The ids in a member of `retained` may have any order.
+        // The ids in a member of `prunable:<status>` may have any order.
         "zset" => {
             let members: Vec<String> = server.command(&["ZRANGE", key, "0", "-1", "WITHSCORES"]);
             let mut words: Vec<_> = members.iter().flat_map(|member| member.split(' ')).collect();

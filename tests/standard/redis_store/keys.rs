@@ -19,7 +19,7 @@ pub(super) fn is_fixed(key: &str) -> bool {
     key.starts_with("dtq:{@fleet}:")
         || FIXED.contains(&of_queue)
         || is_stream
-        || matches!(of_queue, "owners" | "timeouts" | "alerted")
+        || matches!(of_queue, "declarations" | "expiry" | "alerted")
         || of_queue.starts_with("sent:")
 }
 

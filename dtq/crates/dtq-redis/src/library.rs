@@ -79,7 +79,7 @@ const MODULES: &[(&str, &str)] = modules![
 enum Access {
     /// It stays available on a server that rejects writes, such as a replica.
     Read,
-    /// It stays available on a server without free memory, so that workers can finish tasks and workflows.
+    /// It stays available on a server without free memory, so that workers can start, and finish tasks and workflows.
     Write,
     /// It adds work, which a server without free memory rejects.
     Create,

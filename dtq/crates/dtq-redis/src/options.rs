@@ -37,6 +37,12 @@ impl Default for RedisOptions {
 }
 
 impl RedisOptions {
+    /// Returns the default options.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
     /// Sets the prefix of all keys. Deployments with different prefixes are independent. Default: `dtq`. The `prefix` option
     /// of the URL also sets it.
     #[must_use]

@@ -2,7 +2,7 @@
 
 pub use bytes::Bytes;
 pub use dtq_core::schedule::{Recurrence, RecurrenceError};
-pub use dtq_core::store::{EventQuery, PruneReport, StoreError, StoreWarning};
+pub use dtq_core::store::{ActionOutcome, EventQuery, PruneReport, StoreError, StoreWarning};
 pub use dtq_core::types::task_error::{BoxError, ClassifiedError, IntoTaskError, ResultExt, TaskError};
 pub use dtq_core::types::{Idempotency, OnConflict, Unique, Until};
 

@@ -43,6 +43,12 @@ impl Default for SqliteOptions {
 }
 
 impl SqliteOptions {
+    /// Returns the default options.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
     /// Sets the durability of commits. Default: [`Synchronous::Full`].
     #[must_use]
     pub fn synchronous(self, synchronous: Synchronous) -> Self {

@@ -7,8 +7,14 @@ use super::errors::{JobError, JobResult};
 /// The application id of dtq's files: the letters `dtq` and a zero byte.
 const APPLICATION: i64 = 0x6474_7100;
 
-/// The version of the tables, stored as the file's `user_version`. Increment it with each change of the tables.
-const VERSION: i64 = 5;
+const SCHEMA: &str = include_str!("schema.sql");
+
+/// Returns the version that the schema gives its files.
+fn own_version() -> i64 {
+    let number =
+        SCHEMA.lines().find_map(|line| line.strip_prefix("PRAGMA user_version = ")?.strip_suffix(';')?.parse().ok());
+    number.unwrap_or_default()
+}
 
 /// Creates the tables in a new file.
 pub(crate) fn create(conn: &mut Connection) -> JobResult<()> {
@@ -16,9 +22,8 @@ pub(crate) fn create(conn: &mut Connection) -> JobResult<()> {
     if check(&tx)? {
         return Ok(());
     }
-    tx.execute_batch(include_str!("schema.sql"))?;
+    tx.execute_batch(SCHEMA)?;
     tx.pragma_update(None, "application_id", APPLICATION)?;
-    tx.pragma_update(None, "user_version", VERSION)?;
     Ok(tx.commit()?)
 }
 
@@ -28,11 +33,12 @@ pub(crate) fn check(conn: &Connection) -> JobResult<bool> {
     let application = number(conn, "application_id")?;
     let version = number(conn, "user_version")?;
     let tables: i64 = conn.query_row("SELECT count(*) FROM sqlite_schema", (), |row| row.get(0))?;
-    match (application, version) {
-        (0, _) if tables == 0 => Ok(false),
-        (APPLICATION, VERSION) => Ok(true),
-        (APPLICATION, _) => Err(JobError::Data(format!(
-            "the file has schema version {version}, but this version of dtq needs {VERSION}; use the version of dtq \
+    let needed = own_version();
+    match application {
+        0 if tables == 0 => Ok(false),
+        APPLICATION if version == needed => Ok(true),
+        APPLICATION => Err(JobError::Data(format!(
+            "the file has schema version {version}, but this version of dtq needs {needed}; use the version of dtq \
              that wrote it, choose another file with DTQ_URL, or delete this one if its tasks are not needed"
         ))),
         _ => Err(JobError::Data("the database belongs to another program; give dtq a file of its own".into())),

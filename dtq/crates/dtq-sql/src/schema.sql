@@ -4,6 +4,9 @@
 -- needs six bytes, and instants are never NULL. A claim or a settle then overwrites the row in place and splits no
 -- page.
 
+-- Increment this with each change of the tables.
+PRAGMA user_version = 5;
+
 CREATE TABLE queues (
     id            INTEGER PRIMARY KEY,
     name          TEXT    NOT NULL UNIQUE,

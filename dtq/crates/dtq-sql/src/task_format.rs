@@ -3,6 +3,7 @@
 //! The tables reject values of the wrong type, but another program can still store text that is not UTF-8, or a number that is
 //! out of range. Such a value is read as the nearest valid one, so that it does not fail a call for the other tasks.
 
+use dtq_core::internal::codec::json;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,8 +12,8 @@ use dtq_core::types::{
     Delivery, Lease, Metadata, NewTask, NonExhaustive, OnDeadLetter, Policy, Priority, QueueName, Status, TaskId,
     Timestamp, Unique, Until, WorkerId,
 };
-use rusqlite::Row;
 use rusqlite::types::Type;
+use rusqlite::{Connection, Row, params};
 
 use super::errors::{JobError, JobResult};
 use super::lease_token::Token;
@@ -375,6 +376,59 @@ impl Head {
     pub(crate) fn held_by(&self, lease: &Lease, token: &Token) -> bool {
         self.status == Status::Running && self.attempt == lease.attempt && self.token == token.grant
     }
+}
+
+const INSERT: &str =
+    "INSERT INTO tasks (queue, status, key, token, settled, attempt, priority, started_at, finished_at,
+        enqueued_at, max_attempts, timeout_ms, retention_ms, dead_letter, ttl_ms, name, payload, keyed, grp, meta,
+        wait_ms, flags, on_failure, ttl_from)
+    VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7, ?7, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21)";
+
+/// The row of a new task.
+pub(crate) struct NewRow<'a> {
+    pub(crate) task: &'a NewTask,
+    pub(crate) queue: i64,
+    pub(crate) status: Status,
+    pub(crate) key: i64,
+    pub(crate) sequence: i64,
+    pub(crate) now: Timestamp,
+    /// The length of its delay, unless it is ready or waits for an instant.
+    pub(crate) wait: Option<Duration>,
+}
+
+impl NewRow<'_> {
+    /// Inserts the row, and returns its number.
+    pub(crate) fn insert(self, conn: &Connection) -> rusqlite::Result<i64> {
+        let Self { task, queue, status, key, sequence, now, wait } = self;
+        let policy = &task.policy;
+        conn.prepare_cached(INSERT)?.insert(params![
+            queue,
+            status_code(status),
+            key,
+            sequence, // a placeholder of the same stored width; no grant yet
+            OPEN,
+            task.priority.level(),
+            now.as_millis(),
+            policy.max_attempts,
+            policy.timeout.map(millis),
+            millis(policy.retention),
+            policy.dead_letter,
+            policy.ttl.map(millis),
+            task.task,
+            &task.payload[..],
+            Keyed::of(task) as i64,
+            task.group,
+            stored_metadata(task),
+            wait.map(millis),
+            TaskFlags::of(task).0,
+            task.on_failure.as_deref().map(json),
+            policy.ttl.filter(|_| !task.age.is_zero()).map(|_| now.minus(task.age).as_millis()),
+        ])
+    }
+}
+
+pub(crate) fn stored_metadata(task: &NewTask) -> Option<String> {
+    (!task.metadata.is_empty()).then(|| json(&task.metadata))
 }
 
 fn read_policy(row: &Row<'_>, flags: TaskFlags) -> rusqlite::Result<Policy> {

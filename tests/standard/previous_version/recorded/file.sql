@@ -1,4 +1,4 @@
-PRAGMA user_version = 4;
+PRAGMA user_version = 5;
 PRAGMA application_id = 1685352704;
 CREATE TABLE queues (
     id            INTEGER PRIMARY KEY,
@@ -188,9 +188,10 @@ CREATE TABLE receipts (
 CREATE INDEX receipts_by_expiry ON receipts (expires_at);
 CREATE TABLE identity (id TEXT NOT NULL) STRICT;
 CREATE TABLE relays (
-    id   TEXT    NOT NULL PRIMARY KEY,
-    at   INTEGER NOT NULL,
-    info TEXT    NOT NULL -- JSON: `RelayInfo` in types/outbox.rs
+    id     TEXT    NOT NULL PRIMARY KEY,
+    at     INTEGER NOT NULL,
+    ttl_ms INTEGER NOT NULL,
+    info   TEXT    NOT NULL -- JSON: `RelayInfo` in types/outbox.rs
 ) STRICT;
 CREATE TABLE limits (
     queue         INTEGER NOT NULL, -- queues.id
@@ -237,7 +238,6 @@ CREATE TABLE schedules (
     revision       INTEGER NOT NULL,
     paused         INTEGER NOT NULL,
     undeclared_at  INTEGER,          -- when no worker declared it any more
-    stamp          INTEGER NOT NULL, -- of the worker that declared it
     declared_until INTEGER NOT NULL,
     since          INTEGER NOT NULL,
     next_at        INTEGER,          -- the next run; NULL until it is computed
@@ -275,13 +275,12 @@ CREATE TABLE workers (
     started_at  INTEGER,          -- NULL: no heartbeat yet, or the worker has stopped
     seen_at     INTEGER NOT NULL, -- its latest heartbeat
     expires_at  INTEGER NOT NULL, -- when that heartbeat expires
-    timeout_at  INTEGER NOT NULL, -- when the heartbeat timeout ends, counted from the latest heartbeat or claim
+    active_at   INTEGER NOT NULL, -- a recent heartbeat or claim
     tasks       TEXT    NOT NULL DEFAULT '', -- the names of the tasks that it knows, separated by commas
     hanging     INTEGER NOT NULL DEFAULT 0,  -- slots held by functions that still run after their attempt ended
     stalled     TEXT,                        -- what it fails to do; NULL if it is not stalled
     version     TEXT    NOT NULL DEFAULT '', -- of its program
     longest     TEXT    NOT NULL DEFAULT '[]', -- its longest running tasks, as JSON
-    timeout_ms  INTEGER NOT NULL DEFAULT 0,  -- its heartbeat timeout
     named_until INTEGER NOT NULL DEFAULT 0   -- the latest end of a long retention among the tasks that it finished
 ) STRICT;
 CREATE TABLE versions (
@@ -300,6 +299,17 @@ CREATE TABLE series (
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX series_by_expiry ON series (expires_at);
 CREATE TABLE sampled (at INTEGER NOT NULL) STRICT;
+CREATE TABLE manifests (
+    hash         TEXT    NOT NULL PRIMARY KEY,
+    requested_at INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+CREATE TABLE declarations (
+    subject     TEXT    NOT NULL PRIMARY KEY, -- `definition`, `limits` or `schedule`, and a name
+    value       TEXT    NOT NULL,             -- only compared
+    stamp       INTEGER NOT NULL,             -- of the newest worker that has declared it
+    declared_at INTEGER NOT NULL
+) STRICT;
+CREATE INDEX declarations_by_time ON declarations (declared_at);
 CREATE TABLE definitions (
     name TEXT NOT NULL PRIMARY KEY, -- the name of the task, or an alias
     json TEXT NOT NULL
@@ -360,7 +370,7 @@ INSERT INTO limits VALUES (1, 'call', 3, NULL, NULL, NULL, 0, '1 5 1 1', 0, 0);
 INSERT INTO parked VALUES (1, 'call ann', 21992380039170, 13);
 INSERT INTO round_robin VALUES (1, 'call', 'ann', 1, 2147483653, 4000000240200000, 4000000240200, 0, 0);
 INSERT INTO round_robin VALUES (1, 'call', 'bob', 0, 2147483654, 4000000240200000, 4000000240200, 0, 0);
-INSERT INTO schedules VALUES (1, 2, 'nightly', '{"task":"report","payload_hash":"08f44b07b5901a25","every_ms":300000,"missed":"once","overlap":"allow","priority":5,"max_attempts":5,"timeout_ms":null,"retention_ms":3600000,"ttl_ms":null,"dead_letter":true,"workflow":false}', X'7B7D', 0, 4000000000001, 0, NULL, 0, 0, 4000000000000, 4000000300000, 4000000300000, NULL, NULL, 0, 0);
+INSERT INTO schedules VALUES (1, 2, 'nightly', '{"task":"report","payload_hash":"08f44b07b5901a25","every_ms":300000,"missed":"once","overlap":"allow","priority":5,"max_attempts":5,"timeout_ms":null,"retention_ms":3600000,"ttl_ms":null,"dead_letter":true,"workflow":false}', X'7B7D', 0, 4000000000001, 0, NULL, 0, 4000000000000, 4000000300000, 4000000300000, NULL, NULL, 0, 0);
 INSERT INTO events VALUES (1, 4000000000000, NULL, X'577731');
 INSERT INTO events VALUES (10, 4000000060000, 2, X'510501000000602A9552A303010000000000510701000000602A9552A303020000000000510501000000602A9552A303030000000000510501000000602A9552A303040000000000510501000000602A9552A303050000000000510501000000602A9552A303060000000000510501000000602A9552A303070000000000510501000000602A9552A303080000000000510501000000602A9552A303090000000000');
 INSERT INTO events VALUES (12, 4000000060000, 3, X'510501000000602A9552A3030A0000000000510501000000602A9552A3030B0000000000');
@@ -380,7 +390,7 @@ INSERT INTO events VALUES (35, 4000000240000, 1, X'420501000000602A9552A3030C000
 INSERT INTO audit VALUES (1, 2, 4000000000000, 'add_schedule', 'default:nightly', 0, 'ann', 'tidying up');
 INSERT INTO audit VALUES (2, 2, 4000000300000, 'pause', 'default', 0, 'tests', 'pause');
 INSERT INTO audit VALUES (3, 2, 4000000300000, 'cancel', 'default:5-4000000060000-6', 1, 'tests', 'withdrawn');
-INSERT INTO workers VALUES (2147483649, 'w1', 'default', 1, 0, 4000000000000, 4000000000000, 4000003600000, 4864000120000, '', 0, NULL, '', '[]', 864000000000, 0);
+INSERT INTO workers VALUES (2147483649, 'w1', 'default', 1, 0, 4000000000000, 4000000000000, 4000003600000, 4000000240000, '', 0, NULL, '', '[]', 0);
 INSERT INTO series VALUES ('default', '1d', '', 3999999600000, 4000086000000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
 INSERT INTO series VALUES ('default', '1h', '', 4000000080000, 4000003680000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
 INSERT INTO series VALUES ('default', '7d', '', 3999996000000, 4000600800000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
@@ -388,5 +398,7 @@ INSERT INTO series VALUES ('default', '7d', 'plain', 3999996000000, 400060080000
 INSERT INTO series VALUES ('default', '8h', '', 3999999900000, 4000028700000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
 INSERT INTO series VALUES ('default', '8h', 'plain', 3999999900000, 4000028700000, '[0,0,0,0,0,1,0,2,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0]');
 INSERT INTO sampled VALUES (-1);
+INSERT INTO declarations VALUES ('definition plain', '{}', 4000000000000, 4000000000000);
+INSERT INTO declarations VALUES ('limits groups:call', 'Some(3) None Some([1, 5, 1, 1])', 4000000000000, 4000000000000);
 INSERT INTO definitions VALUES ('plain', '{}');
 INSERT INTO clock VALUES (4000000300000);

@@ -25,7 +25,7 @@ modules['queue'] = (function(...)
 --
 --   events     stream, an entry for each call: pairs of a kind of event and task ids. `/2` after an id is the
 --              attempt, if not 1.
---   counters   hash: numbers of tasks by status, of retries, of missed schedule runs, and of bytes (see retained.lua)
+--   counters   hash: numbers of tasks by status, of retries, of missed schedule runs, and of bytes (see finished.lua)
 --   wake       sorted set with at most one member: the notification for which idle workers wait. It wakes one of them.
 --              `others`, `backlog` and `watch` limit who is woken: see claim.lua.
 --   resume     like `wake`, for the claims of resumptions (see resumptions.lua)
@@ -88,6 +88,26 @@ end
 -- Formats an integer below 2^31 as an argument of a command. The server is slow to format a number itself.
 function queue.integer(number)
   return string.format('%d', number)
+end
+
+-- Formats an integer of any size. Some servers would write a round one with an exponent.
+function queue.digits(number)
+  return string.format('%.0f', number)
+end
+
+-- Returns the items of a list, which may be nil, as a set.
+function queue.set_of(list)
+  local set = {}
+  for i = 1, list and #list or 0 do set[list[i]] = true end
+  return set
+end
+
+-- Returns the values of a hash by field.
+function queue.read_hash(key)
+  local values = {}
+  local fields = redis.call('HGETALL', key)
+  for i = 1, #fields, 2 do values[fields[i]] = fields[i + 1] end
+  return values
 end
 
 -- Appends the items of `more` to a list, and returns it. Without a list, returns `more` itself.
@@ -164,10 +184,10 @@ function queue.acknowledge(q, stream, ids)
   q.ended[stream] = queue.extend(q.ended[stream], ids)
 end
 
--- Adds a manual action to the audit log. `by`: the actor and the reason. `tasks`: the number of tasks that changed.
-function queue.audit(q, action, target, tasks, by)
+-- Adds a manual action to the audit log. `audit`: see protocol.lua. `count`: the number of tasks that changed.
+function queue.audit(q, action, audit, count)
   redis.call('XADD', q.root .. 'audit', 'MAXLEN', '~', queue.AUDIT_ENTRIES, '*',
-    'action', action, 'target', target, 'tasks', tasks, 'actor', by[1], 'reason', by[2])
+    'action', action, 'target', audit.target, 'tasks', count, 'actor', audit.actor, 'reason', audit.reason)
 end
 
 local function write_finished(q)
@@ -226,6 +246,79 @@ function queue.close(q)
 end
 
 return queue
+end)()
+modules['protocol'] = (function(...)
+-- protocol.lua: how operations receive requests and return replies. protocol.rs is the other side. Only enqueue, claim and settle
+-- have positional arguments, because they run for every task.
+--
+-- KEYS[1] is the root of the keys. ARGV[1] is the request: a JSON object without nulls. The reply is a JSON object, too. Times are
+-- in ms. Payloads and other binary data follow the object as *attachments*, and their field has the position.
+--
+-- Several requests have these objects:
+--
+--   lease   `entry`, `id`, `attempt`, `started` and `worker` of an attempt
+--   audit   `target`, `actor` and `reason` for the audit log
+--   task    `priority`, `name`, `options`, `how` (see operations/enqueue.lua) and `payload` (attached) of a new task
+
+local queue = require('queue')
+
+local protocol = {}
+
+-- Returns the function that the server calls. `run(q, request, attachments)` returns the reply, if there is one.
+function protocol.operation(run)
+  return function(KEYS, ARGV)
+    local request = cjson.decode(ARGV[1])
+    local q = queue.open(KEYS[1], request.max_events)
+    q.reply = { '' }
+    q.reply[1] = cjson.encode(run(q, request, ARGV) or {})
+    return q.reply
+  end
+end
+
+-- Attaches a text to the reply, and returns its position. Returns nil if there is no text.
+function protocol.attach(q, text)
+  if not text then return nil end
+  q.reply[#q.reply + 1] = text
+  return #q.reply
+end
+
+return protocol
+end)()
+modules['flags'] = (function(...)
+-- flags.lua: the field `flags` in the record of a task. It has one letter for each flag, which only this file knows.
+
+local flags = {
+  -- Data outside the record, see reports.lua and workflows.lua.
+  REPORTS = 'p',
+  LOG = 'l',
+  CHECKPOINT = 'c',
+  WORKFLOW_KEYS = 'f',
+  WAITERS = 'w', -- Steps wait for the task, although they did not create it.
+
+  STARTED_WORKFLOW = 'h',
+
+  -- Who needs the task of a step, see `WorkflowStore::cancel_steps`.
+  CREATOR_LEFT = 'x', -- The step that created it no longer does.
+  JOINED = 'o', -- A caller outside of a step does.
+  WANTS_DEAD_LETTER = 'd', -- That caller wants a dead letter.
+}
+
+function flags.has(task, flag)
+  return task.record.flags ~= nil and string.find(task.record.flags, flag, 1, true) ~= nil
+end
+
+-- Sets a flag, and returns whether it is new. The caller writes the record.
+function flags.set(task, flag)
+  if flags.has(task, flag) then return false end
+  task.record.flags = (task.record.flags or '') .. flag
+  return true
+end
+
+function flags.clear(task, flag)
+  task.record.flags = task.record.flags and (string.gsub(task.record.flags, flag, ''))
+end
+
+return flags
 end)()
 modules['parse'] = (function(...)
 -- parse.lua: parses stored JSON, which another program may have written or damaged. A value of the wrong type would raise an
@@ -351,7 +444,7 @@ local RECORD = {
   since = is_millis, due = is_millis, delay = is_millis, started = is_millis, ended = is_millis, discarded = is_millis,
   cancel = is_text, interrupted = is_flag, suspended = is_text, worker = is_text, result = is_count, damaged = is_flag,
   permit = is_lane, failures = are_failures, dropped = is_step, payload_hash = is_text,
-  reports = function(value) return matches(value, '^%l*$') end,
+  flags = function(value) return matches(value, '^%l*$') end,
   dead = function(value) return has_stream_id(value, '^') end,
 }
 
@@ -385,7 +478,7 @@ end
 
 local SCHEDULE = {
   revision = is_millis, since = is_millis, next = is_millis, last = is_millis, runs = is_millis, skipped = is_millis,
-  stamp = is_millis, declared_until = is_millis, paused = is_flag, skips_overlaps = is_flag, left = is_flag, last_task = is_id,
+  declared_until = is_millis, paused = is_flag, skips_overlaps = is_flag, left = is_flag, last_task = is_id,
 }
 
 -- Returns the state of a schedule, and its definition.
@@ -393,7 +486,7 @@ function parse.schedule(text)
   local state, definition = decode(text, SCHEDULE)
   local is_complete = state and definition and state.revision and state.since and state.runs and state.skipped
     and state.paused ~= nil and state.skips_overlaps ~= nil
-    and (state.origin == 'client' or state.origin == 'code' and state.stamp and state.declared_until)
+    and (state.origin == 'client' or state.origin == 'code' and state.declared_until)
   if is_complete then return state, definition end
 end
 
@@ -572,6 +665,14 @@ function ready.count(q, priorities)
   return total - running, running
 end
 
+-- Returns the number of tasks in the backlog, and the number of running ones.
+function ready.depth(q, priorities)
+  local queued, running = ready.count(q, priorities)
+  local counters = redis.call('HMGET', q.root .. 'counters', 'delayed', 'retrying', 'waiting')
+  for i = 1, #counters do queued = queued + (tonumber(counters[i]) or 0) end
+  return queued, running
+end
+
 -- Returns whether there are tasks that were never delivered. `last_read`: the entry that this call has read last, if any.
 function ready.has_unread(q, priorities, last_read)
   local read_stream, read_id
@@ -587,37 +688,86 @@ end
 return ready
 end)()
 modules['reports'] = (function(...)
--- reports.lua: progress, log lines and checkpoints of running tasks. The field `reports` in the record of a task has a
--- letter for each kind of data:
+-- reports.lua: progress, log lines and checkpoints of running tasks.
 --
---   reports:<id>   `p`, always there. hash: `progress`, `checkpoint`, `lines` (how many log lines which attempt
---                  wrote)
---   log:<id>       `l`. list of log lines
+--   reports:<id>   hash: `progress` (`<attempt> <time> <millionths> <message>`), `checkpoint`, and `lines` (the entry of the
+--                  latest attempt that wrote log lines, and their number)
+--   log:<id>       list: `<time> <attempt> <text>`
 --
--- The letter `c` means that there is a checkpoint. Three letters belong to workflows.lua: `f`, the task has the keys of a
--- workflow; `h`, the workflow has started; `w`, steps wait for the task. That file describes `x`, `o` and `d`, which have no
--- data. The keys expire if and only if the task is finished.
+-- The flags of a task say which of these keys it has. Like those of a workflow, they expire if and only if the task is finished.
+
+local flags = require('flags')
 
 local reports = { LINES = 100, OF_WORKFLOWS = { 'flow:', 'history:', 'steps:' } }
 
--- Returns whether the record of a task has a letter.
-function reports.has(task, letter)
-  return task.record.reports ~= nil and string.find(task.record.reports, letter, 1, true) ~= nil
+local function keys_of(q, id) return q.root .. 'reports:' .. id, q.root .. 'log:' .. id end
+
+-- Adds log lines. An earlier copy of this call may have added some.
+local function add_lines(q, lease, first, lines)
+  local key, log = keys_of(q, lease.id)
+  local writer, count = string.match(redis.call('HGET', key, 'lines') or '', '^(.*) (%d+)$')
+  count = writer == lease.entry and tonumber(count) or 0
+  for i = math.max(0, count - first) + 1, #lines do
+    redis.call('RPUSH', log, q.now .. ' ' .. lease.attempt .. ' ' .. lines[i])
+  end
+  redis.call('LTRIM', log, -reports.LINES, -1)
+  redis.call('HSET', key, 'lines', lease.entry .. ' ' .. math.max(first + #lines, count))
 end
 
--- Finds the letters of a task whose record is damaged.
+-- Stores a report, see operations/report.lua. The caller writes the record if its flags have changed.
+function reports.write(q, task, report, checkpoint)
+  local key = keys_of(q, task.id)
+  local progress = report.progress
+  flags.set(task, flags.REPORTS)
+  if progress then
+    redis.call('HSET', key, 'progress', table.concat({ report.lease.attempt, q.now, progress.millionths, progress.message }, ' '))
+  end
+  if checkpoint then
+    flags.set(task, flags.CHECKPOINT)
+    redis.call('HSET', key, 'checkpoint', checkpoint)
+  end
+  if report.lines[1] then
+    flags.set(task, flags.LOG)
+    add_lines(q, report.lease, report.first_line, report.lines)
+  end
+end
+
+local function parse_progress(text)
+  local number, at, millionths, message = string.match(text, '^(%d+) (%d+) (%d+) (.*)$')
+  return { attempt = tonumber(number), at = tonumber(at), millionths = tonumber(millionths), message = message }
+end
+
+-- Returns the progress, the log lines and the checkpoint of a task.
+function reports.read(q, task)
+  if not flags.has(task, flags.REPORTS) then return end
+  local key, log = keys_of(q, task.id)
+  local progress, checkpoint = unpack(redis.call('HMGET', key, 'progress', 'checkpoint'))
+  local lines = {}
+  for i, line in ipairs(redis.call('LRANGE', log, 0, -1)) do
+    local at, number, text = string.match(line, '^(%d+) (%d+) (.*)$')
+    lines[i] = { at = tonumber(at), attempt = tonumber(number), text = text }
+  end
+  return progress and parse_progress(progress) or nil, lines, checkpoint
+end
+
+-- Finds the flags of a task whose record is damaged.
 function reports.recover(q, task)
-  local function letter_if(letter, name) return redis.call('EXISTS', q.root .. name .. task.id) == 1 and letter or '' end
-  local has_started = redis.call('HEXISTS', q.root .. 'flow:' .. task.id, 'writes') == 1
-  task.record.reports = letter_if('p', 'reports:') .. letter_if('l', 'log:') .. letter_if('f', 'flow:')
-    .. letter_if('w', 'waiters:') .. (has_started and 'h' or '')
+  local function set_if_exists(flag, prefix)
+    if redis.call('EXISTS', q.root .. prefix .. task.id) == 1 then flags.set(task, flag) end
+  end
+  task.record.flags = nil
+  set_if_exists(flags.REPORTS, 'reports:')
+  set_if_exists(flags.LOG, 'log:')
+  set_if_exists(flags.WORKFLOW_KEYS, 'flow:')
+  set_if_exists(flags.WAITERS, 'waiters:')
+  if redis.call('HEXISTS', q.root .. 'flow:' .. task.id, 'writes') == 1 then flags.set(task, flags.STARTED_WORKFLOW) end
 end
 
 local function each(q, task, command, ...)
-  if not task.record.reports then return end
+  if not task.record.flags then return end
   redis.call(command, q.root .. 'reports:' .. task.id, ...)
-  if reports.has(task, 'l') then redis.call(command, q.root .. 'log:' .. task.id, ...) end
-  if not reports.has(task, 'f') then return end
+  if flags.has(task, flags.LOG) then redis.call(command, q.root .. 'log:' .. task.id, ...) end
+  if not flags.has(task, flags.WORKFLOW_KEYS) then return end
   for _, name in ipairs(reports.OF_WORKFLOWS) do redis.call(command, q.root .. name .. task.id, ...) end
 end
 
@@ -633,9 +783,9 @@ end
 
 -- Deletes the checkpoint of a task. The caller writes its record.
 function reports.drop_checkpoint(q, task)
-  if not reports.has(task, 'c') then return end
+  if not flags.has(task, flags.CHECKPOINT) then return end
   redis.call('HDEL', q.root .. 'reports:' .. task.id, 'checkpoint')
-  task.record.reports = string.gsub(task.record.reports, 'c', '')
+  flags.clear(task, flags.CHECKPOINT)
 end
 
 -- Called when a finished task is deleted.
@@ -676,7 +826,7 @@ modules['tasks'] = (function(...)
 --                   started, worker   of the attempt that succeeded
 --                   dead, discarded   place among the dead letters, and the time at which that was given up
 --
--- All records may have: `failures`, a list of `[attempt, start, end, kind, message, worker]`; `reports`, see reports.lua;
+-- All records may have: `failures`, a list of `[attempt, start, end, kind, message, worker]`; `flags`, see flags.lua;
 -- `from`, the entry of the attempt whose settlement led here, which is left out after a first attempt that succeeded. Times
 -- are in ms.
 --
@@ -699,10 +849,10 @@ modules['tasks'] = (function(...)
 -- A task with a damaged record has a `defect`, like one with an invalid entry. It does not start again: the claim or the
 -- settlement that finds it makes it a dead letter.
 
+local flags = require('flags')
 local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
-local reports = require('reports')
 
 local tasks = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20 }
 
@@ -721,7 +871,7 @@ end
 
 -- Returns whether a task is a workflow that has started.
 function tasks.is_started_workflow(task)
-  return reports.has(task, 'h')
+  return flags.has(task, flags.STARTED_WORKFLOW)
 end
 
 -- Returns the priority with which a task was enqueued.
@@ -833,7 +983,7 @@ function tasks.attach(task, text)
   if text then attach_record(task, decode_record(text)) end
 end
 
--- Returns what replaces the payload of a task when it is pruned (see retained.lua): a JSON string with its hash.
+-- Returns what replaces the payload of a task when it is pruned (see finished.lua): a JSON string with its hash.
 function tasks.pruned_payload(task)
   return '"pruned:' .. (task.options.payload_hash or redis.sha1hex(task.payload)) .. '"'
 end
@@ -949,7 +1099,7 @@ function tasks.is_kept_step(task, status)
 end
 
 -- Returns for how many ms the record of a task is kept after it has ended with a status.
-local function retention_of(task, status)
+function tasks.retention(task, status)
   if status == 'dead_lettered' then return tasks.DEAD_LETTER_RETENTION end
   local own = task.options.retention or tasks.RETENTION
   return tasks.is_kept_step(task, status) and math.max(own, tasks.DEAD_LETTER_RETENTION) or own
@@ -973,16 +1123,16 @@ end
 
 -- Returns a finished task from its stored record. Returns nil if its retention is over, and nil and true if the record is
 -- damaged.
-function tasks.open_finished(q, id, text)
+local function open_finished(q, id, text)
   local record, body = parse.finished(text)
   if not record then return nil, true end
   local task = finished_task(id, record, body)
-  return task.ended + retention_of(task, task.status) > q.now and task or nil
+  return task.ended + tasks.retention(task, task.status) > q.now and task or nil
 end
 
 -- Searches the dead letters since a task was enqueued, and returns the id of its entry. Only a damaged record needs this.
 function tasks.find_dead_entry(q, id)
-  local from = string.format('%.0f', ready.time(id))
+  local from = queue.digits(ready.time(id))
   repeat
     local page = redis.call('XRANGE', q.root .. 'dead', from, '+', 'COUNT', queue.BATCH)
     for _, entry in ipairs(page) do
@@ -998,7 +1148,7 @@ function tasks.find_finished(q, id)
   local hashed = redis.call('HGET', finished_key(q, id), id)
   local text = hashed or redis.call('GET', q.root .. 'done:' .. id)
   if not text then return nil end
-  local task, is_damaged = tasks.open_finished(q, id, text)
+  local task, is_damaged = open_finished(q, id, text)
   if not is_damaged then return task end
 
   local dead = not hashed and tasks.find_dead_entry(q, id) or nil
@@ -1044,7 +1194,7 @@ function tasks.write_delayed(q, task, status, time, delay)
   tasks.write(q, task.id, {
     status = status, name = task.name, options = own_options(task) or {}, due = time, delay = delay, since = q.now,
     from = task.from, dropped = record.dropped,
-    failures = record.failures, reports = record.reports, cancel = record.cancel, suspended = task.suspended,
+    failures = record.failures, flags = record.flags, cancel = record.cancel, suspended = task.suspended,
   }, task.payload)
 end
 
@@ -1068,30 +1218,34 @@ function tasks.make_ready(q, task, priority, time)
   local record = task.record
   options.id, options.ready, options.reclaimed = task.id, time, task.is_reclaimed
   options.suspect = priority == ready.SUSPECTS or nil
-  options.checkpoint = reports.has(task, 'c') or nil
+  options.checkpoint = flags.has(task, flags.CHECKPOINT) or nil
   local entry = tasks.add_entry(q, priority, task.name, task.payload, options, cjson.encode(options))
   tasks.write(q, task.id, {
-    entry = entry, from = task.from, failures = record.failures, reports = record.reports, cancel = record.cancel,
+    entry = entry, from = task.from, failures = record.failures, flags = record.flags, cancel = record.cancel,
     dropped = record.dropped, damaged = record.damaged,
   })
   if priority >= ready.RESUMED then queue.notify_resumptions(q) else queue.notify(q) end
   return entry
 end
 
--- Returns a task as listings show it: JSON with its status, name, options and record, of whose failures only the latest is
--- kept, and the time at which it got its status. Then follow a line break and the start of the payload.
-function tasks.summary(task)
+-- Returns a task as JSON for task_format.rs, with these of its failures.
+function tasks.describe(task, failures)
   local record = task.record
-  local failures = record.failures
   return cjson.encode({
-    status = task.status, name = task.name, options = task.options,
-    is_step = (task.options.step or task.options.was_step) and true,
-    since = task.status == 'queued' and tasks.ready_since(task) or record.since or record.ended,
-    record = {
-      due = record.due, ended = record.ended, cancel = record.cancel, suspended = record.suspended, reports = record.reports,
-      failures = failures and { failures[#failures] },
-    },
-  }) .. '\n' .. string.sub(task.payload, 1, PAYLOAD_PREVIEW)
+    status = task.status, name = task.name, options = task.options, failures = failures,
+    since = task.status == 'queued' and task.entry and tasks.ready_since(task) or record.since or record.ended,
+    due = record.due, started = record.started, ended = record.ended, discarded = record.discarded,
+    worker = record.worker, cancel = record.cancel, suspended = record.suspended,
+    is_started_workflow = tasks.is_started_workflow(task) or nil,
+    wants_dead_letter = flags.has(task, flags.WANTS_DEAD_LETTER) or nil,
+    has_waiters = flags.has(task, flags.WAITERS) or nil,
+  })
+end
+
+-- Returns a task as listings show it: its description with the latest failure, a line break, and the start of the payload.
+function tasks.summary(task)
+  local failures = task.record.failures
+  return tasks.describe(task, failures and { failures[#failures] }) .. '\n' .. string.sub(task.payload, 1, PAYLOAD_PREVIEW)
 end
 
 -- Adds a dead letter to the list, and returns the id of its entry there. The entry has the summary, so that a listing reads
@@ -1099,7 +1253,7 @@ end
 local function add_dead_letter(q, task)
   local summary = tasks.summary({
     status = 'dead_lettered', name = task.name, options = own_options(task) or {}, payload = task.payload,
-    record = { ended = q.now, failures = task.record.failures, reports = task.record.reports },
+    record = { ended = q.now, failures = task.record.failures, flags = task.record.flags },
   })
   return redis.call('XADD', q.root .. 'dead', '*', 'id', task.id, 'summary', summary)
 end
@@ -1113,7 +1267,7 @@ end
 -- list over. `retention`: in ms, more than 0.
 function tasks.store_finished(q, fields, retention)
   if retention ~= tasks.RETENTION then
-    local expiry = string.format('%.0f', retention)
+    local expiry = queue.digits(retention)
     for i = 1, #fields, 2 do redis.call('SET', q.root .. 'done:' .. fields[i], fields[i + 1], 'PX', expiry) end
     return
   end
@@ -1131,12 +1285,12 @@ end
 
 -- Writes the record of a task that finishes, and returns its retention in ms and its length.
 function tasks.write_finished(q, task, status, result)
-  local retention = retention_of(task, status)
+  local retention = tasks.retention(task, status)
   tasks.delete_record(q, task)
   if retention == 0 then return 0, 0 end
 
   local record = {
-    name = task.name, options = own_options(task), ended = q.now, failures = task.record.failures, reports = task.record.reports,
+    name = task.name, options = own_options(task), ended = q.now, failures = task.record.failures, flags = task.record.flags,
   }
   if status == 'succeeded' then
     record.started, record.worker, record.result = task.started, task.worker, result and #result
@@ -1169,20 +1323,29 @@ end
 
 return tasks
 end)()
-modules['retained'] = (function(...)
--- retained.lua: the records of finished tasks that may be pruned before their retention ends. Pruning deletes a record.
--- If the task has a key, it deletes only the payload, because duplicate calls need the rest.
+modules['finished'] = (function(...)
+-- finished.lua: the index of finished tasks, for listings and for pruning. Dead letters have their own, see dead.lua.
 --
---   retained   sorted set, by the end of the retention (ms): for each call that wrote such records, their size in bytes,
---              `@` and the time of the call, and their ids, each after a space. The counter `retained` is the sum of the sizes.
+--   prunable:<status>   sorted set, by the end of the retention (ms): the records that may be pruned before then
+--   finished:<status>   the same for all other records
+--
+-- A member is a *batch* of tasks that finished in one call: their prunable size in bytes, `@` and the time of the call, and
+-- their ids, each after a space. The counter `retained` is the sum of the sizes.
+--
+-- Pruning deletes a record. If the task has a key, it deletes only the payload, because duplicate calls need the rest.
 
 local queue = require('queue')
 local reports = require('reports')
 local tasks = require('tasks')
 
+local STATUSES = { 'succeeded', 'failed', 'cancelled', 'expired' }
+
 -- The approximate number of tasks and of bytes after which a call stops pruning.
 local MAX_TASKS = 1024
 local MAX_BYTES = 4194304
+
+-- How many expired batches a call removes from a set whose members it need not read.
+local MAX_UNREAD = 16384
 
 -- The storage overhead of a record, in bytes.
 local OVERHEAD = 64
@@ -1190,8 +1353,10 @@ local OVERHEAD = 64
 -- A task with a key keeps a payload of up to this many bytes, as `SMALL_PAYLOAD` in Rust.
 local SMALL_PAYLOAD = 256
 
-local retained = {}
+local finished = {}
 
+local function key_of(q, status, is_prunable) return q.root .. (is_prunable and 'prunable:' or 'finished:') .. status end
+local function keys_of(q, status) return { key_of(q, status, true), key_of(q, status, false) } end
 local function has_key(task) return task.options.idempotency_key or task.options.unique_key end
 
 -- A workflow may need the record of a task that was requeued, and that of a child workflow that did not succeed.
@@ -1200,82 +1365,126 @@ local function is_prunable(task, status)
   return not has_key(task) or #task.payload > SMALL_PAYLOAD
 end
 
-local function write(q)
-  for retention, batch in pairs(q.retained) do
-    local member = string.format('%d@%s %s', batch.bytes, q.now_text, table.concat(batch.ids, ' '))
-    redis.call('ZADD', q.root .. 'retained', q.now + retention, member)
-  end
-  q.retained = nil
+-- Returns when the retention of a finished task ends.
+function finished.expiry(task)
+  return task.ended + tasks.retention(task, task.status)
 end
 
-local function add(q, ids, retention, bytes)
-  if not q.retained then
-    q.retained = {}
+local function write(q)
+  for _, batch in ipairs(q.batches) do
+    redis.call('ZADD', batch.key, batch.expiry, string.format('%d@%s %s', batch.bytes, q.now_text, table.concat(batch.ids, ' ')))
+  end
+  q.batches = nil
+end
+
+-- Adds tasks to a set at the end of the call, which takes the list of ids over.
+local function add(q, key, expiry, ids, bytes)
+  if not q.batches then
+    q.batches = {}
     queue.defer(q, function() write(q) end)
   end
-  local batch = q.retained[retention] or { ids = false, bytes = 0 }
-  batch.ids, batch.bytes = queue.extend(batch.ids, ids), batch.bytes + bytes
-  q.retained[retention] = batch
   queue.count(q, 'retained', bytes)
+  for i = #q.batches, 1, -1 do
+    local batch = q.batches[i]
+    if batch.expiry == expiry and batch.key == key then
+      batch.ids, batch.bytes = queue.extend(batch.ids, ids), batch.bytes + bytes
+      return
+    end
+  end
+  q.batches[#q.batches + 1] = { key = key, expiry = expiry, ids = ids, bytes = bytes }
 end
 
 -- Called when a task finishes. `retention`: for how many ms its record is kept. `size`: the length of the record.
-function retained.add(q, task, status, retention, size)
-  if retention == 0 or not is_prunable(task, status) then return end
-  add(q, { task.id }, retention, has_key(task) and #task.payload or size + OVERHEAD)
+function finished.add(q, task, status, retention, size)
+  if retention == 0 or status == 'dead_lettered' then return end
+  local may_prune = is_prunable(task, status)
+  local bytes = has_key(task) and #task.payload or size + OVERHEAD
+  add(q, key_of(q, status, may_prune), q.now + retention, { task.id }, may_prune and bytes or 0)
 end
 
 -- Like `add`, for first attempts without keys that succeeded and are kept. `size`: the total length of their records.
-function retained.add_simple(q, ids, retention, size)
-  add(q, { unpack(ids) }, retention, size + #ids * OVERHEAD)
+function finished.add_simple(q, ids, retention, size)
+  add(q, key_of(q, 'succeeded', true), q.now + retention, { unpack(ids) }, size + #ids * OVERHEAD)
 end
 
--- Removes a member of the set. Returns its size in bytes.
-local function remove(q, member)
-  local bytes = tonumber(string.match(member, '^%d+'))
-  redis.call('ZREM', q.root .. 'retained', member)
+-- Removes a batch from a set. Returns its size in bytes.
+local function remove_batch(q, key, batch)
+  local bytes = tonumber(string.match(batch, '^%d+'))
+  redis.call('ZREM', key, batch)
   queue.count(q, 'retained', -bytes)
   return bytes
 end
 
--- Called before a finished task is requeued. Only the size of a whole member is known, so its last task takes the remainder.
-function retained.remove(q, task)
-  if not is_prunable(task, task.status) then return end
-  local key, time = q.root .. 'retained', task.ended + (task.options.retention or tasks.RETENTION)
-  for _, member in ipairs(redis.call('ZRANGEBYSCORE', key, time, time)) do
-    local first, last = string.find(member .. ' ', ' ' .. task.id .. ' ', 1, true)
+-- Called before a finished task is requeued or deleted. Only the size of a whole batch is known, so its last task takes the
+-- remainder.
+function finished.remove(q, task)
+  if task.status == 'dead_lettered' then return end
+  local key, expiry = key_of(q, task.status, is_prunable(task, task.status)), finished.expiry(task)
+  for _, batch in ipairs(redis.call('ZRANGEBYSCORE', key, expiry, expiry)) do
+    local first, last = string.find(batch .. ' ', ' ' .. task.id .. ' ', 1, true)
     if first then
-      local bytes = math.max(0, remove(q, member) - #task.payload)
-      local others = string.match(string.sub(member, 1, first - 1) .. string.sub(member, last), '@%d+ .+')
+      local bytes = math.max(0, remove_batch(q, key, batch) - #task.payload)
+      local others = string.match(string.sub(batch, 1, first - 1) .. string.sub(batch, last), '@%d+ .+')
       if not others then return end
-      redis.call('ZADD', key, time, string.format('%d%s', bytes, others))
+      redis.call('ZADD', key, expiry, string.format('%d%s', bytes, others))
       return queue.count(q, 'retained', bytes)
     end
   end
 end
 
--- Removes some members whose records have expired by themselves. Returns their size in bytes, and whether more are left.
-function retained.remove_expired(q)
-  local expired = redis.call('ZRANGEBYSCORE', q.root .. 'retained', '-inf', q.now, 'LIMIT', 0, MAX_TASKS)
-  local bytes = 0
-  for _, member in ipairs(expired) do bytes = bytes + remove(q, member) end
-  return bytes, #expired == MAX_TASKS
+-- Removes some batches whose records have expired by themselves. Returns their size in bytes, and whether more are left.
+function finished.remove_expired(q)
+  local bytes, has_more = 0, false
+  for _, status in ipairs(STATUSES) do
+    local prunable, others = unpack(keys_of(q, status))
+    local expired = redis.call('ZRANGEBYSCORE', prunable, '-inf', q.now, 'LIMIT', 0, MAX_TASKS)
+    for _, batch in ipairs(expired) do bytes = bytes + remove_batch(q, prunable, batch) end
+    local count = math.min(redis.call('ZCOUNT', others, '-inf', q.now), MAX_UNREAD)
+    if count > 0 then redis.call('ZREMRANGEBYRANK', others, 0, count - 1) end
+    has_more = has_more or #expired == MAX_TASKS or count == MAX_UNREAD
+  end
+  return bytes, has_more
+end
+
+-- Returns the next time at which tasks with a status expire, after another one or, in reverse, before it. Without `from`, returns
+-- the first such time. Returns nil at the end.
+function finished.next_expiry(q, status, from, is_reverse)
+  local command, first, last, closest = 'ZRANGEBYSCORE', '(' .. math.max(from or 0, q.now), '+inf', math.min
+  if is_reverse then command, first, last, closest = 'ZREVRANGEBYSCORE', from and '(' .. from or '+inf', '(' .. q.now, math.max end
+  local found
+  for _, key in ipairs(keys_of(q, status)) do
+    local expiry = tonumber(redis.call(command, key, first, last, 'WITHSCORES', 'LIMIT', 0, 1)[2])
+    if expiry then found = closest(found or expiry, expiry) end
+  end
+  return found
+end
+
+-- Returns the set of tasks with a status that expire at a time.
+function finished.expiring_at(q, status, expiry)
+  local ids = {}
+  for _, key in ipairs(keys_of(q, status)) do
+    for _, batch in ipairs(redis.call('ZRANGEBYSCORE', key, expiry, expiry)) do
+      for id in string.gmatch(batch, ' (%S+)') do ids[id] = true end
+    end
+  end
+  return ids
 end
 
 local function prune_record(q, task)
   if has_key(task) then
     task.payload = tasks.pruned_payload(task)
     tasks.rewrite_finished(q, task)
+    add(q, key_of(q, task.status, false), finished.expiry(task), { task.id }, 0)
   else
     tasks.delete_finished(q, task)
     reports.delete(q, task)
   end
 end
 
--- Prunes the records of a member. Returns their number.
-local function prune_member(q, member)
+-- Prunes the records of a batch. Returns their number.
+local function prune_batch(q, batch)
   local count = 0
-  for id in string.gmatch(member, ' (%S+)') do
+  for id in string.gmatch(batch, ' (%S+)') do
     local task = tasks.find_finished(q, id)
     if task and is_prunable(task, task.status) then
       prune_record(q, task)
@@ -1285,33 +1494,145 @@ local function prune_member(q, member)
   return count
 end
 
--- Prunes records that are at least `min_age` ms old, while all records use more than `keep` bytes. Returns their number,
--- their size, and the size of the others.
-function retained.prune(q, keep, min_age)
-  local total = tonumber(redis.call('HGET', q.root .. 'counters', 'retained') or 0)
-  local expired, has_more = retained.remove_expired(q)
-  local count = 0
-  local freed = 0
-  local skipped = 0
-  while not has_more and total - expired - freed > keep and count < MAX_TASKS and freed < MAX_BYTES do
-    local member = redis.call('ZRANGE', q.root .. 'retained', skipped, skipped)[1]
-    if not member and skipped == 0 then
-      -- Another program has deleted the set.
-      queue.count(q, 'retained', expired + freed - total)
-      return count, expired + freed, 0
-    end
-    if not member then break end
-    local age = q.now - string.match(member, '@(%d+)') -- It is negative after the clock was set back.
-    if age >= 0 and age < min_age then
-      skipped = skipped + 1
-    else
-      count, freed = count + prune_member(q, member), freed + remove(q, member)
-    end
+-- Moves a cursor in a prunable set to the first batch that is at least `min_age` ms old. `expiry` is infinite at the end.
+local function seek(q, cursor, min_age)
+  while true do
+    local batch, expiry = unpack(redis.call('ZRANGE', cursor.key, cursor.skipped, cursor.skipped, 'WITHSCORES'))
+    cursor.batch, cursor.expiry = batch, tonumber(expiry) or math.huge
+    local age = batch and q.now - string.match(batch, '@(%d+)') -- It is negative after the clock was set back.
+    if not batch or age < 0 or age >= min_age then return cursor end
+    cursor.skipped = cursor.skipped + 1
   end
-  return count, expired + freed, math.max(0, total - expired - freed)
 end
 
-return retained
+-- Prunes about `excess` bytes of records, those that expire first. Returns their number, their size, and whether the sets are empty.
+local function prune_first(q, excess, min_age)
+  local cursors = {}
+  for i, status in ipairs(STATUSES) do cursors[i] = seek(q, { key = key_of(q, status, true), skipped = 0 }, min_age) end
+
+  local count, freed = 0, 0
+  while freed < math.min(excess, MAX_BYTES) and count < MAX_TASKS do
+    local first, skipped = cursors[1], 0
+    for _, cursor in ipairs(cursors) do
+      if cursor.expiry < first.expiry then first = cursor end
+      skipped = skipped + cursor.skipped
+    end
+    if not first.batch then return count, freed, skipped == 0 end
+    count, freed = count + prune_batch(q, first.batch), freed + remove_batch(q, first.key, first.batch)
+    seek(q, first, min_age)
+  end
+  return count, freed, false
+end
+
+-- Prunes records that are at least `min_age` ms old, while all records use more than `keep` bytes. Returns their number,
+-- their size, and the size of the others.
+function finished.prune(q, keep, min_age)
+  local expired, has_more = finished.remove_expired(q)
+  local total = tonumber(redis.call('HGET', q.root .. 'counters', 'retained') or 0) - expired
+  if has_more and expired > 0 or total <= keep then return 0, expired, math.max(0, total) end
+
+  local count, freed, is_empty = prune_first(q, total - keep, min_age)
+  if is_empty then queue.count(q, 'retained', freed - total) end -- Another program has deleted a set.
+  return count, expired + freed, is_empty and 0 or math.max(0, total - freed)
+end
+
+return finished
+end)()
+modules['leases'] = (function(...)
+-- leases.lua: a lease is an entry on the pending list of a stream, and its age is the idle time of that entry. A live worker renews
+-- it after a third of its length at the latest. After half of its length it is *overdue*.
+--
+--   alerted   number of idle claims in the last ALERT_PERIOD ms that were told of an overdue lease
+--
+-- The name of a worker in the consumer groups is `<worker>~<lease in ms>`.
+
+local queue = require('queue')
+local ready = require('ready')
+
+local ALERT_PERIOD = 500
+local MAX_ALERTED = 100
+
+local leases = {}
+
+-- Returns the worker and the lease in a consumer name.
+function leases.parse(name)
+  local worker, lease = string.match(name, '^(.*)~(%d+)$')
+  return worker or name, tonumber(lease)
+end
+
+-- Returns whether a worker holds the entry of its lease. That the entry exists is not enough: a server that has lost its last
+-- writes may have delivered it to another worker, or may even have given its name to a new task.
+function leases.is_held(q, lease)
+  local holder = ready.holder(q, lease.entry)
+  return holder ~= nil and leases.parse(holder) == lease.worker
+end
+
+-- Returns the set of positions in a sorted list of ids whose entries a worker does not hold.
+function leases.not_held(stream, ids, worker)
+  local missing = {}
+  local own_name
+  local at = 1
+  local count = #ids
+  while at <= #ids do
+    local first = at
+    local page = redis.pcall('XPENDING', stream, ready.GROUP, ids[at], ids[#ids], queue.integer(count))
+    for i = 1, #page do
+      local pending = page[i]
+      if pending[1] == ids[at] then
+        if pending[2] == own_name or leases.parse(pending[2]) == worker then own_name = pending[2] else missing[at] = true end
+        at = at + 1
+      end
+    end
+    if at == first then missing[at], at = true, at + 1 end
+    -- Any number of other tasks may be running between these, so the next page is small if this one had few of them.
+    count = 2 * (at - first)
+  end
+  return missing
+end
+
+-- Returns up to `count` pending entries of an owner whose leases have at least this age.
+function leases.older_than(owner, age, count)
+  return redis.call('XPENDING', owner.stream, ready.GROUP, 'IDLE', queue.digits(age), '-', '+', count, owner.consumer)
+end
+
+-- Returns the owners of overdue leases in the streams of a claim. Each has its `priority`, `stream`, `consumer` and `worker`, the
+-- `length` of its leases, and more `overdue` entries than one call reclaims, if there are so many.
+function leases.overdue_owners(q, claim)
+  local owners = {}
+  for priority in string.gmatch(claim.streams, '%d+') do
+    local stream = q.root .. 'p' .. priority
+    local summary = redis.pcall('XPENDING', stream, ready.GROUP)
+    for _, consumer in ipairs(not summary.err and summary[4] or {}) do
+      local worker, length = leases.parse(consumer[1])
+      length = length or select(2, leases.parse(claim.consumer)) -- Another program has read the stream.
+      local owner = { priority = priority, stream = stream, consumer = consumer[1], worker = worker, length = length }
+      owner.overdue = leases.older_than(owner, math.ceil(length / 2), queue.BATCH + 1)
+      if owner.overdue[1] then owners[#owners + 1] = owner end
+    end
+  end
+  return owners
+end
+
+-- Returns when the first overdue lease of these owners expires; nil if this call has ended all of them.
+function leases.next_expiry(q, owners)
+  local first
+  for _, owner in ipairs(owners) do
+    local ended = queue.set_of(q.ended and q.ended[owner.stream])
+    for _, pending in ipairs(owner.overdue) do
+      if not ended[pending[1]] then first = math.min(first or math.huge, q.now + owner.length - pending[3]) end
+    end
+  end
+  return first
+end
+
+-- Returns whether an idle worker claims again when an overdue lease expires. In a large fleet only some of them do.
+function leases.should_watch(q)
+  local alerted = redis.call('INCR', q.root .. 'alerted')
+  if alerted == 1 then redis.call('PEXPIRE', q.root .. 'alerted', ALERT_PERIOD) end
+  return alerted <= MAX_ALERTED
+end
+
+return leases
 end)()
 modules['suspects'] = (function(...)
 -- suspects.lua: reclaimed tasks that may have crashed their worker. A worker runs one of them at a time, so that a poison
@@ -1323,6 +1644,7 @@ modules['suspects'] = (function(...)
 --   suspects_from   where the next claim continues, if the last one found no suspect that may start and stopped early
 --   reclaimed       exists for PRECEDENCE ms after a task was reclaimed that is no suspect
 
+local leases = require('leases')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
@@ -1351,9 +1673,10 @@ function suspects.record_reclaim(q)
   redis.call('SET', q.root .. 'reclaimed', 1, 'PX', PRECEDENCE)
 end
 
--- Returns whether other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
--- They count only for a while, because a limit may keep them waiting for long.
-function suspects.others_start_first(q)
+-- Returns whether other reclaimed tasks are waiting, or will be soon. One of them may have caused the crash, and must not join a
+-- suspect. Waiting ones count only for a while, because a limit may keep them waiting for long.
+function suspects.others_start_first(q, claim)
+  if leases.next_expiry(q, leases.overdue_owners(q, claim)) then return true end
   return redis.call('EXISTS', q.root .. 'reclaimed') == 1 and ready.count(q, tostring(ready.FRONT)) > 0
 end
 
@@ -1384,119 +1707,125 @@ end
 
 return suspects
 end)()
-modules['workers'] = (function(...)
--- workers.lua: the heartbeats of workers. A call only knows the keys of one queue, so each queue has its own set.
+modules['manifest'] = (function(...)
+-- manifest.lua: decides when a worker sends its manifest, and whose declarations apply. See manifest.rs in the store contract.
 --
---   owners    sorted set: workers that own tasks, by the end of their heartbeat timeout
---   timeouts  hash: the length of that timeout for each of them
---   alerted   number of idle claims in the last ALERT_PERIOD ms that found a timeout near its end
---
--- The name of a worker in the consumer groups is `<worker>~<lease in ms>`.
+--   manifest:<hash>   string: when the store last asked for this manifest
+--   declarations      hash, by subject: `<time> <stamp> <digest>`, which are when it was last declared, the stamp of the newest
+--                     worker that did so, and the digest of the value
 
 local queue = require('queue')
-local ready = require('ready')
 
-local ALERT_PERIOD = 500
-local MAX_ALERTED = 100
+-- As `DECLARATION_INTERVAL` and `DECLARATION_TTL`.
+local manifest = { INTERVAL = 10000, TTL = 60000 }
 
-local workers = {}
-
--- Returns the worker and the lease in a consumer name.
-function workers.parse(name)
-  local worker, lease = string.match(name, '^(.*)~(%d+)$')
-  return worker or name, tonumber(lease)
+-- Returns true to the first caller with this hash in each interval.
+function manifest.is_needed(q, hash)
+  local key = q.root .. 'manifest:' .. hash
+  if math.abs(q.now - (redis.call('GET', key) or 0)) < manifest.INTERVAL then return false end
+  redis.call('SET', key, q.now_text, 'PX', manifest.INTERVAL)
+  return true
 end
 
--- Returns whether a worker holds the lease of an entry. That the entry exists is not enough: a server that has lost its last
--- writes may have delivered it to another worker, or may even have given its name to a new task.
-function workers.holds(q, entry, worker)
-  local holder = ready.holder(q, entry)
-  return holder ~= nil and workers.parse(holder) == worker
-end
+-- Returns a function `try_declare(subject, value)`, which records that a worker declares a value. It returns false if a worker that
+-- started later declares another one. `stamp`: that of the worker, or nil in its first declaration.
+function manifest.declarer(q, stamp)
+  local key = q.root .. 'declarations'
+  local stored, accepted = queue.read_hash(key), {}
+  queue.defer(q, function()
+    queue.in_parts(accepted, function(...) redis.call('HSET', key, ...) end)
+    redis.call('PEXPIRE', key, manifest.TTL)
+  end)
 
--- Returns the set of positions in a sorted list of ids whose entries a worker does not hold.
-function workers.not_held(stream, ids, worker)
-  local missing = {}
-  local own_name
-  local at = 1
-  local count = #ids
-  while at <= #ids do
-    local first = at
-    local page = redis.pcall('XPENDING', stream, ready.GROUP, ids[at], ids[#ids], queue.integer(count))
-    for i = 1, #page do
-      local pending = page[i]
-      if pending[1] == ids[at] then
-        if pending[2] == own_name or workers.parse(pending[2]) == worker then own_name = pending[2] else missing[at] = true end
-        at = at + 1
-      end
-    end
-    if at == first then missing[at], at = true, at + 1 end
-    -- Any number of other tasks may be running between these, so the next page is small if this one had few of them.
-    count = 2 * (at - first)
+  return function(subject, value)
+    local digest = redis.sha1hex(value)
+    local time, newest, stored_digest = string.match(stored[subject] or '', '^(%d+) (%d+) (.*)$')
+    newest = time and math.abs(q.now - time) < manifest.TTL and tonumber(newest)
+    if newest and stamp and stamp <= newest and digest ~= stored_digest then return false end
+    queue.extend(accepted, { subject, q.now_text .. ' ' .. math.max(newest or 0, stamp or q.now) .. ' ' .. digest })
+    return true
   end
-  return missing
 end
 
--- Restarts the heartbeat timeout of a worker. `current`: the present end of the timeout, if known. Does nothing if the
--- timeout has just begun.
-function workers.heartbeat(q, worker, timeout, current)
-  if current and current > q.now + timeout * 0.95 then return end
-  queue.record_time(q)
-  local is_new = redis.call('ZADD', q.root .. 'owners', q.now + timeout, worker) == 1
-  if is_new then redis.call('HSET', q.root .. 'timeouts', worker, timeout) end
+return manifest
+end)()
+modules['registry'] = (function(...)
+-- registry.lua: the live workers and relays. The keys belong to no queue. A *kind* is `workers` or `relays`.
+--
+--   <kind>         hash, by id: `<started> <ms for which a heartbeat counts> <description>`
+--   alive:<kind>   sorted set: the ids, by the time at which their heartbeat expires
+--   versions       list, oldest first: `<time> <version>` for each start of a version
+
+local queue = require('queue')
+
+local registry = {}
+
+local function keys_of(q, kind) return q.root .. kind, q.root .. 'alive:' .. kind end
+
+-- Removes members by their ids, and returns whether there were any.
+function registry.remove(q, kind, ...)
+  local entries, alive = keys_of(q, kind)
+  redis.call('ZREM', alive, ...)
+  return redis.call('HDEL', entries, ...) > 0
 end
 
--- Removes a list of workers that own no tasks any more.
-function workers.remove(q, list)
-  redis.call('ZREM', q.root .. 'owners', unpack(list))
-  redis.call('HDEL', q.root .. 'timeouts', unpack(list))
+-- Adds or renews the entry of a member, which has a `kind`, `id`, `ttl` and `description`. Returns whether it is new.
+function registry.renew(q, member)
+  local entries, alive = keys_of(q, member.kind)
+  local before = redis.call('HGET', entries, member.id)
+  local text = (before and string.match(before, '^%d+') or q.now) .. ' ' .. member.ttl .. ' ' .. member.description
+  if text ~= before then redis.call('HSET', entries, member.id, text) end
+  redis.call('ZADD', alive, q.now + member.ttl, member.id)
+  if before then return false end
+
+  local expired = redis.call('ZRANGEBYSCORE', alive, '-inf', q.now, 'LIMIT', 0, queue.BATCH)
+  if expired[1] then registry.remove(q, member.kind, unpack(expired)) end
+  return true
 end
 
--- Restarts the heartbeat timeouts that began in the future.
-function workers.restart_timeouts(q)
-  local timeouts = redis.call('HGETALL', q.root .. 'timeouts')
-  for i = 1, #timeouts, 2 do redis.call('ZADD', q.root .. 'owners', 'XX', 'LT', q.now + timeouts[i + 1], timeouts[i]) end
-end
-
--- Returns the workers whose timeout has ended, except for one: as a list and as a set.
-function workers.timed_out(q, except)
-  local list = {}
-  local set = {}
-  for _, worker in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'owners', '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
-    if worker ~= except then
-      list[#list + 1] = worker
-      set[worker] = true
+-- Returns the members with a current heartbeat, each with its `id`, `started_at`, `seen_at` and `description`.
+function registry.members(q, kind)
+  local entries, alive = keys_of(q, kind)
+  local members = {}
+  local found = redis.call('ZRANGEBYSCORE', alive, '(' .. q.now, '+inf', 'WITHSCORES')
+  for i = 1, #found, 2 do
+    local started, ttl, description = string.match(redis.call('HGET', entries, found[i]) or '', '^(%d+) (%d+) (.*)$')
+    local seen_at = started and found[i + 1] - ttl
+    -- After the clock was set back, a heartbeat may be in the future. It counts only if it is less than its timeout ahead.
+    if seen_at and seen_at < q.now + ttl then
+      members[#members + 1] = { id = found[i], started_at = tonumber(started), seen_at = seen_at, description = description }
     end
   end
-  return list, set
+  return members
 end
 
--- Returns the ms until the timeout of another worker ends; nil if there is none. Also returns the end of this worker's
--- timeout if it is one of the first two.
-function workers.next_timeout(q, worker)
-  local first = redis.call('ZRANGE', q.root .. 'owners', '0', '1', 'WITHSCORES')
-  local other = first[1] == worker and 4 or 2
-  local own = first[1] == worker and first[2] or first[3] == worker and first[4]
-  return first[other] and math.max(0, first[other] - q.now), tonumber(own or nil)
+-- Returns the starts of versions, each with its `name` and `since`.
+function registry.versions(q)
+  local versions = {}
+  for i, text in ipairs(redis.call('LRANGE', q.root .. 'versions', 0, -1)) do
+    local since, name = string.match(text, '^(%d+) (.*)$')
+    versions[i] = { name = name, since = tonumber(since) }
+  end
+  return versions
 end
 
--- Returns whether an idle worker claims again when a timeout ends in `left` ms. In a large fleet one is always about to end,
--- because a worker stays in `owners` after its last task. Only some of the idle workers claim then.
-function workers.should_watch(q, left, timeout)
-  if left > timeout / 2 then return true end
-  local alerted = redis.call('INCR', q.root .. 'alerted')
-  if alerted == 1 then redis.call('PEXPIRE', q.root .. 'alerted', ALERT_PERIOD) end
-  return alerted <= MAX_ALERTED
+-- Records the start of a new worker's `version`, unless it is the latest one or another live worker has it.
+function registry.record_version(q, worker, max_versions)
+  local key = q.root .. 'versions'
+  if worker.version == '' or string.match(redis.call('LINDEX', key, -1) or '', ' (.*)$') == worker.version then return end
+  for _, other in ipairs(registry.members(q, 'workers')) do
+    if other.id ~= worker.id and cjson.decode(other.description).version == worker.version then return end
+  end
+  redis.call('RPUSH', key, q.now .. ' ' .. worker.version)
+  redis.call('LTRIM', key, -max_versions, -1)
 end
 
-return workers
+return registry
 end)()
 modules['due'] = (function(...)
 -- due.lua: delayed, retrying and waiting tasks, and the times of schedules and rates.
 --
---   due    sorted set, by time (ms): ids of tasks, `@<name>` of schedules (see schedules.lua), and `~<name>` of task names
---          that wait for a time, or `~` for a queue that does (see limits/eligible.lua), and `!<id>` of dead letters that
---          hold a group (see order.lua)
+--   due    sorted set, by time (ms): ids of tasks, and the members below
 --   next   the first of these times. A claim reads only this string while nothing is due.
 --   timers sorted set: the started workflows in `due` that have a time, for the claims of resumptions. The score is 0 if the
 --          workflow is due and its cancellation was requested, because a pause does not stop it.
@@ -1507,6 +1836,24 @@ local tasks = require('tasks')
 
 -- NEVER: the due time of a workflow without a timer, as `Timestamp::NEVER`.
 local due = { NEVER = 99999999999999 }
+
+-- The kinds of members that are not tasks, by their first character.
+local KINDS = { ['@'] = 'schedule', ['~'] = 'limit', ['!'] = 'hold' }
+
+-- Returns the member for the next check of a schedule, see schedules.lua.
+function due.schedule(name) return '@' .. name end
+
+-- Returns the member for a task name that waits for a time, or without a name for a queue that does. See limits/eligible.lua.
+function due.limit(name) return '~' .. (name or '') end
+
+-- Returns the member for the end of a dead letter that holds a group, see order.lua.
+function due.hold(id) return '!' .. id end
+
+-- Returns the kind and the name of a member; nil for a task.
+function due.parse(member)
+  local kind = KINDS[string.sub(member, 1, 1)]
+  return kind, kind and string.sub(member, 2)
+end
 
 -- Updates `next`. Notifies an idle worker if it is earlier than before, because workers wait until the time that they
 -- know. `q.is_watched`: a worker learns of it from the reply.
@@ -1597,15 +1944,15 @@ function due.promote_task(q, task, expire)
 end
 
 -- Promotes due tasks, up to BATCH tasks and a number of bytes. Calls `expire(task)` for tasks whose time to live has
--- ended, and `others[prefix](name)` for the members that are not tasks.
+-- ended, and `others[kind](name)` for the members that are not tasks.
 function due.promote(q, expire, others)
   -- All tasks are read first, because the expiry of a step changes the record of its workflow.
   local found = {}
   local bytes = 0
   for _, member in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'due', '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
-    local kind, name = string.match(member, '^([@~!])(.*)$')
+    local kind, name = due.parse(member)
     local task = not name and tasks.find_unfinished(q, member)
-    if kind ~= '@' then redis.call('ZREM', q.root .. 'due', member) end
+    if kind ~= 'schedule' then redis.call('ZREM', q.root .. 'due', member) end
     if kind then others[kind](name) end
     if task and task.record.due then
       found[#found + 1] = task
@@ -1754,7 +2101,7 @@ modules['order'] = (function(...)
 --   holders                hash, by id: the `name`, `group` and `aliases` of each, because its record expires
 --
 -- The `ordered` option is `release` or `hold`. A task is in the group of its name and of each of its aliases, so that the order
--- holds while it is renamed. It starts when it is the first in all of them. `!<id>` in `due` ends the hold of a dead letter
+-- holds while it is renamed. It starts when it is the first in all of them. A member of `due` ends the hold of a dead letter
 -- when its retention does.
 
 local due = require('due')
@@ -1836,7 +2183,7 @@ local function hold(q, id, name, options)
   local holder = { name = name, group = options.group, aliases = options.aliases }
   redis.call('HSET', q.root .. 'holders', id, cjson.encode(holder))
   redis.call('ZADD', q.root .. 'held_groups', q.now, id)
-  redis.call('ZADD', q.root .. 'due', q.now + tasks.DEAD_LETTER_RETENTION, '!' .. id)
+  redis.call('ZADD', q.root .. 'due', q.now + tasks.DEAD_LETTER_RETENTION, due.hold(id))
   due.refresh(q)
 end
 
@@ -1884,7 +2231,7 @@ local function end_hold(q, id)
   if not text then return nil end
   redis.call('HDEL', q.root .. 'holders', id)
   redis.call('ZREM', q.root .. 'held_groups', id)
-  redis.call('ZREM', q.root .. 'due', '!' .. id)
+  redis.call('ZREM', q.root .. 'due', due.hold(id))
   due.refresh(q)
   return cjson.decode(text)
 end
@@ -1909,17 +2256,18 @@ function order.rejoin(q, task)
   return order.is_first(q, task.id, task.name, task.options)
 end
 
--- Returns the number of held groups. Then, for the `count` that have been held longest: the dead letter, the time of its
--- failure, the task name, the group, and the number of waiting tasks.
+-- Returns the number of held groups, and a list of the `count` that have been held longest. See `HeldGroup`.
 function order.held_groups(q, count)
-  local list = { redis.call('ZCARD', q.root .. 'held_groups') }
+  local list = {}
   local oldest = redis.call('ZRANGE', q.root .. 'held_groups', 0, count - 1, 'WITHSCORES')
   for i = 1, #oldest, 2 do
     local holder = cjson.decode(redis.call('HGET', q.root .. 'holders', oldest[i]))
     local waiting = redis.call('ZCARD', key(q, holder.name, holder.group)) - 1
-    queue.extend(list, { oldest[i], tonumber(oldest[i + 1]), holder.name, holder.group, waiting })
+    list[#list + 1] = {
+      dead_letter = oldest[i], since = tonumber(oldest[i + 1]), task = holder.name, group = holder.group, waiting = waiting,
+    }
   end
-  return list
+  return redis.call('ZCARD', q.root .. 'held_groups'), list
 end
 
 return order
@@ -1928,7 +2276,7 @@ modules['limits/config'] = (function(...)
 -- limits/config.lua: the configured limits of a queue.
 --
 --   limits   string, exists while any of these JSON fields does:
---              paused                    `[time, actor, reason]`
+--              paused                    `since`, `actor` and `reason`
 --              depth, concurrency, rate  of the queue. A rate is `[starts, seconds, burst]`.
 --              declared, declared_rate   by task name: the concurrency limit and the rate in the code of workers
 --              set, set_rate             the same, set by hand. They take precedence, and -1 means no limit.
@@ -2161,7 +2509,7 @@ function holds.hold_name(q, name, delay)
     all.held = all.held or {}
     all.held[name] = q.now + delay
   end
-  due.set(q, '~' .. name, all.held[name])
+  due.set(q, due.limit(name), all.held[name])
   config.write(q)
 end
 
@@ -2181,7 +2529,7 @@ function holds.expire_name(q, name)
   local time = all.held and all.held[name]
   if not time then return true end
   if time > q.now then
-    due.set(q, '~' .. name, time)
+    due.set(q, due.limit(name), time)
     return false
   end
 
@@ -2214,7 +2562,7 @@ function holds.release_names(q)
   local all = config.read(q)
   local released = all.held or {}
   for name in pairs(released) do
-    due.remove(q, '~' .. name)
+    due.remove(q, due.limit(name))
     all.has_parked = true
   end
   all.held = nil
@@ -2239,7 +2587,7 @@ function holds.restart(q)
   local all = config.read(q)
   for name, time in pairs(all.held or {}) do
     all.held[name] = restarted(q, name, time)
-    due.set(q, '~' .. name, all.held[name])
+    due.set(q, due.limit(name), all.held[name])
   end
   config.write(q)
 
@@ -2729,7 +3077,7 @@ modules['limits/eligible'] = (function(...)
 --
 --   eligible   sorted set: the task names with such a task, by its position. A claim examines only these names.
 --
--- A name whose next task waits only for a time is in `due` instead, as `~<name>` (see due.lua).
+-- A name whose next task waits only for a time is in `due` instead.
 --
 -- A *candidate* is the parked task of a name that starts next: its `name`, `group`, `lane` and `member` (see parked.lua), its
 -- `position` among the tasks of all names, and the time `not_before` which its group may not start it.
@@ -2806,7 +3154,7 @@ end
 
 local function write_name(q, name)
   local candidate, time = eligible.candidate(q, name)
-  if time then due.set(q, '~' .. name, time) end
+  if time then due.set(q, due.limit(name), time) end
   if candidate then
     redis.call('ZADD', key(q), candidate.position, name)
   else
@@ -3026,10 +3374,10 @@ function limits.name_due(q, name)
   if holds.expire_name(q, name) then eligible.invalidate(q, name) end
 end
 
--- Lets a worker claim again when the rate of the queue permits the next start. `~` in `due` stands for the queue.
+-- Lets a worker claim again when the rate of the queue permits the next start.
 function limits.await_queue_rate(q)
   local time = rate.next_start(q, rate.QUEUE, config.read(q).rate)
-  if time > q.now then due.set(q, '~', math.ceil(time)) end
+  if time > q.now then due.set(q, due.limit(), math.ceil(time)) end
 end
 
 -- Continues a backfill of permits, if one is in progress.
@@ -3045,6 +3393,86 @@ function limits.restart_waits(q)
 end
 
 return limits
+end)()
+modules['limit_changes'] = (function(...)
+-- limit_changes.lua: changes limits. Running tasks continue, and count.
+--
+-- A change has a `field` of limits/config.lua, a `task` if that field is by task name, and the new `limit`, or none to remove it.
+
+local config = require('limits/config')
+local eligible = require('limits/eligible')
+local limits = require('limits')
+local parked = require('limits/parked')
+local permits = require('limits/permits')
+local queue = require('queue')
+local round_robin = require('limits/round_robin')
+
+local limit_changes = {}
+
+-- Stores a limit in a table. Returns whether it differs from the former one.
+local function assign(target, key, limit)
+  local before = target[key]
+  target[key] = limit
+  return cjson.encode({ limit }) ~= cjson.encode({ before })
+end
+
+-- Changes a limit of the queue in memory. Returns whether it has changed, and whether running tasks need permits now.
+local function set_for_queue(q, field, limit)
+  local all = config.read(q)
+  local is_new = limit and not all[field]
+  return assign(all, field, limit), field == 'concurrency' and is_new
+end
+
+-- The same for a limit of a task name.
+local function set_for_name(q, field, limit, name)
+  local all = config.read(q)
+  local had_limit = config.concurrency_of(q, name)
+  -- Groups with parked tasks lose their limits, but are still served round-robin. Workers repeat this declaration.
+  local loses_groups = field == 'groups' and not limit and all.groups and all.groups[name]
+  if loses_groups and round_robin.count(q, name) > 0 then limit = { 0, 0, 0, 0 } end
+
+  all[field] = all[field] or {}
+  local has_changed = assign(all[field], name, limit)
+  local limits_groups = field == 'groups' and has_changed and limit and limit[1] > 0
+  return has_changed, limits_groups or config.concurrency_of(q, name) and not had_limit
+end
+
+-- Stores the configuration after these changes, and updates what depends on it.
+local function write(q, changes)
+  local all = config.read(q)
+  for _, change in ipairs(changes) do
+    local name = change.task
+    if name and not config.concurrency_of(q, name) and parked.count(q, name) > 0 then all.has_parked = true end
+  end
+  config.write(q)
+  limits.backfill(q)
+
+  for _, change in ipairs(changes) do
+    local name = change.task
+    if change.field == 'groups' then round_robin.rescore_blocked(q, name) end
+    if name and not config.concurrency_of(q, name) then permits.clear(q, name) end
+    if name then eligible.invalidate(q, name) end
+  end
+  queue.notify(q)
+end
+
+-- Applies a list of changes. Returns whether any limit differs now.
+function limit_changes.apply(q, changes)
+  local effective, needs_backfill = {}, false
+  for _, change in ipairs(changes) do
+    local set = change.task and set_for_name or set_for_queue
+    local has_changed, needs_permits = set(q, change.field, change.limit, change.task)
+    if has_changed then effective[#effective + 1] = change end
+    needs_backfill = needs_backfill or needs_permits
+  end
+  if not effective[1] then return false end
+
+  if needs_backfill then permits.begin_backfill(q) end
+  write(q, effective)
+  return true
+end
+
+return limit_changes
 end)()
 modules['transfers'] = (function(...)
 -- transfers.lua: on a cluster, a call can use the keys of only one queue. If a workflow and its step are in two queues, a call
@@ -3079,9 +3507,9 @@ modules['transfers'] = (function(...)
 -- the step again. If the orphan has a key, that call adopts it, so it is cancelled only when the workflow has ended.
 -- A failover of the step's queue can also create an orphan, by repeating the `enqueue` of a step that has ended.
 
+local flags = require('flags')
 local queue = require('queue')
 local ready = require('ready')
-local reports = require('reports')
 local trim_before = require('trim_before')
 
 local transfers = { RETENTION = 60000, MAX_DIGESTS = 1024, DIGEST_TTL = 86400000 }
@@ -3122,7 +3550,7 @@ end
 
 -- Called when a task finishes. Cancels the orphans of a workflow.
 function transfers.cancel_orphans(q, task)
-  local orphans = reports.has(task, 'f') and orphans_of(q, task) or {}
+  local orphans = flags.has(task, flags.WORKFLOW_KEYS) and orphans_of(q, task) or {}
   for _, orphan in ipairs(orphans) do cancel_orphan(q, orphan[1], orphan[2], orphan[3]) end
   if orphans[1] then redis.call('HDEL', q.root .. 'flow:' .. task.id, 'orphans') end
 end
@@ -3146,14 +3574,10 @@ local function is_after(id, other)
   return tonumber(number) > tonumber(other_number)
 end
 
--- Adds the id and the text of the next transfers to `list`. `applied`: the last one that the peer has.
-function transfers.read(q, peer, applied, list)
+-- Calls `visit(id, text)` for the next transfers. `applied`: the last one that the peer has.
+function transfers.read(q, peer, applied, visit)
   local passed = redis.call('HGET', q.root .. 'passed', peer) or '0-0'
-  if is_after(applied, passed) then
-    list[#list + 1] = passed
-    list[#list + 1] = '["rewind"]'
-    return
-  end
+  if is_after(applied, passed) then return visit(passed, '["rewind"]') end
 
   local key = q.root .. 'outbox:' .. peer
   local after = applied
@@ -3163,8 +3587,7 @@ function transfers.read(q, peer, applied, list)
     local entry = bytes < ready.BYTES and redis.call('XRANGE', key, '(' .. after, '+', 'COUNT', 1)[1]
     if not entry then break end
     after, bytes = entry[1], bytes + #entry[2][2]
-    list[#list + 1] = after
-    list[#list + 1] = entry[2][2]
+    visit(after, entry[2][2])
   end
   if is_after(after, passed) then redis.call('HSET', q.root .. 'passed', peer, after) end
 end
@@ -3202,15 +3625,11 @@ modules['workflows'] = (function(...)
 -- it may also have `transfer`, the id of the transfer that enqueues the task, and `cancel`, the arguments of its cancellation.
 --
 -- A *step* is a list: queue and id of the workflow, number of the step, and the position of one of many tasks. The task that a
--- step creates stores this list in its `step` option. The `reports` field of a task's record marks which of the keys above exist
--- (see reports.lua).
---
--- A task lives while anyone needs it, see `WorkflowStore::cancel_steps`. Three further letters record who does: `x`, the step
--- that created it has left; `o`, a caller outside of a step has joined it; `d`, that caller wants a dead letter.
+-- step creates stores this list in its `step` option. The flags of a task say which of the keys above exist, and who needs it.
 
 local due = require('due')
+local flags = require('flags')
 local queue = require('queue')
-local reports = require('reports')
 local tasks = require('tasks')
 local transfers = require('transfers')
 
@@ -3236,11 +3655,9 @@ function workflows.update(q, task)
   if task.record.status then tasks.write(q, task.id, task.record, task.payload) else tasks.update(q, task) end
 end
 
--- Adds a letter to the record of a task, see reports.lua.
-function workflows.mark(q, task, letter)
-  if reports.has(task, letter) then return end
-  task.record.reports = (task.record.reports or '') .. letter
-  workflows.update(q, task)
+-- Sets a flag of a task, and writes its record.
+function workflows.mark(q, task, flag)
+  if flags.set(task, flag) then workflows.update(q, task) end
 end
 
 -- Makes a workflow due that waits for an entry, a retry or a time.
@@ -3261,6 +3678,12 @@ function workflows.append(q, id, entry, resumes, at)
   local task = { id = id, record = {} }
   tasks.attach(task, tasks.text(q, id))
   if task.record.suspended then workflows.resume(q, task) elseif task.defect then due.hasten(q, id) end
+end
+
+-- Adds an entry with this time to the beginning of a history.
+function workflows.prepend(q, id, entry, at)
+  local _, history = workflows.keys(q, id)
+  redis.call('LPUSH', history, at .. ' ' .. entry)
 end
 
 -- Returns whether a workflow has unfinished steps.
@@ -3360,15 +3783,15 @@ function workflows.add_waiter(q, task, step)
   local waiters = q.root .. 'waiters:' .. task.id
   if redis.call('SCARD', waiters) >= workflows.MAX_WAITERS then return false end
   redis.call('SADD', waiters, cjson.encode(step))
-  workflows.mark(q, task, 'w')
+  workflows.mark(q, task, flags.WAITERS)
   return true
 end
 
 -- Records that a call outside of a step relies on the unfinished holder of its key. `options`: those of the call.
 function workflows.join(q, holder, options)
   if options.step or not (holder.options.step or holder.options.was_step) then return end
-  workflows.mark(q, holder, 'o')
-  if options.dead_letter ~= false then workflows.mark(q, holder, 'd') end
+  workflows.mark(q, holder, flags.JOINED)
+  if options.dead_letter ~= false then workflows.mark(q, holder, flags.WANTS_DEAD_LETTER) end
 end
 
 -- Returns whether a task was created for a step.
@@ -3378,10 +3801,10 @@ end
 
 -- Returns whether anyone but a step waits for a task of the queue `q`.
 function workflows.has_other_owner(q, task, step)
-  if not task.options.step or reports.has(task, 'o') then return true end
-  if not workflows.performs(task, step) and not reports.has(task, 'x') then return true end
+  if not task.options.step or flags.has(task, flags.JOINED) then return true end
+  if not workflows.performs(task, step) and not flags.has(task, flags.CREATOR_LEFT) then return true end
   local waiters = q.root .. 'waiters:' .. task.id
-  return reports.has(task, 'w') and redis.call('SCARD', waiters) > redis.call('SISMEMBER', waiters, cjson.encode(step))
+  return flags.has(task, flags.WAITERS) and redis.call('SCARD', waiters) > redis.call('SISMEMBER', waiters, cjson.encode(step))
 end
 
 -- Tells a workflow in any queue that a task of the queue `q` has ended.
@@ -3397,7 +3820,7 @@ end
 
 -- Ends a step as cancelled, while its task in the queue `q` continues.
 function workflows.leave(q, task, step, reason)
-  if workflows.performs(task, step) then workflows.mark(q, task, 'x') end
+  if workflows.performs(task, step) then workflows.mark(q, task, flags.CREATOR_LEFT) end
   redis.call('SREM', q.root .. 'waiters:' .. task.id, cjson.encode(step))
   report_end(q, step, { queue = queue.name(q), id = task.id, shared = true }, 'cancelled', cjson.encode(reason))
 end
@@ -3408,7 +3831,7 @@ function workflows.task_ended(q, task, status, result)
   if tasks.is_kept_step(task, status) then
     redis.call('ZADD', q.root .. 'kept_steps', q.now + (task.options.retention or tasks.RETENTION), task.id)
   end
-  local has_waiters = reports.has(task, 'w')
+  local has_waiters = flags.has(task, flags.WAITERS)
   if not task.options.step and not has_waiters then return end
   local value = workflows.value_of(task, status, result)
   local name = queue.name(q)
@@ -3428,12 +3851,12 @@ modules['create'] = (function(...)
 -- create.lua: creates tasks, unless another task has one of their keys.
 
 local due = require('due')
+local flags = require('flags')
 local keys = require('keys')
 local limits = require('limits')
 local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
-local reports = require('reports')
 local tasks = require('tasks')
 local workflows = require('workflows')
 
@@ -3500,10 +3923,10 @@ local function resolve(q, name, payload, options, how, holder, id)
   if not rule and holder then workflows.join(q, holder, options) end
   if not rule then return existing('existing', holder or tasks.find(q, id), payload, options, id) end
   -- A workflow that has begun is like a running task.
-  local is_waiting = holder and holder.status ~= 'running' and not holder.defect and not reports.has(holder, 'f')
+  local is_waiting = holder and holder.status ~= 'running' and not holder.defect and not flags.has(holder, flags.WORKFLOW_KEYS)
   if rule == 'error' or not is_waiting then return 'unique ' .. id end
   -- A workflow must get the result of exactly the call that it made.
-  local is_awaited = holder.options.step or holder.options.was_step or reports.has(holder, 'w')
+  local is_awaited = holder.options.step or holder.options.was_step or flags.has(holder, flags.WAITERS)
   if options.step or is_awaited or holder.options.ordered then return 'unique ' .. id end
 
   -- A task that would expire before it is due has no due time to keep.
@@ -3609,6 +4032,7 @@ end)()
 modules['signals'] = (function(...)
 -- signals.lua: adds signals to the histories of workflows.
 
+local flags = require('flags')
 local reports = require('reports')
 local tasks = require('tasks')
 local workflows = require('workflows')
@@ -3624,7 +4048,7 @@ function signals.send(q, task, entry, at)
   local sent, handled = unpack(redis.call('HMGET', counters, 'signals', 'handled'))
   if (sent or 0) - (handled or 0) >= workflows.MAX_UNREAD_SIGNALS then return 'too_many' end
 
-  workflows.mark(q, task, 'f')
+  workflows.mark(q, task, flags.WORKFLOW_KEYS)
   redis.call('HINCRBY', counters, 'signals', 1)
   workflows.append(q, task.id, entry, true, at)
   if task.ended then reports.finish(q, task, task.ended + tasks.DEAD_LETTER_RETENTION - q.now) end
@@ -3637,6 +4061,8 @@ modules['attempt'] = (function(...)
 -- attempt.lua: ends attempts, and finishes tasks.
 
 local due = require('due')
+local finished = require('finished')
+local flags = require('flags')
 local keys = require('keys')
 local limits = require('limits')
 local on_failure = require('on_failure')
@@ -3644,7 +4070,6 @@ local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
-local retained = require('retained')
 local suspects = require('suspects')
 local tasks = require('tasks')
 local transfers = require('transfers')
@@ -3656,7 +4081,7 @@ local attempt = { MAX_ATTEMPTS = 5 }
 function attempt.finish(q, task, status, result)
   if task.record.damaged then reports.recover(q, task) end
   local retention, size = tasks.write_finished(q, task, status, result)
-  retained.add(q, task, status, retention, size)
+  finished.add(q, task, status, retention, size)
   transfers.cancel_orphans(q, task)
   reports.finish(q, task, retention)
   keys.finish(q, task, status, status == 'cancelled' and task.record.dropped and 0 or retention)
@@ -3693,7 +4118,7 @@ end
 function attempt.fail(q, task)
   -- The parent of a cancelled workflow may no longer wait for it, so a failed compensation would go unnoticed.
   local is_compensation = (task.options.step or task.options.was_step) and task.record.cancel and tasks.is_started_workflow(task)
-  local is_kept = task.options.dead_letter ~= false or is_compensation or reports.has(task, 'd')
+  local is_kept = task.options.dead_letter ~= false or is_compensation or flags.has(task, flags.WANTS_DEAD_LETTER)
   local status = is_kept and 'dead_lettered' or 'failed'
   attempt.finish(q, task, status)
   if task.options.on_failure then on_failure(q, task) end
@@ -3791,12 +4216,12 @@ modules['successes'] = (function(...)
 -- the order of the stream: `ids`, `stream_ids`, and `records` (see tasks.lua) from the field after `ended`.
 -- If the retention is zero, the records are not stored and have no payloads.
 
+local finished = require('finished')
 local keys = require('keys')
+local leases = require('leases')
 local limits = require('limits')
 local queue = require('queue')
-local retained = require('retained')
 local tasks = require('tasks')
-local workers = require('workers')
 
 local successes = {}
 
@@ -3805,7 +4230,7 @@ local successes = {}
 local function close_record(q, id, text)
   local task = { id = id, entry = id }
   tasks.attach(task, text)
-  if task.record.reports or task.defect then return false end
+  if task.record.flags or task.defect then return false end
   limits.release(q, task)
   tasks.delete_record(q, task)
   return true
@@ -3813,7 +4238,7 @@ end
 
 -- Removes the tasks that need the general path from a run, and calls `fall_back(position, task)` for each.
 local function remove_exceptions(q, run, stream, opening, fall_back)
-  local not_held = workers.not_held(stream, run.stream_ids, run.worker)
+  local not_held = leases.not_held(stream, run.stream_ids, run.worker)
   local running_records = tasks.records(q, run.ids)
   local removed = 0
   for position = 1, #running_records do
@@ -3836,14 +4261,14 @@ local function store_records(q, run, opening)
     size = size + #records[i]
   end
   tasks.store_finished(q, fields, run.retention)
-  if not run.has_keys then retained.add_simple(q, ids, run.retention, size) end
+  if not run.has_keys then finished.add_simple(q, ids, run.retention, size) end
 end
 
 local function finish_keys(q, run, opening)
   for i, id in ipairs(run.ids) do
     local text = opening .. run.records[i]
     local task = tasks.decode_finished(id, text)
-    retained.add(q, task, 'succeeded', run.retention, #text)
+    finished.add(q, task, 'succeeded', run.retention, #text)
     keys.finish(q, task, 'succeeded', run.retention)
   end
 end
@@ -3962,12 +4387,12 @@ local attempt = require('attempt')
 local config = require('limits/config')
 local due = require('due')
 local eligible = require('limits/eligible')
+local flags = require('flags')
 local keys = require('keys')
 local limits = require('limits')
 local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
-local reports = require('reports')
 local suspects = require('suspects')
 local tasks = require('tasks')
 
@@ -3976,11 +4401,11 @@ local MAX_READ_AHEAD = 1024
 
 local delivery = {}
 
--- Sets how many more plain functions a claim may deliver. Without a thread, it skips them like unknown tasks.
-function delivery.set_threads(claim, count)
-  claim.threads = count
+-- Sets what is left of the quota of a claim. When it is used up, the claim skips its names like unknown ones.
+function delivery.set_quota(claim, count)
+  claim.quota_left = count
   if count ~= 0 then return end
-  for name in pairs(claim.functions) do
+  for name in pairs(claim.quota_names) do
     claim.unknown[name] = true
     if claim.candidates then claim.candidates[name] = nil end
   end
@@ -3994,7 +4419,7 @@ local function deliver(claim, entry, name, head, payload)
 
   claim.slots = claim.slots - 1
   claim.bytes = claim.bytes - #payload
-  if claim.functions[name] then delivery.set_threads(claim, claim.threads - 1) end
+  if claim.quota_names[name] then delivery.set_quota(claim, claim.quota_left - 1) end
 end
 
 -- Adds a task that was read from an entry to the reply. `has_changed`: its options differ from those of the entry.
@@ -4198,11 +4623,11 @@ function delivery.has_ready(q, claim, priorities)
   return config.is_by_name(q) and next(eligible.candidates(q, claim.unknown, 0)) ~= nil
 end
 
--- Returns whether a plain function could start if the worker had another thread.
-function delivery.has_parked_functions(q, claim)
+-- Returns whether a task could start if the quota were larger.
+function delivery.is_over_quota(q, claim)
   if not config.is_by_name(q) then return false end
   for _, name in ipairs(eligible.names(q)) do
-    if claim.functions[name] then return true end
+    if claim.quota_names[name] then return true end
   end
   return false
 end
@@ -4220,7 +4645,7 @@ local function start_first_suspect(q, claim)
   if task then
     if try_start(q, claim, task.entry, fields) then limits.suspect_started(q, task) end
   elseif earliest < math.huge then
-    due.set(q, '~', earliest)
+    due.set(q, due.limit(), earliest)
   end
 end
 
@@ -4228,7 +4653,7 @@ end
 function delivery.start_suspect(q, claim)
   if not suspects.any_waiting(q) then return false, false end
   local slots = claim.slots
-  if claim.accepts_suspect and slots > 0 and not suspects.others_start_first(q) then start_first_suspect(q, claim) end
+  if claim.accepts_suspect and slots > 0 and not suspects.others_start_first(q, claim) then start_first_suspect(q, claim) end
   return suspects.any_waiting(q), claim.slots < slots
 end
 
@@ -4271,7 +4696,7 @@ function delivery.redeliver(q, claim, priorities)
           if claim.slots == 0 or claim.bytes <= 0 then return false end
           redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, 0, pending[1], 'JUSTID')
           local task = tasks.load(q, entry, fields)
-          task.options.checkpoint = reports.has(task, 'c') or nil
+          task.options.checkpoint = flags.has(task, flags.CHECKPOINT) or nil
           deliver_task(claim, task, fields, task.options.checkpoint or task.record.merged)
         end
         from = '(' .. pending[1]
@@ -4339,22 +4764,23 @@ end
 return resumptions
 end)()
 modules['reclaim'] = (function(...)
--- reclaim.lua: reclaims tasks of workers that are gone, and removes old data.
+-- reclaim.lua: reclaims tasks whose lease has expired, and removes old data.
 --
 --   sweep           when a claim checks for lost attempts next
+--   expiry          when the first lease expires that this check found overdue, see leases.lua
 --   cleanup         when a claim removes old dead letters and the names of old workers next
 --   order_checked   how many waiting tasks `check_some_waiting` has checked in its current pass
 
 local attempt = require('attempt')
 local due = require('due')
+local finished = require('finished')
+local leases = require('leases')
 local limits = require('limits')
 local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
-local retained = require('retained')
 local tasks = require('tasks')
 local trim_before = require('trim_before')
-local workers = require('workers')
 local workflows = require('workflows')
 
 local MAX_CHECKED = 32
@@ -4388,23 +4814,14 @@ local function close(q, entry, worker, reason, idle, lost)
   return #task.payload
 end
 
--- Ends the lost attempts of one stream. `budget`: remaining tasks and bytes.
-local function sweep_stream(q, priority, lease, timed_out, budget, lost)
-  local stream = q.root .. 'p' .. priority
-  local summary = redis.pcall('XPENDING', stream, ready.GROUP)
-  for _, consumer in ipairs(not summary.err and summary[4] or {}) do
-    local worker, own_lease = workers.parse(consumer[1])
-    local idle = own_lease or lease
-    local cause = 'died or was paused longer than its lease'
-    if timed_out[worker] then idle, cause = 0, 'died or was cut off: its heartbeats stopped' end
-    if budget.tasks == 0 then return end
-    local page = redis.call('XPENDING', stream, ready.GROUP, 'IDLE', idle, '-', '+', budget.tasks, consumer[1])
-    for _, pending in ipairs(page) do
-      if budget.bytes <= 0 then return end
-      local reason = 'worker ' .. worker .. ' ' .. cause
-      budget.bytes = budget.bytes - close(q, priority .. '-' .. pending[1], worker, reason, pending[3], lost)
-      budget.tasks = budget.tasks - 1
-    end
+-- Ends the lost attempts of an owner of overdue leases. `budget`: remaining tasks and bytes.
+local function close_expired(q, owner, budget, lost)
+  if budget.tasks == 0 then return end
+  local reason = 'worker ' .. owner.worker .. ' died or was paused longer than its lease'
+  for _, pending in ipairs(leases.older_than(owner, owner.length, budget.tasks)) do
+    if budget.bytes <= 0 then return end
+    budget.bytes = budget.bytes - close(q, owner.priority .. '-' .. pending[1], owner.worker, reason, pending[3], lost)
+    budget.tasks = budget.tasks - 1
   end
 end
 
@@ -4433,12 +4850,12 @@ local function check_some_waiting(q)
   redis.call('SET', q.root .. 'order_checked', checked, 'PX', POSITION_RETENTION)
 end
 
--- Removes old dead letters, the sizes of expired records, and the names of workers that own nothing and have been gone for
+-- Removes old dead letters, the index entries of expired records, and the names of workers that own nothing and have been gone for
 -- long. Their names are never used again.
 local function clean_up(q, priorities, consumer)
   trim_before(q.root .. 'dead', (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
   check_some_waiting(q)
-  local _, has_more = retained.remove_expired(q)
+  local _, has_more = finished.remove_expired(q)
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
     local found = redis.pcall('XINFO', 'CONSUMERS', stream, ready.GROUP)
@@ -4453,20 +4870,23 @@ local function clean_up(q, priorities, consumer)
   redis.call('SET', q.root .. 'cleanup', has_more and q.now or q.now + reclaim.CLEANUP_INTERVAL)
 end
 
--- Ends lost attempts. Their tasks are ready or finished afterwards. Adds to `lost`, for each: task id, task name, attempt,
--- new status, reason, metadata. Returns when a claim must check next, and whether this one changed anything.
-function reclaim.run(q, consumer, priorities, cleanup_at, lost)
-  local worker, lease = workers.parse(consumer)
-  local list, timed_out = workers.timed_out(q, worker)
+-- Ends lost attempts. Their tasks are ready or finished afterwards. Sets `claim.lost`, which has for each: task id, task name,
+-- attempt, new status, reason, metadata. Updates `sweep` and `expiry` in `state`, and returns whether anything else has changed.
+function reclaim.run(q, claim, state)
+  local owners = leases.overdue_owners(q, claim)
   local budget = { tasks = queue.BATCH, bytes = ready.BYTES }
-  for priority in string.gmatch(priorities, '%d+') do sweep_stream(q, priority, lease, timed_out, budget, lost) end
+  claim.lost = {}
+  for _, owner in ipairs(owners) do close_expired(q, owner, budget, claim.lost) end
+
+  local expiry = leases.next_expiry(q, owners)
+  if expiry then redis.call('SET', q.root .. 'expiry', expiry) elseif state.expiry then redis.call('DEL', q.root .. 'expiry') end
   local is_complete = budget.tasks > 0 and budget.bytes > 0
-  if is_complete and list[1] then workers.remove(q, list) end
-  local pause = is_complete and reclaim.INTERVAL or 0
-  redis.call('SET', q.root .. 'sweep', q.now + pause)
-  local is_cleanup_due = q.now >= tonumber(cleanup_at or 0)
-  if is_cleanup_due then clean_up(q, ready.refresh(q), consumer) end
-  return q.now + pause, is_cleanup_due or budget.tasks < queue.BATCH
+  state.expiry, state.sweep = expiry, is_complete and q.now + reclaim.INTERVAL or q.now
+  redis.call('SET', q.root .. 'sweep', state.sweep)
+
+  local is_cleanup_due = q.now >= tonumber(state.cleanup or 0)
+  if is_cleanup_due then clean_up(q, ready.refresh(q), claim.consumer) end
+  return is_cleanup_due or budget.tasks < queue.BATCH
 end
 
 return reclaim
@@ -4482,15 +4902,14 @@ modules['schedules'] = (function(...)
 --                 next, last  times of the next run (absent: to be computed) and of the latest one
 --                 last_task   id of the latest task
 --                 runs, skipped, skips_overlaps
---               only for `code`: stamp (of the latest worker that declared it), declared_until, left (set if no worker
---               declares it any more)
+--               only for `code`: declared_until, left (set if no worker declares it any more)
 --
 -- The set `due` contains the time at which a worker checks a schedule: its next run, or the end of its retention.
 
 local due = require('due')
 local parse = require('parse')
 
-local schedules = { MAX = 1000, DECLARATION_TTL = 60000, UNDECLARED_RETENTION = 30 * 86400000, VISIBILITY_TIMEOUT = 2000 }
+local schedules = { MAX = 1000, UNDECLARED_RETENTION = 30 * 86400000, VISIBILITY_TIMEOUT = 2000 }
 
 -- Returns a schedule, and its text; nil if there is none of this name. Returns nil and the text if it is damaged, so
 -- that a declaration or an addition replaces it.
@@ -4509,15 +4928,18 @@ function schedules.write(q, name, schedule)
   schedule.definition = definition
 end
 
--- Returns whether a schedule has this definition. The first line has a hash of the payload that follows it.
+-- Returns the part by which definitions are compared: the first line, which has a hash of the payload that follows it.
+function schedules.signature(definition)
+  return string.match(definition, '^[^\n]*')
+end
+
 function schedules.is_defined_as(schedule, skips_overlaps, definition)
-  return schedule.skips_overlaps == skips_overlaps
-    and string.match(schedule.definition, '^[^\n]*') == string.match(definition, '^[^\n]*')
+  return schedule.skips_overlaps == skips_overlaps and schedules.signature(schedule.definition) == schedules.signature(definition)
 end
 
 function schedules.remove(q, name)
   redis.call('HDEL', q.root .. 'schedules', name)
-  due.remove(q, '@' .. name)
+  due.remove(q, due.schedule(name))
 end
 
 function schedules.is_full(q)
@@ -4526,7 +4948,7 @@ end
 
 -- Sets when a worker checks the schedule next, or never if `time` is nil.
 function schedules.set_next_check(q, name, time)
-  if time then due.set(q, '@' .. name, time) else due.remove(q, '@' .. name) end
+  if time then due.set(q, due.schedule(name), time) else due.remove(q, due.schedule(name)) end
 end
 
 -- Returns a new schedule. Its revision was never used before, because a worker may still compute the next run of a
@@ -4549,19 +4971,19 @@ end
 function schedules.claim(q, name, found)
   local schedule, text = schedules.read(q, name)
   if not text or schedule and schedule.paused and not schedule.left then
-    redis.call('ZREM', q.root .. 'due', '@' .. name)
+    redis.call('ZREM', q.root .. 'due', due.schedule(name))
   elseif not schedule or schedule.origin == 'client' or q.now < schedule.declared_until then
     found[#found + 1] = name
     found[#found + 1] = schedule and text or ''
     -- Hidden from other workers in the meantime.
-    redis.call('ZADD', q.root .. 'due', q.now + schedules.VISIBILITY_TIMEOUT, '@' .. name)
+    redis.call('ZADD', q.root .. 'due', q.now + schedules.VISIBILITY_TIMEOUT, due.schedule(name))
   elseif not schedule.left then
     schedule.left = true
     schedules.write(q, name, schedule)
-    redis.call('ZADD', q.root .. 'due', q.now + schedules.UNDECLARED_RETENTION, '@' .. name)
+    redis.call('ZADD', q.root .. 'due', q.now + schedules.UNDECLARED_RETENTION, due.schedule(name))
   else
     redis.call('HDEL', q.root .. 'schedules', name)
-    redis.call('ZREM', q.root .. 'due', '@' .. name)
+    redis.call('ZREM', q.root .. 'due', due.schedule(name))
   end
 end
 
@@ -4578,17 +5000,17 @@ modules['clock_steps'] = (function(...)
 
 local due = require('due')
 local limits = require('limits')
+local manifest = require('manifest')
 local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
 local schedules = require('schedules')
 local tasks = require('tasks')
-local workers = require('workers')
 
 local clock_steps = {}
 
 -- Keys that only space out periodic work. Without them, that work is due.
-local TIMERS = { 'sweep', 'cleanup', 'watch', 'alerted', 'exchanged', 'reclaimed' }
+local TIMERS = { 'sweep', 'expiry', 'cleanup', 'watch', 'alerted', 'exchanged', 'reclaimed' }
 
 -- How many members one ZSCAN reads. It is small, because each may have a large payload.
 local SCAN_COUNT = 16
@@ -4615,11 +5037,11 @@ local function restart_schedule(q, name)
   local schedule = schedules.read(q, name)
   if not schedule then return end
   schedule.revision = schedule.revision + 1
-  schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + schedules.DECLARATION_TTL)
+  schedule.declared_until = schedule.declared_until and math.min(schedule.declared_until, q.now + manifest.TTL)
   -- A suspended schedule gets its next run when a worker declares it again.
   if schedule.left and schedule.next and schedule.next > q.now then schedule.next, schedule.since = nil, q.now end
   schedules.write(q, name, schedule)
-  if not schedule.left then redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, '@' .. name) end
+  if not schedule.left then redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, due.schedule(name)) end
 end
 
 -- Restarts the delay of a member of `due` if it is a task. Returns the size of its record.
@@ -4654,7 +5076,6 @@ function clock_steps.recover(q, priorities, cursor)
     q.clock = q.now
     redis.call('SET', q.root .. 'clock', q.now)
     for _, name in ipairs(TIMERS) do redis.call('DEL', q.root .. name) end
-    workers.restart_timeouts(q)
     restart_leases(q, priorities)
     limits.restart_waits(q)
     for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do restart_schedule(q, name) end
@@ -4697,14 +5118,19 @@ function once.write(q, key, entry, run, result, retention)
   redis.call('SET', q.root .. 'once:' .. key, line .. '\n' .. (result or ''), 'PX', retention or once.IN_PROGRESS_TTL)
 end
 
+function once.delete(q, key)
+  redis.call('DEL', q.root .. 'once:' .. key)
+end
+
 return once
 end)()
 modules['actions'] = (function(...)
 -- actions.lua: the loop that all manual actions on tasks share.
 --
--- The ARGV of each action begins with 1 the bound of the event stream, and 2 the target, 3 the actor and 4 the reason for
--- the audit log, and 5 whether this is a dry run (1 or 0). It ends with a pair for each task: its id, and the time at which
--- the caller saw it finish, or empty.
+-- Request  action (its name in the audit log), audit, dry_run, and targets: each with its id, and with finished_at if the caller
+--          saw it finish
+-- Reply    outcomes: for each target an outcome, which may be `not_found`, `changed` (it finished again meanwhile), or its status
+--          if the action does not apply to that; and the holder of a key that is in the way
 
 local queue = require('queue')
 local ready = require('ready')
@@ -4713,32 +5139,32 @@ local tasks = require('tasks')
 local actions = {}
 
 -- Returns why an action does not apply to a task, or nil if it applies.
-local function refusal_of(action, task, finished)
+local function refusal_of(action, task, finished_at)
   if not task then return 'not_found' end
-  if task.ended and not task.defect and finished ~= '' and tonumber(finished) ~= task.ended then return 'changed' end
+  if task.ended and not task.defect and finished_at and finished_at ~= task.ended then return 'changed' end
   return action.refusal(task)
 end
 
--- Applies an action to the tasks from `ARGV[first]` on, writes the audit log, and returns a reply for each task, or for the first
--- ones if the payloads are large. An action has a `name`, `refusal(task)`, which changes nothing, and `apply(task)`. Both
--- return a reply. A task has changed if its reply is `done` or `requested`.
-function actions.apply(q, action, ARGV, first)
-  local is_dry_run = ARGV[5] == '1'
-  local reply = {}
+-- Applies an action to the targets, or to the first ones if the payloads are large. Writes the audit log, and returns the reply.
+-- An action has `refusal(task)`, which changes nothing, and `apply(task)`. Both return an outcome. A task has changed if that is
+-- `done` or `requested`.
+function actions.apply(q, action, request)
+  local outcomes = {}
   local changed = 0
   local bytes = 0
-  for i = first, #ARGV, 2 do
-    local task = tasks.find(q, ARGV[i])
-    local outcome = refusal_of(action, task, ARGV[i + 1]) or is_dry_run and 'done' or action.apply(task)
+  for i, target in ipairs(request.targets) do
+    local task = tasks.find(q, target.id)
+    local refusal, holder = refusal_of(action, task, target.finished_at)
+    local outcome = refusal or request.dry_run and 'done' or action.apply(task)
     if outcome == 'done' or outcome == 'requested' then changed = changed + 1 end
-    reply[#reply + 1] = outcome
+    outcomes[i] = { outcome = outcome, holder = holder }
     bytes = bytes + (task and #task.payload or 0)
     if bytes >= ready.BYTES then break end
   end
 
-  if changed > 0 and ARGV[3] ~= '' and not is_dry_run then queue.audit(q, action.name, ARGV[2], changed, { ARGV[3], ARGV[4] }) end
+  if changed > 0 and request.audit.actor ~= '' and not request.dry_run then queue.audit(q, request.action, request.audit, changed) end
   queue.close(q)
-  return reply
+  return { outcomes = outcomes }
 end
 
 return actions
@@ -4749,11 +5175,12 @@ modules['dead'] = (function(...)
 --   dead   stream: an entry for each dead letter, with `id` and `summary` (see tasks.lua). The record of the task
 --          contains the id of the entry.
 
+local finished = require('finished')
+local flags = require('flags')
 local keys = require('keys')
 local order = require('order')
 local queue = require('queue')
 local reports = require('reports')
-local retained = require('retained')
 local tasks = require('tasks')
 local workflows = require('workflows')
 
@@ -4771,20 +5198,21 @@ end
 
 -- Deletes a finished task with its keys, reports and record.
 function dead.delete(q, task)
+  finished.remove(q, task)
   tasks.delete_finished(q, task)
   reports.delete(q, task)
   keys.finish(q, task, task.status, 0)
 end
 
--- Returns why a finished task cannot run again, or nil: `unique <id>` if another task holds its unique key, `steps` if it has
--- steps that have not ended, or `pruned` or `damaged` if its payload is gone.
+-- Returns why a finished task cannot run again, or nil: `unique` and the id of the task that holds its unique key, `steps` if
+-- it has steps that have not ended, or `pruned` or `damaged` if its payload is gone.
 function dead.obstacle(q, task)
   if task.name == tasks.UNKNOWN_NAME then return 'damaged' end
   if tasks.is_pruned(task) then return 'pruned' end
   if workflows.has_steps(q, task) then return 'steps' end
   if task.options.unique_key then
     local _, other = keys.holder(q, task.name, task.options)
-    if other and other ~= task.id then return 'unique ' .. other end
+    if other and other ~= task.id then return 'unique', other end
   end
 end
 
@@ -4792,7 +5220,7 @@ end
 -- may have `payload`, its new arguments, with their `payload_hash`; `step`, the step that it performs; and `restart`, if it
 -- discards its checkpoint or history.
 function dead.requeue(q, task, changes)
-  retained.remove(q, task)
+  finished.remove(q, task)
   if tasks.is_kept_step(task, task.status) then redis.call('ZREM', q.root .. 'kept_steps', task.id) end
   local options = task.options
   local owner = options.idempotency_key and keys.owner(q, task.name, options)
@@ -4800,7 +5228,8 @@ function dead.requeue(q, task, changes)
   options.requeued = { times + 1, attempts + task.attempt, q.now }
   options.was_step = options.step or options.was_step
   task.record.cancel, options.ttl_from, options.step = nil, nil, changes.step
-  task.record.reports = task.record.reports and (string.gsub(task.record.reports, '[xo]', ''))
+  flags.clear(task, flags.CREATOR_LEFT)
+  flags.clear(task, flags.JOINED)
   task.attempt, task.payload = 1, changes.payload or task.payload
   if changes.payload then tasks.set_payload_hash(task, changes.payload_hash) end
   tasks.delete_finished(q, task)
@@ -4823,9 +5252,9 @@ function dead.requeue(q, task, changes)
   queue.event(q, 'requeued', task.id, 1)
 end
 
--- Returns why an action does not apply to a task, or nil if it applies. `statuses`: with a space after each.
+-- Returns why an action does not apply to a task, or nil if it applies. `statuses`: a set.
 function dead.refusal(task, statuses, may_be_discarded)
-  if not string.find(statuses, task.status .. ' ', 1, true) then return task.status end
+  if not statuses[task.status] then return task.status end
   if task.record.discarded and not may_be_discarded then return 'discarded' end
 end
 
@@ -4837,9 +5266,9 @@ modules['steps'] = (function(...)
 local cancellation = require('cancellation')
 local create = require('create')
 local dead = require('dead')
+local flags = require('flags')
 local keys = require('keys')
 local queue = require('queue')
-local reports = require('reports')
 local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
@@ -4865,7 +5294,7 @@ end
 local function share(q, step, task)
   local link = { queue = queue.name(q), id = task.id, shared = true }
   if task.ended then
-    if task.status ~= 'succeeded' then workflows.mark(q, task, 'w') end
+    if task.status ~= 'succeeded' then workflows.mark(q, task, flags.WAITERS) end
     return nil, workflows.step_entry(step, link, task.status, workflows.value_of(task, task.status, task.result))
   end
   if workflows.add_waiter(q, task, step) then return link end
@@ -4901,10 +5330,10 @@ local function continue_previous(q, call, step, how)
   local has_continued = redis.call('HEXISTS', (workflows.keys(to, id)), 'continued') == 1
   if not has_continued and not accepts_arguments(task, call) then return end
 
-  local obstacle = dead.obstacle(to, task)
+  local obstacle, holder = dead.obstacle(to, task)
   if obstacle == 'pruned' or obstacle == 'damaged' then return end
   if obstacle == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
-  if obstacle then return refuse(to, step, string.match(obstacle, '%S+$'), 'holds its unique key') end
+  if obstacle then return refuse(to, step, holder, 'holds its unique key') end
 
   local payload = not has_continued and call.payload or nil
   dead.requeue(to, task, { payload = payload, payload_hash = call.options.payload_hash, step = step })
@@ -4936,7 +5365,7 @@ local function create_step(q, call, step, how)
     return refuse(q, step, id, 'has the same key but other arguments: use another key, or pass the same arguments')
   end
   -- A failover has lost the call of the workflow, but not its task.
-  if not holder.ended and workflows.performs(holder, step) and not reports.has(holder, 'x') then return own(q, id) end
+  if not holder.ended and workflows.performs(holder, step) and not flags.has(holder, flags.CREATOR_LEFT) then return own(q, id) end
   if word == 'unique' then return refuse(q, step, id, 'holds its unique key') end
   return share(q, step, holder)
 end
@@ -5017,15 +5446,49 @@ modules['series'] = (function(...)
 
 local series = {}
 
--- Returns the key of a series. `name` is empty for the whole queue.
-function series.key(q, span, name)
-  return q.root .. 'series:' .. span .. (name ~= '' and ':' .. name or '')
+-- Returns the key of a series. `span` has its `name`, its `step` in ms and its number of `points`. `task` is empty for the whole queue.
+local function key_of(q, span, task)
+  return q.root .. 'series:' .. span.name .. (task ~= '' and ':' .. task or '')
 end
 
 -- Returns the start and the field of the point that is `back` steps before the current one.
-function series.locate(q, step, points, back)
-  local number = math.floor(q.now / step) - back
-  return number * step, number % points
+local function locate(q, span, back)
+  local number = math.floor(q.now / span.step) - back
+  return number * span.step, number % span.points
+end
+
+-- Lists a task name that has a new point, and removes the names whose points have left the span.
+local function list_name(key, name, start, length)
+  redis.call('ZADD', key, start, name)
+  redis.call('ZREMRANGEBYSCORE', key, '-inf', start - length)
+  redis.call('PEXPIRE', key, length)
+end
+
+-- Merges numbers into the current point of a series. The first `maxima` of them are maxima, and the others are sums.
+function series.add(q, span, task, more, maxima)
+  local key, start, field = key_of(q, span, task), locate(q, span, 0)
+  local before = string.match(redis.call('HGET', key, field) or '', '^' .. start .. ' (.*)$')
+  local numbers = before and cjson.decode(before) or {}
+  for i, number in ipairs(more) do
+    numbers[i] = i <= maxima and math.max(numbers[i] or 0, number) or (numbers[i] or 0) + number
+  end
+  redis.call('HSET', key, field, start .. ' ' .. (numbers[1] and cjson.encode(numbers) or '[]'))
+  if before then return end
+  redis.call('PEXPIRE', key, span.step * span.points)
+  if task ~= '' then list_name(q.root .. 'counted:' .. span.name, task, start, span.step * span.points) end
+end
+
+-- Returns the series of one task name, or of each if `task` is nil: its `task` and its `values`. They include those of the latest
+-- `steps` points, and false for missing ones.
+function series.read(q, span, steps, task)
+  if task then return { { task = task, values = redis.call('HVALS', key_of(q, span, task)) } } end
+  local found, fields = {}, {}
+  local first
+  for back = 0, steps - 1 do first, fields[back + 1] = locate(q, span, back) end
+  for i, name in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'counted:' .. span.name, first, '+inf')) do
+    found[i] = { task = name, values = redis.call('HMGET', key_of(q, span, name), unpack(fields)) }
+  end
+  return found
 end
 
 return series
@@ -5065,8 +5528,7 @@ local DEDUPLICATION_TTL = '600000'
 
 -- Returns how many tasks the depth limit still permits, and the depth.
 local function free_depth(q, priorities, limit)
-  local counters = redis.call('HMGET', q.root .. 'counters', 'delayed', 'retrying', 'waiting')
-  local depth = ready.count(q, priorities) + (counters[1] or 0) + (counters[2] or 0) + (counters[3] or 0)
+  local depth = ready.depth(q, priorities)
   return math.max(0, limit - depth), depth
 end
 
@@ -5138,30 +5600,238 @@ return function(KEYS, ARGV)
   return first_line .. lines
 end
 end)()
+modules['operations/relay'] = (function(...)
+-- relay.lua: applies the rows of an outbox that have no receipt.
+-- Request  retention (of a receipt), refused (order keys), rows: each with its token, its order_key, and a task, a signal or
+--          neither. A signal has its entry (attached), its age, and its workflow: an id, or names and a key.
+-- Reply    is_new_queue, rows: each with its receipt_age, or with the outcome of its task (see enqueue.lua) or its signal
+--
+--   receipts          sorted set: the tokens of rows, by the time at which they were applied. It has no time to live, because a
+--                     server with a `volatile-*` policy would evict it.
+--   released:<token>  string: the same time, after the receipt was released
+--   relayed           string: the time of the latest call
+
+local create = require('create')
+local keys = require('keys')
+local protocol = require('protocol')
+local queue = require('queue')
+local signals = require('signals')
+local tasks = require('tasks')
+
+local function find_workflow(q, workflow)
+  if workflow.id then return tasks.find(q, workflow.id) end
+  for _, name in ipairs(workflow.names) do
+    local task = keys.find(q, name, workflow.key)
+    if task then return task end
+  end
+end
+
+-- Applies a row. Returns its reply, and whether it is accepted.
+local function apply(q, row, attachments)
+  local task, signal = row.task, row.signal
+  if task then
+    local line, is_new, due_time =
+      create.enqueue(q, task.priority, task.name, attachments[task.payload], tasks.decode(task.options), task.options, task.how)
+    if is_new and not due_time then queue.notify(q) end
+    return { task = line }, not string.find(line, '^unique ')
+  elseif signal then
+    local outcome = signals.send(q, find_workflow(q, signal.workflow), attachments[signal.entry], math.max(0, q.now - signal.age))
+    return { signal = outcome }, outcome ~= 'not_found' and outcome ~= 'too_many'
+  end
+  return {}, false
+end
+
+-- Returns the age of a receipt in ms, or nil if there is none.
+local function receipt_age(call, token, retention)
+  local applied_at = redis.call('ZSCORE', call.root .. 'receipts', token) or redis.call('GET', call.root .. 'released:' .. token)
+  local age = applied_at and call.now - applied_at
+  if not age or age >= retention then return nil end
+  if age >= 0 then return age end
+  -- The clock was set back.
+  redis.call('ZADD', call.root .. 'receipts', call.now_text, token)
+  return 0
+end
+
+-- Applies a row without a receipt, and returns its reply. Each row is complete before its receipt is written, because an error in a
+-- later row does not undo it. `refused`: the set of order keys whose rows must wait.
+local function relay(call, row, attachments, refused)
+  if refused[row.order_key] then return {} end
+  local q = queue.open(call.root, call.max_events)
+  local reply, is_accepted = apply(q, row, attachments)
+  queue.close(q)
+  if is_accepted then
+    redis.call('ZADD', call.root .. 'receipts', call.now_text, row.token)
+  elseif row.order_key then
+    refused[row.order_key] = true
+  end
+  return reply
+end
+
+local function delete_expired_receipts(call, retention)
+  local key = call.root .. 'receipts'
+  local expired = redis.call('ZRANGEBYSCORE', key, '-inf', call.now - retention, 'LIMIT', 0, queue.BATCH)
+  if expired[1] then redis.call('ZREM', key, unpack(expired)) end
+end
+
+return protocol.operation(function(q, request, attachments)
+  -- A repeated call writes, too, so that WAIT covers the first one.
+  redis.call('SET', q.root .. 'relayed', q.now_text, 'PX', 60000)
+  delete_expired_receipts(q, request.retention)
+
+  local reply = { is_new_queue = redis.call('EXISTS', q.root .. 'priorities') == 0, rows = {} }
+  local refused = queue.set_of(request.refused)
+  for i, row in ipairs(request.rows) do
+    local age = receipt_age(q, row.token, request.retention)
+    reply.rows[i] = age and { receipt_age = age } or relay(q, row, attachments, refused)
+  end
+  return reply
+end)
+end)()
+modules['operations/run_schedule'] = (function(...)
+-- run_schedule.lua: enqueues the tasks of a schedule's due runs, and stores the time of its next run. See `ScheduleRun`.
+-- Request  name, revision, from, next, latest, missed, count (of tasks), task, audit (if a person asked for the run)
+-- Reply    outcome: `done` with the ids of the tasks, `skipped` (the last task is unfinished), or `outdated`
+
+local config = require('limits/config')
+local protocol = require('protocol')
+local queue = require('queue')
+local schedules = require('schedules')
+local tasks = require('tasks')
+
+-- Enqueues a task `count` times, and returns the ids.
+local function enqueue(q, schedule, task, payload, count)
+  local ids = {}
+  local text = task.options ~= '' and task.options or nil
+  for i = 1, count do
+    ids[i] = tasks.add_entry(q, task.priority, task.name, payload, tasks.decode(task.options), text)
+    queue.event(q, 'queued', ids[i], 1)
+  end
+  schedule.last_task, schedule.runs = ids[count], schedule.runs + count
+  if not config.read(q).paused then queue.notify(q) end
+  return ids
+end
+
+return protocol.operation(function(q, request, attachments)
+  local name, is_manual = request.name, request.audit ~= nil
+  local schedule = schedules.read(q, name)
+  if not schedule or schedule.revision ~= request.revision or schedule.next ~= request.from then return { outcome = 'outdated' } end
+  if not is_manual and (config.read(q).paused or schedule.paused or schedule.left) then return { outcome = 'outdated' } end
+
+  schedule.skipped = schedule.skipped + request.missed
+  local reply = { outcome = 'done' }
+  local may_skip = request.task and not is_manual and schedule.skips_overlaps
+  if may_skip and schedule.last_task and tasks.find_unfinished(q, schedule.last_task) then
+    reply.outcome, schedule.skipped = 'skipped', schedule.skipped + 1
+  else
+    reply.ids = request.task and enqueue(q, schedule, request.task, attachments[request.task.payload], request.count)
+    schedule.last = request.latest or schedule.last
+  end
+
+  if is_manual then
+    queue.audit(q, 'run_schedule', request.audit, request.count)
+  else
+    schedule.next = request.next
+    schedules.set_next_check(q, name, schedule.next)
+  end
+  schedules.write(q, name, schedule)
+  queue.close(q)
+  return reply
+end)
+end)()
+modules['operations/change_schedule'] = (function(...)
+-- change_schedule.lua: adds, changes, pauses, resumes or removes a schedule.
+-- Request  action, name, audit; to add or change: schedule (skips_overlaps, and its definition, attached)
+-- Reply    outcome: `done`, `not_found`, `exists`, `in_code` (declared by workers), or `full`
+
+local protocol = require('protocol')
+local queue = require('queue')
+local schedules = require('schedules')
+
+local actions = {}
+
+local function is_same(schedule, skips_overlaps, definition)
+  return schedule.origin == 'client' and schedules.is_defined_as(schedule, skips_overlaps, definition)
+end
+
+function actions.add_schedule(q, name, schedule, in_code, skips_overlaps, definition)
+  if schedule and schedule.origin == 'client' then
+    return is_same(schedule, skips_overlaps, definition) and 'unchanged' or 'exists'
+  end
+  if in_code then return 'exists' end
+  if not schedule and schedules.is_full(q) then return 'full' end
+  local new = schedules.new(q, 'client', skips_overlaps, definition)
+  new.paused = schedule ~= nil and schedule.paused
+  schedules.restart(q, name, new)
+  schedules.write(q, name, new)
+end
+
+function actions.change_schedule(q, name, schedule, in_code, skips_overlaps, definition)
+  if in_code then return 'in_code' end
+  if is_same(schedule, skips_overlaps, definition) then return 'unchanged' end
+  schedule.origin, schedule.left, schedule.skips_overlaps, schedule.definition = 'client', nil, skips_overlaps, definition
+  schedules.restart(q, name, schedule)
+  schedules.write(q, name, schedule)
+end
+
+function actions.pause_schedule(q, name, schedule)
+  if schedule.paused then return 'unchanged' end
+  schedule.paused, schedule.revision = true, schedule.revision + 1
+  if not schedule.left then schedules.set_next_check(q, name, nil) end
+  schedules.write(q, name, schedule)
+end
+
+function actions.resume_schedule(q, name, schedule)
+  if not schedule.paused then return 'unchanged' end
+  schedule.paused = false
+  if not schedule.left then schedules.restart(q, name, schedule) end
+  schedules.write(q, name, schedule)
+end
+
+function actions.remove_schedule(q, name, _, in_code)
+  if in_code then return 'in_code' end
+  schedules.remove(q, name)
+end
+
+return protocol.operation(function(q, request, attachments)
+  local action = request.action
+  local name = request.name
+  local new = request.schedule or {}
+  local schedule, text = schedules.read(q, name)
+  -- A schedule that no worker declares any more can be replaced, but keeps its pause.
+  local in_code = schedule and schedule.origin == 'code' and q.now < schedule.declared_until
+  local needs_no_schedule = action == 'add_schedule' or action == 'remove_schedule' and text
+  if not schedule and not needs_no_schedule then return { outcome = 'not_found' } end
+  local refusal = actions[action](q, name, schedule, in_code, new.skips_overlaps, attachments[new.definition])
+  if refusal == 'unchanged' then return { outcome = 'done' } end
+  if refusal then return { outcome = refusal } end
+  queue.audit(q, action, request.audit, 0)
+  queue.close(q)
+  return { outcome = 'done' }
+end)
+end)()
 modules['operations/claim'] = (function(...)
 -- claim.lua: promotes due tasks, reclaims lost ones, and delivers ready ones to a worker. The main function is at the end.
 -- KEYS   1 root
 -- ARGV   1 bound of the event stream
 --        2 the worker
---        3 its name in the consumer groups (see workers.lua)
+--        3 its name in the consumer groups (see leases.lua)
 --        4 maximum number of tasks
---        5 heartbeat timeout of the worker in ms
---        6 time until which it may reclaim tasks, or 0
---        7 `suspect` if the worker accepts one (see suspects.lua), `resumptions` to claim only those
+--        5 time until which it may reclaim tasks, or 0
+--        6 `suspect` if the worker accepts one (see suspects.lua), `resumptions` to claim only those
 --          (see resumptions.lua), or empty
---        8 only if it has a field: a JSON object with
+--        7 only if it has a field: a JSON object with
 --            sweep       true to look for lost tasks now
 --            unknown     names of the tasks that the worker does not know
---            functions   names of plain functions, if the worker has only `threads` threads for them
+--            quota       `names` of tasks, and the `max` number of them to deliver
 --            running     if a reply to this worker may have been lost: the entries of all tasks that it runs
 -- Reply  1 time of the store
 --        2 `more` if other tasks are ready, `others` if the worker knows none of those, `paused`, or empty
 --        3 ms until the next task or schedule is due, or -1
---        4 ms until the heartbeat timeout of another worker may end, or -1
+--        4 ms until an overdue lease expires, or -1
 --        5 name and text of each schedule that is due, or nil
 --        6 lost attempts that ended (see reclaim.lua), or nil
 --        7 1 if suspects are waiting, or nil
---        8 1 if plain functions wait for a thread, or nil
+--        8 1 if tasks could start with a larger quota, or nil
 --        then for each task: its entry, head (see ready.lua) and payload
 --
 -- A worker with free slots claims again if more tasks are ready. Otherwise it waits for a notification.
@@ -5179,6 +5849,7 @@ local config = require('limits/config')
 local delivery = require('delivery')
 local due = require('due')
 local eligible = require('limits/eligible')
+local leases = require('leases')
 local limits = require('limits')
 local order = require('order')
 local queue = require('queue')
@@ -5188,7 +5859,6 @@ local reclaim = require('reclaim')
 local resumptions = require('resumptions')
 local schedules = require('schedules')
 local suspects = require('suspects')
-local workers = require('workers')
 
 local WATCH_GRACE = 1000
 
@@ -5198,30 +5868,23 @@ local RECLAIM_PAUSE = 500
 -- An empty table that is never changed.
 local NONE = {}
 
-local function set_of(list)
-  local set = {}
-  for i = 1, list and #list or 0 do set[list[i]] = true end
-  return set
-end
-
 -- Returns a claim: the request, what is left of its budget, and the reply so far. The phases add these fields when they apply:
 --
 --   is_limited               the limits of the queue permit fewer starts than the worker has slots
 --   is_at_limit              the claim has used all of these starts
 --   has_more                 the worker should claim again at once
 --   has_suspect_for_others   a suspect is left for another worker
---   status, next_due, next_timeout, schedules, lost, has_suspects, needs_threads   items of the reply
+--   status, next_due, next_expiry, schedules, lost, has_suspects, over_quota   items of the reply
 local function new_claim(ARGV)
-  local rare = ARGV[8] and cjson.decode(ARGV[8]) or NONE
+  local rare = ARGV[7] and cjson.decode(ARGV[7]) or NONE
   local claim = {
     -- The request.
     worker = ARGV[2],
     consumer = ARGV[3],
-    heartbeat_timeout = tonumber(ARGV[5]),
-    reclaims_until = tonumber(ARGV[6]),
-    accepts_suspect = ARGV[7] == 'suspect',
-    unknown = (rare.unknown or rare.functions) and set_of(rare.unknown) or NONE,
-    functions = rare.functions and set_of(rare.functions) or NONE,
+    reclaims_until = tonumber(ARGV[5]),
+    accepts_suspect = ARGV[6] == 'suspect',
+    unknown = rare.unknown and queue.set_of(rare.unknown) or NONE,
+    quota_names = rare.quota and queue.set_of(rare.quota.names) or NONE,
 
     -- The budget.
     slots = tonumber(ARGV[4]),
@@ -5232,27 +5895,27 @@ local function new_claim(ARGV)
     streams = '', -- all streams of the queue, including those of resumptions
     deliveries = {},
   }
-  if ARGV[8] then
+  if ARGV[7] then
     claim.forces_sweep = rare.sweep
-    claim.running = rare.running and set_of(rare.running) -- the set of entries that the worker has received
-    if rare.functions then delivery.set_threads(claim, rare.threads) end
+    claim.running = rare.running and queue.set_of(rare.running) -- the set of entries that the worker has received
+    if rare.quota then delivery.set_quota(claim, rare.quota.max) end
   end
   return claim
 end
 
 local function reply(q, claim)
   return {
-    q.now, claim.status or '', claim.next_due or -1, claim.next_timeout or -1, claim.schedules or false, claim.lost or false,
-    claim.has_suspects or false, claim.needs_threads or false, unpack(claim.deliveries),
+    q.now, claim.status or '', claim.next_due or -1, claim.next_expiry or -1, claim.schedules or false, claim.lost or false,
+    claim.has_suspects or false, claim.over_quota or false, unpack(claim.deliveries),
   }
 end
 
 -- Reads the state of the queue with one command.
 local function read_state(q, claim)
   local root = q.root
-  local config_text, next_due, priorities, backlog, sweep, cleanup, large, watch, clock, restarting = unpack(redis.call('MGET',
-    root .. 'limits', root .. 'next', root .. 'priorities', root .. 'backlog', root .. 'sweep', root .. 'cleanup',
-    root .. 'large', root .. 'watch', root .. 'clock', root .. 'restarting'))
+  local config_text, next_due, priorities, backlog, sweep, expiry, cleanup, large, watch, clock, restarting = unpack(redis.call(
+    'MGET', root .. 'limits', root .. 'next', root .. 'priorities', root .. 'backlog', root .. 'sweep', root .. 'expiry',
+    root .. 'cleanup', root .. 'large', root .. 'watch', root .. 'clock', root .. 'restarting'))
 
   config.load(q, config_text)
   q.clock = tonumber(clock or 0)
@@ -5261,6 +5924,7 @@ local function read_state(q, claim)
   return {
     has_limits = config_text and true, next_due = next_due and tonumber(next_due), priorities = (ready.split(claim.streams)),
     sweep = tonumber(sweep or 0), backlog = backlog, cleanup = cleanup, large = large, watch = watch, restarting = restarting,
+    expiry = expiry and tonumber(expiry),
   }
 end
 
@@ -5274,17 +5938,13 @@ local function promote_and_reclaim(q, claim, state)
   if is_due then
     claim.schedules = {}
     due.promote(q, function(task) attempt.expire(q, task) end, {
-      ['@'] = function(name) schedules.claim(q, name, claim.schedules) end,
-      ['~'] = function(name) limits.name_due(q, name) end,
-      ['!'] = function(id) order.release(q, id) end,
+      schedule = function(name) schedules.claim(q, name, claim.schedules) end,
+      limit = function(name) limits.name_due(q, name) end,
+      hold = function(id) order.release(q, id) end,
     })
   end
 
-  local has_reclaimed = false
-  if is_sweep then
-    claim.lost = {}
-    state.sweep, has_reclaimed = reclaim.run(q, claim.consumer, claim.streams, state.cleanup, claim.lost)
-  end
+  local has_reclaimed = is_sweep and reclaim.run(q, claim, state)
   return (is_due or has_reclaimed) and read_state(q, claim) or state
 end
 
@@ -5384,25 +6044,21 @@ local function announce_backlog(q, claim, state)
       redis.call('ZADD', q.root .. 'others', 0, 'claim')
     end
   end
-  if claim.threads == 0 then claim.needs_threads = delivery.has_parked_functions(q, claim) end
+  if claim.quota_left == 0 then claim.over_quota = delivery.is_over_quota(q, claim) end
 end
 
--- Counts a claim that delivers tasks as a heartbeat. Tells an idle worker when to look for the tasks of a dead one.
-local function watch_heartbeats(q, claim, state)
-  local until_other_timeout, own_timeout
-  if is_idle(claim) then until_other_timeout, own_timeout = workers.next_timeout(q, claim.worker) end
-  if claim.deliveries[1] then workers.heartbeat(q, claim.worker, claim.heartbeat_timeout, own_timeout) end
-  if until_other_timeout and workers.should_watch(q, until_other_timeout, claim.heartbeat_timeout) then
-    local pause = q.now <= claim.reclaims_until and 0 or RECLAIM_PAUSE
-    claim.next_timeout = math.max(until_other_timeout, state.sweep - q.now, pause)
-  end
+-- Tells an idle worker to claim again when an overdue lease expires.
+local function watch_leases(q, claim, state)
+  if not (state.expiry and is_idle(claim) and leases.should_watch(q)) then return end
+  local pause = q.now <= claim.reclaims_until and 0 or RECLAIM_PAUSE
+  claim.next_expiry = math.max(state.expiry - q.now, state.sweep - q.now, pause)
 end
 
 -- Ends the claim of a paused queue, which starts no task and needs no notifications.
 local function finish_paused(q, claim)
   claim.status = 'paused'
   redis.call('DEL', q.root .. 'wake', q.root .. 'watch')
-  if claim.deliveries[1] then workers.heartbeat(q, claim.worker, claim.heartbeat_timeout) end
+  if claim.deliveries[1] then queue.record_time(q) end
   return reply(q, claim)
 end
 
@@ -5411,7 +6067,7 @@ local function claim_resumptions(q, claim)
   local _, streams = ready.split(claim.streams)
   if claim.running then claim.has_more = not delivery.redeliver(q, claim, streams) end
   resumptions.claim(q, claim, function() read_state(q, claim) end)
-  if claim.deliveries[1] then workers.heartbeat(q, claim.worker, claim.heartbeat_timeout) end
+  if claim.deliveries[1] then queue.record_time(q) end
   queue.close(q)
   return reply(q, claim)
 end
@@ -5420,7 +6076,7 @@ return function(KEYS, ARGV)
   local q = queue.open(KEYS[1], ARGV[1])
   local claim = new_claim(ARGV)
   local state = read_state(q, claim)
-  if ARGV[7] == 'resumptions' then return claim_resumptions(q, claim) end
+  if ARGV[6] == 'resumptions' then return claim_resumptions(q, claim) end
 
   if claim.running then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
   if config.read(q).paused then return finish_paused(q, claim) end
@@ -5433,114 +6089,10 @@ return function(KEYS, ARGV)
 
   announce_backlog(q, claim, state)
   watch_due_time(q, claim, state)
-  watch_heartbeats(q, claim, state)
+  watch_leases(q, claim, state)
 
   queue.close(q)
   return reply(q, claim)
-end
-end)()
-modules['operations/next_work'] = (function(...)
--- next_work.lua: finds the queues that need a claim. Writes nothing. This is the only operation on unrelated queues, so a cluster
--- cannot run it.
--- KEYS   1 root of the first queue
--- ARGV   1 `resumptions` for the claims of resumptions, or empty
---        2 names of the tasks that the worker would skip, each between line breaks
---        then the root of each queue
--- Reply  for each queue: ms until a claim has work, or -1
-
-local config = require('limits/config')
-local due = require('due')
-local eligible = require('limits/eligible')
-local queue = require('queue')
-local rate = require('limits/rate')
-local ready = require('ready')
-
-local function has_entries(q, priorities)
-  for priority in string.gmatch(priorities, '%d+') do
-    if redis.call('XLEN', q.root .. 'p' .. priority) > 0 then return true end
-  end
-  return false
-end
-
-local function has_eligible(q, skipped)
-  for _, name in ipairs(config.is_by_name(q) and eligible.names(q) or {}) do
-    if not string.find(skipped, '\n' .. name .. '\n', 1, true) then return true end
-  end
-  return false
-end
-
--- Returns when a ready task may start. A task that has not been parked yet counts, whatever the limits of its name are.
-local function next_start(q, priorities, skipped)
-  local all = config.read(q)
-  if not ready.has_unread(q, priorities) and not has_eligible(q, skipped) then return due.NEVER end
-  if all.concurrency and select(2, ready.count(q, priorities)) >= all.concurrency then return due.NEVER end
-  return math.ceil(rate.next_start(q, rate.QUEUE, all.rate))
-end
-
--- Returns when a claim of tasks has work.
-local function for_tasks(q, skipped)
-  local root = q.root
-  local config_text, streams, next_due, sweep, clock =
-    unpack(redis.call('MGET', root .. 'limits', root .. 'priorities', root .. 'next', root .. 'sweep', root .. 'clock'))
-  if config.load(q, config_text).paused then return due.NEVER end
-  if clock and tonumber(clock) > q.now then return q.now end -- See clock_steps.lua.
-
-  next_due = tonumber(next_due or due.NEVER)
-  if not streams or not has_entries(q, streams) then return next_due end
-  local priorities = ready.split(streams)
-  local is_sweep_due = not sweep or tonumber(sweep) <= q.now
-  if is_sweep_due and select(2, ready.count(q, streams)) > 0 then return q.now end -- A running task may be lost.
-  return math.min(next_due, next_start(q, priorities, skipped))
-end
-
--- Returns when a claim of resumptions has work.
-local function for_resumptions(q)
-  local _, streams = ready.split(redis.call('GET', q.root .. 'priorities') or '')
-  if has_entries(q, streams) and ready.has_unread(q, streams) then return q.now end
-  return tonumber(redis.call('ZRANGE', q.root .. 'timers', '0', '0', 'WITHSCORES')[2] or due.NEVER)
-end
-
-return function(KEYS, ARGV)
-  local now = queue.open(KEYS[1]).now
-  local next_work = ARGV[1] == 'resumptions' and for_resumptions or for_tasks
-  local reply = {}
-  for i = 3, #ARGV do
-    local time = next_work({ root = ARGV[i], now = now }, ARGV[2])
-    reply[#reply + 1] = time < due.NEVER and math.max(0, time - now) or -1
-  end
-  return reply
-end
-end)()
-modules['operations/may_start'] = (function(...)
--- may_start.lua: checks whether tasks that waited after their claim may still start. Writes nothing.
--- KEYS   1 root
--- ARGV   for each attempt: entry, task id, worker
--- Reply  for each attempt: `yes` or `no`
-
-local limits = require('limits')
-local queue = require('queue')
-local ready = require('ready')
-local tasks = require('tasks')
-local workers = require('workers')
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local entries = {}
-  local ids = {}
-  local reply = {}
-  for i = 1, #ARGV, 3 do
-    entries[#entries + 1] = ARGV[i]
-    ids[#ids + 1] = ARGV[i + 1]
-  end
-  local found = ready.read_many(q, entries)
-  local records = tasks.records(q, ids)
-  for n, entry in ipairs(entries) do
-    local task = found[n] and workers.holds(q, entry, ARGV[3 * n]) and tasks.open(entry, found[n])
-    if task then tasks.attach(task, records[n]) end
-    local is_refused = not task or task.record.cancel or tasks.is_expired(q, task) or limits.is_stopped(q, task)
-    reply[n] = is_refused and 'no' or 'yes'
-  end
-  return reply
 end
 end)()
 modules['operations/settle'] = (function(...)
@@ -5549,7 +6101,7 @@ modules['operations/settle'] = (function(...)
 -- ARGV   1 bound of the event stream, 2 number of attempts for the general path
 --        then for each of them, in the order of their entries:
 --        entry, task id, attempt number, when it began, worker, outcome (see attempt.lua), delay in ms or
---        empty, kind of failure or empty, text: the failure, the reason, or `=` and the result, or empty
+--        empty, kind of failure, `result` or empty, text: the failure, the reason, the result, or empty
 --        then for each run of successes (see successes.lua): worker, priority, retention, `keys` or empty, number of tasks,
 --        their ids in the stream, their records
 -- Reply  for each attempt that did not end as wanted: its position in the call, from 1, and
@@ -5560,11 +6112,11 @@ modules['operations/settle'] = (function(...)
 -- task.
 
 local attempt = require('attempt')
+local leases = require('leases')
 local queue = require('queue')
 local ready = require('ready')
 local successes = require('successes')
 local tasks = require('tasks')
-local workers = require('workers')
 
 local ARGS_PER_ATTEMPT = 9
 
@@ -5617,7 +6169,7 @@ local function check_holders(q, settlements, sorted)
       if next_stream ~= stream or settlements[i].worker ~= worker then break end
       ids[#ids + 1] = next_id
     end
-    local not_held = workers.not_held(stream, ids, worker)
+    local not_held = leases.not_held(stream, ids, worker)
     for i = 1, #ids do settlements[first + i - 1].is_held = not not_held[i] end
     first = first + #ids
   end
@@ -5648,7 +6200,7 @@ local function read_settlements(ARGV)
   local at = 3
   for position = 1, tonumber(ARGV[2]) do
     local entry, id, number, started, worker, outcome, delay, kind, text = unpack(ARGV, at, at + ARGS_PER_ATTEMPT - 1)
-    if outcome == 'succeeded' then text = text ~= '' and string.sub(text, 2) or nil end
+    if outcome == 'succeeded' and kind ~= 'result' then text = nil end
     settlements[position] = {
       position = position, entry = entry, id = id, number = tonumber(number), started = tonumber(started), worker = worker,
       outcome = outcome, delay = tonumber(delay), kind = kind, text = text,
@@ -5706,131 +6258,468 @@ end
 end)()
 modules['operations/renew'] = (function(...)
 -- renew.lua: renews leases.
--- KEYS   1 root
--- ARGV   1 name of the worker in the consumer groups, then for each attempt: entry, task id, when it began
--- Reply  for each attempt: `held`, `lost`, or `cancel ` with the reason of a cancellation request
+-- Request  consumer (see ../leases.lua), attempts: each with its lease
+-- Reply    attempts: each with is_held, and with cancel, the reason of a cancellation request
 
+local leases = require('leases')
+local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
-local workers = require('workers')
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local ids = {}
-  local streams = {}
-  local held = {}
-  local reply = {}
-  local worker = workers.parse(ARGV[1])
-  for i = 2, #ARGV, 3 do
-    if workers.holds(q, ARGV[i], worker) then
-      local stream, id = ready.locate(q, ARGV[i])
-      streams[stream] = streams[stream] or {}
-      table.insert(streams[stream], id)
-    end
-    ids[#ids + 1] = ARGV[i + 1]
-  end
-  queue.record_time(q)
-  -- XCLAIM restarts the lease of each pending entry, and returns their ids.
-  for stream, wanted in pairs(streams) do
-    wanted[#wanted + 1] = 'JUSTID'
-    local claimed = redis.pcall('XCLAIM', stream, ready.GROUP, ARGV[1], 0, unpack(wanted))
-    for _, id in ipairs(claimed.err and {} or claimed) do held[stream .. id] = true end
-  end
-  for n, text in ipairs(tasks.records(q, ids)) do
-    local entry, id, started = unpack(ARGV, 3 * n - 1, 3 * n + 1)
-    local stream, position = ready.locate(q, entry)
-    if held[stream .. position] then
-      local reason = tasks.record_start(q, id, entry, text, tonumber(started))
-      reply[n] = reason and 'cancel ' .. reason or 'held'
-    else
-      reply[n] = 'lost'
+-- Restarts the leases that the worker holds. Returns them as a set of stream and id.
+local function restart(q, request)
+  local worker = leases.parse(request.consumer)
+  local by_stream, renewed = {}, {}
+  for _, one in ipairs(request.attempts) do
+    if one.lease.worker == worker and leases.is_held(q, one.lease) then
+      local stream, id = ready.locate(q, one.lease.entry)
+      by_stream[stream] = queue.extend(by_stream[stream], { id })
     end
   end
-  return reply
+  for stream, ids in pairs(by_stream) do
+    ids[#ids + 1] = 'JUSTID'
+    local claimed = redis.pcall('XCLAIM', stream, ready.GROUP, request.consumer, 0, unpack(ids))
+    for _, id in ipairs(claimed.err and {} or claimed) do renewed[stream .. id] = true end
+  end
+  return renewed
 end
+
+return protocol.operation(function(q, request)
+  queue.record_time(q)
+  local renewed = restart(q, request)
+  local ids, replies = {}, {}
+  for i, one in ipairs(request.attempts) do ids[i] = one.lease.id end
+  for i, text in ipairs(tasks.records(q, ids)) do
+    local lease = request.attempts[i].lease
+    local stream, id = ready.locate(q, lease.entry)
+    local is_held = renewed[stream .. id]
+    replies[i] = { is_held = is_held, cancel = is_held and tasks.record_start(q, lease.id, lease.entry, text, lease.started) }
+  end
+  return { attempts = replies }
+end)
 end)()
 modules['operations/report'] = (function(...)
 -- report.lua: stores the progress, log lines and checkpoints of running attempts.
--- KEYS   1 root
--- ARGV   for each attempt: entry, task id, worker, attempt number, progress (`<millionths> <message>`, or empty), `=` and
---        a checkpoint or empty, number of the first log line, number of log lines n, then n lines
--- Reply  for each attempt: 1 if it holds its lease, else 0, and then nothing is kept
+-- Request  attempts: each with its lease, progress (millionths, message), checkpoint (attached), lines and first_line
+-- Reply    attempts: each with is_held. Without that, nothing is stored.
 
-local queue = require('queue')
+local leases = require('leases')
+local protocol = require('protocol')
 local reports = require('reports')
 local tasks = require('tasks')
-local workers = require('workers')
 
--- Adds log lines. An earlier copy of this call may have added some.
-local function add_lines(q, id, entry, number, first, lines)
-  local key = q.root .. 'reports:' .. id
-  local log = q.root .. 'log:' .. id
-  local writer, count = string.match(redis.call('HGET', key, 'lines') or '', '^(.*) (%d+)$')
-  count = writer == entry and tonumber(count) or 0
-  for i = math.max(0, count - first) + 1, #lines do
-    redis.call('RPUSH', log, q.now .. ' ' .. number .. ' ' .. lines[i])
+return protocol.operation(function(q, request, attachments)
+  local replies = {}
+  for i, report in ipairs(request.attempts) do
+    replies[i] = { is_held = leases.is_held(q, report.lease) }
+    if replies[i].is_held then
+      local task = { id = report.lease.id, entry = report.lease.entry, record = {} }
+      tasks.attach(task, tasks.text(q, task.id))
+      local before = task.record.flags
+      reports.write(q, task, report, attachments[report.checkpoint])
+      if task.record.flags ~= before then tasks.update(q, task) end
+    end
   end
-  redis.call('LTRIM', log, -reports.LINES, -1)
-  redis.call('HSET', key, 'lines', entry .. ' ' .. math.max(first + #lines, count))
+  return { attempts = replies }
+end)
+end)()
+modules['operations/begin_once'] = (function(...)
+-- begin_once.lua: begins work that is done at most once per key.
+-- Request  lease, key, run
+-- Reply    state: `begun`, `busy` (another attempt does it), `lost` (the lease is not current), or `done` with the result (attached)
+
+local leases = require('leases')
+local once = require('once')
+local protocol = require('protocol')
+local ready = require('ready')
+
+return protocol.operation(function(q, request)
+  local entry = request.lease.entry
+  if not leases.is_held(q, request.lease) then return { state = 'lost' } end
+  local work, result = once.read(q, request.key)
+  if work and work.done then return { state = 'done', result = protocol.attach(q, result) } end
+  if work and work.entry ~= entry and ready.holder(q, work.entry) then return { state = 'busy' } end
+  once.write(q, request.key, entry, request.run)
+  return { state = 'begun' }
+end)
+end)()
+modules['operations/end_once'] = (function(...)
+-- end_once.lua: ends work that is done at most once per key.
+-- Request  lease, key, run; if it was done: result (attached) and its retention
+-- Reply    is_applied: the work belonged to this run
+
+local leases = require('leases')
+local once = require('once')
+local protocol = require('protocol')
+local queue = require('queue')
+
+return protocol.operation(function(q, request, attachments)
+  local entry, result = request.lease.entry, attachments[request.result]
+  local work = once.read(q, request.key)
+  if not work or work.entry ~= entry or work.run ~= request.run then return { is_applied = false } end
+  if work.done then return { is_applied = result ~= nil } end -- an earlier copy of this call
+  if result and not leases.is_held(q, request.lease) then return { is_applied = false } end
+
+  if result then
+    once.write(q, request.key, entry, request.run, result, queue.digits(request.retention))
+  else
+    once.delete(q, request.key)
+  end
+  return { is_applied = true }
+end)
+end)()
+modules['operations/advance'] = (function(...)
+-- advance.lua: adds a worker's entry to the history of a workflow, and enqueues tasks. See `AdvanceRequest` in workflows.rs.
+-- Request  lease, cursor (position, fingerprint), writes, handled_signals, has_unreadable_signals, compensates, entry (attached);
+--          then either steps: each with its queue and task; or replacement: payload (attached), payload_hash, and kept: each with
+--          its time and entry (attached)
+-- Reply    is_applied
+
+local flags = require('flags')
+local leases = require('leases')
+local protocol = require('protocol')
+local queue = require('queue')
+local steps = require('steps')
+local tasks = require('tasks')
+local transfers = require('transfers')
+local workflows = require('workflows')
+
+local function enqueue(q, queue_name, task, payload)
+  local step, link, entry
+  if tasks.decode(task.how).transfer then
+    local transfer = transfers.add(q, queue_name, { 'enqueue', task.priority, task.name, task.options, task.how }, payload)
+    step, link = tasks.decode(task.options).step, { queue = queue_name, transfer = transfer }
+  else
+    step, link, entry = steps.enqueue(q, queue_name, task.priority, task.name, payload, task.options, task.how)
+  end
+  if entry then workflows.append(q, step[2], entry, true) elseif step then workflows.set_link(q, step, link) end
 end
 
--- Updates the letters in the record of a task, see reports.lua.
-local function record_flags(q, task, letters)
-  local before = task.record.reports or ''
-  local after = before
-  for letter in string.gmatch(letters, '%l') do
-    if not string.find(after, letter, 1, true) then after = after .. letter end
-  end
-  if after == before then return end
-  task.record.reports = after
+local function replace(q, task, request, attachments)
+  local counters, history = workflows.keys(q, task.id)
+  local new = request.replacement
+  redis.call('LTRIM', history, request.cursor.position, -1)
+  for i = #new.kept, 1, -1 do workflows.prepend(q, task.id, attachments[new.kept[i].entry], new.kept[i].time) end
+  workflows.prepend(q, task.id, attachments[request.entry], q.now)
+  redis.call('HINCRBY', counters, 'generation', 1)
+  if not new.payload then return end
+
+  redis.call('HSET', counters, 'continued', 1)
+  task.record.payload_hash, task.new_payload = new.payload_hash, attachments[new.payload]
   tasks.update(q, task)
 end
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local reply = {}
-  local at = 1
-  while at <= #ARGV do
-    local entry, id, worker, number, progress, checkpoint, first, count = unpack(ARGV, at, at + 7)
-    local lines = { unpack(ARGV, at + 8, at + 7 + count) }
-    at = at + 8 + count
-    if workers.holds(q, entry, worker) then
-      local task = { id = id, entry = entry, record = {} }
-      tasks.attach(task, tasks.text(q, id))
-      record_flags(q, task, 'p' .. (checkpoint ~= '' and 'c' or '') .. (lines[1] and 'l' or ''))
-      local key = q.root .. 'reports:' .. id
-      if progress ~= '' then redis.call('HSET', key, 'progress', number .. ' ' .. q.now .. ' ' .. progress) end
-      if checkpoint ~= '' then redis.call('HSET', key, 'checkpoint', string.sub(checkpoint, 2)) end
-      if lines[1] then add_lines(q, id, entry, number, tonumber(first), lines) end
-      reply[#reply + 1] = 1
-    else
-      reply[#reply + 1] = 0
+-- Reads and updates the record if the request concerns it. Returns false if the workflow was cancelled before it started.
+local function update_record(q, task, request)
+  if request.writes == 0 or request.compensates or request.replacement then tasks.attach(task, tasks.text(q, task.id)) end
+  if request.compensates and task.record.dropped then
+    task.record.dropped = nil
+    tasks.update(q, task)
+  end
+  if request.writes > 0 then return true end
+  if task.record.cancel then return false end
+  flags.set(task, flags.WORKFLOW_KEYS)
+  flags.set(task, flags.STARTED_WORKFLOW)
+  tasks.update(q, task)
+  return true
+end
+
+return protocol.operation(function(q, request, attachments)
+  local lease, entry = request.lease, attachments[request.entry]
+  if not leases.is_held(q, lease) then return { is_applied = false } end
+
+  local counters, history = workflows.keys(q, lease.id)
+  local stored, generation, last_write, had_unreadable =
+    unpack(redis.call('HMGET', counters, 'writes', 'generation', 'last_write', 'unreadable'))
+  local writes, cursor = request.writes, request.cursor
+  local digest = redis.sha1hex(writes .. entry)
+  -- This is a repeated call, unless a failover has given the attempt to two workers and the other one has written.
+  if tonumber(stored or 0) > writes then return { is_applied = last_write == digest } end
+  local last_read = cursor.position > 0 and redis.call('LINDEX', history, cursor.position - 1)
+  local has_lost_entries = tonumber(stored or 0) < writes or workflows.fingerprint(generation, last_read) ~= cursor.fingerprint
+  local task = { entry = lease.entry, id = lease.id, record = {} }
+  if has_lost_entries or not update_record(q, task, request) then return { is_applied = false } end
+
+  redis.call('HSET', counters, 'writes', writes + 1, 'last_write', digest, 'handled', request.handled_signals,
+    'unreadable', request.has_unreadable_signals and '1' or '0')
+  if request.has_unreadable_signals then
+    redis.call('ZADD', q.root .. 'unreadable', 'NX', q.now, task.id)
+  elseif had_unreadable == '1' then
+    redis.call('ZREM', q.root .. 'unreadable', task.id)
+  end
+
+  if request.replacement then
+    replace(q, task, request, attachments)
+  else
+    workflows.append(q, task.id, entry, false)
+    for _, step in ipairs(request.steps) do enqueue(q, step.queue, step.task, attachments[step.task.payload]) end
+  end
+  queue.close(q)
+  return { is_applied = true }
+end)
+end)()
+modules['operations/cancel_steps'] = (function(...)
+-- cancel_steps.lua: cancels a part of the unfinished steps of a workflow.
+-- Request  lease, cursor (of HSCAN), reason, force, numbers (of the steps; all if it is missing)
+-- Reply    cursor, peers (those that have new transfers, see ../transfers.lua)
+
+local leases = require('leases')
+local protocol = require('protocol')
+local queue = require('queue')
+local steps = require('steps')
+local workflows = require('workflows')
+
+-- Returns the next cursor, and the fields and links of some steps that include the wanted ones. A few steps with one task each
+-- are read directly, so that cancelling them does not cost more in a wide workflow.
+local function read_links(q, id, cursor, numbers)
+  local key = q.root .. 'steps:' .. id
+  local is_direct = cursor == '0' and numbers and #numbers <= queue.BATCH
+  local links = {}
+  for _, number in ipairs(is_direct and numbers or {}) do
+    local link = redis.call('HGET', key, number)
+    if link then
+      links[#links + 1] = tostring(number)
+      links[#links + 1] = link
+    elseif redis.call('HEXISTS', q.root .. 'flow:' .. id, 'open:' .. number) == 1 then
+      is_direct = false
     end
   end
-  return reply
+  if is_direct then return '0', links end
+  return unpack(redis.call('HSCAN', key, cursor, 'COUNT', queue.BATCH))
 end
+
+return protocol.operation(function(q, request)
+  if not leases.is_held(q, request.lease) then return { cursor = '0' } end
+  local id = request.lease.id
+  local cancel = { request.reason, request.force }
+  local wanted = queue.set_of(request.numbers)
+
+  local cursor, links = read_links(q, id, request.cursor, request.numbers)
+  for i = 1, #links, 2 do
+    local step = workflows.step_at(q, id, links[i])
+    if not request.numbers or wanted[step[3]] then steps.cancel(q, step, cjson.decode(links[i + 1]), cancel) end
+  end
+  queue.close(q)
+
+  local peers = {}
+  for peer in pairs(q.peers or {}) do peers[#peers + 1] = peer end
+  return { cursor = cursor, peers = peers }
+end)
+end)()
+modules['operations/signal'] = (function(...)
+-- signal.lua: sends a signal to a workflow.
+-- Request  id, token (a random text that identifies the call), entry (attached, for the history)
+-- Reply    outcome: see `signals.send`
+
+local protocol = require('protocol')
+local queue = require('queue')
+local signals = require('signals')
+local tasks = require('tasks')
+
+local DEDUPLICATION_TTL = 600000
+
+return protocol.operation(function(q, request, attachments)
+  local sent = q.root .. 'sent:' .. request.token
+  -- A repeated call writes, too, so that WAIT covers the first one.
+  if redis.call('PEXPIRE', sent, DEDUPLICATION_TTL) == 1 then return { outcome = 'stored' } end
+
+  local outcome = signals.send(q, tasks.find(q, request.id), attachments[request.entry])
+  if outcome == 'stored' then redis.call('SET', sent, 1, 'PX', DEDUPLICATION_TTL) end
+  queue.close(q)
+  return { outcome = outcome }
+end)
+end)()
+modules['operations/exchange'] = (function(...)
+-- exchange.lua: applies the transfers of a peer, and returns those for it. See ../transfers.lua.
+-- Request  peer, and the batch in the peer's reply to this operation, if there is one
+-- Reply    errors (of transfers that failed), and a batch for the peer. There is no batch if the peer's transfers are not the
+--          next ones: another process was faster, or there was a failover.
+--
+-- A batch has `applied`, the last transfer of its receiver that the sender has applied; `transfers`, each with its id and its text
+-- (attached); and `read_after`, the id after which these were read.
+
+local flags = require('flags')
+local protocol = require('protocol')
+local queue = require('queue')
+local steps = require('steps')
+local tasks = require('tasks')
+local transfers = require('transfers')
+local workflows = require('workflows')
+
+-- Returns the link of a step if it belongs to this task or transfer. After a failover, the workflow may have
+-- called the step again.
+local function link_of(q, peer, step, id)
+  local link = workflows.link(q, step)
+  return link and link.queue == peer and (id == link.id or id == link.transfer) and link
+end
+
+-- A function for each kind of transfer. It gets the id and the payload of the transfer, then the rest of its JSON.
+local apply = {}
+
+function apply.rewind() end
+
+function apply.enqueue(q, peer, id, payload, priority, task_name, text, how)
+  local step, link, entry = steps.enqueue(q, queue.name(q), priority, task_name, payload, text, how)
+  if entry then
+    transfers.add(q, peer, { 'ended', step, id }, entry)
+  elseif step then
+    local options = tasks.decode(text)
+    link.transfer = id
+    transfers.add(q, peer, { 'enqueued', step, link, (options.idempotency_key or options.unique_key) ~= nil }, '')
+  end
+end
+
+function apply.enqueued(q, peer, _, _, step, link, has_key)
+  local old = link_of(q, peer, step, link.transfer)
+  if old then
+    link.cancel = old.cancel
+    workflows.set_link(q, step, link)
+    if link.cancel then steps.cancel(q, step, link, link.cancel) end
+  elseif not link.shared then
+    local workflow = has_key and tasks.find_unfinished(q, step[2])
+    if workflow then workflows.mark(q, workflow, flags.WORKFLOW_KEYS) end
+    transfers.add_orphan(q, peer, step, link.id, workflow)
+  end
+end
+
+function apply.ended(q, peer, _, entry, step, task_or_transfer)
+  if link_of(q, peer, step, task_or_transfer) then workflows.end_step(q, step, entry) end
+end
+
+-- The task must have finished before a later transfer looks for the holder of its key, so nothing is deferred.
+local function cancel_now(q, cancel, ...)
+  local now = queue.open(q.root, q.max_events)
+  cancel(now, ...)
+  queue.close(now)
+end
+
+function apply.cancel(q, _, _, _, step, id, cancel)
+  cancel_now(q, steps.cancel_task, step, id, cancel)
+end
+
+function apply.cancel_orphan(q, _, _, _, step, id)
+  cancel_now(q, steps.cancel_orphan, step, id)
+end
+
+local function apply_text(q, peer, id, text)
+  local transfer, payload = queue.decode(text)
+  apply[transfer[1]](q, peer, id, payload, unpack(transfer, 2))
+end
+
+-- Ends the step of an `enqueue` transfer as failed, so that its workflow can react. Returns false for other transfers.
+local function fail_step(q, peer, id, text, reason)
+  local transfer = queue.decode(text)
+  local step = transfer[1] == 'enqueue' and tasks.decode(transfer[4]).step
+  if not step then return false end
+  local entry = workflows.step_entry(step, nil, 'failed', cjson.encode('not enqueued: ' .. reason))
+  transfers.add(q, peer, { 'ended', step, id }, entry)
+  return true
+end
+
+-- Applies a transfer. Returns its error if it fails, for example because another program has overwritten a key. It then
+-- ends its step, or is set aside, so that it blocks no later transfer.
+local function try_apply(q, peer, id, text)
+  local is_applied, failure = pcall(apply_text, q, peer, id, text)
+  if is_applied then return nil end
+  local reason = type(failure) == 'table' and failure.err or tostring(failure)
+  local is_ok, has_ended = pcall(fail_step, q, peer, id, text, reason)
+  if not (is_ok and has_ended) then redis.call('RPUSH', q.root .. 'failed:' .. peer, id .. ' ' .. text) end
+  return id .. ' ' .. string.match(text, '^[^\n]*') .. ': ' .. reason
+end
+
+-- Repeats the oldest transfer that was set aside. Its error was reported when it first failed.
+local function repeat_failed(q, peer)
+  local failed = redis.call('LPOP', q.root .. 'failed:' .. peer)
+  if failed then try_apply(q, peer, string.match(failed, '^(%S+) (.*)$')) end
+end
+
+return protocol.operation(function(q, request, attachments)
+  local peer, received = request.peer, request.batch or { transfers = {} }
+  local applied = redis.call('HGET', q.root .. 'peers', peer) or '0-0'
+  if received.transfers[1] and received.read_after ~= applied then return end
+
+  repeat_failed(q, peer)
+  local errors = {}
+  for _, transfer in ipairs(received.transfers) do
+    local text = attachments[transfer.text]
+    applied = transfer.id
+    if transfers.receive(q, peer, applied, text) then errors[#errors + 1] = try_apply(q, peer, applied, text) end
+  end
+  queue.close(q)
+
+  local outgoing = {}
+  local function add(id, text) outgoing[#outgoing + 1] = { id = id, text = protocol.attach(q, text) } end
+  if received.applied then transfers.read(q, peer, received.applied, add) end
+  return { errors = errors, batch = { applied = applied, read_after = received.applied, transfers = outgoing } }
+end)
+end)()
+modules['operations/due_kept_steps'] = (function(...)
+-- due_kept_steps.lua: returns the kept steps whose check is due, and schedules their next one. See ../workflows.lua.
+-- Request  min_pause and max_pause until the next check
+-- Reply    steps: each with its id, finished_at, number and workflow (queue, id)
+
+local protocol = require('protocol')
+local queue = require('queue')
+local ready = require('ready')
+local tasks = require('tasks')
+
+return protocol.operation(function(q, request)
+  local key = q.root .. 'kept_steps'
+  local found, bytes = {}, 0
+  for _, id in ipairs(redis.call('ZRANGEBYSCORE', key, '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
+    local task = tasks.find_finished(q, id)
+    if task and tasks.is_kept_step(task, task.status) then
+      local step = task.options.step or task.options.was_step
+      redis.call('ZADD', key, q.now + math.min(math.max(q.now - task.ended, request.min_pause), request.max_pause), id)
+      found[#found + 1] = { id = id, finished_at = task.ended, number = step[3], workflow = { queue = step[1], id = step[2] } }
+      bytes = bytes + #task.payload
+    else
+      redis.call('ZREM', key, id)
+    end
+    if bytes >= ready.BYTES then break end
+  end
+  return { steps = found }
+end)
+end)()
+modules['operations/delete_kept_steps'] = (function(...)
+-- delete_kept_steps.lua: deletes kept steps, unless they have been requeued meanwhile. See ../workflows.lua.
+-- Request  steps: each with its id and finished_at
+
+local dead = require('dead')
+local protocol = require('protocol')
+local queue = require('queue')
+local tasks = require('tasks')
+
+return protocol.operation(function(q, request)
+  for _, step in ipairs(request.steps) do
+    local task = tasks.find_finished(q, step.id)
+    if task and task.ended == step.finished_at and tasks.is_kept_step(task, task.status) then
+      dead.delete(q, task)
+      redis.call('ZREM', q.root .. 'kept_steps', task.id)
+    end
+  end
+  queue.close(q)
+end)
 end)()
 modules['operations/cancel'] = (function(...)
 -- cancel.lua: cancels tasks, see ../cancellation.lua.
--- KEYS   1 root
--- ARGV   1 to 5 see ../actions.lua, 6 reason for the records, 7 statuses that are meant, with a space after each (empty: all
---        unfinished ones), 8 `force` if workflows end without compensation, `purge` if the tasks that end at once are deleted, or
---        empty, then the tasks
--- Reply  for each task: `done`, `requested`, `requested_before`, `not_found`, or its status if nothing changed
+-- Request  see ../actions.lua; reason, statuses (empty for all unfinished ones), force (workflows end without compensation),
+--          delete (the tasks that end at once)
+-- Reply    the outcomes `done`, `requested` and `requested_before`
 
 local actions = require('actions')
 local cancellation = require('cancellation')
+local protocol = require('protocol')
 local queue = require('queue')
 local workflows = require('workflows')
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local statuses, is_purge = ARGV[7], ARGV[8] == 'purge'
-  local action = { name = is_purge and 'purge_backlog' or 'cancel' }
+return protocol.operation(function(q, request)
+  local statuses = queue.set_of(request.statuses)
+  local action = {}
 
   function action.refusal(task)
-    if task.ended or statuses ~= '' and not string.find(statuses, task.status .. ' ', 1, true) then return task.status end
+    if task.ended or next(statuses) and not statuses[task.status] then return task.status end
   end
 
   function action.apply(task)
@@ -5839,61 +6728,59 @@ return function(KEYS, ARGV)
       task.record.dropped = nil
       workflows.update(q, task)
     end
-    return cancellation.apply(q, task, ARGV[6], ARGV[8] == 'force', is_purge)
+    return cancellation.apply(q, task, request.reason, request.force, request.delete)
   end
 
-  return actions.apply(q, action, ARGV, 9)
-end
+  return actions.apply(q, action, request)
+end)
 end)()
 modules['operations/requeue'] = (function(...)
 -- requeue.lua: runs finished tasks again. They keep their ids, and their attempts begin at 1.
--- KEYS   1 root
--- ARGV   1 to 5 see ../actions.lua, 6 statuses that are allowed, with a space after each, 7 whether discarded dead letters are
---        allowed (1 or 0), 8 the hash of the new arguments in 9, or empty, 10 whether workflows discard their history (1 or 0),
---        11 `=` and a reason to cancel the tasks at once, or empty, then the tasks
--- Reply  for each task: `done`, `not_found`, `changed` (it finished again meanwhile), `discarded`, its status if that
---        is not allowed, or why it cannot run again (see ../dead.lua)
+-- Request  see ../actions.lua; statuses, may_be_discarded, restart (workflows discard their history), payload (attached)
+--          and payload_hash of new arguments, cancel (a reason to cancel the tasks at once)
+-- Reply    the outcomes `done` and `discarded`, and those of `dead.obstacle`
 
 local actions = require('actions')
 local cancellation = require('cancellation')
 local dead = require('dead')
+local protocol = require('protocol')
 local queue = require('queue')
 local tasks = require('tasks')
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local changes = { payload_hash = ARGV[8], payload = ARGV[8] ~= '' and ARGV[9] or nil, restart = ARGV[10] == '1' }
-  local action = { name = 'requeue' }
+return protocol.operation(function(q, request, attachments)
+  local changes = { payload = attachments[request.payload], payload_hash = request.payload_hash, restart = request.restart }
+  local statuses = queue.set_of(request.statuses)
+  local action = {}
 
   function action.refusal(task)
-    return dead.refusal(task, ARGV[6], ARGV[7] == '1') or dead.obstacle(q, task)
+    local refusal = dead.refusal(task, statuses, request.may_be_discarded)
+    if refusal then return refusal end
+    return dead.obstacle(q, task)
   end
 
   function action.apply(task)
     dead.requeue(q, task, changes)
-    if ARGV[11] ~= '' then cancellation.apply(q, tasks.find_unfinished(q, task.id), string.sub(ARGV[11], 2), false) end
+    if request.cancel then cancellation.apply(q, tasks.find_unfinished(q, task.id), request.cancel, false) end
     return 'done'
   end
 
-  return actions.apply(q, action, ARGV, 12)
-end
+  return actions.apply(q, action, request)
+end)
 end)()
 modules['operations/run_now'] = (function(...)
 -- run_now.lua: promotes delayed and retrying tasks before they are due, and resumes workflows that have unreadable signals.
--- KEYS   1 root
--- ARGV   1 to 5 see ../actions.lua, then the tasks
--- Reply  for each task: `done`, `not_found`, `expired` if its time to live has ended, or its status if nothing changed
+-- Request  see ../actions.lua
+-- Reply    the outcomes `done`, and `expired` if the time to live has ended
 
 local actions = require('actions')
 local due = require('due')
 local order = require('order')
-local queue = require('queue')
+local protocol = require('protocol')
 local tasks = require('tasks')
 local workflows = require('workflows')
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local action = { name = 'run_now' }
+return protocol.operation(function(q, request)
+  local action = {}
 
   function action.refusal(task)
     if task.status == 'waiting' and workflows.has_unreadable_signals(q, task) then return nil end
@@ -5916,34 +6803,31 @@ return function(KEYS, ARGV)
     return 'done'
   end
 
-  return actions.apply(q, action, ARGV, 6)
-end
+  return actions.apply(q, action, request)
+end)
 end)()
 modules['operations/discard'] = (function(...)
 -- discard.lua: removes dead letters from the list, or deletes them.
--- KEYS   1 root
--- ARGV   1 to 5 see ../actions.lua, 6 whether the records are deleted, too (1 or 0), then the tasks
--- Reply  for each task, see requeue.lua
+-- Request  see ../actions.lua; delete (the records, too)
+-- Reply    the outcomes `done` and `discarded`
 
 local actions = require('actions')
 local dead = require('dead')
 local order = require('order')
-local queue = require('queue')
+local protocol = require('protocol')
 local tasks = require('tasks')
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local is_deleted = ARGV[6] == '1'
-  local action = { name = is_deleted and 'purge_dead_letters' or 'discard' }
+return protocol.operation(function(q, request)
+  local action = {}
 
   function action.refusal(task)
-    return dead.refusal(task, 'dead_lettered ', false)
+    return dead.refusal(task, { dead_lettered = true }, false)
   end
 
   function action.apply(task)
     dead.unlist(q, task)
     order.release(q, task.id)
-    if is_deleted or task.defect then
+    if request.delete or task.defect then
       dead.delete(q, task)
     else
       task.record.discarded = q.now
@@ -5952,38 +6836,413 @@ return function(KEYS, ARGV)
     return 'done'
   end
 
-  return actions.apply(q, action, ARGV, 7)
-end
+  return actions.apply(q, action, request)
+end)
+end)()
+modules['operations/drop_signals'] = (function(...)
+-- drop_signals.lua: requests that workflows drop their unreadable signals.
+-- Request  see ../actions.lua
+-- Reply    the outcomes `done` and `no_signals`
+
+local actions = require('actions')
+local protocol = require('protocol')
+local workflows = require('workflows')
+
+return protocol.operation(function(q, request)
+  local action = {}
+
+  function action.refusal(task)
+    if task.ended then return task.status end
+    if not workflows.has_unreadable_signals(q, task) then return 'no_signals' end
+  end
+
+  function action.apply(task)
+    workflows.append(q, task.id, '"drop_signals"', true)
+    return 'done'
+  end
+
+  return actions.apply(q, action, request)
+end)
 end)()
 modules['operations/prune'] = (function(...)
--- prune.lua: prunes records of finished tasks, see ../retained.lua.
--- KEYS   1 root
--- ARGV   1 bytes to keep, 2 minimum age in ms; for a manual action also 3 target, 4 actor and 5 reason for the audit log
--- Reply  number of pruned records, their size in bytes, size of the records that are left
+-- prune.lua: prunes records of finished tasks, see ../finished.lua.
+-- Request  keep (bytes), min_age, audit (for a manual action)
+-- Reply    tasks, freed_bytes, kept_bytes
 
+local finished = require('finished')
+local protocol = require('protocol')
 local queue = require('queue')
-local retained = require('retained')
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local count, freed, kept = retained.prune(q, tonumber(ARGV[1]), tonumber(ARGV[2]))
-  if count > 0 and ARGV[3] then queue.audit(q, 'prune', ARGV[3], count, { ARGV[4], ARGV[5] }) end
+return protocol.operation(function(q, request)
+  local count, freed, kept = finished.prune(q, request.keep, request.min_age)
+  if count > 0 and request.audit then queue.audit(q, 'prune', request.audit, count) end
   queue.close(q)
-  return { count, freed, kept }
+  return { tasks = count, freed_bytes = freed, kept_bytes = kept }
+end)
+end)()
+modules['operations/pause'] = (function(...)
+-- pause.lua: pauses or resumes a queue. A paused queue accepts tasks, and delivers none. A resume also releases all holds.
+-- Request  pause (false to resume), audit
+-- Reply    has_changed
+
+local config = require('limits/config')
+local holds = require('limits/holds')
+local limits = require('limits')
+local protocol = require('protocol')
+local queue = require('queue')
+local ready = require('ready')
+
+return protocol.operation(function(q, request)
+  local is_pause = request.pause
+  local all = config.read(q)
+  if is_pause == (all.paused ~= nil) and (is_pause or not holds.any(q)) then return { has_changed = false } end
+  all.paused = is_pause and { since = q.now, actor = request.audit.actor, reason = request.audit.reason } or nil
+  if not is_pause then limits.release_holds(q) end
+  config.write(q)
+  queue.audit(q, is_pause and 'pause' or 'resume', request.audit, 0)
+  if not is_pause then
+    queue.notify(q)
+    if redis.call('EXISTS', q.root .. 'timers', q.root .. 'p' .. ready.RESUMED) > 0 then queue.notify_resumptions(q) end
+  end
+  queue.close(q)
+  return { has_changed = true }
+end)
+end)()
+modules['operations/set_limits'] = (function(...)
+-- set_limits.lua: changes limits by hand.
+-- Request  changes (see ../limit_changes.lua), audit
+-- Reply    has_changed
+
+local limit_changes = require('limit_changes')
+local protocol = require('protocol')
+local queue = require('queue')
+
+return protocol.operation(function(q, request)
+  local has_changed = limit_changes.apply(q, request.changes)
+  if has_changed then queue.audit(q, 'set_limits', request.audit, 0) end
+  queue.close(q)
+  return { has_changed = has_changed }
+end)
+end)()
+modules['operations/list_queue'] = (function(...)
+-- list_queue.lua: adds a queue to the set of queues. Unlike a plain SADD, it works on a server without free memory.
+-- Request  name
+
+local protocol = require('protocol')
+
+return protocol.operation(function(q, request)
+  redis.call('SADD', q.root .. 'queues', request.name)
+end)
+end)()
+modules['operations/heartbeat'] = (function(...)
+-- heartbeat.lua: sends a heartbeat to the registry, or to a queue of a cluster.
+-- Request  manifest (a hash); for the registry: member and max_versions (see ../registry.lua)
+-- Reply    now, needs_manifest; for a queue: the peers with which this worker exchanges transfers now (see ../transfers.lua)
+--
+--   exchanged   exists for a second after a worker got the peers, so that not every worker exchanges
+
+local manifest = require('manifest')
+local protocol = require('protocol')
+local queue = require('queue')
+local registry = require('registry')
+
+-- Returns the queue's peers to one worker in each second, and an empty list to the others.
+local function lock_peers(q)
+  local peers = redis.call('HKEYS', q.root .. 'peers')
+  if not peers[1] or not redis.call('SET', q.root .. 'exchanged', 1, 'NX', 'PX', 1000) then return {} end
+  queue.record_time(q)
+  return peers
 end
+
+return protocol.operation(function(q, request)
+  local member = request.member
+  if member and registry.renew(q, member) and member.kind == 'workers' then
+    queue.event(q, 'worker_started', member.id, 1)
+    registry.record_version(q, member, request.max_versions)
+  end
+  queue.close(q)
+  return {
+    now = q.now,
+    needs_manifest = request.manifest and manifest.is_needed(q, request.manifest),
+    peers = not member and lock_peers(q) or nil,
+  }
+end)
+end)()
+modules['operations/deregister'] = (function(...)
+-- deregister.lua: removes a worker or a relay that stops.
+-- Request  id
+
+local protocol = require('protocol')
+local queue = require('queue')
+local registry = require('registry')
+
+return protocol.operation(function(q, request)
+  registry.remove(q, 'relays', request.id)
+  if registry.remove(q, 'workers', request.id) then queue.event(q, 'worker_stopped', request.id, 1) end
+  queue.close(q)
+end)
+end)()
+modules['operations/declare'] = (function(...)
+-- declare.lua: stores a part of a worker's manifest. See ../manifest.lua.
+-- Request  stamp; then either definitions: each with its task and json; or for a queue limits: each with its task, concurrency,
+--          rate and groups, and schedules: each with its name, skips_overlaps and definition (attached)
+-- Reply    stamp, and outcomes: for each schedule `current`, `new`, `outdated`, `taken` or `full`
+--
+--   definitions   hash, by task name
+
+local limit_changes = require('limit_changes')
+local manifest = require('manifest')
+local protocol = require('protocol')
+local queue = require('queue')
+local schedules = require('schedules')
+
+local function declare_definitions(q, definitions, try_declare)
+  local key = q.root .. 'definitions'
+  local stored, changed = queue.read_hash(key), {}
+  for _, one in ipairs(definitions) do
+    if try_declare('definition ' .. one.task, one.json) and stored[one.task] ~= one.json then
+      queue.extend(changed, { one.task, one.json })
+    end
+  end
+  queue.in_parts(changed, function(...) redis.call('HSET', key, ...) end)
+end
+
+local function declare_limits(q, declared, try_declare)
+  local changes = {}
+  for _, one in ipairs(declared) do
+    if try_declare('limits ' .. one.task, cjson.encode({ one.concurrency or false, one.rate or false, one.groups or false })) then
+      queue.extend(changes, {
+        { field = 'declared', task = one.task, limit = one.concurrency },
+        { field = 'declared_rate', task = one.task, limit = one.rate },
+        { field = 'groups', task = one.task, limit = one.groups },
+      })
+    end
+  end
+  limit_changes.apply(q, changes)
+end
+
+local function declare_schedule(q, name, skips_overlaps, definition)
+  local schedule = schedules.read(q, name)
+  if not schedule and schedules.is_full(q) then return 'full' end
+  if schedule and schedule.origin ~= 'code' then return 'taken' end
+  local differs = schedule and not schedules.is_defined_as(schedule, skips_overlaps, definition)
+  local answer = schedule and 'current' or 'new'
+  if not schedule then
+    schedule = schedules.new(q, 'code', skips_overlaps, definition)
+    schedules.restart(q, name, schedule)
+  elseif differs then
+    schedules.restart(q, name, schedule)
+  elseif schedule.left then
+    schedules.set_next_check(q, name, not schedule.paused and (schedule.next or q.now) or nil) -- Runs since then were missed.
+  end
+  schedule.skips_overlaps, schedule.definition = skips_overlaps, definition -- This also repairs a damaged payload.
+  schedule.left = nil
+  schedule.declared_until = math.max(schedule.declared_until or 0, q.now + manifest.TTL)
+  schedules.write(q, name, schedule)
+  return answer
+end
+
+return protocol.operation(function(q, request, attachments)
+  local try_declare = manifest.declarer(q, request.stamp)
+  local reply = { stamp = request.stamp or q.now, outcomes = {} }
+  if request.definitions then declare_definitions(q, request.definitions, try_declare) end
+  if request.limits then declare_limits(q, request.limits, try_declare) end
+
+  for i, one in ipairs(request.schedules or {}) do
+    local definition = attachments[one.definition]
+    local is_newest = try_declare('schedule ' .. one.name, schedules.signature(definition))
+    reply.outcomes[i] = is_newest and declare_schedule(q, one.name, one.skips_overlaps, definition) or 'outdated'
+    queue.record_time(q)
+  end
+  queue.close(q)
+  return reply
+end)
+end)()
+modules['operations/release_receipts'] = (function(...)
+-- release_receipts.lua: shortens the retention of receipts (see relay.lua).
+-- Request  tokens, retention
+
+local protocol = require('protocol')
+
+return protocol.operation(function(q, request)
+  local receipts = q.root .. 'receipts'
+  for _, token in ipairs(request.tokens) do
+    local applied_at = redis.call('ZSCORE', receipts, token)
+    if applied_at then
+      redis.call('SET', q.root .. 'released:' .. token, applied_at, 'PX', request.retention)
+      redis.call('ZREM', receipts, token)
+    end
+  end
+end)
+end)()
+modules['operations/identity'] = (function(...)
+-- identity.lua: returns the id by which outboxes know this store.
+-- Request  proposed (the id to take if the store has none)
+-- Reply    id
+--
+--   identity   string
+
+local protocol = require('protocol')
+
+return protocol.operation(function(q, request)
+  local id = redis.call('GET', q.root .. 'identity')
+  if not id then redis.call('SET', q.root .. 'identity', request.proposed) end
+  return { id = id or request.proposed }
+end)
+end)()
+modules['operations/add_to_series'] = (function(...)
+-- add_to_series.lua: merges numbers into the current points of series. See `series.add`.
+-- Request  maxima, and additions: each with its span, task and numbers
+
+local protocol = require('protocol')
+local series = require('series')
+
+return protocol.operation(function(q, request)
+  for _, one in ipairs(request.additions) do series.add(q, one.span, one.task, one.numbers, request.maxima) end
+end)
+end)()
+modules['operations/try_lock_sampling'] = (function(...)
+-- try_lock_sampling.lua: selects the process that samples the queues in this minute.
+-- Reply    now, only for the first caller in a minute
+--
+--   sampled   string: the number of the latest minute that had a caller
+
+local protocol = require('protocol')
+
+return protocol.operation(function(q)
+  local minute = tostring(math.floor(q.now / 60000))
+  if redis.call('GET', q.root .. 'sampled') == minute then return nil end
+  redis.call('SET', q.root .. 'sampled', minute)
+  return { now = q.now }
+end)
+end)()
+modules['operations/set_session'] = (function(...)
+-- set_session.lua: starts or ends a login session of the dashboard. A start deletes the owner's expired and surplus sessions.
+-- Request  owner, hash (of the token), ttl (unless it ends), max_sessions (of one owner)
+--
+--   sessions:<owner>   sorted set: hashes by the time at which they expire. It expires with the last one.
+
+local protocol = require('protocol')
+local queue = require('queue')
+
+return protocol.operation(function(q, request)
+  local key, ttl = q.root .. 'sessions:' .. request.owner, request.ttl
+  redis.call('ZREM', key, request.hash)
+  if not ttl then return end
+  redis.call('ZREMRANGEBYSCORE', key, '-inf', q.now_text)
+  redis.call('ZREMRANGEBYRANK', key, 0, -request.max_sessions)
+  redis.call('ZADD', key, q.now + ttl, request.hash)
+  if redis.call('PTTL', key) < ttl then redis.call('PEXPIRE', key, queue.digits(ttl)) end
+end)
+end)()
+modules['operations/next_work'] = (function(...)
+-- next_work.lua: finds the queues that need a claim. This is the only operation on unrelated queues, so a cluster cannot run it.
+-- Request  roots (of the queues), resumptions (true for their claims), skipped (names of tasks)
+-- Reply    waits: for each queue the time until a claim has work, or false
+
+local config = require('limits/config')
+local due = require('due')
+local eligible = require('limits/eligible')
+local protocol = require('protocol')
+local queue = require('queue')
+local rate = require('limits/rate')
+local ready = require('ready')
+
+local function has_entries(q, priorities)
+  for priority in string.gmatch(priorities, '%d+') do
+    if redis.call('XLEN', q.root .. 'p' .. priority) > 0 then return true end
+  end
+  return false
+end
+
+local function has_eligible(q, skipped)
+  for _, name in ipairs(config.is_by_name(q) and eligible.names(q) or {}) do
+    if not skipped[name] then return true end
+  end
+  return false
+end
+
+-- Returns when a ready task may start. A task that has not been parked yet counts, whatever the limits of its name are.
+local function next_start(q, priorities, skipped)
+  local all = config.read(q)
+  if not ready.has_unread(q, priorities) and not has_eligible(q, skipped) then return due.NEVER end
+  if all.concurrency and select(2, ready.count(q, priorities)) >= all.concurrency then return due.NEVER end
+  return math.ceil(rate.next_start(q, rate.QUEUE, all.rate))
+end
+
+-- Returns when a claim of tasks has work.
+local function for_tasks(q, skipped)
+  local root = q.root
+  local config_text, streams, next_due, sweep, clock =
+    unpack(redis.call('MGET', root .. 'limits', root .. 'priorities', root .. 'next', root .. 'sweep', root .. 'clock'))
+  if config.load(q, config_text).paused then return due.NEVER end
+  if clock and tonumber(clock) > q.now then return q.now end -- See clock_steps.lua.
+
+  next_due = tonumber(next_due or due.NEVER)
+  if not streams or not has_entries(q, streams) then return next_due end
+  local priorities = ready.split(streams)
+  local is_sweep_due = not sweep or tonumber(sweep) <= q.now
+  if is_sweep_due and select(2, ready.count(q, streams)) > 0 then return q.now end -- A running task may be lost.
+  return math.min(next_due, next_start(q, priorities, skipped))
+end
+
+-- Returns when a claim of resumptions has work.
+local function for_resumptions(q)
+  local _, streams = ready.split(redis.call('GET', q.root .. 'priorities') or '')
+  if has_entries(q, streams) and ready.has_unread(q, streams) then return q.now end
+  return tonumber(redis.call('ZRANGE', q.root .. 'timers', '0', '0', 'WITHSCORES')[2] or due.NEVER)
+end
+
+return protocol.operation(function(q, request)
+  local next_work = request.resumptions and for_resumptions or for_tasks
+  local skipped = queue.set_of(request.skipped)
+  local waits = {}
+  for i, root in ipairs(request.roots) do
+    local time = next_work({ root = root, now = q.now }, skipped)
+    waits[i] = time < due.NEVER and math.max(0, time - q.now)
+  end
+  return { waits = waits }
+end)
+end)()
+modules['operations/may_start'] = (function(...)
+-- may_start.lua: checks whether tasks that waited after their claim may still start.
+-- Request  attempts: each with its lease
+-- Reply    attempts: each with may_start
+
+local leases = require('leases')
+local limits = require('limits')
+local protocol = require('protocol')
+local ready = require('ready')
+local tasks = require('tasks')
+
+return protocol.operation(function(q, request)
+  local entries, ids = {}, {}
+  for i, one in ipairs(request.attempts) do entries[i], ids[i] = one.lease.entry, one.lease.id end
+  local found = ready.read_many(q, entries)
+  local records = tasks.records(q, ids)
+
+  local replies = {}
+  for i, one in ipairs(request.attempts) do
+    local task = found[i] and leases.is_held(q, one.lease) and tasks.open(entries[i], found[i])
+    if task then tasks.attach(task, records[i]) end
+    local is_refused = not task or task.record.cancel or tasks.is_expired(q, task) or limits.is_stopped(q, task)
+    replies[i] = { may_start = not is_refused }
+  end
+  return { attempts = replies }
+end)
 end)()
 modules['operations/get'] = (function(...)
 -- get.lua: returns everything about a task.
--- KEYS   1 root
--- ARGV   1 task id
--- Reply  nil if the task is unknown; `damaged` if it has finished with an unknown status;
---        else: status, name, options and record (JSON, see tasks.lua), payload, result or
---        nil, fields of its reports or nil, lines of its log or nil (see reports.lua)
+-- Request  id
+-- Reply    exists; progress and log (see ../reports.lua); attached: description (see ../tasks.lua), payload, result, checkpoint.
+--          There is no description if the task has finished with an unknown status.
 
+local leases = require('leases')
+local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
+local reports = require('reports')
 local tasks = require('tasks')
-local workers = require('workers')
 
 -- How often a lease is read at most.
 local MAX_READS = 10
@@ -5998,71 +7257,51 @@ local function read_lease(q, entry)
   end
 end
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local task = tasks.find(q, ARGV[1])
-  if not task then return false end
-  if task.defect and task.status == 'failed' then return 'damaged' end
+return protocol.operation(function(q, request)
+  local task = tasks.find(q, request.id)
+  if not task or task.defect and task.status == 'failed' then return { exists = task ~= nil } end
   if task.status == 'running' then
     local consumer, leased_at = read_lease(q, task.entry)
-    task.record.started, task.record.worker = task.record.started or leased_at, workers.parse(consumer)
+    task.record.started, task.record.worker = task.record.started or leased_at, leases.parse(consumer)
   end
-  task.record.options = nil
-  local options = cjson.encode(task.options)
-  local record = cjson.encode(task.record)
-  local reply = { task.status, task.name, options, record, task.payload, task.result or false }
-  if task.record.reports then
-    reply[7] = redis.call('HGETALL', q.root .. 'reports:' .. task.id)
-    reply[8] = redis.call('LRANGE', q.root .. 'log:' .. task.id, 0, -1)
-  end
-  return reply
-end
+
+  local progress, log, checkpoint = reports.read(q, task)
+  return {
+    exists = true, progress = progress, log = log,
+    description = protocol.attach(q, tasks.describe(task, task.record.failures)),
+    payload = protocol.attach(q, task.payload),
+    result = protocol.attach(q, task.result),
+    checkpoint = protocol.attach(q, checkpoint),
+  }
+end)
 end)()
 modules['operations/find_by_key'] = (function(...)
 -- find_by_key.lua: returns the tasks with an idempotency key.
--- KEYS   1 root
--- ARGV   1 key
--- Reply  for each task name under which a task has the key: the name, and the id of the task
+-- Request  key
+-- Reply    tasks: each with its id, and the name under which it has the key
 
 local keys = require('keys')
-local queue = require('queue')
+local protocol = require('protocol')
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local reply = {}
+return protocol.operation(function(q, request)
+  local found = {}
   for _, name in ipairs(redis.call('SMEMBERS', q.root .. 'keyed')) do
-    local task = keys.find(q, name, ARGV[1])
-    if task then
-      reply[#reply + 1] = name
-      reply[#reply + 1] = task.id
-    end
+    local task = keys.find(q, name, request.key)
+    if task then found[#found + 1] = { name = name, id = task.id } end
   end
-  return reply
-end
-end)()
-modules['operations/stats'] = (function(...)
--- stats.lua: counts the tasks of a queue.
--- KEYS   1 root
--- Reply  ready tasks, running tasks, dead letters, then names and values of the counters (see queue.lua)
-
-local ready = require('ready')
-
-return function(KEYS)
-  local q = { root = KEYS[1] }
-  local queued, running = ready.count(q, redis.call('GET', q.root .. 'priorities') or '')
-  return { queued, running, redis.call('XLEN', q.root .. 'dead'), unpack(redis.call('HGETALL', q.root .. 'counters')) }
-end
+  return { tasks = found }
+end)
 end)()
 modules['operations/list'] = (function(...)
--- list.lua: lists tasks with a status whose tasks are in a sorted key.
--- KEYS   1 root
--- ARGV   1 status: queued, running, delayed, retrying, waiting or dead_lettered, 2 the position in the last reply, or empty,
---        3 maximum number of tasks to examine, 4 `newest` to start with the newest
--- Reply  time of the store, position to continue from (empty at the end), then for each task: id, its position,
---        summary (see ../tasks.lua)
+-- list.lua: lists the tasks with a status.
+-- Request  status, after (a position in the last reply), count (of tasks to examine), newest_first
+-- Reply    now, next (the position to continue from), tasks: each with its id, position and summary (attached, see ../tasks.lua)
 --
 -- A call returns early if it has read many bytes, because a stream is read with its payloads.
 
+local due = require('due')
+local finished = require('finished')
+local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
@@ -6171,7 +7410,7 @@ local function list_due(q, listing, cursor)
     if listing.left == 0 or bytes > ready.BYTES then return false end
     local found = redis.call('ZRANGE', q.root .. 'due', at, at, 'WITHSCORES')
     listing.left, listing.reached = listing.left - 1, found[2] .. ' ' .. found[1]
-    local task = not string.find(found[1], '^[@~!]') and tasks.find_unfinished(q, found[1])
+    local task = not due.parse(found[1]) and tasks.find_unfinished(q, found[1])
     if task then bytes = bytes + #task.payload end
     if task and task.status == listing.status then listing.add(task.id, tasks.summary(task)) end
     at = at + (listing.is_newest and -1 or 1)
@@ -6199,205 +7438,68 @@ local function list_dead(q, listing, cursor)
   end)
 end
 
-return function(KEYS, ARGV)
-  local q, status, cursor = queue.open(KEYS[1]), ARGV[1], ARGV[2]
-  local reply = { q.now, '' }
-  local listing = { status = status, left = tonumber(ARGV[3]), is_newest = ARGV[4] == 'newest', reached = cursor }
+-- Returns a text by which ids sort in the order of their enqueues.
+local function sort_key(id)
+  local priority, time, number = string.match(id, '^(%d+)%-(%d+)%-(%d+)$')
+  return priority and string.rep('0', 20 - #time) .. time .. string.rep('0', 20 - #number) .. number .. priority
+end
+
+-- Returns a set of ids as a list in the order of the listing. `last`: the id after which it begins, or nil.
+local function sorted_after(listing, ids, last)
+  local list, order_of = {}, { [last or ''] = last and sort_key(last) }
+  local function is_before(one, other)
+    if listing.is_newest then return order_of[one] > order_of[other] end
+    return order_of[one] < order_of[other]
+  end
+  for id in pairs(ids) do
+    order_of[id] = sort_key(id)
+    if order_of[id] and (not last or is_before(last, id)) then list[#list + 1] = id end
+  end
+  table.sort(list, is_before)
+  return list
+end
+
+-- Lists finished tasks other than dead letters. The summary of a damaged record is empty.
+local function list_finished(q, listing, cursor)
+  local expiry, last = string.match(cursor, '^(%d+) (.+)$')
+  expiry = tonumber(expiry) or finished.next_expiry(q, listing.status, nil, listing.is_newest)
+  local bytes = 0
+  while expiry do
+    for _, id in ipairs(sorted_after(listing, finished.expiring_at(q, listing.status, expiry), last)) do
+      if listing.left == 0 or bytes > ready.BYTES then return false end
+      listing.left, listing.reached = listing.left - 1, expiry .. ' ' .. id
+      local task = tasks.find_finished(q, id)
+      if task and (task.defect or task.status == listing.status and finished.expiry(task) == expiry) then
+        listing.add(id, task.defect and '' or tasks.summary(task))
+        bytes = bytes + #task.payload + #(task.result or '')
+      end
+    end
+    expiry, last = finished.next_expiry(q, listing.status, expiry, listing.is_newest), nil
+  end
+  return true
+end
+
+local BY_STATUS = {
+  queued = list_streams, running = list_streams, delayed = list_due, retrying = list_due, waiting = list_due,
+  dead_lettered = list_dead, succeeded = list_finished, failed = list_finished, cancelled = list_finished, expired = list_finished,
+}
+
+return protocol.operation(function(q, request)
+  local found = {}
+  local listing = { status = request.status, left = request.count, is_newest = request.newest_first, reached = request.after }
   function listing.add(id, summary)
-    reply[#reply + 1] = id
-    reply[#reply + 1] = listing.reached
-    reply[#reply + 1] = summary
+    found[#found + 1] = { id = id, position = listing.reached, summary = protocol.attach(q, summary) }
   end
-  local list = list_streams
-  if status == 'dead_lettered' then list = list_dead end
-  if status == 'delayed' or status == 'retrying' or status == 'waiting' then list = list_due end
-  if not list(q, listing, cursor) then reply[2] = listing.reached end
-  return reply
-end
-end)()
-modules['operations/list_finished'] = (function(...)
--- list_finished.lua: lists finished tasks of one key.
--- KEYS   1 root
--- ARGV   1 status, 2 key (`done:..`, see tasks.lua), 3 cursor of HSCAN
--- Reply  time of the store, next cursor, then for each task: id, empty, summary (see ../tasks.lua), which is empty if the
---        record is damaged
-
-local queue = require('queue')
-local ready = require('ready')
-local tasks = require('tasks')
-
-return function(KEYS, ARGV)
-  local q, status, key, cursor = queue.open(KEYS[1]), ARGV[1], ARGV[2], ARGV[3]
-  local reply, bytes = { q.now, '0' }, 0
-
-  local function add(id, text)
-    local task, is_damaged = tasks.open_finished(q, id, text)
-    bytes = bytes + #text
-    if not is_damaged and not (task and task.status == status) then return end
-    reply[#reply + 1] = id
-    reply[#reply + 1] = ''
-    reply[#reply + 1] = task and tasks.summary(task) or ''
-  end
-
-  local id = string.match(key, ':done:(%d%-%d+%-%d+)$')
-  if id then
-    local text = redis.call('GET', key)
-    if text then add(id, text) end
-    return reply
-  end
-  local count = 1
-  repeat
-    local page = redis.call('HSCAN', key, cursor, 'COUNT', count)
-    cursor = page[1]
-    for i = 1, #page[2], 2 do add(page[2][i], page[2][i + 1]) end
-    -- A page is read with its payloads, so large ones are read one by one.
-    count = 16 * bytes > ready.BYTES and 1 or math.min(2 * count, 128)
-  until cursor == '0' or bytes > ready.BYTES
-  reply[2] = cursor
-  return reply
-end
-end)()
-modules['operations/begin_once'] = (function(...)
--- begin_once.lua: begins work that is done at most once per key.
--- KEYS   1 root
--- ARGV   1 key, 2 entry of the attempt, 3 its worker, 4 number of the run
--- Reply  `begun`, `busy` (another attempt does it), `lost` (the attempt has lost its lease), or `done` and the result
-
-local once = require('once')
-local ready = require('ready')
-local workers = require('workers')
-
-return function(KEYS, ARGV)
-  local q, key, entry, worker, run = { root = KEYS[1] }, unpack(ARGV)
-  if not workers.holds(q, entry, worker) then return { 'lost' } end
-  local work, result = once.read(q, key)
-  if work and work.done then return { 'done', result } end
-  if work and work.entry ~= entry and ready.holder(q, work.entry) then return { 'busy' } end
-  once.write(q, key, entry, run)
-  return { 'begun' }
-end
-end)()
-modules['operations/end_once'] = (function(...)
--- end_once.lua: ends work that is done at most once per key.
--- KEYS   1 root
--- ARGV   1 key, 2 entry of the attempt, 3 its worker, 4 number of the run; if it was done: 5 for how many ms the result
---        is kept, 6 result
--- Reply  1 if the work belonged to this run, else 0
-
-local once = require('once')
-local workers = require('workers')
-
-return function(KEYS, ARGV)
-  local q, key, entry, worker, run, retention, result = { root = KEYS[1] }, unpack(ARGV)
-  local work = once.read(q, key)
-  if not work or work.entry ~= entry or work.run ~= run then return 0 end
-  if work.done then return retention and 1 or 0 end -- an earlier copy of this call
-  if not retention then
-    redis.call('DEL', q.root .. 'once:' .. key)
-    return 1
-  end
-  if not workers.holds(q, entry, worker) then return 0 end
-  once.write(q, key, entry, run, result, retention)
-  return 1
-end
-end)()
-modules['operations/advance'] = (function(...)
--- advance.lua: adds a worker's entry to the history of a workflow, and enqueues tasks. See `AdvanceRequest` in workflows.rs.
--- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 stream entry of the attempt, 3 task id, 4 worker, 5 position and 6 fingerprint of
---        the cursor, 7 number of earlier writes, 8 number of handled signals, 9 the new entry of the history,
---        10 whether there are unreadable signals (1 or 0)
---        11 `append` or `compensate`, then for each task: queue, priority, name, payload, options and how it is enqueued
---          (see enqueue.lua)
---          or `replace`, then the hash of the new payload, a space and that payload, or empty, then
---          the entries to keep, each after its time
--- Reply  1, or 0 if nothing changed
-
-local queue = require('queue')
-local steps = require('steps')
-local tasks = require('tasks')
-local transfers = require('transfers')
-local workers = require('workers')
-local workflows = require('workflows')
-
-local ARGS_PER_TASK = 6
-
-local function enqueue(q, name, priority, task_name, payload, text, how)
-  local step, link, entry
-  if tasks.decode(how).transfer then
-    local transfer = transfers.add(q, name, { 'enqueue', priority, task_name, text, how }, payload)
-    step, link = tasks.decode(text).step, { queue = name, transfer = transfer }
-  else
-    step, link, entry = steps.enqueue(q, name, priority, task_name, payload, text, how)
-  end
-  if entry then workflows.append(q, step[2], entry, true) elseif step then workflows.set_link(q, step, link) end
-end
-
-local function append(q, task, ARGV)
-  workflows.append(q, task.id, ARGV[9], false)
-  for i = 12, #ARGV, ARGS_PER_TASK do enqueue(q, unpack(ARGV, i, i + ARGS_PER_TASK - 1)) end
-end
-
-local function replace(q, task, ARGV)
-  local counters, history = workflows.keys(q, task.id)
-  redis.call('LTRIM', history, ARGV[5], -1)
-  for i = #ARGV, 13, -1 do redis.call('LPUSH', history, ARGV[i]) end
-  redis.call('LPUSH', history, q.now .. ' ' .. ARGV[9])
-  redis.call('HINCRBY', counters, 'generation', 1)
-  if ARGV[12] == '' then return end
-
-  redis.call('HSET', counters, 'continued', 1)
-  task.record.payload_hash, task.new_payload = string.match(ARGV[12], '^(%x+) (.*)$')
-  tasks.update(q, task)
-end
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local task = { entry = ARGV[2], id = ARGV[3], record = {} }
-  if not workers.holds(q, task.entry, ARGV[4]) then return 0 end
-
-  local counters, history = workflows.keys(q, task.id)
-  local stored, generation, last_write, had_unreadable =
-    unpack(redis.call('HMGET', counters, 'writes', 'generation', 'last_write', 'unreadable'))
-  local writes = tonumber(ARGV[7])
-  local digest = redis.sha1hex(writes .. ARGV[9])
-  -- This is a repeated call, unless a failover has given the attempt to two workers and the other one has written.
-  if tonumber(stored or 0) > writes then return last_write == digest and 1 or 0 end
-  local last_read = ARGV[5] ~= '0' and redis.call('LINDEX', history, ARGV[5] - 1)
-  local has_lost_entries = tonumber(stored or 0) < writes or workflows.fingerprint(generation, last_read) ~= ARGV[6]
-  if has_lost_entries then return 0 end
-
-  local is_replacement = ARGV[11] == 'replace'
-  if writes == 0 or ARGV[11] ~= 'append' then tasks.attach(task, tasks.text(q, task.id)) end
-  if ARGV[11] == 'compensate' and task.record.dropped then
-    task.record.dropped = nil
-    tasks.update(q, task)
-  end
-  if writes == 0 then
-    if task.record.cancel then return 0 end
-    workflows.mark(q, task, 'f')
-    workflows.mark(q, task, 'h')
-  end
-
-  redis.call('HSET', counters, 'writes', writes + 1, 'last_write', digest, 'handled', ARGV[8], 'unreadable', ARGV[10])
-  if ARGV[10] == '1' then
-    redis.call('ZADD', q.root .. 'unreadable', 'NX', q.now, task.id)
-  elseif had_unreadable == '1' then
-    redis.call('ZREM', q.root .. 'unreadable', task.id)
-  end
-  if is_replacement then replace(q, task, ARGV) else append(q, task, ARGV) end
-  queue.close(q)
-  return 1
-end
+  local is_complete = BY_STATUS[request.status](q, listing, request.after or '')
+  return { now = q.now, next = not is_complete and listing.reached or nil, tasks = found }
+end)
 end)()
 modules['operations/history'] = (function(...)
 -- history.lua: returns a part of the history of a workflow. See `History` in workflows.rs.
--- KEYS   1 root
--- ARGV   1 task id, 2 position and 3 fingerprint of the cursor
--- Reply  time of the store; the counters `writes`, `wakes` and `signals`; position and fingerprint of the next cursor; 1 if
---        there may be more entries, else 0; a list of the entries, each after its time
+-- Request  id, cursor (position, fingerprint)
+-- Reply    now, writes, wakes, signals, position and fingerprint of the next cursor, has_more. The attachments are the entries.
 
-local queue = require('queue')
+local protocol = require('protocol')
 local ready = require('ready')
 local workflows = require('workflows')
 
@@ -6419,753 +7521,58 @@ local function read(history, position)
   return found, true
 end
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local counters, history = workflows.keys(q, ARGV[1])
+return protocol.operation(function(q, request)
+  local counters, history = workflows.keys(q, request.id)
   local writes, wakes, signals, generation = unpack(redis.call('HMGET', counters, 'writes', 'wakes', 'signals', 'generation'))
-
-  local position = tonumber(ARGV[2])
+  local position = request.cursor.position
   local last = position > 0 and redis.call('LINDEX', history, position - 1)
-  if not last or workflows.fingerprint(generation, last) ~= ARGV[3] then position, last = 0, false end
+  if not last or workflows.fingerprint(generation, last) ~= request.cursor.fingerprint then position, last = 0, false end
 
   local entries, has_more = read(history, position)
+  for i = 1, #entries do protocol.attach(q, entries[i]) end
   return {
-    q.now, tonumber(writes or 0), tonumber(wakes or 0), tonumber(signals or 0),
-    position + #entries, workflows.fingerprint(generation, entries[#entries] or last), has_more and 1 or 0, entries,
+    now = q.now, writes = tonumber(writes or 0), wakes = tonumber(wakes or 0), signals = tonumber(signals or 0),
+    position = position + #entries, fingerprint = workflows.fingerprint(generation, entries[#entries] or last), has_more = has_more,
   }
-end
+end)
 end)()
 modules['operations/steps'] = (function(...)
 -- steps.lua: returns a part of the unfinished steps of a workflow.
--- KEYS   1 root
--- ARGV   1 task id, 2 cursor, first 0
--- Reply  next cursor, or 0; a list with the field and the link of each step (see workflows.lua)
+-- Request  id, cursor (of HSCAN)
+-- Reply    cursor, steps: each with its number, its part if it has many, and the queue and the id of its task
 
-return function(KEYS, ARGV)
-  return redis.call('HSCAN', KEYS[1] .. 'steps:' .. ARGV[1], ARGV[2], 'COUNT', 1000)
-end
-end)()
-modules['operations/cancel_steps'] = (function(...)
--- cancel_steps.lua: cancels a part of the unfinished steps of a workflow.
--- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 task id, 3 cursor, first 0, 4 reason, 5 whether workflows end without compensation
---        (1 or 0), 6 `all`, or the numbers of the steps, separated by spaces, 7 stream entry and 8 worker of the attempt
--- Reply  next cursor, or 0; then the name of each peer that has new transfers (see transfers.lua)
-
-local queue = require('queue')
-local steps = require('steps')
-local workers = require('workers')
+local protocol = require('protocol')
 local workflows = require('workflows')
 
--- Returns the next cursor, and the fields and links of some steps that include the wanted ones. A few steps with one task each
--- are read directly, so that cancelling them does not cost more in a wide workflow.
-local function read_links(q, id, cursor, numbers)
-  local key = q.root .. 'steps:' .. id
-  local is_direct = cursor == '0' and numbers[1] ~= 'all' and #numbers <= queue.BATCH
-  local links = {}
-  for _, number in ipairs(is_direct and numbers or {}) do
-    local link = redis.call('HGET', key, number)
-    if link then
-      links[#links + 1] = number
-      links[#links + 1] = link
-    elseif redis.call('HEXISTS', q.root .. 'flow:' .. id, 'open:' .. number) == 1 then
-      is_direct = false
-    end
-  end
-  if is_direct then return '0', links end
-  return unpack(redis.call('HSCAN', key, cursor, 'COUNT', queue.BATCH))
-end
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  if not workers.holds(q, ARGV[7], ARGV[8]) then return { '0' } end
-
-  local id = ARGV[2]
-  local cancel = { ARGV[4], ARGV[5] == '1' }
-  local wanted = {}
-  local numbers = {}
-  for number in string.gmatch(ARGV[6], '%S+') do
-    wanted[number] = true
-    numbers[#numbers + 1] = number
-  end
-
-  local cursor, links = read_links(q, id, ARGV[3], numbers)
+return protocol.operation(function(q, request)
+  local cursor, links = unpack(redis.call('HSCAN', q.root .. 'steps:' .. request.id, request.cursor, 'COUNT', 1000))
+  local found = {}
   for i = 1, #links, 2 do
-    local step = workflows.step_at(q, id, links[i])
-    if wanted.all or wanted[tostring(step[3])] then steps.cancel(q, step, cjson.decode(links[i + 1]), cancel) end
+    local step, link = workflows.step_at(q, request.id, links[i]), cjson.decode(links[i + 1])
+    -- There is no id until the transfer that enqueues the task has been exchanged.
+    if link.id then found[#found + 1] = { number = step[3], part = step[4], queue = link.queue, id = link.id } end
   end
-  queue.close(q)
-
-  local reply = { cursor }
-  for peer in pairs(q.peers or {}) do reply[#reply + 1] = peer end
-  return reply
-end
+  return { cursor = cursor, steps = found }
+end)
 end)()
-modules['operations/signal'] = (function(...)
--- signal.lua: sends a signal to a workflow.
--- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 task id, 3 a random text that identifies the call, 4 the entry for the history
--- Reply  `stored`, `too_many`, `not_found`, or the status of a finished task
+modules['operations/with_unreadable_signals'] = (function(...)
+-- with_unreadable_signals.lua: returns workflows that have unreadable signals. See ../workflows.lua.
+-- Request  limit
+-- Reply    ids
 
+local protocol = require('protocol')
 local queue = require('queue')
-local signals = require('signals')
-local tasks = require('tasks')
 
-local DEDUPLICATION_TTL = 600000
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local sent = q.root .. 'sent:' .. ARGV[3]
-  -- A repeated call writes, too, so that WAIT covers the first one.
-  if redis.call('PEXPIRE', sent, DEDUPLICATION_TTL) == 1 then return 'stored' end
-
-  local outcome = signals.send(q, tasks.find(q, ARGV[2]), ARGV[4])
-  if outcome == 'stored' then redis.call('SET', sent, 1, 'PX', DEDUPLICATION_TTL) end
-  queue.close(q)
-  return outcome
-end
+return protocol.operation(function(q, request)
+  return { ids = redis.call('ZRANGEBYSCORE', q.root .. 'unreadable', '-inf', '+inf', 'LIMIT', 0, queue.digits(request.limit)) }
+end)
 end)()
-modules['operations/pause'] = (function(...)
--- pause.lua: pauses or resumes a queue. A paused queue accepts tasks, and delivers none. A resume also releases all
--- holds.
--- KEYS   1 root
--- ARGV   1 `pause` or `resume`, 2 target, 3 actor and 4 reason for the audit log
--- Reply  1, or 0 if the queue was in this state before
+modules['operations/queue_status'] = (function(...)
+-- queue_status.lua: returns the counts and waiting times of a queue.
+-- Reply    counts (queued, running, dead_letters, and the counters of ../queue.lua), oldest_ready, next_due (the time until then)
 
 local config = require('limits/config')
-local holds = require('limits/holds')
-local limits = require('limits')
-local queue = require('queue')
-local ready = require('ready')
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local is_pause = ARGV[1] == 'pause'
-  local all = config.read(q)
-  if is_pause == (all.paused ~= nil) and (is_pause or not holds.any(q)) then return 0 end
-  all.paused = is_pause and { q.now, ARGV[3], ARGV[4] } or nil
-  if not is_pause then limits.release_holds(q) end
-  config.write(q)
-  queue.audit(q, ARGV[1], ARGV[2], 0, { ARGV[3], ARGV[4] })
-  if not is_pause then
-    queue.notify(q)
-    if redis.call('EXISTS', q.root .. 'timers', q.root .. 'p' .. ready.RESUMED) > 0 then queue.notify_resumptions(q) end
-  end
-  queue.close(q)
-  return 1
-end
-end)()
-modules['operations/set_limits'] = (function(...)
--- set_limits.lua: changes limits. Running tasks continue, and count.
--- KEYS   1 root
--- ARGV   1 target (empty: nothing for the audit log), 2 actor and 3 reason, then for each limit: `depth`,
---        `concurrency`, `rate`, `set`, `declared`, `set_rate`, `declared_rate` or `groups`, the task name (empty for the
---        first three), and the limit (-1: unlimited, empty: none of this kind; a rate: starts, seconds and burst; for
---        groups: a concurrency limit and a rate)
-
-local config = require('limits/config')
-local eligible = require('limits/eligible')
-local limits = require('limits')
-local parked = require('limits/parked')
-local permits = require('limits/permits')
-local queue = require('queue')
-local round_robin = require('limits/round_robin')
-
-local UNLIMITED_GROUPS = '0 0 0 0'
-
--- Parses a limit and stores it in a table. Returns whether it differs from the former one.
-local function assign(target, key, text)
-  local numbers = {}
-  for number in string.gmatch(text, '%-?%d+') do numbers[#numbers + 1] = tonumber(number) end
-  local before = target[key]
-  target[key] = numbers[2] and numbers or numbers[1]
-  return cjson.encode({ target[key] }) ~= cjson.encode({ before })
-end
-
--- Changes a limit of the queue. Returns whether it has changed, and whether running tasks need permits now.
-local function set_for_queue(q, field, text)
-  local all = config.read(q)
-  local had_limit = all[field]
-  local has_changed = assign(all, field, text)
-  return has_changed, field == 'concurrency' and all[field] and not had_limit
-end
-
--- The same for a limit of a task name.
-local function set_for_name(q, field, name, text)
-  local all = config.read(q)
-  local had_limit = config.concurrency_of(q, name)
-  -- Groups with parked tasks lose their limits, but are still served round-robin. Workers repeat this declaration.
-  if field == 'groups' and text == '' and round_robin.count(q, name) > 0 then text = UNLIMITED_GROUPS end
-
-  all[field] = all[field] or {}
-  local has_changed = assign(all[field], name, text)
-  local limits_groups = field == 'groups' and has_changed and text ~= '' and all.groups[name][1] > 0
-  return has_changed, limits_groups or config.concurrency_of(q, name) and not had_limit
-end
-
--- Changes the configuration in memory. Returns what has changed.
-local function apply_changes(q, ARGV)
-  local changes = { names = {}, names_with_new_groups = {} }
-  for i = 4, #ARGV, 3 do
-    local field, name, text = unpack(ARGV, i, i + 2)
-    local has_changed, needs_permits
-    if name == '' then
-      has_changed, needs_permits = set_for_queue(q, field, text)
-    else
-      has_changed, needs_permits = set_for_name(q, field, name, text)
-      table.insert(changes.names, name)
-      if field == 'groups' and has_changed then table.insert(changes.names_with_new_groups, name) end
-    end
-    changes.any = changes.any or has_changed
-    changes.needs_permits = changes.needs_permits or needs_permits
-  end
-  return changes
-end
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local all = config.read(q)
-  local changes = apply_changes(q, ARGV)
-  if not changes.any then return end
-
-  if changes.needs_permits then permits.begin_backfill(q) end
-  for _, name in ipairs(changes.names) do
-    if not all.has_parked and not config.concurrency_of(q, name) and parked.count(q, name) > 0 then all.has_parked = true end
-  end
-  config.write(q)
-
-  limits.backfill(q)
-  for _, name in ipairs(changes.names_with_new_groups) do round_robin.rescore_blocked(q, name) end
-  for _, name in ipairs(changes.names) do
-    if not config.concurrency_of(q, name) then permits.clear(q, name) end
-    eligible.invalidate(q, name)
-  end
-
-  if ARGV[1] ~= '' then queue.audit(q, 'set_limits', ARGV[1], 0, { ARGV[2], ARGV[3] }) end
-  queue.notify(q)
-  queue.close(q)
-end
-end)()
-modules['operations/get_limits'] = (function(...)
--- get_limits.lua: returns the limits of a queue and whether it is paused.
--- KEYS   1 root
--- ARGV   1 number of groups to return for each name
--- Reply  the configuration (JSON, see ../limits/config.lua), the held groups (see ../order.lua), then for each limited
---        name: the name, the number of running tasks, the number of parked tasks without a group, the number of groups with
---        parked tasks, and a list of the largest groups: group, number of parked tasks, and the end of its hold or 0
-
-local config = require('limits/config')
-local eligible = require('limits/eligible')
-local holds = require('limits/holds')
-local order = require('order')
-local parked = require('limits/parked')
-local permits = require('limits/permits')
-local queue = require('queue')
-local round_robin = require('limits/round_robin')
-
-local function largest_groups(q, name, count)
-  local largest = round_robin.largest(q, name, count)
-  local list = {}
-  for i = 1, #largest, 2 do
-    local held_until = holds.group_until(q, name, largest[i])
-    table.insert(list, largest[i])
-    table.insert(list, tonumber(largest[i + 1]))
-    table.insert(list, held_until > q.now and held_until or 0)
-  end
-  return list
-end
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  holds.drop_ended(q)
-  local names = config.names(q)
-  for _, name in ipairs(eligible.names(q)) do names[name] = true end
-
-  local reply = { cjson.encode(config.read(q)), order.held_groups(q, ARGV[1]) }
-  for name in pairs(names) do
-    table.insert(reply, name)
-    table.insert(reply, permits.count(q, name))
-    table.insert(reply, parked.count(q, name))
-    table.insert(reply, round_robin.count(q, name))
-    table.insert(reply, largest_groups(q, name, ARGV[1]))
-  end
-  return reply
-end
-end)()
-modules['operations/heartbeat'] = (function(...)
--- heartbeat.lua: sends the heartbeat of a worker to one of its queues.
--- KEYS   1 root
--- ARGV   1 the worker if it owns tasks of the queue, or empty, 2 heartbeat timeout in ms, 3 `peers` on a cluster, or empty
--- Reply  time of the server, then the peers with which this worker exchanges transfers now (see transfers.lua)
---
---   exchanged   exists for a second after a worker got the peers, so that not every worker exchanges
-
-local queue = require('queue')
-local workers = require('workers')
-
--- Returns the queue's peers to one worker in each second, and an empty list to the others.
-local function lock_peers(q)
-  local peers = redis.call('HKEYS', q.root .. 'peers')
-  if not peers[1] or not redis.call('SET', q.root .. 'exchanged', 1, 'NX', 'PX', 1000) then return {} end
-  queue.record_time(q)
-  return peers
-end
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  if ARGV[1] ~= '' then workers.heartbeat(q, ARGV[1], ARGV[2]) end
-  return { q.now, ARGV[3] == 'peers' and lock_peers(q) or {} }
-end
-end)()
-modules['operations/register_worker'] = (function(...)
--- register_worker.lua: adds a worker to the registry, or renews its entry. The keys belong to no queue.
--- KEYS   1 root, `dtq:{@fleet}:`
--- ARGV   1 bound of the event stream, 2 worker, 3 for how many ms the heartbeat counts, 4 description (JSON),
---        5 version, 6 bound of the list of versions
--- Reply  time of the store
---
---   alive     sorted set: workers by the time at which their heartbeat expires
---   workers   hash, by worker: `<started> <ms for which a heartbeat counts> <description>`
---   versions  list, oldest first: `<time> <version>` for each start of a version
---   events    stream: `worker_started` or `worker_stopped`, and the worker
-
-local queue = require('queue')
-
--- Removes workers whose heartbeat expired.
-local function remove_expired(q)
-  local gone = redis.call('ZRANGEBYSCORE', q.root .. 'alive', '-inf', q.now, 'LIMIT', 0, queue.BATCH)
-  if not gone[1] then return end
-  redis.call('HDEL', q.root .. 'workers', unpack(gone))
-  redis.call('ZREM', q.root .. 'alive', unpack(gone))
-end
-
--- Records the start of a new worker's version, unless it is the latest one or another live worker has it.
-local function record_version(q, worker, version, kept)
-  local key = q.root .. 'versions'
-  if version == '' or string.match(redis.call('LINDEX', key, -1) or '', ' (.*)$') == version then return end
-  for _, other in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'alive', '(' .. q.now, '+inf')) do
-    local text = other ~= worker and redis.call('HGET', q.root .. 'workers', other)
-    if text and cjson.decode(string.match(text, '{.*')).version == version then return end
-  end
-  redis.call('RPUSH', key, q.now .. ' ' .. version)
-  redis.call('LTRIM', key, -kept, -1)
-end
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local worker = ARGV[2]
-  local before = redis.call('HGET', q.root .. 'workers', worker)
-  local started = before and string.match(before, '^%d+') or q.now
-  local text = started .. ' ' .. ARGV[3] .. ' ' .. ARGV[4]
-  if text ~= before then redis.call('HSET', q.root .. 'workers', worker, text) end
-  redis.call('ZADD', q.root .. 'alive', q.now + ARGV[3], worker)
-  if not before then
-    queue.event(q, 'worker_started', worker, 1)
-    remove_expired(q)
-    record_version(q, worker, ARGV[5], ARGV[6])
-  end
-  queue.close(q)
-  return q.now
-end
-end)()
-modules['operations/deregister_worker'] = (function(...)
--- deregister_worker.lua: removes a worker that stops.
--- KEYS   1 root, `dtq:{@fleet}:`
--- ARGV   1 bound of the event stream, 2 worker
-
-local queue = require('queue')
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  redis.call('ZREM', q.root .. 'alive', ARGV[2])
-  if redis.call('HDEL', q.root .. 'workers', ARGV[2]) == 1 then queue.event(q, 'worker_stopped', ARGV[2], 1) end
-  queue.close(q)
-end
-end)()
-modules['operations/workers'] = (function(...)
--- workers.lua: returns the workers with a current heartbeat.
--- KEYS   1 root, `dtq:{@fleet}:`
--- Reply  for each worker: its id, and `<started> <latest heartbeat> <description>` (see register_worker.lua)
-
-local queue = require('queue')
-
-return function(KEYS)
-  local q = queue.open(KEYS[1])
-  local reply = {}
-  local alive = redis.call('ZRANGEBYSCORE', q.root .. 'alive', '(' .. q.now, '+inf', 'WITHSCORES')
-  for i = 1, #alive, 2 do
-    local text = redis.call('HGET', q.root .. 'workers', alive[i])
-    local started, counts, description = string.match(text or '', '^(%d+) (%d+) (.*)$')
-    -- After the clock was set back, a heartbeat may be in the future. It counts only if it is less than its timeout ahead.
-    if started and alive[i + 1] - counts < q.now + counts then
-      reply[#reply + 1] = alive[i]
-      reply[#reply + 1] = started .. ' ' .. alive[i + 1] - counts .. ' ' .. description
-    end
-  end
-  return reply
-end
-end)()
-modules['operations/declare_schedules'] = (function(...)
--- declare_schedules.lua: declares the schedules of a worker's code.
--- KEYS   1 root
--- ARGV   1 stamp that the first declaration of this worker returned, or empty, then for each schedule: name, whether
---        runs are skipped while the last task is unfinished (1 or 0), definition
--- Reply  stamp, then for each schedule: `current`, `new`, `outdated` (a worker that started later declares another
---        one), `taken` (a client made one of this name), or `full`
-
-local queue = require('queue')
-local schedules = require('schedules')
-
-local function declare(q, stamp, name, skips_overlaps, definition)
-  local schedule = schedules.read(q, name)
-  if not schedule and schedules.is_full(q) then return 'full' end
-  if schedule and schedule.origin ~= 'code' then return 'taken' end
-  local differs = schedule and not schedules.is_defined_as(schedule, skips_overlaps, definition)
-  if differs and stamp <= schedule.stamp and q.now < schedule.declared_until then return 'outdated' end
-  local answer = schedule and 'current' or 'new'
-  if not schedule then
-    schedule = schedules.new(q, 'code', skips_overlaps, definition)
-    schedules.restart(q, name, schedule)
-  elseif differs then
-    schedules.restart(q, name, schedule)
-  elseif schedule.left then
-    schedules.set_next_check(q, name, not schedule.paused and (schedule.next or q.now) or nil) -- Runs since then were missed.
-  end
-  schedule.skips_overlaps, schedule.definition = skips_overlaps, definition -- This also repairs a damaged payload.
-  schedule.left = nil
-  schedule.stamp = math.max(schedule.stamp or 0, stamp)
-  schedule.declared_until = math.max(schedule.declared_until or 0, q.now + schedules.DECLARATION_TTL)
-  schedules.write(q, name, schedule)
-  return answer
-end
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local stamp = tonumber(ARGV[1]) or q.now
-  local reply = { stamp }
-  for i = 2, #ARGV, 3 do reply[#reply + 1] = declare(q, stamp, ARGV[i], ARGV[i + 1] == '1', ARGV[i + 2]) end
-  queue.record_time(q)
-  queue.close(q)
-  return reply
-end
-end)()
-modules['operations/change_schedule'] = (function(...)
--- change_schedule.lua: adds, changes, pauses, resumes or removes a schedule.
--- KEYS   1 root
--- ARGV   1 action, 2 name, 3 target, 4 actor and 5 reason for the audit log; to add or change: 6 whether runs are
---        skipped while the last task is unfinished (1 or 0), 7 definition
--- Reply  `done`, `not_found`, `exists`, `in_code` (declared by workers), or `full`
-
-local queue = require('queue')
-local schedules = require('schedules')
-
-local actions = {}
-
-local function is_same(schedule, skips_overlaps, definition)
-  return schedule.origin == 'client' and schedules.is_defined_as(schedule, skips_overlaps, definition)
-end
-
-function actions.add_schedule(q, name, schedule, in_code, skips_overlaps, definition)
-  if schedule and schedule.origin == 'client' then
-    return is_same(schedule, skips_overlaps, definition) and 'unchanged' or 'exists'
-  end
-  if in_code then return 'exists' end
-  if not schedule and schedules.is_full(q) then return 'full' end
-  local new = schedules.new(q, 'client', skips_overlaps, definition)
-  new.paused = schedule ~= nil and schedule.paused
-  schedules.restart(q, name, new)
-  schedules.write(q, name, new)
-end
-
-function actions.change_schedule(q, name, schedule, in_code, skips_overlaps, definition)
-  if in_code then return 'in_code' end
-  if is_same(schedule, skips_overlaps, definition) then return 'unchanged' end
-  schedule.origin, schedule.left, schedule.skips_overlaps, schedule.definition = 'client', nil, skips_overlaps, definition
-  schedules.restart(q, name, schedule)
-  schedules.write(q, name, schedule)
-end
-
-function actions.pause_schedule(q, name, schedule)
-  if schedule.paused then return 'unchanged' end
-  schedule.paused, schedule.revision = true, schedule.revision + 1
-  if not schedule.left then schedules.set_next_check(q, name, nil) end
-  schedules.write(q, name, schedule)
-end
-
-function actions.resume_schedule(q, name, schedule)
-  if not schedule.paused then return 'unchanged' end
-  schedule.paused = false
-  if not schedule.left then schedules.restart(q, name, schedule) end
-  schedules.write(q, name, schedule)
-end
-
-function actions.remove_schedule(q, name, _, in_code)
-  if in_code then return 'in_code' end
-  schedules.remove(q, name)
-end
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local action = ARGV[1]
-  local name = ARGV[2]
-  local schedule, text = schedules.read(q, name)
-  -- A schedule that no worker declares any more can be replaced, but keeps its pause.
-  local in_code = schedule and schedule.origin == 'code' and q.now < schedule.declared_until
-  local needs_no_schedule = action == 'add_schedule' or action == 'remove_schedule' and text
-  if not schedule and not needs_no_schedule then return 'not_found' end
-  local refusal = actions[action](q, name, schedule, in_code, ARGV[6] == '1', ARGV[7])
-  if refusal == 'unchanged' then return 'done' end
-  if refusal then return refusal end
-  queue.audit(q, action, ARGV[3], 0, { ARGV[4], ARGV[5] })
-  queue.close(q)
-  return 'done'
-end
-end)()
-modules['operations/run_schedule'] = (function(...)
--- run_schedule.lua: enqueues the tasks of a schedule's due runs, and stores the time of its next run.
--- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 name, 3 revision and 4 time of the next run for which this was computed, 5
---        time of the next run after these, 6 time of the latest of these runs, 7 number of missed runs before these, 8
---        number of tasks, 9 priority, 10 task name, 11 payload, 12 options (JSON, or empty). If a person asked for it:
---        13 target, 14 actor and 15 reason for the audit log; then 5 changes nothing. Times are in ms, or empty.
--- Reply  `done` and the ids of the tasks, `skipped` (the last task is unfinished), or `outdated` (the schedule has
---        changed)
-
-local config = require('limits/config')
-local queue = require('queue')
-local schedules = require('schedules')
-local tasks = require('tasks')
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local name = ARGV[2]
-  local count = tonumber(ARGV[8])
-  local is_manual = ARGV[13] ~= nil
-  local schedule = schedules.read(q, name)
-  if not schedule or schedule.revision ~= tonumber(ARGV[3]) or schedule.next ~= tonumber(ARGV[4]) then return { 'outdated' } end
-  local is_paused = config.read(q).paused
-  if not is_manual and (is_paused or schedule.paused or schedule.left) then return { 'outdated' } end
-
-  schedule.skipped = schedule.skipped + ARGV[7]
-  local reply = { 'done' }
-  local may_skip = count > 0 and not is_manual and schedule.skips_overlaps
-  if may_skip and schedule.last_task and tasks.find_unfinished(q, schedule.last_task) then
-    reply[1], schedule.skipped = 'skipped', schedule.skipped + 1
-  else
-    local options = ARGV[12] ~= '' and ARGV[12] or nil
-    for _ = 1, count do
-      schedule.last_task = tasks.add_entry(q, ARGV[9], ARGV[10], ARGV[11], tasks.decode(ARGV[12]), options)
-      schedule.runs = schedule.runs + 1
-      reply[#reply + 1] = schedule.last_task
-      queue.event(q, 'queued', schedule.last_task, 1)
-    end
-    if count > 0 and not is_paused then queue.notify(q) end
-    schedule.last = tonumber(ARGV[6]) or schedule.last
-  end
-  if is_manual then
-    queue.audit(q, 'run_schedule', ARGV[13], count, { ARGV[14], ARGV[15] })
-  else
-    schedule.next = tonumber(ARGV[5])
-    schedules.set_next_check(q, name, schedule.next)
-  end
-  schedules.write(q, name, schedule)
-  queue.close(q)
-  return reply
-end
-end)()
-modules['operations/schedules'] = (function(...)
--- schedules.lua: returns the schedules of a queue.
--- KEYS   1 root
--- Reply  time of the store, then name and text of each schedule (see ../schedules.lua)
-
-local queue = require('queue')
-
-return function(KEYS)
-  local q = queue.open(KEYS[1])
-  return { q.now, unpack(redis.call('HGETALL', q.root .. 'schedules')) }
-end
-end)()
-modules['operations/relay'] = (function(...)
--- relay.lua: applies the rows of an outbox that have no receipt.
--- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 retention of a receipt in ms, then the rows. Each is its token, its order key
---        or empty, and one of:
---          `task`, priority, name, options, how it is enqueued (see enqueue.lua), payload
---          `signal`, the workflow, the entry for its history, its age in ms. The workflow is JSON: its `id`, or its `names`
---            and its `key`.
---          `unknown`, for a row that is only checked for its receipt
--- Reply  a text. Its first line is `new` if the queue was empty so far, else empty. Then follows a line for each row:
---          repeated <age>   the row has a receipt of this age in ms
---          task <reply>     see enqueue.lua
---          signal <reply>   see signal.lua
---          unknown row      it has no receipt
---
---   receipts          sorted set: the tokens of rows, by the time at which they were applied. It has no time to live, because a
---                     server with a `volatile-*` policy would evict it.
---   released:<token>  string: the same time, after the receipt was released
---   relayed           string: the time of the latest call
-
-local create = require('create')
-local keys = require('keys')
-local queue = require('queue')
-local signals = require('signals')
-local tasks = require('tasks')
-
--- Each kind of row has a number of arguments, and a function that returns its reply and whether it is accepted.
-local kinds = { task = { arguments = 5 }, signal = { arguments = 3 }, unknown = { arguments = 0 } }
-
-function kinds.task.apply(q, priority, name, text, how, payload)
-  local reply, is_new, due_time = create.enqueue(q, priority, name, payload, tasks.decode(text), text, how)
-  if is_new and not due_time then queue.notify(q) end
-  return reply, not string.find(reply, '^unique ')
-end
-
-local function find_workflow(q, workflow)
-  if workflow.id then return tasks.find(q, workflow.id) end
-  for _, name in ipairs(workflow.names) do
-    local task = keys.find(q, name, workflow.key)
-    if task then return task end
-  end
-end
-
-function kinds.signal.apply(q, workflow, entry, age)
-  local reply = signals.send(q, find_workflow(q, cjson.decode(workflow)), entry, math.max(0, q.now - age))
-  return reply, reply ~= 'not_found' and reply ~= 'too_many'
-end
-
-function kinds.unknown.apply()
-  return 'row', false
-end
-
--- Returns the age of a receipt in ms, or nil if there is none.
-local function receipt_age(call, token, retention)
-  local applied_at = redis.call('ZSCORE', call.root .. 'receipts', token) or redis.call('GET', call.root .. 'released:' .. token)
-  local age = applied_at and call.now - applied_at
-  if not age or age >= retention then return nil end
-  if age >= 0 then return age end
-  -- The clock was set back.
-  redis.call('ZADD', call.root .. 'receipts', call.now_text, token)
-  return 0
-end
-
--- Applies the row whose token is at this position, and returns its line of the reply. Each row is complete before its receipt is
--- written, because an error in a later row does not undo it.
-local function relay(call, ARGV, at)
-  local age = receipt_age(call, ARGV[at], tonumber(ARGV[2]))
-  if age then return string.format('repeated %.0f', age) end
-
-  local order_key = ARGV[at + 1]
-  local name = call.refused[order_key] and 'unknown' or ARGV[at + 2]
-  local q = queue.open(call.root, ARGV[1])
-  local reply, is_accepted = kinds[name].apply(q, unpack(ARGV, at + 3, at + 2 + kinds[name].arguments))
-  queue.close(q)
-  if is_accepted then
-    redis.call('ZADD', call.root .. 'receipts', call.now_text, ARGV[at])
-  elseif order_key ~= '' then
-    call.refused[order_key] = true
-  end
-  return name .. ' ' .. reply
-end
-
-local function delete_expired_receipts(call, retention)
-  local key = call.root .. 'receipts'
-  local expired = redis.call('ZRANGEBYSCORE', key, '-inf', call.now - retention, 'LIMIT', 0, queue.BATCH)
-  if expired[1] then redis.call('ZREM', key, unpack(expired)) end
-end
-
-return function(KEYS, ARGV)
-  local call = queue.open(KEYS[1])
-  -- A repeated call writes, too, so that WAIT covers the first one.
-  redis.call('SET', call.root .. 'relayed', call.now_text, 'PX', 60000)
-  delete_expired_receipts(call, ARGV[2])
-
-  local lines = { redis.call('EXISTS', call.root .. 'priorities') == 1 and '' or 'new' }
-  local at = 3
-  call.refused = {}
-  while ARGV[at] do
-    lines[#lines + 1] = relay(call, ARGV, at)
-    at = at + 3 + kinds[ARGV[at + 2]].arguments
-  end
-  return table.concat(lines, '\n')
-end
-end)()
-modules['operations/release_receipts'] = (function(...)
--- release_receipts.lua: shortens the retention of receipts (see relay.lua).
--- KEYS   1 root
--- ARGV   1 the retention in ms, then the tokens
-
-return function(KEYS, ARGV)
-  local receipts = KEYS[1] .. 'receipts'
-  for i = 2, #ARGV do
-    local applied_at = redis.call('ZSCORE', receipts, ARGV[i])
-    if applied_at then
-      redis.call('SET', KEYS[1] .. 'released:' .. ARGV[i], applied_at, 'PX', ARGV[1])
-      redis.call('ZREM', receipts, ARGV[i])
-    end
-  end
-end
-end)()
-modules['operations/report_relay'] = (function(...)
--- report_relay.lua: stores or removes the report of a relay, and deletes the expired ones.
--- KEYS   1 root, `dtq:{@fleet}:`
--- ARGV   1 time to live of a report in ms, 2 id of the relay, 3 its report as JSON, or empty
---
---   relays   hash by id: the time of the report, a space, and the report
-
-local queue = require('queue')
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local key = q.root .. 'relays'
-  local fields = redis.call('HGETALL', key)
-  for i = 1, #fields, 2 do
-    local has_expired = math.abs(q.now - string.match(fields[i + 1], '^%d+')) >= tonumber(ARGV[1])
-    if has_expired or fields[i] == ARGV[2] then redis.call('HDEL', key, fields[i]) end
-  end
-  if ARGV[3] ~= '' then
-    redis.call('HSET', key, ARGV[2], q.now_text .. ' ' .. ARGV[3])
-    redis.call('PEXPIRE', key, ARGV[1])
-  end
-end
-end)()
-modules['operations/relays'] = (function(...)
--- relays.lua: returns the current reports of relays (see report_relay.lua).
--- KEYS   1 root, `dtq:{@fleet}:`
--- ARGV   1 time to live of a report in ms
--- Reply  the reports as JSON
-
-local queue = require('queue')
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local reply = {}
-  for _, text in ipairs(redis.call('HVALS', q.root .. 'relays')) do
-    local time, report = string.match(text, '^(%d+) (.*)$')
-    -- After the clock was set back, a report may be in the future.
-    if math.abs(q.now - time) < tonumber(ARGV[1]) then reply[#reply + 1] = report end
-  end
-  return reply
-end
-end)()
-modules['operations/identity'] = (function(...)
--- identity.lua: returns the id by which outboxes know this store.
--- KEYS   1 root, `dtq:{@fleet}:`
--- ARGV   1 the id to take if the store has none
---
---   identity   string
-
-return function(KEYS, ARGV)
-  local id = redis.call('GET', KEYS[1] .. 'identity')
-  if not id then redis.call('SET', KEYS[1] .. 'identity', ARGV[1]) end
-  return id or ARGV[1]
-end
-end)()
-modules['operations/oldest_ready'] = (function(...)
--- oldest_ready.lua: returns since when the oldest ready task is ready.
--- KEYS   1 root
--- Reply  time in ms, or nil
-
-local config = require('limits/config')
+local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
@@ -7196,10 +7603,9 @@ local function first_ready(q, priority)
   return first_between(stream, '(' .. group['last-delivered-id'], '+')
 end
 
-return function(KEYS)
-  local q = queue.open(KEYS[1])
+local function oldest_ready(q, priorities)
   local oldest
-  for priority in string.gmatch(redis.call('GET', q.root .. 'priorities') or '', '%d+') do
+  for priority in string.gmatch(priorities, '%d+') do
     local first = first_ready(q, priority)
     if first then
       oldest = math.min(oldest or math.huge, tasks.ready_since(tasks.open(priority .. '-' .. first[1], first[2])))
@@ -7207,399 +7613,161 @@ return function(KEYS)
   end
   return oldest
 end
+
+return protocol.operation(function(q)
+  local priorities, next_due = unpack(redis.call('MGET', q.root .. 'priorities', q.root .. 'next'))
+  local counts = { dead_letters = redis.call('XLEN', q.root .. 'dead') }
+  counts.queued, counts.running = ready.count(q, priorities or '')
+  for name, count in pairs(queue.read_hash(q.root .. 'counters')) do counts[name] = tonumber(count) end
+  return {
+    counts = counts,
+    oldest_ready = counts.queued > 0 and oldest_ready(q, priorities) or nil,
+    next_due = tonumber(next_due) and math.max(0, math.floor(next_due - q.now)),
+  }
+end)
 end)()
-modules['operations/add_to_series'] = (function(...)
--- add_to_series.lua: merges numbers into the current points of series.
--- KEYS   1 root
--- ARGV   1 how many numbers are maxima and not sums, then for each series: span, its step in ms, its number of points,
---        task name or empty, numbers (JSON)
+modules['operations/limits'] = (function(...)
+-- limits.lua: returns the limits of a queue and whether it is paused.
+-- Request  groups (how many to list)
+-- Reply    the fields of `QueueLimits`. Limits have the form of ../limits/config.lua.
 
+local config = require('limits/config')
+local eligible = require('limits/eligible')
+local holds = require('limits/holds')
+local order = require('order')
+local parked = require('limits/parked')
+local permits = require('limits/permits')
+local protocol = require('protocol')
+local ready = require('ready')
+local round_robin = require('limits/round_robin')
+
+local function largest_groups(q, name, count)
+  local largest = round_robin.largest(q, name, count)
+  local list = {}
+  for i = 1, #largest, 2 do
+    local held = holds.group_until(q, name, largest[i])
+    list[#list + 1] = { group = largest[i], queued = tonumber(largest[i + 1]), rate_limited_until = held > q.now and held or nil }
+  end
+  return list
+end
+
+local function of_task(q, name, groups)
+  local function own(field) return (config.read(q)[field] or {})[name] end
+  return {
+    task = name, declared_concurrency = own('declared'), concurrency_override = own('set'),
+    declared_rate = own('declared_rate'), rate_override = own('set_rate'), groups = own('groups'),
+    rate_limited_until = own('held'), running = permits.count(q, name), throttled = parked.count(q, name),
+    queued_groups = round_robin.count(q, name), busiest_groups = largest_groups(q, name, groups),
+  }
+end
+
+return protocol.operation(function(q, request)
+  holds.drop_ended(q)
+  local all = config.read(q)
+  local reply = { paused = all.paused, max_depth = all.depth, concurrency = all.concurrency, rate = all.rate, tasks = {} }
+  reply.depth, reply.running = ready.depth(q, redis.call('GET', q.root .. 'priorities') or '')
+  reply.held_group_count, reply.held_groups = order.held_groups(q, request.groups)
+
+  local names = config.names(q)
+  for _, name in ipairs(eligible.names(q)) do names[name] = true end
+  for name in pairs(names) do table.insert(reply.tasks, of_task(q, name, request.groups)) end
+  return reply
+end)
+end)()
+modules['operations/schedules'] = (function(...)
+-- schedules.lua: returns the schedules of a queue.
+-- Reply    now, schedules: each with its name and text (attached, see ../schedules.lua)
+
+local protocol = require('protocol')
 local queue = require('queue')
-local series = require('series')
 
-local function merge(text, more, maxima)
-  local numbers = cjson.decode(text)
-  for i, number in ipairs(cjson.decode(more)) do
-    local before = numbers[i] or 0
-    numbers[i] = i <= maxima and math.max(before, number) or before + number
+return protocol.operation(function(q)
+  local found = {}
+  for name, text in pairs(queue.read_hash(q.root .. 'schedules')) do
+    found[#found + 1] = { name = name, text = protocol.attach(q, text) }
   end
-  return cjson.encode(numbers)
-end
+  return { now = q.now, schedules = found }
+end)
+end)()
+modules['operations/fleet'] = (function(...)
+-- fleet.lua: returns the contents of the registry. See ../registry.lua.
+-- Reply    workers, relays, versions
 
--- Lists a task name that has a new point, and removes the names whose points have left the span.
-local function list_name(key, name, start, length)
-  redis.call('ZADD', key, start, name)
-  redis.call('ZREMRANGEBYSCORE', key, '-inf', start - length)
-  redis.call('PEXPIRE', key, length)
-end
+local protocol = require('protocol')
+local registry = require('registry')
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  for i = 2, #ARGV, 5 do
-    local span, step, points, name, numbers = unpack(ARGV, i, i + 4)
-    local key, start, field = series.key(q, span, name), series.locate(q, step, points, 0)
-    local before = string.match(redis.call('HGET', key, field) or '', '^' .. start .. ' (.*)$')
-    redis.call('HSET', key, field, start .. ' ' .. (before and merge(before, numbers, tonumber(ARGV[1])) or numbers))
-    if not before then
-      redis.call('PEXPIRE', key, step * points)
-      if name ~= '' then list_name(q.root .. 'counted:' .. span, name, start, step * points) end
-    end
-  end
-end
+return protocol.operation(function(q)
+  return { workers = registry.members(q, 'workers'), relays = registry.members(q, 'relays'), versions = registry.versions(q) }
+end)
 end)()
 modules['operations/series'] = (function(...)
--- series.lua: returns the latest points of series.
--- KEYS   1 root
--- ARGV   1 span, 2 its step in ms, 3 its number of points, 4 number of steps to read, 5 task name, or empty for the whole
---        queue; without it, each task name
--- Reply  time of the store, then for each series: its name, and a list of values (see ../series.lua). The list may also
---        contain nil, and points outside of these steps.
+-- series.lua: returns the latest points of series. See `series.read`.
+-- Request  span, steps, task
+-- Reply    now, series
 
-local queue = require('queue')
+local protocol = require('protocol')
 local series = require('series')
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local span = ARGV[1]
-  if ARGV[5] then return { q.now, ARGV[5], redis.call('HVALS', series.key(q, span, ARGV[5])) } end
-  local reply = { q.now }
-  local fields = {}
-  local first
-  for back = 0, ARGV[4] - 1 do first, fields[back + 1] = series.locate(q, ARGV[2], ARGV[3], back) end
-  for _, name in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'counted:' .. span, first, '+inf')) do
-    reply[#reply + 1] = name
-    reply[#reply + 1] = redis.call('HMGET', series.key(q, span, name), unpack(fields))
-  end
-  return reply
-end
-end)()
-modules['operations/try_lock_sampling'] = (function(...)
--- try_lock_sampling.lua: selects the process that samples the queues in this minute.
--- KEYS   1 root, `dtq:{@fleet}:`
--- Reply  time of the store for the first caller in a minute, else nil
---
---   sampled   string: the number of the latest minute that had a caller
-
-local queue = require('queue')
-
-return function(KEYS)
-  local q = queue.open(KEYS[1])
-  local minute = tostring(math.floor(q.now / 60000))
-  if redis.call('GET', q.root .. 'sampled') == minute then return nil end
-  redis.call('SET', q.root .. 'sampled', minute)
-  return q.now
-end
-end)()
-modules['operations/exchange'] = (function(...)
--- exchange.lua: applies the transfers of a peer, and returns those for it. See transfers.lua.
--- KEYS   1 root
--- ARGV   1 bound of the event stream, 2 peer, then this queue's part of the peer's reply to this operation, if there is one
--- Reply  1 the errors of transfers that failed, one on each line. Then the part for the peer: 2 last transfer of the peer
---        that this queue has applied, 3 id after which the following transfers were read, then id and text of each
---        transfer for the peer. That part is empty if the peer's transfers are not the next ones: another process was
---        faster, or there was a failover.
-
-local queue = require('queue')
-local steps = require('steps')
-local tasks = require('tasks')
-local transfers = require('transfers')
-local workflows = require('workflows')
-
--- Returns the link of a step if it belongs to this task or transfer. After a failover, the workflow may have
--- called the step again.
-local function link_of(q, peer, step, id)
-  local link = workflows.link(q, step)
-  return link and link.queue == peer and (id == link.id or id == link.transfer) and link
-end
-
--- A function for each kind of transfer. It gets the id and the payload of the transfer, then the rest of its JSON.
-local apply = {}
-
-function apply.rewind() end
-
-function apply.enqueue(q, peer, id, payload, priority, task_name, text, how)
-  local step, link, entry = steps.enqueue(q, queue.name(q), priority, task_name, payload, text, how)
-  if entry then
-    transfers.add(q, peer, { 'ended', step, id }, entry)
-  elseif step then
-    local options = tasks.decode(text)
-    link.transfer = id
-    transfers.add(q, peer, { 'enqueued', step, link, (options.idempotency_key or options.unique_key) ~= nil }, '')
-  end
-end
-
-function apply.enqueued(q, peer, _, _, step, link, has_key)
-  local old = link_of(q, peer, step, link.transfer)
-  if old then
-    link.cancel = old.cancel
-    workflows.set_link(q, step, link)
-    if link.cancel then steps.cancel(q, step, link, link.cancel) end
-  elseif not link.shared then
-    local workflow = has_key and tasks.find_unfinished(q, step[2])
-    if workflow then workflows.mark(q, workflow, 'f') end
-    transfers.add_orphan(q, peer, step, link.id, workflow)
-  end
-end
-
-function apply.ended(q, peer, _, entry, step, task_or_transfer)
-  if link_of(q, peer, step, task_or_transfer) then workflows.end_step(q, step, entry) end
-end
-
--- The task must have finished before a later transfer looks for the holder of its key, so nothing is deferred.
-local function cancel_now(q, cancel, ...)
-  local now = queue.open(q.root, q.max_events)
-  cancel(now, ...)
-  queue.close(now)
-end
-
-function apply.cancel(q, _, _, _, step, id, cancel)
-  cancel_now(q, steps.cancel_task, step, id, cancel)
-end
-
-function apply.cancel_orphan(q, _, _, _, step, id)
-  cancel_now(q, steps.cancel_orphan, step, id)
-end
-
-local function apply_text(q, peer, id, text)
-  local transfer, payload = queue.decode(text)
-  apply[transfer[1]](q, peer, id, payload, unpack(transfer, 2))
-end
-
--- Ends the step of an `enqueue` transfer as failed, so that its workflow can react. Returns false for other transfers.
-local function fail_step(q, peer, id, text, reason)
-  local transfer = queue.decode(text)
-  local step = transfer[1] == 'enqueue' and tasks.decode(transfer[4]).step
-  if not step then return false end
-  local entry = workflows.step_entry(step, nil, 'failed', cjson.encode('not enqueued: ' .. reason))
-  transfers.add(q, peer, { 'ended', step, id }, entry)
-  return true
-end
-
--- Applies a transfer. Returns its error if it fails, for example because another program has overwritten a key. It then
--- ends its step, or is set aside, so that it blocks no later transfer.
-local function try_apply(q, peer, id, text)
-  local is_applied, failure = pcall(apply_text, q, peer, id, text)
-  if is_applied then return nil end
-  local reason = type(failure) == 'table' and failure.err or tostring(failure)
-  local is_ok, has_ended = pcall(fail_step, q, peer, id, text, reason)
-  if not (is_ok and has_ended) then redis.call('RPUSH', q.root .. 'failed:' .. peer, id .. ' ' .. text) end
-  return id .. ' ' .. string.match(text, '^[^\n]*') .. ': ' .. reason
-end
-
--- Repeats the oldest transfer that was set aside. Its error was reported when it first failed.
-local function repeat_failed(q, peer)
-  local failed = redis.call('LPOP', q.root .. 'failed:' .. peer)
-  if failed then try_apply(q, peer, string.match(failed, '^(%S+) (.*)$')) end
-end
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local peer = ARGV[2]
-  local applied_there = ARGV[3]
-  local read_after = ARGV[4]
-  local applied = redis.call('HGET', q.root .. 'peers', peer) or '0-0'
-  if ARGV[5] and read_after ~= applied then return { '' } end
-
-  repeat_failed(q, peer)
-  local errors = {}
-  for i = 5, #ARGV, 2 do
-    applied = ARGV[i]
-    if transfers.receive(q, peer, applied, ARGV[i + 1]) then errors[#errors + 1] = try_apply(q, peer, applied, ARGV[i + 1]) end
-  end
-  queue.close(q)
-
-  local reply = { table.concat(errors, '\n'), applied, applied_there or '' }
-  if applied_there then transfers.read(q, peer, applied_there, reply) end
-  return reply
-end
-end)()
-modules['operations/list_queue'] = (function(...)
--- list_queue.lua: adds a queue to the set of queues. Unlike a plain SADD, it works on a server without free memory.
--- KEYS   1 root, `dtq:{@fleet}:`
--- ARGV   1 queue
-
-return function(KEYS, ARGV)
-  return redis.call('SADD', KEYS[1] .. 'queues', ARGV[1])
-end
-end)()
-modules['operations/due_kept_steps'] = (function(...)
--- due_kept_steps.lua: returns the kept steps whose check is due, and schedules their next one. See ../workflows.lua.
--- KEYS   1 root
--- ARGV   1 shortest and 2 longest time until the next check, in ms
--- Reply  for each step: its id, the time at which it finished, the queue and the id of its workflow, and its number
-
-local queue = require('queue')
-local ready = require('ready')
-local tasks = require('tasks')
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local key = q.root .. 'kept_steps'
-  local reply, bytes = {}, 0
-  for _, id in ipairs(redis.call('ZRANGEBYSCORE', key, '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
-    local task = tasks.find_finished(q, id)
-    if task and tasks.is_kept_step(task, task.status) then
-      local step = task.options.step or task.options.was_step
-      redis.call('ZADD', key, q.now + math.min(math.max(q.now - task.ended, tonumber(ARGV[1])), tonumber(ARGV[2])), id)
-      reply[#reply + 1] = { id, task.ended, step[1], step[2], step[3] }
-      bytes = bytes + #task.payload
-    else
-      redis.call('ZREM', key, id)
-    end
-    if bytes >= ready.BYTES then break end
-  end
-  return reply
-end
-end)()
-modules['operations/delete_kept_steps'] = (function(...)
--- delete_kept_steps.lua: deletes kept steps, unless they have been requeued meanwhile. See ../workflows.lua.
--- KEYS   1 root
--- ARGV   for each step: its id, and the time at which it finished
-
-local dead = require('dead')
-local queue = require('queue')
-local tasks = require('tasks')
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  for i = 1, #ARGV, 2 do
-    local task = tasks.find_finished(q, ARGV[i])
-    if task and task.ended == tonumber(ARGV[i + 1]) and tasks.is_kept_step(task, task.status) then
-      dead.delete(q, task)
-      redis.call('ZREM', q.root .. 'kept_steps', task.id)
-    end
-  end
-  queue.close(q)
-end
-end)()
-modules['operations/with_unreadable_signals'] = (function(...)
--- with_unreadable_signals.lua: returns the ids of workflows that have unreadable signals. See ../workflows.lua.
--- KEYS   1 root
--- ARGV   1 the maximum number
-
-return function(KEYS, ARGV)
-  return redis.call('ZRANGEBYSCORE', KEYS[1] .. 'unreadable', '-inf', '+inf', 'LIMIT', 0, ARGV[1])
-end
-end)()
-modules['operations/drop_signals'] = (function(...)
--- drop_signals.lua: requests that workflows drop their unreadable signals.
--- KEYS   1 root
--- ARGV   1 to 5 see ../actions.lua, then the tasks
--- Reply  for each task: `done`, `not_found`, `no_signals`, or its status if it has finished
-
-local actions = require('actions')
-local queue = require('queue')
-local workflows = require('workflows')
-
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1], ARGV[1])
-  local action = { name = 'drop_signals' }
-
-  function action.refusal(task)
-    if task.ended then return task.status end
-    if not workflows.has_unreadable_signals(q, task) then return 'no_signals' end
-  end
-
-  function action.apply(task)
-    workflows.append(q, task.id, '"drop_signals"', true)
-    return 'done'
-  end
-
-  return actions.apply(q, action, ARGV, 6)
-end
-end)()
-modules['operations/start_session'] = (function(...)
--- start_session.lua: stores a login session of the dashboard, and deletes its owner's expired and surplus ones.
--- KEYS   1 root, `dtq:{@fleet}:`
--- ARGV   1 owner, 2 hash of the token, 3 time to live in ms, 4 maximum number of the owner's sessions
---
---   sessions:<owner>   sorted set: hashes by the time at which they expire. It expires with the last one.
-
-local queue = require('queue')
-
-return function(KEYS, ARGV)
-  local q, owner, hash, ttl, max = queue.open(KEYS[1]), unpack(ARGV)
-  local key = q.root .. 'sessions:' .. owner
-  redis.call('ZREMRANGEBYSCORE', key, '-inf', q.now_text)
-  redis.call('ZREM', key, hash) -- an earlier copy of this call
-  redis.call('ZREMRANGEBYRANK', key, 0, '-' .. max)
-  redis.call('ZADD', key, string.format('%d', q.now + ttl), hash)
-  if redis.call('PTTL', key) < tonumber(ttl) then redis.call('PEXPIRE', key, ttl) end
-end
+return protocol.operation(function(q, request)
+  return { now = q.now, series = series.read(q, request.span, request.steps, request.task) }
+end)
 end)()
 modules['operations/has_session'] = (function(...)
--- has_session.lua: checks a login session of the dashboard (see start_session.lua).
--- KEYS   1 root, `dtq:{@fleet}:`
--- ARGV   1 owner, 2 hash of the token
--- Reply  1 if the session exists and has not expired, else 0
+-- has_session.lua: checks a login session of the dashboard (see set_session.lua).
+-- Request  owner, hash (of the token)
+-- Reply    is_valid
 
-local queue = require('queue')
+local protocol = require('protocol')
 
-return function(KEYS, ARGV)
-  local q = queue.open(KEYS[1])
-  local expires_at = redis.call('ZSCORE', q.root .. 'sessions:' .. ARGV[1], ARGV[2])
-  return expires_at and tonumber(expires_at) > q.now and 1 or 0
-end
-end)()
-modules['operations/end_session'] = (function(...)
--- end_session.lua: deletes a login session of the dashboard (see start_session.lua).
--- KEYS   1 root, `dtq:{@fleet}:`
--- ARGV   1 owner, 2 hash of the token
-
-return function(KEYS, ARGV)
-  redis.call('ZREM', KEYS[1] .. 'sessions:' .. ARGV[1], ARGV[2])
-end
+return protocol.operation(function(q, request)
+  local expires_at = redis.call('ZSCORE', q.root .. 'sessions:' .. request.owner, request.hash)
+  return { is_valid = expires_at and tonumber(expires_at) > q.now }
+end)
 end)()
 redis.register_function{ function_name = 'dtq_previous_enqueue', callback = modules['operations/enqueue'], flags = {  } }
+redis.register_function{ function_name = 'dtq_previous_relay', callback = modules['operations/relay'], flags = {  } }
+redis.register_function{ function_name = 'dtq_previous_run_schedule', callback = modules['operations/run_schedule'], flags = {  } }
+redis.register_function{ function_name = 'dtq_previous_change_schedule', callback = modules['operations/change_schedule'], flags = {  } }
 redis.register_function{ function_name = 'dtq_previous_claim', callback = modules['operations/claim'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_next_work', callback = modules['operations/next_work'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_may_start', callback = modules['operations/may_start'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_settle', callback = modules['operations/settle'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_renew', callback = modules['operations/renew'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_report', callback = modules['operations/report'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_begin_once', callback = modules['operations/begin_once'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_end_once', callback = modules['operations/end_once'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_advance', callback = modules['operations/advance'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_cancel_steps', callback = modules['operations/cancel_steps'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_signal', callback = modules['operations/signal'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_exchange', callback = modules['operations/exchange'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_due_kept_steps', callback = modules['operations/due_kept_steps'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_delete_kept_steps', callback = modules['operations/delete_kept_steps'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_cancel', callback = modules['operations/cancel'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_requeue', callback = modules['operations/requeue'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_run_now', callback = modules['operations/run_now'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_discard', callback = modules['operations/discard'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_drop_signals', callback = modules['operations/drop_signals'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_prune', callback = modules['operations/prune'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_get', callback = modules['operations/get'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_find_by_key', callback = modules['operations/find_by_key'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_stats', callback = modules['operations/stats'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_list', callback = modules['operations/list'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_list_finished', callback = modules['operations/list_finished'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_begin_once', callback = modules['operations/begin_once'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_end_once', callback = modules['operations/end_once'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_advance', callback = modules['operations/advance'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_history', callback = modules['operations/history'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_steps', callback = modules['operations/steps'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_cancel_steps', callback = modules['operations/cancel_steps'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_signal', callback = modules['operations/signal'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_pause', callback = modules['operations/pause'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_set_limits', callback = modules['operations/set_limits'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_get_limits', callback = modules['operations/get_limits'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_heartbeat', callback = modules['operations/heartbeat'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_register_worker', callback = modules['operations/register_worker'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_deregister_worker', callback = modules['operations/deregister_worker'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_workers', callback = modules['operations/workers'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_declare_schedules', callback = modules['operations/declare_schedules'], flags = {  } }
-redis.register_function{ function_name = 'dtq_previous_change_schedule', callback = modules['operations/change_schedule'], flags = {  } }
-redis.register_function{ function_name = 'dtq_previous_run_schedule', callback = modules['operations/run_schedule'], flags = {  } }
-redis.register_function{ function_name = 'dtq_previous_schedules', callback = modules['operations/schedules'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_relay', callback = modules['operations/relay'], flags = {  } }
-redis.register_function{ function_name = 'dtq_previous_release_receipts', callback = modules['operations/release_receipts'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_report_relay', callback = modules['operations/report_relay'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_relays', callback = modules['operations/relays'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_identity', callback = modules['operations/identity'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_oldest_ready', callback = modules['operations/oldest_ready'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_add_to_series', callback = modules['operations/add_to_series'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_series', callback = modules['operations/series'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_try_lock_sampling', callback = modules['operations/try_lock_sampling'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_exchange', callback = modules['operations/exchange'], flags = { 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_list_queue', callback = modules['operations/list_queue'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_due_kept_steps', callback = modules['operations/due_kept_steps'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_delete_kept_steps', callback = modules['operations/delete_kept_steps'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_with_unreadable_signals', callback = modules['operations/with_unreadable_signals'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_drop_signals', callback = modules['operations/drop_signals'], flags = { 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_start_session', callback = modules['operations/start_session'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_heartbeat', callback = modules['operations/heartbeat'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_deregister', callback = modules['operations/deregister'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_declare', callback = modules['operations/declare'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_release_receipts', callback = modules['operations/release_receipts'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_identity', callback = modules['operations/identity'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_add_to_series', callback = modules['operations/add_to_series'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_try_lock_sampling', callback = modules['operations/try_lock_sampling'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_set_session', callback = modules['operations/set_session'], flags = { 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_next_work', callback = modules['operations/next_work'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_may_start', callback = modules['operations/may_start'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_get', callback = modules['operations/get'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_find_by_key', callback = modules['operations/find_by_key'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_list', callback = modules['operations/list'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_history', callback = modules['operations/history'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_steps', callback = modules['operations/steps'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_with_unreadable_signals', callback = modules['operations/with_unreadable_signals'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_queue_status', callback = modules['operations/queue_status'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_limits', callback = modules['operations/limits'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_schedules', callback = modules['operations/schedules'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_fleet', callback = modules['operations/fleet'], flags = { 'no-writes', 'allow-oom' } }
+redis.register_function{ function_name = 'dtq_previous_series', callback = modules['operations/series'], flags = { 'no-writes', 'allow-oom' } }
 redis.register_function{ function_name = 'dtq_previous_has_session', callback = modules['operations/has_session'], flags = { 'no-writes', 'allow-oom' } }
-redis.register_function{ function_name = 'dtq_previous_end_session', callback = modules['operations/end_session'], flags = { 'allow-oom' } }

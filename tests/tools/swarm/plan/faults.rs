@@ -16,7 +16,7 @@ pub(crate) enum Kind {
     Deploy,
     /// A task that aborts its worker, among slow ones
     Poison,
-    /// SIGSTOP for a worker, for longer than its heartbeat timeout
+    /// SIGSTOP for a worker, for longer than its lease
     FrozenWorker,
     /// The connections of a worker are reset, lose a reply, and then pass no data
     Network,
@@ -105,8 +105,8 @@ impl Kind {
     }
 
     fn duration(self, plan: &Plan, is_constant: bool, rng: &mut Rng) -> Duration {
-        // Longer than the time limits of a call and of the next connection together, and than a heartbeat timeout.
-        let long = if plan.defaults { 20_000 } else { 8_000 };
+        // Longer than the time limits of a call and of the next connection together, and than two leases.
+        let long = if plan.defaults { 26_000 } else { 8_000 };
         let is_brief = is_constant && !plan.defaults;
         Duration::from_millis(match self {
             Self::FrozenWorker | Self::FrozenProducer if is_brief => rng.u64(2_500..4_500),

@@ -65,7 +65,7 @@ pub use tasks::{
     SettleOutcome, Settlement, TaskStore, Transition, WaitRequest, WorkQuery,
 };
 pub use telemetry::{EventQuery, Measurement, QueueStatus, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore};
-pub use workers::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, WorkerStore};
+pub use workers::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, WorkerStore, read_relay};
 pub use workflows::{
     AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, KeptStep, MAX_UNREAD_SIGNALS,
     MAX_WAITING_STEPS, Replacement, SignalOutcome, SignalRequest, StepEnd, Suspension, WorkflowStore,

@@ -75,7 +75,7 @@ pub trait TaskStore: Send + Sync {
     ///
     ///    A task that becomes a [suspect](crate::types::Delivery::suspect) stays `queued` until a claim accepts one, the
     ///    other reclaimed tasks have started or waited for a minute, and the limits permit its start. It stays a suspect
-    ///    if it is released. It also waits while a lease in the queue is *overdue*, which means that half of it has passed: the
+    ///    if it is released. It also waits for the leases that were *overdue* (half over) when it was reclaimed: the
     ///    leases of a dead worker expire one by one, and the task that crashed it may be the last.
     ///
     ///    A store may skip this step in some claims. It runs at least every second, and always if

@@ -74,6 +74,13 @@ pub struct HeartbeatReply {
     pub needs_manifest: bool,
 }
 
+/// Parses the stored report of a relay. An unreadable one is logged, and does not hide the other members.
+pub fn read_relay(json: &str) -> Option<RelayInfo> {
+    serde_json::from_str(json)
+        .inspect_err(|error| tracing::warn!(%error, "outbox relay not listed: its report is damaged"))
+        .ok()
+}
+
 /// The contents of the registry.
 #[derive(Debug, Clone, Default)]
 pub struct Fleet {

@@ -50,7 +50,7 @@ pub(super) async fn unreadable_signals(
     overview: &Overview,
     queue: &QueueState,
 ) -> Result<Option<Finding>, StoreError> {
-    if queue.stats.waiting == 0 {
+    if queue.stats.unfinished() == 0 {
         return Ok(None);
     }
     let ids = client.store().with_unreadable_signals(&queue.name, overview.sample_size).await?;

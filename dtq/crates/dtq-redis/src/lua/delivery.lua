@@ -6,6 +6,7 @@ local due = require('due')
 local eligible = require('limits/eligible')
 local flags = require('flags')
 local keys = require('keys')
+local leases = require('leases')
 local limits = require('limits')
 local parse = require('parse')
 local queue = require('queue')
@@ -251,9 +252,12 @@ end
 
 -- Starts the first suspect that the worker can run and the limits permit. If they all wait for a time, a worker claims again
 -- then.
-local function start_first_suspect(q, claim)
+local function start_first_suspect(q, claim, has_overdue_leases)
+  local overdue_since = has_overdue_leases and select(2, leases.next_expiry(q, leases.overdue_owners(q, claim))) or math.huge
   local earliest = math.huge
   local task, fields = suspects.take(q, claim.consumer, function(suspect)
+    -- That lease may belong to the task which crashed the same worker.
+    if overdue_since <= tasks.ready_since(suspect) then return false end
     local time = not claim.unknown[suspect.name] and limits.suspect_start_time(q, suspect) or math.huge
     earliest = math.min(earliest, time)
     return time <= q.now
@@ -267,10 +271,12 @@ local function start_first_suspect(q, claim)
 end
 
 -- Starts a suspect if the worker accepts one. Returns whether suspects are waiting afterwards, and whether one has started.
-function delivery.start_suspect(q, claim)
+function delivery.start_suspect(q, claim, has_overdue_leases)
   if not suspects.any_waiting(q) then return false, false end
   local slots = claim.slots
-  if claim.accepts_suspect and slots > 0 and not suspects.others_start_first(q, claim) then start_first_suspect(q, claim) end
+  if claim.accepts_suspect and slots > 0 and not suspects.others_start_first(q) then
+    start_first_suspect(q, claim, has_overdue_leases)
+  end
   return suspects.any_waiting(q), claim.slots < slots
 end
 

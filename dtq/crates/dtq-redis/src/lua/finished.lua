@@ -51,7 +51,7 @@ local function write(q)
   q.batches = nil
 end
 
--- Adds tasks to a set at the end of the call, which takes the list of ids over.
+-- Adds tasks to a set at the end of the call. Takes ownership of `ids`.
 local function add(q, key, expiry, ids, bytes)
   if not q.batches then
     q.batches = {}

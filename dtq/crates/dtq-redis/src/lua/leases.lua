@@ -55,7 +55,7 @@ function leases.older_than(owner, age, count)
 end
 
 -- Returns the owners of overdue leases in the streams of a claim. Each has its `priority`, `stream`, `consumer` and `worker`, the
--- `length` of its leases, and more `overdue` entries than one call reclaims, if there are so many.
+-- `length` of its leases, and up to BATCH + 1 `overdue` entries.
 function leases.overdue_owners(q, claim)
   local owners = {}
   for priority in string.gmatch(claim.streams, '%d+') do
@@ -72,16 +72,21 @@ function leases.overdue_owners(q, claim)
   return owners
 end
 
--- Returns when the first overdue lease of these owners expires; nil if this call has ended all of them.
+-- Returns when the earliest overdue lease of these owners expires, and since when one is overdue. Returns nil if this call has ended
+-- all of them.
 function leases.next_expiry(q, owners)
-  local first
+  local first, since
   for _, owner in ipairs(owners) do
     local ended = queue.set_of(q.ended and q.ended[owner.stream])
     for _, pending in ipairs(owner.overdue) do
-      if not ended[pending[1]] then first = math.min(first or math.huge, q.now + owner.length - pending[3]) end
+      local renewed_at = q.now - pending[3]
+      if not ended[pending[1]] then
+        first = math.min(first or math.huge, renewed_at + owner.length)
+        since = math.min(since or math.huge, renewed_at + owner.length / 2)
+      end
     end
   end
-  return first
+  return first, since
 end
 
 -- Returns whether an idle worker claims again when an overdue lease expires. In a large fleet only some of them do.

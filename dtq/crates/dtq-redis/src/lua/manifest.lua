@@ -17,11 +17,26 @@ function manifest.is_needed(q, hash)
   return true
 end
 
+-- Returns the current declarations by subject, and deletes the others. Those from before a step back of the clock begin again.
+local function read_current(q, key)
+  local current = {}
+  for subject, text in pairs(queue.read_hash(key)) do
+    local time, stamp, digest = string.match(text, '^(%d+) (%d+) (.*)$')
+    if not time or q.now - time >= manifest.TTL then
+      redis.call('HDEL', key, subject)
+    else
+      current[subject] = { stamp = tonumber(stamp), digest = digest }
+      if tonumber(time) > q.now then redis.call('HSET', key, subject, q.now_text .. string.sub(text, #time + 1)) end
+    end
+  end
+  return current
+end
+
 -- Returns a function `try_declare(subject, value)`, which records that a worker declares a value. It returns false if a worker that
 -- started later declares another one. `stamp`: that of the worker, or nil in its first declaration.
 function manifest.declarer(q, stamp)
   local key = q.root .. 'declarations'
-  local stored, accepted = queue.read_hash(key), {}
+  local current, accepted = read_current(q, key), {}
   queue.defer(q, function()
     queue.in_parts(accepted, function(...) redis.call('HSET', key, ...) end)
     redis.call('PEXPIRE', key, manifest.TTL)
@@ -29,10 +44,9 @@ function manifest.declarer(q, stamp)
 
   return function(subject, value)
     local digest = redis.sha1hex(value)
-    local time, newest, stored_digest = string.match(stored[subject] or '', '^(%d+) (%d+) (.*)$')
-    newest = time and math.abs(q.now - time) < manifest.TTL and tonumber(newest)
-    if newest and stamp and stamp <= newest and digest ~= stored_digest then return false end
-    queue.extend(accepted, { subject, q.now_text .. ' ' .. math.max(newest or 0, stamp or q.now) .. ' ' .. digest })
+    local stored = current[subject] or { stamp = -1 }
+    if stamp and stamp <= stored.stamp and digest ~= stored.digest then return false end
+    queue.extend(accepted, { subject, q.now_text .. ' ' .. math.max(stored.stamp, stamp or q.now) .. ' ' .. digest })
     return true
   end
 end

@@ -1,7 +1,7 @@
 -- reclaim.lua: reclaims tasks whose lease has expired, and removes old data.
 --
 --   sweep           when a claim checks for lost attempts next
---   expiry          when the first lease expires that this check found overdue, see leases.lua
+--   expiry          when the earliest overdue lease expires, see leases.lua
 --   cleanup         when a claim removes old dead letters and the names of old workers next
 --   order_checked   how many waiting tasks `check_some_waiting` has checked in its current pass
 

@@ -61,8 +61,10 @@ end
 function registry.record_version(q, worker, max_versions)
   local key = q.root .. 'versions'
   if worker.version == '' or string.match(redis.call('LINDEX', key, -1) or '', ' (.*)$') == worker.version then return end
-  for _, other in ipairs(registry.members(q, 'workers')) do
-    if other.id ~= worker.id and cjson.decode(other.description).version == worker.version then return end
+  local entries, alive = keys_of(q, 'workers')
+  for _, other in ipairs(redis.call('ZRANGEBYSCORE', alive, '(' .. q.now, '+inf')) do
+    local text = other ~= worker.id and redis.call('HGET', entries, other)
+    if text and cjson.decode(string.match(text, '{.*')).version == worker.version then return end
   end
   redis.call('RPUSH', key, q.now .. ' ' .. worker.version)
   redis.call('LTRIM', key, -max_versions, -1)

@@ -7,7 +7,6 @@
 --   suspects_from   where the next claim continues, if the last one found no suspect that may start and stopped early
 --   reclaimed       exists for PRECEDENCE ms after a task was reclaimed that is no suspect
 
-local leases = require('leases')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
@@ -36,10 +35,9 @@ function suspects.record_reclaim(q)
   redis.call('SET', q.root .. 'reclaimed', 1, 'PX', PRECEDENCE)
 end
 
--- Returns whether other reclaimed tasks are waiting, or will be soon. One of them may have caused the crash, and must not join a
--- suspect. Waiting ones count only for a while, because a limit may keep them waiting for long.
-function suspects.others_start_first(q, claim)
-  if leases.next_expiry(q, leases.overdue_owners(q, claim)) then return true end
+-- Returns whether other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
+-- They count only for a while, because a limit may keep them waiting for long.
+function suspects.others_start_first(q)
   return redis.call('EXISTS', q.root .. 'reclaimed') == 1 and ready.count(q, tostring(ready.FRONT)) > 0
 end
 

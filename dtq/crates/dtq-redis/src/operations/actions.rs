@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::RedisStore;
 use crate::library::LIBRARY;
 use crate::protocol::{Fields, Request, audit};
-use crate::task_format::{self};
+use crate::task_format;
 
 pub(super) async fn act(store: &RedisStore, request: &ActionRequest) -> Result<Vec<ActionOutcome>> {
     let mut outcomes = Vec::with_capacity(request.targets.len());

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::RedisStore;
 use crate::library::LIBRARY;
 use crate::protocol::Fields;
-use crate::task_format::{self};
+use crate::task_format;
 
 /// The first call reads as many tasks as the page needs, and each further call doubles the total.
 pub(super) async fn list(store: &RedisStore, query: &TaskQuery) -> Result<ListedTasks> {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{enqueue, schedules};
 use crate::library::LIBRARY;
 use crate::protocol::Request;
-use crate::task_format::{self};
+use crate::task_format;
 use crate::{RedisStore, reply};
 
 pub(super) async fn declare(store: &RedisStore, Declaration { part, stamp }: &Declaration) -> Result<DeclareReply> {
@@ -28,8 +28,10 @@ pub(super) async fn declare(store: &RedisStore, Declaration { part, stamp }: &De
             // The server's data may have been deleted.
             lock(&store.listed).remove(queue);
         }
-        if !schedules.is_empty() {
-            enqueue::list_queue_once(store, queue).await?;
+        if !schedules.is_empty()
+            && let Err(error) = enqueue::list_queue_once(store, queue).await
+        {
+            tracing::debug!(%queue, %error, "queue could not be listed; the next declaration tries again");
         }
     }
     reply.read("the outcomes", |reply| {

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::enqueue;
 use crate::library::LIBRARY;
 use crate::protocol::{Fields, Request, audit};
-use crate::task_format::{self};
+use crate::task_format;
 use crate::{RedisStore, reply};
 
 pub(super) async fn change(

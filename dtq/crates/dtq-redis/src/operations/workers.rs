@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use dtq_core::store::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, Result};
+use dtq_core::store::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, Result, read_relay};
 use dtq_core::types::{NonExhaustive, ProgramVersion, QueueName, RunningTask, WorkerId, WorkerInfo};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -81,14 +80,10 @@ pub(super) async fn fleet(store: &RedisStore) -> Result<Fleet> {
         };
         Some(Fleet {
             workers: in_order("workers", true).map(worker).collect::<Option<_>>()?,
-            relays: in_order("relays", false).map(description).collect::<Option<_>>()?,
-            versions: reply.objects("versions").map(version).collect::<Option<_>>()?,
+            relays: in_order("relays", false).filter_map(|relay| read_relay(relay.text("description")?)).collect(),
+            versions: reply.objects("versions").filter_map(version).collect(),
         })
     })
-}
-
-fn description<T: DeserializeOwned>(member: Fields<'_>) -> Option<T> {
-    serde_json::from_slice(member.text("description")?.as_bytes()).ok()
 }
 
 fn version(fields: Fields<'_>) -> Option<ProgramVersion> {
@@ -96,7 +91,8 @@ fn version(fields: Fields<'_>) -> Option<ProgramVersion> {
 }
 
 fn worker(member: Fields<'_>) -> Option<WorkerInfo> {
-    let StoredWorker { concurrency, running, hanging, stalled, queues, tasks, version, longest } = description(member)?;
+    let StoredWorker { concurrency, running, hanging, stalled, queues, tasks, version, longest } =
+        serde_json::from_slice(member.text("description")?.as_bytes()).ok()?;
     let queues = queues.iter().map(|name| QueueName::new(name).ok()).collect::<Option<_>>()?;
     Some(WorkerInfo {
         id: WorkerId::named(member.text("id")?),

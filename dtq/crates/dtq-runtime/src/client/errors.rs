@@ -85,7 +85,7 @@ pub enum EnqueueError {
     #[error(
         "queue {queue:?} is full: its backlog is {depth} and its depth limit is {limit}; try again later, or raise \
          the limit with Queue::set_limits{}",
-        match .accepted.len() { 0 => String::new(), some => format!(" (this call enqueued {some} of its tasks)") }
+        match .enqueued.len() { 0 => String::new(), some => format!(" (this call enqueued {some} of its tasks)") }
     )]
     QueueFull {
         /// The full queue.
@@ -97,7 +97,7 @@ pub enum EnqueueError {
         /// The tasks of this call that are stored, in order: new ones, and existing ones with the same key. Enqueue
         /// only the others again: [`CallMany::enqueue_each`](super::CallMany::enqueue_each) returns the result of each
         /// call.
-        accepted: Arc<[TaskId]>,
+        enqueued: Arc<[TaskId]>,
     },
     /// The task with this idempotency key is not finished.
     #[error(
@@ -163,12 +163,21 @@ fn again(tasks: usize) -> String {
     format!(" ({what} may have been stored; without an idempotency key, enqueuing again may create a duplicate)")
 }
 
+fn ending(status: Status, failure: Option<&Failure>) -> String {
+    match failure {
+        None => status.to_string(),
+        // A failure starts with its kind, such as "cancelled".
+        Some(failure) if failure.kind.as_str() == status.as_str() => failure.to_string(),
+        Some(failure) => format!("{status}: {failure}"),
+    }
+}
+
 /// The error returned by [`Handle::result`](crate::Handle::result).
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResultError {
     /// The task failed permanently, was cancelled or expired.
-    #[error("task {id} ended as {status}{}", .failure.as_ref().map(|failure| format!(": {failure}")).unwrap_or_default())]
+    #[error("task {id} ended as {}", ending(*.status, .failure.as_ref()))]
     NotSucceeded {
         /// The task.
         id: TaskId,

@@ -68,7 +68,7 @@ fn error(refusal: Refusal, named: Named, stored: &Arc<[TaskId]>) -> EnqueueError
         Refusal::InProgress { id, .. } => EnqueueError::InProgress { task, key: idempotency_key, id },
         Refusal::Unique(holder) => EnqueueError::Unique { task, key: unique_key, holder },
         Refusal::Full(QueueFull { queue, depth, limit }) => {
-            EnqueueError::QueueFull { queue, depth, limit, accepted: stored.clone() }
+            EnqueueError::QueueFull { queue, depth, limit, enqueued: stored.clone() }
         }
     }
 }

@@ -42,6 +42,12 @@ impl Default for ClientLimits {
 }
 
 impl ClientLimits {
+    /// Returns the default limits.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
     /// Sets the maximum size of the encoded arguments in bytes; 1 MiB by default.
     #[must_use]
     pub fn max_payload(mut self, bytes: usize) -> Self {

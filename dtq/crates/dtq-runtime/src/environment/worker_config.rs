@@ -157,7 +157,7 @@ impl WorkerConfig {
     /// Sets the duration of a lease, from 100 ms to 24 h; 10 s by default. The worker keeps renewing its leases, so this does not
     /// limit how long a task may run.
     ///
-    /// The tasks of a dead worker run again after about this time. A worker that is paused or cut off for less than two thirds of
+    /// The tasks of a dead worker run again after about this time. A worker that is paused for less than two thirds of
     /// it keeps its tasks.
     ///
     /// Each lease carries a fencing token (Kleppmann, *Designing Data-Intensive Applications*, chapter 8). Once a task

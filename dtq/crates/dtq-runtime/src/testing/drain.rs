@@ -86,7 +86,7 @@ impl TestApp {
 
     /// Simulates a worker that claims all ready tasks and then crashes. Returns the ids of those tasks.
     ///
-    /// Advance the clock past the 30 s lease, and the next drain reclaims them for another attempt.
+    /// Advance the clock past the 10 s lease, and the next drain reclaims them for another attempt.
     ///
     /// # Panics
     /// Panics when the store fails.

@@ -141,7 +141,7 @@ impl Worker {
         let worker = WorkerState::new(self.client, self.registry, self.states, self.config, host)?;
         tracing::info!(worker = %worker.id, store = worker.store().location().address.as_str(), tasks = worker.registry.names(MAX_LOGGED_NAMES),
             queues = worker.config.queue_list(), concurrency = worker.config.concurrency,
-            threads = worker.config.threads, "worker started");
+            threads = worker.config.threads, lease = %humantime::format_duration(worker.config.lease), "worker started");
         Ok(RunningWorker::launch(worker, &self.subscriptions, outboxes)?)
     }
 

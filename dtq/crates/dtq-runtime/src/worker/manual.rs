@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
+use tokio::time::Instant;
 
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
@@ -141,7 +142,10 @@ impl ManualWorker {
 
     /// Renews all leases, and cancels the handlers of cancelled and lost tasks.
     pub(crate) async fn renew(&self) -> Result<()> {
-        self.worker().renew_leases(self.worker().store(), Duration::ZERO).await
+        let worker = self.worker();
+        worker
+            .renew_leases(worker.store(), &worker.leases.take_due(Duration::ZERO, Instant::now(), &HashSet::new()))
+            .await
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use dtq_core::internal::codec::json;
 use dtq_core::store::{EnqueueOutcome, HistoryEntry, QueueFull, Refusal};
 use dtq_core::types::{Delay, EventKind, Failure, FailureHandler, NewTask, OnConflict, Status, TaskId, Timestamp};
 use rusqlite::{Row, params};
@@ -10,15 +9,7 @@ use rusqlite::{Row, params};
 use super::task_keys::Kind;
 use crate::engine::transaction::{QueueTxn, Txn};
 use crate::errors::JobResult;
-use crate::task_format::{
-    Head, Keyed, LocalId, OPEN, TaskFlags, metadata_at, millis, optional_text_at, place, status_code,
-};
-
-const INSERT: &str =
-    "INSERT INTO tasks (queue, status, key, token, settled, attempt, priority, started_at, finished_at,
-        enqueued_at, max_attempts, timeout_ms, retention_ms, dead_letter, ttl_ms, name, payload, keyed, grp, meta,
-        wait_ms, flags, on_failure, ttl_from)
-    VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7, ?7, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21)";
+use crate::task_format::{Head, LocalId, NewRow, metadata_at, millis, optional_text_at, place, stored_metadata};
 
 /// Stores tasks of any number of queues.
 pub(crate) fn run(txn: &mut Txn<'_>, tasks: &[NewTask]) -> JobResult<Vec<EnqueueOutcome>> {
@@ -143,10 +134,6 @@ pub(super) fn has_other_group(txn: &QueueTxn<'_>, head: &Head, call: &NewTask) -
     Ok(txn.prepare(sql)?.exists(params![head.seq, call.group])?)
 }
 
-fn stored_metadata(task: &NewTask) -> Option<String> {
-    (!task.metadata.is_empty()).then(|| json(&task.metadata))
-}
-
 /// Stores a task and its keys.
 pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId> {
     let sequence = txn.queue.next_sequence();
@@ -162,34 +149,11 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
         (Status::Queued, place(task.priority, sequence))
     };
 
-    let policy = &task.policy;
-    let keyed = Keyed::of(task);
-    let seq = txn.prepare(INSERT)?.insert(params![
-        txn.queue.id,
-        status_code(status),
-        key,
-        sequence, // a placeholder of the same stored width; no grant yet
-        OPEN,
-        task.priority.level(),
-        txn.now.as_millis(),
-        policy.max_attempts,
-        policy.timeout.map(millis),
-        millis(policy.retention),
-        policy.dead_letter,
-        policy.ttl.map(millis),
-        task.task,
-        &task.payload[..],
-        keyed as i64,
-        task.group,
-        stored_metadata(task),
-        due.and(delay(task.delay())).map(millis),
-        TaskFlags::of(task).0,
-        task.on_failure.as_deref().map(json),
-        limit.filter(|_| !task.age.is_zero()).map(|_| ttl_from.as_millis()),
-    ])?;
+    let wait = due.and(delay(task.delay()));
+    let seq = NewRow { task, queue: txn.queue.id, status, key, sequence, now: txn.now, wait }.insert(txn.conn)?;
 
     let id = LocalId { seq, priority: task.priority, enqueued_at: txn.now };
-    if keyed != Keyed::No {
+    if task.has_keys() {
         txn.assign_keys(id, task)?;
     }
     if task.ordered.is_some() {

@@ -26,8 +26,11 @@ pub(super) fn is_needed(txn: &Txn<'_>, hash: &str) -> JobResult<bool> {
 
 pub(super) fn declare(txn: &mut Txn<'_>, declaration: &Declaration) -> JobResult<DeclareReply> {
     let stamp = declaration.stamp;
-    let sql = "DELETE FROM declarations WHERE declared_at <= ?1 - ?2 OR declared_at >= ?1 + ?2";
+    let sql = "DELETE FROM declarations WHERE declared_at <= ?1 - ?2";
     txn.conn.prepare_cached(sql)?.execute([txn.now.as_millis(), millis(DECLARATION_TTL)])?;
+    // The clock may have been set back.
+    let sql = "UPDATE declarations SET declared_at = ?1 WHERE declared_at > ?1";
+    txn.conn.prepare_cached(sql)?.execute([txn.now.as_millis()])?;
 
     let mut outcomes = Vec::new();
     match &declaration.part {

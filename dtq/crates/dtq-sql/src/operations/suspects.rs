@@ -40,11 +40,7 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
     if !any_waiting(txn.conn, txn.queue.id)? {
         return Ok(false);
     }
-    if !claimed.claim.accepts_suspect
-        || claimed.free_slots() == 0
-        || others_start_first(txn)?
-        || has_overdue_lease(txn)?
-    {
+    if !claimed.claim.accepts_suspect || claimed.free_slots() == 0 || others_start_first(txn)? {
         return Ok(true);
     }
 
@@ -86,11 +82,13 @@ fn others_start_first(txn: &QueueTxn<'_>) -> JobResult<bool> {
     Ok(any_from(0)? || any_from(PARKED)?)
 }
 
-/// Returns true if half of a lease has passed. Its task may have crashed the same worker, and is reclaimed soon.
-fn has_overdue_lease(txn: &QueueTxn<'_>) -> JobResult<bool> {
+/// Returns true if a lease has been overdue since before a suspect was reclaimed. Its task may have crashed the same worker.
+fn awaits_overdue_lease(txn: &QueueTxn<'_>, suspect: &Head) -> JobResult<bool> {
     let sql =
-        "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2 AND key - ?3 <= coalesce(wait_ms, key - started_at) / 2";
-    Ok(txn.prepare(sql)?.exists([txn.queue.id, status_code(Status::Running), txn.now.as_millis()])?)
+        "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2 AND key - coalesce(wait_ms, key - started_at) / 2 <= ?3";
+    // The clock may have been set back since.
+    let reclaimed_at = suspect.started_at.min(txn.now);
+    Ok(txn.prepare(sql)?.exists([txn.queue.id, status_code(Status::Running), reclaimed_at.as_millis()])?)
 }
 
 /// Returns the first suspect that the worker can run and the limits permit.
@@ -107,7 +105,12 @@ fn first_permitted(
             continue;
         }
         match limits.suspect_start_time(txn.conn, &body)? {
-            Some(time) if time <= txn.now => return Ok(Some((Head::read(row)?, body))),
+            Some(time) if time <= txn.now => {
+                let head = Head::read(row)?;
+                if !awaits_overdue_lease(txn, &head)? {
+                    return Ok(Some((head, body)));
+                }
+            }
             later => claimed.record_next_start(later),
         }
     }

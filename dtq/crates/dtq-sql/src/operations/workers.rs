@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq_core::internal::codec::json;
-use dtq_core::store::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member};
+use dtq_core::store::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, read_relay};
 use dtq_core::types::{
     EventKind, NonExhaustive, ProgramVersion, QueueName, RelayInfo, Timestamp, WorkerId, WorkerInfo,
 };
@@ -148,8 +148,7 @@ pub(super) fn fleet(view: &View<'_>) -> JobResult<Fleet> {
 fn relays(view: &View<'_>) -> JobResult<Vec<RelayInfo>> {
     let mut select = view.conn.prepare_cached("SELECT info FROM relays WHERE abs(at - ?1) < ttl_ms ORDER BY id")?;
     let texts = select.query_map([view.now.as_millis()], |row| row.get::<_, String>(0))?;
-    let unreadable = |error| JobError::Data(format!("the report of a relay cannot be read: {error}"));
-    texts.map(|text| serde_json::from_str(&text?).map_err(unreadable)).collect()
+    Ok(texts.collect::<rusqlite::Result<Vec<_>>>()?.iter().filter_map(|text| read_relay(text)).collect())
 }
 
 /// Returns the workers with a current heartbeat, sorted by start time. After the clock was set back, a heartbeat may be

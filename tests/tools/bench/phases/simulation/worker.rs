@@ -1,18 +1,18 @@
-//! A simulated worker with one slot. It claims, waits, settles and sends heartbeats as a worker with default settings does.
+//! A simulated worker with one slot. It claims, waits, renews, settles and sends heartbeats as a worker with default settings does.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use dtq::store::{Claim, ClaimKind, Heartbeat, Member, Settlement, Transition, WaitRequest};
+use dtq::store::{Claim, ClaimKind, Heartbeat, Member, Renewal, Settlement, Transition, WaitRequest};
 use dtq::types::worker::{WorkerId, WorkerInfo};
-use dtq::types::{Delivery, QueueName, Timestamp};
+use dtq::types::{Delivery, Lease, QueueName, Timestamp};
 use dtq::{Client, WorkerConfig};
 use tokio::time::sleep;
 
 use crate::ledger::Ledger;
 
-/// How long each task runs. Its lease needs no renewal in this time.
+/// How long each task runs.
 pub(super) const TASK_TIME: Duration = Duration::from_secs(10);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -103,7 +103,10 @@ impl Simulated {
         self.fleet.observed().pickups_ms.push((delivery.claimed_at.as_millis() - delivery.ready_at.as_millis()) as f64);
         self.started_tasks.fetch_add(1, Relaxed);
         self.is_busy.store(true, Relaxed);
-        sleep(TASK_TIME).await;
+        tokio::select! {
+            () = sleep(TASK_TIME) => {}
+            failed = self.keep_renewing(&delivery.lease) => failed?,
+        }
         self.is_busy.store(false, Relaxed);
         self.fleet.ledger.mark(serde_json::from_slice(&delivery.payload)?);
         self.client
@@ -111,6 +114,14 @@ impl Simulated {
             .settle(vec![Settlement { delivery, transition: Transition::Succeeded { result: None } }])
             .await?;
         Ok(())
+    }
+
+    async fn keep_renewing(&self, held: &Lease) -> anyhow::Result<()> {
+        let lease = self.fleet.config.lease;
+        loop {
+            sleep(lease / 4).await;
+            self.client.store().renew(Renewal { worker: self.id.clone(), leases: vec![held.clone()], lease }).await?;
+        }
     }
 
     async fn send_heartbeats(&self) -> anyhow::Result<()> {

@@ -71,7 +71,7 @@ local function new_claim(ARGV)
     consumer = ARGV[3],
     reclaims_until = tonumber(ARGV[5]),
     accepts_suspect = ARGV[6] == 'suspect',
-    unknown = rare.unknown and queue.set_of(rare.unknown) or NONE,
+    unknown = (rare.unknown or rare.quota) and queue.set_of(rare.unknown) or NONE,
     quota_names = rare.quota and queue.set_of(rare.quota.names) or NONE,
 
     -- The budget.
@@ -160,7 +160,7 @@ local function start_tasks(q, claim, state)
   local priorities, has_suspect_stream = suspects.split(state.priorities)
   if has_suspect_stream then
     local has_started_suspect
-    claim.has_suspects, has_started_suspect = delivery.start_suspect(q, claim)
+    claim.has_suspects, has_started_suspect = delivery.start_suspect(q, claim, state.expiry)
     claim.has_suspect_for_others = claim.has_suspects and (has_started_suspect or (claim.lost or NONE)[1] ~= nil)
   end
 

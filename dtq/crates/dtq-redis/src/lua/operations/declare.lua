@@ -67,8 +67,8 @@ return protocol.operation(function(q, request, attachments)
     local definition = attachments[one.definition]
     local is_newest = try_declare('schedule ' .. one.name, schedules.signature(definition))
     reply.outcomes[i] = is_newest and declare_schedule(q, one.name, one.skips_overlaps, definition) or 'outdated'
-    queue.record_time(q)
   end
+  if reply.outcomes[1] then queue.record_time(q) end
   queue.close(q)
   return reply
 end)

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use dtq_core::internal::lock;
-use dtq_core::store::{ClaimReply, Store};
+use dtq_core::store::ClaimReply;
 use dtq_core::types::QueueName;
 use tokio::time::Instant;
 

@@ -6,7 +6,7 @@ use std::slice;
 use dtq_core::internal::join_boxed;
 use dtq_core::store::{Heartbeat, HeartbeatScope, Member, Result, Store};
 use dtq_core::types::QueueName;
-use futures_util::future::join;
+use futures_util::future::{OptionFuture, join};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -79,8 +79,7 @@ impl Scope<'_> {
                 worker.leases.renew_at_once(|lease| lease.task_id.queue() == queue);
             }
         }
-        // A lost reply may have asked for the manifest.
-        if reply.needs_manifest || follows_failure || !self.parts().all(Part::is_declared) {
+        if reply.needs_manifest || !self.parts().all(Part::is_declared) {
             self.manifest_needed.notify_one();
         }
         Ok(())
@@ -95,18 +94,25 @@ impl Scope<'_> {
     /// Declares the manifest whenever it is needed. This is a separate loop, so that many queues cannot delay a heartbeat.
     async fn keep_declaring(&self) {
         let mut outage = self.worker.outage("declare tasks");
+        let mut failed = Vec::new();
+        let mut retry = None;
         loop {
-            self.manifest_needed.notified().await;
-            while let Err(error) = self.declare().await {
-                sleep(outage.record_failure(&error)).await;
+            let parts: Vec<_> = tokio::select! {
+                biased;
+                () = self.manifest_needed.notified() => self.parts().collect(),
+                Some(()) = OptionFuture::from(retry.take().map(sleep)) => failed,
+            };
+            failed = Vec::new();
+            let results = join_boxed(parts.iter().map(|part| part.declare(self.store))).await;
+            for (part, result) in parts.into_iter().zip(results) {
+                if let Err(error) = result {
+                    retry.get_or_insert_with(|| outage.record_failure(&error));
+                    failed.push(part);
+                }
             }
-            outage.record_success();
+            if failed.is_empty() {
+                outage.record_success();
+            }
         }
-    }
-
-    /// Declares each part, even if another one fails.
-    async fn declare(&self) -> Result<()> {
-        let calls: Vec<_> = self.parts().map(|part| part.declare(self.store)).collect();
-        join_boxed(calls).await.into_iter().collect()
     }
 }

@@ -1,6 +1,8 @@
 //! Renews leases and sends heartbeats and counts in a thread of its own.
 
-use std::collections::BTreeMap;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,16 +76,34 @@ async fn own_connection(worker: &WorkerState) -> Option<Arc<dyn Store>> {
 /// left for a pause or an outage.
 async fn renew(worker: &WorkerState, store: &dyn Store) {
     let age = worker.config.lease / 4;
-    let mut outage = worker.outage("renew leases");
-    let next = || tokio::time::timeout(age / 3, worker.leases.urgent());
-    while worker.leaving.run_until_cancelled(next()).await.is_some() {
-        match worker.renew_leases(store, age).await {
-            Ok(()) => outage.record_success(),
-            Err(error) => {
-                pause(worker, outage.record_failure(&error)).await;
-            }
+    // Each queue has its own renewal, so that the outage of one cannot let the leases of others expire.
+    let mut renewals = FuturesUnordered::new();
+    let mut busy = HashSet::new();
+    loop {
+        tokio::select! {
+            biased;
+            () = worker.leaving.cancelled() => return,
+            Some(queue) = renewals.next() => drop(busy.remove(&queue)),
+            _ = tokio::time::timeout(age / 3, worker.leases.urgent()) => {}
+        }
+        let mut due = worker.leases.take_due(age, Instant::now(), &busy);
+        while let Some(queue) = due.first().map(|lease| lease.task_id.queue().clone()) {
+            let leases = due.extract_if(.., |lease| *lease.task_id.queue() == queue).collect();
+            busy.insert(queue.clone());
+            renewals.push(boxed(renew_queue(worker, store, queue, leases)));
         }
     }
+}
+
+/// Renews leases of a queue, and returns the queue when that has succeeded. After a failure, it renews all of its leases.
+async fn renew_queue(worker: &WorkerState, store: &dyn Store, queue: QueueName, mut leases: Vec<Lease>) -> QueueName {
+    let mut outage = worker.outage("renew leases");
+    while let Err(error) = worker.renew_leases(store, &leases).await {
+        tokio::time::sleep(outage.record_failure(&error)).await;
+        leases = worker.leases.of_queue(&queue);
+    }
+    outage.record_success();
+    queue
 }
 
 /// Waits for cancellation requests while tasks are running. Sends no request while the worker is idle.
@@ -128,24 +148,12 @@ async fn pause(worker: &WorkerState, duration: Duration) -> Option<()> {
 }
 
 impl WorkerState {
-    /// Renews the leases that were not renewed for `age`, and those of cancelled tasks. Cancels the handlers of
-    /// cancelled and lost tasks.
-    pub(crate) async fn renew_leases(&self, store: &dyn Store, age: Duration) -> Result<()> {
-        let mut due: BTreeMap<QueueName, Vec<Lease>> = BTreeMap::new();
-        for lease in self.leases.take_due(age, Instant::now()) {
-            due.entry(lease.task_id.queue().clone()).or_default().push(lease);
-        }
-        // The outage of one queue must not let the leases of others expire.
-        let renewals: Vec<_> = due.iter().map(|(queue, leases)| self.renew_in(store, queue, leases)).collect();
-        join_boxed(renewals).await.into_iter().collect()
-    }
-
-    async fn renew_in(&self, store: &dyn Store, queue: &QueueName, leases: &[Lease]) -> Result<()> {
-        let renew_again = || self.leases.renew_at_once(|lease| lease.task_id.queue() == queue);
+    /// Renews leases. Cancels the handlers of cancelled and lost tasks.
+    pub(crate) async fn renew_leases(&self, store: &dyn Store, leases: &[Lease]) -> Result<()> {
         for leases in leases.chunks(BATCH) {
             let renewal = Renewal { worker: self.id.clone(), leases: leases.to_vec(), lease: self.config.lease };
             let _pending = self.liveness.call("renew leases");
-            let answers = store.renew(renewal).await.inspect_err(|_| renew_again())?;
+            let answers = store.renew(renewal).await?;
             for (lease, answer) in leases.iter().zip(answers) {
                 match answer {
                     RenewOutcome::Renewed => {}

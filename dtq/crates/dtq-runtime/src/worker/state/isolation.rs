@@ -115,9 +115,9 @@ mod tests {
                 Lease { task_id: "default:5-1000-0".parse().unwrap(), attempt: 3, token: String::new(), grant: 0 };
             leases.add(lease, None, Some(isolation.guard_reclaimed(is_suspect)));
 
-            leases.take_due(Duration::ZERO, began + probation - Duration::from_secs(1));
+            leases.take_due(Duration::ZERO, began + probation - Duration::from_secs(1), &Default::default());
             assert!(isolation.try_claim().is_none() && isolation.try_start_message().is_none());
-            leases.take_due(Duration::ZERO, Instant::now() + probation);
+            leases.take_due(Duration::ZERO, Instant::now() + probation, &Default::default());
             assert!(isolation.try_claim().is_some());
         }
     }

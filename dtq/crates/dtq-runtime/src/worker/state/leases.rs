@@ -122,11 +122,12 @@ impl HeldLeases {
         self.urgent.notified().await;
     }
 
-    /// Returns the leases that were not renewed for `age`, or must be renewed at once. The caller renews them now.
-    pub(crate) fn take_due(&self, age: Duration, now: Instant) -> Vec<Lease> {
+    /// Returns the leases that were not renewed for `age`, or must be renewed at once, except in some queues. The caller
+    /// renews them now.
+    pub(crate) fn take_due(&self, age: Duration, now: Instant, except: &HashSet<QueueName>) -> Vec<Lease> {
         let mut state = lock(&self.state);
         let due = |held: &HeldLease| held.renewed.is_none_or(|renewed| now - renewed >= age);
-        let due = state.leases.values_mut().filter(|held| due(held));
+        let due = state.leases.values_mut().filter(|held| due(held) && !except.contains(held.lease.task_id.queue()));
         due.map(|held| {
             held.renewed = Some(now);
             held.isolation.take_if(|guard| guard.has_expired(now));
@@ -250,12 +251,15 @@ mod tests {
         held.add(third, None, None);
         held.cancel_requested(vec![first.task_id.clone(), second.task_id.clone()]);
         held.urgent().await;
-        assert_eq!(held.take_due(HOUR, Instant::now()), [first]);
+        assert_eq!(held.take_due(HOUR, Instant::now(), &HashSet::new()), [first]);
         held.add(second.clone(), None, None);
         held.urgent().await;
-        assert_eq!(held.take_due(HOUR, Instant::now()), [second]);
+        assert_eq!(held.take_due(HOUR, Instant::now(), &HashSet::new()), [second]);
         assert_eq!(
-            (held.take_due(HOUR, Instant::now()).len(), held.take_due(Duration::ZERO, Instant::now()).len()),
+            (
+                held.take_due(HOUR, Instant::now(), &HashSet::new()).len(),
+                held.take_due(Duration::ZERO, Instant::now(), &HashSet::new()).len()
+            ),
             (0, 3)
         );
     }
@@ -277,6 +281,6 @@ mod tests {
         assert!(first.is_cancelled() && held.is_superseded(&lease(1, "first")));
         assert!(!second.is_cancelled() && !held.is_superseded(&lease(1, "second")));
         held.remove(&lease(1, "first"));
-        assert_eq!(held.take_due(Duration::ZERO, Instant::now()), [lease(1, "second")]);
+        assert_eq!(held.take_due(Duration::ZERO, Instant::now(), &HashSet::new()), [lease(1, "second")]);
     }
 }
