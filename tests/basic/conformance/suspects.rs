@@ -78,6 +78,14 @@ async fn suspects_wait_for_the_other_leases_of_their_dead_worker(w: &World) {
     assert_eq!(the_next_suspect(w).await.lease.task_id, last);
 }
 
+async fn suspects_do_not_wait_for_a_paused_worker_with_a_long_lease(w: &World) {
+    w.enqueue(task("b")).await;
+    assert_eq!(w.claim_with(Claim { lease: LEASE * 10, ..claim_request(1) }).await.deliveries.len(), 1);
+    w.advance(LEASE * 5);
+    suspects(w, [task("a")]).await;
+    the_next_suspect(w).await;
+}
+
 async fn suspects_do_not_wait_for_a_worker_that_died_later(w: &World) {
     suspects(w, [task("a")]).await;
     w.enqueue(task("b")).await;
@@ -236,6 +244,7 @@ async fn suspects_wait_while_their_name_is_held(w: &World) {
 on_both_stores! {
     tasks_that_lost_two_attempts_start_one_by_one,
     suspects_wait_for_the_other_leases_of_their_dead_worker,
+    suspects_do_not_wait_for_a_paused_worker_with_a_long_lease,
     suspects_do_not_wait_for_a_worker_that_died_later,
     a_task_with_one_attempt_left_is_a_suspect_after_one_crash,
     no_claim_delivers_a_suspect_together_with_another_reclaimed_task,

@@ -112,19 +112,19 @@ impl Model {
         true
     }
 
-    /// True if half of a current lease had passed when a suspect was reclaimed.
-    fn awaits_overdue_lease(&mut self, queue: usize, suspect: usize) -> bool {
+    /// True if a current lease was about to expire when a suspect was reclaimed.
+    fn awaits_overdue_lease(&mut self, request: &ClaimRequest, suspect: usize) -> bool {
         let lost_at = self.task(suspect).lost_at;
         let mut running =
-            self.of_status(queue, Status::Running).into_iter().filter_map(|number| self.tasks[number].as_ref());
-        running.any(|task| 2 * task.lease_end <= 2 * lost_at + task.lease_length)
+            self.of_status(request.queue, Status::Running).into_iter().filter_map(|number| self.tasks[number].as_ref());
+        running.any(|task| 2 * task.lease_end <= 2 * lost_at + task.lease_length.min(request.lease))
     }
 
     /// Returns the suspect that a claim delivers. The order of suspects is not defined.
     fn choose_suspect(&mut self, request: &ClaimRequest, actual: &[usize]) -> Option<usize> {
         let mut suspects = self.of_status(request.queue, Status::Queued);
         suspects.retain(|&number| request.accepts_suspect() && self.task(number).suspect);
-        suspects.retain(|&number| !self.awaits_overdue_lease(request.queue, number));
+        suspects.retain(|&number| !self.awaits_overdue_lease(request, number));
         actual.first().filter(|first| suspects.contains(first)).or(suspects.first()).copied()
     }
 

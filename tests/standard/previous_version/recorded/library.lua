@@ -251,8 +251,8 @@ modules['protocol'] = (function(...)
 -- protocol.lua: how operations receive requests and return replies. protocol.rs is the other side. Only enqueue, claim and settle
 -- have positional arguments, because they run for every task.
 --
--- KEYS[1] is the root of the keys. ARGV[1] is the request: a JSON object without nulls. The reply is a JSON object, too. Times are
--- in ms. Payloads and other binary data follow the object as *attachments*, and their field has the position.
+-- KEYS[1] is the root of the keys. ARGV[1] is the request: a JSON object without nulls. The reply is a JSON object, too.
+-- Times are in ms. Payloads and other binary data follow the object as *attachments*, and their field has the position.
 --
 -- Several requests have these objects:
 --
@@ -1377,7 +1377,7 @@ local function write(q)
   q.batches = nil
 end
 
--- Adds tasks to a set at the end of the call, which takes the list of ids over.
+-- Adds tasks to a set at the end of the call. Takes ownership of `ids`.
 local function add(q, key, expiry, ids, bytes)
   if not q.batches then
     q.batches = {}
@@ -1450,7 +1450,9 @@ end
 -- the first such time. Returns nil at the end.
 function finished.next_expiry(q, status, from, is_reverse)
   local command, first, last, closest = 'ZRANGEBYSCORE', '(' .. math.max(from or 0, q.now), '+inf', math.min
-  if is_reverse then command, first, last, closest = 'ZREVRANGEBYSCORE', from and '(' .. from or '+inf', '(' .. q.now, math.max end
+  if is_reverse then
+    command, first, last, closest = 'ZREVRANGEBYSCORE', from and '(' .. from or '+inf', '(' .. q.now, math.max
+  end
   local found
   for _, key in ipairs(keys_of(q, status)) do
     local expiry = tonumber(redis.call(command, key, first, last, 'WITHSCORES', 'LIMIT', 0, 1)[2])
@@ -1505,7 +1507,8 @@ local function seek(q, cursor, min_age)
   end
 end
 
--- Prunes about `excess` bytes of records, those that expire first. Returns their number, their size, and whether the sets are empty.
+-- Prunes about `excess` bytes of records, those that expire first. Returns their number, their size, and whether the sets
+-- are empty.
 local function prune_first(q, excess, min_age)
   local cursors = {}
   for i, status in ipairs(STATUSES) do cursors[i] = seek(q, { key = key_of(q, status, true), skipped = 0 }, min_age) end
@@ -1539,8 +1542,8 @@ end
 return finished
 end)()
 modules['leases'] = (function(...)
--- leases.lua: a lease is an entry on the pending list of a stream, and its age is the idle time of that entry. A live worker renews
--- it after a third of its length at the latest. After half of its length it is *overdue*.
+-- leases.lua: a lease is an entry on the pending list of a stream, and its age is the idle time of that entry. A live
+-- worker renews it after a third of its length at the latest. After half of its length it is *overdue*.
 --
 --   alerted   number of idle claims in the last ALERT_PERIOD ms that were told of an overdue lease
 --
@@ -1596,7 +1599,7 @@ function leases.older_than(owner, age, count)
 end
 
 -- Returns the owners of overdue leases in the streams of a claim. Each has its `priority`, `stream`, `consumer` and `worker`, the
--- `length` of its leases, and more `overdue` entries than one call reclaims, if there are so many.
+-- `length` of its leases, and up to BATCH + 1 `overdue` entries.
 function leases.overdue_owners(q, claim)
   local owners = {}
   for priority in string.gmatch(claim.streams, '%d+') do
@@ -1613,16 +1616,28 @@ function leases.overdue_owners(q, claim)
   return owners
 end
 
--- Returns when the first overdue lease of these owners expires; nil if this call has ended all of them.
+-- Returns when the earliest overdue lease of these owners expires, or nil if this call has ended all of them.
 function leases.next_expiry(q, owners)
   local first
   for _, owner in ipairs(owners) do
     local ended = queue.set_of(q.ended and q.ended[owner.stream])
     for _, pending in ipairs(owner.overdue) do
-      if not ended[pending[1]] then first = math.min(first or math.huge, q.now + owner.length - pending[3]) end
+      if not ended[pending[1]] then first = math.min(first or math.huge, q.now - pending[3] + owner.length) end
     end
   end
   return first
+end
+
+-- Returns since when a lease has had less than half of its length left, and less than half of the claim's lease. Returns
+-- infinity if no lease is overdue.
+function leases.expiring_since(q, claim)
+  local _, own_length = leases.parse(claim.consumer)
+  local since = math.huge
+  for _, owner in ipairs(leases.overdue_owners(q, claim)) do
+    local expiry = leases.next_expiry(q, { owner }) or math.huge
+    since = math.min(since, expiry - math.min(owner.length, own_length) / 2)
+  end
+  return since
 end
 
 -- Returns whether an idle worker claims again when an overdue lease expires. In a large fleet only some of them do.
@@ -1644,7 +1659,6 @@ modules['suspects'] = (function(...)
 --   suspects_from   where the next claim continues, if the last one found no suspect that may start and stopped early
 --   reclaimed       exists for PRECEDENCE ms after a task was reclaimed that is no suspect
 
-local leases = require('leases')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
@@ -1673,10 +1687,9 @@ function suspects.record_reclaim(q)
   redis.call('SET', q.root .. 'reclaimed', 1, 'PX', PRECEDENCE)
 end
 
--- Returns whether other reclaimed tasks are waiting, or will be soon. One of them may have caused the crash, and must not join a
--- suspect. Waiting ones count only for a while, because a limit may keep them waiting for long.
-function suspects.others_start_first(q, claim)
-  if leases.next_expiry(q, leases.overdue_owners(q, claim)) then return true end
+-- Returns whether other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
+-- They count only for a while, because a limit may keep them waiting for long.
+function suspects.others_start_first(q)
   return redis.call('EXISTS', q.root .. 'reclaimed') == 1 and ready.count(q, tostring(ready.FRONT)) > 0
 end
 
@@ -1727,11 +1740,26 @@ function manifest.is_needed(q, hash)
   return true
 end
 
--- Returns a function `try_declare(subject, value)`, which records that a worker declares a value. It returns false if a worker that
--- started later declares another one. `stamp`: that of the worker, or nil in its first declaration.
+-- Returns the current declarations by subject, and deletes the others. Those from before a step back of the clock begin again.
+local function read_current(q, key)
+  local current = {}
+  for subject, text in pairs(queue.read_hash(key)) do
+    local time, stamp, digest = string.match(text, '^(%d+) (%d+) (.*)$')
+    if not time or q.now - time >= manifest.TTL then
+      redis.call('HDEL', key, subject)
+    else
+      current[subject] = { stamp = tonumber(stamp), digest = digest }
+      if tonumber(time) > q.now then redis.call('HSET', key, subject, q.now_text .. string.sub(text, #time + 1)) end
+    end
+  end
+  return current
+end
+
+-- Returns a function `try_declare(subject, value)`, which records that a worker declares a value. It returns false if a
+-- worker that started later declares another one. `stamp`: that of the worker, or nil in its first declaration.
 function manifest.declarer(q, stamp)
   local key = q.root .. 'declarations'
-  local stored, accepted = queue.read_hash(key), {}
+  local current, accepted = read_current(q, key), {}
   queue.defer(q, function()
     queue.in_parts(accepted, function(...) redis.call('HSET', key, ...) end)
     redis.call('PEXPIRE', key, manifest.TTL)
@@ -1739,10 +1767,9 @@ function manifest.declarer(q, stamp)
 
   return function(subject, value)
     local digest = redis.sha1hex(value)
-    local time, newest, stored_digest = string.match(stored[subject] or '', '^(%d+) (%d+) (.*)$')
-    newest = time and math.abs(q.now - time) < manifest.TTL and tonumber(newest)
-    if newest and stamp and stamp <= newest and digest ~= stored_digest then return false end
-    queue.extend(accepted, { subject, q.now_text .. ' ' .. math.max(newest or 0, stamp or q.now) .. ' ' .. digest })
+    local stored = current[subject] or { stamp = -1 }
+    if stamp and stamp <= stored.stamp and digest ~= stored.digest then return false end
+    queue.extend(accepted, { subject, q.now_text .. ' ' .. math.max(stored.stamp, stamp or q.now) .. ' ' .. digest })
     return true
   end
 end
@@ -1813,8 +1840,10 @@ end
 function registry.record_version(q, worker, max_versions)
   local key = q.root .. 'versions'
   if worker.version == '' or string.match(redis.call('LINDEX', key, -1) or '', ' (.*)$') == worker.version then return end
-  for _, other in ipairs(registry.members(q, 'workers')) do
-    if other.id ~= worker.id and cjson.decode(other.description).version == worker.version then return end
+  local entries, alive = keys_of(q, 'workers')
+  for _, other in ipairs(redis.call('ZRANGEBYSCORE', alive, '(' .. q.now, '+inf')) do
+    local text = other ~= worker.id and redis.call('HGET', entries, other)
+    if text and cjson.decode(string.match(text, '{.*')).version == worker.version then return end
   end
   redis.call('RPUSH', key, q.now .. ' ' .. worker.version)
   redis.call('LTRIM', key, -max_versions, -1)
@@ -4389,6 +4418,7 @@ local due = require('due')
 local eligible = require('limits/eligible')
 local flags = require('flags')
 local keys = require('keys')
+local leases = require('leases')
 local limits = require('limits')
 local parse = require('parse')
 local queue = require('queue')
@@ -4634,9 +4664,12 @@ end
 
 -- Starts the first suspect that the worker can run and the limits permit. If they all wait for a time, a worker claims again
 -- then.
-local function start_first_suspect(q, claim)
+local function start_first_suspect(q, claim, has_overdue_leases)
+  local expiring_since = has_overdue_leases and leases.expiring_since(q, claim) or math.huge
   local earliest = math.huge
   local task, fields = suspects.take(q, claim.consumer, function(suspect)
+    -- That lease may belong to the task which crashed the same worker.
+    if expiring_since <= tasks.ready_since(suspect) then return false end
     local time = not claim.unknown[suspect.name] and limits.suspect_start_time(q, suspect) or math.huge
     earliest = math.min(earliest, time)
     return time <= q.now
@@ -4650,10 +4683,12 @@ local function start_first_suspect(q, claim)
 end
 
 -- Starts a suspect if the worker accepts one. Returns whether suspects are waiting afterwards, and whether one has started.
-function delivery.start_suspect(q, claim)
+function delivery.start_suspect(q, claim, has_overdue_leases)
   if not suspects.any_waiting(q) then return false, false end
   local slots = claim.slots
-  if claim.accepts_suspect and slots > 0 and not suspects.others_start_first(q, claim) then start_first_suspect(q, claim) end
+  if claim.accepts_suspect and slots > 0 and not suspects.others_start_first(q) then
+    start_first_suspect(q, claim, has_overdue_leases)
+  end
   return suspects.any_waiting(q), claim.slots < slots
 end
 
@@ -4767,7 +4802,7 @@ modules['reclaim'] = (function(...)
 -- reclaim.lua: reclaims tasks whose lease has expired, and removes old data.
 --
 --   sweep           when a claim checks for lost attempts next
---   expiry          when the first lease expires that this check found overdue, see leases.lua
+--   expiry          when the earliest overdue lease expires, see leases.lua
 --   cleanup         when a claim removes old dead letters and the names of old workers next
 --   order_checked   how many waiting tasks `check_some_waiting` has checked in its current pass
 
@@ -4850,8 +4885,8 @@ local function check_some_waiting(q)
   redis.call('SET', q.root .. 'order_checked', checked, 'PX', POSITION_RETENTION)
 end
 
--- Removes old dead letters, the index entries of expired records, and the names of workers that own nothing and have been gone for
--- long. Their names are never used again.
+-- Removes old dead letters, the index entries of expired records, and the names of workers that own nothing and have been
+-- gone for long. Their names are never used again.
 local function clean_up(q, priorities, consumer)
   trim_before(q.root .. 'dead', (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
   check_some_waiting(q)
@@ -5162,7 +5197,9 @@ function actions.apply(q, action, request)
     if bytes >= ready.BYTES then break end
   end
 
-  if changed > 0 and request.audit.actor ~= '' and not request.dry_run then queue.audit(q, request.action, request.audit, changed) end
+  if changed > 0 and request.audit.actor ~= '' and not request.dry_run then
+    queue.audit(q, request.action, request.audit, changed)
+  end
   queue.close(q)
   return { outcomes = outcomes }
 end
@@ -5365,7 +5402,9 @@ local function create_step(q, call, step, how)
     return refuse(q, step, id, 'has the same key but other arguments: use another key, or pass the same arguments')
   end
   -- A failover has lost the call of the workflow, but not its task.
-  if not holder.ended and workflows.performs(holder, step) and not flags.has(holder, flags.CREATOR_LEFT) then return own(q, id) end
+  if not holder.ended and workflows.performs(holder, step) and not flags.has(holder, flags.CREATOR_LEFT) then
+    return own(q, id)
+  end
   if word == 'unique' then return refuse(q, step, id, 'holds its unique key') end
   return share(q, step, holder)
 end
@@ -5446,7 +5485,8 @@ modules['series'] = (function(...)
 
 local series = {}
 
--- Returns the key of a series. `span` has its `name`, its `step` in ms and its number of `points`. `task` is empty for the whole queue.
+-- Returns the key of a series. `span` has its `name`, its `step` in ms and its number of `points`. `task` is empty for the
+-- whole queue.
 local function key_of(q, span, task)
   return q.root .. 'series:' .. span.name .. (task ~= '' and ':' .. task or '')
 end
@@ -5652,8 +5692,8 @@ local function receipt_age(call, token, retention)
   return 0
 end
 
--- Applies a row without a receipt, and returns its reply. Each row is complete before its receipt is written, because an error in a
--- later row does not undo it. `refused`: the set of order keys whose rows must wait.
+-- Applies a row without a receipt, and returns its reply. Each row is complete before its receipt is written, because an
+-- error in a later row does not undo it. `refused`: the set of order keys whose rows must wait.
 local function relay(call, row, attachments, refused)
   if refused[row.order_key] then return {} end
   local q = queue.open(call.root, call.max_events)
@@ -5714,7 +5754,9 @@ end
 return protocol.operation(function(q, request, attachments)
   local name, is_manual = request.name, request.audit ~= nil
   local schedule = schedules.read(q, name)
-  if not schedule or schedule.revision ~= request.revision or schedule.next ~= request.from then return { outcome = 'outdated' } end
+  if not schedule or schedule.revision ~= request.revision or schedule.next ~= request.from then
+    return { outcome = 'outdated' }
+  end
   if not is_manual and (config.read(q).paused or schedule.paused or schedule.left) then return { outcome = 'outdated' } end
 
   schedule.skipped = schedule.skipped + request.missed
@@ -5883,7 +5925,7 @@ local function new_claim(ARGV)
     consumer = ARGV[3],
     reclaims_until = tonumber(ARGV[5]),
     accepts_suspect = ARGV[6] == 'suspect',
-    unknown = rare.unknown and queue.set_of(rare.unknown) or NONE,
+    unknown = (rare.unknown or rare.quota) and queue.set_of(rare.unknown) or NONE,
     quota_names = rare.quota and queue.set_of(rare.quota.names) or NONE,
 
     -- The budget.
@@ -5972,7 +6014,7 @@ local function start_tasks(q, claim, state)
   local priorities, has_suspect_stream = suspects.split(state.priorities)
   if has_suspect_stream then
     local has_started_suspect
-    claim.has_suspects, has_started_suspect = delivery.start_suspect(q, claim)
+    claim.has_suspects, has_started_suspect = delivery.start_suspect(q, claim, state.expiry)
     claim.has_suspect_for_others = claim.has_suspects and (has_started_suspect or (claim.lost or NONE)[1] ~= nil)
   end
 
@@ -6327,7 +6369,8 @@ end)()
 modules['operations/begin_once'] = (function(...)
 -- begin_once.lua: begins work that is done at most once per key.
 -- Request  lease, key, run
--- Reply    state: `begun`, `busy` (another attempt does it), `lost` (the lease is not current), or `done` with the result (attached)
+-- Reply    state: `begun`, `busy` (another attempt does it), `lost` (the lease is not current),
+--          or `done` with the result (attached)
 
 local leases = require('leases')
 local once = require('once')
@@ -6536,8 +6579,8 @@ modules['operations/exchange'] = (function(...)
 -- Reply    errors (of transfers that failed), and a batch for the peer. There is no batch if the peer's transfers are not the
 --          next ones: another process was faster, or there was a failover.
 --
--- A batch has `applied`, the last transfer of its receiver that the sender has applied; `transfers`, each with its id and its text
--- (attached); and `read_after`, the id after which these were read.
+-- A batch has `applied`, the last transfer of its receiver that the sender has applied; `transfers`, each with its id and
+-- its text (attached); and `read_after`, the id after which these were read.
 
 local flags = require('flags')
 local protocol = require('protocol')
@@ -7052,8 +7095,8 @@ return protocol.operation(function(q, request, attachments)
     local definition = attachments[one.definition]
     local is_newest = try_declare('schedule ' .. one.name, schedules.signature(definition))
     reply.outcomes[i] = is_newest and declare_schedule(q, one.name, one.skips_overlaps, definition) or 'outdated'
-    queue.record_time(q)
   end
+  if reply.outcomes[1] then queue.record_time(q) end
   queue.close(q)
   return reply
 end)
@@ -7481,7 +7524,8 @@ end
 
 local BY_STATUS = {
   queued = list_streams, running = list_streams, delayed = list_due, retrying = list_due, waiting = list_due,
-  dead_lettered = list_dead, succeeded = list_finished, failed = list_finished, cancelled = list_finished, expired = list_finished,
+  dead_lettered = list_dead,
+  succeeded = list_finished, failed = list_finished, cancelled = list_finished, expired = list_finished,
 }
 
 return protocol.operation(function(q, request)
@@ -7532,7 +7576,9 @@ return protocol.operation(function(q, request)
   for i = 1, #entries do protocol.attach(q, entries[i]) end
   return {
     now = q.now, writes = tonumber(writes or 0), wakes = tonumber(wakes or 0), signals = tonumber(signals or 0),
-    position = position + #entries, fingerprint = workflows.fingerprint(generation, entries[#entries] or last), has_more = has_more,
+    position = position + #entries,
+    fingerprint = workflows.fingerprint(generation, entries[#entries] or last),
+    has_more = has_more,
   }
 end)
 end)()

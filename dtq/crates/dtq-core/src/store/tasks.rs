@@ -76,7 +76,8 @@ pub trait TaskStore: Send + Sync {
     ///    A task that becomes a [suspect](crate::types::Delivery::suspect) stays `queued` until a claim accepts one, the
     ///    other reclaimed tasks have started or waited for a minute, and the limits permit its start. It stays a suspect
     ///    if it is released. It also waits for the leases that were *overdue* (half over) when it was reclaimed: the
-    ///    leases of a dead worker expire one by one, and the task that crashed it may be the last.
+    ///    leases of a dead worker expire one by one, and the task that crashed it may be the last. Leases that had more
+    ///    than half of [`Claim::lease`] left do not count, so a paused worker with a long lease causes no long wait.
     ///
     ///    A store may skip this step in some claims. It runs at least every second, and always if
     ///    `Claim::sweep` is set. [`ClaimReply::lost`] lists the lost attempts, so that the worker can log them.

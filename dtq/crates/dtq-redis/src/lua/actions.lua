@@ -35,7 +35,9 @@ function actions.apply(q, action, request)
     if bytes >= ready.BYTES then break end
   end
 
-  if changed > 0 and request.audit.actor ~= '' and not request.dry_run then queue.audit(q, request.action, request.audit, changed) end
+  if changed > 0 and request.audit.actor ~= '' and not request.dry_run then
+    queue.audit(q, request.action, request.audit, changed)
+  end
   queue.close(q)
   return { outcomes = outcomes }
 end

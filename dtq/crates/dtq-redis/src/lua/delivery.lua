@@ -253,11 +253,11 @@ end
 -- Starts the first suspect that the worker can run and the limits permit. If they all wait for a time, a worker claims again
 -- then.
 local function start_first_suspect(q, claim, has_overdue_leases)
-  local overdue_since = has_overdue_leases and select(2, leases.next_expiry(q, leases.overdue_owners(q, claim))) or math.huge
+  local expiring_since = has_overdue_leases and leases.expiring_since(q, claim) or math.huge
   local earliest = math.huge
   local task, fields = suspects.take(q, claim.consumer, function(suspect)
     -- That lease may belong to the task which crashed the same worker.
-    if overdue_since <= tasks.ready_since(suspect) then return false end
+    if expiring_since <= tasks.ready_since(suspect) then return false end
     local time = not claim.unknown[suspect.name] and limits.suspect_start_time(q, suspect) or math.huge
     earliest = math.min(earliest, time)
     return time <= q.now

@@ -124,7 +124,9 @@ end
 -- the first such time. Returns nil at the end.
 function finished.next_expiry(q, status, from, is_reverse)
   local command, first, last, closest = 'ZRANGEBYSCORE', '(' .. math.max(from or 0, q.now), '+inf', math.min
-  if is_reverse then command, first, last, closest = 'ZREVRANGEBYSCORE', from and '(' .. from or '+inf', '(' .. q.now, math.max end
+  if is_reverse then
+    command, first, last, closest = 'ZREVRANGEBYSCORE', from and '(' .. from or '+inf', '(' .. q.now, math.max
+  end
   local found
   for _, key in ipairs(keys_of(q, status)) do
     local expiry = tonumber(redis.call(command, key, first, last, 'WITHSCORES', 'LIMIT', 0, 1)[2])
@@ -179,7 +181,8 @@ local function seek(q, cursor, min_age)
   end
 end
 
--- Prunes about `excess` bytes of records, those that expire first. Returns their number, their size, and whether the sets are empty.
+-- Prunes about `excess` bytes of records, those that expire first. Returns their number, their size, and whether the sets
+-- are empty.
 local function prune_first(q, excess, min_age)
   local cursors = {}
   for i, status in ipairs(STATUSES) do cursors[i] = seek(q, { key = key_of(q, status, true), skipped = 0 }, min_age) end

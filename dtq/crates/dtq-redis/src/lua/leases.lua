@@ -1,5 +1,5 @@
--- leases.lua: a lease is an entry on the pending list of a stream, and its age is the idle time of that entry. A live worker renews
--- it after a third of its length at the latest. After half of its length it is *overdue*.
+-- leases.lua: a lease is an entry on the pending list of a stream, and its age is the idle time of that entry. A live
+-- worker renews it after a third of its length at the latest. After half of its length it is *overdue*.
 --
 --   alerted   number of idle claims in the last ALERT_PERIOD ms that were told of an overdue lease
 --
@@ -72,21 +72,28 @@ function leases.overdue_owners(q, claim)
   return owners
 end
 
--- Returns when the earliest overdue lease of these owners expires, and since when one is overdue. Returns nil if this call has ended
--- all of them.
+-- Returns when the earliest overdue lease of these owners expires, or nil if this call has ended all of them.
 function leases.next_expiry(q, owners)
-  local first, since
+  local first
   for _, owner in ipairs(owners) do
     local ended = queue.set_of(q.ended and q.ended[owner.stream])
     for _, pending in ipairs(owner.overdue) do
-      local renewed_at = q.now - pending[3]
-      if not ended[pending[1]] then
-        first = math.min(first or math.huge, renewed_at + owner.length)
-        since = math.min(since or math.huge, renewed_at + owner.length / 2)
-      end
+      if not ended[pending[1]] then first = math.min(first or math.huge, q.now - pending[3] + owner.length) end
     end
   end
-  return first, since
+  return first
+end
+
+-- Returns since when a lease has had less than half of its length left, and less than half of the claim's lease. Returns
+-- infinity if no lease is overdue.
+function leases.expiring_since(q, claim)
+  local _, own_length = leases.parse(claim.consumer)
+  local since = math.huge
+  for _, owner in ipairs(leases.overdue_owners(q, claim)) do
+    local expiry = leases.next_expiry(q, { owner }) or math.huge
+    since = math.min(since, expiry - math.min(owner.length, own_length) / 2)
+  end
+  return since
 end
 
 -- Returns whether an idle worker claims again when an overdue lease expires. In a large fleet only some of them do.

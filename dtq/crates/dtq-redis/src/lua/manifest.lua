@@ -32,8 +32,8 @@ local function read_current(q, key)
   return current
 end
 
--- Returns a function `try_declare(subject, value)`, which records that a worker declares a value. It returns false if a worker that
--- started later declares another one. `stamp`: that of the worker, or nil in its first declaration.
+-- Returns a function `try_declare(subject, value)`, which records that a worker declares a value. It returns false if a
+-- worker that started later declares another one. `stamp`: that of the worker, or nil in its first declaration.
 function manifest.declarer(q, stamp)
   local key = q.root .. 'declarations'
   local current, accepted = read_current(q, key), {}

@@ -1,8 +1,8 @@
 -- protocol.lua: how operations receive requests and return replies. protocol.rs is the other side. Only enqueue, claim and settle
 -- have positional arguments, because they run for every task.
 --
--- KEYS[1] is the root of the keys. ARGV[1] is the request: a JSON object without nulls. The reply is a JSON object, too. Times are
--- in ms. Payloads and other binary data follow the object as *attachments*, and their field has the position.
+-- KEYS[1] is the root of the keys. ARGV[1] is the request: a JSON object without nulls. The reply is a JSON object, too.
+-- Times are in ms. Payloads and other binary data follow the object as *attachments*, and their field has the position.
 --
 -- Several requests have these objects:
 --

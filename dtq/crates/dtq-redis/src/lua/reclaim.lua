@@ -84,8 +84,8 @@ local function check_some_waiting(q)
   redis.call('SET', q.root .. 'order_checked', checked, 'PX', POSITION_RETENTION)
 end
 
--- Removes old dead letters, the index entries of expired records, and the names of workers that own nothing and have been gone for
--- long. Their names are never used again.
+-- Removes old dead letters, the index entries of expired records, and the names of workers that own nothing and have been
+-- gone for long. Their names are never used again.
 local function clean_up(q, priorities, consumer)
   trim_before(q.root .. 'dead', (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
   check_some_waiting(q)

@@ -8,7 +8,8 @@
 
 local series = {}
 
--- Returns the key of a series. `span` has its `name`, its `step` in ms and its number of `points`. `task` is empty for the whole queue.
+-- Returns the key of a series. `span` has its `name`, its `step` in ms and its number of `points`. `task` is empty for the
+-- whole queue.
 local function key_of(q, span, task)
   return q.root .. 'series:' .. span.name .. (task ~= '' and ':' .. task or '')
 end

@@ -102,7 +102,9 @@ local function create_step(q, call, step, how)
     return refuse(q, step, id, 'has the same key but other arguments: use another key, or pass the same arguments')
   end
   -- A failover has lost the call of the workflow, but not its task.
-  if not holder.ended and workflows.performs(holder, step) and not flags.has(holder, flags.CREATOR_LEFT) then return own(q, id) end
+  if not holder.ended and workflows.performs(holder, step) and not flags.has(holder, flags.CREATOR_LEFT) then
+    return own(q, id)
+  end
   if word == 'unique' then return refuse(q, step, id, 'holds its unique key') end
   return share(q, step, holder)
 end

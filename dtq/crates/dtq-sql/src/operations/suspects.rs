@@ -12,7 +12,7 @@ use super::transitions::TaskEnd;
 use crate::engine::transaction::QueueTxn;
 use crate::errors::JobResult;
 use crate::limits::eligible::TaskLimits;
-use crate::task_format::{Body, Head, PARKED, SEQUENCE_MASK, TaskFlags, head_and_body, status_code};
+use crate::task_format::{Body, Head, PARKED, SEQUENCE_MASK, TaskFlags, head_and_body, millis, status_code};
 
 /// How long a reclaimed task that is no suspect keeps the suspects waiting for its start.
 const PRECEDENCE: Duration = Duration::from_secs(60);
@@ -82,13 +82,18 @@ fn others_start_first(txn: &QueueTxn<'_>) -> JobResult<bool> {
     Ok(any_from(0)? || any_from(PARKED)?)
 }
 
-/// Returns true if a lease has been overdue since before a suspect was reclaimed. Its task may have crashed the same worker.
-fn awaits_overdue_lease(txn: &QueueTxn<'_>, suspect: &Head) -> JobResult<bool> {
-    let sql =
-        "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2 AND key - coalesce(wait_ms, key - started_at) / 2 <= ?3";
+/// Returns true if an overdue lease was about to expire when a suspect was reclaimed. Its task may have crashed the same worker.
+fn awaits_overdue_lease(txn: &QueueTxn<'_>, suspect: &Head, own_lease: Duration) -> JobResult<bool> {
+    let sql = "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2
+               AND key - min(coalesce(wait_ms, key - started_at), ?4) / 2 <= ?3";
     // The clock may have been set back since.
     let reclaimed_at = suspect.started_at.min(txn.now);
-    Ok(txn.prepare(sql)?.exists([txn.queue.id, status_code(Status::Running), reclaimed_at.as_millis()])?)
+    Ok(txn.prepare(sql)?.exists([
+        txn.queue.id,
+        status_code(Status::Running),
+        reclaimed_at.as_millis(),
+        millis(own_lease),
+    ])?)
 }
 
 /// Returns the first suspect that the worker can run and the limits permit.
@@ -107,7 +112,7 @@ fn first_permitted(
         match limits.suspect_start_time(txn.conn, &body)? {
             Some(time) if time <= txn.now => {
                 let head = Head::read(row)?;
-                if !awaits_overdue_lease(txn, &head)? {
+                if !awaits_overdue_lease(txn, &head, claimed.claim.lease)? {
                     return Ok(Some((head, body)));
                 }
             }

@@ -1,6 +1,7 @@
 -- begin_once.lua: begins work that is done at most once per key.
 -- Request  lease, key, run
--- Reply    state: `begun`, `busy` (another attempt does it), `lost` (the lease is not current), or `done` with the result (attached)
+-- Reply    state: `begun`, `busy` (another attempt does it), `lost` (the lease is not current),
+--          or `done` with the result (attached)
 
 local leases = require('leases')
 local once = require('once')

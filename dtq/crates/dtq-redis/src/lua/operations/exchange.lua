@@ -3,8 +3,8 @@
 -- Reply    errors (of transfers that failed), and a batch for the peer. There is no batch if the peer's transfers are not the
 --          next ones: another process was faster, or there was a failover.
 --
--- A batch has `applied`, the last transfer of its receiver that the sender has applied; `transfers`, each with its id and its text
--- (attached); and `read_after`, the id after which these were read.
+-- A batch has `applied`, the last transfer of its receiver that the sender has applied; `transfers`, each with its id and
+-- its text (attached); and `read_after`, the id after which these were read.
 
 local flags = require('flags')
 local protocol = require('protocol')

@@ -35,6 +35,8 @@ return protocol.operation(function(q, request)
   for i = 1, #entries do protocol.attach(q, entries[i]) end
   return {
     now = q.now, writes = tonumber(writes or 0), wakes = tonumber(wakes or 0), signals = tonumber(signals or 0),
-    position = position + #entries, fingerprint = workflows.fingerprint(generation, entries[#entries] or last), has_more = has_more,
+    position = position + #entries,
+    fingerprint = workflows.fingerprint(generation, entries[#entries] or last),
+    has_more = has_more,
   }
 end)

@@ -186,7 +186,8 @@ end
 
 local BY_STATUS = {
   queued = list_streams, running = list_streams, delayed = list_due, retrying = list_due, waiting = list_due,
-  dead_lettered = list_dead, succeeded = list_finished, failed = list_finished, cancelled = list_finished, expired = list_finished,
+  dead_lettered = list_dead,
+  succeeded = list_finished, failed = list_finished, cancelled = list_finished, expired = list_finished,
 }
 
 return protocol.operation(function(q, request)

@@ -49,8 +49,8 @@ local function receipt_age(call, token, retention)
   return 0
 end
 
--- Applies a row without a receipt, and returns its reply. Each row is complete before its receipt is written, because an error in a
--- later row does not undo it. `refused`: the set of order keys whose rows must wait.
+-- Applies a row without a receipt, and returns its reply. Each row is complete before its receipt is written, because an
+-- error in a later row does not undo it. `refused`: the set of order keys whose rows must wait.
 local function relay(call, row, attachments, refused)
   if refused[row.order_key] then return {} end
   local q = queue.open(call.root, call.max_events)

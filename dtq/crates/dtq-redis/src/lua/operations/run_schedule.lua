@@ -24,7 +24,9 @@ end
 return protocol.operation(function(q, request, attachments)
   local name, is_manual = request.name, request.audit ~= nil
   local schedule = schedules.read(q, name)
-  if not schedule or schedule.revision ~= request.revision or schedule.next ~= request.from then return { outcome = 'outdated' } end
+  if not schedule or schedule.revision ~= request.revision or schedule.next ~= request.from then
+    return { outcome = 'outdated' }
+  end
   if not is_manual and (config.read(q).paused or schedule.paused or schedule.left) then return { outcome = 'outdated' } end
 
   schedule.skipped = schedule.skipped + request.missed
