@@ -20,7 +20,8 @@ impl Keys {
 
     /// Returns the root of a queue's keys, from which the Lua library builds the others.
     pub(crate) fn root(&self, queue: &QueueName) -> String {
-        format!("{}:{{{queue}}}:", self.prefix)
+        // Unlike `format!`, this allocates only once.
+        [&self.prefix, ":{", queue.as_str(), "}:"].concat()
     }
 
     /// Returns the root of the keys that belong to no queue.

@@ -164,7 +164,12 @@ impl SqliteStore {
         }
         let mut all = Vec::new();
         for answer in answers {
-            all.extend(answer.await?);
+            let outputs = answer.await?;
+            if all.is_empty() {
+                all = outputs;
+            } else {
+                all.extend(outputs);
+            }
         }
         Ok(all)
     }

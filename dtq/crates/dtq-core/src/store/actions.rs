@@ -88,7 +88,7 @@ pub enum TaskAction {
     Discard,
     /// Deletes dead letters and their records.
     Purge,
-    /// Cancels unfinished tasks, as [`super::AdminStore::act`] does.
+    /// Cancels unfinished tasks. For a running task, this is a request to its worker.
     Cancel {
         /// Cancels only tasks with one of these statuses; empty for all unfinished tasks.
         statuses: Vec<Status>,

@@ -25,7 +25,10 @@ pub(super) async fn act(store: &RedisStore, request: &ActionRequest) -> Result<V
 
 fn for_targets(store: &RedisStore, request: &ActionRequest, targets: &[Target]) -> Request {
     let name = request.action.audited_as().as_str();
-    let target = |target: &Target| json!({ "id": task_format::place(&target.id), "finished_at": target.finished_at.map(Timestamp::as_millis) });
+    let target = |target: &Target| {
+        let finished_at = target.finished_at.map(Timestamp::as_millis);
+        json!({ "id": task_format::place(&target.id), "finished_at": finished_at })
+    };
     for_action(store, request).named(name).with(json!({
         "action": name,
         "audit": audit(&request.description, &request.actor),

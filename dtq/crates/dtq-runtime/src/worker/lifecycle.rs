@@ -139,7 +139,8 @@ impl Worker {
             self.outboxes.into_iter().map(|outbox| (outbox, Arc::<RelayProgress>::default())).collect();
         let host = Host::Worker(outboxes.iter().map(|(_, progress)| progress.clone()).collect());
         let worker = WorkerState::new(self.client, self.registry, self.states, self.config, host)?;
-        tracing::info!(worker = %worker.id, store = worker.store().location().address.as_str(), tasks = worker.registry.names(MAX_LOGGED_NAMES),
+        tracing::info!(worker = %worker.id, store = worker.store().location().address.as_str(),
+            tasks = worker.registry.names(MAX_LOGGED_NAMES),
             queues = worker.config.queue_list(), concurrency = worker.config.concurrency,
             threads = worker.config.threads, lease = %humantime::format_duration(worker.config.lease), "worker started");
         Ok(RunningWorker::launch(worker, &self.subscriptions, outboxes)?)
