@@ -58,7 +58,7 @@ async fn the_file_differs_only_if_its_version_does() {
     let current = dump(&after_first_half().await);
     let previous = fs::read_to_string(recorded("file.sql")).unwrap();
     if current.lines().next() == previous.lines().next() {
-        compare(&current, &previous).expect("another format needs another VERSION in sqlite/schema.rs");
+        compare(&current, &previous).expect("another format needs another user_version in schema.sql");
     }
 }
 

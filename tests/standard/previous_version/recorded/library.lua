@@ -1598,16 +1598,31 @@ function leases.older_than(owner, age, count)
   return redis.call('XPENDING', owner.stream, ready.GROUP, 'IDLE', queue.digits(age), '-', '+', count, owner.consumer)
 end
 
+-- Returns the worker and the lease of a consumer. Another program that has read the stream gets the lease of the claim.
+local function parse_owner(name, claim)
+  local worker, length = leases.parse(name)
+  return worker, length or select(2, leases.parse(claim.consumer))
+end
+
+-- Returns the consumers that hold entries of a stream, as XPENDING lists them, or none if no lease is old enough to be overdue.
+-- That saves a command for each worker.
+local function consumers_to_check(stream, claim)
+  local consumers = redis.pcall('XPENDING', stream, ready.GROUP)[4]
+  if not consumers then return {} end
+  local shortest = math.huge
+  for _, consumer in ipairs(consumers) do shortest = math.min(shortest, select(2, parse_owner(consumer[1], claim))) end
+  local old = redis.call('XPENDING', stream, ready.GROUP, 'IDLE', queue.digits(math.ceil(shortest / 2)), '-', '+', 1)
+  return old[1] and consumers or {}
+end
+
 -- Returns the owners of overdue leases in the streams of a claim. Each has its `priority`, `stream`, `consumer` and `worker`, the
 -- `length` of its leases, and up to BATCH + 1 `overdue` entries.
 function leases.overdue_owners(q, claim)
   local owners = {}
   for priority in string.gmatch(claim.streams, '%d+') do
     local stream = q.root .. 'p' .. priority
-    local summary = redis.pcall('XPENDING', stream, ready.GROUP)
-    for _, consumer in ipairs(not summary.err and summary[4] or {}) do
-      local worker, length = leases.parse(consumer[1])
-      length = length or select(2, leases.parse(claim.consumer)) -- Another program has read the stream.
+    for _, consumer in ipairs(consumers_to_check(stream, claim)) do
+      local worker, length = parse_owner(consumer[1], claim)
       local owner = { priority = priority, stream = stream, consumer = consumer[1], worker = worker, length = length }
       owner.overdue = leases.older_than(owner, math.ceil(length / 2), queue.BATCH + 1)
       if owner.overdue[1] then owners[#owners + 1] = owner end
