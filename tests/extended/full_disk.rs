@@ -10,10 +10,10 @@ use dtq_tests::{Reply, assert_sound, claim_request, queue, task, temp_dir};
 
 const DISK: &str = "DTQ_TEST_SMALL_DISK";
 
-/// Runs the child on a disk of 1 MiB, with this command before the shell's.
+/// Runs the child on a disk of 2 MiB, with this command before the shell's.
 fn on_a_small_disk(before: &[&str]) -> Output {
     let dir = temp_dir();
-    let script = "mount -t tmpfs -o size=1m none \"$1\" || exit 77; \"$0\" full_disk::child_on_a_small_disk \
+    let script = "mount -t tmpfs -o size=2m none \"$1\" || exit 77; \"$0\" full_disk::child_on_a_small_disk \
                   --exact --ignored --nocapture; code=$?; umount \"$1\"; exit $code";
     let program = std::env::current_exe().unwrap();
     let words = [before, &["sh", "-c", script]].concat();
@@ -43,7 +43,7 @@ async fn child_on_a_small_disk() {
     // Do nothing when a user runs all ignored tests.
     let Some(dir) = std::env::var_os(DISK).map(PathBuf::from) else { return };
     let ballast = dir.join("ballast");
-    std::fs::write(&ballast, vec![0; 384 * 1024]).unwrap();
+    std::fs::write(&ballast, vec![0; 1024 * 1024]).unwrap();
     let store = SqliteStore::open(dir.join("dtq.db"), SqliteOptions::default()).unwrap();
     let mut accepted = 0;
     let error = loop {
@@ -53,7 +53,7 @@ async fn child_on_a_small_disk() {
         }
     };
     assert_full(&error, "enqueue", &dir);
-    assert!(accepted > 10);
+    assert!(accepted > 10, "only {accepted} tasks fit beside the empty tables");
     assert_eq!(
         store.queue_status(&queue("default")).await.unwrap().stats.queued,
         accepted as u64,

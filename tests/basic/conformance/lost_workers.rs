@@ -8,12 +8,12 @@ use dtq_tests::{LEASE, World, claim_request, info, on_both_stores, queue, task, 
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn wish(name: &str) -> Claim {
+fn sweep_by(name: &str) -> Claim {
     Claim { worker: worker(name), sweep: true, ..claim_request(1) }
 }
 
 async fn look(w: &World, name: &str) -> Vec<Delivery> {
-    w.claim_with(wish(name)).await.deliveries
+    w.claim_with(sweep_by(name)).await.deliveries
 }
 
 async fn held_by(w: &World, name: &str) -> Delivery {
@@ -45,14 +45,14 @@ async fn a_claim_reports_the_lost_attempts(w: &World) {
     w.enqueue(task("b").max_attempts(1)).await;
     let ended = look(w, "w1").await.remove(0);
     w.advance(LEASE + SECOND);
-    let mut lost = w.claim_with(wish("w2")).await.lost;
+    let mut lost = w.claim_with(sweep_by("w2")).await.lost;
     lost.sort_by_key(|attempt| attempt.name.clone());
     let found: Vec<_> = lost.iter().map(|lost| (&lost.task, lost.name.as_str(), lost.attempt, lost.status)).collect();
     let expected =
         [(&again.lease.task_id, "a", 1, Status::Queued), (&ended.lease.task_id, "b", 1, Status::DeadLettered)];
     assert_eq!(found, expected);
     assert!(lost.iter().all(|lost| lost.reason == "worker w1 died or was paused longer than its lease"));
-    assert_eq!(w.claim_with(wish("w2")).await.lost, []);
+    assert_eq!(w.claim_with(sweep_by("w2")).await.lost, []);
 }
 
 async fn missing_heartbeats_end_no_lease(w: &World) {
@@ -78,7 +78,7 @@ async fn a_claim_reclaims_nothing_after_the_time_until_which_it_may(w: &World) {
     held_by(w, "w2").await;
     let until = w.now().plus(LEASE);
     w.advance(LEASE + SECOND);
-    let claim = |reclaim_until| Claim { max: 10, reclaim_until, ..wish("w3") };
+    let claim = |reclaim_until| Claim { max: 10, reclaim_until, ..sweep_by("w3") };
     for too_late in [None, Some(until)] {
         assert!(w.claim_with(claim(too_late)).await.deliveries.is_empty(), "{too_late:?}");
     }
@@ -87,7 +87,7 @@ async fn a_claim_reclaims_nothing_after_the_time_until_which_it_may(w: &World) {
 
 async fn the_lease_is_that_of_the_dead_worker(w: &World) {
     w.enqueue(task("a")).await;
-    let patient = Claim { lease: LEASE * 3, ..wish("w1") };
+    let patient = Claim { lease: LEASE * 3, ..sweep_by("w1") };
     let held = w.claim_with(patient).await.deliveries.remove(0);
     w.advance(LEASE * 2);
     assert!(look(w, "w2").await.is_empty());
@@ -96,7 +96,7 @@ async fn the_lease_is_that_of_the_dead_worker(w: &World) {
 
 async fn every_queue_is_freed(w: &World) {
     w.enqueue(task("a").queue("other")).await;
-    let claim = |name| Claim { queue: queue("other"), ..wish(name) };
+    let claim = |name| Claim { queue: queue("other"), ..sweep_by(name) };
     let elsewhere = w.claim_with(claim("w1")).await.deliveries.remove(0);
     let here = held_by(w, "w1").await;
     w.advance(LEASE + SECOND);
@@ -106,7 +106,7 @@ async fn every_queue_is_freed(w: &World) {
 
 async fn the_many_tasks_of_a_dead_worker_are_reclaimed_in_steps(w: &World) {
     w.enqueue_many(300, || task("a")).await;
-    let claim = |name, max| Claim { worker: worker(name), sweep: true, ..claim_request(max) };
+    let claim = |name, max| Claim { max, ..sweep_by(name) };
     for _ in 0..3 {
         w.claim_with(claim("w1", 100)).await;
     }
@@ -122,7 +122,7 @@ async fn the_many_tasks_of_a_dead_worker_are_reclaimed_in_steps(w: &World) {
 
 async fn a_full_claim_does_not_end_the_reclaim_of_a_dead_worker(w: &World) {
     w.enqueue_many(2 * BATCH + 1, || task("a")).await;
-    let claim = |name| Claim { worker: worker(name), sweep: true, ..claim_request(BATCH) };
+    let claim = |name| Claim { max: BATCH, ..sweep_by(name) };
     for _ in 0..3 {
         w.claim_with(claim("w1")).await;
     }
@@ -136,7 +136,7 @@ async fn a_full_claim_does_not_end_the_reclaim_of_a_dead_worker(w: &World) {
 
 async fn a_survivor_with_long_leases_notices_it_as_soon(w: &World) {
     let lost = held_by(w, "w1").await;
-    let claim = Claim { lease: LEASE * 20, ..wish("w2") };
+    let claim = Claim { lease: LEASE * 20, ..sweep_by("w2") };
     let mut taken = Vec::new();
     for _ in 0..8 {
         w.advance(LEASE / 7);
@@ -157,7 +157,7 @@ async fn the_last_attempt_of_a_dead_worker_is_final(w: &World) {
 async fn it_is_noticed_without_a_sweep_within_a_second(w: &World) {
     let lost = held_by(w, "w1").await;
     w.advance(LEASE + SECOND);
-    let claim = Claim { sweep: false, ..wish("w2") };
+    let claim = Claim { sweep: false, ..sweep_by("w2") };
     w.claim_with(claim.clone()).await;
     w.advance(SECOND);
     let status = w.record(&lost.lease.task_id).await;

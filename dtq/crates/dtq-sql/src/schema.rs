@@ -10,10 +10,10 @@ const APPLICATION: i64 = 0x6474_7100;
 const SCHEMA: &str = include_str!("schema.sql");
 
 /// Returns the version that the schema gives its files.
-fn own_version() -> i64 {
+fn own_version() -> JobResult<i64> {
     let number =
         SCHEMA.lines().find_map(|line| line.strip_prefix("PRAGMA user_version = ")?.strip_suffix(';')?.parse().ok());
-    number.unwrap_or_default()
+    number.ok_or_else(|| JobError::Data("the built-in schema has no version; this is a bug in dtq".into()))
 }
 
 /// Creates the tables in a new file.
@@ -33,7 +33,7 @@ pub(crate) fn check(conn: &Connection) -> JobResult<bool> {
     let application = number(conn, "application_id")?;
     let version = number(conn, "user_version")?;
     let tables: i64 = conn.query_row("SELECT count(*) FROM sqlite_schema", (), |row| row.get(0))?;
-    let needed = own_version();
+    let needed = own_version()?;
     match application {
         0 if tables == 0 => Ok(false),
         APPLICATION if version == needed => Ok(true),

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use dtq_core::store::StoreError;
-use dtq_core::types::{AttemptCounts, QueueLimits, QueueName, QueueStats, SeriesPoint};
-use dtq_runtime::client::Client;
+use dtq_core::types::{AttemptCounts, QueueLimits, QueueStats, SeriesPoint};
 
 /// The time in which the desired slots run all ready tasks, in seconds.
 const TARGET_SECONDS: f64 = 30.0;
@@ -16,23 +14,19 @@ const DEFAULT_TASK_SECONDS: f64 = 1.0;
 const LOOKAHEAD: Duration = Duration::from_secs(60);
 
 /// Returns the slots that a queue needs. `minutes`: its series of the last hour.
-pub(crate) async fn desired_slots(
-    client: &Client,
-    queue: &QueueName,
+pub(crate) fn desired_slots(
     stats: &QueueStats,
+    next_due: Option<Duration>,
     limits: &QueueLimits,
     minutes: &[SeriesPoint],
-) -> Result<u64, StoreError> {
+) -> u64 {
     if limits.paused.is_some() {
-        return Ok(stats.running);
+        return stats.running;
     }
     let slots = stats.running + for_ready_tasks(stats.queued, limits, minutes);
     let slots = limits.concurrency.map_or(slots, |limit| slots.min(limit.into())).max(stats.running);
-    if slots > 0 {
-        return Ok(slots);
-    }
-    Ok((stats.queued > 0 || client.store().queue_status(queue).await?.next_due.is_some_and(|due| due <= LOOKAHEAD))
-        .into())
+    let needs_worker = stats.queued > 0 || next_due.is_some_and(|due| due <= LOOKAHEAD);
+    slots.max(needs_worker.into())
 }
 
 fn for_ready_tasks(ready: u64, limits: &QueueLimits, minutes: &[SeriesPoint]) -> u64 {

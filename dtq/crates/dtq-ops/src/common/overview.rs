@@ -59,6 +59,9 @@ pub(crate) struct QueueState {
     pub(crate) limits: QueueLimits,
     /// How long the oldest ready task has waited; `None` if no task is ready.
     pub(crate) oldest: Option<Duration>,
+    /// The time until a task or a schedule is due.
+    #[cfg_attr(not(feature = "web"), expect(dead_code))]
+    pub(crate) next_due: Option<Duration>,
     /// The last hour.
     pub(crate) minutes: Vec<SeriesPoint>,
     pub(crate) schedules: Vec<ScheduleInfo>,
@@ -127,12 +130,22 @@ impl Overview {
                 .await
                 .or_else(|error| if error.is_transient() { Err(error) } else { Ok(Vec::new()) })
         };
-        let (QueueStatus { stats, oldest_ready, .. }, limits, minutes, schedules) =
+        let (QueueStatus { stats, oldest_ready, next_due }, limits, minutes, schedules) =
             tokio::try_join!(client.store().queue_status(name), queue.limits(), minutes, queue.schedules())?;
         let oldest = oldest_ready.map(|at| self.now().since(at));
         let unknown = unknown_tasks::find(client, name, &stats, &self.workers, self.sample_size).await?;
         let retrying_workflows = RetryingWorkflows::read(client, name, &stats, self.sample_size).await?;
-        Ok(QueueState { name: name.clone(), stats, limits, oldest, minutes, schedules, unknown, retrying_workflows })
+        Ok(QueueState {
+            name: name.clone(),
+            stats,
+            limits,
+            oldest,
+            next_due,
+            minutes,
+            schedules,
+            unknown,
+            retrying_workflows,
+        })
     }
 
     /// Returns what could not be read: queues, and [`FLEET`].

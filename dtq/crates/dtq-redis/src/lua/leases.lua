@@ -1,7 +1,7 @@
 -- leases.lua: a lease is an entry on the pending list of a stream, and its age is the idle time of that entry. A live
 -- worker renews it after a third of its length at the latest. After half of its length it is *overdue*.
 --
---   alerted   number of idle claims in the last ALERT_PERIOD ms that were told of an overdue lease
+--   alerted   number of idle claims that returned an expiry time in the last ALERT_PERIOD ms
 --
 -- The name of a worker in the consumer groups is `<worker>~<lease in ms>`.
 
@@ -72,9 +72,11 @@ local function consumers_to_check(stream, claim)
 end
 
 -- Returns the owners of overdue leases in the streams of a claim. Each has its `priority`, `stream`, `consumer` and `worker`, the
--- `length` of its leases, and up to BATCH + 1 `overdue` entries.
+-- `length` of its leases, and up to BATCH + 1 `overdue` entries. A claim reads them only once.
 function leases.overdue_owners(q, claim)
+  if claim.overdue_owners then return claim.overdue_owners end
   local owners = {}
+  claim.overdue_owners = owners
   for priority in string.gmatch(claim.streams, '%d+') do
     local stream = q.root .. 'p' .. priority
     for _, consumer in ipairs(consumers_to_check(stream, claim)) do

@@ -31,19 +31,26 @@ function registry.renew(q, member)
   return true
 end
 
--- Returns the members with a current heartbeat, each with its `id`, `started_at`, `seen_at` and `description`.
+-- Returns the ids of the members, each followed by the time at which its heartbeat expires.
+local function live_ids(q, kind)
+  local _, alive = keys_of(q, kind)
+  return redis.call('ZRANGEBYSCORE', alive, '(' .. q.now, '+inf', 'WITHSCORES')
+end
+
+-- Returns a member with its `id`, `started_at`, `seen_at` and `description`, or nil if its heartbeat does not count.
+local function read_member(q, kind, id, expires_at)
+  local entries = keys_of(q, kind)
+  local started, ttl, description = string.match(redis.call('HGET', entries, id) or '', '^(%d+) (%d+) (.*)$')
+  local seen_at = started and expires_at - ttl
+  -- After the clock was set back, a heartbeat may be in the future. It counts only if it is less than its timeout ahead.
+  if not seen_at or seen_at >= q.now + ttl then return nil end
+  return { id = id, started_at = tonumber(started), seen_at = seen_at, description = description }
+end
+
+-- Returns the members with a current heartbeat.
 function registry.members(q, kind)
-  local entries, alive = keys_of(q, kind)
-  local members = {}
-  local found = redis.call('ZRANGEBYSCORE', alive, '(' .. q.now, '+inf', 'WITHSCORES')
-  for i = 1, #found, 2 do
-    local started, ttl, description = string.match(redis.call('HGET', entries, found[i]) or '', '^(%d+) (%d+) (.*)$')
-    local seen_at = started and found[i + 1] - ttl
-    -- After the clock was set back, a heartbeat may be in the future. It counts only if it is less than its timeout ahead.
-    if seen_at and seen_at < q.now + ttl then
-      members[#members + 1] = { id = found[i], started_at = tonumber(started), seen_at = seen_at, description = description }
-    end
-  end
+  local members, found = {}, live_ids(q, kind)
+  for i = 1, #found, 2 do members[#members + 1] = read_member(q, kind, found[i], found[i + 1]) end
   return members
 end
 
@@ -61,10 +68,10 @@ end
 function registry.record_version(q, worker, max_versions)
   local key = q.root .. 'versions'
   if worker.version == '' or string.match(redis.call('LINDEX', key, -1) or '', ' (.*)$') == worker.version then return end
-  local entries, alive = keys_of(q, 'workers')
-  for _, other in ipairs(redis.call('ZRANGEBYSCORE', alive, '(' .. q.now, '+inf')) do
-    local text = other ~= worker.id and redis.call('HGET', entries, other)
-    if text and cjson.decode(string.match(text, '{.*')).version == worker.version then return end
+  local found = live_ids(q, 'workers')
+  for i = 1, #found, 2 do
+    local other = found[i] ~= worker.id and read_member(q, 'workers', found[i], found[i + 1])
+    if other and cjson.decode(other.description).version == worker.version then return end
   end
   redis.call('RPUSH', key, q.now .. ' ' .. worker.version)
   redis.call('LTRIM', key, -max_versions, -1)

@@ -73,14 +73,13 @@ pub(super) async fn deregister(store: &RedisStore, id: &str) -> Result<()> {
 
 pub(super) async fn fleet(store: &RedisStore) -> Result<Fleet> {
     store.fleet_request(&LIBRARY.fleet).send(&store.router).await?.read("the list of workers", |reply| {
-        let in_order = |kind, by_start: bool| {
-            let mut members: Vec<_> = reply.objects(kind).collect();
-            members.sort_by_cached_key(|member| (member.time("started_at").filter(|_| by_start), member.text("id")));
-            members.into_iter()
-        };
+        let mut workers: Vec<_> = reply.objects("workers").collect();
+        workers.sort_by_cached_key(|member| (member.time("started_at"), member.text("id")));
+        let mut relays: Vec<_> = reply.objects("relays").collect();
+        relays.sort_by_cached_key(|member| member.text("id"));
         Some(Fleet {
-            workers: in_order("workers", true).map(worker).collect::<Option<_>>()?,
-            relays: in_order("relays", false).filter_map(|relay| read_relay(relay.text("description")?)).collect(),
+            workers: workers.into_iter().map(worker).collect::<Option<_>>()?,
+            relays: relays.into_iter().filter_map(|relay| read_relay(relay.text("description")?)).collect(),
             versions: reply.objects("versions").filter_map(version).collect(),
         })
     })

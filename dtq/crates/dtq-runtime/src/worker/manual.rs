@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
-use dtq_core::store::{BATCH, Claim, ClaimKind, ManifestPart, QueueManifest, Result, SettleOutcome, Settlement, Store};
+use dtq_core::store::{BATCH, Claim, ClaimKind, Result, SettleOutcome, Settlement, Store};
 use dtq_core::types::{Delivery, QueueName, ScheduleSpec, Timestamp, WorkerId};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
@@ -83,9 +83,7 @@ impl ManualWorker {
         let mut claimed = Claimed::default();
         for queue in queues {
             if lock(&self.declared).insert(queue.clone()) {
-                let limits = limits_in(&worker.registry, queue);
-                let part = ManifestPart::Queue(QueueManifest { queue: queue.clone(), limits, schedules: Vec::new() });
-                Part::new(part).declare(worker.store()).await?;
+                Part::of_queue(queue, limits_in(&worker.registry, queue), Vec::new()).declare(worker.store()).await?;
             }
             self.claim_from(queue, ClaimKind::Tasks, &self.capacity, &mut claimed).await?;
             self.claim_from(queue, ClaimKind::Resumptions, &self.resumptions, &mut claimed).await?;
@@ -159,8 +157,7 @@ pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSp
     queues.dedup();
     for queue in &queues {
         let schedules = schedules.iter().filter(|spec| spec.id.queue() == queue).cloned().collect();
-        let part = ManifestPart::Queue(QueueManifest { queue: queue.clone(), limits: Vec::new(), schedules });
-        Part::new(part).declare(store).await?;
+        Part::of_queue(queue, Vec::new(), schedules).declare(store).await?;
     }
     for queue in store.queues().await? {
         if !queues.contains(&queue) && !store.schedules(&queue).await?.schedules.is_empty() {

@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::response::IntoResponse;
+use dtq_core::store::QueueStatus;
 use dtq_core::types::SeriesSpan;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -55,7 +56,8 @@ pub(super) async fn points(
 pub(super) async fn scale(State(site): SiteState, PathParams(path): PathParams<QueuePath>) -> HandlerResult {
     let name = path.name()?;
     let queue = site.client.queue(&name);
-    let (stats, limits, minutes) = tokio::try_join!(queue.stats(), queue.limits(), queue.series(SeriesSpan::Hour))?;
-    let desired_slots = desired_slots(&site.client, &name, &stats, &limits, &minutes).await?;
+    let (QueueStatus { stats, next_due, .. }, limits, minutes) =
+        tokio::try_join!(site.client.store().queue_status(&name), queue.limits(), queue.series(SeriesSpan::Hour))?;
+    let desired_slots = desired_slots(&stats, next_due, &limits, &minutes);
     Ok(Json(ScaleView { desired_slots, queued: stats.queued, running: stats.running }).into_response())
 }

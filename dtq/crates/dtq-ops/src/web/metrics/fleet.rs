@@ -12,7 +12,7 @@ use dtq_core::types::Status;
 
 use super::text::Metrics;
 use crate::common::autoscaling::desired_slots;
-use crate::common::overview::{Overview, QueueState, read_each};
+use crate::common::overview::{Overview, QueueState};
 use crate::web::Site;
 use crate::web::extract::SiteState;
 
@@ -30,10 +30,6 @@ pub(in crate::web) async fn get(State(site): SiteState) -> Response {
 
 async fn read(site: &Site) -> Result<Metrics, StoreError> {
     let overview = &site.overview().await?;
-    let desired = read_each(&overview.queues, |state| {
-        desired_slots(&site.client, &state.name, &state.stats, &state.limits, &state.minutes)
-    });
-    let desired = desired.await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let slots: u64 = overview.workers.iter().map(|worker| u64::from(worker.concurrency)).sum();
     let mut metrics = Metrics::default();
     let labels = &mut lock(&site.labels);
@@ -51,10 +47,8 @@ async fn read(site: &Site) -> Result<Metrics, StoreError> {
         .value(&[], overview.missing().count());
     reserve_served_queues(overview, labels);
     let mut groups = BTreeMap::<_, Group<'_>>::new();
-    for (queue, desired) in overview.queues.iter().zip(desired) {
-        let group = groups.entry(labels.queues.value(queue.name.as_str())).or_default();
-        group.queues.push(queue);
-        group.desired_slots += desired;
+    for queue in &overview.queues {
+        groups.entry(labels.queues.value(queue.name.as_str())).or_default().queues.push(queue);
     }
     queues(&mut metrics, &groups);
     schedules(&mut metrics, overview, labels);
@@ -93,7 +87,6 @@ fn outbox(metrics: &mut Metrics, overview: &Overview) {
 #[derive(Default)]
 struct Group<'a> {
     queues: Vec<&'a QueueState>,
-    desired_slots: u64,
 }
 
 impl Group<'_> {
@@ -121,13 +114,10 @@ fn queues(metrics: &mut Metrics, groups: &BTreeMap<&str, Group<'_>>) {
     sums(metrics.gauge("dtq_queue_paused", "Whether the queue is paused."), |state| {
         state.limits.paused.is_some().into()
     });
-    metrics.gauge(
-        "dtq_queue_desired_slots",
-        "Running tasks, plus the slots needed to run all ready tasks within 30 seconds.",
-    );
-    for (queue, group) in groups {
-        metrics.value(&[("queue", queue)], group.desired_slots);
-    }
+    let help = "Running tasks, plus the slots needed to run all ready tasks within 30 seconds.";
+    sums(metrics.gauge("dtq_queue_desired_slots", help), |state| {
+        desired_slots(&state.stats, state.next_due, &state.limits, &state.minutes)
+    });
     metrics.gauge("dtq_queue_oldest_queued_seconds", "How long the oldest ready task has waited.");
     for (queue, group) in groups {
         let oldest = group.queues.iter().filter_map(|state| state.oldest).max();

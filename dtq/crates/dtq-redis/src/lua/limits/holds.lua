@@ -35,7 +35,7 @@ end
 
 local function write_length(q, lane, delay)
   queue.record_time(q)
-  redis.call('SET', length_key(q, lane), delay, 'PX', string.format('%.0f', math.min(delay + 1, queue.MAX_TTL)))
+  redis.call('SET', length_key(q, lane), delay, 'PX', queue.digits(math.min(delay + 1, queue.MAX_TTL)))
 end
 
 -- Lets the set of held groups expire with its last hold.

@@ -32,7 +32,7 @@ end
 
 local function write_tat(q, lane, tat)
   local ttl = math.min(math.max(0, math.ceil(tat - q.now)) + 1, queue.MAX_TTL)
-  redis.call('SET', key(q, lane), string.format('%.3f', tat), 'PX', string.format('%.0f', ttl))
+  redis.call('SET', key(q, lane), string.format('%.3f', tat), 'PX', queue.digits(ttl))
 end
 
 -- Returns the time from which the next task may start.

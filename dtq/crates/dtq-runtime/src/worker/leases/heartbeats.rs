@@ -16,13 +16,11 @@ use crate::worker::state::manifest::Part;
 /// Sends heartbeats until the worker leaves, and then deregisters it.
 pub(super) async fn run(worker: &WorkerState, store: &dyn Store) {
     let queues = worker.config.queue_names();
-    let scope =
-        |queues, has_registry| Scope { worker, store, queues, has_registry, manifest_needed: Notify::new() }.run();
+    let run = |scope| Sender { worker, store, scope, manifest_needed: Notify::new() }.run();
     if store.location().is_cluster {
-        let of_queues = queues.iter().map(|queue| scope(slice::from_ref(queue), false));
-        join_boxed(of_queues.chain([scope(&[], true)])).await;
+        join_boxed(queues.iter().map(Scope::Queue).chain([Scope::Registry]).map(run).collect::<Vec<_>>()).await;
     } else {
-        scope(&queues, true).await;
+        run(Scope::Store(&queues)).await;
     }
 
     // Optional: without it, the heartbeat expires.
@@ -31,16 +29,36 @@ pub(super) async fn run(worker: &WorkerState, store: &dyn Store) {
     }
 }
 
-/// A part of the store that fails as a whole: the whole store, or on a cluster one queue or the registry.
-struct Scope<'a> {
+/// A part of the store that fails as a whole.
+#[derive(Clone, Copy)]
+enum Scope<'a> {
+    /// The whole store, with the worker's queues.
+    Store(&'a [QueueName]),
+    /// One queue of a cluster.
+    Queue(&'a QueueName),
+    /// The registry of a cluster.
+    Registry,
+}
+
+impl<'a> Scope<'a> {
+    fn queues(self) -> &'a [QueueName] {
+        match self {
+            Self::Store(queues) => queues,
+            Self::Queue(queue) => slice::from_ref(queue),
+            Self::Registry => &[],
+        }
+    }
+}
+
+/// Sends the heartbeats and declarations of one scope.
+struct Sender<'a> {
     worker: &'a WorkerState,
     store: &'a dyn Store,
-    queues: &'a [QueueName],
-    has_registry: bool,
+    scope: Scope<'a>,
     manifest_needed: Notify,
 }
 
-impl Scope<'_> {
+impl Sender<'_> {
     async fn run(self) {
         join(self.keep_contact(), self.worker.leaving.run_until_cancelled(self.keep_declaring())).await;
     }
@@ -66,14 +84,16 @@ impl Scope<'_> {
     /// Sends one heartbeat, and records its reply as contact with the queues.
     async fn send(&self, follows_failure: bool) -> Result<()> {
         let worker = self.worker;
-        let scope = match self.queues {
-            [queue] if !self.has_registry => HeartbeatScope::Queue(queue.clone()),
-            _ => HeartbeatScope::Registry(Box::new(Member::Worker(worker.info())), worker.config.heartbeat_timeout()),
+        let scope = match self.scope {
+            Scope::Queue(queue) => HeartbeatScope::Queue(queue.clone()),
+            Scope::Store(_) | Scope::Registry => {
+                HeartbeatScope::Registry(Box::new(Member::Worker(worker.info())), worker.config.heartbeat_timeout())
+            }
         };
         let _pending = worker.liveness.call("send a heartbeat");
         let reply = self.store.heartbeat(Heartbeat { scope, manifest: Some(worker.manifest.hash.clone()) }).await?;
 
-        for queue in self.queues {
+        for queue in self.scope.queues() {
             // The store may be reachable only for a moment: renew the leases now.
             if worker.contact.heartbeat_at(queue, reply.now) || follows_failure {
                 worker.leases.renew_at_once(|lease| lease.task_id.queue() == queue);
@@ -87,8 +107,9 @@ impl Scope<'_> {
 
     fn parts(&self) -> impl Iterator<Item = &Part> {
         let manifest = &self.worker.manifest;
-        let of_queues = self.queues.iter().filter_map(|queue| manifest.queues.get(queue));
-        of_queues.chain(self.has_registry.then_some(&manifest.definitions))
+        let of_queues = self.scope.queues().iter().filter_map(|queue| manifest.queues.get(queue));
+        let has_registry = !matches!(self.scope, Scope::Queue(_));
+        of_queues.chain(has_registry.then_some(&manifest.definitions))
     }
 
     /// Declares the manifest whenever it is needed. This is a separate loop, so that many queues cannot delay a heartbeat.

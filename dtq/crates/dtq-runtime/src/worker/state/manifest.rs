@@ -7,7 +7,7 @@ use std::sync::{Mutex, OnceLock};
 
 use dtq_core::internal::lock;
 use dtq_core::store::{Declaration, DeclareOutcome, DeclaredLimits, ManifestPart, QueueManifest, Result, Store};
-use dtq_core::types::{GroupLimits, NonExhaustive, QueueName, Rate, ScheduleId, Timestamp};
+use dtq_core::types::{GroupLimits, NonExhaustive, QueueName, Rate, ScheduleId, ScheduleSpec, Timestamp};
 use fnv::FnvHasher;
 
 use crate::registry::Registry;
@@ -31,8 +31,7 @@ impl Manifest {
             let limits = limits_in(registry, queue);
             let schedules = Vec::from_iter(all_schedules.iter().filter(|spec| spec.id.queue() == queue).cloned());
             if !limits.is_empty() || !schedules.is_empty() {
-                let content = ManifestPart::Queue(QueueManifest { queue: queue.clone(), limits, schedules });
-                queues.insert(queue.clone(), Part::new(content));
+                queues.insert(queue.clone(), Part::of_queue(queue, limits, schedules));
             }
         }
 
@@ -53,7 +52,15 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    pub(crate) fn new(content: ManifestPart) -> Self {
+    pub(crate) fn of_queue(
+        queue: &QueueName,
+        limits: Vec<(String, DeclaredLimits)>,
+        schedules: Vec<ScheduleSpec>,
+    ) -> Self {
+        Self::new(ManifestPart::Queue(QueueManifest { queue: queue.clone(), limits, schedules }))
+    }
+
+    fn new(content: ManifestPart) -> Self {
         Self { content, stamp: OnceLock::new(), rejected: Mutex::default() }
     }
 
