@@ -3,7 +3,7 @@
 use proc_macro2::{Group, TokenTree};
 use syn::{Expr, ExprLit, Lit};
 
-use crate::entries::{Entry, Value};
+use crate::entries::{Entry, Value, find};
 use crate::errors::Errors;
 use crate::function::Function;
 use crate::params::{self, Argument, Param};
@@ -29,7 +29,9 @@ pub(crate) fn check(
     if function.body.is_none() {
         check_declaration(params, settings, errors);
     } else if params::is_workflow(params) {
-        for entry in find_all(settings, &["timeout", "max_attempts", "concurrency", "rate", "group", "batch"]) {
+        for entry in
+            find_all(settings, &["timeout", "max_attempts", "max_crashes", "concurrency", "rate", "group", "batch"])
+        {
             errors.at(
                 &entry.key,
                 "this option does not apply to a workflow: put it on the tasks that the workflow runs as steps",
@@ -41,10 +43,6 @@ pub(crate) fn check(
     check_limits(settings, errors);
     check_order(settings, effects, errors);
     check_schedule(params, settings, errors);
-}
-
-fn find<'a>(settings: &'a [Entry], name: &str) -> Option<&'a Entry> {
-    settings.iter().find(|entry| entry.key == name)
 }
 
 fn find_all<'a>(settings: &'a [Entry], names: &'a [&str]) -> impl Iterator<Item = &'a Entry> {
@@ -126,10 +124,17 @@ fn check_batch(params: &[Param], settings: &[Entry], errors: &mut Errors) {
         }
         (Some(_), Some(_)) => {
             check_batch_function(params, errors);
-            for entry in find_all(settings, &["concurrency", "group_concurrency"]) {
+            if let Some(entry) = find(settings, "concurrency") {
                 errors.at(
                     &entry.key,
-                    "this limit counts tasks, not batches, so it would only make the batches smaller: remove it",
+                    "this limit counts tasks: to limit the batches, move it inside `batch(size = .., ..)`",
+                );
+            }
+            if let Some(entry) = find(settings, "group_concurrency") {
+                errors.at(
+                    &entry.key,
+                    "this limit counts tasks, not batches, so it would only make the batches smaller: limit the batches of \
+                     all groups with `concurrency` inside `batch(..)`",
                 );
             }
         }
@@ -152,10 +157,13 @@ pub(crate) fn check_batch_function(params: &[Param], errors: &mut Errors) {
     }
 }
 
-fn check_limits(settings: &[Entry], errors: &mut Errors) {
+pub(crate) fn check_limits(settings: &[Entry], errors: &mut Errors) {
     let find = |name| find(settings, name);
     if let (Some(unique), Some(_)) = (find("unique"), find("debounce")) {
-        errors.at(&unique.key, "the `key` of `debounce` is already a unique key: remove this option");
+        errors.at(
+            &unique.key,
+            "`debounce` already makes the task unique: keep only one of the two options, with your `key`",
+        );
     }
     if let (Some(burst), None) = (find("burst"), find("rate").or(find("group_rate"))) {
         errors.at(&burst.key, "`burst` requires a rate limit: add `rate = \"100/m\"`");
@@ -178,8 +186,8 @@ fn check_order(settings: &[Entry], effects: OptionEffects, errors: &mut Errors) 
     if let Some(entry) = find("debounce").or(find("unique")).filter(|_| effects.merges) {
         errors.at(
             &entry.key,
-            "an ordered task cannot be replaced or rescheduled by a later call: use `unique` with `on_conflict = \
-             \"skip\"`",
+            "a later call cannot change an ordered task: remove `ordered`, or skip such calls with `until = \"finished\"` \
+             inside `unique(..)`",
         );
     }
     if let Some(entry) = find("dead_letter").filter(|entry| effects.holds_group && is_false(entry)) {

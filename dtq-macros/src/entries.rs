@@ -1,11 +1,13 @@
 //! Lists of settings: `flag, key = value, key(..)`, the grammar of all attributes.
 
 use proc_macro2::{Delimiter, Ident, TokenStream, TokenTree};
+use quote::{quote, quote_spanned};
 use syn::Expr;
 use syn::ext::IdentExt;
+use syn::spanned::Spanned;
 
 use crate::errors::Errors;
-use crate::suggest;
+use crate::{function, suggest, values};
 
 /// The settings of an attribute: the name of each, followed by its names in other frameworks, and an example.
 pub(crate) type OptionTable = [(&'static str, &'static str)];
@@ -32,6 +34,32 @@ impl Entry {
     /// The key as text; `r#` does not count.
     pub(crate) fn name(&self) -> String {
         self.key.unraw().to_string()
+    }
+
+    /// Parses the settings in parentheses, if there are any.
+    pub(crate) fn fields(&self, known: &OptionTable, errors: &mut Errors) -> Vec<Entry> {
+        if let Value::List(fields) = &self.value { parse(fields.clone(), known, errors) } else { Vec::new() }
+    }
+
+    /// Returns the value of `option = value`, or of the first known field in `option(..)`. The error keeps the other fields.
+    pub(crate) fn main_value<'a>(
+        &'a self,
+        fields: &'a [Entry],
+        known: &OptionTable,
+        errors: &mut Errors,
+    ) -> Option<&'a Expr> {
+        let (names, example) = known.first()?;
+        match fields.iter().find(|field| field.key == own(names)) {
+            Some(field) => field.set(errors),
+            None if matches!(self.value, Value::List(_)) => {
+                errors.at(
+                    &self.key,
+                    format!("`{}` needs a `{}`: add `{example}` inside the parentheses", self.name(), own(names)),
+                );
+                None
+            }
+            None => self.set(errors),
+        }
     }
 
     /// The value after `=`. Without one, adds an error that shows the example.
@@ -63,6 +91,25 @@ pub(crate) fn parse(tokens: TokenStream, known: &OptionTable, errors: &mut Error
         }
     }
     entries
+}
+
+/// Like [`parse`], but returns the `crate` option as the path of the module that generated code uses.
+pub(crate) fn parse_with_crate(
+    args: TokenStream,
+    known: &OptionTable,
+    errors: &mut Errors,
+) -> (Vec<Entry>, TokenStream) {
+    let mut settings = parse(args, known, errors);
+    let krate = settings.iter().position(|entry| entry.key == "crate").map(|at| settings.remove(at));
+    let krate = krate.and_then(|entry| {
+        let value = entry.set(errors)?;
+        values::path(value, "the path to dtq, such as `crate = \"::renamed_dtq\"`", errors)
+    });
+    let private = match krate {
+        Some(path) => quote_spanned!(function::at(path.span())=> #path::__private),
+        None => quote!(::dtq::__private),
+    };
+    (settings, private)
 }
 
 fn entry(tokens: &[TokenTree], errors: &mut Errors) -> Option<Entry> {
@@ -100,4 +147,8 @@ fn hint(name: &str, known: &OptionTable) -> String {
     let meant = known.iter().find(|(names, _)| names.split(' ').any(|other| other == name));
     let keys: Vec<_> = known.iter().map(|(names, _)| own(names)).collect();
     suggest::hint(meant.map_or(name, |(names, _)| own(names)), &keys)
+}
+
+pub(crate) fn find<'a>(settings: &'a [Entry], name: &str) -> Option<&'a Entry> {
+    settings.iter().find(|entry| entry.key == name)
 }

@@ -8,7 +8,6 @@ use syn::{Attribute, FnArg, Meta, Path, ReturnType, Signature, Token, Type, Visi
 
 use crate::entries::{self, Entry, OptionTable};
 use crate::errors::Errors;
-use crate::values;
 
 /// A free function. Its body stays tokens, so that only the compiler reports mistakes in it.
 #[derive(Clone)]
@@ -55,16 +54,7 @@ pub(crate) fn expand(
     expand: impl FnOnce(Input, Errors) -> TokenStream,
 ) -> TokenStream {
     let mut errors = Errors::default();
-    let mut settings = entries::parse(args, known, &mut errors);
-    let krate = settings.iter().position(|entry| entry.key == "crate").map(|at| settings.remove(at));
-    let krate = krate.and_then(|entry| {
-        let value = entry.set(&mut errors)?;
-        values::path(value, "the path to dtq, such as `crate = \"::renamed_dtq\"`", &mut errors)
-    });
-    let private = match krate {
-        Some(path) => quote_spanned!(at(path.span())=> #path::__private),
-        None => quote!(::dtq::__private),
-    };
+    let (settings, private) = entries::parse_with_crate(args, known, &mut errors);
 
     match syn::parse2::<Function>(item.clone()) {
         Ok(mut function) => {

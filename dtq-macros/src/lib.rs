@@ -11,6 +11,8 @@
 //! | [`#[dtq::main]`](macro@main) | a worker program with logging, configuration and a command line |
 //! | [`#[dtq::test]`](macro@test) | a test with an in-memory store and a manual clock |
 //!
+//! [`policy!`] and [`queue!`] create constants with options that many tasks share.
+//!
 //! Each macro validates the function and its options at compile time, and reports all errors together.
 //!
 //! # Cargo features
@@ -24,9 +26,11 @@ mod errors;
 mod function;
 mod handler;
 mod implement;
+mod keys;
 mod main_attr;
 mod options;
 mod params;
+mod shared;
 #[cfg(test)]
 mod snapshots;
 mod subscriber;
@@ -70,4 +74,16 @@ pub fn main(args: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn test(args: TokenStream, item: TokenStream) -> TokenStream {
     test_attr::test(args.into(), item.into()).into()
+}
+
+/// The `policy` macro is implemented in `dtq-macros` and documented as `dtq::policy`.
+#[proc_macro]
+pub fn policy(args: TokenStream) -> TokenStream {
+    shared::policy(args.into()).into()
+}
+
+/// The `queue` macro is implemented in `dtq-macros` and documented as `dtq::queue`.
+#[proc_macro]
+pub fn queue(args: TokenStream) -> TokenStream {
+    shared::queue(args.into()).into()
 }

@@ -1,7 +1,7 @@
 //! `#[dtq::main]`.
 
 use proc_macro2::TokenStream;
-use quote::{quote, quote_spanned};
+use quote::{ToTokens, quote, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{FnArg, ReturnType};
 
@@ -15,8 +15,11 @@ const OPTIONS: &OptionTable = &[("connect", "connect = function"), ("crate", "cr
 pub(crate) fn main(args: TokenStream, item: TokenStream) -> TokenStream {
     function::expand((args, item), "`main`", OPTIONS, |Input { function, settings, private, .. }, mut errors| {
         let Function { vis, sig, attrs, .. } = &function;
-        if sig.asyncness.is_none() || sig.ident != "main" || sig.inputs.len() > 1 {
+        if sig.asyncness.is_none() || sig.ident != "main" {
             errors.at(&sig.ident, "`main` must be async: write `async fn main(app: &mut App)`");
+        }
+        if let Some(third) = sig.inputs.iter().nth(2) {
+            errors.at(third, "`main` takes the `App` and one type with flags: add these flags to that type");
         }
         let connect = settings.iter().find_map(|entry| {
             let expected = "a function `fn(&str) -> Result<Client, StoreError>`, such as `connect = my_client`";
@@ -30,8 +33,12 @@ pub(crate) fn main(args: TokenStream, item: TokenStream) -> TokenStream {
         let ident = &sig.ident;
         let set_up = function::stripped(&function);
         // At the user's types, so that errors are reported there.
+        let (flags, flags_type) = match sig.inputs.iter().nth(1) {
+            Some(FnArg::Typed(flags)) => (quote!(, __flags), flags.ty.to_token_stream()),
+            _ => (TokenStream::new(), quote!(#private::NoFlags)),
+        };
         let call = match sig.inputs.first() {
-            Some(FnArg::Typed(app)) => quote_spanned!(function::at(app.ty.span())=> #ident(__app)),
+            Some(FnArg::Typed(app)) => quote_spanned!(function::at(app.ty.span())=> #ident(__app #flags)),
             _ => quote!(#ident()),
         };
         let result = match &sig.output {
@@ -49,7 +56,7 @@ pub(crate) fn main(args: TokenStream, item: TokenStream) -> TokenStream {
                     ::core::option::Option::None => ::core::module_path!(),
                 };
                 let __version = ::core::option_env!("CARGO_PKG_VERSION");
-                #private::main(__program, __version, #connect, |__app: &mut #private::App| ::std::boxed::Box::pin(async move {
+                #private::main::<#flags_type>(__program, __version, #connect, |__app: &mut #private::App, __flags| ::std::boxed::Box::pin(async move {
                     let __returned = #call.await;
                     #private::#result
                 }))

@@ -4,7 +4,7 @@ use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote};
 use syn::{Expr, Path};
 
-use crate::backoff::backoff;
+use crate::backoff::{SUBSCRIBER_CAP, backoff};
 use crate::entries::Entry;
 use crate::errors::Errors;
 use crate::{cron, function, values};
@@ -33,21 +33,30 @@ pub(crate) fn permanent_if(value: &Expr, errors: &mut Errors) -> Option<Path> {
 
 /// Parses the value of an option.
 pub(crate) fn value(name: &str, value: &Expr, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
-    let text = |wanted: &str, errors: &mut Errors| values::string(value, wanted, errors).map(ToTokens::to_token_stream);
-    let time =
-        |min, errors: &mut Errors| values::millis(value, min, errors).map(|time| quote!(#private::millis(#time)));
+    let text = |wanted: &str, errors: &mut Errors| values::text(value, wanted, errors);
+    let time = |min, errors: &mut Errors| values::duration(value, min, private, errors);
     let word = |ty: &str, words: &[&str], errors: &mut Errors| {
         let ty = Ident::new(ty, Span::call_site());
         let word = values::one_of(value, words, errors)?;
         Some(quote!(#private::#ty::#word))
     };
     match name {
+        // The worker checks a name and a cron expression in a constant when it starts.
+        "queue" if values::is_constant(value) => Some(value.to_token_stream()),
+        "cron" | "rate" | "group_rate" if values::is_constant(value) => Some(some(value)),
         "queue" => values::name(value, "queue", errors).map(ToTokens::to_token_stream),
-        "priority" => values::integer(value, 0..=9, "a priority from 0 (lowest) to 9 (highest)", errors),
-        "max_attempts" => {
-            values::integer(value, 1..=u32::MAX, "the number of attempts, 1 or more (1 means no retry)", errors)
+        "priority" => values::integer(value, 0..=9_u8, "a priority from 0 (lowest) to 9 (highest)", errors),
+        "max_depth" => {
+            values::integer(value, 1..=u32::MAX, "the number of tasks that may wait, 1 or more", errors).map(some)
         }
-        "backoff" => backoff(value, private, errors),
+        "max_crashes" => values::integer(value, 1..=u32::MAX, "the number of crashes, 1 or more", errors),
+        "max_attempts" if values::is_word(value, "unlimited") => Some(u32::MAX.to_token_stream()),
+        "max_attempts" => values::integer(
+            value,
+            1..=u32::MAX,
+            "the number of attempts, 1 or more (1 means no retry), or \"unlimited\"",
+            errors,
+        ),
         "timeout" => time(1, errors).map(some),
         "every" => time(1000, errors).map(some),
         "concurrency" | "group_concurrency" => {
@@ -61,7 +70,8 @@ pub(crate) fn value(name: &str, value: &Expr, private: &TokenStream, errors: &mu
         "tz" => text("the name of a time zone such as \"Europe/Berlin\"", errors),
         "missed" => word("MissedRunPolicy", &["skip", "once", "all"], errors),
         "overlap" => word("OverlapPolicy", &["allow", "skip"], errors),
-        // Only subscribers have the following options.
+        // The following options are those of subscribers.
+        "backoff" => backoff(value, SUBSCRIBER_CAP, private, errors),
         "min_idle" => time(100, errors).map(some),
         "delayed_retry" => word("DelayedRetry", &["durable_zset", "in_process"], errors).map(some),
         "start" => start(value, private, errors),

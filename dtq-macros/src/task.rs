@@ -7,20 +7,23 @@ use syn::spanned::Spanned;
 use syn::{Expr, FnArg, Path, ReturnType, Type};
 
 use crate::conflicts::{self, OptionEffects};
-use crate::entries::{self, Entry, OptionTable, Value};
+use crate::entries::{self, Entry, OptionTable, Value, find};
 use crate::errors::Errors;
 use crate::function::{self, Function, Input};
 use crate::handler::{self, Handler};
+use crate::keys::Keys;
 use crate::options::{set, some};
 use crate::params::{self, Argument, Param};
-use crate::{options, suggest, types, values};
+use crate::{options, shared, types, values};
 
 pub(crate) const OPTIONS: &OptionTable = &[
     ("name rename task", "name = \"charge\""),
     ("aliases alias", "aliases = [\"old_name\"]"),
+    ("policy options defaults", "policy = PATIENT"),
     ("queue", "queue = \"high\""),
     ("priority", "priority = 9"),
     ("max_attempts retries max_retries retry attempts", "max_attempts = 5"),
+    ("max_crashes max_stalled", "max_crashes = 5"),
     ("timeout deadline time_limit", "timeout = \"30s\""),
     ("backoff retry_delay", "backoff = fixed(\"5s\")"),
     ("permanent_if fatal_if retry_if", "permanent_if = is_permanent"),
@@ -47,23 +50,10 @@ pub(crate) const OPTIONS: &OptionTable = &[
     ("crate", "crate = \"path::to::dtq\""),
 ];
 
-const IDEMPOTENCY: &OptionTable = &[("key", "key = \"order-{order}\""), ("keep", "keep = \"24h\"")];
-
-const GROUP: &OptionTable = &[("key", "key = \"{tenant}\"")];
-
 const ORDERED: &OptionTable = &[("on_dead_letter hold on_failure", "on_dead_letter = \"hold\"")];
 
-const UNIQUE: &OptionTable = &[
-    ("key", "key = \"order-{order}\""),
-    ("until", "until = \"started\""),
-    ("period", "period = \"10m\""),
-    ("on_conflict", "on_conflict = \"replace\""),
-];
-
-const BATCH: &OptionTable = &[("size max", "size = 100"), ("wait timeout", "wait = \"1s\"")];
-
-const DEBOUNCE: &OptionTable =
-    &[("key", "key = \"{user}\""), ("wait delay", "wait = \"10s\""), ("max_wait", "max_wait = \"5m\"")];
+const BATCH: &OptionTable =
+    &[("size max", "size = 100"), ("wait timeout", "wait = \"1s\""), ("concurrency", "concurrency = 2")];
 
 /// The parts of a task that its code is generated from.
 struct Task {
@@ -82,6 +72,7 @@ struct Task {
     permanent_if: Option<Path>,
     on_failure: Option<Path>,
     effects: OptionEffects,
+    is_unique: bool,
 }
 
 pub(crate) fn task(args: TokenStream, item: TokenStream) -> TokenStream {
@@ -105,10 +96,11 @@ pub(crate) fn task(args: TokenStream, item: TokenStream) -> TokenStream {
                 permanent_if: None,
                 on_failure: None,
                 effects: OptionEffects::default(),
+                is_unique: find(&settings, "unique").or(find(&settings, "debounce")).is_some(),
             };
             // Both options would generate the function `unique`. This is reported as a conflict.
             let is_debounced = settings.iter().any(|entry| entry.key == "debounce");
-            for entry in settings.iter().filter(|entry| entry.key != "unique" || !is_debounced) {
+            for entry in shared::policy_first(&settings).filter(|entry| entry.key != "unique" || !is_debounced) {
                 let assigned = task.option(entry, &mut errors);
                 task.def.extend(assigned);
             }
@@ -120,10 +112,11 @@ pub(crate) fn task(args: TokenStream, item: TokenStream) -> TokenStream {
                     format!("invalid task name: {rule}, in `#[dtq::task(name = \"..\")]`"),
                 );
             }
+            let check = task.check_constants(&settings).filter(|_| errors.count() == 0);
             let errors = errors.into_tokens(&function::attributes(&task.function.attrs, "cfg"));
             let function = function::stripped(&task.function);
             let task = task.expand();
-            quote!(#errors #function #task)
+            quote!(#errors #function #task #check)
         },
     )
 }
@@ -144,7 +137,7 @@ impl Task {
             "batch" => self.batch(entry, errors),
             "ordered" => self.ordered(entry, errors),
             "on_failure" => self.on_failure(entry, errors),
-            "max_attempts" | "timeout" | "retention" | "ttl" | "dead_letter" => self.policy(entry, errors),
+            name if shared::OPTIONS.contains(&name) => shared::assign(entry, &self.private, errors),
             "aliases" => {
                 let Expr::Array(names) = values::peel(entry.set(errors)?) else {
                     errors.at(&entry.key, format!("write a list of names: `{}`", entry.example));
@@ -157,127 +150,36 @@ impl Task {
         }
     }
 
-    /// An option that is stored with each task.
-    fn policy(&self, entry: &Entry, errors: &mut Errors) -> Option<TokenStream> {
-        let private = &self.private;
-        let given = entry.set(errors)?;
-        let duration = |millis| quote!(#private::millis(#millis));
-        let value = match &*entry.name() {
-            "dead_letter" => values::boolean(given, errors)?,
-            "max_attempts" => some(options::value("max_attempts", given, private, errors)?),
-            "retention" => duration(values::millis(given, 0, errors)?),
-            _ => some(duration(values::millis(given, 1, errors)?)),
-        };
-        let field = function::without_lints(&entry.key);
-        Some(quote!(def.policy.#field = #value;))
-    }
-
-    /// `idempotency_key`, `unique`, `debounce` or `group`: a template, or a list with the template as its `key`.
+    /// `idempotency_key`, `unique`, `debounce` or `group`.
     fn key(&mut self, entry: &Entry, errors: &mut Errors) -> Option<TokenStream> {
-        let private = &self.private;
-        let (known, ty, function) = match &*entry.name() {
-            "unique" => (UNIQUE, quote!(#private::Unique), quote!(unique)),
-            "debounce" => (DEBOUNCE, quote!(#private::Unique), quote!(unique)),
-            "group" => (GROUP, quote!(::std::string::String), quote!(group)),
-            _ => (IDEMPOTENCY, quote!(#private::Idempotency), quote!(idempotency)),
-        };
-
-        let fields = match &entry.value {
-            Value::List(fields) => entries::parse(fields.clone(), known, errors),
-            _ => Vec::new(),
-        };
-        let find = |name: &str| fields.iter().find(|field| field.key == name);
-        let (template, names) = values::template(find("key").unwrap_or(entry).set(errors)?, errors)?;
-
-        if names.is_empty() && entry.key == "idempotency_key" {
-            errors.at(
-                &template,
-                "the key contains no argument, so all calls would share one task: include an argument, as in \
-                 \"order-{order}\"",
-            );
-        }
-        if let (Some(_), Some(period)) = (find("until"), find("period")) {
-            errors.at(&period.key, "a key takes either `until` or `period`: remove one of the two");
-        }
-
-        let mut settings = match &*entry.name() {
-            "debounce" => {
-                self.effects.merges = true;
-                let Some(wait) = find("wait") else {
-                    errors.at(&entry.key, format!("`debounce` needs a time to wait: write `{}`", entry.example));
-                    return None;
-                };
-                debounce(wait, find("max_wait"), private, errors)?
-            }
-            _ => TokenStream::new(),
-        };
-        for field in fields.iter().filter(|field| !["key", "wait", "max_wait"].contains(&&*field.name())) {
-            let name = &field.key;
-            let value = field.set(errors)?;
-            settings.extend(match name.to_string().as_str() {
-                "keep" | "period" => {
-                    let time = values::millis(value, 1, errors)?;
-                    let time = quote!(#private::millis(#time));
-                    if name == "keep" { quote!(.keep(#time)) } else { quote!(.until(#private::Until::Period(#time))) }
-                }
-                "until" => {
-                    let until = values::one_of(value, &["finished", "started"], errors)?;
-                    quote!(.until(#private::Until::#until))
-                }
-                _ => {
-                    let way = values::one_of(value, &["skip", "replace", "reschedule", "error"], errors)?;
-                    self.effects.merges |= way == "Replace" || way == "Reschedule";
-                    quote!(.on_conflict(#private::OnConflict::#way))
-                }
-            });
-        }
-
-        let known: Vec<_> = params::arguments(&self.params).map(Argument::name).collect();
-        let known: Vec<_> = known.iter().map(String::as_str).collect();
-        let mut parts = Vec::new();
-        for name in &names {
-            match params::arguments(&self.params).find(|argument| argument.name() == *name) {
-                Some(argument) if types::is_called(&argument.ty, &["Secret"]) => errors.at(
-                    &template,
-                    format!("`{name}` is a secret, but keys and groups are stored and shown as text: use another argument, such as an id"),
-                ),
-                Some(argument) => {
-                    let field = argument.field();
-                    parts.push(quote_spanned!(function::at(argument.ty.span())=> &self.#field));
-                }
-                None => errors
-                    .at(&template, format!("`{name}` is not an argument of the task: {}", suggest::hint(name, &known))),
-            }
-        }
-
-        let key = quote!(#private::key(#template, &[#(#parts),*]));
-        let key = if entry.key == "group" { key } else { quote!(#ty::new(#key) #settings) };
-        self.keys.extend(quote! {
-            fn #function(&self) -> ::core::option::Option<#ty> { ::core::option::Option::Some(#key) }
-        });
-        if entry.key != "debounce" {
-            return Some(set(&entry.key, &some(template)));
-        }
-        // The key of a debounced task is its unique key.
-        let unique = set(&Ident::new("unique", entry.key.span()), &some(template));
-        let debounced = set(&Ident::new("debounced", entry.key.span()), &quote!(true));
-        Some(quote!(#unique #debounced))
+        let key = Keys { params: &self.params, private: &self.private }.option(entry, errors)?;
+        self.keys.extend(key.function);
+        self.effects.merges |= key.merges;
+        Some(key.def)
     }
 
-    /// `batch`: a size, or a list with the `size` and the `wait`.
+    /// `batch`: a size, or a list with the `size`, the `wait` and the `concurrency`.
     fn batch(&self, entry: &Entry, errors: &mut Errors) -> Option<TokenStream> {
         let private = &self.private;
-        let fields = match &entry.value {
-            Value::List(fields) => entries::parse(fields.clone(), BATCH, errors),
-            _ => Vec::new(),
-        };
-        let find = |name: &str| fields.iter().find(|field| field.key == name);
-        let size = find("size").unwrap_or(entry).set(errors)?;
+        let fields = entry.fields(BATCH, errors);
+        let size = entry.main_value(&fields, BATCH, errors)?;
         let size = values::integer(size, 2..=u32::MAX, "the maximum number of tasks in a batch, 2 or more", errors)?;
-        let wait = find("wait").map_or(Some(1000), |wait| values::millis(wait.set(errors)?, 1, errors))?;
+        let wait = match find(&fields, "wait") {
+            Some(wait) => values::duration(wait.set(errors)?, 1, private, errors)?,
+            None => quote!(#private::millis(1000)),
+        };
+        let limit = find(&fields, "concurrency").and_then(|limit| {
+            let limit = values::integer(
+                limit.set(errors)?,
+                1..=100_u32,
+                "the number of batches that may run at once, 1 to 100",
+                errors,
+            )?;
+            Some(quote!(.concurrency(#limit)))
+        });
         let each = params::arguments(&self.params).find(|argument| argument.each)?;
         let each = each.names();
-        let batch = quote!(#private::BatchOptions::new(#size, #private::millis(#wait), &[#each]));
+        let batch = quote!(#private::BatchOptions::new(#size, #wait, &[#each]) #limit);
         Some(set(&entry.key, &some(batch)))
     }
 
@@ -343,6 +245,7 @@ impl Task {
         let failure_handling = self.failure_handling();
         let enqueue = self.enqueue();
         let by_key = self.by_key();
+        let by_arguments = self.is_unique.then(|| self.by_arguments());
         let can_be_step = !self.effects.merges && !self.effects.holds_group;
         let step = can_be_step.then(|| quote!(#inherited_attributes impl #private::StepTask for #ident {}));
 
@@ -352,7 +255,7 @@ impl Task {
             #vis struct #ident { #(#fields),* }
             #inherited_attributes
             #[allow(private_interfaces, dead_code)]
-            impl #ident { #enqueue #by_key }
+            impl #ident { #enqueue #by_key #by_arguments }
             #inherited_attributes
             impl #private::Task for #ident {
                 #output
@@ -403,6 +306,19 @@ impl Task {
         code
     }
 
+    /// Lets the compiler find the conflicts of options whose values are constants.
+    fn check_constants(&self, settings: &[Entry]) -> Option<TokenStream> {
+        let private = &self.private;
+        let entry = find(settings, "dead_letter").filter(|_| self.effects.holds_group).or(find(settings, "policy"))?;
+        let ident = function::without_lints(&self.function.sig.ident);
+        let attributes = function::inherited_attributes(&self.function.attrs);
+        let check = function::reject_conflict(
+            quote!(#private::constant_conflict(&<#ident as #private::Task>::DEF)),
+            &entry.key,
+        );
+        Some(quote!(#attributes #check))
+    }
+
     /// The arguments, if all of them are valid.
     fn arguments(&self) -> impl Iterator<Item = &Argument> + Clone {
         params::arguments(&self.params).filter(|_| !self.is_broken)
@@ -449,14 +365,30 @@ impl Task {
         }
     }
 
-    /// The function that finds a task by its idempotency key. Every task has it, because a call can set a key.
+    /// The function that finds a task by its key. Every task has it, because a call can set a key.
     fn by_key(&self) -> TokenStream {
         let Self { function: Function { vis, .. }, private, name, .. } = self;
-        let docs = format!("Finds the `{name}` task with this idempotency key. Await the lookup to get its handle.");
+        let docs = format!(
+            "Finds the `{name}` task with this idempotency key or unique key. Await the lookup to get its handle."
+        );
         quote! {
             #[doc = #docs]
             #vis fn by_key(__key: impl ::core::convert::Into<::std::string::String>) -> #private::KeyLookup<Self> {
                 #private::KeyLookup::new(__key)
+            }
+        }
+    }
+
+    /// The function that finds a task by the unique key of a call.
+    fn by_arguments(&self) -> TokenStream {
+        let Self { function: Function { vis, .. }, private, name, .. } = self;
+        let docs = format!("Finds the `{name}` task with the unique key that these arguments have.");
+        let names: Vec<_> = self.arguments().map(Argument::field).collect();
+        let types = self.arguments().map(|argument| &argument.ty);
+        quote! {
+            #[doc = #docs]
+            #vis fn by_arguments(#(#names: #types),*) -> #private::KeyLookup<Self> {
+                #private::KeyLookup::of_call(&Self { #(#names),* })
             }
         }
     }
@@ -554,16 +486,6 @@ impl Task {
     }
 }
 
-/// The times of a debounced task. By default it waits ten times as long at most.
-fn debounce(wait: &Entry, max_wait: Option<&Entry>, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
-    let wait = values::millis(wait.set(errors)?, 1, errors)?;
-    let max_wait = match max_wait {
-        Some(max_wait) => values::millis(max_wait.set(errors)?, wait, errors)?,
-        None => wait.saturating_mul(10),
-    };
-    Some(quote!(.debounce(#private::millis(#wait), #private::millis(#max_wait))))
-}
-
 #[cfg(test)]
 #[test]
 fn every_option_is_documented_where_people_look() {
@@ -575,7 +497,9 @@ fn every_option_is_documented_where_people_look() {
     ] {
         // The rows of the table: `| `queue` | ..` or `| `queue = ".."` | ..`.
         let section = text.split_once(heading).unwrap().1.lines().skip(1);
-        let rows = section.take_while(|line| !line.contains("# ")).filter_map(|line| line.split_once("| `"));
+        let rows = section
+            .take_while(|line| !line.contains("# ") && !line.starts_with("pub use"))
+            .filter_map(|line| line.split_once("| `"));
         let documented: std::collections::BTreeSet<_> =
             rows.map(|(_, row)| row.split(['`', ' ', '(']).next().unwrap()).collect();
         assert_eq!(documented, known, "the table of options under {heading}");

@@ -1,14 +1,16 @@
-//! Values of settings: literals of a certain kind, without the invisible groups that `macro_rules!` puts around
+//! Values of settings: literals and constants, without the invisible groups that `macro_rules!` puts around
 //! `$e:expr`.
 
+use std::fmt::Display;
 use std::ops::RangeInclusive;
+use std::str::FromStr;
 
 use proc_macro2::{Ident, Span, TokenStream};
-use quote::ToTokens;
+use quote::{ToTokens, quote, quote_spanned};
 use syn::{Expr, ExprLit, Lit, LitStr, Path};
 
 use crate::errors::Errors;
-use crate::suggest;
+use crate::{function, suggest};
 
 /// The expression without groups and parentheses around it.
 pub(crate) fn peel(expr: &Expr) -> &Expr {
@@ -26,6 +28,39 @@ fn literal(expr: &Expr) -> Option<&Lit> {
     }
 }
 
+/// Returns true for an expression that only the compiler can evaluate. A word without capitals is more likely a text without its quotes.
+pub(crate) fn is_constant(expr: &Expr) -> bool {
+    match peel(expr) {
+        Expr::Path(path) => path.path.get_ident().is_none_or(|name| name.to_string().contains(char::is_uppercase)),
+        Expr::Binary(_)
+        | Expr::Call(_)
+        | Expr::Cast(_)
+        | Expr::Field(_)
+        | Expr::If(_)
+        | Expr::Macro(_)
+        | Expr::MethodCall(_) => true,
+        _ => false,
+    }
+}
+
+/// Returns a constant of a type, and lets the compiler report `wanted` unless `is_valid` is true for its `__value`.
+fn checked(expr: &Expr, ty: &TokenStream, is_valid: &TokenStream, wanted: &str) -> TokenStream {
+    let (first, last) = function::ends(expr);
+    let message = format!("write {wanted}");
+    let (panic, arguments) = (quote_spanned!(first=> ::core::panic!), quote_spanned!(last=> (#message)));
+    quote!(const { let __value: #ty = #expr; if #is_valid { __value } else { #panic #arguments } })
+}
+
+/// Returns true for a string literal with this text.
+pub(crate) fn is_word(expr: &Expr, word: &str) -> bool {
+    matches!(literal(expr), Some(Lit::Str(text)) if text.value() == word)
+}
+
+/// A string literal or a constant.
+pub(crate) fn text(expr: &Expr, wanted: &str, errors: &mut Errors) -> Option<TokenStream> {
+    (is_constant(expr) || string(expr, wanted, errors).is_some()).then(|| peel(expr).to_token_stream())
+}
+
 /// A string literal with text. `wanted` describes it, as in `a queue name such as "high"`.
 pub(crate) fn string<'a>(expr: &'a Expr, wanted: &str, errors: &mut Errors) -> Option<&'a LitStr> {
     match literal(expr) {
@@ -39,20 +74,23 @@ pub(crate) fn string<'a>(expr: &'a Expr, wanted: &str, errors: &mut Errors) -> O
 
 /// `true` or `false`.
 pub(crate) fn boolean(expr: &Expr, errors: &mut Errors) -> Option<TokenStream> {
-    if let Some(Lit::Bool(value)) = literal(expr) {
-        return Some(value.to_token_stream());
+    if is_constant(expr) || matches!(literal(expr), Some(Lit::Bool(_))) {
+        return Some(peel(expr).to_token_stream());
     }
     errors.at(expr, "write `true` or `false`");
     None
 }
 
 /// A whole number in a range. `wanted` describes it, as in `a priority from 0 to 9`.
-pub(crate) fn integer(
+pub(crate) fn integer<T: FromStr<Err: Display> + PartialOrd + ToTokens>(
     expr: &Expr,
-    range: RangeInclusive<u32>,
+    range: RangeInclusive<T>,
     wanted: &str,
     errors: &mut Errors,
 ) -> Option<TokenStream> {
+    if is_constant(expr) {
+        return Some(in_range(expr, &range, wanted));
+    }
     if let Some(Lit::Int(number)) = literal(expr)
         && number.base10_parse().is_ok_and(|number| range.contains(&number))
     {
@@ -62,8 +100,22 @@ pub(crate) fn integer(
     None
 }
 
+fn in_range<T: ToTokens>(expr: &Expr, range: &RangeInclusive<T>, wanted: &str) -> TokenStream {
+    let ty = Ident::new(std::any::type_name::<T>(), Span::call_site());
+    let (min, max) = (range.start(), range.end());
+    checked(expr, &quote!(::core::primitive::#ty), &quote!(::core::matches!(__value, #min..=#max)), wanted)
+}
+
 /// A number in a range, with or without a decimal point.
-pub(crate) fn number(expr: &Expr, range: RangeInclusive<f64>, wanted: &str, errors: &mut Errors) -> Option<f64> {
+pub(crate) fn number(
+    expr: &Expr,
+    range: RangeInclusive<f64>,
+    wanted: &str,
+    errors: &mut Errors,
+) -> Option<TokenStream> {
+    if is_constant(expr) {
+        return Some(in_range(expr, &range, wanted));
+    }
     let value = match literal(expr) {
         Some(Lit::Int(literal)) => literal.base10_parse().ok(),
         Some(Lit::Float(literal)) => literal.base10_parse().ok(),
@@ -73,22 +125,37 @@ pub(crate) fn number(expr: &Expr, range: RangeInclusive<f64>, wanted: &str, erro
     if value.is_none() {
         errors.at(expr, format!("write {wanted}"));
     }
-    value
+    value.map(ToTokens::into_token_stream)
 }
 
-/// A duration in a string literal, in milliseconds; at least `min`.
-pub(crate) fn millis(expr: &Expr, min: u64, errors: &mut Errors) -> Option<u64> {
+/// A duration of at least `min` milliseconds: a string literal, or a constant.
+pub(crate) fn duration(expr: &Expr, min: u64, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
     const WANTED: &str = "a duration such as \"30s\", \"5m\" or \"1h30m\"";
     /// A longer duration is a typing error, and instants could overflow.
     const CENTURY: u64 = 36_525 * 86_400_000;
 
+    if is_constant(expr) {
+        let (min, max) = (u128::from(min), u128::from(CENTURY));
+        let is_valid = quote!(::core::matches!(__value.as_millis(), #min..=#max));
+        return Some(checked(
+            expr,
+            &quote!(::core::time::Duration),
+            &is_valid,
+            &format!("a duration from {min} ms to a century"),
+        ));
+    }
     let text = string(expr, WANTED, errors)?;
     match parse_millis(&text.value()).filter(|millis| *millis <= CENTURY) {
-        Some(millis) if millis >= min => return Some(millis),
+        Some(millis) if millis >= min => return Some(quote!(#private::millis(#millis))),
         Some(_) => errors.at(text, format!("the duration is too short: write \"{min}ms\" or more")),
         None => errors.at(text, format!("write {WANTED}, up to a century; the units are d, h, m, s and ms")),
     }
     None
+}
+
+/// Returns the milliseconds of a duration, if it is a literal.
+pub(crate) fn literal_millis(expr: &Expr) -> Option<u64> {
+    if let Lit::Str(text) = literal(expr)? { parse_millis(&text.value()) } else { None }
 }
 
 /// Parses numbers with their units.

@@ -5,6 +5,8 @@ pub mod admin;
 pub mod prelude;
 pub mod types;
 
+#[cfg(feature = "cli")]
+pub use dtq_ops::cli::Cli;
 #[cfg(feature = "web")]
 pub use dtq_ops::web;
 pub use dtq_runtime::exports::*;
@@ -16,7 +18,7 @@ pub use dtq_runtime::{driver, outbox, select};
 #[doc(hidden)]
 pub mod __private {
     #[cfg(feature = "cli")]
-    pub use dtq_ops::cli::{Connect, DEFAULT_CONNECT, SetUp, main, setup_result, tool};
+    pub use dtq_ops::cli::{Connect, DEFAULT_CONNECT, NoFlags, SetUp, main, setup_result, tool};
     pub use dtq_runtime::__private::*;
 }
 
@@ -59,18 +61,19 @@ pub use dtq_runtime::registry;
 /// A leading underscore is not part of an argument's stored name, so you can rename an unused `x` to `_x` while tasks
 /// are queued.
 ///
-/// The function returns nothing, a [`TaskOutput`], an [`Outcome<T>`], or a `Result<T, E>`. `E` is a [`TaskError`], any
-/// `std::error::Error + Send + Sync`, a [`BoxError`], or `anyhow::Error` with the `anyhow` feature.
+/// The function returns nothing, a [`TaskOutput`], an [`Outcome<T>`], or a `Result<T, E>`. `E` is a [`TaskError`], or
+/// anything that converts into a [`BoxError`]: a `std::error::Error + Send + Sync`, or the error of anyhow, eyre or miette.
 ///
 /// A function without a body is a *declaration*. You can enqueue it like any task, and another crate implements it with
 /// [`macro@implement`].
 ///
 /// # Generated items
-/// The macro generates a type with the function's name, which implements [`Task`] and has three associated functions:
+/// The macro generates a type with the function's name, which implements [`Task`] and has these associated functions:
 ///
 /// - `enqueue(args..)` returns a [`Call`], which does nothing until it is awaited.
 /// - `enqueue_many(items)` returns a [`CallMany`]. Each item is one argument, or a tuple of several.
-/// - `by_key(key)` returns a [`KeyLookup`], which finds a task by its idempotency key.
+/// - `by_key(key)` returns a [`KeyLookup`], which finds a task by its idempotency key or unique key.
+/// - With `unique` or `debounce`, `by_arguments(args..)` looks up the unique key that these arguments have.
 ///
 /// ```
 /// use dtq::prelude::*;
@@ -97,16 +100,18 @@ pub use dtq_runtime::registry;
 /// |---|---|---|---|
 /// | `name` | text of 1 to 64 letters, digits, `_`, `-`, `.`, `:` | the function's name | the stored name of the task; unique in a program |
 /// | `aliases` | a list of names | `[]` | other stored names of the task, such as its former names |
-/// | `queue` | text of 1 to 64 letters, digits, `_`, `-`, `.` | `"default"` | the queue |
+/// | `policy` | a constant from [`policy!`] | none | shared options, which the others override |
+/// | `queue` | text of 1 to 64 letters, digits, `_`, `-`, `.`, or a constant from [`queue!`] | `"default"` | the queue |
 /// | `priority` | 0 to 9 | 5 | the priority within the queue; 9 is claimed first |
-/// | `max_attempts` | 1 or more | 5 | the maximum number of attempts, including the first |
-/// | `timeout` | a duration, not zero | none | the timeout of one attempt |
-/// | `backoff` | `exponential`, `exponential(base, factor, cap, jitter)`, `linear(step, cap)`, `fixed("5s")`, or the path of a `fn(u32) -> Duration` | `exponential(base = "1s", factor = 2, cap = "10m", jitter = 0.2)` | the delay between attempts |
+/// | `max_attempts` | 1 or more, or `"unlimited"` | 30 | the maximum number of attempts, including the first; the defaults last about 18 hours |
+/// | `max_crashes` | 1 or more | 5 | the task fails permanently when this many attempts have lost their worker |
+/// | `timeout` | a duration, or `"none"` | none | the timeout of one attempt |
+/// | `backoff` | `exponential`, `exponential(base, factor, cap, jitter)`, `linear(step, cap)`, `fixed("5s")`, or the path of a `fn(u32) -> Duration` | `exponential(base = "1s", factor = 2, cap = "1h", jitter = 0.2)` | the delay between attempts |
 /// | `permanent_if` | the path of a `fn(&E) -> bool` | none | returns true for errors that must not be retried |
 /// | `retention` | a duration | `"1h"` | how long the record and the result of a finished task are kept; `"0s"` keeps nothing |
-/// | `ttl` | a duration, not zero | none | the time to live: the task expires if it has not started by then |
+/// | `ttl` | a duration, or `"none"` | none | the time to live: the task expires if it has not started by then |
 /// | `dead_letter` | `true`, `false` | `true` | whether a task that failed permanently is kept as a dead letter |
-/// | `on_failure` | the path of a task whose only argument is a [`FailedTask`] | none | the task to enqueue when this one fails permanently |
+/// | `on_failure` | the path of a task whose only argument is a [`FailedTask`] | none | the task to enqueue when this one fails permanently or expires |
 /// | `concurrency` | 1 or more | none | the concurrency limit across all workers |
 /// | `rate` | such as `"100/m"` | none | the rate limit across all workers (GCRA), per `s`, `m`, `h` or `d` |
 /// | `burst` | 1 or more | the starts allowed in 100 ms, at least 1 | the burst size of the rate limit |
@@ -114,10 +119,10 @@ pub use dtq_runtime::registry;
 /// | `group_concurrency` | 1 or more | none | the concurrency limit of each group |
 /// | `group_rate` | such as `"5/s"` | none | the rate limit of each group |
 /// | `ordered` | no value, or `(on_dead_letter = "release"` or `"hold")` | not ordered | each task of a group starts only after the previous one has finished |
-/// | `batch` | `(size = 100, wait = "1s")`, or a size | none | the function takes many tasks at once: the argument marked `#[each]` is a `Vec` |
+/// | `batch` | `(size = 100, wait = "1s", concurrency = 2)`, or a size | none | the function takes many tasks at once: the argument marked `#[each]` is a `Vec` |
 /// | `debounce` | `(key = "{user}", wait = "10s", max_wait = "5m")` | none | the task starts once no call with its key has arrived for `wait` |
 /// | `idempotency_key` | a template over the arguments, such as `"order-{order}"`, or `(key = "..", keep = "24h")` | none | the idempotency key: calls with the same key create one task while the key is remembered |
-/// | `unique` | a template, or `(key = "..", until = "started"` or `"finished", on_conflict = "skip", "replace", "reschedule"` or `"error")`, or `period = "10m"` in place of `until` | none | the unique key: only one task at a time can hold it |
+/// | `unique` | no value for all arguments, a template, or `(key = "..")` with `until = "finished"` or `period = "10m"` | none | the unique key: by default one task runs and one waits, with the latest arguments; see [`UniqueMode`] |
 /// | `cron` | five fields, such as `"30 2 * * *"` | none | the schedule; all arguments must be `#[arg(default)]` |
 /// | `tz` | a zone of the IANA database, such as `"Europe/Berlin"` | `"UTC"` | the time zone of `cron` |
 /// | `every` | a duration of a second or more | none | a schedule with a fixed interval |
@@ -130,7 +135,48 @@ pub use dtq_runtime::registry;
 /// [`Rate`](crate::types::limits::Rate) and [`Recurrence::cron`] describe the algorithms, and the "Task options"
 /// chapter of the dtq book covers each option in depth.
 ///
+/// A constant can replace a number, a duration, a rate, a backoff, a queue or a schedule. To share several options, use [`policy!`].
+///
 pub use dtq_macros::task;
+
+/// Creates a [`TaskPolicy`]: options that many tasks share.
+///
+/// It takes these options of [`macro@task`]: `queue`, `priority`, `max_attempts`, `max_crashes`, `backoff`, `timeout`, `ttl`, `retention`,
+/// `dead_letter` and `crate`. With `policy`, it extends another one. A task's own options override those of its policy.
+///
+/// ```
+/// use dtq::{Task, TaskPolicy};
+///
+/// const PATIENT: TaskPolicy = dtq::policy!(max_attempts = "unlimited", timeout = "1m", priority = 2);
+///
+/// #[dtq::task(policy = PATIENT, priority = 7)]
+/// async fn purge_cache(path: String) {}
+///
+/// assert_eq!((purge_cache::DEF.policy.max_attempts, purge_cache::DEF.priority), (None, 7));
+/// ```
+///
+pub use dtq_macros::policy;
+
+/// Creates a [`QueueDef`]: a queue with its limits.
+///
+/// | Option | Default | Meaning |
+/// |---|---|---|
+/// | `name` | required | the name of the queue |
+/// | `concurrency` | no limit | how many of its tasks may run at once, across all workers |
+/// | `rate`, `burst` | no limit | how often its tasks may start, such as `"100/m"` |
+/// | `max_depth` | no limit | how many tasks may wait before an enqueue fails with [`EnqueueError::QueueFull`] |
+///
+/// At least one task must have the constant as its `queue`. The workers of that task store the limits, and restore them if the store
+/// loses its data. An operator can [override](Queue::set_limits) them.
+///
+/// ```
+/// const INDEX: dtq::QueueDef = dtq::queue!(name = "index", concurrency = 1);
+///
+/// #[dtq::task(queue = INDEX)]
+/// async fn update_index(package: String) {}
+/// ```
+///
+pub use dtq_macros::queue;
 
 /// Makes a function the implementation of a task that is declared without a body.
 ///
@@ -236,9 +282,10 @@ pub use dtq_macros::subscriber;
 /// Turns a set-up function into a worker program, with a Tokio runtime, logging, configuration, graceful shutdown and a
 /// command line.
 ///
-/// The function must be an `async fn main` that takes [`&mut App`](App) or nothing. It returns `()`, or a
-/// `Result<(), E>` with any error type that a task may return. The worker starts when the function returns, so do not
-/// wait for task results there, and start long-running work such as a web server with `tokio::spawn`.
+/// The function must be an `async fn main`. It may take [`&mut App`](App), and after that a type that derives `clap::Args`, with the
+/// program's own flags. It returns `()`, or a `Result` with any error, such as `Box<dyn Error>`. The worker starts when the function
+/// returns, so do not wait for task results there, and run a web server with [`App::service`]. A program that keeps its own `main`
+/// uses [`Cli`] instead.
 ///
 /// ```no_run
 /// #[dtq::task]
@@ -263,7 +310,7 @@ pub use dtq_macros::subscriber;
 /// | Flag | Default | Meaning |
 /// |---|---|---|
 /// | `--url` | `sqlite:dtq.db` | the store: see [`Client::connect`] |
-/// | `--queues` | the queues that the tasks name | the queues in strict order (`high,default`) or by weight (`high=3,default=1`) |
+/// | `--queues` | the queues that the tasks name | the queues in strict order (`high,default`) or by weight (`high=3,default`) |
 /// | `--concurrency` | 64 | the maximum number of tasks that run at once |
 /// | `--threads` | the number of CPU cores | the maximum number of plain functions that run at once |
 /// | `--lease` | `10s` | how long a lease lasts without renewal |

@@ -24,9 +24,9 @@
 pub use dtq_core::types::subscriber;
 pub use dtq_core::types::{
     Actor, Attempt, AuditAction, AuditEntry, Backoff, Delay, Effect, EffectKind, ErrorKind, Failure, FailureHandler,
-    Fraction, Idempotency, LogLine, MAX_KEY_LEN, Metadata, NameError, NewTask, OnConflict, OnDeadLetter,
-    ParseTaskIdError, Policy, Priority, PriorityError, Progress, QueueName, QueueStats, Record, RequeueInfo, Status,
-    TaskId, TaskSummary, Timestamp, Unique, Until, event, limits, metrics, outbox, schedule, worker,
+    Fraction, Idempotency, LogLine, MAX_KEY_LEN, Metadata, NameError, NewTask, OnDeadLetter, ParseTaskIdError, Policy,
+    Priority, PriorityError, Progress, QueueName, QueueStats, Record, RequeueInfo, Status, TaskId, TaskSummary,
+    Timestamp, Unique, UniqueMode, event, limits, metrics, outbox, schedule, worker,
 };
 
 // Parts of the store contract.

@@ -17,9 +17,8 @@ use dtq::{Client, SqliteOptions, Synchronous};
 use crate::shop::{self, BROKEN, CONNECT_TIMEOUT, LOAD, STABLE};
 
 const MINUTES: u64 = 70;
-/// The minute when the broken version is deployed, and the minute when its calls start to fail.
-const DEPLOYMENT: u64 = 36;
-const FAILURES: u64 = 39;
+/// The minute when the broken version is deployed.
+const DEPLOYMENT: u64 = 39;
 
 /// The length of a simulation step: the time that a failing call takes.
 const STEP_SECONDS: u32 = CONNECT_TIMEOUT.as_secs() as u32;
@@ -42,7 +41,7 @@ pub(crate) async fn simulate(file: &Path) -> anyhow::Result<()> {
             let running = client.store().claim(claim()?).await?.deliveries;
             sampling::sample_queues(&**client.store()).await?;
             clock.advance(CONNECT_TIMEOUT);
-            end_attempts(&client, running, if minute < FAILURES { STABLE } else { BROKEN }).await?;
+            end_attempts(&client, running, if minute < DEPLOYMENT { STABLE } else { BROKEN }).await?;
         }
     }
     for (queue, _) in LOAD {

@@ -34,6 +34,15 @@ groups:
         annotations:
           summary: "The oldest ready task in {{ $labels.queue }} has waited {{ $value | humanizeDuration }}."
 
+      # Tasks are retried for hours before they become dead letters.
+      - alert: DtqTasksFailingForLong
+        expr: dtq_queue_oldest_failing_seconds > 1800
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A task in {{ $labels.queue }} has been failing for {{ $value | humanizeDuration }}."
+
       - alert: DtqNewDeadLetters
         expr: increase(dtq_queue_finished_total{status="dead_lettered"}[15m]) > 0
         for: 1m

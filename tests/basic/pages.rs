@@ -71,7 +71,9 @@ fn every_rust_block_is_complete_and_compiled() {
             let (attributes, code) = block.split_once('\n').unwrap();
             let page = path.display();
             assert!(!attributes.is_empty(), "{page}: name the language of this block:\n{code}");
-            assert!(!attributes.contains("ignore"), "{page}: this block is not compiled:\n{code}");
+            // `tests/extended/packaging/error_reports` runs this one, so that the workspace needs no Sentry.
+            let is_compiled = !attributes.contains("ignore") || code.contains("fn report_to_sentry");
+            assert!(is_compiled, "{page}: this block is not compiled:\n{code}");
             let is_hidden = |line: &str| line.split_whitespace().next() == Some("#");
             let has_hidden_lines = attributes.starts_with("rust") && code.lines().any(is_hidden);
             assert!(!has_hidden_lines, "{page}: this block has hidden lines:\n{code}");

@@ -52,6 +52,6 @@ pub use statuses::{CreatedTask, TTL};
 pub use tasks::{
     DEFAULT, LEASE, RETENTION, TaskBuilder, claim_request, failure, info, queue, task, unknown_id, worker,
 };
-pub use transitions::TRANSITIONS;
+pub use transitions::{SUCCESSOR_TRANSITIONS, TRANSITIONS};
 pub use worker_fixture::{Probe, WorkerFixture, failures};
 pub use world::{World, assert_sound};

@@ -176,7 +176,7 @@ impl World {
 
     /// The first task with an idempotency key in the default queue.
     pub async fn find_by_key(&self, key: &str) -> Option<TaskId> {
-        self.store().find_by_key(&queue(DEFAULT), key).await.expect("find_by_key").into_values().next()
+        self.store().find_by_key(&queue(DEFAULT), key).await.expect("find_by_key").idempotent.into_values().next()
     }
 
     /// Runs a manual action on tasks of one queue, as `tests`, with the reason `"by hand"`.

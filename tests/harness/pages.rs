@@ -33,6 +33,8 @@ pages! {
     Workers "docs/guide/workers.md"
     Workflows "docs/guide/workflows.md"
     ChainTasks "docs/how-to/chain-tasks.md"
+    CircuitBreaker "docs/how-to/circuit-breaker.md"
+    CleanUp "docs/how-to/clean-up.md"
     ComingFromApalis "docs/how-to/coming-from-apalis.md"
     ComingFromCelery "docs/how-to/coming-from-celery.md"
     ComingFromSidekiq "docs/how-to/coming-from-sidekiq.md"

@@ -45,8 +45,12 @@ impl World {
 
     /// Declares the limits of a task of the default queue.
     pub async fn declare_limits(&self, task: &str, limits: DeclaredLimits) {
-        let manifest =
-            QueueManifest { queue: queue(DEFAULT), limits: vec![(task.to_owned(), limits)], schedules: Vec::new() };
+        let manifest = QueueManifest {
+            queue: queue(DEFAULT),
+            queue_limits: None,
+            limits: vec![(task.to_owned(), limits)],
+            schedules: Vec::new(),
+        };
         self.declare_part(ManifestPart::Queue(manifest)).await;
     }
 

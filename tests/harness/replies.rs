@@ -26,9 +26,7 @@ impl Reply for EnqueueOutcome {
 
     fn id(&self) -> &TaskId {
         match self {
-            Self::New(id)
-            | Self::Existing { id, .. }
-            | Self::Refused(Refusal::InProgress { id, .. } | Refusal::Unique(id)) => id,
+            Self::New(id) | Self::Existing { id, .. } | Self::Refused(Refusal::InProgress { id, .. }) => id,
             Self::Refused(refusal) => panic!("no task stands for this one: {refusal:?}"),
         }
     }

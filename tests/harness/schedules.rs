@@ -64,8 +64,12 @@ impl World {
 
     /// Declares schedules as a worker does. Returns its stamp and the first outcome.
     pub async fn declare(&self, specs: &[ScheduleSpec], stamp: Option<Timestamp>) -> (Timestamp, DeclareOutcome) {
-        let manifest =
-            QueueManifest { queue: specs[0].id.queue().clone(), limits: Vec::new(), schedules: specs.to_vec() };
+        let manifest = QueueManifest {
+            queue: specs[0].id.queue().clone(),
+            queue_limits: None,
+            limits: Vec::new(),
+            schedules: specs.to_vec(),
+        };
         let declared =
             self.store().declare(Declaration { part: ManifestPart::Queue(manifest), stamp }).await.expect("declare");
         assert_eq!(declared.outcomes.len(), specs.len());

@@ -7,7 +7,7 @@ use dtq::store::{Claim, ClaimKind};
 use dtq::types::worker::{WorkerId, WorkerInfo};
 use dtq::types::{
     Delay, ErrorKind, Failure, FailureHandler, Idempotency, NewTask, OnDeadLetter, Policy, Priority, QueueName, TaskId,
-    Timestamp, Unique,
+    Timestamp, Unique, UniqueMode,
 };
 
 /// The default queue of checks.
@@ -195,10 +195,29 @@ impl TaskBuilder {
         self
     }
 
-    /// Sets a unique key.
+    /// Sets a unique key that is held until the task has finished.
     #[must_use]
-    pub fn unique(mut self, key: impl Into<Unique>) -> Self {
-        self.0.unique = Some(key.into());
+    pub fn unique(self, key: impl Into<String>) -> Self {
+        self.unique_as(key, UniqueMode::UntilFinished)
+    }
+
+    /// Sets a unique key that merges calls.
+    #[must_use]
+    pub fn latest(self, key: impl Into<String>) -> Self {
+        self.unique_as(key, UniqueMode::Latest)
+    }
+
+    /// Sets a unique key and its mode.
+    #[must_use]
+    pub fn unique_as(mut self, key: impl Into<String>, mode: UniqueMode) -> Self {
+        self.0.unique = Some(Unique::new(key, mode));
+        self
+    }
+
+    /// Sets how many attempts may lose their worker.
+    #[must_use]
+    pub fn max_crashes(mut self, crashes: u32) -> Self {
+        self.0.policy.max_crashes = crashes;
         self
     }
 

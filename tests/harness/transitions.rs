@@ -28,3 +28,12 @@ pub const TRANSITIONS: &[(Status, Status)] = &[
     (Waiting, Queued), // its timer has ended, or a message has arrived, or the previous task of its group has finished
     (Waiting, Cancelled),
 ];
+
+/// The further transitions of a task that follows another one with its unique key.
+pub const SUCCESSOR_TRANSITIONS: &[(Status, Status)] = &[
+    (Delayed, Waiting),  // it is due, but the other task still runs
+    (Waiting, Delayed),  // a debounced call has postponed it
+    (Delayed, Retrying), // it continues the backoff of the task that it supersedes
+    (Waiting, Retrying),
+    (Waiting, Expired),
+];

@@ -129,7 +129,10 @@ impl Generator {
             1 => GroupRatePerMinute(self.pick(&[1, 60])),
             7 => Ordered { holds: self.rng.bool() },
             6 => IdempotencyKey { keep: self.pick(&[5, HOUR]) },
-            8 => Unique(self.pick(&[Started, Finished, Finished, Period(5)]), self.pick(&[Skip, Replace, Reschedule, Reject])),
+            10 => Unique(self.pick(&[Latest, Latest, Latest, Finished, Finished, Period(5)])),
+            1 => MaxCrashes(self.pick(&[1, 2])),
+            1 => DeclaresQueue,
+            4 => SingleBatch,
             2 => Debounce(self.pick(&[1, 10])),
             1 => Scheduled(self.schedule()),
         )

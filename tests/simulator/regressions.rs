@@ -21,7 +21,7 @@ fn a_failed_child_workflow_is_not_kept_after_its_parent_has_succeeded() {
 fn a_dry_run_counts_one_requeue_for_each_unique_key() {
     let cancel = || Operate(One(Cancel, Fitting(0)));
     check(&Scenario::new(
-        [task(0, [Unique(Finished, Skip)])],
+        [task(0, [Unique(Finished)])],
         [
             Enqueue(call(0)),
             cancel(),
@@ -88,7 +88,7 @@ fn a_dry_run_knows_that_an_alias_shares_its_keys() {
     let (enqueue, cancel) = (|| Enqueue(Call(0, vec![Delay(3600)])), || Operate(One(Cancel, Fitting(0))));
     let script =
         [enqueue(), cancel(), Start(0, V2, vec![]), Wait(200), enqueue(), cancel(), Operate(Bulk(Requeue, Everything))];
-    check(&Scenario::new([task(0, [Unique(Finished, Skip)])], script).with(Rename { function: 0, with_alias: true }));
+    check(&Scenario::new([task(0, [Unique(Finished)])], script).with(Rename { function: 0, with_alias: true }));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn a_loop_detaches_ordered_tasks_on_two_lines() {
 #[test]
 fn a_detached_call_would_replace_a_running_task() {
     check(&Scenario::new(
-        [workflow(0, [Detach(call(1))]), task(1, [Unique(Finished, Replace)])],
+        [workflow(0, [Detach(call(1))]), task(1, [Unique(Latest)])],
         [Start(0, V1, vec![]), Enqueue(Call(1, vec![Does(Work(3000))])), Wait(200), Enqueue(call(0)), Wait(200)],
     ));
 }
@@ -213,7 +213,7 @@ fn a_restart_does_not_ship_an_order_whose_refund_has_failed() {
 fn the_deployment_check_replays_a_dead_letter_as_a_requeue_would() {
     let refused = Race(vec![Step(Call(1, vec![Does(Work(20))]))], vec![Detach(call(1)), Step(call(1))]);
     check(&Scenario::new(
-        [workflow(0, [refused]), task(1, [Unique(Started, Reject)])],
+        [workflow(0, [refused]), task(1, [Unique(Finished)])],
         [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200)],
     ));
 }
@@ -243,5 +243,13 @@ fn expired_records_do_not_fill_the_pages_of_a_listing() {
     check(&Scenario::new(
         [task(0, [Retention(60)]), task(1, [])],
         [Start(0, V1, vec![]), Enqueue(Call(0, vec![Many(20)])), Enqueue(call(1)), Wait(1200), Kill(0), Pause(120)],
+    ));
+}
+
+#[test]
+fn a_debounced_call_arrives_before_a_retry() {
+    check(&Scenario::new(
+        [task(0, [Debounce(1), FixedBackoff(60)])],
+        [Start(0, V1, vec![]), Enqueue(Call(0, vec![Does(FailOnce)])), Wait(1200), Enqueue(call(0)), Wait(1200)],
     ));
 }

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 /// Everything that a printed scenario names, and shorthands for writing one by hand.
 pub(crate) mod vocabulary {
     pub(crate) use super::{
-        Action::*, Behaviour::*, Call, CallOption::*, Change::*, Command::*, Conflict::*, Function, Kind::*, Limit::*,
-        Missed::*, Operation::*, Queue::*, Scenario, Schedule, Selection::*, Setting::*, StoreCall::*, Target::*,
-        TaskOption::*, Until::*, Verb::*, Version::*,
+        Action::*, Behaviour::*, Call, CallOption::*, Change::*, Command::*, Function, Kind::*, Limit::*, Missed::*,
+        Mode::*, Operation::*, Queue::*, Scenario, Schedule, Selection::*, Setting::*, StoreCall::*, Target::*,
+        TaskOption::*, Verb::*, Version::*,
     };
     use super::{Command, FunctionId, TaskOption};
 
@@ -90,7 +90,12 @@ parts! {
         GroupRatePerMinute(u32),
         Ordered { holds: bool },
         IdempotencyKey { keep: u64 },
-        Unique(Until, Conflict),
+        Unique(Mode),
+        MaxCrashes(u32),
+        /// Its queue is declared with a concurrency limit of one.
+        DeclaresQueue,
+        /// One batch runs at a time.
+        SingleBatch,
         Debounce(u64),
         Scheduled(Schedule),
     }
@@ -99,10 +104,7 @@ parts! {
     pub(crate) enum Queue { Low, High }
 
     #[derive(Copy)]
-    pub(crate) enum Until { Started, Finished, Period(u64) }
-
-    #[derive(Copy)]
-    pub(crate) enum Conflict { Skip, Replace, Reschedule, Reject }
+    pub(crate) enum Mode { Latest, Finished, Period(u64) }
 
     #[derive(Copy)]
     pub(crate) struct Schedule {
@@ -346,10 +348,10 @@ impl Function {
         self.options.iter().any(|option| matches!(option, TaskOption::IdempotencyKey { .. }))
     }
 
-    /// Returns how long it holds its unique key, and what a conflict does. A debounced call replaces the waiting one.
-    pub(crate) fn unique(&self) -> Option<(Until, Conflict)> {
-        let debounce = find!(self.options, TaskOption::Debounce(_) => (Until::Started, Conflict::Replace));
-        find!(self.options, TaskOption::Unique(until, conflict) => (until, conflict)).or(debounce)
+    /// Returns the mode of its unique key. A debounced call is merged like any other.
+    pub(crate) fn unique(&self) -> Option<Mode> {
+        find!(self.options, TaskOption::Unique(mode) => mode)
+            .or(find!(self.options, TaskOption::Debounce(_) => Mode::Latest))
     }
 
     pub(crate) fn has_key(&self) -> bool {
@@ -358,7 +360,7 @@ impl Function {
 
     /// Returns true if a call can change the task that holds its key.
     pub(crate) fn merges_calls(&self) -> bool {
-        matches!(self.unique(), Some((_, Conflict::Replace | Conflict::Reschedule)))
+        self.unique() == Some(Mode::Latest)
     }
 
     pub(crate) fn schedule(&self) -> Option<Schedule> {
@@ -380,7 +382,7 @@ impl Function {
         }
         let slot = |option: &TaskOption| match option {
             LinearBackoff(_) => std::mem::discriminant(&FixedBackoff(0)),
-            Debounce(_) => std::mem::discriminant(&Unique(Until::Started, Conflict::Skip)),
+            Debounce(_) => std::mem::discriminant(&Unique(Mode::Latest)),
             other => std::mem::discriminant(other),
         };
         let mut slots = std::collections::HashSet::new();
@@ -391,10 +393,12 @@ impl Function {
             has!(Burst(_)) && !has!(RatePerMinute(_) | GroupRatePerMinute(_)),
             has!(GroupConcurrency(_) | GroupRatePerMinute(_) | Ordered { .. }) && !has!(Grouped),
             has!(Scheduled(_)) && (self.has_key() || has!(Grouped) || is_batch),
+            !is_batch && has!(SingleBatch),
             is_batch && has!(Concurrency(_) | GroupConcurrency(_) | Ordered { .. }),
             has!(Ordered { .. }) && (has!(GroupConcurrency(_)) || self.merges_calls()),
             has!(Ordered { holds: true }) && has!(NoDeadLetter),
-            self.is_workflow() && has!(Timeout(_) | MaxAttempts(_) | Concurrency(_) | RatePerMinute(_) | Grouped),
+            self.is_workflow()
+                && has!(Timeout(_) | MaxAttempts(_) | MaxCrashes(_) | Concurrency(_) | RatePerMinute(_) | Grouped),
         ];
         !conflicts.contains(&true)
     }

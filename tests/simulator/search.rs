@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::expected::is_expected;
 use crate::generate;
 use crate::platform::{redis, simulated};
 use crate::program::Run;
@@ -42,7 +41,7 @@ pub(crate) fn check(scenario: &Scenario) {
 /// Runs the scenarios of some seeds.
 ///
 /// # Panics
-/// If a promise is broken unexpectedly. The message has a test for each such promise.
+/// If a promise is broken. The message has a test for each such promise.
 #[allow(clippy::print_stdout, reason = "the summary of a long run")]
 pub(crate) fn search(runner: Runner, seeds: Range<u64>, threads: usize) {
     let began = Instant::now();
@@ -51,12 +50,7 @@ pub(crate) fn search(runner: Runner, seeds: Range<u64>, threads: usize) {
 
     let mut reports = String::new();
     for (promise, mut runs) in broken {
-        if is_expected(promise) {
-            let seeds = Vec::from_iter(runs.keys().take(NAMED_SEEDS));
-            println!("{promise:?} (expected): {} seeds, first {seeds:?}", runs.len());
-            continue;
-        }
-        println!("{promise:?} (UNEXPECTED): {} seeds", runs.len());
+        println!("{promise:?}: {} seeds", runs.len());
         for (seed, run) in runs.iter().take(NAMED_SEEDS) {
             println!("  {seed}: {}", run.ledger().violation_of(promise).unwrap());
         }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use axum::http::Request;
-use dtq::types::{Record, TaskId};
+use dtq::types::{Record, TaskId, UniqueMode};
 use dtq::web::Role;
-use dtq::{Call, Idempotency, OnConflict, Unique, Until};
+use dtq::{Call, Idempotency};
 use dtq_tests::{ProgramFixture, World, on_both_stores};
 use serde_json::{Value, json};
 
@@ -27,14 +27,14 @@ fn cases() -> [(Value, Methods); 5] {
         (json!({"idempotency_key": "i", "idempotency_keep": "48h", "delay": "1h"}), |call| {
             call.idempotency_key(Idempotency::new("i").keep(48 * HOUR)).delay(HOUR)
         }),
-        (json!({"unique": "replaced", "unique_until": "started", "on_conflict": "replace"}), |call| {
-            call.unique(Unique::new("replaced").until(Until::Started).on_conflict(OnConflict::Replace))
+        (json!({"unique": "replaced", "max_attempts": "unlimited", "max_crashes": 2}), |call| {
+            call.unique("replaced").max_attempts(dtq::UNLIMITED_ATTEMPTS).max_crashes(2)
         }),
-        (json!({"unique": "refused", "unique_until": "1h", "on_conflict": "error"}), |call| {
-            call.unique(Unique::new("refused").until(Until::Period(HOUR)).on_conflict(OnConflict::Error))
+        (json!({"unique": "skipped", "unique_mode": "1h"}), |call| {
+            call.unique("skipped").unique_mode(UniqueMode::Period(HOUR))
         }),
         (json!({"unique": "debounced", "debounce": "1h", "debounce_max_wait": "2h"}), |call| {
-            call.unique(Unique::new("debounced").debounce(HOUR, 2 * HOUR))
+            call.unique("debounced").unique_mode(UniqueMode::Debounce { wait: HOUR, max_wait: 2 * HOUR })
         }),
     ]
 }
@@ -83,12 +83,12 @@ async fn every_front_end_stores_the_same_task(w: &World) {
 
 async fn no_option_is_ignored(w: &World) {
     for (options, remedy) in [
-        (json!({"on_conflict": "replace"}), "needs the `unique` option"),
+        (json!({"unique_mode": "latest"}), "no unique key"),
         (json!({"idempotency_keep": "1h"}), "needs the `idempotency_key` option"),
         (json!({"unique": "u", "debounce_max_wait": "1h"}), "needs the `debounce` option"),
-        (json!({"unique": "u", "debounce": "1h", "on_conflict": "skip"}), "leave it out"),
+        (json!({"unique": "u", "debounce": "1h", "unique_mode": "latest"}), "leave it out"),
         (json!({"unique": "u", "debounce": "100years"}), "max_delay"),
-        (json!({"unique": "u", "on_conflict": "debounce"}), "skip, replace, reschedule or error"),
+        (json!({"unique": "u", "unique_mode": "debounce"}), "latest, until_finished, or a period"),
         (json!({"timeout": "0s"}), "longer than zero"),
     ] {
         for reply in [by_command(w, 1, &options).await, by_request(w, 1, &options).await] {
@@ -98,7 +98,7 @@ async fn no_option_is_ignored(w: &World) {
 }
 
 async fn only_an_operator_may_lift_a_limit(w: &World) {
-    for option in ["timeout", "retention", "idempotency_keep", "unique_until"] {
+    for option in ["timeout", "retention", "idempotency_keep", "unique_mode"] {
         // `send` follows the `Location` of a new task.
         for (role, status) in [(Role::Submit, 403), (Role::Operate, 200)] {
             let body = json!({"task": "with_options", "payload": {"number": 1}, "unique": option, option: "1000years"});

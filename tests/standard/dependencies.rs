@@ -54,7 +54,7 @@ fn subscribers_are_a_default_feature_that_no_other_one_enables() {
 
 #[test]
 fn a_program_without_the_http_api_compiles_no_http() {
-    assert_needs_none("-p dtq -e no-dev", &["axum", "hyper", "opentelemetry", "sha2", "utoipa"]);
+    assert_needs_none("-p dtq -e no-dev", &["axum", "hyper", "opentelemetry", "utoipa"]);
 }
 
 /// Cargo unifies the features of all default members, so a feature that the basic tier enables also slows the quickstart.

@@ -1,5 +1,3 @@
-#[dtq::task(backoff = fixed(fixed("1s")))]
-async fn a() {}
 #[dtq::task(backoff = { fixed("1s") })]
 async fn b() {}
 #[dtq::task(backoff = dtq::types::Backoff::Fixed(1))]

@@ -4,7 +4,5 @@ async fn a() {}
 async fn b() {}
 #[dtq::task(max_attempts = 4294967296)]
 async fn c() {}
-#[dtq::task(max_attempts = 1 + 1)]
-async fn d() {}
 
 fn main() {}

@@ -16,7 +16,7 @@ async fn batched(#[each] _numbers: Vec<u64>) {}
 #[dtq::task(group = "all", ordered, debounce(key = "k", wait = "1s"))]
 async fn debounced() {}
 
-#[dtq::task(group = "all", ordered, unique(key = "k", on_conflict = "replace"))]
+#[dtq::task(group = "all", ordered, unique(key = "k"))]
 async fn replaced() {}
 
 #[dtq::task(group = "all", ordered(on_dead_letter = "hold"), dead_letter = false)]

@@ -35,7 +35,7 @@ async fn expression(order: u64) {
     let _ = order;
 }
 #[dtq::task(unique)]
-async fn flag(order: u64) {
+async fn with_secret(order: u64, card: dtq::Secret<String>) {}
     let _ = order;
 }
 #[dtq::task(unique = "{order}{part}")]

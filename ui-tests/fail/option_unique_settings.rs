@@ -1,4 +1,4 @@
-#[dtq::task(unique(until = "finished"))]
+#[dtq::task(unique(until = "started"))]
 async fn keyless(order: u64) {
     let _ = order;
 }

@@ -23,11 +23,7 @@ pub async fn unused(order: u64, _note: u8, __more: u8) -> u64 {
     order
 }
 
-#[dtq::task(
-    idempotency_key = "{order}",
-    unique(key = "{order}", period = "10m", on_conflict = "replace"),
-    concurrency = 2
-)]
+#[dtq::task(idempotency_key = "{order}", unique(key = "{order}", period = "10m"), concurrency = 2)]
 pub async fn unused_in_keys(_order: u64) {}
 
 #[test]

@@ -70,6 +70,7 @@ mod same_name_in_modules;
 mod shadowed_names;
 mod shadowed_prelude;
 mod shadowed_traits_of_serde;
+mod shared_options;
 mod sixteen_arguments;
 mod stacked_attributes;
 mod state_and_context;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use dtq::prelude::*;
-use dtq::{Idempotency, OnConflict, Unique, Until};
+use dtq::{Idempotency, UniqueMode};
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct OrderId(u64);
@@ -23,13 +23,13 @@ async fn both(order: OrderId, cents: u64) {
 fn kept(a: String, b: i8) {
     let _ = (a, b);
 }
-#[dtq::task(unique(key = "<{type}>", until = "started", on_conflict = "replace",))]
-async fn started(ctx: &Context, r#type: char) {
+#[dtq::task(unique(key = "<{type}>",))]
+async fn latest(ctx: &Context, r#type: char) {
     let _ = (ctx, r#type);
 }
-#[dtq::task(unique(period = "10m", on_conflict = "reschedule", key = "all"))]
+#[dtq::task(unique(period = "10m", key = "all"))]
 async fn everything() {}
-#[dtq::task(unique(key = "{until}-{key}-{__key}", until = "finished", on_conflict = "error"))]
+#[dtq::task(unique(key = "{until}-{key}-{__key}", until = "finished"))]
 async fn odd_names(until: u8, key: u8, __key: u8) {
     let _ = (until, key, __key);
 }
@@ -49,18 +49,16 @@ async fn neither() {}
 fn works() {
     let call = both::enqueue(OrderId(17), 500);
     assert_eq!(call.args().idempotency(), Some(Idempotency::new("order-o17")));
-    assert_eq!(call.args().unique(), Some(Unique::new("order-o17")));
+    assert_eq!(call.args().unique(), Some("order-o17".into()));
     assert_eq!((both::DEF.idempotency_key, both::DEF.unique), (Some("order-{order}"), Some("order-{order}")));
     let kept = kept::enqueue("x".into(), -3);
     let hour = Duration::from_secs(3600);
     assert_eq!(kept.args().idempotency(), Some(Idempotency::new("x/-3").keep(hour)));
-    let started = Unique::new("<é>").until(Until::Started).on_conflict(OnConflict::Replace);
-    assert_eq!(started::enqueue('é').args().unique(), Some(started));
-    let period = Until::Period(Duration::from_secs(600));
-    let everything = Unique::new("all").until(period).on_conflict(OnConflict::Reschedule);
-    assert_eq!(everything::enqueue().args().unique(), Some(everything));
-    let odd = Unique::new("1-2-3").on_conflict(OnConflict::Error);
-    assert_eq!(odd_names::enqueue(1, 2, 3).args().unique(), Some(odd));
-    assert_eq!(made::enqueue(7).args().unique(), Some(Unique::new("n-7")));
+    assert_eq!(latest::enqueue('é').args().unique(), Some("<é>".into()));
+    assert_eq!(everything::DEF.unique_mode, UniqueMode::Period(Duration::from_secs(600)));
+    assert_eq!((latest::DEF.unique_mode, odd_names::DEF.unique_mode), (UniqueMode::Latest, UniqueMode::UntilFinished));
+    assert_eq!(everything::enqueue().args().unique(), Some("all".into()));
+    assert_eq!(odd_names::enqueue(1, 2, 3).args().unique(), Some("1-2-3".into()));
+    assert_eq!(made::enqueue(7).args().unique(), Some("n-7".into()));
     assert_eq!((neither::enqueue().args().idempotency(), neither::enqueue().args().unique()), (None, None));
 }

@@ -1,5 +1,6 @@
 //! Different arguments make different keys, and a known key with other arguments is reported.
 
+use dtq::types::UniqueMode;
 use dtq::{Client, EnqueueError};
 use dtq_tests::{Reply, World, existing, on_both_stores, task};
 
@@ -8,7 +9,7 @@ async fn stores_file(folder: String, name: String) {
     drop((folder, name));
 }
 
-#[dtq::task(unique = "{folder}:{name}/")]
+#[dtq::task(unique(key = "{folder}:{name}/", until = "finished"))]
 async fn renames_file(folder: String, name: String) {
     drop((folder, name));
 }
@@ -18,7 +19,7 @@ async fn bills_order(order: String, cents: u64) {
     drop((order, cents));
 }
 
-#[dtq::task(unique = "{user}")]
+#[dtq::task(unique(key = "{user}", until = "finished"))]
 async fn greets_user(user: u64, words: String) {
     drop((user, words));
 }
@@ -65,12 +66,11 @@ async fn a_held_unique_key_with_other_arguments_is_reported(w: &World) {
     assert!(!differs(call("hello")).await);
     assert!(!differs(call("hello")).await);
     assert!(differs(call("hi")).await);
-    let replace = || dtq::Unique::new("7").on_conflict(dtq::OnConflict::Replace);
-    assert!(!differs(call("hi").unique(replace())).await, "it took their place");
-    assert!(!differs(call("hi")).await);
-    assert!(differs(call("hello")).await);
     w.claim_one().await;
-    assert!(differs(call("hello")).await);
+    assert!(differs(call("hi")).await);
+    for words in ["hello", "hi"] {
+        assert!(!differs(call(words).unique_mode(UniqueMode::Latest)).await, "a merged call loses nothing");
+    }
     let waits = w.enqueue(task("b").unique("k").delay(std::time::Duration::from_secs(60))).await;
     let again = w.enqueue_again(task("b").unique("k").payload("{}")).await;
     assert_eq!(again, existing(&waits).with_other_arguments());

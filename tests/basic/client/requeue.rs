@@ -1,7 +1,7 @@
 //! A dead letter is not requeued while another task holds its unique key.
 
 use dtq::Client;
-use dtq::types::{Status, TaskId, Unique, Until};
+use dtq::types::{Status, TaskId, UniqueMode};
 use dtq_tests::{DEFAULT, World, existing, in_progress, on_both_stores, task};
 
 /// A dead letter that had this unique key.
@@ -34,7 +34,7 @@ async fn a_key_that_is_held_for_a_period_counts_after_its_task_too(w: &World) {
     let client = Client::with_store(w.store());
     let letter = dead(w, "k").await;
     let hour = std::time::Duration::from_secs(3600);
-    let holder = w.running(task("quick").unique(Unique::new("k").until(Until::Period(hour)))).await;
+    let holder = w.running(task("quick").unique_as("k", UniqueMode::Period(hour))).await;
     w.succeed(&holder).await;
     let refusal = client.requeue([letter.clone()]).send("again").await.unwrap()[0].to_string();
     assert!(refusal.contains(&holder.lease.task_id.to_string()), "{refusal}");

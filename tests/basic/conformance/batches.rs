@@ -8,7 +8,7 @@ use dtq::store::{
     TaskAction, Transition,
 };
 use dtq::types::event::EventKind;
-use dtq::types::{Delivery, OnConflict, Record, Status, TaskId, Unique, Until};
+use dtq::types::{Delivery, Record, Status, TaskId};
 use dtq_tests::{
     LEASE, RETENTION, TaskBuilder, World, claim_request, existing, failure, in_progress, on_both_stores, task,
 };
@@ -216,17 +216,16 @@ async fn dead_letters_of_a_row_are_discarded_and_removed(w: &World) {
 }
 
 async fn one_has_keys(w: &World) {
-    let unique = || Unique::new("u").until(Until::Finished).on_conflict(OnConflict::Skip);
     let mut row = vec![task("a").build(); ROW];
-    row[AT] = task("a").key("k").unique(unique()).build();
+    row[AT] = task("a").key("k").unique("u").build();
     let row = w.enqueue_new(row).await;
     let keyed = row[AT].clone();
     assert_eq!(w.find_by_key("k").await.as_ref(), Some(&keyed));
-    assert_eq!(w.enqueue_again(task("a").unique(unique())).await, existing(&keyed));
+    assert_eq!(w.enqueue_again(task("a").unique("u")).await, existing(&keyed));
     assert_eq!(w.enqueue_again(task("a").key("k")).await, in_progress(&keyed));
     assert_run_out(w, &row).await;
     // Its end released the key.
-    let other = w.enqueue(task("a").unique(unique())).await;
+    let other = w.enqueue(task("a").unique("u")).await;
     assert_run_out(w, &[other]).await;
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::store::{BATCH, Claim, SettleOutcome, Settlement, TaskQuery, Transition};
 use dtq::types::event::EventKind;
-use dtq::types::{Delay, Delivery, NewTask, Priority, Status};
+use dtq::types::{Delay, Delivery, NewTask, Priority, Status, Unique, UniqueMode};
 use dtq_tests::{DEFAULT, RETENTION, World, claim_request, failure, on_both_stores, queue, task, worker};
 
 use super::batches::{RETENTIONS, ROW, ids, records, succeed_all};
@@ -198,7 +198,7 @@ async fn halfway_everything_changes(w: &World) {
         |task| task.delay = Delay::After(MINUTE),
         |task| task.policy.max_attempts = Some(2),
         |task| task.policy.retention = Duration::ZERO,
-        |task| task.unique = Some(std::str::from_utf8(&task.payload).unwrap().into()),
+        |task| task.unique = Some(Unique::new(std::str::from_utf8(&task.payload).unwrap(), UniqueMode::UntilFinished)),
     ];
     for change in changes {
         for changed in [6..WHOLE, 0..6, 4..8, 5..6] {

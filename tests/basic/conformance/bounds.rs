@@ -140,7 +140,7 @@ async fn a_sweep_takes_no_more_than_a_batch(w: &World) {
 }
 
 async fn a_long_life_does_not_grow_its_record_without_bound(w: &World) {
-    let mut delivery = w.running(task("a").max_attempts(1000)).await;
+    let mut delivery = w.running(task("a").max_attempts(1000).max_crashes(1000)).await;
     for _ in 0..60 {
         w.advance(LEASE + Duration::from_secs(1));
         delivery = w.sweep(1).await.remove(0);

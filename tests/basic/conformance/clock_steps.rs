@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::store::{BATCH, Claim, DECLARATION_TTL, DeclaredLimits, RunOutcome, Transition};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
-use dtq::types::{ErrorKind, Failure, OnConflict, Status, Unique};
+use dtq::types::{ErrorKind, Failure, Status, UniqueMode};
 use dtq_tests::{LEASE, NIGHTLY, World, claim_request, due_run, every, info, on_both_stores, task, worker};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -68,11 +68,11 @@ async fn a_delay_begins_again_although_no_claim_saw_the_clock_ahead(w: &World) {
 }
 
 async fn a_rescheduled_task_has_the_new_delay(w: &World) {
-    let unique = |key: &str| Unique::new(key).on_conflict(OnConflict::Reschedule);
-    w.enqueue(task("a").unique(unique("delayed")).delay(MINUTE)).await;
-    w.enqueue(task("a").unique(unique("ready"))).await;
+    let unique = |key: &str| task("a").unique_as(key, UniqueMode::debounce(WAIT));
+    w.enqueue(unique("delayed").delay(MINUTE)).await;
+    w.enqueue(task("a").latest("ready")).await;
     for key in ["delayed", "ready"] {
-        w.enqueue_again(task("a").unique(unique(key)).delay(WAIT)).await;
+        w.enqueue_again(unique(key).delay(WAIT)).await;
     }
     w.set_back(DAY);
     assert_start_after_the_wait(w, 2).await;

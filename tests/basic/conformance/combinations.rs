@@ -8,7 +8,7 @@ use dtq::store::{
 };
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
-use dtq::types::{Actor, OnConflict, Status, Unique};
+use dtq::types::{Actor, Status};
 use dtq_tests::{
     DEFAULT, NIGHTLY, Reply, TaskBuilder, World, claim_request, due_run, every, existing, in_progress, on_both_stores,
     queue, task,
@@ -24,10 +24,10 @@ async fn a_full_queue_answers_a_known_key(w: &World) {
     let done = w.running(keyed("done")).await;
     w.succeed(&done).await;
     let waiting = w.enqueue(keyed("waiting")).await;
-    let holder = w.enqueue(unique(OnConflict::Replace)).await;
+    let holder = w.enqueue(unique()).await;
     let answers = w
         .enqueue_all(
-            [keyed("done"), keyed("waiting"), unique(OnConflict::Replace).payload("\"new\""), keyed("new"), task("a")]
+            [keyed("done"), keyed("waiting"), unique().payload("\"new\""), keyed("new"), task("a")]
                 .map(TaskBuilder::build)
                 .to_vec(),
         )
@@ -130,12 +130,12 @@ async fn a_purge_leaves_schedules_alone(w: &World) {
 }
 
 async fn a_purge_frees_keys_and_stops_what_runs(w: &World) {
-    let both = || task("a").key("i").unique(Unique::new("u").on_conflict(OnConflict::Error));
+    let both = || task("a").key("i").unique("u");
     let delayed = w.enqueue(both().delay(MINUTE)).await;
     assert_eq!(w.cancel_backlog().await, 1);
     let again = w.enqueue_again(both()).await;
     assert_eq!(again, existing(&delayed), "an idempotency key is remembered for its time");
-    let fresh = || task("a").unique(Unique::new("u").on_conflict(OnConflict::Replace));
+    let fresh = || task("a").latest("u");
     let ready = w.enqueue(fresh()).await;
     w.enqueue_again(fresh().payload("\"new\"")).await;
     assert_eq!(w.cancel_backlog().await, 1);
@@ -145,10 +145,10 @@ async fn a_purge_frees_keys_and_stops_what_runs(w: &World) {
     let cancellations = CancellationQuery { queues: vec![queue(DEFAULT)], after: None, wait: Duration::ZERO };
     let reply = w.store().cancellations(cancellations).await.expect("cancellations");
     assert!(reply.tasks.contains(&running.lease.task_id), "its worker learns of it at once: {reply:?}");
-    let held = EnqueueOutcome::Refused(Refusal::Unique(running.lease.task_id.clone()));
-    assert_eq!(w.enqueue_again(fresh()).await, held, "what runs holds its key");
+    let next = w.enqueue(fresh()).await;
+    assert_eq!(w.status(&next).await, Status::Waiting);
     w.settle_to(&running, Transition::Release, Status::Cancelled).await;
-    w.enqueue(fresh()).await;
+    assert_eq!(w.status(&next).await, Status::Queued);
 }
 
 on_both_stores! {

@@ -7,7 +7,7 @@ use dtq::store::{
 };
 use dtq::types::event::EventCursor;
 use dtq::types::worker::WorkerInfo;
-use dtq::types::{Actor, Status};
+use dtq::types::{Actor, Status, UniqueMode};
 use dtq_tests::{World, claim_request, failure, on_both_stores, promptly, queue, task, with, worker};
 
 fn info(name: &str) -> WorkerInfo {
@@ -176,8 +176,13 @@ async fn a_large_batch_of_large_payloads_is_accepted_and_delivered(w: &World) {
 }
 
 async fn keys_can_be_kept_forever(w: &World) {
-    let unique = dtq::Unique::new("u").until(dtq::Until::Period(Duration::MAX));
-    let running = w.running(task("a").key(dtq::Idempotency::new("k").keep(Duration::MAX)).unique(unique)).await;
+    let running = w
+        .running(
+            task("a")
+                .key(dtq::Idempotency::new("k").keep(Duration::MAX))
+                .unique_as("u", UniqueMode::Period(Duration::MAX)),
+        )
+        .await;
     w.fail(&running).await;
     w.requeue(&running.lease.task_id).await;
     w.succeed(&w.claim_one().await).await;

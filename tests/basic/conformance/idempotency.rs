@@ -188,7 +188,7 @@ async fn keys_belong_to_a_queue(w: &World) {
     w.enqueue(task("a").key("k")).await;
     w.enqueue(task("a").key("k").queue("other")).await;
     assert_eq!(w.find_by_key("unknown").await, None);
-    assert!(w.store().find_by_key(&queue("never-seen"), "k").await.unwrap().is_empty());
+    assert!(w.store().find_by_key(&queue("never-seen"), "k").await.unwrap().idempotent.is_empty());
 }
 
 async fn odd_keys_are_kept_apart(w: &World) {

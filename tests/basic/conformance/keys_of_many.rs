@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dtq::store::{Claim, EnqueueOutcome, Store};
 use dtq::types::event::EventKind;
-use dtq::types::{OnConflict, Status, TaskId, Unique};
+use dtq::types::{Status, TaskId};
 use dtq_tests::{
     DEFAULT, LEASE, Reply, Role, StoreClient, TaskBuilder, World, claim_request, existing, in_progress, on_both_stores,
     promptly, queue, task, worker,
@@ -78,7 +78,7 @@ async fn arguments_that_many_replace_at_once_are_one_of_theirs(w: &World) {
             let store = store.clone();
             let payload = format!("{round}-{n}");
             sent.insert(payload.clone());
-            let task = task("a").unique(Unique::new("k").on_conflict(OnConflict::Replace)).payload(payload).build();
+            let task = task("a").latest("k").payload(payload).build();
             all.spawn(async move { store.enqueue(vec![task]).await.unwrap().remove(0) });
         }
         let answers = promptly("all submissions", all.join_all()).await;

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use dtq::store::DeclaredLimits;
 use dtq::types::limits::GroupLimits;
-use dtq::types::{Idempotency, OnConflict, Status, Unique};
+use dtq::types::{Idempotency, Status, UniqueMode};
 use dtq_tests::{Reply, TaskBuilder, World, existing, in_progress, on_both_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn debounced() -> TaskBuilder {
-    task("a").unique(Unique::new("u").debounce(10 * MINUTE, 60 * MINUTE))
+    task("a").unique_as("u", UniqueMode::Debounce { wait: 10 * MINUTE, max_wait: 60 * MINUTE })
 }
 
 fn replacing() -> TaskBuilder {
-    task("a").unique(Unique::new("u").on_conflict(OnConflict::Replace))
+    task("a").latest("u")
 }
 
 async fn a_merged_call_that_is_repeated_creates_no_second_task(w: &World) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::Claim;
-use dtq::types::{Metadata, OnConflict, Status, Unique};
+use dtq::types::{Metadata, Status};
 use dtq_tests::{LEASE, World, claim_request, in_progress, on_both_stores, task, worker};
 
 /// Has the characters that the stored formats use as separators.
@@ -39,19 +39,16 @@ async fn a_key_comparison_ignores_it(w: &World) {
 }
 
 async fn it_is_replaced_together_with_the_arguments(w: &World) {
-    for (conflict, delay, request) in
-        [(OnConflict::Replace, 0, "2"), (OnConflict::Replace, 60, "2"), (OnConflict::Reschedule, 60, "1")]
-    {
-        let key = || Unique::new("u").on_conflict(conflict);
-        let call = |request| task("a").unique(key()).delay(Duration::from_secs(delay)).meta("request", request);
+    for delay in [0, 60] {
+        let call = |request| task("a").latest("u").delay(Duration::from_secs(delay)).meta("request", request);
         let id = w.enqueue(call("1")).await;
         w.enqueue_again(call("2")).await;
-        assert_eq!(w.record(&id).await.metadata.get("request"), Some(request));
+        assert_eq!(w.record(&id).await.metadata.get("request"), Some("2"));
         w.advance(Duration::from_secs(delay));
         let delivery = w.claim_one().await;
-        assert_eq!(delivery.metadata.get("request"), Some(request));
+        assert_eq!(delivery.metadata.get("request"), Some("2"));
         w.succeed(&delivery).await;
-        assert_eq!(w.record(&id).await.metadata.get("request"), Some(request));
+        assert_eq!(w.record(&id).await.metadata.get("request"), Some("2"));
     }
 }
 

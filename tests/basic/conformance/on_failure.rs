@@ -73,7 +73,7 @@ async fn the_handler_needs_no_record_and_no_room_in_the_queue(w: &World) {
 }
 
 async fn other_ends_enqueue_no_handler(w: &World) {
-    for status in [Status::Succeeded, Status::Cancelled, Status::Expired] {
+    for status in [Status::Succeeded, Status::Cancelled] {
         w.create_as(status, hook()).await;
     }
     let running = w.running(hook()).await;

@@ -7,7 +7,7 @@ use dtq::store::{ActionOutcome, Claim, ClaimKind, EnqueueOutcome, Refusal, TaskA
 use dtq::types::OnDeadLetter::{self, Hold, Release};
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
-use dtq::types::{Delivery, Policy, Status, TaskId, Unique};
+use dtq::types::{Delivery, Policy, Status, TaskId};
 use dtq_tests::{DEFAULT, LEASE, TaskBuilder, World, claim_request, existing, failure, on_both_stores, queue, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -199,8 +199,6 @@ async fn keys_and_the_depth_limit_apply_to_waiting_tasks(w: &World) {
     let [first] = enqueue(w, Release).await;
     let second = w.enqueue(hook(Release).unique("u")).await;
     assert_eq!(w.enqueue_again(hook(Release).unique("u")).await, existing(&second));
-    let replacing = task("hook").unique(Unique::new("u").on_conflict(dtq::OnConflict::Reschedule));
-    assert_eq!(w.enqueue_again(replacing).await, EnqueueOutcome::Refused(Refusal::Unique(second.clone())));
     assert!(matches!(w.enqueue_again(hook(Release)).await, EnqueueOutcome::Refused(Refusal::Full(_))));
 
     for id in [&first, &second] {

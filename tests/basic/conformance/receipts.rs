@@ -8,8 +8,7 @@ use dtq::store::{
 };
 use dtq::types::limits::LimitChanges;
 use dtq::types::outbox::RelayInfo;
-use dtq::types::{Status, TaskId};
-use dtq::{OnConflict, Unique, Until};
+use dtq::types::{Status, TaskId, UniqueMode};
 use dtq_tests::{DEFAULT, TaskBuilder, World, on_both_stores, queue, task, unknown_id, with};
 use serde_json::value::RawValue;
 
@@ -64,13 +63,13 @@ async fn signals(w: &World, workflow: &TaskId) -> u64 {
 
 async fn a_repeated_row_has_no_effect_after_its_task_and_its_keys_are_gone(w: &World) {
     let plain = || task("a").retention(Duration::ZERO);
-    let unique = |key: &str, until| plain().unique(Unique::new(key).until(until));
+    let unique = |key: &str, until| plain().unique_as(key, until);
     let tasks = [
         plain(),
         plain().key("k"),
-        unique("1", Until::Started),
-        unique("2", Until::Finished),
-        unique("3", Until::Period(MINUTE)),
+        unique("1", UniqueMode::Latest),
+        unique("2", UniqueMode::UntilFinished),
+        unique("3", UniqueMode::Period(MINUTE)),
     ];
     let rows: Vec<_> = tasks.into_iter().enumerate().map(|(n, task)| task_row(&n.to_string(), task)).collect();
     let ids: Vec<_> = relay_all(w, rows.clone()).await.iter().map(created).collect();
@@ -90,13 +89,10 @@ async fn a_repeated_row_has_no_effect_after_its_task_and_its_keys_are_gone(w: &W
 }
 
 async fn a_repeated_row_does_not_change_the_holder_of_its_key_again(w: &World) {
-    let debounce = OnConflict::Debounce { wait: MINUTE, max_wait: DAY };
-    for (key, rule) in [("1", OnConflict::Replace), ("2", OnConflict::Reschedule), ("3", debounce)] {
+    let debounce = UniqueMode::Debounce { wait: MINUTE, max_wait: DAY };
+    for (key, rule) in [("1", UniqueMode::Latest), ("2", debounce)] {
         let row = |n: u32| {
-            let task = task("a")
-                .payload(format!(r#"{{"n":{n}}}"#))
-                .delay(n * MINUTE)
-                .unique(Unique::new(key).on_conflict(rule));
+            let task = task("a").payload(format!(r#"{{"n":{n}}}"#)).delay(n * MINUTE).unique_as(key, rule);
             task_row(&format!("{key}-{n}"), task)
         };
         let id = created(&relay_all(w, vec![row(1), row(2), row(3)]).await[0]);
@@ -126,22 +122,11 @@ async fn a_row_that_another_task_absorbed_stays_absorbed(w: &World) {
 }
 
 async fn a_refused_row_has_no_receipt(w: &World) {
-    let replaces = || task("a").unique(Unique::new("u").on_conflict(OnConflict::Replace));
-    let running = w.running(replaces()).await;
-    let rows = vec![
-        task_row("1", replaces()),
-        signal_row("2", by_key("17")),
-        signal_row("3", WorkflowRef::Id(unknown_id(DEFAULT))),
-    ];
-    let refused = RelayOutcome::Enqueue(EnqueueOutcome::Refused(Refusal::Unique(running.lease.task_id.clone())));
+    let rows = vec![signal_row("1", by_key("17")), signal_row("2", WorkflowRef::Id(unknown_id(DEFAULT)))];
     let not_found = RelayOutcome::Signal(SignalOutcome::NotFound);
-    assert_eq!(relay_all(w, rows.clone()).await, [refused, not_found.clone(), not_found.clone()]);
-
-    w.succeed(&running).await;
+    assert_eq!(relay_all(w, rows.clone()).await, [not_found.clone(), not_found.clone()]);
     w.enqueue(task("order").key("17")).await;
-    let outcomes = relay_all(w, rows).await;
-    created(&outcomes[0]);
-    assert_eq!(outcomes[1..], [STORED, not_found]);
+    assert_eq!(relay_all(w, rows).await, [STORED, not_found]);
 }
 
 async fn an_unknown_row_is_only_checked_for_its_receipt(w: &World) {
@@ -199,7 +184,7 @@ async fn the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue(
         let task = with!(task.ttl(DAY).build(), age = age);
         OutboxRow { token: token.into(), order_key: None, action: RowAction::Enqueue(Box::new(task)) }
     };
-    let replaces = || task("a").unique(Unique::new("u").on_conflict(OnConflict::Replace));
+    let replaces = || task("a").latest("u");
     let merged = w.enqueue(replaces()).await;
     let nearly = DAY - MINUTE;
     let rows =

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::store::{ActionOutcome, TaskAction};
 use dtq::types::event::EventKind;
-use dtq::types::{AuditAction, OnConflict, Status, Unique};
+use dtq::types::{AuditAction, Status};
 use dtq_tests::{DEFAULT, World, existing, on_both_stores, queue, task};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -68,7 +68,7 @@ async fn pauses_and_limits_still_apply(w: &World) {
 }
 
 async fn the_task_keeps_its_unique_key(w: &World) {
-    let call = || task("a").unique(Unique::new("k").on_conflict(OnConflict::Skip)).delay(HOUR);
+    let call = || task("a").unique("k").delay(HOUR);
     let id = w.enqueue(call()).await;
     w.act_on(&id, TaskAction::RunNow).await;
     assert_eq!(w.enqueue_again(call()).await, existing(&id));

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use dtq::Client;
-use dtq::store::{ActionOutcome, Claim, EnqueueOutcome, ListOrder, Refusal, TaskAction, TaskQuery};
+use dtq::store::{ActionOutcome, Claim, ListOrder, TaskAction, TaskQuery};
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
-use dtq::types::{Delivery, OnConflict, Status, TaskId, Unique, Until};
+use dtq::types::{Delivery, Status, TaskId, UniqueMode};
 use dtq_tests::{
     DEFAULT, LEASE, NIGHTLY, TaskBuilder, World, claim_request, due_run, every, existing, on_both_stores, queue, task,
     worker,
@@ -73,13 +73,13 @@ async fn all_that_were_skipped_are_cancelled_by_a_filter(w: &World) {
 }
 
 /// A task `a` with a unique key.
-pub(super) fn unique(on_conflict: OnConflict) -> TaskBuilder {
-    task("a").unique(Unique::new("k").on_conflict(on_conflict))
+pub(super) fn unique() -> TaskBuilder {
+    task("a").latest("k")
 }
 
 async fn a_task_that_was_skipped_gets_new_arguments(w: &World) {
-    let (held, [holder, last]) = held_back(w, [unique(OnConflict::Replace).payload("\"old\""), task("a")]).await;
-    let again = unique(OnConflict::Replace).payload("\"new\"");
+    let (held, [holder, last]) = held_back(w, [unique().payload("\"old\""), task("a")]).await;
+    let again = unique().payload("\"new\"");
     assert_eq!(w.enqueue_again(again).await, existing(&holder));
     assert_eq!((w.record(&holder).await.payload, counts(w).await), ("\"new\"".into(), (1, 2)));
     w.succeed(&held).await;
@@ -89,8 +89,8 @@ async fn a_task_that_was_skipped_gets_new_arguments(w: &World) {
 }
 
 async fn a_task_that_was_skipped_is_rescheduled(w: &World) {
-    let (held, [holder, second]) = held_back(w, [unique(OnConflict::Reschedule), task("a")]).await;
-    let again = unique(OnConflict::Reschedule).delay(LONG);
+    let (held, [holder, second]) = held_back(w, [unique(), task("a")]).await;
+    let again = task("a").unique_as("k", UniqueMode::debounce(LONG));
     assert_eq!(w.enqueue_again(again).await, existing(&holder));
     assert_eq!((w.status(&holder).await, counts(w).await), (Status::Delayed, (1, 1)));
     w.succeed(&held).await;
@@ -105,9 +105,9 @@ async fn a_task_that_was_skipped_is_rescheduled(w: &World) {
 }
 
 async fn a_key_until_the_start_is_held_until_a_skipped_task_starts(w: &World) {
-    let key = || task("a").unique(Unique::new("k").until(Until::Started).on_conflict(OnConflict::Error));
+    let key = || task("a").latest("k");
     let (held, [holder]) = held_back(w, [key()]).await;
-    assert_eq!(w.enqueue_again(key()).await, EnqueueOutcome::Refused(Refusal::Unique(holder.clone())));
+    assert_eq!(w.enqueue_again(key()).await, existing(&holder));
     w.succeed(&held).await;
     let next = w.claim_one().await;
     assert_eq!(next.lease.task_id, holder);

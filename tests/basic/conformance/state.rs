@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::store::{ActionOutcome, Claim, RenewOutcome, SettleOutcome, Transition};
 use dtq::types::event::EventKind;
-use dtq::types::{Delivery, OnConflict, Status, TaskId, Unique};
+use dtq::types::{Delivery, Status, TaskId, UniqueMode};
 use dtq_tests::{LEASE, TRANSITIONS, World, claim_request, existing, failure, on_both_stores, task};
 
 use Status::{Cancelled, DeadLettered, Delayed, Expired, Failed, Queued, Retrying, Running, Succeeded, Waiting};
@@ -13,7 +13,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// A task in `from`, with `ttl` if it is to expire.
 async fn start(w: &World, from: Status, to: Status) -> (TaskId, Option<Delivery>) {
-    let mut new = task("mover").queue(&format!("{from}-{to}")).unique("k");
+    let mut new = task("mover").queue(&format!("{from}-{to}")).latest("k");
     if to == Expired {
         new = new.ttl(HOUR / 2);
     }
@@ -55,8 +55,7 @@ async fn cause(w: &World, id: &TaskId, delivery: Option<&Delivery>, from: Status
         }
         (_, Cancelled) => assert_eq!(w.cancel(id).await, ActionOutcome::Done),
         (Queued, Delayed) => {
-            let later = Unique::new("k").on_conflict(OnConflict::Reschedule);
-            let later = task("mover").queue(id.queue().as_str()).unique(later).delay(HOUR);
+            let later = task("mover").queue(id.queue().as_str()).unique_as("k", UniqueMode::debounce(HOUR));
             assert_eq!(w.enqueue_again(later).await, existing(id));
         }
         (Queued, Running) => assert_eq!(claim_from(w, id, 1).await.len(), 1),

@@ -1,37 +1,33 @@
-//! Unique keys: when a task holds its key, and when it releases it.
+//! Unique keys that skip calls: when a task holds its key, and when it releases it.
 
 use std::time::Duration;
 
-use dtq::store::{EnqueueOutcome, Refusal, SettleOutcome, Transition};
-use dtq::types::{OnConflict, Status, TaskId, Unique, Until};
-use dtq_tests::{LEASE, Reply, TaskBuilder, World, claim_request, existing, in_progress, on_both_stores, task};
+use dtq::store::{SettleOutcome, Transition};
+use dtq::types::{Status, TaskId, UniqueMode};
+use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, in_progress, on_both_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
-const PERIOD: Until = Until::Period(Duration::from_secs(7200));
+const PERIOD: UniqueMode = UniqueMode::Period(Duration::from_secs(7200));
 
-fn holds(until: Until) -> TaskBuilder {
-    task("a").unique(Unique::new("k").until(until).on_conflict(OnConflict::Error))
-}
-
-fn refused(holder: &TaskId) -> EnqueueOutcome {
-    EnqueueOutcome::Refused(Refusal::Unique(holder.clone()))
+fn holds(until: UniqueMode) -> TaskBuilder {
+    task("a").unique_as("k", until)
 }
 
 /// The task that holds the key, found by a call that changes nothing.
 async fn assert_held_by(w: &World, holder: &TaskId) {
     let before = w.snapshot(holder).await;
-    assert_eq!(w.enqueue_again(holds(Until::Finished)).await, refused(holder));
+    assert_eq!(w.enqueue_again(holds(UniqueMode::UntilFinished)).await, existing(holder));
     assert_eq!(w.snapshot(holder).await, before);
     assert_eq!(before.record.and_then(|record| record.unique_key).as_deref(), Some("k"));
 }
 
 /// Asserts that the key is free, and leaves it free.
 async fn assert_free(w: &World) {
-    let id = w.enqueue(holds(Until::Finished)).await;
+    let id = w.enqueue(holds(UniqueMode::UntilFinished)).await;
     w.cancel(&id).await;
 }
 
-async fn every_end_frees(w: &World, until: Until) {
+async fn every_end_frees(w: &World, until: UniqueMode) {
     for status in Status::ALL {
         let brought = w.create_as(status, holds(until)).await;
         if status.is_terminal() {
@@ -48,7 +44,7 @@ async fn every_end_frees(w: &World, until: Until) {
 }
 
 async fn a_key_is_held_until_the_task_ends_in_whatever_way(w: &World) {
-    every_end_frees(w, Until::Finished).await;
+    every_end_frees(w, UniqueMode::UntilFinished).await;
 }
 
 async fn a_key_is_free_once_its_task_is_not_kept(w: &World) {
@@ -58,7 +54,7 @@ async fn a_key_is_free_once_its_task_is_not_kept(w: &World) {
         Transition::Cancelled { reason: "moot".into() },
         Transition::Failed { failure: dtq_tests::failure("x") },
     ] {
-        let held = w.running(holds(Until::Finished).retention(Duration::ZERO).no_dead_letter()).await;
+        let held = w.running(holds(UniqueMode::UntilFinished).retention(Duration::ZERO).no_dead_letter()).await;
         assert_held_by(w, &held.lease.task_id).await;
         w.settle(&held, transition).await;
         assert_eq!(w.get(&held.lease.task_id).await, None);
@@ -67,7 +63,7 @@ async fn a_key_is_free_once_its_task_is_not_kept(w: &World) {
 }
 
 async fn a_key_is_held_through_retries_snoozes_releases_and_reclaims(w: &World) {
-    let id = w.enqueue(holds(Until::Finished)).await;
+    let id = w.enqueue(holds(UniqueMode::UntilFinished)).await;
     w.retry(&w.claim_one().await, MINUTE).await;
     assert_held_by(w, &id).await;
     w.advance(MINUTE);
@@ -89,10 +85,10 @@ async fn a_key_is_held_through_retries_snoozes_releases_and_reclaims(w: &World) 
 }
 
 async fn a_stale_worker_cannot_free_the_key_of_another_task(w: &World) {
-    let stale = w.running(holds(Until::Finished).max_attempts(1)).await;
+    let stale = w.running(holds(UniqueMode::UntilFinished).max_attempts(1)).await;
     w.advance(LEASE + MINUTE);
     assert!(w.sweep(1).await.is_empty());
-    let second = w.enqueue(holds(Until::Finished)).await;
+    let second = w.enqueue(holds(UniqueMode::UntilFinished)).await;
     for transition in
         [Transition::Succeeded { result: None }, Transition::Release, Transition::Snooze { delay: MINUTE }]
     {
@@ -103,13 +99,13 @@ async fn a_stale_worker_cannot_free_the_key_of_another_task(w: &World) {
 
 async fn a_task_that_obeys_a_cancellation_frees_its_key(w: &World) {
     for transition in [Transition::Release, Transition::Cancelled { reason: "requested".into() }] {
-        let held = w.running(holds(Until::Finished)).await;
+        let held = w.running(holds(UniqueMode::UntilFinished)).await;
         w.cancel(&held.lease.task_id).await;
         assert_held_by(w, &held.lease.task_id).await;
         w.settle_to(&held, transition, Status::Cancelled).await;
         assert_free(w).await;
     }
-    let lost = w.running(holds(Until::Finished)).await;
+    let lost = w.running(holds(UniqueMode::UntilFinished)).await;
     w.cancel(&lost.lease.task_id).await;
     w.advance(LEASE + MINUTE);
     assert!(w.sweep(1).await.is_empty());
@@ -117,7 +113,7 @@ async fn a_task_that_obeys_a_cancellation_frees_its_key(w: &World) {
 }
 
 async fn a_waiting_retry_that_expires_frees_its_key(w: &World) {
-    let held = w.running(holds(Until::Finished).ttl(MINUTE * 10)).await;
+    let held = w.running(holds(UniqueMode::UntilFinished).ttl(MINUTE * 10)).await;
     w.retry(&held, MINUTE * 5).await;
     assert_held_by(w, &held.lease.task_id).await;
     w.advance(MINUTE * 10);
@@ -126,65 +122,12 @@ async fn a_waiting_retry_that_expires_frees_its_key(w: &World) {
     assert_free(w).await;
 }
 
-async fn until_started_a_key_is_free_from_the_claim_on(w: &World) {
-    let first = w.enqueue(holds(Until::Started)).await;
-    assert_held_by(w, &first).await;
-    let held = w.claim_one().await;
-    let second = w.enqueue(holds(Until::Started)).await;
-    assert_held_by(w, &second).await;
-    // Neither its later attempts nor its end affect the key of the other task.
-    w.release(&held).await;
-    assert_held_by(w, &second).await;
-    w.cancel(&second).await;
-    let again = w.claim_one().await;
-    assert_eq!(again.lease.task_id, first);
-    let third = w.enqueue(holds(Until::Started)).await;
-    w.retry(&again, Duration::ZERO).await;
-    w.fail(
-        &w.claim_with(claim_request(2))
-            .await
-            .deliveries
-            .into_iter()
-            .find(|delivery| delivery.lease.task_id == first)
-            .unwrap(),
-    )
-    .await;
-    assert_eq!(w.status(&third).await, Status::Running);
-    assert_free(w).await;
-}
-
-async fn until_started_a_key_is_held_while_the_task_waits(w: &World) {
-    for status in [Status::Delayed, Status::Queued] {
-        let id = w.create_as(status, holds(Until::Started)).await.id;
-        assert_held_by(w, &id).await;
-        w.cancel(&id).await;
-        assert_free(w).await;
-    }
-    w.create_as(Status::Expired, holds(Until::Started)).await;
-    assert_free(w).await;
-    let id = w.enqueue(holds(Until::Started).delay(MINUTE)).await;
-    w.advance(MINUTE * 100);
-    assert_held_by(w, &id).await;
-    assert_eq!(w.claim_one().await.lease.task_id, id);
-    assert_free(w).await;
-}
-
-async fn until_started_the_second_one_runs_once_afterwards(w: &World) {
-    let first = w.running(holds(Until::Started)).await;
-    let second = w.enqueue(holds(Until::Started)).await;
-    w.succeed(&first).await;
-    let next = w.claim_one().await;
-    assert_eq!((&next.lease.task_id, next.lease.attempt), (&second, 1));
-    w.succeed(&next).await;
-    assert!(w.claim(1).await.is_empty());
-}
-
 async fn for_a_period_a_success_keeps_the_key(w: &World) {
     let held = w.running(holds(PERIOD)).await;
     w.succeed(&held).await;
     assert_held_by(w, &held.lease.task_id).await;
     w.advance(MINUTE * 119);
-    assert_eq!(w.enqueue_again(holds(PERIOD)).await, refused(&held.lease.task_id));
+    assert_eq!(w.enqueue_again(holds(PERIOD)).await, existing(&held.lease.task_id));
     w.advance(MINUTE * 2);
     assert_free(w).await;
 }
@@ -193,13 +136,13 @@ async fn for_a_period_a_key_outlives_the_record_of_a_success(w: &World) {
     let held = w.running(holds(PERIOD).retention(Duration::ZERO)).await;
     w.settle(&held, Transition::Succeeded { result: None }).await;
     assert_eq!(w.get(&held.lease.task_id).await, None);
-    assert_eq!(w.enqueue_again(holds(PERIOD)).await, refused(&held.lease.task_id));
-    let short = w.running(task("b").unique(Unique::new("k").until(PERIOD)).retention(MINUTE)).await;
+    assert_eq!(w.enqueue_again(holds(PERIOD)).await, existing(&held.lease.task_id));
+    let short = w.running(task("b").unique_as("k", PERIOD).retention(MINUTE)).await;
     w.succeed(&short).await;
     w.advance(MINUTE * 2);
     // After a second claim, because the first one lets the embedded store delete expired records.
     for _ in 0..2 {
-        let answer = w.enqueue_again(task("b").unique(Unique::new("k").until(PERIOD))).await;
+        let answer = w.enqueue_again(task("b").unique_as("k", PERIOD)).await;
         assert_eq!(answer, existing(&short.lease.task_id));
     }
     w.advance(MINUTE * 119);
@@ -250,9 +193,6 @@ on_both_stores! {
     a_stale_worker_cannot_free_the_key_of_another_task,
     a_task_that_obeys_a_cancellation_frees_its_key,
     a_waiting_retry_that_expires_frees_its_key,
-    until_started_a_key_is_free_from_the_claim_on,
-    until_started_a_key_is_held_while_the_task_waits,
-    until_started_the_second_one_runs_once_afterwards,
     for_a_period_a_success_keeps_the_key,
     for_a_period_a_key_outlives_the_record_of_a_success,
     for_a_period_an_end_without_success_frees_the_key,

@@ -2,26 +2,26 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, EnqueueOutcome, Refusal, Transition};
+use dtq::store::{Claim, Transition};
 use dtq::types::event::EventKind;
-use dtq::types::{OnConflict, Status, TaskId, Unique};
+use dtq::types::{Status, TaskId, UniqueMode};
 use dtq_tests::{LEASE, Reply, TaskBuilder, World, claim_request, existing, on_both_stores, task, with, worker};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn unique(on_conflict: OnConflict) -> TaskBuilder {
-    task("a").unique(Unique::new("k").on_conflict(on_conflict))
+fn latest() -> TaskBuilder {
+    task("a").latest("k")
 }
 
-fn refused(holder: &TaskId) -> EnqueueOutcome {
-    EnqueueOutcome::Refused(Refusal::Unique(holder.clone()))
+fn debounced() -> TaskBuilder {
+    task("a").unique_as("k", UniqueMode::debounce(60 * MINUTE))
 }
 
 async fn a_skipped_submission_changes_nothing(w: &World) {
     for status in [Status::Delayed, Status::Queued, Status::Running, Status::Retrying] {
-        let brought = w.create_as(status, unique(OnConflict::Skip)).await;
+        let brought = w.create_as(status, task("a").unique("k")).await;
         let before = w.snapshot(&brought.id).await;
-        let again = w.enqueue_again(unique(OnConflict::Skip).payload("other").delay(MINUTE).priority(9)).await;
+        let again = w.enqueue_again(task("a").unique("k").payload("other").delay(MINUTE).priority(9)).await;
         assert_eq!(again, existing(&brought.id).with_other_arguments(), "{status}");
         assert_eq!(w.snapshot(&brought.id).await, before, "{status}");
         match brought.delivery.filter(|_| status == Status::Running) {
@@ -31,32 +31,13 @@ async fn a_skipped_submission_changes_nothing(w: &World) {
     }
 }
 
-async fn a_running_or_finished_holder_is_not_changed(w: &World) {
-    let period = |on_conflict| {
-        let key = Unique::new("k").until(dtq::types::Until::Period(MINUTE)).on_conflict(on_conflict);
-        task("a").unique(key).payload("new").delay(MINUTE)
-    };
-    let held = w.running(period(OnConflict::Error).delay(Duration::ZERO)).await;
-    for done in [false, true] {
-        if done {
-            w.succeed(&held).await;
-        }
-        let before = w.snapshot(&held.lease.task_id).await;
-        for on_conflict in [OnConflict::Replace, OnConflict::Reschedule, OnConflict::Error] {
-            assert_eq!(w.enqueue_again(period(on_conflict)).await, refused(&held.lease.task_id));
-        }
-        assert_eq!(w.enqueue_again(period(OnConflict::Skip)).await, existing(&held.lease.task_id));
-        assert_eq!(w.snapshot(&held.lease.task_id).await, before);
-    }
-}
-
 /// Replaces the arguments of a task in this status, and returns its id.
 async fn replaced(w: &World, status: Status) -> TaskId {
-    let old = unique(OnConflict::Replace).payload("\"old\"").priority(3).max_attempts(9);
+    let old = latest().payload("\"old\"").priority(3).max_attempts(9);
     let id = w.create_as(status, old).await.id;
     let before = w.record(&id).await;
     let events = w.events_of(&id).await;
-    let again = w.enqueue_again(unique(OnConflict::Replace).payload("\"new\"").priority(8).delay(MINUTE)).await;
+    let again = w.enqueue_again(latest().payload("\"new\"").priority(1).max_attempts(2).delay(MINUTE * 600)).await;
     assert_eq!(again, existing(&id), "{status}");
     let after = w.record(&id).await;
     assert_eq!(after.payload.as_ref(), b"\"new\"", "{status}");
@@ -107,15 +88,15 @@ async fn newest_arguments_are_kept_by_every_later_step(w: &World) {
     let id = replaced(w, Status::Queued).await;
     w.cancel(&id).await;
     assert_eq!(w.record(&id).await.payload.as_ref(), b"\"new\"");
-    let id = w.enqueue(unique(OnConflict::Replace).ttl(MINUTE)).await;
-    w.enqueue_again(unique(OnConflict::Replace).payload("\"new\"").ttl(MINUTE)).await;
+    let id = w.enqueue(latest().ttl(MINUTE)).await;
+    w.enqueue_again(latest().payload("\"new\"").ttl(MINUTE)).await;
     w.advance(MINUTE * 2);
     assert!(w.claim(1).await.is_empty());
     let record = w.record(&id).await;
     assert_eq!((record.status, record.payload.as_ref()), (Status::Expired, &b"\"new\""[..]));
 
-    let id = w.enqueue(unique(OnConflict::Replace).max_attempts(1)).await;
-    w.enqueue_again(unique(OnConflict::Replace).payload("\"new\"")).await;
+    let id = w.enqueue(latest().max_attempts(1)).await;
+    w.enqueue_again(latest().payload("\"new\"").max_attempts(1)).await;
     w.claim_one().await;
     w.advance(LEASE + MINUTE);
     assert!(w.sweep(1).await.is_empty());
@@ -124,10 +105,10 @@ async fn newest_arguments_are_kept_by_every_later_step(w: &World) {
 }
 
 async fn a_replaced_task_keeps_its_place(w: &World) {
-    let first = w.enqueue(unique(OnConflict::Replace)).await;
+    let first = w.enqueue(latest()).await;
     let second = w.enqueue(task("b")).await;
     for n in 0..20 {
-        w.enqueue_again(unique(OnConflict::Replace).payload(n.to_string())).await;
+        w.enqueue_again(latest().payload(n.to_string())).await;
     }
     let held = w.claim(2).await;
     assert_eq!([&held[0].lease.task_id, &held[1].lease.task_id], [&first, &second]);
@@ -137,58 +118,40 @@ async fn a_replaced_task_keeps_its_place(w: &World) {
 /// Reschedules a task of this status by two hours.
 async fn put_off(w: &World, status: Status, task: TaskBuilder) -> TaskId {
     let id = w.create_as(status, task).await.id;
-    let again = w.enqueue_again(unique(OnConflict::Reschedule).payload("\"new\"").delay(MINUTE * 120)).await;
-    assert_eq!(again, existing(&id).with_other_arguments(), "{status}");
+    let again = w.enqueue_again(debounced().payload("\"old\"").max_attempts(1).delay(MINUTE * 120)).await;
+    assert_eq!(again, existing(&id), "{status}");
     id
 }
 
 async fn a_waiting_task_takes_the_new_due_time(w: &World) {
-    for status in [Status::Delayed, Status::Queued, Status::Retrying] {
-        let attempt = if status == Status::Retrying { 2 } else { 1 };
-        let id = put_off(w, status, unique(OnConflict::Error).payload("\"old\"")).await;
+    for status in [Status::Delayed, Status::Queued] {
+        let id = put_off(w, status, latest().payload("\"old\"")).await;
         assert_eq!(w.events_of(&id).await.last(), Some(&EventKind::RetryScheduled), "{status}");
         let stats = w.stats().await;
         assert_eq!((stats.unfinished(), stats.queued), (1, 0), "{status}");
-        assert_eq!(stats.retrying, u64::from(status == Status::Retrying));
         w.assert_left(w.claim_with(claim_request(1)).await.next_due, MINUTE * 120);
         w.advance(MINUTE * 119);
         assert!(w.claim(1).await.is_empty(), "{status}");
         w.advance(MINUTE);
         let held = w.claim_one().await;
-        assert_eq!((&held.lease.task_id, held.lease.attempt), (&id, attempt), "{status}");
+        assert_eq!((&held.lease.task_id, held.lease.attempt), (&id, 1), "{status}");
         assert_eq!(held.payload.as_ref(), b"\"old\"");
         w.succeed(&held).await;
     }
-    assert_eq!(w.stats().await.retries, 1);
-}
-
-async fn a_waiting_task_can_be_brought_forward(w: &World) {
-    for status in [Status::Delayed, Status::Retrying] {
-        let id = w.create_as(status, unique(OnConflict::Error)).await.id;
-        assert!(w.claim(1).await.is_empty());
-        assert_eq!(w.enqueue_again(unique(OnConflict::Reschedule)).await, existing(&id));
-        let held = w.claim_one().await;
-        assert_eq!(held.lease.task_id, id);
-        w.succeed(&held).await;
-    }
-    let id = w.enqueue(unique(OnConflict::Error)).await;
-    let before = (w.snapshot(&id).await, w.events_of(&id).await);
-    assert_eq!(w.enqueue_again(unique(OnConflict::Reschedule)).await, existing(&id), "it is ready as it is");
-    assert_eq!((w.snapshot(&id).await, w.events_of(&id).await), before);
 }
 
 async fn a_task_that_is_rescheduled_keeps_all_but_its_time_to_live(w: &World) {
-    let policy = unique(OnConflict::Error).payload("\"old\"").priority(8).max_attempts(3);
+    let policy = latest().payload("\"old\"").priority(8).max_attempts(3);
     let id = put_off(w, Status::Queued, policy.clone().ttl(MINUTE * 300)).await;
     let record = w.record(&id).await;
     assert_eq!((record.status, record.policy, record.priority.level()), (Status::Delayed, policy.build().policy, 8));
     assert_eq!((record.payload.as_ref(), record.unique_key.as_deref()), (&b"\"old\""[..], Some("k")));
     w.cancel(&id).await;
-    w.enqueue(unique(OnConflict::Error)).await;
+    w.enqueue(latest()).await;
 }
 
 async fn conflicts_within_one_batch_meet_the_task_of_that_batch(w: &World) {
-    let put_off = |n: u32| unique(OnConflict::Reschedule).delay(MINUTE * n).build();
+    let put_off = |n: u32| debounced().delay(MINUTE * n).build();
     let answers = w.enqueue_all(vec![put_off(0), put_off(5), put_off(3), task("b").build()]).await;
     let first = answers[0].id();
     let last = answers[3].id();
@@ -198,19 +161,17 @@ async fn conflicts_within_one_batch_meet_the_task_of_that_batch(w: &World) {
     assert_eq!(kinds, [EventKind::Queued, EventKind::RetryScheduled, EventKind::RetryScheduled]);
     assert_eq!(w.claim_one().await.lease.task_id, *last);
     w.assert_left(w.claim_with(claim_request(1)).await.next_due, MINUTE * 3);
-    let replace = |n: usize| task("c").unique(Unique::new("k").on_conflict(OnConflict::Replace)).payload(n.to_string());
+    let replace = |n: usize| task("c").latest("k").payload(n.to_string());
     w.enqueue_all((0..200).map(|n| replace(n).build()).collect()).await;
     assert_eq!(w.claim_one().await.payload.as_ref(), b"199");
 }
 
 on_both_stores! {
     a_skipped_submission_changes_nothing,
-    a_running_or_finished_holder_is_not_changed,
     newest_arguments_run,
     newest_arguments_are_kept_by_every_later_step,
     a_replaced_task_keeps_its_place,
     a_waiting_task_takes_the_new_due_time,
-    a_waiting_task_can_be_brought_forward,
     a_task_that_is_rescheduled_keeps_all_but_its_time_to_live,
     conflicts_within_one_batch_meet_the_task_of_that_batch,
 }

@@ -81,3 +81,34 @@ async fn a_panic_in_it_fails_the_attempt(t: &TestApp) {
     let drained = t.drain().await;
     assert!(drained.attempts()[0].failure.as_ref().unwrap().message.contains("a bug in the middleware"));
 }
+
+#[dtq::task(timeout = "10ms", max_attempts = 2)]
+async fn fails_then_hangs(ctx: &Context, image: dtq::Bytes) -> Result<(), TaskError> {
+    if ctx.attempt() == 1 {
+        std::str::from_utf8(&image).retry_after(std::time::Duration::ZERO)?;
+    }
+    std::future::pending().await
+}
+
+#[dtq::test]
+async fn middleware_sees_the_original_error_and_the_timeout(t: &TestApp) {
+    let (sender, seen) = std::sync::mpsc::channel();
+    t.setup(|app| {
+        app.middleware(move |_, next| {
+            let sender = sender.clone();
+            async move {
+                let ended = next.run().await;
+                sender.send(ended.failure().cloned().unwrap()).unwrap();
+                ended
+            }
+        });
+    });
+    // As an array of numbers, this would exceed the payload limit.
+    fails_then_hangs::enqueue(vec![255; 700 << 10].into()).await.unwrap();
+    t.run_to_end().await.assert_ran::<fails_then_hangs>(2);
+
+    let [failed, timed_out] = Vec::from_iter(seen.try_iter()).try_into().unwrap();
+    let error = failed.error().unwrap();
+    assert!(error.get_ref().is::<std::str::Utf8Error>() && error.type_name().ends_with("Utf8Error"));
+    assert_eq!(timed_out.kind, dtq::types::ErrorKind::Timeout);
+}

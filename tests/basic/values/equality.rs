@@ -6,7 +6,6 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::store::{DeclareOutcome, EnqueueOutcome, PruneRequest, Refusal, ScheduleAction, ScheduleOutcome};
 use dtq::types::Status;
-use dtq::{OnConflict, Unique};
 use dtq_tests::{DEFAULT, TIMEOUT, TaskBuilder, WorkerFixture, World, every, on_both_stores, queue, task};
 
 /// Returns arguments as Rust writes them. They are long enough to be pruned, and `id` exceeds 64 bits.
@@ -49,14 +48,14 @@ async fn a_key_compares_values_even_after_pruning(w: &World) {
 
 async fn a_merged_call_replaces_the_values_that_are_compared(w: &World) {
     for (key, delay) in [("ready", Duration::ZERO), ("delayed", Duration::from_secs(600))] {
-        let unique = || task("a").unique(key);
-        w.enqueue(unique().payload(compact(6)).delay(delay)).await;
-        assert_holds(w, unique, 6).await;
-        w.enqueue_again(task("a").unique(Unique::new(key).on_conflict(OnConflict::Replace)).payload(compact(7))).await;
-        assert_holds(w, unique, 7).await;
+        let keyed = || task("a").key(key);
+        w.enqueue(keyed().latest(key).payload(compact(6)).delay(delay)).await;
+        assert_holds(w, keyed, 6).await;
+        w.enqueue_again(task("a").latest(key).payload(compact(7)).delay(delay)).await;
+        assert_holds(w, keyed, 7).await;
     }
     w.retry(&w.claim_one().await, Duration::from_secs(600)).await;
-    assert_holds(w, || task("a").unique("ready"), 7).await;
+    assert_holds(w, || task("a").key("ready"), 7).await;
 }
 
 async fn a_requeue_replaces_the_values_that_are_compared(w: &World) {

@@ -191,7 +191,33 @@ async fn an_answer_is_given_for_each_task(t: &TestApp) {
     assert_eq!(t.drain().await.results::<batch_results>(), [2, 4, 6]);
 }
 
+#[dtq::task(queue = "tables", batch(size = 5, wait = "10ms", concurrency = 2))]
+async fn batch_limited(#[state] probe: &Probe, _table: u32, #[each] _rows: Vec<u32>) {
+    probe.inside(probe.gate()).await;
+}
+
+async fn a_concurrency_limit_counts_batches_across_workers(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handles = batch_limited::enqueue_many((0..20).map(|row| (row % 6, row))).on(&fixture.client).await.unwrap();
+    let start = || fixture.worker_with(WorkerFixture::config().queues([dtq_tests::queue("tables")]));
+    let workers = [start().await, start().await];
+    eventually("two batches run, and more are claimed", || async {
+        (fixture.probe.now_inside() >= 2 && w.stats_of("tables").await.running == 15).then_some(())
+    })
+    .await;
+    for handle in &handles {
+        while handle.result(Duration::from_millis(50)).await.is_err() {
+            fixture.probe.open(1);
+        }
+    }
+    assert_eq!(fixture.probe.most_inside(), 2);
+    for worker in workers {
+        worker.stop().await;
+    }
+}
+
 on_both_stores!(
+    a_concurrency_limit_counts_batches_across_workers,
     batches_that_wait_do_not_block_a_worker,
     a_cancelled_task_leaves_its_batch,
     a_stop_returns_them_while_all_slots_are_in_use,

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::ActionOutcome;
-use dtq::types::{MAX_KEY_LEN, Status};
-use dtq::{Call, EnqueueError, Idempotency, OnConflict, ResultError, Unique, Until};
+use dtq::types::{MAX_KEY_LEN, Status, UniqueMode};
+use dtq::{Call, EnqueueError, Idempotency, ResultError, TaskError};
 use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, claim_request, on_both_stores, task};
 
 #[dtq::task(idempotency_key = "order-{order}", retention = "1m")]
@@ -19,12 +19,12 @@ async fn refunds_once(order: u64, reason: String) -> String {
     format!("refunded: {reason}")
 }
 
-#[dtq::task(unique(key = "user-{user}", on_conflict = "replace"))]
+#[dtq::task(unique = "user-{user}")]
 async fn syncs(#[state] probe: &Probe, user: u64, version: u64) {
     probe.note(format!("{user} at {version}"));
 }
 
-#[dtq::task(unique(key = "{user}", until = "started"))]
+#[dtq::task(unique = "{user}")]
 async fn digests(#[state] probe: &Probe, user: u64) {
     probe.note(format!("at {user}"));
     probe.gate().await;
@@ -142,10 +142,9 @@ async fn a_call_that_is_sent_again_names_its_first_task(w: &World) {
     let first = (&mut call).await.unwrap();
     let error = (&mut call).await.unwrap_err();
     assert!(matches!(&error, EnqueueError::InProgress { id, .. } if id == first.id()), "{error:?}");
-    let mut call = syncs::enqueue(1, 1).unique(Unique::new("x").on_conflict(OnConflict::Error)).on(&fixture.client);
+    let mut call = syncs::enqueue(1, 1).unique("x").unique_mode(UniqueMode::UntilFinished).on(&fixture.client);
     let first = (&mut call).await.unwrap();
-    let error = (&mut call).await.unwrap_err();
-    assert!(matches!(&error, EnqueueError::Unique { holder, .. } if holder == first.id()), "{error:?}");
+    assert_eq!((&mut call).await.unwrap().id(), first.id());
 }
 
 async fn many_calls_are_answered_one_by_one(w: &World) {
@@ -185,28 +184,18 @@ async fn the_newest_arguments_run(w: &World) {
     worker.stop().await;
 }
 
-async fn until_started_the_next_one_waits_its_turn(w: &World) {
+async fn a_call_during_a_run_waits_its_turn(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let first = digests::enqueue(7).on(&fixture.client).await.unwrap();
     fixture.probe.wait_for("at 7", 1).await;
     let second = digests::enqueue(7).on(&fixture.client).await.unwrap();
     assert!(!second.is_duplicate());
-    fixture.probe.wait_for("at 7", 2).await;
+    assert_eq!(w.record(second.id()).await.status, dtq::types::Status::Waiting);
     fixture.probe.open(2);
     first.result(TIMEOUT).await.unwrap();
     second.result(TIMEOUT).await.unwrap();
     worker.stop().await;
-}
-
-async fn a_conflict_names_the_holder(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let unique = Unique::new("n").until(Until::Finished).on_conflict(OnConflict::Error);
-    let call = || digests::enqueue(7).unique(unique.clone()).on(&fixture.client);
-    let first = call().await.unwrap();
-    let error = call().await.unwrap_err();
-    assert!(matches!(&error, EnqueueError::Unique { holder, .. } if holder == first.id()), "{error:?}");
-    assert_eq!(error.to_string(), format!("task \"digests\": the unique key \"n\" is held by task {}", first.id()));
 }
 
 async fn keys_that_cannot_be_are_refused_before_they_are_sent(w: &World) {
@@ -219,7 +208,7 @@ async fn keys_that_cannot_be_are_refused_before_they_are_sent(w: &World) {
         (call().unique(""), "empty"),
         (call().idempotency_key(""), "empty"),
         (call().idempotency_key(Idempotency::new("k").keep(Duration::ZERO)), "longer than zero"),
-        (call().unique(Unique::new("k").until(Until::Period(Duration::ZERO))), "longer than zero"),
+        (call().unique("k").unique_mode(UniqueMode::Period(Duration::ZERO)), "longer than zero"),
     ];
     for (call, words) in refused {
         let call: Call<digests> = call;
@@ -230,7 +219,38 @@ async fn keys_that_cannot_be_are_refused_before_they_are_sent(w: &World) {
     assert_eq!(w.drain(claim_request(5)).await.len(), 1);
 }
 
+#[dtq::task(unique = "{page}")]
+async fn renders(#[state] probe: &Probe, _page: u32, version: u32) -> Result<u32, TaskError> {
+    probe.note(format!("render {version}"));
+    probe.gate().await;
+    if version == 1 { Err(TaskError::permanent("outdated")) } else { Ok(version) }
+}
+
+async fn the_caller_of_a_superseded_task_gets_the_result_of_its_successor(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let first = renders::enqueue(7, 1).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("render 1", 1).await;
+    renders::enqueue(7, 2).on(&fixture.client).await.unwrap();
+    fixture.probe.open(2);
+    assert_eq!(first.result(TIMEOUT).await.unwrap(), 2);
+    worker.stop().await;
+}
+
+async fn a_unique_key_finds_the_waiting_task_and_cancels_both(w: &World) {
+    let client = w.client();
+    let first = renders::enqueue(7, 1).on(&client).await.unwrap();
+    w.claim_one().await;
+    let second = renders::enqueue(7, 2).on(&client).await.unwrap();
+    assert_eq!(renders::by_arguments(7, 0).on(&client).await.unwrap().unwrap().id(), second.id());
+    renders::by_key("7").on(&client).cancel("deleted").await.unwrap();
+    assert!(w.record(first.id()).await.cancel_requested);
+    assert_eq!(w.status(second.id()).await, Status::Cancelled);
+}
+
 on_both_stores! {
+    the_caller_of_a_superseded_task_gets_the_result_of_its_successor,
+    a_unique_key_finds_the_waiting_task_and_cancels_both,
     a_key_of_the_arguments_makes_one_task,
     a_task_with_a_key_is_kept_as_long_as_its_key,
     a_failed_task_is_answered_as_failed,
@@ -241,7 +261,6 @@ on_both_stores! {
     a_call_that_is_sent_again_names_its_first_task,
     many_calls_are_answered_one_by_one,
     the_newest_arguments_run,
-    until_started_the_next_one_waits_its_turn,
-    a_conflict_names_the_holder,
+    a_call_during_a_run_waits_its_turn,
     keys_that_cannot_be_are_refused_before_they_are_sent,
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::types::Status;
-use dtq::{NewSchedule, OnConflict, Recurrence, Unique, WorkerConfig};
+use dtq::{NewSchedule, Recurrence, WorkerConfig};
 use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, on_both_stores, queue};
 
 /// The second event fails once, and the third snoozes once.
@@ -86,7 +86,7 @@ async fn options_that_contradict_the_order_are_rejected(w: &World) {
         (call().at(w.now()), "delay another task that enqueues this one"),
         (call().priority(9), "cannot overtake"),
         (call().queue("other"), "only one queue"),
-        (call().unique(Unique::new("u").on_conflict(OnConflict::Replace)), "use `skip` or `error`"),
+        (call().unique("u"), "hold its key until"),
         (call().dead_letter(false), "keep dead letters"),
     ] {
         let error = call.await.unwrap_err().to_string();

@@ -1,7 +1,7 @@
 //! Steps with idempotency keys and unique keys.
 
 use dtq::store::ActionOutcome;
-use dtq::{OnConflict, Unique};
+use dtq::types::UniqueMode;
 
 use super::*;
 
@@ -104,8 +104,8 @@ async fn a_requeue_and_a_restart_repeat_a_failed_step_that_holds_its_key(w: &Wor
 
 #[dtq::task]
 async fn flow_keyed_note(flow: &Flow, text: String, merges: bool) -> Result<String, TaskError> {
-    let key = Unique::new("page").on_conflict(if merges { OnConflict::Replace } else { OnConflict::Skip });
-    Ok(flow.run(step_note::enqueue(text).queue("unread").unique(key)).await?)
+    let mode = if merges { UniqueMode::Latest } else { UniqueMode::UntilFinished };
+    Ok(flow.run(step_note::enqueue(text).queue("unread").unique("page").unique_mode(mode)).await?)
 }
 
 async fn a_step_never_gets_the_result_for_other_arguments(w: &World) {
@@ -120,29 +120,8 @@ async fn a_step_never_gets_the_result_for_other_arguments(w: &World) {
     let merging = dead_letter(&fixture, &start("second", true).await.unwrap()).await;
     assert!(merging.contains("enqueue it with `flow.enqueue(..)`"), "{merging}");
 
-    let replace = Unique::new("page").on_conflict(OnConflict::Replace);
-    let refused =
-        step_note::enqueue("third".into()).queue("unread").unique(replace).on(&fixture.client).await.unwrap_err();
-    assert!(matches!(refused, EnqueueError::Unique { .. }), "{refused}");
-    worker.stop().await;
-}
-
-async fn a_call_is_not_merged_into_a_task_that_a_step_waits_for(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let replace = |text: &str| {
-        let key = Unique::new("page").on_conflict(OnConflict::Replace);
-        step_note::enqueue(text.into()).queue("unread").unique(key).on(&fixture.client)
-    };
-    replace("first").await.unwrap();
-    let handle = flow_keyed_note::enqueue("first".into(), false).on(&fixture.client).await.unwrap();
-    waits_for(&handle, "step_note").await;
-    task_of_step(&fixture, handle.id(), 0).await;
-    assert!(matches!(replace("second").await, Err(EnqueueError::Unique { .. })));
-
-    let reader = worker_for(&fixture, &["unread"]).await;
-    assert_eq!(handle.result(TIMEOUT).await.unwrap(), "first!");
-    reader.stop().await;
+    let merging = step_note::enqueue("third".into()).queue("unread").unique("page").on(&fixture.client);
+    assert!(!merging.await.unwrap().is_duplicate(), "no call is merged into a step");
     worker.stop().await;
 }
 
@@ -165,7 +144,6 @@ async fn a_step_with_the_key_of_an_ancestor_fails_instead_of_hanging(w: &World) 
 }
 
 on_both_stores! {
-    a_call_is_not_merged_into_a_task_that_a_step_waits_for,
     a_step_that_another_task_has_done_ends_as_that_task_did,
     a_step_waits_for_the_holder_of_its_key_and_never_cancels_it,
     a_step_does_not_revive_a_cancelled_task,

@@ -1,7 +1,5 @@
 //! Commands take effect in the order of the calls, and a replay takes no branch by chance.
 
-use dtq::{OnConflict, Unique};
-
 use super::*;
 
 #[dtq::task(queue = "ledger", group = "ledger", ordered)]
@@ -32,54 +30,26 @@ async fn step_sync(#[state] probe: &Probe, version: u32) {
     probe.gate().await;
 }
 
-fn sync(version: u32, replaces: bool) -> Call<step_sync> {
-    step_sync::enqueue(version).unique(Unique::new("page").on_conflict(if replaces {
-        OnConflict::Replace
-    } else {
-        OnConflict::Error
-    }))
+fn sync(version: u32) -> Call<step_sync> {
+    step_sync::enqueue(version).unique("page")
 }
 
 #[dtq::task]
-async fn flow_sync(flow: &Flow, replaces: bool) {
-    flow.enqueue(sync(2, replaces));
+async fn flow_sync(flow: &Flow) {
+    flow.enqueue(sync(2));
     flow.enqueue(step_note::enqueue("later".into()));
 }
 
-async fn a_refused_detached_task_makes_its_workflow_wait_or_fail(w: &World) {
-    for replaces in [true, false] {
-        let fixture = WorkerFixture::new(w);
-        let worker = worker_for(&fixture, &["default", "other"]).await;
-        let holder = sync(1, replaces).on(&fixture.client).await.unwrap();
-        fixture.probe.wait_for("sync 1", 1).await;
-        let handle = flow_sync::enqueue(replaces).on(&fixture.client).await.unwrap();
-        if replaces {
-            waits_for(&handle, "the unique key of step_sync").await;
-        } else {
-            assert!(dead_letter(&fixture, &handle).await.contains("holds its unique key"));
-        }
-        let expected = [HistoryEventState::Failed, HistoryEventState::Open];
-        eventually("the refusal is in the history", || async {
-            (states(&fixture, &handle, HistoryEventKind::Enqueue).await == expected).then_some(())
-        })
-        .await;
-
-        if replaces {
-            handle.cancel("too late, because the function has returned").await.unwrap();
-            waits_for(&handle, "the unique key of step_sync").await;
-        }
-        fixture.probe.open(2);
-        holder.result(TIMEOUT).await.unwrap();
-        if replaces {
-            w.advance(Duration::from_secs(1));
-        } else {
-            requeue(&fixture).await;
-        }
-        handle.result(TIMEOUT).await.unwrap();
-        fixture.probe.wait_for("sync 2", 1).await;
-        fixture.probe.wait_for("later", 1).await;
-        worker.stop().await;
-    }
+async fn a_detached_task_follows_the_running_one_with_its_key(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = worker_for(&fixture, &["default", "other"]).await;
+    sync(1).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("sync 1", 1).await;
+    flow_sync::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.count("sync 2"), 0);
+    fixture.probe.open(2);
+    fixture.probe.wait_for("sync 2", 1).await;
+    worker.stop().await;
 }
 
 const GOOD_CARD: &str = "4242";
@@ -173,6 +143,6 @@ async fn the_test_kit_catches_a_random_select_in_a_helper(t: &TestApp) {
 
 on_both_stores! {
     calls_on_different_lines_keep_their_order,
-    a_refused_detached_task_makes_its_workflow_wait_or_fail,
+    a_detached_task_follows_the_running_one_with_its_key,
     a_replay_takes_the_recorded_branch_or_is_blocked,
 }

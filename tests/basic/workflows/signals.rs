@@ -236,7 +236,24 @@ async fn a_signal_that_cannot_be_decrypted_is_kept_until_an_operator_drops_it(w:
     worker.stop().await;
 }
 
+#[dtq::task(unique = "draft")]
+async fn flow_draft(flow: &Flow, version: u32) -> (u32, String) {
+    (version, flow.signal(APPROVED).await)
+}
+
+async fn a_signal_does_not_keep_a_queued_workflow_from_being_replaced(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let first = flow_draft::enqueue(1).on(&fixture.client).await.unwrap();
+    first.signal(APPROVED, "ann".into()).await.unwrap();
+    assert_eq!(flow_draft::enqueue(2).on(&fixture.client).await.unwrap().id(), first.id());
+
+    let worker = fixture.worker().await;
+    assert_eq!(first.result(TIMEOUT).await.unwrap(), (2, "ann".into()));
+    worker.stop().await;
+}
+
 on_both_stores! {
+    a_signal_does_not_keep_a_queued_workflow_from_being_replaced,
     a_signal_that_cannot_be_decrypted_is_kept_until_an_operator_drops_it,
     a_signal_or_a_time_resumes,
     an_early_signal_and_a_limit_keep_the_history,

@@ -2,6 +2,7 @@
 
 mod actix;
 mod drivers;
+mod error_reports;
 mod sqlite_versions;
 
 use std::fs;

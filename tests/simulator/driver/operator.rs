@@ -317,7 +317,7 @@ impl Driver<'_> {
             Limit::TaskRatePerMinute(id, starts) => changes.task_rate(self.name_of(id), Rate::per_minute(starts)),
             Limit::NoLimits => {
                 let tasks = [Version::V1, Version::V2].into_iter().flat_map(|version| &self.run.program(version).tasks);
-                tasks.fold(changes.no_depth().no_concurrency().no_rate(), |changes, task| {
+                tasks.fold(changes.no_depth().concurrency_as_declared().no_rate(), |changes, task| {
                     changes.task_concurrency_as_declared(task.def.name).task_rate_as_declared(task.def.name)
                 })
             }

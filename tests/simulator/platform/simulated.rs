@@ -29,6 +29,7 @@ const LASTING_TABLES: &[&str] = &[
     "identity",
     "events",
     "limits",
+    "queue_limits",
     "queues",
     "relays",
     "sampled",

@@ -6,16 +6,14 @@
 use std::time::Duration;
 
 use dtq::types::{Metadata, TaskId, Timestamp};
-use dtq::{CallMany, Client, EnqueueError, Handle, Idempotency, OnConflict, Task, Unique};
+use dtq::{CallMany, Client, EnqueueError, Handle, Idempotency, Task};
 use dtq_tests::SimulatedDatabase;
 use serde::{Deserialize, Serialize};
 
 use super::functions::asynchronous;
 use super::{Definition, Run, function_named};
 use crate::ledger::{CallEntry, Label, Ledger, Origin, Reply};
-use crate::scenario::{
-    Behaviour, Call, CallOption, Conflict, Function, FunctionId, Kind, TaskOption, Until, Version, find,
-};
+use crate::scenario::{Behaviour, Call, CallOption, Function, FunctionId, Kind, TaskOption, Version, find};
 
 /// The arguments that all functions take, besides their key and their group.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -83,10 +81,7 @@ macro_rules! with_options {
             call = match *option {
                 TaskOption::Grouped => call.group(prepared.group().to_string()),
                 TaskOption::IdempotencyKey { keep } => call.idempotency_key(Idempotency::new(&key).keep(seconds(keep))),
-                TaskOption::Unique(until, conflict) => call.unique(unique(&key, until, conflict)),
-                TaskOption::Debounce(wait) => {
-                    call.unique(Unique::new(&key).debounce(seconds(wait), 10 * seconds(wait)))
-                }
+                TaskOption::Unique(_) | TaskOption::Debounce(_) => call.unique(&key),
                 _ => call,
             };
         }
@@ -107,20 +102,6 @@ macro_rules! with_options {
         }
         prepared.metadata.iter().fold(call, |call, (key, value)| call.meta(*key, value))
     }};
-}
-
-fn unique(key: &str, until: Until, conflict: Conflict) -> Unique {
-    let until = match until {
-        Until::Started => dtq::Until::Started,
-        Until::Finished => dtq::Until::Finished,
-        Until::Period(period) => dtq::Until::Period(Duration::from_secs(period)),
-    };
-    Unique::new(key).until(until).on_conflict(match conflict {
-        Conflict::Skip => OnConflict::Skip,
-        Conflict::Replace => OnConflict::Replace,
-        Conflict::Reschedule => OnConflict::Reschedule,
-        Conflict::Reject => OnConflict::Error,
-    })
 }
 
 impl Run {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use dtq::types::limits::Rate;
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
-use dtq::types::{Backoff, OnDeadLetter};
+use dtq::types::{Backoff, OnDeadLetter, UniqueMode};
 use dtq::{App, Task, TaskDef};
 use tokio_util::sync::CancellationToken;
 
@@ -22,7 +22,9 @@ pub(crate) use functions::{MAX_RESULT, ON_PURPOSE};
 pub(crate) use workflow::signal;
 
 use crate::ledger::Ledger;
-use crate::scenario::{Change, Function, FunctionId, Kind, Missed, Queue, Scenario, Schedule, TaskOption, Version};
+use crate::scenario::{
+    Change, Function, FunctionId, Kind, Missed, Mode, Queue, Scenario, Schedule, TaskOption, Version,
+};
 
 const NAMES: [&str; 4] = ["f0", "f1", "f2", "f3"];
 const NEW_NAMES: [&str; 4] = ["g0", "g1", "g2", "g3"];
@@ -191,6 +193,9 @@ fn definition(function: &Function, failure_handler: &'static TaskDef, speed: u32
     };
     (def.name, def.queue) = (NAMES[usize::from(function.id)], function.queue().name());
     def.batch.iter_mut().for_each(|batch| batch.wait /= speed);
+    def.unique = function.unique().map(|_| "{key}");
+    // With the default, each task that always fails would prolong a run by 18 hours.
+    def.policy.max_attempts = Some(5);
 
     for option in &function.options {
         match *option {
@@ -213,8 +218,13 @@ fn definition(function: &Function, failure_handler: &'static TaskDef, speed: u32
             TaskOption::Ordered { holds: true } => def.ordered = Some(OnDeadLetter::Hold),
             TaskOption::Ordered { holds: false } => def.ordered = Some(OnDeadLetter::Release),
             TaskOption::IdempotencyKey { .. } => def.idempotency_key = Some("{key}"),
-            TaskOption::Unique(..) => def.unique = Some("{key}"),
-            TaskOption::Debounce(_) => (def.unique, def.debounced) = (Some("{key}"), true),
+            TaskOption::Unique(Mode::Latest) => {}
+            TaskOption::Unique(Mode::Finished) => def.unique_mode = UniqueMode::UntilFinished,
+            TaskOption::Unique(Mode::Period(period)) => def.unique_mode = UniqueMode::Period(seconds(period)),
+            TaskOption::Debounce(wait) => def.unique_mode = UniqueMode::debounce(seconds(wait)),
+            TaskOption::MaxCrashes(crashes) => def.policy.max_crashes = crashes,
+            TaskOption::DeclaresQueue => def.queue_limits.get_or_insert_default().concurrency = Some(1),
+            TaskOption::SingleBatch => def.batch = def.batch.map(|batch| batch.concurrency(1)),
             TaskOption::Scheduled(schedule) => {
                 def.every = schedule.every.map(seconds);
                 def.cron = schedule.every.is_none().then_some(HOURLY);

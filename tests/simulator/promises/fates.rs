@@ -5,7 +5,7 @@ use dtq::types::event::EventKind;
 use super::{Promise, Violation};
 use crate::ledger::{CallEntry, Event, Ledger, Reply, TaskEntry};
 use crate::program::Run;
-use crate::scenario::{Conflict, Function, TaskOption, Until};
+use crate::scenario::{Function, Mode, TaskOption, find};
 
 pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
     let mut violations = Vec::new();
@@ -40,7 +40,14 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
             report(Promise::TasksEnd, format!("the last event of {id} is {last:?}"));
         }
 
-        let failures = task.events.iter().filter(|event| event.is_failure()).count();
+        if let Some(call) = ledger.call_of(id)
+            && has_crashed_too_often(run, call, task)
+        {
+            report(Promise::LimitsHold, format!("{id} survived too many crashes"));
+        }
+
+        let failures =
+            task.events.iter().filter(|event| event.is_failure() || event.kind == EventKind::Expired).count();
         let handles_failures = ledger.call_of(id).is_some_and(|call| {
             run.versions_of(call.function.id).all(|function| function.options.contains(&TaskOption::OnFailure))
         });
@@ -70,23 +77,29 @@ fn has_fate(run: &Run, ledger: &Ledger, label: &str, call: &CallEntry) -> bool {
     let tasks = ledger.tasks.iter().filter(|(id, _)| ledger.call_of(id).is_some_and(has_same_key));
     let mut later_ends = tasks.clone().flat_map(|(_, task)| task.ends()).filter(|end| end.seen > call.began);
     let has_period =
-        run.versions_of(call.function.id).any(|function| matches!(function.unique(), Some((Until::Period(_), _))));
+        run.versions_of(call.function.id).any(|function| matches!(function.unique(), Some(Mode::Period(_))));
     match call.function.unique() {
         // These keys outlive their task. The holder may have got its period from the other version.
         _ if call.function.has_idempotency_key() || call.is_ambiguous => tasks.count() > 0,
-        Some((_, Conflict::Skip | Conflict::Reject)) if has_period => tasks.count() > 0,
-        Some((_, Conflict::Skip | Conflict::Reject)) | None => later_ends.next().is_some(),
-        // The holder must run after the call. If the call replaced its arguments, it must not run with older ones.
-        Some((_, conflict @ (Conflict::Replace | Conflict::Reschedule))) => {
+        Some(Mode::Finished | Mode::Period(_)) if has_period => tasks.count() > 0,
+        Some(Mode::Finished | Mode::Period(_)) | None => later_ends.next().is_some(),
+        // The holder must run after the call, and not with older arguments.
+        Some(Mode::Latest) => {
             let is_older = |other: &str| {
                 ledger.stored_by(other).is_some_and(|stored| stored < call.began)
                     && !ledger.may_repeat(&ledger.calls[other])
             };
             later_ends.any(|end| end.kind != EventKind::Succeeded)
-                || others.any(|(label, other)| {
-                    other.runs.iter().any(|&at| at > call.began)
-                        && (conflict == Conflict::Reschedule || !is_older(label))
-                })
+                || others.any(|(label, other)| other.runs.iter().any(|&at| at > call.began) && !is_older(label))
         }
     }
+}
+
+fn has_crashed_too_often(run: &Run, call: &CallEntry, task: &TaskEntry) -> bool {
+    let lives = task.events.split(|event| event.kind == EventKind::Requeued);
+    let survived =
+        lives.map(|life| life.iter().filter(|event| event.kind == EventKind::Reclaimed).count()).max().unwrap_or(0);
+    run.versions_of(call.function.id).all(|function| {
+        find!(function.options, TaskOption::MaxCrashes(limit) => limit).is_some_and(|limit| survived >= limit as usize)
+    })
 }

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use dtq::types::event::EventKind;
 use dtq::types::{Status, TaskSummary};
 
 use super::{Promise, Violation};
 use crate::ledger::{CallEntry, Event, Ledger, Origin};
 use crate::program::Run;
-use crate::scenario::{TaskOption, Until, find};
+use crate::scenario::{Mode, TaskOption, find};
 
 /// Checks a listing of all tasks. `has_set_limits`: an operator may have overridden the declared limits.
 pub(crate) fn check_listing(run: &Run, listing: &[TaskSummary], has_set_limits: bool) {
@@ -34,31 +33,28 @@ pub(crate) fn check_listing(run: &Run, listing: &[TaskSummary], has_set_limits: 
 type Unfinished<'a> = (&'a TaskSummary, &'a CallEntry);
 
 fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> {
-    let held_unique_key = |(task, call): Unfinished<'_>| {
-        let has_started = ledger.tasks[&task.id].first(EventKind::Started).is_some();
-        let is_held = run.versions_of(call.function.id).all(|function| match function.unique() {
-            Some((Until::Started, _)) => !has_started,
-            Some((Until::Period(_), _)) => false,
-            Some((Until::Finished, _)) | None => true,
-        });
-        task.unique_key.clone().filter(|_| is_held)
+    let key_in = |mode, (task, call): Unfinished<'_>| {
+        let has_mode =
+            run.versions_of(call.function.id).all(|function| function.unique().is_none_or(|own| own == mode));
+        task.unique_key.clone().filter(|_| has_mode)
+    };
+    let held_unique_key = |task: Unfinished<'_>| key_in(Mode::Finished, task);
+    let running_key = |task: Unfinished<'_>| {
+        key_in(Mode::Latest, task).filter(|_| matches!(task.0.status, Status::Running | Status::Queued))
     };
 
     // A requeued task leaves its idempotency key to a newer one.
     let held_idempotency_key =
         |(task, _): Unfinished<'_>| task.idempotency_key.clone().filter(|_| !ledger.tasks[&task.id].was_requeued());
-    let awaited_key = |(task, call): Unfinished<'_>| {
-        let is_until_started = matches!(call.function.unique(), Some((Until::Started, _)));
-        task.unique_key
-            .clone()
-            .filter(|_| is_until_started && task.status != Status::Running && !call.function.is_workflow())
+    let awaited_key = |task: Unfinished<'_>| {
+        key_in(Mode::Latest, task).filter(|_| task.0.status != Status::Running && !task.1.function.is_workflow())
     };
 
     let mut violations = Vec::new();
     for (index, &one) in tasks.iter().enumerate() {
         for &other in tasks[..index].iter().filter(|other| have_same_scope(one, **other)) {
             let share = |key: &dyn Fn(Unfinished<'_>) -> Option<String>| key(one).is_some() && key(one) == key(other);
-            let promise = if share(&held_idempotency_key) || share(&held_unique_key) {
+            let promise = if share(&held_idempotency_key) || share(&held_unique_key) || share(&running_key) {
                 Promise::KeysHaveOneHolder
             } else if share(&awaited_key) {
                 Promise::OneTaskWaitsForEachKey
@@ -108,7 +104,13 @@ fn concurrency(run: &Run, ledger: &Ledger, listing: &[TaskSummary]) -> Vec<Viola
         let in_all = by_group.values().sum::<u32>();
         let in_one_group =
             by_group.iter().filter(|(group, _)| group.is_some()).map(|(_, count)| *count).max().unwrap_or(0);
-        if find!(options, TaskOption::Concurrency(limit) => limit).is_some_and(|limit| in_all > limit)
+        // Resumptions count towards no limit.
+        let in_queue = listing.iter().filter(|task| {
+            task.status == Status::Running && !task.is_workflow && task.id.queue().as_str() == def.queue
+        });
+        if def.queue_limits.is_some() && in_queue.count() > 1
+            || def.batch.is_some_and(|batch| batch.concurrency.is_some() && in_all > 2 * batch.size)
+            || find!(options, TaskOption::Concurrency(limit) => limit).is_some_and(|limit| in_all > limit)
             || find!(options, TaskOption::GroupConcurrency(limit) => limit).is_some_and(|limit| in_one_group > limit)
         {
             violations.push(Violation::new(Promise::LimitsHold, format!("{} runs {by_group:?}", def.name)));

@@ -17,7 +17,7 @@ pub(crate) use workflows::{attribute_to_races, can_replay_all};
 use crate::ledger::Ledger;
 use crate::program::Run;
 
-/// A promise that a run can break. Some are special cases of others, so that an expected failure hides as little as possible.
+/// A promise that a run can break.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Promise {
     /// An accepted call ran, was merged into a task that ran, or ended for a recorded reason.

@@ -5,7 +5,7 @@ use dtq::types::event::EventKind;
 use super::{Promise, Violation};
 use crate::ledger::{CallEntry, Ledger, Origin, TaskEntry};
 use crate::program::Run;
-use crate::scenario::{Conflict, Function, Until};
+use crate::scenario::Function;
 
 /// A task of an ordered group.
 struct Member<'a> {
@@ -47,12 +47,12 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
     violations
 }
 
-/// Checks the order of calls that replace each other. An operator may run older arguments again on purpose.
+/// Checks the order of calls that replace each other.
 pub(super) fn check_replacements(_: &Run, ledger: &Ledger) -> Vec<Violation> {
-    let replaces = |call: &CallEntry| call.function.unique() == Some((Until::Started, Conflict::Replace));
+    let replaces = |call: &CallEntry| call.function.merges_calls() && !call.is_ambiguous && !ledger.may_repeat(call);
     let calls = ledger.calls.iter().filter(|(_, call)| replaces(call) && !call.function.is_workflow());
     let mut violations = Vec::new();
-    for (label, older) in calls.clone().filter(|_| !ledger.tasks.values().any(TaskEntry::was_requeued)) {
+    for (label, older) in calls.clone() {
         let is_newer = |call: &CallEntry| {
             (&call.names, call.queue, call.key) == (&older.names, older.queue, older.key)
                 && ledger.stored_by(label).is_some_and(|stored| stored < call.began)

@@ -63,7 +63,7 @@ async fn a_task_is_found_by_its_idempotency_key(w: &World) {
     assert_eq!(fixture.stdout(&[&["cancel", "--yes"], &key[..]].concat()), format!("{id}: cancelled\n"));
     let ended = fixture.dtq(&["get", "--key", "order-18", "--queue", "high"]);
     assert_eq!(ended.code, Some(1), "{ended:?}");
-    assert!(ended.err.contains("no matching task has the idempotency key \"order-18\""), "{ended:?}");
+    assert!(ended.err.contains("no matching task has the key \"order-18\""), "{ended:?}");
 }
 
 async fn a_key_cancels_only_the_task_that_the_other_options_select(w: &World) {

@@ -24,10 +24,10 @@ async fn dead_letters_are_listed_grouped_and_shown(w: &World) {
     let shown = lines(
         "
         id task status attempts enqueued next error
-        high:ID charge dead_lettered 1 of 5 SPAN ago ended SPAN ago order 0 is gone
-        high:ID charge dead_lettered 1 of 5 SPAN ago ended SPAN ago order 1 is gone
-        high:ID charge dead_lettered 1 of 5 SPAN ago ended SPAN ago order 2 is gone
-        low:ID report dead_lettered 1 of 5 SPAN ago ended SPAN ago no paper
+        high:ID charge dead_lettered 1 of 30 SPAN ago ended SPAN ago order 0 is gone
+        high:ID charge dead_lettered 1 of 30 SPAN ago ended SPAN ago order 1 is gone
+        high:ID charge dead_lettered 1 of 30 SPAN ago ended SPAN ago order 2 is gone
+        low:ID report dead_lettered 1 of 30 SPAN ago ended SPAN ago no paper
         ",
     );
     assert_eq!(tidy(&fixture.stdout(&["dlq", "list"])), shown);

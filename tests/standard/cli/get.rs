@@ -14,7 +14,7 @@ async fn a_succeeded_task_is_shown_with_its_result(w: &World) {
         id: default:ID
         task: charge
         status: succeeded
-        attempts: 1 of 5
+        attempts: 1 of 30
         priority: 5
         arguments: {\"order\":17}
         enqueued: AT (SPAN ago)
@@ -94,7 +94,7 @@ async fn programs_get_a_record_to_the_digit(w: &World) {
         ("queue", "default".into()),
         ("status", "queued".into()),
         ("attempt", 1.into()),
-        ("max_attempts", 5.into()),
+        ("max_attempts", 30.into()),
         ("priority", 5.into()),
         ("result", Value::Null),
         ("due_at", Value::Null),

@@ -13,8 +13,8 @@ async fn tasks_are_listed_with_where_they_are(w: &World) {
     let shown = lines(
         "
         id task status attempts enqueued next error
-        later:ID report retrying 1 of 5 SPAN ago due in SPAN not yet
-        default:ID charge queued 0 of 5 SPAN ago
+        later:ID report retrying 1 of 30 SPAN ago due in SPAN not yet
+        default:ID charge queued 0 of 30 SPAN ago
         ",
     );
     assert_eq!(tidy(&fixture.stdout(&["list"])), shown);

@@ -23,8 +23,8 @@ async fn a_task_that_never_started_has_no_attempt(w: &World) {
     let id = w.enqueue(task("a")).await.to_string();
     for _ in ["queued", "cancelled"] {
         let shown = tidy(&fixture.stdout(&["get", &id]));
-        assert!(shown.contains("\nattempts: 0 of 5\n"), "{shown}");
-        assert!(!fixture.stdout(&["list"]).contains("1 of 5"));
+        assert!(shown.contains("\nattempts: 0 of 30\n"), "{shown}");
+        assert!(!fixture.stdout(&["list"]).contains("1 of 30"));
         assert!(!fixture.stdout(&["events", "--task-id", &id]).contains("attempt"));
         fixture.stdout(&["cancel", &id, "--yes"]);
     }

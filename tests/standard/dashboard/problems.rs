@@ -58,7 +58,7 @@ async fn an_incident_is_followed_from_its_start_to_the_requeue(w: &World) {
     let page = open(w, "/").await;
     page.shows("10 dead letters, 90% with the same error.")
         .shows("timed out after # s in 7 charge tasks and 2 refund tasks");
-    page.shows(" min after version 1.8.0 started on 1 worker");
+    page.shows("nothing that points to a deployment");
     assert!(!page.html.contains("roll back version"), "no other version ever ran");
     page.follow("Open latest failure").await.shows(&latest.to_string());
 
@@ -83,7 +83,7 @@ async fn the_axis_contains_the_start_of_a_long_incident(w: &World) {
     let page = open(w, "/").await;
     page.shows(&format!("failing since {start}. 2 retrying tasks"))
         .shows("not yet in 2 charge tasks")
-        .shows("with no deployment or manual action shortly before");
+        .shows("with nothing that points to a deployment or a manual action");
     assert!(page.html.contains("aria-current=\"true\">8 h"));
     fail_many(w, 1, || task("other"), "unrelated").await;
     open(w, "/").await.shows("not yet in 2 charge tasks");
@@ -199,7 +199,58 @@ async fn tasks_without_their_key_are_a_problem(w: &World) {
     open(w, "/").await.shows("no key with the id 2026").follow("Open tasks").await.shows("hook");
 }
 
+async fn deploy(w: &World, worker: &str, version: &str) {
+    w.heartbeat(with!(info(worker), version = version.into()), ALIVE).await;
+}
+
+async fn a_version_is_named_only_if_its_workers_had_the_error(w: &World) {
+    deploy(w, "w0", "v1").await;
+    minutes(w, 2, 0, 20).await;
+    minutes(w, 2, 0, 0).await;
+    let start = next_minute(w);
+    deploy(w, "w2", "v2").await;
+    minutes(w, 1, 0, 20).await;
+    // These attempts run on `w1`.
+    fail_many(w, 5, || task("charge"), "panicked").await;
+    for (version, is_named) in [("v1", false), ("v2", true)] {
+        deploy(w, "w1", version).await;
+        let page = open(w, "/").await;
+        page.shows(&format!("failing since {start}."));
+        assert_eq!(page.html.contains("roll back version v2"), is_named);
+        assert!(!page.html.contains("roll back version v1"));
+    }
+}
+
+async fn a_task_has_recovered_when_it_succeeds_and_not_when_it_is_silent(w: &World) {
+    let count = async |counts| {
+        w.store()
+            .add_to_series(&queue("default"), Measurement::Counts([("charge".into(), counts)].into()))
+            .await
+            .unwrap();
+    };
+    w.heartbeat(info("w1"), ALIVE).await;
+    w.enqueue(task("charge").delay(HOUR)).await;
+    count(with!(AttemptCounts::default(), retried = 50, last_failure = Some(w.now()))).await;
+    w.advance(2 * MINUTE);
+    open(w, "/").await.shows("has been failing").shows("The last failure was at").shows("2 min ago");
+
+    count(with!(AttemptCounts::default(), succeeded = 1, last_success = Some(w.now()))).await;
+    assert_eq!(problems(w).await, [""; 0]);
+    open(w, "/").await.shows("The task charge is succeeding again in default.");
+}
+
+async fn a_task_with_rare_retries_is_a_problem_after_an_hour(w: &World) {
+    w.heartbeat(info("w1"), ALIVE).await;
+    w.retry(&w.running(task("charge")).await, 3 * HOUR).await;
+    assert_eq!(problems(w).await, [""; 0]);
+    w.advance(2 * HOUR + MINUTE);
+    assert_eq!(problems(w).await, ["A task in default has been failing for 2 h."]);
+}
+
 on_both_stores!(
+    a_version_is_named_only_if_its_workers_had_the_error,
+    a_task_has_recovered_when_it_succeeds_and_not_when_it_is_silent,
+    a_task_with_rare_retries_is_a_problem_after_an_hour,
     a_held_group_is_a_problem_until_its_dead_letter_is_requeued,
     tasks_without_their_key_are_a_problem,
     one_failing_task_is_found_in_a_busy_queue,

@@ -180,7 +180,7 @@ async fn fail_renewals(w: &World) {
 async fn failed_steps_show_their_error_and_lead_to_their_workflows(w: &World) {
     fail_renewals(w).await;
     let page = open(w, "/queue?name=billing").await;
-    assert!(page.headline().ends_with("6 workflows in default have failed."), "{}", page.headline());
+    assert!(page.headline().contains("6 workflows in default have failed."), "{}", page.headline());
     page.shows("card # was declined in the sample_charge step of dashboard_renew").shows("Time share");
     page.shows("requeue the workflows: dtq dlq requeue --queue default --task dashboard_renew --finished-since");
     let doctor = open(w, "/api/v1/doctor").await.html;

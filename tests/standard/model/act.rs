@@ -14,6 +14,13 @@ impl Model {
         if let Some(refusal) = refusal(task, action) {
             return Answer::ActionOutcome(refusal);
         }
+        if let (Action::Requeue(_), Some(later)) = (action, self.later_call(number)) {
+            let discards = task.status == Status::DeadLettered && !task.discarded && !task.has_started();
+            if discards {
+                self.act(number, Action::Discard);
+            }
+            return Answer::Superseded(later, discards);
+        }
         if matches!(action, Action::Requeue(_)) && self.has_steps(number) {
             return Answer::ActionOutcome(ActionOutcome::HasSteps);
         }
@@ -47,7 +54,6 @@ impl Model {
         task.attempt = 1;
         task.status = Status::Queued;
         task.expires = task.new.ttl.map_or(Ticks::MAX, |ttl| now + ttl);
-        task.ttl_start = now;
         task.forgotten = Ticks::MAX;
         task.result = false;
         task.cancel_requested = false;

@@ -63,6 +63,8 @@ pub(super) enum Answer {
     ActionOutcome(ActionOutcome),
     /// Not requeued, because this task holds the unique key.
     KeyConflict(usize),
+    /// The task with the latest call, and whether the dead letter is discarded.
+    Superseded(usize, bool),
     Nothing,
 }
 
@@ -72,7 +74,6 @@ pub(super) enum Reply {
     New(usize),
     Existing { task: usize, other_arguments: bool },
     InProgress { task: usize, other_arguments: bool },
-    Unique(usize),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]

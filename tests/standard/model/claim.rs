@@ -7,7 +7,7 @@ use dtq::types::Status;
 use dtq::types::event::EventKind;
 
 use super::answers::{Answer, Delivered, LOST, WITHDRAWN};
-use super::operations::{ClaimRequest, Ticks};
+use super::operations::{ClaimRequest, End, Ticks};
 use super::pure::{Grant, Model};
 
 impl Model {
@@ -65,6 +65,11 @@ impl Model {
         if self.is_overdue(number) {
             return self.finish(number, Status::Expired, None);
         }
+        if self.has_predecessor(number) {
+            let task = self.task(number);
+            task.due = task.expires;
+            return self.change(number, Status::Waiting);
+        }
 
         self.change(number, Status::Queued);
         self.becomes_ready(number);
@@ -86,6 +91,8 @@ impl Model {
             let dead_letter = task.new.dead_letter;
             if asked {
                 self.finish(number, Status::Cancelled, Some(WITHDRAWN));
+            } else if self.supersede(number, End::Fail, Some(LOST)) {
+                return false;
             } else if last {
                 let status = if dead_letter { Status::DeadLettered } else { Status::Failed };
                 self.finish(number, status, Some(LOST));
@@ -183,7 +190,6 @@ impl Model {
         let suspect = self.task(number).suspect;
         self.change(number, Status::Running);
         self.event(number, EventKind::Started);
-        self.free_at_start(number);
         let grant = self.grants.len();
         let end = self.now + request.lease;
         let task = self.task(number);

@@ -66,10 +66,10 @@ fn keys_are_void(step: Step) -> Step {
     }
 }
 
-/// Unique keys that should be released at the start are held until the end.
-fn keys_outlive_the_start(step: Step) -> Step {
+/// Calls that should be merged are skipped.
+fn merged_calls_are_skipped(step: Step) -> Step {
     let finished = |unique: UniqueKey| match unique.hold {
-        Hold::Started => UniqueKey { hold: Hold::Finished, ..unique },
+        Hold::Latest => UniqueKey { hold: Hold::Finished, ..unique },
         _ => unique,
     };
     match step {
@@ -150,8 +150,8 @@ fn void_keys_are_found_and_shrunk() {
 }
 
 #[test]
-fn keys_that_outlive_the_start_are_found_and_shrunk() {
-    let (why, operations) = try_copy(keys_outlive_the_start).unwrap_err();
+fn skipped_calls_are_found_and_shrunk() {
+    let (why, operations) = try_copy(merged_calls_are_skipped).unwrap_err();
     assert!(operations.len() <= 3, "not the shortest sequence: {operations:?}");
-    assert!(why.contains("until Started"), "{why}");
+    assert!(why.contains("(Latest)"), "{why}");
 }

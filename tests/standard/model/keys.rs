@@ -1,7 +1,6 @@
 //! The model's keys: idempotency keys and unique keys.
 
-use dtq::types::event::EventKind;
-use dtq::types::{OnConflict, Status};
+use dtq::types::Status;
 
 use super::answers::Reply;
 use super::operations::{Hold, New, Ticks, UniqueKey};
@@ -38,29 +37,12 @@ impl Model {
                 });
             }
         }
-        let UniqueKey { key, on_conflict, .. } = new.unique?;
-        let held = self.holder(true, new.queue, key)?;
-        let status = self.status_of(&held).filter(|status| !status.is_terminal());
-        // A workflow that has begun is like a running task.
-        let waits = status.is_some_and(|status| status != Status::Running) && self.task(held.task).flow.is_none();
-        let merges = waits && !is_step && self.task(held.task).parent.is_none() && !self.task(held.task).shared;
-        match on_conflict {
-            OnConflict::Skip if status.is_some() => self.join(held.task, new, is_step),
-            OnConflict::Skip => {}
-            OnConflict::Replace if merges => {
-                let holder = self.task(held.task);
-                let would_expire = holder.status != Status::Queued && holder.due == holder.expires;
-                holder.payload = payload;
-                self.merge(held.task, new);
-                if would_expire {
-                    self.put_holder_off(held.task, due);
-                }
-            }
-            OnConflict::Reschedule if merges => {
-                self.merge(held.task, new);
-                self.put_holder_off(held.task, due);
-            }
-            _ => return Some(Reply::Unique(held.task)),
+        if new.merge_key().is_some() {
+            return self.merge(payload, new, due).map(|task| Reply::Existing { task, other_arguments: false });
+        }
+        let held = self.holder(true, new.queue, new.unique?.key)?;
+        if self.status_of(&held).is_some_and(|status| !status.is_terminal()) {
+            self.join(held.task, new, is_step);
         }
         Some(Reply::Existing { task: held.task, other_arguments: self.payload_differs(held.task, payload) })
     }
@@ -86,10 +68,10 @@ impl Model {
     }
 
     /// Gives a task the time to live, the retention and the idempotency key of a call that is merged into it.
-    fn merge(&mut self, number: usize, call: &New) {
+    pub(super) fn adopt_lifetime(&mut self, number: usize, call: &New) {
         let now = self.now;
         let task = self.task(number);
-        task.new.ttl = call.ttl.map(|ttl| ttl + now - task.ttl_start);
+        task.new.ttl = call.ttl;
         task.new.retention = task.new.retention.max(call.retention);
         task.expires = call.ttl.map_or(Ticks::MAX, |ttl| now + ttl);
         task.due = task.due.min(task.expires);
@@ -100,23 +82,6 @@ impl Model {
         }
     }
 
-    fn put_holder_off(&mut self, number: usize, due: Ticks) {
-        let now = self.now;
-        if self.task(number).status == Status::Queued {
-            if due <= now {
-                return;
-            }
-            self.change(number, Status::Delayed);
-            let task = self.task(number);
-            task.place = None;
-            task.settled_by = None;
-        }
-        let task = self.task(number);
-        // A task that expires before it is due is checked at that time.
-        task.due = due.max(now).min(task.expires);
-        self.event(number, EventKind::RetryScheduled);
-    }
-
     /// Stores the keys of a new task.
     pub(super) fn take_keys(&mut self, number: usize, new: &New) {
         let now = self.now;
@@ -125,7 +90,9 @@ impl Model {
             self.idempotency.retain(|held| (held.queue, held.key) != (new.queue, key));
             self.idempotency.push(held(key, Hold::Finished, Ticks::MAX));
         }
-        if let Some(UniqueKey { key, hold, .. }) = new.unique {
+        if let Some(UniqueKey { key, hold }) = new.unique
+            && new.merge_key().is_none()
+        {
             let ends = if let Hold::Period(period) = hold { now + period } else { Ticks::MAX };
             self.unique.retain(|held| (held.queue, held.key) != (new.queue, key));
             self.unique.push(held(key, hold, ends));
@@ -134,11 +101,6 @@ impl Model {
 
     pub(super) fn release_idempotency(&mut self, number: usize) {
         self.idempotency.retain(|held| held.task != number);
-    }
-
-    /// A task is delivered.
-    pub(super) fn free_at_start(&mut self, number: usize) {
-        self.unique.retain(|held| !(held.task == number && held.hold == Hold::Started));
     }
 
     /// A task ends.
@@ -154,6 +116,9 @@ impl Model {
     /// The other task that holds the unique key of this one.
     pub(super) fn other_holder(&self, number: usize) -> Option<usize> {
         let task = self.tasks[number].as_ref()?;
+        if task.new.merge_key().is_some() {
+            return self.with_key_of(&task.new).pop();
+        }
         let held = self.holder(true, task.new.queue, task.new.unique?.key)?;
         (held.task != number).then_some(held.task)
     }

@@ -13,6 +13,7 @@ mod answers;
 mod claim;
 mod flaws;
 mod keys;
+mod merging;
 mod operations;
 mod play;
 mod pure;

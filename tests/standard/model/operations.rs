@@ -1,7 +1,6 @@
 //! Random operations: how they are generated, and how they shrink.
 
 use dtq::store::{ClaimKind, RequeueFrom};
-use dtq::types::OnConflict;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -88,6 +87,17 @@ pub(super) struct New {
 }
 
 impl New {
+    /// Its queue and its unique key, if that merges calls.
+    pub(super) fn merge_key(&self) -> Option<(usize, usize)> {
+        self.unique
+            .filter(|unique| matches!(unique.hold, Hold::Latest | Hold::Debounce(_)))
+            .map(|unique| (self.queue, unique.key))
+    }
+
+    fn into_step(self) -> Self {
+        Self { unique: self.unique.filter(|_| self.merge_key().is_none()), ..self }
+    }
+
     /// The arguments of the task with this number.
     pub(super) fn payload(&self, number: usize) -> usize {
         if self.has_common_arguments { COMMON_ARGUMENTS } else { number }
@@ -99,13 +109,15 @@ impl New {
 pub(super) struct UniqueKey {
     pub(super) key: usize,
     pub(super) hold: Hold,
-    pub(super) on_conflict: OnConflict,
 }
 
 /// How long a unique key is held.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Hold {
-    Started,
+    /// Calls are merged.
+    Latest,
+    /// The same, with this `max_wait`. The call has its own delay.
+    Debounce(Ticks),
     Finished,
     Period(Ticks),
 }
@@ -270,7 +282,7 @@ fn workflow_operation() -> impl Strategy<Value = Operation> {
 
 /// A task that often has the key and the arguments of another one.
 fn step() -> impl Strategy<Value = New> {
-    (new(), option::weighted(0.4, 0..KEYS), prop::bool::weighted(0.8))
+    (new().prop_map(New::into_step), option::weighted(0.4, 0..KEYS), prop::bool::weighted(0.8))
         .prop_map(|(new, key, has_common_arguments)| New { key, has_common_arguments, ..new })
 }
 
@@ -281,7 +293,7 @@ fn operation() -> impl Strategy<Value = Operation> {
         5 => request(ClaimKind::Tasks).prop_map(Operation::Claim),
         4 => vec((recent(), end()), 1..=3).prop_map(Operation::Settle),
         3 => alike().prop_map(Operation::Settle),
-        3 => (recent(), vec(new(), 1..=3)).prop_map(|(lease, steps)| Operation::Call(lease, steps)),
+        3 => (recent(), vec(new().prop_map(New::into_step), 1..=3)).prop_map(|(lease, steps)| Operation::Call(lease, steps)),
         1 => (0..20_usize).prop_map(Operation::Signal),
         2 => renewal(),
         2 => (0..20_usize).prop_map(Operation::Cancel),
@@ -357,14 +369,14 @@ fn new() -> impl Strategy<Value = New> {
 }
 
 fn unique() -> impl Strategy<Value = UniqueKey> {
-    let hold = prop_oneof![Just(Hold::Finished), Just(Hold::Started), odd(3).prop_map(Hold::Period)];
-    let on_conflict = prop_oneof![
-        Just(OnConflict::Skip),
-        Just(OnConflict::Replace),
-        Just(OnConflict::Reschedule),
-        Just(OnConflict::Error),
+    let hold = prop_oneof![
+        Just(Hold::Finished),
+        Just(Hold::Latest),
+        Just(Hold::Latest),
+        odd(3).prop_map(Hold::Debounce),
+        odd(3).prop_map(Hold::Period)
     ];
-    (0..KEYS, hold, on_conflict).prop_map(|(key, hold, on_conflict)| UniqueKey { key, hold, on_conflict })
+    (0..KEYS, hold).prop_map(|(key, hold)| UniqueKey { key, hold })
 }
 
 fn request(kind: ClaimKind) -> impl Strategy<Value = ClaimRequest> {

@@ -22,8 +22,7 @@ pub(super) struct Task {
     pub(super) attempts: Vec<(u32, Why)>,
     pub(super) due: Ticks,
     pub(super) expires: Ticks,
-    /// When its time to live began.
-    pub(super) ttl_start: Ticks,
+    pub(super) enqueued: Ticks,
     pub(super) forgotten: Ticks,
     /// The latest lease, and its end.
     pub(super) grant: Option<usize>,
@@ -91,6 +90,8 @@ pub(super) struct Model {
     operations: u64,
     pub(super) idempotency: Vec<Held>,
     pub(super) unique: Vec<Held>,
+    /// By queue and key: the task with the latest call, and until when that is known.
+    pub(super) latest_calls: BTreeMap<(usize, usize), (usize, Ticks)>,
 }
 
 impl Model {
@@ -145,9 +146,18 @@ impl Model {
             return reply;
         }
         self.made += 1;
+        self.set_latest_call(number, new);
+        let waits = due <= now && !self.with_key_of(new).is_empty();
+        let due = if waits { Ticks::MAX } else { due };
         let ready = due <= now;
         let expires = new.ttl.map_or(Ticks::MAX, |ttl| now + ttl);
-        let status = if ready { Status::Queued } else { Status::Delayed };
+        let status = if ready {
+            Status::Queued
+        } else if waits {
+            Status::Waiting
+        } else {
+            Status::Delayed
+        };
         self.tasks[number] = Some(Task {
             new: new.clone(),
             status,
@@ -155,7 +165,7 @@ impl Model {
             attempts: vec![],
             due: due.min(expires),
             expires,
-            ttl_start: now,
+            enqueued: now,
             forgotten: Ticks::MAX,
             grant: None,
             lease_end: 0,
@@ -275,7 +285,10 @@ impl Model {
         let task = self.task(number);
         let from = task.status;
         let queue = task.new.queue;
-        assert!(dtq_tests::TRANSITIONS.contains(&(from, to)), "the model moves a task from {from} to {to}");
+        assert!(
+            [dtq_tests::TRANSITIONS, dtq_tests::SUCCESSOR_TRANSITIONS].concat().contains(&(from, to)),
+            "the model moves a task from {from} to {to}"
+        );
         task.status = to;
         task.suspect = false;
         task.reclaimed = false;
@@ -315,6 +328,9 @@ impl Model {
             self.dead_letters[queue].push(letter);
         }
         self.end_steps(number);
+        self.keep_latest_call(number);
+        let call = self.task(number).new.clone();
+        self.start_successor(&call);
         self.forget();
     }
 
@@ -337,8 +353,16 @@ impl Model {
 
     fn forget(&mut self) {
         let now = self.now;
-        for task in &mut self.tasks {
-            task.take_if(|task| task.forgotten <= now);
+        for number in 0..self.tasks.len() {
+            let flow = self.tasks[number].take_if(|task| task.forgotten <= now).and_then(|task| task.flow);
+            // A workflow that has ended without cancelling a step never releases its task.
+            for link in flow.into_iter().flat_map(|flow| flow.links) {
+                if let Some(step) =
+                    self.tasks[link.task].as_mut().filter(|step| step.dropped_by != Some((number, link)))
+                {
+                    step.only_for_steps = false;
+                }
+            }
         }
         for letters in &mut self.dead_letters {
             letters.retain(|&(.., forgotten)| forgotten > now);
@@ -378,7 +402,7 @@ impl SeenTask {
             payload: task.payload.to_string(),
             lives: task.lives,
             discarded: task.discarded,
-            waits: task.suspended,
+            waits: task.suspended || task.status == Status::Waiting && !task.has_started(),
             parent: task.parent.map(|(workflow, _)| workflow),
             history: task.flow.as_ref().map(Flow::seen).unwrap_or_default(),
         }

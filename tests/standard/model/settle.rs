@@ -85,6 +85,18 @@ impl Model {
         task.settled_by = Some(grant);
         task.result = matches!(end, End::Succeed { result: true });
         self.grants[grant].settled = Some((end, obeys));
+        let failure = match end {
+            End::Fail => Some(NO),
+            End::Retry(_) => Some(AGAIN),
+            _ => None,
+        };
+        if !obeys
+            && matches!(end, End::Fail | End::Retry(_) | End::Snooze(_) | End::Release)
+            && self.supersede(number, end, failure)
+        {
+            self.grants[grant].settled = Some((end, true));
+            return Status::Cancelled;
+        }
         match end {
             _ if obeys => self.ended(number, Status::Cancelled, Some(WITHDRAWN)),
             End::Succeed { .. } => self.ended(number, Status::Succeeded, None),

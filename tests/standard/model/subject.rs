@@ -12,7 +12,8 @@ use dtq::store::{
 };
 use dtq::types::event::EventCursor;
 use dtq::types::{
-    Actor, Delay, Delivery, Idempotency, NewTask, QueueName, Record, TaskId, Timestamp, Unique, Until, WorkflowStep,
+    Actor, Delay, Delivery, Idempotency, NewTask, QueueName, Record, TaskId, Timestamp, Unique, UniqueMode,
+    WorkflowStep,
 };
 use dtq_tests::{World, failure, queue, task, unknown_id, worker};
 use futures_util::future::{try_join, try_join_all, try_join3};
@@ -23,6 +24,7 @@ use super::answers::{
     SeenHistory, SeenTask, Step, WITHDRAWN,
 };
 use super::keys::KEEP;
+use super::merging::SUPERSEDED;
 use super::operations::{self, Action, COMMON_ARGUMENTS, ClaimRequest, End, Hold, New, QUEUES, Ticks, WORKERS};
 use crate::advance::{first_advance, json};
 
@@ -194,6 +196,7 @@ impl<'r> Store<'r> {
                     .remove(0)
                 {
                     ActionOutcome::KeyConflict(holder) => Answer::KeyConflict(self.number(&holder)),
+                    ActionOutcome::Superseded { by, discarded } => Answer::Superseded(self.number(&by), discarded),
                     outcome => Answer::ActionOutcome(outcome),
                 }
             }
@@ -296,7 +299,6 @@ impl<'r> Store<'r> {
             &EnqueueOutcome::Refused(Refusal::InProgress { ref id, other_arguments }) => {
                 Reply::InProgress { task: self.number(id), other_arguments }
             }
-            EnqueueOutcome::Refused(Refusal::Unique(id)) => Reply::Unique(self.number(id)),
             other => panic!("no queue has a limit: {other:?}"),
         }
     }
@@ -313,17 +315,19 @@ impl<'r> Store<'r> {
             }
         };
         outcome.policy.max_attempts = Some(new.max_attempts);
+        outcome.policy.max_crashes = u32::MAX;
         outcome.policy.dead_letter = new.dead_letter;
         outcome.policy.retention = time(new.retention);
         outcome.policy.ttl = new.ttl.map(time);
         outcome.idempotency = new.key.map(|key| Idempotency::new(key.to_string()).keep(time(KEEP)));
-        outcome.unique = new.unique.map(|operations::UniqueKey { key, hold, on_conflict }| {
-            let until = match hold {
-                Hold::Started => Until::Started,
-                Hold::Finished => Until::Finished,
-                Hold::Period(period) => Until::Period(time(period)),
+        outcome.unique = new.unique.map(|operations::UniqueKey { key, hold }| {
+            let mode = match hold {
+                Hold::Latest => UniqueMode::Latest,
+                Hold::Debounce(max_wait) => UniqueMode::Debounce { wait: Duration::ZERO, max_wait: time(max_wait) },
+                Hold::Finished => UniqueMode::UntilFinished,
+                Hold::Period(period) => UniqueMode::Period(time(period)),
             };
-            Unique::new(key.to_string()).until(until).on_conflict(on_conflict)
+            Unique::new(key.to_string(), mode)
         });
         outcome
     }
@@ -459,7 +463,10 @@ impl Subject for Store<'_> {
 fn seen_task(record: Record) -> SeenTask {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let attempts = record.attempts.iter().map(|attempt| {
-        let words = if attempt.failure.kind == LOST.0 { LOST.1 } else { &attempt.failure.message };
+        let words = [LOST, SUPERSEDED]
+            .into_iter()
+            .find(|(kind, _)| *kind == attempt.failure.kind)
+            .map_or(&*attempt.failure.message, |(_, words)| words);
         (attempt.number, attempt.failure.kind, words.to_owned())
     });
     SeenTask {

@@ -16,7 +16,7 @@ pub(super) struct Flow {
     wakes: usize,
     signals: u64,
     has_continued: bool,
-    links: Vec<Link>,
+    pub(super) links: Vec<Link>,
 }
 
 /// An unfinished task of a step.
@@ -24,7 +24,7 @@ pub(super) struct Flow {
 pub(super) struct Link {
     number: u32,
     part: Option<u32>,
-    task: usize,
+    pub(super) task: usize,
     shared: bool,
 }
 
@@ -155,7 +155,6 @@ impl Model {
             Reply::Existing { task, other_arguments } | Reply::InProgress { task, other_arguments } => {
                 (task, other_arguments)
             }
-            Reply::Unique(task) => (task, true),
         };
         let is_earlier = |(of, number)| of == workflow && number < first_after_requeue;
         let of_holder = Link { task: holder, ..link };

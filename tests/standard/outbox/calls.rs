@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use dtq::outbox::Relay;
 use dtq::prelude::*;
-use dtq::types::{Record, Status};
-use dtq::{ClientLimits, Idempotency, OnConflict, SignalError, Unique, Until};
+use dtq::types::{Record, Status, UniqueMode};
+use dtq::{ClientLimits, Idempotency, SignalError};
 use dtq_tests::{DEFAULT, RecordingPool, TIMEOUT, World, eventually, on_both_stores};
 
 use crate::fixture::Fixture;
@@ -59,7 +59,7 @@ async fn a_task_has_the_same_options_as_after_a_plain_enqueue(w: &World) {
     let call = |queue: &str| {
         let call =
             charge::enqueue(17).queue(queue).priority(2).timeout(HOUR).retention(99 * HOUR).dead_letter(false).at(due);
-        call.unique(Unique::new("u").until(Until::Period(HOUR))).meta("request", "f3a9").on(&client)
+        call.unique("u").unique_mode(UniqueMode::Period(HOUR)).meta("request", "f3a9").on(&client)
     };
     let plain = w.record(call("plain").await.unwrap().id()).await;
     let mut tx = f.db.begin().await;
@@ -77,10 +77,12 @@ async fn a_task_has_the_same_options_as_after_a_plain_enqueue(w: &World) {
 
 async fn keys_apply_when_the_row_is_relayed(w: &World) {
     let f = Fixture::new(w).await;
-    let debounced = |number| numbered::enqueue(1, number).unique(Unique::new("d").debounce(HOUR, 2 * HOUR));
-    let replaced = |number| numbered::enqueue(2, number).unique(Unique::new("r").on_conflict(OnConflict::Replace));
+    let debounced = |number| {
+        numbered::enqueue(1, number).unique("d").unique_mode(UniqueMode::Debounce { wait: HOUR, max_wait: 2 * HOUR })
+    };
+    let replaced = |number| numbered::enqueue(2, number).unique("r");
     let idempotent = |number| numbered::enqueue(3, number).idempotency_key(Idempotency::new("i").keep(HOUR));
-    let skipped = |number| numbered::enqueue(4, number).unique("s");
+    let skipped = |number| numbered::enqueue(4, number).unique("s").unique_mode(UniqueMode::UntilFinished);
     for call in [1, 2].into_iter().flat_map(|n| [debounced(n), replaced(n), idempotent(n), skipped(n)]) {
         f.commit(call).await;
     }
@@ -97,8 +99,8 @@ async fn a_replacement_waits_for_the_running_holder_of_its_key(w: &World) {
     f.probe.wait_for("version 1", 1).await;
 
     f.commit(refresh::enqueue(2)).await;
-    let error = eventually("the row has an error", || async { f.db.errors().await.pop() }).await;
-    assert!(error.contains("holds the unique key"), "{error}");
+    f.db.relayed().await;
+    assert_eq!((w.stats().await.waiting, f.db.errors().await), (1, vec![]));
     f.probe.open(2);
     f.probe.wait_for("version 2", 1).await;
     worker.stop().await;
@@ -136,9 +138,7 @@ async fn the_delay_and_the_time_to_live_count_from_the_insert(w: &World) {
 
 async fn an_expired_row_has_no_effect_on_other_calls_with_its_unique_key(w: &World) {
     let f = Fixture::new(w).await;
-    let call = |key: &str, number| {
-        echo::enqueue(key.into(), number).ttl(HOUR).unique(Unique::new(key).on_conflict(OnConflict::Replace))
-    };
+    let call = |key: &str, number| echo::enqueue(key.into(), number).ttl(HOUR).unique(key);
     let holder = call("held", 1).on(&f.client).await.unwrap();
     f.commit(call("held", 2)).await;
     f.commit(call("free", 3).unique("free")).await;
@@ -234,7 +234,6 @@ async fn an_invalid_call_inserts_nothing_and_leaves_the_transaction_usable(w: &W
     let strict = f.client.with_limits(ClientLimits::default().max_payload(10));
     let mut tx = f.db.begin().await;
     let errors = [
-        (exclusive::enqueue().in_transaction(&mut tx).await, "cannot report a conflict after the commit"),
         (hello().on(&strict).in_transaction(&mut tx).await, "exceed the limit of 10 bytes"),
         (hello().meta("a b", "").in_transaction(&mut tx).await, "meta is invalid"),
         (
@@ -251,7 +250,7 @@ async fn an_invalid_call_inserts_nothing_and_leaves_the_transaction_usable(w: &W
         assert!(matches!(sent, Err(SignalError::Invalid { .. })), "{sent:?}");
     }
 
-    exclusive::enqueue().unique("other").in_transaction(&mut tx).await.unwrap();
+    hello().in_transaction(&mut tx).await.unwrap();
     tx.commit().await.unwrap();
     assert_eq!(f.db.rows().await, 1);
 }

@@ -198,9 +198,9 @@ mod redis_only {
     async fn a_row_that_the_store_rejects_neither_blocks_nor_repeats_its_neighbours() {
         let w = World::redis().await;
         let f = Fixture::new(&w).await;
-        w.server().command::<()>(&["LPUSH", "dtq:{default}:unique:echo/damaged", "not a string"]);
+        w.server().command::<()>(&["LPUSH", "dtq:{default}:idempotency:echo/damaged", "not a string"]);
         let call = || echo::enqueue(String::new(), 0);
-        for call in [call().delay(DAY), call().unique("damaged"), call()] {
+        for call in [call().delay(DAY), call().idempotency_key("damaged"), call()] {
             f.commit(call).await;
         }
         f.relay().await;

@@ -129,7 +129,6 @@ async fn each_invalid_row_gets_its_reason_and_blocks_no_other(w: &World) {
         (DEFAULT, "echo", HELLO, r#"{"delay": "1s", "at": "2040-01-01T00:00:00Z"}"#, "both `delay` and `at`"),
         (DEFAULT, "echo", HELLO, r#"{"priority": 10}"#, "priorities range from 0"),
         (DEFAULT, "echo", HELLO, r#"{"resolved": {"newer_kind": 1}}"#, "unknown variant `newer_kind`"),
-        (DEFAULT, "exclusive", "{}", "{}", "cannot report a conflict after the commit"),
         (DEFAULT, "explode", r#"{"charge": null}"#, "{}", "panicked"),
         (
             "other",

@@ -42,10 +42,7 @@ pub(crate) async fn index(#[state] probe: &Probe, #[each] pages: Vec<u32>) {
     probe.note(format!("{pages:?}"));
 }
 
-#[dtq::task(unique(key = "sync", on_conflict = "error"))]
-pub(crate) async fn exclusive() {}
-
-#[dtq::task(unique(key = "refresh", on_conflict = "replace"))]
+#[dtq::task(unique = "refresh")]
 pub(crate) async fn refresh(#[state] probe: &Probe, version: u32) {
     probe.note(format!("version {version}"));
     probe.gate().await;

@@ -123,7 +123,7 @@ async fn book(#[state] probe: &Probe, account: u32, cents: u32) {
     probe.note(format!("{account}: {cents}"));
 }
 
-#[dtq::task(unique(key = "{page}", on_conflict = "replace"))]
+#[dtq::task(unique = "{page}")]
 async fn render(page: u32, version: u32) -> (u32, u32) {
     (page, version)
 }

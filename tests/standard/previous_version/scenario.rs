@@ -58,7 +58,7 @@ async fn list(w: &World, from: &str) -> Vec<TaskSummary> {
 }
 
 async fn id_of(w: &World, from: &str, key: &str) -> TaskId {
-    w.store().find_by_key(&queue(from), key).await.unwrap().into_values().next().unwrap()
+    w.store().find_by_key(&queue(from), key).await.unwrap().idempotent.into_values().next().unwrap()
 }
 
 async fn begin_once(w: &World, held: &Delivery) -> OnceState {
@@ -70,8 +70,13 @@ async fn declare(w: &World) -> String {
     w.declare_part(ManifestPart::Definitions([("plain".into(), "{}".into())].into())).await;
     let groups = Some(GroupLimits::new(Some(1), Some(Rate::per_second(5))));
     let tasks = vec![("call".into(), DeclaredLimits { concurrency: Some(3), groups, ..DeclaredLimits::default() })];
-    w.declare_part(ManifestPart::Queue(QueueManifest { queue: queue(GROUPS), limits: tasks, schedules: Vec::new() }))
-        .await;
+    w.declare_part(ManifestPart::Queue(QueueManifest {
+        queue: queue(GROUPS),
+        queue_limits: None,
+        limits: tasks,
+        schedules: Vec::new(),
+    }))
+    .await;
     w.planned(every(300, NIGHTLY), 5 * MINUTE).await.to_string()
 }
 

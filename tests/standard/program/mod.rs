@@ -7,6 +7,7 @@ mod fencing;
 mod groups;
 mod metrics;
 mod observed;
+mod own_main;
 mod poison;
 mod rolling_deployment;
 mod schedule_runs;

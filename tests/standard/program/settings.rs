@@ -95,10 +95,10 @@ fn a_wrong_setting_is_named_with_the_place_it_came_from() {
         ("", vec![("DTQ_CONCURRENCY", "many")], vec![], vec!["concurrency (from DTQ_CONCURRENCY)", "\"many\""]),
         ("", vec![], vec!["--queues", "a,b c"], vec!["queues (from --queues)", "\"b c\""]),
         (
-            "queues = [\"a=2\", \"b\"]",
+            "queues = [\"a=2\", \"b=x\"]",
             vec![],
             vec![],
-            vec!["queues (from dtq.toml)", "give either all queues or none of them a weight"],
+            vec!["queues (from dtq.toml)", "a weight must be a whole number"],
         ),
         ("", vec![("DTQ_QUEUES", "a=0")], vec![], vec!["queues (from DTQ_QUEUES)", "a weight must be a whole number"]),
         ("", vec![], vec!["--log-format", "xml"], vec!["log-format (from --log-format)", "neither text nor json"]),

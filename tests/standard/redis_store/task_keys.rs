@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::Transition;
-use dtq::types::{Idempotency, Status, Unique, Until};
+use dtq::types::{Idempotency, Status, UniqueMode};
 use dtq_tests::{LEASE, TaskBuilder, World, failure, task};
 
 use super::order::written;
@@ -45,7 +45,7 @@ async fn raw_keys_the_state_of_a_key_follows_its_task() {
 #[tokio::test]
 async fn raw_keys_only_a_period_has_a_time_to_live() {
     let w = World::redis().await;
-    w.enqueue(task("a").unique(Unique::new("u").until(Until::Period(Duration::from_secs(60))))).await;
+    w.enqueue(task("a").unique_as("u", UniqueMode::Period(Duration::from_secs(60)))).await;
     assert!((1..=60_000).contains(&left(&w, UNIQUE)));
 }
 

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 use super::*;
 
-#[dtq::task(queue = "web-access", unique(key = "{user}", until = "started", on_conflict = "replace"))]
+#[dtq::task(queue = "web-access", unique = "{user}")]
 async fn web_address(user: String, address: String) -> String {
     format!("{user} {address}")
 }

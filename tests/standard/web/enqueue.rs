@@ -13,7 +13,7 @@ use super::*;
     max_attempts = 2,
     ttl = "1h",
     group = "shop-{shop}",
-    unique(key = "order-{order}", on_conflict = "error")
+    unique(key = "order-{order}", until = "finished")
 )]
 async fn web_order(shop: String, order: u64) -> String {
     format!("{shop} {order}")
@@ -57,7 +57,7 @@ async fn a_task_has_the_options_of_its_definition_or_of_the_request(w: &World) {
     // A record does not show its group.
     let long_group = with(order.clone(), "payload", json!({ "shop": "x".repeat(600), "order": 18 }));
     api.refuses(POST, long_group, "/group", "605 bytes").await;
-    assert_eq!(id_of(&api.expect(409, POST, order.clone()).await), id);
+    assert_eq!(id_of(&api.expect(200, POST, order.clone()).await), id);
     assert_eq!(id_of(&api.expect(200, POST, with(order, "unique", "order-17")).await), id);
 
     let options = json!({ "task": "x", "queue": "high", "priority": 1, "max_attempts": 9, "ttl": "2h", "delay": "1h" });

@@ -9,6 +9,6 @@ macro_rules! make {
 }
 make!(first, std::time::Instant, u8);
 make!(second, u8, std::time::Instant);
-make!(third, u8, Result<u8, String>);
+make!(third, u8, Result<u8, u16>);
 
 fn main() {}

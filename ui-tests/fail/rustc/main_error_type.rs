@@ -1,6 +1,6 @@
 mod a {
     #[dtq::main]
-    async fn main() -> Result<(), String> {
+    async fn main() -> Result<(), u16> {
         Ok(())
     }
 }

@@ -10,8 +10,8 @@ mod b {
 }
 mod c {
     #[dtq::main]
-    async fn main(app: &mut dtq::App, more: u8) {
-        let _ = (app, more);
+    async fn main(app: &mut dtq::App, flags: (), more: u8) {
+        let _ = (app, flags, more);
     }
 }
 mod d {

@@ -13,8 +13,8 @@ async fn result_not_stored(ctx: &Context) -> Result<(), TaskError> {
 }
 
 #[dtq::task]
-async fn error_of_text(ctx: &Context) -> Result<u8, TaskError> {
-    Ok(ctx.once("key", HOUR, || async { Err::<u8, _>("no".to_string()) }).await?)
+async fn error_code(ctx: &Context) -> Result<u8, TaskError> {
+    Ok(ctx.once("key", HOUR, || async { Err::<u8, _>(402_u16) }).await?)
 }
 
 #[dtq::task]

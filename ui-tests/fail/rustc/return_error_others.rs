@@ -1,4 +1,4 @@
-type Answer = Result<(), &'static str>;
+type Answer = Result<(), bool>;
 
 #[dtq::task]
 async fn a() -> Result<(), ()> {

@@ -7,8 +7,8 @@ async fn charge() -> Result<(), ChargeError> {
 }
 
 #[dtq::task]
-fn refund() -> Result<(), String> {
-    Err(String::new())
+fn refund() -> Result<(), u16> {
+    Err(402)
 }
 
 fn main() {}

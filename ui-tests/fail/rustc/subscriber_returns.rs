@@ -6,7 +6,7 @@ async fn a_result_nobody_asks_for(_: String) -> u64 {
 }
 
 #[dtq::subscriber(stream = "orders", group = "billing")]
-async fn no_error(_: String) -> Result<(), String> {
+async fn no_error(_: String) -> Result<(), u16> {
     Ok(())
 }
 

@@ -5,12 +5,12 @@ async fn reindex(user: u64) {
     println!("{user}");
 }
 
-#[dtq::task(unique(key = "{user}", on_conflict = "replace"))]
+#[dtq::task(unique(key = "{user}"))]
 async fn sync(user: u64) {
     println!("{user}");
 }
 
-#[dtq::task(unique(key = "{user}", on_conflict = "reschedule"))]
+#[dtq::task(unique(key = "{user}"))]
 async fn remind(user: u64) {
     println!("{user}");
 }

@@ -56,6 +56,8 @@ const MODULES: &[(&str, &str)] = modules![
     "limit_changes",
     "transfers",
     "workflows",
+    "failing",
+    "merging",
     "create",
     "on_failure",
     "signals",
@@ -68,8 +70,8 @@ const MODULES: &[(&str, &str)] = modules![
     "schedules",
     "clock_steps",
     "once",
-    "actions",
     "dead",
+    "actions",
     "steps",
     "series",
 ];

@@ -8,8 +8,8 @@ use dtq_core::internal::canonical;
 pub(crate) use dtq_core::internal::codec::json;
 use dtq_core::types::{
     Attempt, Delay, Delivery, ErrorKind, Failure, FailureHandler, Idempotency, Metadata, NewTask, NonExhaustive,
-    OnConflict, OnDeadLetter, Policy, Priority, QueueName, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary,
-    Timestamp, Unique, Until, WorkerId, WorkflowStep,
+    OnDeadLetter, Policy, Priority, QueueName, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary, Timestamp,
+    Unique, UniqueMode, WorkerId, WorkflowStep,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -22,7 +22,8 @@ const MAX_MILLIS: u64 = 100 * 366 * 24 * 3600 * 1000;
 const LAST: i64 = Timestamp::NEVER.as_millis();
 /// The number of attempts of a task without stored options. This is part of the format and does not depend on the
 /// default policy.
-const MAX_ATTEMPTS: u32 = 5;
+const MAX_ATTEMPTS: u32 = 30;
+const MAX_CRASHES: u32 = 5;
 /// The stored number of attempts if there is no limit.
 const UNLIMITED: u32 = 0;
 const RETENTION: u64 = 3_600_000;
@@ -86,6 +87,10 @@ pub(crate) struct Options {
     #[serde(skip_serializing_if = "Option::is_none")]
     max_attempts: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    max_crashes: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    priority: Option<Priority>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     timeout: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     retention: Option<u64>,
@@ -106,8 +111,8 @@ pub(crate) struct Options {
     key_retention: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     unique_key: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    unique_until: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    merges: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     unique_period: Option<u64>,
     /// Only for a task with a key.
@@ -183,9 +188,11 @@ impl Step {
 
 impl Options {
     fn of_policy(policy: &Policy) -> Self {
-        let &Policy { max_attempts, timeout, retention, ttl, dead_letter, workflow, _non_exhaustive } = policy;
+        let &Policy { max_attempts, max_crashes, timeout, retention, ttl, dead_letter, workflow, _non_exhaustive } =
+            policy;
         Self {
             max_attempts: Some(max_attempts.unwrap_or(UNLIMITED)).filter(|&attempts| attempts != MAX_ATTEMPTS),
+            max_crashes: (max_crashes != MAX_CRASHES).then_some(max_crashes),
             timeout: timeout.map(millis),
             retention: Some(millis(retention)).filter(|&retention| retention != RETENTION),
             dead_letter: (!dead_letter).then_some(false),
@@ -200,12 +207,11 @@ impl Options {
             self.idempotency_key = Some(key.clone());
             self.key_retention = Some(millis(*keep).max(1));
         }
-        if let Some(Unique { key, until, .. }) = unique {
+        if let Some(Unique { key, mode, .. }) = unique {
             self.unique_key = Some(key.clone());
-            match until {
-                Until::Started => self.unique_until = Some("started".to_owned()),
-                Until::Finished => {}
-                Until::Period(period) => self.unique_period = Some(millis(*period).max(1)),
+            self.merges = mode.merges_calls();
+            if let UniqueMode::Period(period) = mode {
+                self.unique_period = Some(millis(*period).max(1));
             }
         }
         self
@@ -219,6 +225,7 @@ impl Options {
             self,
             Self {
                 max_attempts: _,
+                max_crashes: _,
                 timeout: _,
                 retention: _,
                 dead_letter: _,
@@ -242,7 +249,8 @@ impl Options {
                 ttl_from: None,
                 requeued: None,
                 unique_key: None,
-                unique_until: None,
+                merges: false,
+                priority: None,
                 unique_period: None,
                 step: None,
                 was_step: None,
@@ -278,6 +286,10 @@ impl Options {
         self.attempt.unwrap_or(1)
     }
 
+    pub(crate) fn priority(&self, id: &TaskId) -> Priority {
+        self.priority.unwrap_or(id.priority())
+    }
+
     /// Returns when the task with this id was enqueued.
     pub(crate) fn enqueued_at(&self, id: &TaskId) -> Timestamp {
         Timestamp::from_millis(self.enqueued.unwrap_or_else(|| i64::try_from(id.time()).unwrap_or(i64::MAX)))
@@ -291,6 +303,7 @@ impl Options {
     pub(crate) fn policy(&self) -> Policy {
         Policy {
             max_attempts: Some(self.max_attempts.unwrap_or(MAX_ATTEMPTS)).filter(|&attempts| attempts != UNLIMITED),
+            max_crashes: self.max_crashes.unwrap_or(MAX_CRASHES),
             workflow: self.workflow,
             timeout: self.timeout.map(Duration::from_millis),
             retention: Duration::from_millis(self.retention.unwrap_or(RETENTION)),
@@ -390,7 +403,7 @@ pub(crate) fn success_record<'a>(
     &buffer[1..]
 }
 
-/// The delay and the conflict rule of a new task, see `lua/operations/enqueue.lua`.
+/// The delay and the step options of a new task, see `lua/operations/enqueue.lua`.
 #[derive(Default, PartialEq, Serialize)]
 struct EnqueueOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -399,8 +412,6 @@ struct EnqueueOptions {
     at: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     age: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    on_conflict: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     max_wait: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -413,7 +424,7 @@ struct EnqueueOptions {
     transfer: bool,
 }
 
-/// Serializes the delay and the conflict rule of a new task. Returns an empty string if there are none.
+/// Serializes the delay and the step options of a new task. Returns an empty string if there are none.
 pub(crate) fn enqueue_options(task: &NewTask) -> String {
     let how = options_of(task);
     if how == EnqueueOptions::default() { String::new() } else { json(&how) }
@@ -433,15 +444,8 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
         Delay::After(delay) => (Some(millis(delay)), None),
         Delay::At(at) => (None, Some(instant(at))),
     };
-    let on_conflict = task.unique.as_ref().and_then(|unique| match unique.on_conflict {
-        OnConflict::Skip => None,
-        OnConflict::Replace => Some("replace"),
-        OnConflict::Reschedule => Some("reschedule"),
-        OnConflict::Error => Some("error"),
-        OnConflict::Debounce { .. } => Some("debounce"),
-    });
-    let max_wait = task.unique.as_ref().and_then(|unique| match unique.on_conflict {
-        OnConflict::Debounce { max_wait, .. } => Some(millis(max_wait)),
+    let max_wait = task.unique.as_ref().and_then(|unique| match unique.mode {
+        UniqueMode::Debounce { max_wait, .. } => Some(millis(max_wait)),
         _ => None,
     });
     let step = task.step.as_ref();
@@ -449,11 +453,10 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
     let first_after_requeue = step.map(|step| step.first_after_requeue).filter(|&number| number > 0);
     let step_kind = step.and_then(|step| match step.kind {
         StepKind::Run => None,
-        StepKind::Detach => Some("detach"),
         StepKind::Compensate => Some("compensate"),
     });
     let age = (task.policy.ttl.is_some() && !task.age.is_zero()).then(|| millis(task.age));
-    EnqueueOptions { delay, at, age, on_conflict, max_wait, previous, first_after_requeue, step_kind, transfer: false }
+    EnqueueOptions { delay, at, age, max_wait, previous, first_after_requeue, step_kind, transfer: false }
 }
 
 /// `[attempt, start, end, kind, message, worker]`
@@ -467,7 +470,7 @@ impl From<StoredFailure> for Attempt {
             started_at: Timestamp::from_millis(started),
             ended_at: Timestamp::from_millis(ended),
             worker: worker.map(WorkerId::named),
-            failure: Failure { kind: ErrorKind::from_name(&kind), message, _non_exhaustive: NonExhaustive },
+            failure: Failure::new(ErrorKind::from_name(&kind), message),
             _non_exhaustive: NonExhaustive,
         }
     }
@@ -509,14 +512,18 @@ impl Description {
             policy = policy.for_workflow();
         }
         policy.dead_letter |= self.wants_dead_letter;
-        let waits_for_group = status == Status::Waiting && options.ordered.is_some() && self.suspended.is_none();
-        let waits_for = if waits_for_group { Some(Record::WAITS_FOR_GROUP.to_owned()) } else { self.suspended };
+        let earlier_tasks = match status {
+            Status::Waiting if options.ordered.is_some() => Some(Record::WAITS_FOR_GROUP),
+            Status::Waiting if options.merges && !self.is_started_workflow => Some(Record::WAITS_FOR_KEY),
+            _ => None,
+        };
+        let waits_for = self.suspended.or_else(|| earlier_tasks.map(str::to_owned));
         Some(Record {
             id: id.clone(),
             task: self.name,
             status,
             attempt: options.attempt(),
-            priority: id.priority(),
+            priority: options.priority(id),
             policy,
             payload: Bytes::new(),
             result: None,

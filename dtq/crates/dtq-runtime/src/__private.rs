@@ -4,7 +4,7 @@ use std::time::Duration;
 
 pub use dtq_core::types::limits::Rate;
 pub use dtq_core::types::schedule::{MissedRunPolicy, OverlapPolicy};
-pub use dtq_core::types::{Backoff, Idempotency, OnConflict, OnDeadLetter, Unique, Until};
+pub use dtq_core::types::{Backoff, Idempotency, OnDeadLetter, Policy, UniqueMode};
 #[cfg(not(feature = "linkme"))]
 pub use inventory;
 #[cfg(feature = "linkme")]
@@ -28,8 +28,9 @@ pub use crate::task::arguments::{Argument, Fallback, Fields, Movable, Payload};
 pub use crate::task::definition::{BatchOptions, StepTask, Task, TaskDef};
 pub use crate::task::failed_task::{FailedTask, HandlesFailure, on_failure_conflict};
 pub use crate::task::implementation::{Declaration, Implementation, ResultOf, argument, implementation_conflict};
-pub use crate::task::keys::key;
+pub use crate::task::keys::{ALL_ARGUMENTS, key, key_of_arguments};
 pub use crate::task::outcome::{AttemptOutcome, IntoOutcome, Storable, permanent_if, settled};
+pub use crate::task::shared_options::{QueueDef, QueueOption, TaskPolicy, constant_conflict};
 #[cfg(feature = "sqlite")]
 pub use crate::testing::{TestApp, harness::TestReturn, harness::run as test};
 pub use crate::worker::app::App;
@@ -44,6 +45,11 @@ pub type Read<T> = Result<T, serde_json::Error>;
 /// Returns a duration in milliseconds, for a task's options.
 pub const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
+}
+
+/// Returns the longer of two durations.
+pub const fn longer(one: Duration, other: Duration) -> Duration {
+    if one.as_nanos() > other.as_nanos() { one } else { other }
 }
 
 /// A type of shared state.

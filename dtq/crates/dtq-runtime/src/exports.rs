@@ -1,10 +1,10 @@
 //! The items at the root of `dtq`.
 
-pub use bytes::Bytes;
 pub use dtq_core::schedule::{Recurrence, RecurrenceError};
 pub use dtq_core::store::{ActionOutcome, EventQuery, PruneReport, StoreError, StoreWarning};
+pub use dtq_core::types::binary::Bytes;
 pub use dtq_core::types::task_error::{BoxError, ClassifiedError, IntoTaskError, ResultExt, TaskError};
-pub use dtq_core::types::{Idempotency, OnConflict, Unique, Until};
+pub use dtq_core::types::{Idempotency, UNLIMITED_ATTEMPTS, UniqueMode};
 
 pub use crate::client::{
     Call, CallMany, Calls, Client, ClientLimits, ClientScope, EnqueueError, Handle, KeyLookup, NewSchedule, Queue,
@@ -30,9 +30,11 @@ pub use crate::task::definition::{BatchOptions, StepTask, Task, TaskDef};
 pub use crate::task::failed_task::FailedTask;
 pub use crate::task::implementation::Implementation;
 pub use crate::task::outcome::{AttemptOutcome, IntoOutcome, NoError, Outcome, Storable, TaskOutput};
+pub use crate::task::shared_options::{QueueDef, TaskPolicy};
 #[cfg(feature = "sqlite")]
 pub use crate::testing::TestApp;
 pub use crate::worker::app::App;
+pub use crate::worker::services::Shutdown;
 pub use crate::worker::{
     Liveness, QueueOrder, Readiness, RunningWorker, ShutdownReport, SubscriberStats, Worker, WorkerConfig, WorkerError,
 };

@@ -5,7 +5,7 @@
 -- page.
 
 -- Increment this with each change of the tables.
-PRAGMA user_version = 5;
+PRAGMA user_version = 6;
 
 CREATE TABLE queues (
     id            INTEGER PRIMARY KEY,
@@ -38,6 +38,15 @@ CREATE TABLE queues (
     dead_letters  INTEGER NOT NULL DEFAULT 0  -- the current number, without discarded ones
 ) STRICT;
 
+-- Where the limits in `queues` come from.
+CREATE TABLE queue_limits (
+    queue      INTEGER NOT NULL, -- queues.id
+    name       TEXT    NOT NULL, -- the column: max_depth, concurrency or rate
+    declared   TEXT,             -- by workers; NULL: none
+    overridden INTEGER NOT NULL, -- 1: the column has the limit of an operator instead
+    PRIMARY KEY (queue, name)
+) STRICT, WITHOUT ROWID;
+
 -- The id of a task is its queue, priority, enqueued_at and seq.
 CREATE TABLE tasks (
     seq           INTEGER PRIMARY KEY AUTOINCREMENT, -- never reused
@@ -63,7 +72,7 @@ CREATE TABLE tasks (
     payload       BLOB    NOT NULL,
     result        BLOB,
     worker        INTEGER NOT NULL DEFAULT 2147483648, -- of the latest grant: workers.seq, or the number before the first one
-    keyed         INTEGER NOT NULL DEFAULT 0, -- whether it has rows in `keys`; codes: task_format.rs
+    keyed         INTEGER NOT NULL DEFAULT 0, -- whether it has a key
     grp           TEXT,             -- its group
     flags         INTEGER NOT NULL DEFAULT 0, -- bits: which rows it has in other tables, and whether it is suspended: task_format.rs
     meta          TEXT,             -- its metadata: a JSON object of strings
@@ -72,6 +81,9 @@ CREATE TABLE tasks (
                                     -- retrying task (NULL if it waits for an instant), or the lease of a running one
                                     -- (NULL until it is renewed)
     ttl_from      INTEGER,          -- when the time to live began, if at a merged call or at the insert into an outbox
+    max_crashes   INTEGER NOT NULL,
+    crashes       INTEGER NOT NULL DEFAULT 0, -- how many attempts were lost with their worker
+    raised_to     INTEGER,          -- its priority, if a merged call has raised it above the one in its id
     -- Manual actions after it had finished:
     requeues      INTEGER NOT NULL DEFAULT 0, -- number of requeues
     earlier       INTEGER NOT NULL DEFAULT 0, -- attempts before the latest requeue
@@ -95,6 +107,14 @@ CREATE TABLE attempts (
     PRIMARY KEY (task, n)
 ) STRICT, WITHOUT ROWID;
 
+-- Unfinished tasks that are failing: see failing.rs.
+CREATE TABLE failing (
+    task  INTEGER PRIMARY KEY, -- tasks.seq
+    queue INTEGER NOT NULL,    -- queues.id
+    since INTEGER NOT NULL     -- the time of its first failure
+) STRICT;
+CREATE INDEX failing_by_time ON failing (queue, since);
+
 -- Idempotency and unique keys of tasks. They are deleted with the task, except a unique key whose period has not ended.
 CREATE TABLE keys (
     seq         INTEGER PRIMARY KEY,
@@ -113,6 +133,7 @@ CREATE UNIQUE INDEX keys_held ON keys (queue, kind, key) WHERE held = 1;
 CREATE INDEX keys_of_task ON keys (task);
 
 -- The positions of tasks in ordered groups. A task has a row for its name and for each of its aliases, until it is deleted.
+-- The tasks with a unique key that merges calls are such a group, too. Their name ends with a slash, and their group is the key.
 CREATE TABLE group_order (
     task       INTEGER NOT NULL, -- tasks.seq
     name       TEXT    NOT NULL,
@@ -124,6 +145,18 @@ CREATE TABLE group_order (
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX group_order_by_position ON group_order (queue, name, grp, position) WHERE position IS NOT NULL;
 CREATE INDEX group_order_held ON group_order (queue, held_until) WHERE held_until IS NOT NULL;
+
+-- The task with the latest call for a unique key that merges calls. A row lasts as long as the records of the finished tasks with
+-- the key, so that a requeue cannot run outdated arguments.
+CREATE TABLE latest_calls (
+    queue      INTEGER NOT NULL, -- these three as in `group_order`
+    name       TEXT    NOT NULL,
+    grp        TEXT    NOT NULL,
+    task       TEXT    NOT NULL, -- its id
+    expires_at INTEGER NOT NULL,
+    PRIMARY KEY (queue, name, grp)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX latest_calls_by_expiry ON latest_calls (queue, expires_at);
 
 -- The reported data of each task.
 CREATE TABLE reports (
@@ -373,7 +406,7 @@ CREATE TABLE manifests (
 
 -- The current declarations. They decide between workers whose manifests differ.
 CREATE TABLE declarations (
-    subject     TEXT    NOT NULL PRIMARY KEY, -- `definition`, `limits` or `schedule`, and a name
+    subject     TEXT    NOT NULL PRIMARY KEY, -- `definition`, `queue`, `limits` or `schedule`, and a name
     value       TEXT    NOT NULL,             -- only compared
     stamp       INTEGER NOT NULL,             -- of the newest worker that has declared it
     declared_at INTEGER NOT NULL

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dtq_core::store::{Report, Transition};
 use dtq_core::types::{
     Delivery, Lease, Metadata, NewTask, NonExhaustive, OnDeadLetter, Policy, Priority, QueueName, Status, TaskId,
-    Timestamp, Unique, Until, WorkerId,
+    Timestamp, WorkerId,
 };
 use rusqlite::types::Type;
 use rusqlite::{Connection, Row, params};
@@ -22,7 +22,8 @@ use super::lease_token::Token;
 macro_rules! head {
     () => {
         "seq, status, key, token, settled, attempt, priority, started_at, enqueued_at, max_attempts, timeout_ms,
-         retention_ms, dead_letter, ttl_ms, cancel_reason, worker, keyed, flags, requeued_at, ttl_from"
+         retention_ms, dead_letter, ttl_ms, cancel_reason, worker, keyed, flags, requeued_at, ttl_from, max_crashes,
+         raised_to"
     };
 }
 /// The columns of a [`Head`] and a [`Body`].
@@ -35,7 +36,7 @@ pub(crate) use head;
 pub(crate) use head_and_body;
 
 /// The number of columns in [`head!`].
-pub(crate) const HEAD: usize = 20;
+pub(crate) const HEAD: usize = 22;
 
 /// The number of columns in [`head_and_body!`].
 pub(crate) const HEAD_AND_BODY: usize = HEAD + 4;
@@ -75,33 +76,6 @@ impl LocalId {
     }
 }
 
-/// The keys of a task, as stored in its row.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Keyed {
-    No = 0,
-    Yes = 2,
-    /// One of the keys is released when the task starts.
-    UntilStarted = 3,
-}
-
-impl Keyed {
-    pub(crate) fn of(task: &NewTask) -> Self {
-        match (&task.idempotency, &task.unique) {
-            (None, None) => Self::No,
-            (_, Some(Unique { until: Until::Started, .. })) => Self::UntilStarted,
-            _ => Self::Yes,
-        }
-    }
-
-    pub(crate) fn read(code: i64) -> Self {
-        match code {
-            0 => Self::No,
-            3 => Self::UntilStarted,
-            _ => Self::Yes,
-        }
-    }
-}
-
 /// The bits in the column `flags`. Most state which rows the task has in other tables, so that others need no query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TaskFlags(pub(crate) i64);
@@ -117,8 +91,8 @@ impl TaskFlags {
     /// The task was created by a step of a workflow, and has a row in `parents`.
     pub(crate) const STEP: i64 = 32;
 
-    /// The task was rate-limited or postponed. Then it has rows in `attempts`, although its attempt number has not increased.
-    pub(crate) const REFUSED: i64 = 64;
+    /// The task has rows in `attempts`, although its attempt number may not have increased, as after a rate limit.
+    pub(crate) const HAS_FAILURES: i64 = 64;
     /// The last worker was lost. This is cleared when the attempt ends.
     pub(crate) const RECLAIMED: i64 = 128;
     /// The reclaimed task is a suspect, see `suspects.rs`. This is cleared with [`Self::RECLAIMED`].
@@ -145,6 +119,10 @@ impl TaskFlags {
     pub(crate) const DROPPED: i64 = 262_144;
     /// The caller knew that the task is a workflow.
     const CALLED_AS_WORKFLOW: i64 = 524_288;
+    /// The ordered task has a unique key that merges calls.
+    const MERGES: i64 = 1 << 20;
+    /// The task has a row in `failing`.
+    pub(crate) const FAILING: i64 = 1 << 21;
     /// The bits that apply to one attempt.
     pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT | Self::RESUMING | Self::INTERRUPTED;
 
@@ -158,6 +136,7 @@ impl TaskFlags {
         let order = match task.ordered {
             Some(OnDeadLetter::Hold) => Self::ORDERED | Self::HOLDS_GROUP,
             Some(OnDeadLetter::Release) => Self::ORDERED,
+            None if task.merge_key().is_some() => Self::ORDERED | Self::MERGES,
             None => 0,
         };
         let workflow = if task.policy.workflow { Self::CALLED_AS_WORKFLOW } else { 0 };
@@ -166,6 +145,14 @@ impl TaskFlags {
 
     pub(crate) const fn is_ordered(self) -> bool {
         self.0 & Self::ORDERED != 0
+    }
+
+    pub(crate) const fn merges_calls(self) -> bool {
+        self.0 & Self::MERGES != 0
+    }
+
+    pub(crate) const fn is_failing(self) -> bool {
+        self.0 & Self::FAILING != 0
     }
 
     pub(crate) const fn holds_group(self) -> bool {
@@ -225,8 +212,8 @@ impl TaskFlags {
         self.0 & Self::DROPPED != 0
     }
 
-    pub(crate) const fn was_refused(self) -> bool {
-        self.0 & Self::REFUSED != 0
+    pub(crate) const fn has_failures(self) -> bool {
+        self.0 & Self::HAS_FAILURES != 0
     }
 
     pub(crate) const fn was_reclaimed(self) -> bool {
@@ -265,6 +252,8 @@ pub(crate) struct Head {
     pub(crate) settled: i64,
     pub(crate) attempt: u32,
     pub(crate) priority: Priority,
+    /// The priority in its id. A merged call may have raised the other one.
+    pub(crate) first_priority: Priority,
     /// When the latest attempt began. For a task in the backlog, when it got its status.
     pub(crate) started_at: Timestamp,
     pub(crate) enqueued_at: Timestamp,
@@ -272,8 +261,8 @@ pub(crate) struct Head {
     pub(crate) cancel_reason: Option<String>,
     /// The worker of the latest grant.
     pub(crate) worker: i64,
-    /// The keys of the task.
-    pub(crate) keyed: Keyed,
+    /// True if the task may have rows in `keys`.
+    pub(crate) keyed: bool,
     pub(crate) flags: TaskFlags,
     /// When the task was last requeued by hand; the epoch if never.
     pub(crate) requeued_at: Timestamp,
@@ -303,13 +292,14 @@ impl Head {
             token: row.get(3)?,
             settled: row.get(4)?,
             attempt: count_at(row, 5)?.max(1),
-            priority: priority_at(row, 6)?,
+            priority: priority_at(row, if row.get_ref(21)?.data_type() == Type::Null { 6 } else { 21 })?,
+            first_priority: priority_at(row, 6)?,
             started_at: Timestamp::from_millis(row.get(7)?),
             enqueued_at: Timestamp::from_millis(row.get(8)?),
             policy: read_policy(row, flags)?,
             cancel_reason: optional_text_at(row, 14)?,
             worker: row.get(15)?,
-            keyed: Keyed::read(row.get(16)?),
+            keyed: row.get(16)?,
             flags,
             requeued_at: Timestamp::from_millis(row.get(18)?),
             ttl_from: row.get::<_, Option<i64>>(19)?.map(Timestamp::from_millis),
@@ -317,7 +307,7 @@ impl Head {
     }
 
     pub(crate) fn id(&self) -> LocalId {
-        LocalId { seq: self.seq, priority: self.priority, enqueued_at: self.enqueued_at }
+        LocalId { seq: self.seq, priority: self.first_priority, enqueued_at: self.enqueued_at }
     }
 
     /// Returns the key with which the task becomes ready again, behind all tasks of its kind.
@@ -381,8 +371,9 @@ impl Head {
 const INSERT: &str =
     "INSERT INTO tasks (queue, status, key, token, settled, attempt, priority, started_at, finished_at,
         enqueued_at, max_attempts, timeout_ms, retention_ms, dead_letter, ttl_ms, name, payload, keyed, grp, meta,
-        wait_ms, flags, on_failure, ttl_from)
-    VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7, ?7, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21)";
+        wait_ms, flags, on_failure, ttl_from, max_crashes)
+    VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7, ?7, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21,
+        ?22)";
 
 /// The row of a new task.
 pub(crate) struct NewRow<'a> {
@@ -416,13 +407,14 @@ impl NewRow<'_> {
             policy.ttl.map(millis),
             task.task,
             &task.payload[..],
-            Keyed::of(task) as i64,
+            task.has_keys(),
             task.group,
             stored_metadata(task),
             wait.map(millis),
             TaskFlags::of(task).0,
             task.on_failure.as_deref().map(json),
             policy.ttl.filter(|_| !task.age.is_zero()).map(|_| now.minus(task.age).as_millis()),
+            policy.max_crashes,
         ])
     }
 }
@@ -434,6 +426,7 @@ pub(crate) fn stored_metadata(task: &NewTask) -> Option<String> {
 fn read_policy(row: &Row<'_>, flags: TaskFlags) -> rusqlite::Result<Policy> {
     let policy = Policy {
         max_attempts: row.get::<_, Option<i64>>(9)?.map(|_| count_at(row, 9)).transpose()?,
+        max_crashes: count_at(row, 20)?,
         workflow: flags.0 & TaskFlags::CALLED_AS_WORKFLOW != 0,
         timeout: row.get::<_, Option<i64>>(10)?.map(duration),
         retention: duration(row.get(11)?),

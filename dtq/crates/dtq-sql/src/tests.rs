@@ -11,7 +11,7 @@ use dtq_core::store::{
 };
 use dtq_core::types::{
     Actor, Delivery, ErrorKind, EventCursor, EventKind, Failure, NewTask, NonExhaustive, Policy, Priority, QueueName,
-    Status, TaskId, Timestamp, WorkerId,
+    Status, TaskId, Timestamp, Unique, UniqueMode, WorkerId,
 };
 use futures_util::FutureExt;
 use uuid::Uuid;
@@ -338,13 +338,13 @@ async fn reassign_keys(store: &SqliteStore, id: &TaskId) {
 #[tokio::test]
 async fn a_task_that_is_set_back_holds_its_keys_again_unless_another_does() {
     let (store, clock) = by_hand();
-    let keyed = || NewTask { unique: Some("u".into()), ..task().idempotent("k") };
+    let keyed = || NewTask { unique: Some(Unique::new("u", UniqueMode::UntilFinished)), ..task().idempotent("k") };
     let first = add(&store, keyed()).await;
     settle(&store, &one(&store).await, Transition::Failed { failure: Failure::new(ErrorKind::Error, "x") }).await;
     reassign_keys(&store, &first).await;
     // The key does not lapse any more, and the unique key is taken.
     clock.advance(Duration::from_secs(7 * 24 * 3600));
-    assert_eq!(store.find_by_key(&queue(), "k").await.unwrap().values().next(), Some(&first));
+    assert_eq!(store.find_by_key(&queue(), "k").await.unwrap().idempotent.values().next(), Some(&first));
     let held = "SELECT count(*) FROM keys WHERE held = 1 AND expires_at = 9223372036854775807";
     let held = move |txn: &mut Txn<'_>| Ok(txn.conn.query_row(held, (), |row| row.get::<_, i64>(0))?);
     assert_eq!(store.write("test", held).await.unwrap(), 2);
@@ -354,5 +354,5 @@ async fn a_task_that_is_set_back_holds_its_keys_again_unless_another_does() {
     store.write("test", forget).await.unwrap();
     let second = add(&store, keyed()).await;
     reassign_keys(&store, &first).await;
-    assert_eq!(store.find_by_key(&queue(), "k").await.unwrap().values().next(), Some(&second));
+    assert_eq!(store.find_by_key(&queue(), "k").await.unwrap().idempotent.values().next(), Some(&second));
 }

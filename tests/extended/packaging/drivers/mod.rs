@@ -61,6 +61,7 @@ async fn each_driver_commits_rolls_back_and_relays_and_its_misuse_is_explained()
         + r#"
         deadpool-postgres = "0.15"
         diesel = { version = "2", default-features = false, features = ["postgres", "r2d2"] }
+        diesel-async = { version = "0.10", features = ["postgres", "deadpool", "bb8"] }
         sea-orm = { version = "2", default-features = false, features = ["runtime-tokio", "sqlx-postgres"] }
         tokio-postgres = "0.7"
     "#;
@@ -69,9 +70,16 @@ async fn each_driver_commits_rolls_back_and_relays_and_its_misuse_is_explained()
         ("with_sea_orm", include_str!("programs/with_sea_orm.rs")),
         ("with_tokio_postgres", include_str!("programs/with_tokio_postgres.rs")),
         ("with_diesel", include_str!("programs/with_diesel.rs")),
+        ("with_diesel_async", include_str!("programs/with_diesel_async.rs")),
     ];
     let folder = program("drivers", &dependencies, &modules);
-    let ran = "sqlx::Postgres\nsqlx::Sqlite\nsea_orm\ntokio_postgres\ndeadpool_postgres\ndiesel\n";
+    let ran = "sqlx::Postgres\nsqlx::Sqlite\nsea_orm\ntokio_postgres\ndeadpool_postgres\ndiesel\ndiesel_async\n";
+    assert_eq!(output_of("drivers", &folder).await, ran);
+    // A program has only one pool of diesel-async.
+    let with_bb8 = include_str!("programs/with_diesel_async.rs")
+        .replace("deadpool", "bb8")
+        .replace("builder(manager).build()?", "builder().build(manager).await?");
+    fs::write(folder.join("src/with_diesel_async.rs"), with_bb8).unwrap();
     assert_eq!(output_of("drivers", &folder).await, ran);
 
     fs::write(folder.join("src/main.rs"), include_str!("programs/mistakes.rs")).unwrap();

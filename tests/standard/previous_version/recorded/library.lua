@@ -340,6 +340,8 @@ local function is_millis(value) return type(value) == 'number' and value % 1 == 
 
 local function is_count(value) return is_millis(value) and value < 2 ^ 32 end
 
+local function is_priority(value) return is_count(value) and value <= 9 end
+
 local function is_period(value) return is_millis(value) and value > 0 end
 
 local function matches(value, pattern) return is_text(value) and string.find(value, pattern) ~= nil end
@@ -391,16 +393,17 @@ local are_options
 
 local function is_handler(handler)
   return type(handler) == 'table' and parse.is_name(handler.name) and is_text(handler.argument)
-    and is_count(handler.priority) and handler.priority <= 9 and (handler.options == nil or are_options(handler.options))
+    and is_priority(handler.priority) and (handler.options == nil or are_options(handler.options))
 end
 
 local OPTIONS = {
   id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
   max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
+  max_crashes = is_count, crashes = is_count, priority = is_priority,
   workflow = is_flag, enqueued = is_millis, ttl_from = is_millis, requeued = is_requeued,
   group = is_text, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
   idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
-  unique_key = is_text, unique_until = is_text, unique_period = is_period, payload_hash = is_text,
+  unique_key = is_text, merges = is_flag, unique_period = is_period, payload_hash = is_text,
 }
 
 -- Returns whether a value is an object whose fields pass their checks.
@@ -415,7 +418,7 @@ end
 
 function are_options(options)
   return conforms(options, OPTIONS) and (options.group or not options.ordered)
-    and (options.key_retention or not options.idempotency_key)
+    and (options.key_retention or not options.idempotency_key) and (options.unique_key or not options.merges)
 end
 
 -- Returns the options of an entry.
@@ -443,7 +446,7 @@ local RECORD = {
   status = is_text, name = is_text, options = are_options, entry = is_entry, from = is_entry, merged = are_options,
   since = is_millis, due = is_millis, delay = is_millis, started = is_millis, ended = is_millis, discarded = is_millis,
   cancel = is_text, interrupted = is_flag, suspended = is_text, worker = is_text, result = is_count, damaged = is_flag,
-  permit = is_lane, failures = are_failures, dropped = is_step, payload_hash = is_text,
+  permit = is_lane, failures = are_failures, dropped = is_step,
   flags = function(value) return matches(value, '^%l*$') end,
   dead = function(value) return has_stream_id(value, '^') end,
 }
@@ -809,8 +812,7 @@ modules['tasks'] = (function(...)
 --                   delay          with `due`: the length of the wait, unless the task waits for an instant
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
---                   merged         `ttl`, `ttl_from`, `retention` and `meta`, which replace these options of the entry
---                   payload_hash   with a payload: replaces this option of the entry
+--                   merged         the options in MERGED, which replace those of the entry
 --                   cancel         reason of a cancellation request
 --                   dropped        the step that made this request, see `WorkflowStore::cancel_steps`
 --                   interrupted    the request came during this attempt of a workflow, so a retry has no delay
@@ -835,7 +837,9 @@ modules['tasks'] = (function(...)
 --   suspect                                see suspects.lua
 --   ready                                  when the task became ready, if that is not the time in the entry's name
 --   enqueued                               when it was enqueued, if that is not the time in its id
---   max_attempts (0 for no limit), timeout, retention, dead_letter, ttl, workflow
+--   max_attempts (0 for no limit), max_crashes, timeout, retention, dead_letter, ttl, workflow
+--   crashes                                how many attempts were lost with their worker
+--   priority                               if a merged call has raised it above the one in the id
 --   ttl_from                               when `ttl` began, if at a merged call or at the insert into an outbox
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
@@ -844,6 +848,7 @@ modules['tasks'] = (function(...)
 --   meta                                   the metadata: an object of strings
 --   step, was_step                         see workflows.lua; `was_step`: its step before it was requeued
 --   idempotency_key, unique_key, ..        see keys.lua
+--   merges                                 see merging.lua
 --   payload_hash                           of a task with a key: equal arguments have the same one, see canonical.rs
 --
 -- A task with a damaged record has a `defect`, like one with an invalid entry. It does not start again: the claim or the
@@ -854,7 +859,7 @@ local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
 
-local tasks = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20 }
+local tasks = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20, MAX_ATTEMPTS = 30 }
 
 -- The name of a task whose name was lost with its record. It is not a valid name.
 tasks.UNKNOWN_NAME = '(unknown)'
@@ -863,6 +868,9 @@ local DAMAGED = 'its stored record is damaged; another program may have overwrit
 
 -- As `TaskSummary::PAYLOAD_PREVIEW`.
 local PAYLOAD_PREVIEW = 160
+
+-- The options that a merged call can change without giving the task a new entry.
+local MERGED = { 'ttl', 'ttl_from', 'retention', 'meta', 'max_attempts', 'payload_hash', 'checkpoint' }
 
 -- Returns the options of a new task from their JSON text.
 function tasks.decode(text)
@@ -874,15 +882,20 @@ function tasks.is_started_workflow(task)
   return flags.has(task, flags.STARTED_WORKFLOW)
 end
 
--- Returns the priority with which a task was enqueued.
+-- Returns the priority of a task, from 0 to 9.
 function tasks.own_priority(task)
-  return tonumber(string.sub(task.id, 1, 1))
+  return task.options.priority or tonumber(string.sub(task.id, 1, 1))
 end
 
 -- Returns the stream in which a task becomes ready.
 function tasks.priority(task)
   if not tasks.is_started_workflow(task) then return tasks.own_priority(task) end
   return task.record.cancel and ready.CANCELLED or ready.RESUMED
+end
+
+-- Returns the limit of attempts in some options, which may be infinite.
+function tasks.max_attempts(options)
+  return options.max_attempts == 0 and math.huge or options.max_attempts or tasks.MAX_ATTEMPTS
 end
 
 -- Returns when a task was enqueued.
@@ -901,7 +914,7 @@ function tasks.deadline(task)
   if task.options.ttl and not tasks.is_started_workflow(task) then return task.options.ttl + ttl_start(task) end
 end
 
--- Returns whether the time to live of a task at an entry has ended. It does not apply to a reclaimed task, which had started.
+-- Returns whether the time to live of a task has ended. It does not apply to a reclaimed task, which had started.
 function tasks.is_expired(q, task)
   return not task.options.reclaimed and (tasks.deadline(task) or math.huge) <= q.now
 end
@@ -948,9 +961,8 @@ end
 
 -- Like `update`, after a merged call has changed options. An entry cannot be changed.
 function tasks.update_merged(q, task)
-  local options = task.options
-  task.record.merged = { ttl = options.ttl, ttl_from = options.ttl_from, retention = options.retention, meta = options.meta }
-  task.record.payload_hash = task.new_payload and options.payload_hash
+  task.record.merged, task.new_payload = {}, task.payload
+  for _, name in ipairs(MERGED) do task.record.merged[name] = task.options[name] end
   tasks.update(q, task)
 end
 
@@ -969,13 +981,8 @@ local function attach_record(task, record, payload)
   task.record, task.new_payload = record, payload
   task.has_record, task.payload = true, payload or task.payload
   if record.damaged then tasks.set_damaged(task) end
-  local merged = task.record.merged
-  local options = task.options
-  if merged and options then
-    options.ttl, options.ttl_from, options.retention = merged.ttl, merged.ttl_from, merged.retention
-    options.meta = merged.meta
-  end
-  if options and task.record.payload_hash then tasks.set_payload_hash(task, task.record.payload_hash) end
+  if not record.merged or not task.options then return end
+  for _, name in ipairs(MERGED) do task.options[name] = record.merged[name] end
 end
 
 -- Adds the record to a task that was read from an entry, or of which only the id is known.
@@ -1545,7 +1552,7 @@ modules['leases'] = (function(...)
 -- leases.lua: a lease is an entry on the pending list of a stream, and its age is the idle time of that entry. A live
 -- worker renews it after a third of its length at the latest. After half of its length it is *overdue*.
 --
---   alerted   number of idle claims in the last ALERT_PERIOD ms that were told of an overdue lease
+--   alerted   number of idle claims that returned an expiry time in the last ALERT_PERIOD ms
 --
 -- The name of a worker in the consumer groups is `<worker>~<lease in ms>`.
 
@@ -1616,9 +1623,11 @@ local function consumers_to_check(stream, claim)
 end
 
 -- Returns the owners of overdue leases in the streams of a claim. Each has its `priority`, `stream`, `consumer` and `worker`, the
--- `length` of its leases, and up to BATCH + 1 `overdue` entries.
+-- `length` of its leases, and up to BATCH + 1 `overdue` entries. A claim reads them only once.
 function leases.overdue_owners(q, claim)
+  if claim.overdue_owners then return claim.overdue_owners end
   local owners = {}
+  claim.overdue_owners = owners
   for priority in string.gmatch(claim.streams, '%d+') do
     local stream = q.root .. 'p' .. priority
     for _, consumer in ipairs(consumers_to_check(stream, claim)) do
@@ -1771,7 +1780,8 @@ local function read_current(q, key)
 end
 
 -- Returns a function `try_declare(subject, value)`, which records that a worker declares a value. It returns false if a
--- worker that started later declares another one. `stamp`: that of the worker, or nil in its first declaration.
+-- worker that started later declares another one. Without a value, it returns whether no worker declares any.
+-- `stamp`: that of the worker, or nil in its first declaration.
 function manifest.declarer(q, stamp)
   local key = q.root .. 'declarations'
   local current, accepted = read_current(q, key), {}
@@ -1781,6 +1791,7 @@ function manifest.declarer(q, stamp)
   end)
 
   return function(subject, value)
+    if not value then return not current[subject] end
     local digest = redis.sha1hex(value)
     local stored = current[subject] or { stamp = -1 }
     if stamp and stamp <= stored.stamp and digest ~= stored.digest then return false end
@@ -1825,19 +1836,26 @@ function registry.renew(q, member)
   return true
 end
 
--- Returns the members with a current heartbeat, each with its `id`, `started_at`, `seen_at` and `description`.
+-- Returns the ids of the members, each followed by the time at which its heartbeat expires.
+local function live_ids(q, kind)
+  local _, alive = keys_of(q, kind)
+  return redis.call('ZRANGEBYSCORE', alive, '(' .. q.now, '+inf', 'WITHSCORES')
+end
+
+-- Returns a member with its `id`, `started_at`, `seen_at` and `description`, or nil if its heartbeat does not count.
+local function read_member(q, kind, id, expires_at)
+  local entries = keys_of(q, kind)
+  local started, ttl, description = string.match(redis.call('HGET', entries, id) or '', '^(%d+) (%d+) (.*)$')
+  local seen_at = started and expires_at - ttl
+  -- After the clock was set back, a heartbeat may be in the future. It counts only if it is less than its timeout ahead.
+  if not seen_at or seen_at >= q.now + ttl then return nil end
+  return { id = id, started_at = tonumber(started), seen_at = seen_at, description = description }
+end
+
+-- Returns the members with a current heartbeat.
 function registry.members(q, kind)
-  local entries, alive = keys_of(q, kind)
-  local members = {}
-  local found = redis.call('ZRANGEBYSCORE', alive, '(' .. q.now, '+inf', 'WITHSCORES')
-  for i = 1, #found, 2 do
-    local started, ttl, description = string.match(redis.call('HGET', entries, found[i]) or '', '^(%d+) (%d+) (.*)$')
-    local seen_at = started and found[i + 1] - ttl
-    -- After the clock was set back, a heartbeat may be in the future. It counts only if it is less than its timeout ahead.
-    if seen_at and seen_at < q.now + ttl then
-      members[#members + 1] = { id = found[i], started_at = tonumber(started), seen_at = seen_at, description = description }
-    end
-  end
+  local members, found = {}, live_ids(q, kind)
+  for i = 1, #found, 2 do members[#members + 1] = read_member(q, kind, found[i], found[i + 1]) end
   return members
 end
 
@@ -1855,10 +1873,10 @@ end
 function registry.record_version(q, worker, max_versions)
   local key = q.root .. 'versions'
   if worker.version == '' or string.match(redis.call('LINDEX', key, -1) or '', ' (.*)$') == worker.version then return end
-  local entries, alive = keys_of(q, 'workers')
-  for _, other in ipairs(redis.call('ZRANGEBYSCORE', alive, '(' .. q.now, '+inf')) do
-    local text = other ~= worker.id and redis.call('HGET', entries, other)
-    if text and cjson.decode(string.match(text, '{.*')).version == worker.version then return end
+  local found = live_ids(q, 'workers')
+  for i = 1, #found, 2 do
+    local other = found[i] ~= worker.id and read_member(q, 'workers', found[i], found[i + 1])
+    if other and cjson.decode(other.description).version == worker.version then return end
   end
   redis.call('RPUSH', key, q.now .. ' ' .. worker.version)
   redis.call('LTRIM', key, -max_versions, -1)
@@ -1949,6 +1967,13 @@ local function unset(q, member)
   end
 end
 
+-- Removes a task at once, so that the same call can add it again. The caller changes the counter of its status.
+function due.withdraw(q, id)
+  unset(q, id)
+  redis.call('ZREM', q.root .. 'due', id)
+  due.refresh(q)
+end
+
 -- Returns the first of a time and of those that this call sets.
 function due.first(q, time)
   for i = 1, q.due and #q.due or 0, 2 do time = math.min(time, q.due[i]) end
@@ -1973,11 +1998,9 @@ function due.add(q, task, status, time, delay)
   queue.count(q, status, 1)
 end
 
--- Makes a task ready, or calls `expire(task)` if its time to live has ended. The caller removes the task from `due`.
-function due.promote_task(q, task, expire)
+-- Makes a task ready. The caller removes the task from `due`.
+function due.promote_task(q, task)
   queue.count(q, task.status, -1)
-  if (tasks.deadline(task) or math.huge) <= q.now then return expire(task) end
-
   local is_retry = task.status == 'retrying'
   if is_retry then task.attempt = task.attempt + 1 end
   local is_workflow = tasks.is_started_workflow(task)
@@ -1987,9 +2010,8 @@ function due.promote_task(q, task, expire)
   queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
 end
 
--- Promotes due tasks, up to BATCH tasks and a number of bytes. Calls `expire(task)` for tasks whose time to live has
--- ended, and `others[kind](name)` for the members that are not tasks.
-function due.promote(q, expire, others)
+-- Removes due members, up to BATCH and a number of bytes. Calls `promote(task)` for tasks, and `others[kind](name)` for the rest.
+function due.promote(q, promote, others)
   -- All tasks are read first, because the expiry of a step changes the record of its workflow.
   local found = {}
   local bytes = 0
@@ -2009,7 +2031,7 @@ function due.promote(q, expire, others)
 
   for _, task in ipairs(found) do
     if task.status == 'waiting' then unset(q, task.id) end -- Such an expiry may have resumed it.
-    due.promote_task(q, task, expire)
+    promote(task)
   end
   due.refresh(q)
 end
@@ -2022,11 +2044,13 @@ modules['keys'] = (function(...)
 --
 --   idempotency:<name>/<key>   without TTL until the task finishes, then for `key_retention` ms. The key of a call that was
 --                              merged into the task has this TTL from the start.
---   unique:<name>/<key>        until the task finishes, starts (`unique_until` is `started`), or for `unique_period` ms
---   keyed                      set: the names that have had an idempotency key
+--   unique:<name>/<key>        a unique key that skips calls: until the task finishes, or for `unique_period` ms
+--   latest:<name>/<key>        a unique key that merges calls: the task with the latest call. It exists while the record of a
+--                              finished task with the key does, so that a requeue cannot run outdated arguments.
+--   keyed                      set: the names that have had a key
 --
--- Options: idempotency_key, key_retention, unique_key, unique_until, unique_period, aliases. A task releases only keys
--- that hold its own id.
+-- Options: idempotency_key, key_retention, unique_key, unique_period, merges, aliases. A task releases only keys that hold its
+-- own id.
 
 local queue = require('queue')
 local tasks = require('tasks')
@@ -2039,6 +2063,13 @@ end
 
 local function idempotency(q, name, key) return q.root .. 'idempotency:' .. name .. '/' .. key end
 local function unique(q, name, key) return q.root .. 'unique:' .. name .. '/' .. key end
+local function latest(q, name, key) return q.root .. 'latest:' .. name .. '/' .. key end
+
+-- Adds a name to `keyed`, once in each call.
+local function list_name(q, name)
+  q.keyed = q.keyed or {}
+  q.keyed[name] = q.keyed[name] or redis.call('SADD', q.root .. 'keyed', name)
+end
 
 -- Returns the task with an idempotency key under one name; nil if the key is free.
 function keys.find(q, name, key)
@@ -2071,10 +2102,31 @@ end
 -- `...`: further arguments of SET.
 local function take_idempotency(q, id, name, options, ...)
   if not options.idempotency_key then return end
-  q.keyed = q.keyed or {} -- A call adds each name to the set once.
   for _, one in ipairs(names_of(name, options)) do
     redis.call('SET', idempotency(q, one, options.idempotency_key), id, ...)
-    q.keyed[one] = q.keyed[one] or redis.call('SADD', q.root .. 'keyed', one)
+    list_name(q, one)
+  end
+end
+
+-- Records that a task has the latest call for its unique key.
+function keys.set_latest(q, id, name, options)
+  for _, one in ipairs(names_of(name, options)) do redis.call('SET', latest(q, one, options.unique_key), id, 'XX', 'KEEPTTL') end
+end
+
+-- Remembers the latest call for the key of a task for at least `retention` ms. `last`: the key's last unfinished task.
+function keys.keep_latest(q, task, last, retention)
+  for _, name in ipairs(retention > 0 and names_of(task.name, task.options) or {}) do
+    local key, expiry = latest(q, name, task.options.unique_key), queue.digits(retention)
+    local is_new = redis.call('SET', key, last, 'NX', 'PX', expiry)
+    if not is_new and redis.call('PTTL', key) < retention then redis.call('PEXPIRE', key, expiry) end
+  end
+end
+
+-- Returns the id of the task that has a later call than a finished one, or nil.
+function keys.later_call(q, task)
+  for _, name in ipairs(names_of(task.name, task.options)) do
+    local id = redis.call('GET', latest(q, name, task.options.unique_key))
+    if id and id ~= task.id then return id end
   end
 end
 
@@ -2084,7 +2136,8 @@ function keys.take(q, id, name, options, is_known)
   if not options.unique_key then return end
   local expiry = options.unique_period and { 'PX', options.unique_period } or {}
   for _, one in ipairs(names_of(name, options)) do
-    redis.call('SET', unique(q, one, options.unique_key), id, unpack(expiry))
+    if not options.merges then redis.call('SET', unique(q, one, options.unique_key), id, unpack(expiry)) end
+    list_name(q, one)
   end
 end
 
@@ -2118,17 +2171,13 @@ function keys.release_idempotency(q, task)
   return true
 end
 
--- Called when a task starts.
-function keys.start(q, task)
-  if task.options.unique_until == 'started' then release_unique(q, task) end
-end
-
 -- Called when a task finishes. `retention`: for how many ms its record is kept, or 0 to release its idempotency key now.
 function keys.finish(q, task, status, retention)
   local options = task.options
-  if not options.idempotency_key and not options.unique_key then return end
+  local is_released = options.unique_key and not options.merges and not (options.unique_period and status == 'succeeded')
+  if not options.idempotency_key and not is_released then return end
   queue.defer(q, function()
-    if options.unique_key and not (options.unique_period and status == 'succeeded') then release_unique(q, task) end
+    if is_released then release_unique(q, task) end
     if options.idempotency_key then expire_idempotency(q, task, retention) end
   end)
 end
@@ -2141,6 +2190,7 @@ modules['order'] = (function(...)
 --
 --   order:<name> <group>   sorted set: the ids of the group's unfinished tasks, by position. A dead letter that holds the group
 --                          stays in it.
+--   order:<name>/<key>     the same for the tasks with a unique key that merges calls, see merging.lua
 --   held_groups            sorted set: these dead letters, by the time of their failure
 --   holders                hash, by id: the `name`, `group` and `aliases` of each, because its record expires
 --
@@ -2157,12 +2207,29 @@ local MAX_LOST = 8
 
 local order = {}
 
-local function key(q, name, group) return q.root .. 'order:' .. name .. ' ' .. group end
+local function key(q, name, options)
+  return q.root .. 'order:' .. name .. (options.merges and '/' .. options.unique_key or ' ' .. options.group)
+end
 
 local function keys_of(q, name, options)
-  local keys = { key(q, name, options.group) }
-  for _, alias in ipairs(options.aliases or {}) do keys[#keys + 1] = key(q, alias, options.group) end
+  local keys = { key(q, name, options) }
+  for _, alias in ipairs(options.aliases or {}) do keys[#keys + 1] = key(q, alias, options) end
   return keys
+end
+
+-- Returns whether a task with these options waits for earlier ones.
+function order.applies(options)
+  return options.ordered or options.merges
+end
+
+-- Returns the ids of the tasks with a unique key that merges calls, newest first.
+function order.members(q, name, options)
+  local longest = {}
+  for _, group_key in ipairs(keys_of(q, name, options)) do
+    local ids = redis.call('ZREVRANGE', group_key, '0', '-1')
+    if #ids > #longest then longest = ids end
+  end
+  return longest
 end
 
 local function first_of(group_key)
@@ -2172,7 +2239,7 @@ end
 -- Returns whether no other task precedes a task. `id`: nil for a task that is not stored yet.
 function order.is_first(q, id, name, options)
   for _, group_key in ipairs(keys_of(q, name, options)) do
-    if first_of(group_key) ~= id then return false end
+    if (first_of(group_key) or id) ~= id then return false end
   end
   return true
 end
@@ -2195,9 +2262,17 @@ function order.wait(q, task)
   queue.count(q, 'waiting', 1)
 end
 
+-- Makes a due task ready, unless it must wait for an earlier one. The caller has removed it from `due`.
+function order.promote(q, task)
+  local may_follow = task.options.merges and task.status == 'delayed' and not tasks.is_started_workflow(task)
+  if not may_follow or order.is_first(q, task.id, task.name, task.options) then return due.promote_task(q, task) end
+  queue.count(q, task.status, -1)
+  order.wait(q, task)
+end
+
 -- Returns whether the record of a task names a group.
 local function is_member(q, task, group_key)
-  for _, own in ipairs(task.options.ordered and keys_of(q, task.name, task.options) or {}) do
+  for _, own in ipairs(order.applies(task.options) and keys_of(q, task.name, task.options) or {}) do
     if own == group_key then return true end
   end
   return false
@@ -2210,15 +2285,17 @@ local function start_if_first(q, task, group_key, name, options)
   if not is_member(q, task, group_key) then
     -- Its dead letter must hold or release this group.
     tasks.set_damaged(task)
-    task.name, task.options = name, { group = options.group, ordered = options.ordered, aliases = options.aliases }
+    task.name, task.options = name, {
+      group = options.group, ordered = options.ordered, aliases = options.aliases,
+      merges = options.merges, unique_key = options.merges and options.unique_key,
+    }
   elseif task.status ~= 'waiting' or tasks.is_started_workflow(task) then
     return
   elseif not order.is_first(q, task.id, task.name, task.options) then
     return
   end
 
-  redis.call('ZREM', q.root .. 'due', task.id)
-  due.refresh(q)
+  due.withdraw(q, task.id)
   due.promote_task(q, task)
   q.has_new_tasks = true
 end
@@ -2280,7 +2357,7 @@ local function end_hold(q, id)
   return cjson.decode(text)
 end
 
--- Called when an ordered task finishes.
+-- Called when a task finishes.
 function order.finish(q, task, status)
   local options = task.options
   if status ~= 'dead_lettered' or options.ordered ~= 'hold' then return leave(q, task.id, task.name, options) end
@@ -2306,7 +2383,7 @@ function order.held_groups(q, count)
   local oldest = redis.call('ZRANGE', q.root .. 'held_groups', 0, count - 1, 'WITHSCORES')
   for i = 1, #oldest, 2 do
     local holder = cjson.decode(redis.call('HGET', q.root .. 'holders', oldest[i]))
-    local waiting = redis.call('ZCARD', key(q, holder.name, holder.group)) - 1
+    local waiting = redis.call('ZCARD', key(q, holder.name, holder)) - 1
     list[#list + 1] = {
       dead_letter = oldest[i], since = tonumber(oldest[i + 1]), task = holder.name, group = holder.group, waiting = waiting,
     }
@@ -2322,6 +2399,8 @@ modules['limits/config'] = (function(...)
 --   limits   string, exists while any of these JSON fields does:
 --              paused                    `since`, `actor` and `reason`
 --              depth, concurrency, rate  of the queue. A rate is `[starts, seconds, burst]`.
+--              queue_declared, queue_set by each of these three: the limit in the code of workers, and true if an operator
+--                                        has overridden it
 --              declared, declared_rate   by task name: the concurrency limit and the rate in the code of workers
 --              set, set_rate             the same, set by hand. They take precedence, and -1 means no limit.
 --              groups                    by task name, the limits of each of its groups: `[concurrency, starts, seconds,
@@ -2350,7 +2429,7 @@ end
 -- Stores the configuration after the caller has changed it.
 function config.write(q)
   local all = q.config
-  for _, field in ipairs(config.BY_NAME) do
+  for _, field in ipairs({ 'queue_declared', 'queue_set', unpack(config.BY_NAME) }) do
     if all[field] and not next(all[field]) then all[field] = nil end
   end
   if not next(all) then return redis.call('DEL', q.root .. 'limits') end
@@ -2465,7 +2544,7 @@ end
 
 local function write_tat(q, lane, tat)
   local ttl = math.min(math.max(0, math.ceil(tat - q.now)) + 1, queue.MAX_TTL)
-  redis.call('SET', key(q, lane), string.format('%.3f', tat), 'PX', string.format('%.0f', ttl))
+  redis.call('SET', key(q, lane), string.format('%.3f', tat), 'PX', queue.digits(ttl))
 end
 
 -- Returns the time from which the next task may start.
@@ -2536,7 +2615,7 @@ end
 
 local function write_length(q, lane, delay)
   queue.record_time(q)
-  redis.call('SET', length_key(q, lane), delay, 'PX', string.format('%.0f', math.min(delay + 1, queue.MAX_TTL)))
+  redis.call('SET', length_key(q, lane), delay, 'PX', queue.digits(math.min(delay + 1, queue.MAX_TTL)))
 end
 
 -- Lets the set of held groups expire with its last hold.
@@ -3442,6 +3521,7 @@ modules['limit_changes'] = (function(...)
 -- limit_changes.lua: changes limits. Running tasks continue, and count.
 --
 -- A change has a `field` of limits/config.lua, a `task` if that field is by task name, and the new `limit`, or none to remove it.
+-- For the whole queue, it has `is_declared` if it comes from a worker. An operator's -1 lifts the declared limit.
 
 local config = require('limits/config')
 local eligible = require('limits/eligible')
@@ -3461,15 +3541,27 @@ local function assign(target, key, limit)
 end
 
 -- Changes a limit of the queue in memory. Returns whether it has changed, and whether running tasks need permits now.
-local function set_for_queue(q, field, limit)
-  local all = config.read(q)
+local function set_for_queue(q, change)
+  local all, field, limit = config.read(q), change.field, change.limit
+  local declared, overridden = all.queue_declared or {}, all.queue_set or {}
+  all.queue_declared, all.queue_set = declared, overridden
+
+  local has_changed
+  if change.is_declared then
+    has_changed, limit = assign(declared, field, limit), all[field]
+  else
+    -- Removing a limit must not override one that is declared later.
+    has_changed = assign(overridden, field, limit and (limit ~= -1 or declared[field]) and true)
+  end
+  if not overridden[field] then limit = declared[field] elseif limit == -1 then limit = nil end
+
   local is_new = limit and not all[field]
-  return assign(all, field, limit), field == 'concurrency' and is_new
+  return assign(all, field, limit) or has_changed, field == 'concurrency' and is_new
 end
 
 -- The same for a limit of a task name.
-local function set_for_name(q, field, limit, name)
-  local all = config.read(q)
+local function set_for_name(q, change)
+  local all, field, limit, name = config.read(q), change.field, change.limit, change.task
   local had_limit = config.concurrency_of(q, name)
   -- Groups with parked tasks lose their limits, but are still served round-robin. Workers repeat this declaration.
   local loses_groups = field == 'groups' and not limit and all.groups and all.groups[name]
@@ -3505,7 +3597,7 @@ function limit_changes.apply(q, changes)
   local effective, needs_backfill = {}, false
   for _, change in ipairs(changes) do
     local set = change.task and set_for_name or set_for_queue
-    local has_changed, needs_permits = set(q, change.field, change.limit, change.task)
+    local has_changed, needs_permits = set(q, change)
     if has_changed then effective[#effective + 1] = change end
     needs_backfill = needs_backfill or needs_permits
   end
@@ -3891,13 +3983,197 @@ end
 
 return workflows
 end)()
+modules['failing'] = (function(...)
+-- failing.lua: since when tasks have been failing. See `QueueStatus::failing_since`.
+--
+--   failing   sorted set: unfinished tasks, by the time of their first failure
+
+local queue = require('queue')
+local tasks = require('tasks')
+
+local failing = {}
+
+local function key(q) return q.root .. 'failing' end
+
+-- Called when an attempt has failed and another one follows.
+function failing.add(q, task)
+  redis.call('ZADD', key(q), 'LT', q.now_text, task.id)
+end
+
+-- Like `add`, if the successor of the task makes the next attempt.
+function failing.pass_on(q, task, successor)
+  redis.call('ZADD', key(q), redis.call('ZSCORE', key(q), task.id) or q.now_text, successor.id)
+end
+
+function failing.remove(q, task)
+  if task.record.failures or task.record.damaged then redis.call('ZREM', key(q), task.id) end
+end
+
+-- Returns the earliest time, or nil.
+function failing.since(q)
+  return tonumber(redis.call('ZRANGE', key(q), 0, 0, 'WITHSCORES')[2])
+end
+
+-- Removes the first members if another program has deleted their tasks.
+function failing.remove_lost(q)
+  for _, id in ipairs(redis.call('ZRANGE', key(q), 0, queue.BATCH - 1)) do
+    if tasks.find_unfinished(q, id) then return end
+    redis.call('ZREM', key(q), id)
+  end
+end
+
+return failing
+end)()
+modules['merging'] = (function(...)
+-- merging.lua: unique keys that merge calls. Their tasks have the `merges` option, and form an ordered group (see order.lua) of
+-- at most two: one that runs, and its *successor*. `TaskStore::enqueue` and `TaskStore::settle` state the rules.
+
+local due = require('due')
+local failing = require('failing')
+local flags = require('flags')
+local limits = require('limits')
+local order = require('order')
+local queue = require('queue')
+local ready = require('ready')
+local reports = require('reports')
+local tasks = require('tasks')
+
+local MAX_COUNT = 2 ^ 32 - 1
+
+local merging = {}
+
+-- Returns the task with an id if a call may change it.
+local function find_changeable(q, id)
+  local task = id and tasks.find_unfinished(q, id)
+  local is_waiting = task and task.status ~= 'running' and not task.defect and not tasks.is_started_workflow(task)
+  return is_waiting and task.options.merges and task or nil
+end
+
+-- Returns the task into which a call is merged, or nil if it needs a new one.
+function merging.target(q, name, options)
+  return find_changeable(q, order.members(q, name, options)[1])
+end
+
+-- Returns the task that supersedes a running one if its attempt does not succeed, or nil.
+function merging.successor(q, task)
+  if not task.options.merges or flags.has(task, flags.WORKFLOW_KEYS) then return nil end
+  local last = order.members(q, task.name, task.options)[1]
+  local successor = last ~= task.id and find_changeable(q, last)
+  return successor and successor.record.due and not tasks.is_expired(q, successor) and successor or nil
+end
+
+local function raise_priority(task, priority)
+  if priority > tasks.own_priority(task) then task.options.priority = priority end
+end
+
+-- Raises the limit of attempts, so that `count` are left.
+local function allow_attempts(task, count)
+  local used = task.status == 'retrying' and task.attempt or task.attempt - 1
+  local limit = math.max(tasks.max_attempts(task.options), used + count)
+  task.options.max_attempts = limit >= MAX_COUNT and 0 or limit ~= tasks.MAX_ATTEMPTS and limit or nil
+end
+
+-- Returns when a task that is not retrying is due. That time is lost if the task expires earlier.
+local function own_due_time(q, task)
+  if task.status ~= 'delayed' then return q.now end
+  return task.record.due == tasks.deadline(task) and math.huge or math.max(q.now, task.record.due)
+end
+
+-- Takes a task out of the backlog, so that the caller can add it in another place.
+local function withdraw(q, task)
+  if task.status == 'queued' then
+    limits.withdraw(q, task)
+    ready.remove(q, task.entry)
+  else
+    due.withdraw(q, task.id)
+    queue.count(q, task.status, -1)
+  end
+end
+
+-- Adds a withdrawn task with a new due time.
+local function reschedule(q, task, status, time, delay)
+  due.add(q, task, status, time, time == q.now and 0 or delay)
+  queue.event(q, 'retry_scheduled', task.id, task.attempt)
+end
+
+-- Stores the changes of a task in `due` that keeps its status.
+local function rewrite(q, task)
+  local record = task.record
+  record.due = math.min(task.status == 'waiting' and due.NEVER or record.due, tasks.deadline(task) or math.huge)
+  tasks.write(q, task.id, record, task.payload)
+  due.set(q, task.id, record.due)
+end
+
+-- Gives a task the arguments and options of a call.
+local function adopt(q, task, call)
+  local own, new = task.options, call.options
+  ready.record_size(q, call.payload)
+  reports.drop_checkpoint(q, task)
+  task.payload, own.payload_hash, own.checkpoint = call.payload, new.payload_hash, nil
+  own.group, own.meta = new.group, new.meta
+  own.ttl, own.ttl_from = new.ttl, new.ttl and (new.ttl_from or q.now)
+  local retention = math.max(own.retention or tasks.RETENTION, new.retention or tasks.RETENTION)
+  own.retention = retention ~= tasks.RETENTION and retention or nil
+  raise_priority(task, call.priority)
+  allow_attempts(task, tasks.max_attempts(new))
+end
+
+-- Returns the new due time of a task into which a call is merged, or nil if it keeps its own.
+local function merged_due_time(q, task, call)
+  if task.status == 'retrying' then return nil end
+  local own = own_due_time(q, task)
+  local time = math.max(q.now, math.min(call.time, call.max_wait and tasks.enqueued_at(task) + call.max_wait or own))
+  return time ~= own and time or nil
+end
+
+-- Merges a call into a task. The call has a `payload`, `options`, a `priority` and a due `time`, and may have the `delay` until
+-- then and a `max_wait`.
+function merging.merge(q, task, call)
+  local time = merged_due_time(q, task, call)
+  local changes_lane = task.options.group ~= call.options.group or call.priority > tasks.own_priority(task)
+  local moves = time or task.status == 'queued' and changes_lane
+  if moves then withdraw(q, task) end
+  adopt(q, task, call)
+
+  if time then
+    reschedule(q, task, 'delayed', time, call.delay)
+  elseif moves then
+    tasks.make_ready(q, task, tasks.priority(task))
+  elseif task.status == 'queued' then
+    tasks.update_merged(q, task)
+  else
+    rewrite(q, task)
+    -- It may have missed its turn, because its time to live had ended.
+    if task.status == 'waiting' then order.continue(q, task.name, task.options) end
+  end
+end
+
+-- Lets a successor take over from a task that would have run again after `delay` ms. `is_failing`: its attempt has failed.
+function merging.take_over(q, task, successor, delay, is_failing, is_retry)
+  raise_priority(successor, tasks.own_priority(task))
+  if is_failing then
+    successor.record.failures = { task.record.failures[#task.record.failures] }
+    failing.pass_on(q, task, successor)
+  end
+  if not is_retry and own_due_time(q, successor) <= q.now + delay then return rewrite(q, successor) end
+
+  withdraw(q, successor)
+  if is_retry then
+    successor.status, successor.attempt = 'retrying', task.attempt
+    allow_attempts(successor, tasks.max_attempts(successor.options))
+    queue.count(q, 'retries', 1)
+  end
+  reschedule(q, successor, successor.status, q.now + delay, delay)
+end
+
+return merging
+end)()
 modules['create'] = (function(...)
 -- create.lua: creates tasks, unless another task has one of their keys.
 
 local due = require('due')
-local flags = require('flags')
 local keys = require('keys')
-local limits = require('limits')
+local merging = require('merging')
 local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
@@ -3912,88 +4188,37 @@ local function due_time(q, how, from)
   return time and time > q.now and time or nil
 end
 
--- Gives a waiting task the time to live of a call, from the time of that call, and the longer of their retentions.
-local function merge_lifetime(q, holder, options)
-  local own = holder.options
-  own.ttl, own.ttl_from = options.ttl, options.ttl and (options.ttl_from or q.now)
-  local retention = math.max(own.retention or tasks.RETENTION, options.retention or tasks.RETENTION)
-  own.retention = retention ~= tasks.RETENTION and retention or nil
-end
-
--- Merges a call into a waiting task. `changes`: its new `payload`, `group` and `meta` if `replaces` is set, and if `reschedules`
--- is set, the `time` at which it is due, or nil for now, and the `delay` until then (see `due.add`).
-local function merge(q, holder, options, changes)
-  local is_queued = holder.status == 'queued'
-  local moves = is_queued and (changes.time or changes.replaces and holder.options.group ~= options.group)
-  if moves then
-    limits.withdraw(q, holder)
-    ready.remove(q, holder.entry)
-  end
-
-  merge_lifetime(q, holder, options)
-  if changes.replaces then
-    ready.record_size(q, changes.payload)
-    holder.payload, holder.new_payload, holder.options.group = changes.payload, changes.payload, options.group
-    holder.options.meta, holder.options.payload_hash = options.meta, options.payload_hash
-  end
-
-  if not is_queued then
-    local time = changes.reschedules and (changes.time or q.now) or holder.record.due
-    if changes.reschedules then holder.record.delay = not changes.time and 0 or changes.delay end
-    holder.record.due = math.min(time, tasks.deadline(holder) or time)
-    tasks.write(q, holder.id, holder.record, holder.payload)
-    due.set(q, holder.id, holder.record.due)
-  elseif changes.time then
-    due.add(q, holder, 'delayed', changes.time, changes.delay)
-  elseif moves then
-    tasks.make_ready(q, holder, tasks.priority(holder))
-  else
-    tasks.update_merged(q, holder)
-  end
-  if changes.reschedules and (changes.time or not is_queued) then
-    queue.event(q, 'retry_scheduled', holder.id, holder.attempt)
-  end
-end
-
 -- Returns the reply for an existing task. `word` is changed if that task has another payload.
 local function existing(word, holder, payload, options, id)
   local is_other = holder and not tasks.has_payload(holder, payload, options)
   return word .. (is_other and '_other ' or ' ') .. id
 end
 
--- Applies the conflict rule of a new task whose unique key is held, and returns the reply.
-local function resolve(q, name, payload, options, how, holder, id)
-  local rule = how.on_conflict
-  if not rule and holder then workflows.join(q, holder, options) end
-  if not rule then return existing('existing', holder or tasks.find(q, id), payload, options, id) end
-  -- A workflow that has begun is like a running task.
-  local is_waiting = holder and holder.status ~= 'running' and not holder.defect and not flags.has(holder, flags.WORKFLOW_KEYS)
-  if rule == 'error' or not is_waiting then return 'unique ' .. id end
-  -- A workflow must get the result of exactly the call that it made.
-  local is_awaited = holder.options.step or holder.options.was_step or flags.has(holder, flags.WAITERS)
-  if options.step or is_awaited or holder.options.ordered then return 'unique ' .. id end
-
-  -- A task that would expire before it is due has no due time to keep.
-  local would_expire = holder.record.due and holder.record.due == tasks.deadline(holder)
-  local changes = { replaces = rule ~= 'reschedule', reschedules = rule ~= 'replace' or would_expire, payload = payload }
-  local time = changes.reschedules and due_time(q, how)
-  if time and rule == 'debounce' then time = math.min(time, tasks.enqueued_at(holder) + how.max_wait) end
-  changes.time, changes.delay = time and time > q.now and time or nil, how.delay
-  merge(q, holder, options, changes)
-  keys.merge(q, id, name, options)
-  return existing('existing', holder, payload, options, id)
+-- Returns the reply if a call is merged into another task; nil otherwise.
+local function merge(q, priority, name, payload, options, how)
+  local task = merging.target(q, name, options)
+  if not task then return nil end
+  merging.merge(q, task, {
+    payload = payload, options = options, priority = tonumber(priority),
+    time = due_time(q, how) or q.now, delay = how.delay, max_wait = how.max_wait,
+  })
+  keys.merge(q, task.id, name, options)
+  keys.set_latest(q, task.id, name, options)
+  return 'existing ' .. task.id
 end
 
 -- Returns the reply if another task has a key of the new task; nil otherwise.
-local function conflict(q, name, payload, options, how)
+local function conflict(q, priority, name, payload, options, how)
   if options.idempotency_key then
     local task = keys.owner(q, name, options)
     if task and not task.ended then workflows.join(q, task, options) end
     if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id) end
   end
+  if options.merges then return merge(q, priority, name, payload, options, how) end
   if options.unique_key then
     local holder, id = keys.holder(q, name, options)
-    if id then return resolve(q, name, payload, options, how, holder, id) end
+    if holder then workflows.join(q, holder, options) end
+    if id then return existing('existing', holder or tasks.find(q, id), payload, options, id) end
   end
 end
 
@@ -4014,12 +4239,13 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     options.ttl_from = math.max(0, q.now - how.age)
     text = cjson.encode(options)
   end
-  local answer = conflict(q, name, payload, options, how) or full
+  local answer = conflict(q, priority, name, payload, options, how) or full
   if answer then return answer end
   local time = due_time(q, how)
+  local is_ordered = order.applies(options)
   local id
-  if options.ordered then order.continue(q, name, options) end
-  if options.ordered and not order.is_first(q, nil, name, options) then
+  if is_ordered then order.continue(q, name, options) end
+  if is_ordered and not (time and options.merges) and not order.is_first(q, nil, name, options) then
     local task = reserve(q, priority, name, payload, options)
     id = task.id
     time = due.NEVER
@@ -4033,7 +4259,8 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
   else
     id = tasks.add_entry(q, priority, name, payload, options, text ~= '' and text or nil, is_simple)
   end
-  if options.ordered then order.join(q, id, name, options) end
+  if is_ordered then order.join(q, id, name, options) end
+  if options.merges then keys.set_latest(q, id, name, options) end
   keys.take(q, id, name, options)
   queue.event(q, 'queued', id, 1)
   return id, true, time
@@ -4042,7 +4269,7 @@ end
 return create
 end)()
 modules['on_failure'] = (function(...)
--- on_failure.lua: enqueues the task that handles a permanent failure. `FailureHandler::task_for` does the same in Rust.
+-- on_failure.lua: enqueues the task that handles a failure or an expiry. `FailureHandler::task_for` does the same in Rust.
 --
 -- The `on_failure` option has the `name`, `priority` and `options` of that task, and the name of its `argument`.
 
@@ -4051,20 +4278,19 @@ local queue = require('queue')
 local tasks = require('tasks')
 local workflows = require('workflows')
 
-local function payload_for(q, task, argument)
-  local failures = task.record.failures
-  local failure = failures[#failures]
+local function payload_for(q, task, argument, kind, message)
   return '{' .. cjson.encode(argument) .. ':{"id":"' .. queue.name(q) .. ':' .. task.id .. '","error":{"kind":'
-    .. cjson.encode(failure[4]) .. ',"message":' .. cjson.encode(failure[5]) .. '},"args":' .. task.payload .. '}}'
+    .. cjson.encode(kind) .. ',"message":' .. cjson.encode(message) .. '},"args":' .. task.payload .. '}}'
 end
 
-return function(q, task)
+return function(q, task, kind, message)
   local handler = task.options.on_failure
   local options = { meta = task.options.meta }
   for name, value in pairs(handler.options or {}) do options[name] = value end
 
   local text = next(options) and cjson.encode(options) or ''
-  local id = create.enqueue(q, handler.priority, handler.name, payload_for(q, task, handler.argument), options, text, '')
+  local payload = payload_for(q, task, handler.argument, kind, message)
+  local id = create.enqueue(q, handler.priority, handler.name, payload, options, text, '')
   -- A workflow without retention has just lost its history.
   if tasks.is_started_workflow(task) and redis.call('EXISTS', (workflows.keys(q, task.id))) == 1 then
     workflows.append(q, task.id, cjson.encode({ on_failure = { name = handler.name, task = queue.name(q) .. ':' .. id } }))
@@ -4105,10 +4331,12 @@ modules['attempt'] = (function(...)
 -- attempt.lua: ends attempts, and finishes tasks.
 
 local due = require('due')
+local failing = require('failing')
 local finished = require('finished')
 local flags = require('flags')
 local keys = require('keys')
 local limits = require('limits')
+local merging = require('merging')
 local on_failure = require('on_failure')
 local order = require('order')
 local queue = require('queue')
@@ -4119,7 +4347,9 @@ local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
 
-local attempt = { MAX_ATTEMPTS = 5 }
+local MAX_CRASHES = 5
+
+local attempt = {}
 
 -- Finishes a task that has no entry any more, or whose entry the caller removes.
 function attempt.finish(q, task, status, result)
@@ -4132,12 +4362,21 @@ function attempt.finish(q, task, status, result)
   queue.count(q, status, 1)
   queue.event(q, status, task.id, task.attempt)
   workflows.task_ended(q, task, status, result)
-  if task.options.ordered then order.finish(q, task, status) end
+  failing.remove(q, task)
+  if task.options.merges then keys.keep_latest(q, task, order.members(q, task.name, task.options)[1] or task.id, retention) end
+  if order.applies(task.options) then order.finish(q, task, status) end
+end
+
+local function last_failure(task)
+  return task.record.failures and task.record.failures[#task.record.failures]
 end
 
 -- Finishes a task whose time to live has ended.
 function attempt.expire(q, task)
   attempt.finish(q, task, 'expired')
+  if not task.options.on_failure then return end
+  local last = last_failure(task)
+  on_failure(q, task, 'expired', 'its time to live ended' .. (last and '; last error: ' .. last[5] or ''))
 end
 
 -- Runs a dropped task again instead of ending it as cancelled. A workflow starts from the beginning.
@@ -4165,7 +4404,7 @@ function attempt.fail(q, task)
   local is_kept = task.options.dead_letter ~= false or is_compensation or flags.has(task, flags.WANTS_DEAD_LETTER)
   local status = is_kept and 'dead_lettered' or 'failed'
   attempt.finish(q, task, status)
-  if task.options.on_failure then on_failure(q, task) end
+  if task.options.on_failure then on_failure(q, task, unpack(last_failure(task), 4, 5)) end
   return status
 end
 
@@ -4175,9 +4414,59 @@ local function suspend(q, task, time, wakes, writes, waits_for)
   local is_awake = (counters[1] or '0') ~= wakes or (counters[2] or '0') ~= writes
   task.suspended = not is_awake and waits_for or nil
   task.attempt = 1 -- It has made progress, so the next failure is the first.
+  failing.remove(q, task)
   due.add(q, task, 'waiting', is_awake and q.now or time, is_awake and 0 or nil)
   queue.event(q, 'retry_scheduled', task.id, task.attempt)
   return 'waiting'
+end
+
+-- Ends a task whose successor runs instead. For the arguments see `attempt.close` and `merging.take_over`.
+local function supersede(q, task, successor, outcome, delay, is_failing)
+  local is_retry = outcome == 'retry'
+  merging.take_over(q, task, successor, (is_retry or outcome == 'snooze') and delay or 0, is_failing, is_retry)
+  task.record.cancel = 'superseded by task ' .. queue.name(q) .. ':' .. successor.id
+  tasks.add_failure(q, task, 'superseded', task.record.cancel)
+  attempt.finish(q, task, 'cancelled')
+  return 'cancelled'
+end
+
+-- Runs a task again whose worker was lost, unless it has no attempts or crashes left. Returns its status.
+local function recover(q, task)
+  local options = task.options
+  local is_workflow = tasks.is_started_workflow(task)
+  options.crashes = (options.crashes or 0) + 1
+  local crashes_left = options.workflow and math.huge or (options.max_crashes or MAX_CRASHES) - options.crashes
+  local left = is_workflow and math.huge or math.min(tasks.max_attempts(options) - task.attempt, crashes_left)
+  if left <= 0 then return attempt.fail(q, task) end
+
+  queue.event(q, 'reclaimed', task.id, task.attempt)
+  task.attempt, task.is_reclaimed = task.attempt + 1, true
+  local is_suspect = options.reclaimed or left == 1
+  local priority = is_suspect and ready.SUSPECTS or is_workflow and tasks.priority(task) or ready.FRONT
+  tasks.make_ready(q, task, priority)
+  if priority == ready.FRONT then suspects.record_reclaim(q) end
+  return 'queued'
+end
+
+-- Returns a task to the backlog after a retry, a snooze, a rate limit or a release. Returns its status.
+local function run_again(q, task, outcome, delay)
+  if outcome == 'retry' or outcome == 'snooze' then
+    local status = outcome == 'retry' and 'retrying' or 'delayed'
+    if outcome == 'retry' then queue.count(q, 'retries', 1) end
+    if outcome == 'retry' and task.record.interrupted then delay = 0 end
+    due.add(q, task, status, q.now + delay, delay)
+    queue.event(q, 'retry_scheduled', task.id, task.attempt)
+    return status
+  end
+
+  if outcome == 'rate_limited' then
+    tasks.make_ready(q, task, ready.FRONT)
+  else
+    task.is_reclaimed = task.options.suspect -- A released suspect has not been cleared.
+    tasks.make_ready(q, task, task.options.suspect and ready.SUSPECTS or tasks.priority(task), tasks.ready_since(task))
+  end
+  queue.event(q, 'released', task.id, task.attempt)
+  return 'queued'
 end
 
 -- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and `task.worker`.
@@ -4198,53 +4487,20 @@ function attempt.close(q, task, outcome, delay, kind, text)
   -- A workflow decides itself when it ends as cancelled.
   local is_workflow = tasks.is_started_workflow(task)
   if reason and not is_workflow or outcome == 'cancelled' then return attempt.cancel(q, task, reason or text) end
+  if kind ~= '' then tasks.add_failure(q, task, kind, text) end
   if task.record.damaged then
-    if kind ~= '' then tasks.add_failure(q, task, kind, text) end
     tasks.add_failure(q, task, 'undecodable', task.defect)
     return attempt.fail(q, task)
   end
   if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
-  if outcome == 'release' then
-    task.is_reclaimed = task.options.suspect -- A released suspect has not been cleared.
-    local priority = task.options.suspect and ready.SUSPECTS or tasks.priority(task)
-    tasks.make_ready(q, task, priority, task.options.ready or ready.time(entry))
-    queue.event(q, 'released', task.id, task.attempt)
-    return 'queued'
-  end
-  if outcome == 'rate_limited' then
-    tasks.add_failure(q, task, kind, text)
-    limits.hold(q, task, delay)
-    tasks.make_ready(q, task, ready.FRONT)
-    queue.event(q, 'released', task.id, task.attempt)
-    return 'queued'
-  end
-  if outcome == 'snooze' then
-    if kind ~= '' then tasks.add_failure(q, task, kind, text) end
-    due.add(q, task, 'delayed', q.now + delay, delay)
-    queue.event(q, 'retry_scheduled', task.id, task.attempt)
-    return 'delayed'
-  end
+  if outcome == 'rate_limited' then limits.hold(q, task, delay) end
 
-  tasks.add_failure(q, task, kind, text)
-  if outcome == 'retry' then
-    if task.record.interrupted then delay = 0 end
-    due.add(q, task, 'retrying', q.now + delay, delay)
-    queue.count(q, 'retries', 1)
-    queue.event(q, 'retry_scheduled', task.id, task.attempt)
-    return 'retrying'
-  end
-  local is_unlimited = is_workflow or task.options.max_attempts == 0
-  local max_attempts = is_unlimited and math.huge or task.options.max_attempts or attempt.MAX_ATTEMPTS
-  if outcome == 'lost' and task.attempt < max_attempts then
-    queue.event(q, 'reclaimed', task.id, task.attempt)
-    task.attempt, task.is_reclaimed = task.attempt + 1, true
-    local is_suspect = task.options.reclaimed or task.attempt == max_attempts
-    local priority = is_suspect and ready.SUSPECTS or is_workflow and tasks.priority(task) or ready.FRONT
-    tasks.make_ready(q, task, priority)
-    if priority == ready.FRONT then suspects.record_reclaim(q) end
-    return 'queued'
-  end
-  return attempt.fail(q, task)
+  local successor = merging.successor(q, task)
+  if successor then return supersede(q, task, successor, outcome, delay, kind ~= '') end
+  if outcome == 'lost' then return recover(q, task) end
+  if outcome == 'failed' then return attempt.fail(q, task) end
+  if kind ~= '' then failing.add(q, task) elseif outcome == 'snooze' then failing.remove(q, task) end
+  return run_again(q, task, outcome, delay)
 end
 
 return attempt
@@ -4432,7 +4688,6 @@ local config = require('limits/config')
 local due = require('due')
 local eligible = require('limits/eligible')
 local flags = require('flags')
-local keys = require('keys')
 local leases = require('leases')
 local limits = require('limits')
 local parse = require('parse')
@@ -4533,12 +4788,11 @@ local function try_start(q, claim, entry, fields, candidate)
   end
 
   local task = tasks.open(entry, fields)
-  if task.options.id or task.options.unique_key then tasks.attach(task, tasks.text(q, task.id)) end
+  if task.options.id or task.options.merges then tasks.attach(task, tasks.text(q, task.id)) end
   if drop_if_unusable(q, task) or park_if_blocked(q, claim, task, candidate) then
     claim.skips = claim.skips - 1
     return false
   end
-  keys.start(q, task)
   start_within_limits(q, claim, task, fields, candidate)
   return true
 end
@@ -4719,7 +4973,6 @@ function delivery.start_resumptions(q, claim, priorities)
       ready.remove(q, entry)
       tasks.make_ready(q, task, tasks.own_priority(task), tasks.ready_since(task))
     else
-      keys.start(q, task)
       queue.event(q, 'started', task.id, task.attempt)
       deliver_task(claim, task, fields)
     end
@@ -4762,7 +5015,6 @@ modules['resumptions'] = (function(...)
 -- resumptions.lua: the claim of started workflows. They have their own streams (see ready.lua), due times (`timers` in due.lua)
 -- and notification (`resume` in queue.lua), so that they never wait behind other tasks. operations/claim.lua describes `claim`.
 
-local attempt = require('attempt')
 local config = require('limits/config')
 local delivery = require('delivery')
 local due = require('due')
@@ -4786,7 +5038,7 @@ local function promote(q, latest)
       redis.call('ZADD', timers, time, id) -- The clock was set back.
     else
       due.remove(q, id)
-      due.promote_task(q, task, function() attempt.expire(q, task) end)
+      due.promote_task(q, task)
       bytes = bytes + #task.payload
       if bytes >= ready.BYTES then break end
     end
@@ -4823,6 +5075,7 @@ modules['reclaim'] = (function(...)
 
 local attempt = require('attempt')
 local due = require('due')
+local failing = require('failing')
 local finished = require('finished')
 local leases = require('leases')
 local limits = require('limits')
@@ -4890,7 +5143,7 @@ local function check_some_waiting(q)
     local task = tasks.find_unfinished(q, id)
     if task then
       if task.defect then due.hasten(q, id) end
-      if task.options.ordered then order.continue(q, task.name, task.options) end
+      if order.applies(task.options) then order.continue(q, task.name, task.options) end
       if tasks.is_started_workflow(task) then workflows.end_lost_steps(q, id) end
       bytes = bytes + #task.payload
     end
@@ -4905,6 +5158,7 @@ end
 local function clean_up(q, priorities, consumer)
   trim_before(q.root .. 'dead', (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
   check_some_waiting(q)
+  failing.remove_lost(q)
   local _, has_more = finished.remove_expired(q)
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority
@@ -5174,53 +5428,6 @@ end
 
 return once
 end)()
-modules['actions'] = (function(...)
--- actions.lua: the loop that all manual actions on tasks share.
---
--- Request  action (its name in the audit log), audit, dry_run, and targets: each with its id, and with finished_at if the caller
---          saw it finish
--- Reply    outcomes: for each target an outcome, which may be `not_found`, `changed` (it finished again meanwhile), or its status
---          if the action does not apply to that; and the holder of a key that is in the way
-
-local queue = require('queue')
-local ready = require('ready')
-local tasks = require('tasks')
-
-local actions = {}
-
--- Returns why an action does not apply to a task, or nil if it applies.
-local function refusal_of(action, task, finished_at)
-  if not task then return 'not_found' end
-  if task.ended and not task.defect and finished_at and finished_at ~= task.ended then return 'changed' end
-  return action.refusal(task)
-end
-
--- Applies an action to the targets, or to the first ones if the payloads are large. Writes the audit log, and returns the reply.
--- An action has `refusal(task)`, which changes nothing, and `apply(task)`. Both return an outcome. A task has changed if that is
--- `done` or `requested`.
-function actions.apply(q, action, request)
-  local outcomes = {}
-  local changed = 0
-  local bytes = 0
-  for i, target in ipairs(request.targets) do
-    local task = tasks.find(q, target.id)
-    local refusal, holder = refusal_of(action, task, target.finished_at)
-    local outcome = refusal or request.dry_run and 'done' or action.apply(task)
-    if outcome == 'done' or outcome == 'requested' then changed = changed + 1 end
-    outcomes[i] = { outcome = outcome, holder = holder }
-    bytes = bytes + (task and #task.payload or 0)
-    if bytes >= ready.BYTES then break end
-  end
-
-  if changed > 0 and request.audit.actor ~= '' and not request.dry_run then
-    queue.audit(q, request.action, request.audit, changed)
-  end
-  queue.close(q)
-  return { outcomes = outcomes }
-end
-
-return actions
-end)()
 modules['dead'] = (function(...)
 -- dead.lua: manual actions on finished tasks, mainly on dead letters.
 --
@@ -5239,7 +5446,7 @@ local workflows = require('workflows')
 local dead = {}
 
 -- Removes a dead letter from the list.
-function dead.unlist(q, task)
+local function unlist(q, task)
   if not task.record.dead then return end
   -- A damaged record must not remove another dead letter.
   local entry = redis.call('XRANGE', q.root .. 'dead', task.record.dead, task.record.dead)[1]
@@ -5248,8 +5455,16 @@ function dead.unlist(q, task)
   task.record.dead = nil
 end
 
+-- Removes a dead letter from the list, and keeps its record.
+function dead.discard(q, task)
+  unlist(q, task)
+  task.record.discarded = q.now
+  tasks.rewrite_finished(q, task)
+end
+
 -- Deletes a finished task with its keys, reports and record.
 function dead.delete(q, task)
+  unlist(q, task)
   finished.remove(q, task)
   tasks.delete_finished(q, task)
   reports.delete(q, task)
@@ -5262,7 +5477,11 @@ function dead.obstacle(q, task)
   if task.name == tasks.UNKNOWN_NAME then return 'damaged' end
   if tasks.is_pruned(task) then return 'pruned' end
   if workflows.has_steps(q, task) then return 'steps' end
-  if task.options.unique_key then
+  if task.options.merges then
+    for _, other in ipairs(order.members(q, task.name, task.options)) do
+      if tasks.find_unfinished(q, other) then return 'unique', other end
+    end
+  elseif task.options.unique_key then
     local _, other = keys.holder(q, task.name, task.options)
     if other and other ~= task.id then return 'unique', other end
   end
@@ -5279,13 +5498,13 @@ function dead.requeue(q, task, changes)
   local times, attempts = unpack(options.requeued or { 0, 0 })
   options.requeued = { times + 1, attempts + task.attempt, q.now }
   options.was_step = options.step or options.was_step
-  task.record.cancel, options.ttl_from, options.step = nil, nil, changes.step
+  task.record.cancel, options.ttl_from, options.crashes, options.step = nil, nil, nil, changes.step
   flags.clear(task, flags.CREATOR_LEFT)
   flags.clear(task, flags.JOINED)
   task.attempt, task.payload = 1, changes.payload or task.payload
   if changes.payload then tasks.set_payload_hash(task, changes.payload_hash) end
   tasks.delete_finished(q, task)
-  dead.unlist(q, task)
+  unlist(q, task)
   reports.keep(q, task)
   local restart = changes.restart or task.status == 'succeeded'
   if restart or changes.payload then reports.drop_checkpoint(q, task) end
@@ -5295,7 +5514,7 @@ function dead.requeue(q, task, changes)
       redis.call('ZADD', q.root .. 'unreadable', q.now, task.id)
     end
   end
-  if options.ordered and not order.rejoin(q, task) then
+  if order.applies(options) and not order.rejoin(q, task) then
     order.wait(q, task)
   else
     tasks.make_ready(q, task, tasks.priority(task))
@@ -5311,6 +5530,59 @@ function dead.refusal(task, statuses, may_be_discarded)
 end
 
 return dead
+end)()
+modules['actions'] = (function(...)
+-- actions.lua: the loop that all manual actions on tasks share.
+--
+-- Request  action (its name in the audit log), audit, dry_run, and targets: each with its id, and with finished_at if the caller
+--          saw it finish
+-- Reply    outcomes: for each target an outcome, which may be `not_found`, `changed` (it finished again meanwhile), or its status
+--          if the action does not apply to that; and the holder of a key that is in the way
+
+local dead = require('dead')
+local queue = require('queue')
+local ready = require('ready')
+local tasks = require('tasks')
+
+local actions = {}
+
+-- Returns why an action does not apply to a task, or nil if it applies.
+local function refusal_of(action, task, finished_at)
+  if not task then return 'not_found' end
+  if task.ended and not task.defect and finished_at and finished_at ~= task.ended then return 'changed' end
+  return action.refusal(task)
+end
+
+-- Applies an action to the targets, or to the first ones if the payloads are large. Writes the audit log, and returns the reply.
+-- An action has `refusal(task)`, which changes nothing, and `apply(task)`. Both return an outcome. A task has changed if that is
+-- `done` or `requested`. A dead letter that is refused as `obsolete` is discarded.
+function actions.apply(q, action, request)
+  local outcomes = {}
+  local changed, discarded = 0, 0
+  local bytes = 0
+  for i, target in ipairs(request.targets) do
+    local task = tasks.find(q, target.id)
+    local refusal, holder = refusal_of(action, task, target.finished_at)
+    local outcome = refusal or request.dry_run and 'done' or action.apply(task)
+    if outcome == 'done' or outcome == 'requested' then changed = changed + 1 end
+    if outcome == 'obsolete' and not request.dry_run then
+      dead.discard(q, task)
+      discarded = discarded + 1
+    end
+    outcomes[i] = { outcome = outcome, holder = holder }
+    bytes = bytes + (task and #task.payload or 0)
+    if bytes >= ready.BYTES then break end
+  end
+
+  if request.audit.actor ~= '' and not request.dry_run then
+    if discarded > 0 then queue.audit(q, 'discard', request.audit, discarded) end
+    if changed > 0 then queue.audit(q, request.action, request.audit, changed) end
+  end
+  queue.close(q)
+  return { outcomes = outcomes }
+end
+
+return actions
 end)()
 modules['steps'] = (function(...)
 -- steps.lua: enqueues and cancels the tasks of a workflow's steps. workflows.lua describes steps and links.
@@ -5420,17 +5692,7 @@ local function create_step(q, call, step, how)
   if not holder.ended and workflows.performs(holder, step) and not flags.has(holder, flags.CREATOR_LEFT) then
     return own(q, id)
   end
-  if word == 'unique' then return refuse(q, step, id, 'holds its unique key') end
   return share(q, step, holder)
-end
-
--- Enqueues a detached task, and returns the end of the step that waits for the reply.
-local function detach(q, call, step)
-  call.options.step = nil
-  call.text = cjson.encode(call.options)
-  local word, id = string.match(create_task(q, call), '^([%l_]*) ?(%S+)$')
-  if word == 'unique' then return refuse(q, step, id, 'holds its unique key') end
-  return nil, workflows.step_entry(step, { queue = queue.name(q), id = id, shared = true }, 'succeeded', 'null')
 end
 
 -- Enqueues a task of a workflow in the queue `name`. For the other arguments see enqueue.lua. Returns nothing for a task without
@@ -5445,7 +5707,6 @@ function steps.enqueue(q, name, priority, task_name, payload, text, how_text)
   end
 
   local how = tasks.decode(how_text)
-  if how.step_kind == 'detach' then return step, detach(workflows.queue(q, name), call, step) end
   if how.previous then
     local link, entry = continue_previous(q, call, step, how)
     if link or entry then return step, link, entry end
@@ -5557,16 +5818,13 @@ modules['operations/enqueue'] = (function(...)
 --        Otherwise it is JSON or empty:
 --          delay or at   ms, or the time at which it becomes ready
 --          age           ms of its time to live that it has spent in an outbox
---          on_conflict   if its unique key is held: `replace` or `reschedule` the holder, `debounce` for both, `error`;
---                        else the holder is returned
---          max_wait      for `debounce`: how long the holder waits after it was enqueued, at most
+--          max_wait      if it is debounced: how long its task waits after it was enqueued, at most
 --          repeats       queue and id of the failed task that runs again instead, for a step (see steps.lua)
 --          transfer      for a step: its queue may be on another node (see transfers.lua)
 -- Reply  a text. Its first line is `new` if the queue is new, else empty. Then follows a line for each task: its id, or
 --          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task has
 --                                       other arguments
 --          in_progress <id>             refused: this task of its idempotency key is unfinished; or `in_progress_other`
---          unique <id>                  refused: this task holds its unique key
 --          full <depth> <limit>         refused for the depth limit of the queue
 --
 -- A sender has at most one call in progress, and numbers its calls. After a lost reply it repeats the call.
@@ -5688,7 +5946,7 @@ local function apply(q, row, attachments)
     local line, is_new, due_time =
       create.enqueue(q, task.priority, task.name, attachments[task.payload], tasks.decode(task.options), task.options, task.how)
     if is_new and not due_time then queue.notify(q) end
-    return { task = line }, not string.find(line, '^unique ')
+    return { task = line }, true
   elseif signal then
     local outcome = signals.send(q, find_workflow(q, signal.workflow), attachments[signal.entry], math.max(0, q.now - signal.age))
     return { signal = outcome }, outcome ~= 'not_found' and outcome ~= 'too_many'
@@ -5916,6 +6174,7 @@ local reclaim = require('reclaim')
 local resumptions = require('resumptions')
 local schedules = require('schedules')
 local suspects = require('suspects')
+local tasks = require('tasks')
 
 local WATCH_GRACE = 1000
 
@@ -5985,6 +6244,12 @@ local function read_state(q, claim)
   }
 end
 
+local function promote(q, task)
+  if not tasks.is_expired(q, task) then return order.promote(q, task) end
+  queue.count(q, task.status, -1)
+  attempt.expire(q, task)
+end
+
 -- Promotes due tasks and reclaims lost ones. Returns the state of the queue after that.
 local function promote_and_reclaim(q, claim, state)
   local is_sweep = q.now <= claim.reclaims_until and (claim.forces_sweep or q.now >= state.sweep)
@@ -5994,7 +6259,7 @@ local function promote_and_reclaim(q, claim, state)
   local is_due = state.next_due and state.next_due <= q.now
   if is_due then
     claim.schedules = {}
-    due.promote(q, function(task) attempt.expire(q, task) end, {
+    due.promote(q, function(task) promote(q, task) end, {
       schedule = function(name) schedules.claim(q, name, claim.schedules) end,
       limit = function(name) limits.name_due(q, name) end,
       hold = function(id) order.release(q, id) end,
@@ -6202,13 +6467,13 @@ local function ended_before(q, settlement)
   return 'stale'
 end
 
--- Ends an attempt whose lease is current. Returns the status of its task if a cancellation request or a defect may have
--- changed it.
+-- Ends an attempt whose lease is current. Returns the status of its task if a cancellation request, a defect or a successor
+-- may have changed it.
 local function close(q, settlement, fields, record)
   local task = tasks.open(settlement.entry, fields)
   tasks.attach(task, record)
   task.started, task.worker = settlement.started, settlement.worker
-  local may_differ = (task.record.cancel or task.defect) and settlement.outcome ~= 'succeeded'
+  local may_differ = (task.record.cancel or task.defect or task.options.merges) and settlement.outcome ~= 'succeeded'
   local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
   return may_differ and status
 end
@@ -6796,11 +7061,12 @@ modules['operations/requeue'] = (function(...)
 -- requeue.lua: runs finished tasks again. They keep their ids, and their attempts begin at 1.
 -- Request  see ../actions.lua; statuses, may_be_discarded, restart (workflows discard their history), payload (attached)
 --          and payload_hash of new arguments, cancel (a reason to cancel the tasks at once)
--- Reply    the outcomes `done` and `discarded`, and those of `dead.obstacle`
+-- Reply    the outcomes `done`, `discarded`, `superseded`, `obsolete` (a superseded dead letter), and those of `dead.obstacle`
 
 local actions = require('actions')
 local cancellation = require('cancellation')
 local dead = require('dead')
+local keys = require('keys')
 local protocol = require('protocol')
 local queue = require('queue')
 local tasks = require('tasks')
@@ -6813,6 +7079,8 @@ return protocol.operation(function(q, request, attachments)
   function action.refusal(task)
     local refusal = dead.refusal(task, statuses, request.may_be_discarded)
     if refusal then return refusal end
+    local later = task.options.merges and not request.cancel and keys.later_call(q, task)
+    if later then return task.record.dead and not tasks.is_started_workflow(task) and 'obsolete' or 'superseded', later end
     return dead.obstacle(q, task)
   end
 
@@ -6842,7 +7110,7 @@ return protocol.operation(function(q, request)
 
   function action.refusal(task)
     if task.status == 'waiting' and workflows.has_unreadable_signals(q, task) then return nil end
-    if task.status == 'waiting' and task.options.ordered and order.is_behind_lost(q, task) then return nil end
+    if task.status == 'waiting' and order.applies(task.options) and order.is_behind_lost(q, task) then return nil end
     if task.status ~= 'delayed' and task.status ~= 'retrying' then return task.status end
     if (tasks.deadline(task) or math.huge) <= q.now then return 'expired' end -- The next claim records the expiry.
   end
@@ -6856,8 +7124,8 @@ return protocol.operation(function(q, request)
       order.continue(q, task.name, task.options)
       return tasks.find_unfinished(q, task.id).status == 'waiting' and 'waiting' or 'done'
     end
-    due.remove(q, task.id)
-    due.promote_task(q, task)
+    due.withdraw(q, task.id)
+    order.promote(q, task)
     return 'done'
   end
 
@@ -6873,7 +7141,6 @@ local actions = require('actions')
 local dead = require('dead')
 local order = require('order')
 local protocol = require('protocol')
-local tasks = require('tasks')
 
 return protocol.operation(function(q, request)
   local action = {}
@@ -6883,14 +7150,8 @@ return protocol.operation(function(q, request)
   end
 
   function action.apply(task)
-    dead.unlist(q, task)
     order.release(q, task.id)
-    if request.delete or task.defect then
-      dead.delete(q, task)
-    else
-      task.record.discarded = q.now
-      tasks.rewrite_finished(q, task)
-    end
+    if request.delete or task.defect then dead.delete(q, task) else dead.discard(q, task) end
     return 'done'
   end
 
@@ -7043,7 +7304,8 @@ end)()
 modules['operations/declare'] = (function(...)
 -- declare.lua: stores a part of a worker's manifest. See ../manifest.lua.
 -- Request  stamp; then either definitions: each with its task and json; or for a queue limits: each with its task, concurrency,
---          rate and groups, and schedules: each with its name, skips_overlaps and definition (attached)
+--          rate and groups, queue_limits: its depth, concurrency and rate, and schedules: each with its name, skips_overlaps and
+--          definition (attached)
 -- Reply    stamp, and outcomes: for each schedule `current`, `new`, `outdated`, `taken` or `full`
 --
 --   definitions   hash, by task name
@@ -7065,8 +7327,14 @@ local function declare_definitions(q, definitions, try_declare)
   queue.in_parts(changed, function(...) redis.call('HSET', key, ...) end)
 end
 
-local function declare_limits(q, declared, try_declare)
+local function declare_limits(q, declared, of_queue, try_declare)
   local changes = {}
+  local value = of_queue and cjson.encode({ of_queue.depth or false, of_queue.concurrency or false, of_queue.rate or false })
+  if (of_queue or declared[1]) and try_declare('queue', value) then
+    for i, field in ipairs({ 'depth', 'concurrency', 'rate' }) do
+      changes[i] = { field = field, limit = of_queue and of_queue[field], is_declared = true }
+    end
+  end
   for _, one in ipairs(declared) do
     if try_declare('limits ' .. one.task, cjson.encode({ one.concurrency or false, one.rate or false, one.groups or false })) then
       queue.extend(changes, {
@@ -7104,7 +7372,7 @@ return protocol.operation(function(q, request, attachments)
   local try_declare = manifest.declarer(q, request.stamp)
   local reply = { stamp = request.stamp or q.now, outcomes = {} }
   if request.definitions then declare_definitions(q, request.definitions, try_declare) end
-  if request.limits then declare_limits(q, request.limits, try_declare) end
+  if request.limits then declare_limits(q, request.limits, request.queue_limits, try_declare) end
 
   for i, one in ipairs(request.schedules or {}) do
     local definition = attachments[one.definition]
@@ -7334,20 +7602,29 @@ return protocol.operation(function(q, request)
 end)
 end)()
 modules['operations/find_by_key'] = (function(...)
--- find_by_key.lua: returns the tasks with an idempotency key.
+-- find_by_key.lua: returns the tasks with a key. See `KeyMatches`.
 -- Request  key
--- Reply    tasks: each with its id, and the name under which it has the key
+-- Reply    idempotent, unique: lists of tasks, each with its id and the name under which it has the key
 
 local keys = require('keys')
+local order = require('order')
 local protocol = require('protocol')
+local tasks = require('tasks')
 
 return protocol.operation(function(q, request)
-  local found = {}
+  local reply = { idempotent = {}, unique = {} }
   for _, name in ipairs(redis.call('SMEMBERS', q.root .. 'keyed')) do
     local task = keys.find(q, name, request.key)
-    if task then found[#found + 1] = { name = name, id = task.id } end
+    if task then table.insert(reply.idempotent, { name = name, id = task.id }) end
+
+    local ids = order.members(q, name, { merges = true, unique_key = request.key })
+    local _, holder = keys.holder(q, name, { unique_key = request.key })
+    ids[#ids + 1] = holder
+    for _, id in ipairs(ids) do
+      if tasks.find(q, id) then table.insert(reply.unique, { name = name, id = id }) end
+    end
   end
-  return { tasks = found }
+  return reply
 end)
 end)()
 modules['operations/list'] = (function(...)
@@ -7630,9 +7907,11 @@ end)
 end)()
 modules['operations/queue_status'] = (function(...)
 -- queue_status.lua: returns the counts and waiting times of a queue.
--- Reply    counts (queued, running, dead_letters, and the counters of ../queue.lua), oldest_ready, next_due (the time until then)
+-- Reply    counts (queued, running, dead_letters, and the counters of ../queue.lua), oldest_ready, failing_since,
+--          next_due (the time until then)
 
 local config = require('limits/config')
+local failing = require('failing')
 local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
@@ -7683,6 +7962,7 @@ return protocol.operation(function(q)
   return {
     counts = counts,
     oldest_ready = counts.queued > 0 and oldest_ready(q, priorities) or nil,
+    failing_since = failing.since(q),
     next_due = tonumber(next_due) and math.max(0, math.floor(next_due - q.now)),
   }
 end)
@@ -7726,6 +8006,7 @@ return protocol.operation(function(q, request)
   holds.drop_ended(q)
   local all = config.read(q)
   local reply = { paused = all.paused, max_depth = all.depth, concurrency = all.concurrency, rate = all.rate, tasks = {} }
+  reply.declared = all.queue_declared
   reply.depth, reply.running = ready.depth(q, redis.call('GET', q.root .. 'priorities') or '')
   reply.held_group_count, reply.held_groups = order.held_groups(q, request.groups)
 

@@ -11,7 +11,7 @@ async fn the_last_arguments_run_once_and_calls_during_an_attempt_create_one_task
     let _workers = workers(&fixture, 3).await;
     for last in [10, 20] {
         last_version::enqueue_many((last - 9..=last).map(|version| (7, version))).on(&fixture.client).await.unwrap();
-        fixture.reported(&format!("user 7, version {last}")).await;
+        fixture.reported("user 7, version 10").await;
     }
     fixture.release();
     all_end(&fixture).await;

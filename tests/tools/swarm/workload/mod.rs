@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Status, TaskId};
-use dtq::{Call, Client, EnqueueError, Idempotency, Task};
+use dtq::{Call, Client, EnqueueError, Idempotency, Task, UniqueMode};
 use fastrand::Rng;
 use futures_util::future::try_join_all;
 use redis::FromRedisValue;
@@ -111,7 +111,8 @@ impl Caller<'_> {
 
     /// Enqueues a task that must write `key` to the ledger.
     pub(crate) async fn submit<T: Task>(&self, key: &str, call: impl Fn() -> Call<T>) -> anyhow::Result<TaskId> {
-        let Reply { id, sent, .. } = self.enqueue(key, || call().max_attempts(self.plan.max_attempts())).await?;
+        let Reply { id, sent, .. } =
+            self.enqueue(key, || call().max_attempts(self.plan.max_attempts()).max_crashes(u32::MAX)).await?;
         self.ledger.write(Event::Expected { key: key.to_owned(), sent });
         Ok(id)
     }
@@ -166,20 +167,30 @@ impl Run {
             Feature::Checkpoints => drop(caller.submit(&key, || resumed::enqueue(key.clone())).await?),
             Feature::Debounce => {
                 caller
-                    .enqueue(&key, || debounced::enqueue(key.clone(), 1).max_attempts(self.plan.max_attempts()))
+                    .enqueue(&key, || {
+                        debounced::enqueue(key.clone(), 1).max_attempts(self.plan.max_attempts()).max_crashes(u32::MAX)
+                    })
                     .await?;
                 caller.submit(&format!("{key}/2"), || debounced::enqueue(key.clone(), 2)).await?;
             }
             Feature::UniqueKeys => {
-                caller.enqueue(&key, || task().unique(key.as_str()).max_attempts(self.plan.max_attempts())).await?;
-                caller.submit(&key, || task().unique(key.as_str())).await?;
+                caller
+                    .enqueue(&key, || {
+                        task()
+                            .unique(key.as_str())
+                            .unique_mode(UniqueMode::UntilFinished)
+                            .max_attempts(self.plan.max_attempts())
+                            .max_crashes(u32::MAX)
+                    })
+                    .await?;
+                caller.submit(&key, || task().unique(key.as_str()).unique_mode(UniqueMode::UntilFinished)).await?;
             }
             Feature::Outbox => {
                 // The task has no idempotency key, so only its receipt prevents a duplicate.
                 let call = work::enqueue(Job { key: key.clone(), millis, behavior: Behavior::Succeeds });
                 let mut tx = self.database.pool.begin().await?;
                 caller
-                    .label(&key, call.queue(queue).max_attempts(self.plan.max_attempts()))
+                    .label(&key, call.queue(queue).max_attempts(self.plan.max_attempts()).max_crashes(u32::MAX))
                     .in_transaction(&mut tx)
                     .await?;
                 let is_committed = item.variant != 1;

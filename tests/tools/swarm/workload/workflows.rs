@@ -59,7 +59,7 @@ impl Steps {
     }
 
     fn options<T: Task>(&self, call: Call<T>) -> Call<T> {
-        call.queue(&self.queue).max_attempts(self.max_attempts).retention(self.retention)
+        call.queue(&self.queue).max_attempts(self.max_attempts).max_crashes(u32::MAX).retention(self.retention)
     }
 
     fn behaving(&self, name: &str, behavior: Behavior) -> Call<work> {

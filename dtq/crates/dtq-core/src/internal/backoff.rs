@@ -26,6 +26,12 @@ pub fn delay(backoff: &Backoff, attempt: u32, roll: f64) -> Duration {
     }
 }
 
+/// Returns the sum of the delays between `attempts` attempts, or `None` if there are too many to add up. `roll`: see [`delay`].
+pub fn span(backoff: &Backoff, attempts: u32, roll: f64) -> Option<Duration> {
+    let delays = (1..attempts).map(|attempt| delay(backoff, attempt, roll));
+    (attempts <= 100_000).then(|| delays.fold(Duration::ZERO, Duration::saturating_add))
+}
+
 /// Returns the pause after failed attempt `tries` (0 for the first) of an operation that is repeated until it succeeds.
 /// The pause doubles from `first` to `longest`. `roll` (0.0 to 1.0) shortens it by up to half, so that many clients of
 /// one server do not retry at the same moment.
@@ -39,20 +45,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_double_from_one_second_to_ten_minutes() {
+    fn defaults_double_from_one_second_to_an_hour() {
         let after = |attempt| delay(&Backoff::DEFAULT, attempt, 0.5);
         assert_eq!(after(1), Duration::from_secs(1));
         assert_eq!(after(2), Duration::from_secs(2));
         assert_eq!(after(5), Duration::from_secs(16));
-        assert_eq!(after(20), Duration::from_secs(600));
-        assert_eq!(after(u32::MAX), Duration::from_secs(600));
+        assert_eq!(after(20), Duration::from_secs(3600));
+        assert_eq!(after(u32::MAX), Duration::from_secs(3600));
     }
 
     #[test]
     fn jitter_stays_within_a_fifth_and_under_the_cap() {
         assert_eq!(delay(&Backoff::DEFAULT, 1, 0.0), Duration::from_millis(800));
         assert_eq!(delay(&Backoff::DEFAULT, 1, 1.0), Duration::from_millis(1200));
-        assert_eq!(delay(&Backoff::DEFAULT, 30, 1.0), Duration::from_secs(600));
+        assert_eq!(delay(&Backoff::DEFAULT, 30, 1.0), Duration::from_secs(3600));
+    }
+
+    #[test]
+    fn the_defaults_last_half_a_day_even_with_the_shortest_delays() {
+        let attempts = crate::types::Policy::DEFAULT.max_attempts.unwrap();
+        assert!(span(&Backoff::DEFAULT, attempts, 0.0).unwrap() > Duration::from_secs(12 * 3600));
     }
 
     #[test]

@@ -65,7 +65,8 @@ pub enum TaskAction {
     /// attempts of the policy. The record of earlier attempts is kept, and the time to live starts again. The queue's
     /// depth limit does not apply.
     ///
-    /// A task is not requeued while another task holds its unique key: [`ActionOutcome::KeyConflict`].
+    /// A task is not requeued while another task holds its unique key: [`ActionOutcome::KeyConflict`]. If its key merges calls,
+    /// only the task with the latest call is requeued: [`ActionOutcome::Superseded`].
     Requeue {
         /// The finished tasks that may be requeued.
         from: RequeueFrom,
@@ -155,6 +156,13 @@ pub enum ActionOutcome {
     Changed,
     /// The task was not requeued: this other task holds its unique key.
     KeyConflict(TaskId),
+    /// The task was not requeued, because its arguments are outdated.
+    Superseded {
+        /// The task with the latest call for its unique key.
+        by: TaskId,
+        /// True if the action discards its dead letter. That of a workflow stays, because it may need a compensation.
+        discarded: bool,
+    },
     /// The workflow was not requeued: some of its steps have not ended.
     HasSteps,
     /// The workflow or step was not requeued, because not all of these effects were
@@ -203,6 +211,13 @@ impl fmt::Display for ActionOutcome {
                      finished; if it waits behind this dead letter in an ordered group, discard the dead letter"
                 )
             }
+            Self::Superseded { by, discarded } => {
+                let fate = if *discarded { "discarded" } else { "not requeued" };
+                write!(
+                    f,
+                    "{fate}: task {by} has a later call for its unique key; to run these arguments anyway, enqueue them again"
+                )
+            }
             Self::HasSteps => {
                 f.write_str("not requeued: some of its steps have not finished; try again when they have")
             }
@@ -233,6 +248,7 @@ pub enum OutcomeName {
     Discarded,
     Changed,
     KeyConflict,
+    Superseded,
     HasSteps,
     Unconfirmed,
     CannotContinue,
@@ -251,6 +267,7 @@ impl From<&ActionOutcome> for OutcomeName {
             ActionOutcome::Discarded => Self::Discarded,
             ActionOutcome::Changed => Self::Changed,
             ActionOutcome::KeyConflict(_) => Self::KeyConflict,
+            ActionOutcome::Superseded { .. } => Self::Superseded,
             ActionOutcome::HasSteps => Self::HasSteps,
             ActionOutcome::Unconfirmed(_) => Self::Unconfirmed,
             ActionOutcome::CannotContinue(_) => Self::CannotContinue,

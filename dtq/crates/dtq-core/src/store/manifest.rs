@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::types::{GroupLimits, QueueName, Rate, ScheduleSpec, Timestamp};
+use crate::types::{DeclaredQueueLimits, GroupLimits, QueueName, Rate, ScheduleSpec, Timestamp};
 
 /// How often the store asks for a manifest. It asks only one of the workers that have it.
 pub const DECLARATION_INTERVAL: Duration = Duration::from_secs(10);
@@ -37,6 +37,9 @@ pub enum ManifestPart {
 pub struct QueueManifest {
     /// The queue.
     pub queue: QueueName,
+    /// The limits of the whole queue; `None` if the worker only knows its name. A worker with tasks in the queue then removes
+    /// limits that nobody has declared for [`DECLARATION_TTL`].
+    pub queue_limits: Option<DeclaredQueueLimits>,
     /// The names of the tasks, each with its limits. Limits that were set by hand take precedence.
     pub limits: Vec<(String, DeclaredLimits)>,
     /// The schedules. A paused one stays paused.

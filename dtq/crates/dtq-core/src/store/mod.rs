@@ -61,7 +61,7 @@ pub use schedules::{
 pub use sessions::{MAX_SESSIONS, SessionId, SessionStore};
 pub use tasks::{
     BeginOnceRequest, CancellationQuery, Cancellations, Claim, ClaimKind, ClaimReply, EndOnceRequest, EnqueueOutcome,
-    LostAttempt, ONCE_IN_PROGRESS_TTL, OnceState, QueueFull, Quota, Refusal, RenewOutcome, Renewal, Report,
+    KeyMatches, LostAttempt, ONCE_IN_PROGRESS_TTL, OnceState, QueueFull, Quota, Refusal, RenewOutcome, Renewal, Report,
     SettleOutcome, Settlement, TaskStore, Transition, WaitRequest, WorkQuery,
 };
 pub use telemetry::{EventQuery, Measurement, QueueStatus, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore};

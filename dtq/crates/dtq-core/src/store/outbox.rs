@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use serde_json::value::RawValue;
 
 use super::errors::Result;
-use super::tasks::{EnqueueOutcome, Refusal};
+use super::tasks::EnqueueOutcome;
 use super::workflows::SignalOutcome;
 use crate::types::{NewTask, QueueName, TaskId};
 
@@ -100,11 +100,6 @@ pub enum RelayOutcome {
 impl RelayOutcome {
     /// Returns true if the row still has no receipt.
     pub const fn is_refusal(&self) -> bool {
-        matches!(
-            self,
-            Self::Enqueue(EnqueueOutcome::Refused(Refusal::Unique(_)))
-                | Self::Signal(SignalOutcome::NotFound | SignalOutcome::TooMany)
-                | Self::NotApplied
-        )
+        matches!(self, Self::Signal(SignalOutcome::NotFound | SignalOutcome::TooMany) | Self::NotApplied)
     }
 }

@@ -3,9 +3,10 @@
 //! ```text
 //!  0      1 if the point has a sample
 //!  1-4    ready tasks, running tasks, wait of the oldest ready task, total of expired tasks
-//!  5-8    attempts: succeeded, retried, failed, other
-//!  9-25   waiting times: their sum, then the buckets
-//! 26-42   durations: the same
+//!  5-6    the last failure and the last success, in milliseconds since the epoch
+//!  7-10   attempts: succeeded, retried, failed, other
+//! 11-27   waiting times: their sum, then the buckets
+//! 28-44   durations: the same
 //! ```
 //!
 //! Stores merge two points number by number. They take the maximum of the first [`MAXIMA`], and the sum of the others.
@@ -16,7 +17,10 @@ use super::telemetry::Measurement;
 use crate::types::{AttemptCounts, Histogram, NonExhaustive, QueueSample, SeriesPoint, SeriesSpan, Timestamp};
 
 /// The number of leading numbers that belong to the sample.
-pub const MAXIMA: usize = 5;
+const SAMPLE: usize = 5;
+
+/// The number of leading numbers that are maxima.
+pub const MAXIMA: usize = SAMPLE + 2;
 
 /// Numbers to merge into the current point of one series.
 pub struct Addition {
@@ -48,7 +52,9 @@ pub fn additions(measurement: &Measurement) -> Vec<Addition> {
 }
 
 fn numbers(counts: &AttemptCounts) -> Vec<u64> {
-    let mut numbers = vec![0; MAXIMA];
+    let mut numbers = vec![0; SAMPLE];
+    numbers
+        .extend([counts.last_failure, counts.last_success].map(|at| at.unwrap_or_default().as_millis().unsigned_abs()));
     numbers.extend([counts.succeeded, counts.retried, counts.failed, counts.other]);
     for times in [&counts.waits, &counts.durations] {
         numbers.push(micros(times.sum));
@@ -66,12 +72,16 @@ pub fn read(at: Timestamp, text: &str) -> Option<SeriesPoint> {
     // Lua writes large numbers with an exponent.
     let mut numbers = serde_json::from_str::<Vec<f64>>(text).ok()?.into_iter();
     let mut next = || numbers.next().unwrap_or_default() as u64;
-    let [sampled, queued, running, oldest, expired, succeeded, retried, failed, other] =
-        std::array::from_fn(|_| next());
+    let [sampled, queued, running, oldest, expired] = std::array::from_fn(|_| next());
+    let [last_failure, last_success] =
+        std::array::from_fn(|_| i64::try_from(next()).ok().filter(|at| *at > 0).map(Timestamp::from_millis));
+    let [succeeded, retried, failed, other] = std::array::from_fn(|_| next());
     let mut times = || Histogram { sum: Duration::from_micros(next()), buckets: std::array::from_fn(|_| next()) };
     Some(SeriesPoint {
         at,
         counts: AttemptCounts {
+            last_failure,
+            last_success,
             succeeded,
             retried,
             failed,

@@ -12,11 +12,11 @@ use super::schedules::DueSchedule;
 use super::workflows::Suspension;
 #[cfg(doc)]
 use super::{BATCH, DECLARATION_TTL, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleStore, StoreError, UNDECLARED_RETENTION};
+#[cfg(doc)]
+use crate::types::UniqueMode;
 use crate::types::{
     Delivery, Failure, Fraction, Lease, Metadata, NewTask, QueueName, Record, Status, TaskId, Timestamp, WorkerId,
 };
-#[cfg(doc)]
-use crate::types::{OnConflict, Until};
 
 /// How long the store keeps the record of work in progress that is done at most once.
 pub const ONCE_IN_PROGRESS_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -33,28 +33,29 @@ pub trait TaskStore: Send + Sync {
     /// 1. If its idempotency key belongs to another task, no task is stored. While that task is unfinished, the call is
     ///    refused. Afterwards the reply contains its id. A key is free once its task is deleted or its retention is
     ///    over.
-    /// 2. If another task holds its unique key, no task is stored and [`OnConflict`] decides the outcome. A key whose
-    ///    task is deleted or finished is free, unless it is held for a period. In both cases the reply states whether
-    ///    the other task's payload differs, after `OnConflict` was applied. If `OnConflict` changes the other task, the
-    ///    call is merged into it: the time to live of the call applies, the longer retention applies, and the call's
-    ///    idempotency key refers to that task for its retention from now. If either of them is a step of a workflow,
-    ///    or a step waits for that task, the call is refused instead.
+    /// 2. If it has a unique key, the [`UniqueMode`] decides:
+    ///    - A *skipping* call returns the task that holds the key, and states whether its payload differs. A key whose task is
+    ///      deleted or finished is free, unless it is held for a period.
+    ///    - A *merging* call changes and returns the last unfinished task with the key, unless that is running or is a started
+    ///      workflow. The task gets the payload, group, metadata and time to live of the call, the higher priority and the longer
+    ///      retention. It loses its checkpoint, and its limit of attempts rises so that the call gets all of its own. The call's
+    ///      idempotency key refers to it for its retention from now. If there is no task to change, the new one is the *successor*
+    ///      of the unfinished one: it is `waiting` instead of `queued` until that has finished.
     /// 3. If the queue has reached its depth limit, the task is refused with [`Refusal::Full`]. The depth counts
     ///    the backlog. The limit does not apply to retries, requeues and tasks of schedules.
     /// 4. Otherwise the task is stored with its keys, as `queued`, or as `delayed` if it is not due. Event: `Queued`.
-    ///    If `OnConflict` delays the other task instead, the event is `RetryScheduled`.
+    ///    If a merged call changes the due time of the other task, the event is `RetryScheduled`.
     ///
     /// If a caller repeats the call, tasks without a key are stored again. If the store itself repeats a call because
     /// the reply was lost, it stores no duplicates. After an error that [may be applied](StoreError::may_be_applied),
     /// any of the tasks may have been stored.
     ///
     /// When a task ends, the same transition starts the retention of its idempotency key. It also releases the unique
-    /// key according to [`Until`], if the task still holds it.
+    /// key according to its mode, if the task still holds it.
     async fn enqueue(&self, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>>;
 
-    /// Returns the tasks with this idempotency key, finished or not, by the task names under which they hold it. A key
-    /// whose retention is over is left out.
-    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>>;
+    /// Returns the tasks that have a key as their idempotency key or their unique key.
+    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<KeyMatches>;
 
     /// Claims ready tasks of one queue for a worker: highest priority first, then oldest first.
     ///
@@ -70,7 +71,7 @@ pub trait TaskStore: Send + Sync {
     ///    The attempt increases by one, the lost attempt is recorded as `WorkerLost`, and the caller
     ///    gets the task with a new lease. Events: `Reclaimed`, then `Started`.
     ///
-    ///    A task without attempts left fails, as with [`Transition::Failed`] and `WorkerLost`. A task with a requested
+    ///    A task without attempts or crashes left fails, as with [`Transition::Failed`] and `WorkerLost`. A task with a requested
     ///    cancellation is cancelled. The step applies only until [`Claim::reclaim_until`].
     ///
     ///    A task that becomes a [suspect](crate::types::Delivery::suspect) stays `queued` until a claim accepts one, the
@@ -114,6 +115,10 @@ pub trait TaskStore: Send + Sync {
     /// If the lease is current, the store writes the record, the result and the event, and acknowledges last. If the
     /// lease is stale, nothing changes and the reply is [`SettleOutcome::Stale`]. The store then writes a `DuplicateAbsorbed`
     /// event, unless the same settlement was applied before.
+    ///
+    /// If a task with a successor would fail or run again, here or after a reclaim, it is *superseded*: it ends as `cancelled`, and
+    /// the successor gets the higher priority and the earlier due time. After [`Transition::Retry`], the successor becomes `retrying`
+    /// with that attempt, failure and delay. A workflow with a history is never superseded.
     async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>>;
 
     /// Renews leases for a full lease time from now. Replies are in the order of the leases.
@@ -183,10 +188,26 @@ pub enum Refusal {
         /// True when its payload differs from the one in the call.
         other_arguments: bool,
     },
-    /// This task holds the unique key.
-    Unique(TaskId),
     /// The queue is full.
     Full(QueueFull),
+}
+
+/// The tasks with a key, by the task names under which they have it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KeyMatches {
+    /// The task with this idempotency key, finished or not, unless the retention of the key is over.
+    pub idempotent: BTreeMap<String, TaskId>,
+    /// The unfinished tasks with this unique key, newest first, and a succeeded one whose period has not ended.
+    pub unique: BTreeMap<String, Vec<TaskId>>,
+}
+
+impl KeyMatches {
+    /// Returns the tasks of each name. An idempotency key hides an equal unique key.
+    pub fn by_name(self) -> BTreeMap<String, Vec<TaskId>> {
+        let mut all = self.unique;
+        all.extend(self.idempotent.into_iter().map(|(name, id)| (name, vec![id])));
+        all
+    }
 }
 
 /// A queue that has reached its depth limit.
@@ -377,6 +398,21 @@ pub enum Transition {
 }
 
 impl Transition {
+    /// Returns why the attempt failed, if it did.
+    pub const fn failure(&self) -> Option<&Failure> {
+        match self {
+            Self::Retry { failure, .. }
+            | Self::Postpone { failure, .. }
+            | Self::RateLimited { failure, .. }
+            | Self::Failed { failure } => Some(failure),
+            Self::Succeeded { .. }
+            | Self::Snooze { .. }
+            | Self::Suspend(_)
+            | Self::Cancelled { .. }
+            | Self::Release => None,
+        }
+    }
+
     /// Returns the status that the task gets, unless its cancellation was requested.
     pub fn status(&self, dead_letter: bool) -> Status {
         match self {

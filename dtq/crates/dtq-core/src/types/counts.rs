@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::NonExhaustive;
+use super::{NonExhaustive, Timestamp};
 
 /// A histogram of durations, with fixed buckets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -78,6 +78,10 @@ pub struct AttemptCounts {
     pub waits: Histogram,
     /// How long task functions ran. A batch counts once.
     pub durations: Histogram,
+    /// When the latest failed attempt ended. Attempts that lost their worker have no such time.
+    pub last_failure: Option<Timestamp>,
+    /// When the latest successful attempt began.
+    pub last_success: Option<Timestamp>,
     #[doc(hidden)]
     pub _non_exhaustive: NonExhaustive,
 }
@@ -91,6 +95,8 @@ impl AttemptCounts {
         self.other += more.other;
         self.waits.add(&more.waits);
         self.durations.add(&more.durations);
+        self.last_failure = self.last_failure.max(more.last_failure);
+        self.last_success = self.last_success.max(more.last_success);
     }
 
     /// Returns the number of all attempts.

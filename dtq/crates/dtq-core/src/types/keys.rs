@@ -51,92 +51,41 @@ impl Idempotency {
     }
 }
 
-/// A unique key, which only one task at a time can hold. Keys belong to a queue and a task name: `order-17` of the task
-/// `charge` and `order-17` of the task `ship` are different keys.
+/// A unique key, which combines the calls that ask for the same work. Keys belong to a queue and a task name: `order-17` of the
+/// task `charge` and `order-17` of the task `ship` are different keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Unique {
     /// The key: any text of 1 to [`MAX_KEY_LEN`] bytes.
     pub key: String,
-    /// How long a task holds the key.
-    pub until: Until,
-    /// What happens to a call while another task holds the key.
-    pub on_conflict: OnConflict,
+    /// How calls with the key are combined.
+    pub mode: UniqueMode,
     #[doc(hidden)]
     #[serde(skip)]
     pub _non_exhaustive: NonExhaustive,
 }
 
 impl Unique {
-    /// Returns true if a conflict changes the task that holds the key.
-    #[doc(hidden)]
-    pub fn merges_calls(&self) -> bool {
-        !matches!(self.on_conflict, OnConflict::Skip | OnConflict::Error)
+    /// Creates a key.
+    pub fn new(key: impl Into<String>, mode: UniqueMode) -> Self {
+        Self { key: key.into(), mode, _non_exhaustive: NonExhaustive }
     }
+}
 
-    /// Creates a key that a task holds until it is finished. Meanwhile other calls with the key are skipped.
-    pub fn new(key: impl Into<String>) -> Self {
-        Self {
-            key: key.into(),
-            until: Until::default(),
-            on_conflict: OnConflict::default(),
-            _non_exhaustive: NonExhaustive,
-        }
-    }
-
-    /// Sets how long a task holds the key.
-    pub fn until(mut self, until: Until) -> Self {
-        self.until = until;
-        self
-    }
-
-    /// Debounces the task: it starts once no call has arrived for `wait`, but at most `max_wait` after the first call.
+/// How calls with the same unique key are combined.
+///
+/// The first two modes *merge* a call into the task that waits, and the last two *skip* it. A call in a merging mode ignores the
+/// tasks in a skipping mode, and the other way round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UniqueMode {
+    /// At most one task runs and at most one waits, and the latest call always runs last.
     ///
-    /// It runs with the arguments of the last call.
-    pub fn debounce(self, wait: Duration, max_wait: Duration) -> Self {
-        self.until(Until::Started).on_conflict(OnConflict::Debounce { wait, max_wait })
-    }
-
-    /// Sets what happens to a call while another task holds the key.
-    pub fn on_conflict(mut self, on_conflict: OnConflict) -> Self {
-        self.on_conflict = on_conflict;
-        self
-    }
-}
-
-/// How long a task holds its unique key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Until {
-    /// Until its first attempt starts, or until it ends before that. Calls from then on create another task. A retry, a
-    /// snooze or a release does not take the key back: another task may hold it.
-    Started,
-    /// Until it is finished, with or without success. It also holds the key while it waits for a retry.
+    /// The waiting task gets the arguments of each call, the higher priority and the earlier due time, but a backoff is never
+    /// shortened. If an attempt does not succeed while another task waits, that task supersedes it.
     #[default]
-    Finished,
-    /// For this long after it was enqueued, even if it succeeds earlier. The key is released earlier when the task ends
-    /// without success.
-    #[serde(rename = "period_ms", with = "as_millis")]
-    Period(Duration),
-}
-
-/// What happens to a call while another task holds its unique key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum OnConflict {
-    /// Nothing changes. The call returns the task that holds the key.
-    #[default]
-    Skip,
-    /// The task that holds the key gets the arguments, group and time to live of the call, and the longer retention. It
-    /// keeps its id and due time, and its position unless the group changes. The call is refused when that task is
-    /// running or finished.
-    Replace,
-    /// The task that holds the key gets the due time and time to live of the call, and the longer retention. It keeps
-    /// its arguments. The call is refused when that task is running or finished.
-    Reschedule,
-    /// The call is refused.
-    Error,
-    /// The task that holds the key gets the new arguments and waits again, see [`Unique::debounce`].
+    Latest,
+    /// Like [`Latest`](Self::Latest), but each call postpones the waiting task.
     Debounce {
         /// How long the task waits after each call, unless the call has a delay of its own.
         #[serde(rename = "wait_ms", with = "as_millis")]
@@ -145,6 +94,23 @@ pub enum OnConflict {
         #[serde(rename = "max_wait_ms", with = "as_millis")]
         max_wait: Duration,
     },
+    /// Calls are skipped until the task has finished, with or without success.
+    UntilFinished,
+    /// Calls are skipped for this long after the task was enqueued, or until it ends without success.
+    #[serde(rename = "period_ms", with = "as_millis")]
+    Period(Duration),
+}
+
+impl UniqueMode {
+    /// Returns [`Debounce`](Self::Debounce) with the default `max_wait`, which is ten times `wait`.
+    pub const fn debounce(wait: Duration) -> Self {
+        Self::Debounce { wait, max_wait: wait.saturating_mul(10) }
+    }
+
+    /// Returns true if a call changes the task that waits.
+    pub const fn merges_calls(self) -> bool {
+        matches!(self, Self::Latest | Self::Debounce { .. })
+    }
 }
 
 impl From<&str> for Idempotency {
@@ -154,18 +120,6 @@ impl From<&str> for Idempotency {
 }
 
 impl From<String> for Idempotency {
-    fn from(key: String) -> Self {
-        Self::new(key)
-    }
-}
-
-impl From<&str> for Unique {
-    fn from(key: &str) -> Self {
-        Self::new(key)
-    }
-}
-
-impl From<String> for Unique {
     fn from(key: String) -> Self {
         Self::new(key)
     }

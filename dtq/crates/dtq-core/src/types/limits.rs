@@ -63,11 +63,11 @@ impl<T: fmt::Display> fmt::Display for Limit<T> {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LimitChanges {
     #[doc(hidden)]
-    pub depth: Option<Limit>,
+    pub depth: Option<Option<Limit>>,
     #[doc(hidden)]
-    pub concurrency: Option<Limit>,
+    pub concurrency: Option<Option<Limit>>,
     #[doc(hidden)]
-    pub rate: Option<Limit<Rate>>,
+    pub rate: Option<Option<Limit<Rate>>>,
     /// The limits by task name. `None` restores the limit that the workers declare.
     #[doc(hidden)]
     pub tasks: BTreeMap<String, Option<Limit>>,
@@ -91,42 +91,63 @@ impl LimitChanges {
     /// [`EnqueueError::QueueFull`]: https://docs.rs/dtq/latest/dtq/enum.EnqueueError.html#variant.QueueFull
     #[must_use]
     pub fn depth(mut self, max: u32) -> Self {
-        self.depth = Some(Limit::AtMost(max));
+        self.depth = Some(Some(Limit::AtMost(max)));
         self
     }
 
     /// Removes the depth limit.
     #[must_use]
     pub fn no_depth(mut self) -> Self {
-        self.depth = Some(Limit::Unlimited);
+        self.depth = Some(Some(Limit::Unlimited));
+        self
+    }
+
+    /// Restores the queue's depth limit to the one that the workers declare.
+    #[must_use]
+    pub fn depth_as_declared(mut self) -> Self {
+        self.depth = Some(None);
         self
     }
 
     /// Sets the concurrency limit of the queue across all workers. With zero no task starts.
     #[must_use]
     pub fn concurrency(mut self, max: u32) -> Self {
-        self.concurrency = Some(Limit::AtMost(max));
+        self.concurrency = Some(Some(Limit::AtMost(max)));
         self
     }
 
     /// Removes the concurrency limit of the queue.
     #[must_use]
     pub fn no_concurrency(mut self) -> Self {
-        self.concurrency = Some(Limit::Unlimited);
+        self.concurrency = Some(Some(Limit::Unlimited));
+        self
+    }
+
+    /// Restores the queue's concurrency limit to the one that the workers declare.
+    #[must_use]
+    pub fn concurrency_as_declared(mut self) -> Self {
+        self.concurrency = Some(None);
         self
     }
 
     /// Sets the rate limit of the queue across all workers.
     #[must_use]
     pub fn rate(mut self, rate: Rate) -> Self {
-        self.rate = Some(Limit::AtMost(rate));
+        self.rate = Some(Some(Limit::AtMost(rate)));
         self
     }
 
     /// Removes the rate limit of the queue.
     #[must_use]
     pub fn no_rate(mut self) -> Self {
-        self.rate = Some(Limit::Unlimited);
+        self.rate = Some(Some(Limit::Unlimited));
+        self
+    }
+
+    /// Restores the queue's rate limit to the one that the workers declare.
+    #[must_use]
+    pub fn rate_as_declared(mut self) -> Self {
+        self.rate = Some(None);
         self
     }
 
@@ -189,15 +210,16 @@ impl LimitChanges {
 /// Formats the changes in one line, for the audit log.
 impl fmt::Display for LimitChanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let queue = [("depth", self.depth), ("concurrency", self.concurrency)];
-        let queue = queue.into_iter().filter_map(|(what, limit)| Some(format!("{what}={}", limit?)));
-        let queue = queue.chain(self.rate.map(|rate| format!("rate={rate}")));
-        let declared = || "declared".to_owned();
-        let tasks =
-            self.tasks.iter().map(|(task, limit)| (task, limit.map_or_else(declared, |limit| limit.to_string())));
-        let rates = self.rates.iter().map(|(task, rate)| (task, rate.map_or_else(declared, |rate| rate.to_string())));
-        let tasks = tasks.chain(rates).map(|(task, limit)| format!("{task}={limit}"));
-        f.write_str(&queue.chain(tasks).collect::<Vec<_>>().join(" "))
+        fn pair(name: &str, limit: Option<impl fmt::Display>) -> String {
+            limit.map_or_else(|| format!("{name}=declared"), |limit| format!("{name}={limit}"))
+        }
+
+        let mut pairs = Vec::from_iter(self.depth.map(|limit| pair("depth", limit)));
+        pairs.extend(self.concurrency.map(|limit| pair("concurrency", limit)));
+        pairs.extend(self.rate.map(|rate| pair("rate", rate)));
+        pairs.extend(self.tasks.iter().map(|(task, limit)| pair(task, *limit)));
+        pairs.extend(self.rates.iter().map(|(task, rate)| pair(task, *rate)));
+        f.write_str(&pairs.join(" "))
     }
 }
 
@@ -333,6 +355,8 @@ pub struct QueueLimits {
     pub concurrency: Option<u32>,
     /// How often tasks of the queue may start.
     pub rate: Option<Rate>,
+    /// The limits that workers declare for the queue. Those above differ if an operator has overridden them.
+    pub declared: DeclaredQueueLimits,
     /// The number of running tasks.
     pub running: u64,
     /// The limits by task, ordered by name. A task without a limit is listed while tasks still wait because of its
@@ -342,6 +366,19 @@ pub struct QueueLimits {
     pub held_group_count: u64,
     /// The 20 of these groups that have been held longest, oldest first.
     pub held_groups: Vec<HeldGroup>,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+/// The limits of a whole queue in the code of its workers; `None` means no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct DeclaredQueueLimits {
+    /// The maximum number of tasks in the backlog.
+    pub max_depth: Option<u32>,
+    /// How many tasks may run at once.
+    pub concurrency: Option<u32>,
+    /// How often tasks may start.
+    pub rate: Option<Rate>,
     #[doc(hidden)]
     pub _non_exhaustive: NonExhaustive,
 }

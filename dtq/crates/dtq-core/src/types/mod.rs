@@ -1,6 +1,7 @@
 //! Plain data types. `dtq::types` exports the public ones.
 
 mod audit;
+pub mod binary;
 mod counts;
 mod effect;
 pub mod event;
@@ -39,7 +40,7 @@ pub use audit::{Actor, AuditAction, AuditEntry};
 pub use effect::{Effect, EffectKind};
 pub use event::*;
 pub use id::{ParseTaskIdError, TaskId};
-pub use keys::{Idempotency, MAX_KEY_LEN, OnConflict, Unique, Until};
+pub use keys::{Idempotency, MAX_KEY_LEN, Unique, UniqueMode};
 pub use lease::{Delivery, Lease};
 pub use limits::*;
 #[cfg(feature = "subscribers")]
@@ -51,7 +52,7 @@ pub use non_exhaustive::NonExhaustive;
 pub use on_failure::FailureHandler;
 pub use options::{Backoff, Delay, NewTask, OnDeadLetter};
 pub use outbox::*;
-pub use policy::Policy;
+pub use policy::{Policy, UNLIMITED_ATTEMPTS};
 pub use progress::{Fraction, LogLine, Progress};
 pub use record::{Attempt, ErrorKind, Failure, QueueStats, Record, RequeueInfo, cut};
 pub use record_json::{RawJson, RecordJson};

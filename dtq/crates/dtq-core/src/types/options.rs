@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::NonExhaustive;
-use super::keys::{Idempotency, OnConflict, Unique};
+use super::keys::{Idempotency, Unique, UniqueMode};
 use super::metadata::Metadata;
 use super::name::{Priority, QueueName};
 use super::on_failure::FailureHandler;
@@ -109,6 +109,12 @@ impl NewTask {
         self.idempotency.is_some() || self.unique.is_some()
     }
 
+    /// Returns the unique key, if calls with it are [merged](UniqueMode::merges_calls).
+    #[doc(hidden)]
+    pub fn merge_key(&self) -> Option<&str> {
+        self.unique.as_ref().filter(|unique| unique.mode.merges_calls()).map(|unique| unique.key.as_str())
+    }
+
     /// Returns true if the store needs the task's aliases.
     #[doc(hidden)]
     pub fn uses_aliases(&self) -> bool {
@@ -118,8 +124,8 @@ impl NewTask {
     /// Returns when the task becomes ready. A debounced task waits although its call has no delay.
     #[doc(hidden)]
     pub fn delay(&self) -> Delay {
-        match (self.delay, self.unique.as_ref().map(|unique| unique.on_conflict)) {
-            (Delay::None, Some(OnConflict::Debounce { wait, .. })) => Delay::After(wait),
+        match (self.delay, self.unique.as_ref().map(|unique| unique.mode)) {
+            (Delay::None, Some(UniqueMode::Debounce { wait, .. })) => Delay::After(wait),
             (delay, _) => delay,
         }
     }
@@ -136,7 +142,7 @@ impl NewTask {
 
 /// The strategy for the delay between attempts, set with a task's `backoff` option.
 ///
-/// The default is capped exponential backoff with jitter: about 1 s, 2 s, 4 s and so on, up to 10 min. Jitter keeps
+/// The default is capped exponential backoff with jitter: about 1 s, 2 s, 4 s and so on, up to 1 h. Jitter keeps
 /// tasks that failed together from retrying together. See Marc Brooker, "Exponential Backoff And Jitter" (AWS
 /// Architecture Blog, 2015).
 #[derive(Debug, Clone, Copy)]
@@ -167,9 +173,9 @@ pub enum Backoff {
 }
 
 impl Backoff {
-    /// Base 1 s, factor 2, cap 10 min, jitter 20 %.
+    /// Base 1 s, factor 2, cap 1 h, jitter 20 %.
     pub const DEFAULT: Self =
-        Self::Exponential { base: Duration::from_secs(1), factor: 2.0, cap: Duration::from_secs(600), jitter: 0.2 };
+        Self::Exponential { base: Duration::from_secs(1), factor: 2.0, cap: Duration::from_secs(3600), jitter: 0.2 };
 }
 
 impl Default for Backoff {

@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::NonExhaustive;
 use super::timestamp::{as_millis, as_optional_millis};
 
+/// The value of `max_attempts` that means no limit, for constants and calls.
+pub const UNLIMITED_ATTEMPTS: u32 = u32::MAX;
+
 /// The options that are stored with each task. The store and the worker enforce them.
 ///
 /// Start with [`Policy::DEFAULT`] and set its fields. In JSON, durations are milliseconds.
@@ -21,6 +24,10 @@ pub struct Policy {
     /// The maximum number of attempts, if there is a limit; at least 1.
     #[serde(deserialize_with = "Option::deserialize")]
     pub max_attempts: Option<u32>,
+    /// The task fails permanently when this many attempts have ended with the loss of their worker; at least 1. This does not apply
+    /// to a workflow.
+    #[serde(default = "default_max_crashes")]
+    pub max_crashes: u32,
     /// The time limit of one attempt, if there is one.
     #[serde(rename = "timeout_ms", with = "as_optional_millis", default)]
     #[cfg_attr(feature = "web", schema(value_type = Option<u64>))]
@@ -43,10 +50,15 @@ pub struct Policy {
     pub _non_exhaustive: NonExhaustive,
 }
 
+const fn default_max_crashes() -> u32 {
+    Policy::DEFAULT.max_crashes
+}
+
 impl Policy {
-    /// 5 attempts, no timeout, one hour of retention, dead letters kept, no time to live.
+    /// 30 attempts, 5 crashes, no timeout, one hour of retention, dead letters kept, no time to live.
     pub const DEFAULT: Self = Self {
-        max_attempts: Some(5),
+        max_attempts: Some(30),
+        max_crashes: 5,
         timeout: None,
         retention: Duration::from_secs(3600),
         ttl: None,
@@ -63,6 +75,12 @@ impl Policy {
     #[must_use]
     pub const fn for_workflow(self) -> Self {
         Self { max_attempts: None, timeout: None, workflow: true, ..self }
+    }
+
+    /// Converts the value of a `max_attempts` option to that of the field.
+    #[doc(hidden)]
+    pub const fn attempt_limit(attempts: u32) -> Option<u32> {
+        if attempts == UNLIMITED_ATTEMPTS { None } else { Some(attempts) }
     }
 
     /// Returns true if no retry may follow this attempt. The first attempt is 1.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
@@ -15,8 +16,12 @@ use super::policy::Policy;
 use super::progress::{LogLine, Progress};
 use super::status::Status;
 use super::stored_secrets::redacted_text;
+use super::task_error::TaskError;
 use super::timestamp::Timestamp;
 use super::worker::WorkerId;
+
+/// The text before the id in the message of [`ErrorKind::Superseded`].
+const SUPERSEDED_BY: &str = "superseded by task ";
 
 /// The kind of a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -53,10 +58,14 @@ pub enum ErrorKind {
     ///
     /// [secret]: https://docs.rs/dtq/latest/dtq/struct.Secret.html
     MissingKey,
+    /// The task was cancelled, because a later call with its unique key runs instead. See [`Record::superseded_by`].
+    Superseded,
+    /// The time to live ended. Only an `on_failure` task sees this kind.
+    Expired,
 }
 
 impl ErrorKind {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 15] = [
         Self::Error,
         Self::Permanent,
         Self::Panic,
@@ -70,6 +79,8 @@ impl ErrorKind {
         Self::Cancelled,
         Self::Blocked,
         Self::MissingKey,
+        Self::Superseded,
+        Self::Expired,
     ];
 
     /// Returns the name used in stores, JSON and logs.
@@ -88,7 +99,14 @@ impl ErrorKind {
             Self::Cancelled => "cancelled",
             Self::Blocked => "blocked",
             Self::MissingKey => "missing_key",
+            Self::Superseded => "superseded",
+            Self::Expired => "expired",
         }
+    }
+
+    /// Returns true for the kinds with which a task ends as `cancelled`.
+    pub const fn is_cancellation(self) -> bool {
+        matches!(self, Self::Cancelled | Self::Superseded)
     }
 
     /// Returns the kind with that name. Unknown names, which a newer version wrote, give [`ErrorKind::Error`].
@@ -123,25 +141,58 @@ impl FromStr for ErrorKind {
 }
 
 /// One failure in a task's record.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Clone, Serialize)]
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
 pub struct Failure {
     /// The kind.
     pub kind: ErrorKind,
     /// The error message, truncated to [`Failure::MAX_MESSAGE`] bytes.
     pub message: String,
-    #[doc(hidden)]
     #[serde(skip)]
-    pub _non_exhaustive: NonExhaustive,
+    original: Option<Arc<TaskError>>,
+}
+
+/// Compares the kind and the message.
+impl PartialEq for Failure {
+    fn eq(&self, other: &Self) -> bool {
+        self.kind == other.kind && self.message == other.message
+    }
+}
+
+impl Eq for Failure {}
+
+impl fmt::Debug for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Failure").field("kind", &self.kind).field("message", &self.message).finish_non_exhaustive()
+    }
 }
 
 impl Failure {
     /// The maximum length of a message in bytes. A truncated message ends with a mark.
     pub const MAX_MESSAGE: usize = 4096;
 
+    /// Returns the end of a task that another one has superseded. `lua/attempt.lua` writes the same on Redis.
+    #[doc(hidden)]
+    pub fn superseded(by: &TaskId) -> Self {
+        Self::new(ErrorKind::Superseded, format!("{SUPERSEDED_BY}{by}"))
+    }
+
     /// Creates a failure; a message that is too long is truncated.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: cut(message.into(), Self::MAX_MESSAGE), _non_exhaustive: NonExhaustive }
+        Self { kind, message: cut(message.into(), Self::MAX_MESSAGE), original: None }
+    }
+
+    #[doc(hidden)]
+    pub fn of_error(kind: ErrorKind, error: TaskError) -> Self {
+        let failure = Self::new(kind, error.to_string());
+        Self { original: Some(Arc::new(error)), ..failure }
+    }
+
+    /// Returns the error that the task function returned, with its type, its causes and its backtrace.
+    ///
+    /// Only middleware sees it. It is `None` in a stored record, and for a failure such as a panic or a timeout.
+    pub fn error(&self) -> Option<&TaskError> {
+        self.original.as_deref()
     }
 }
 
@@ -160,11 +211,11 @@ pub fn cut(mut text: String, limit: usize) -> String {
 }
 
 impl fmt::Display for Failure {
-    /// Writes the message, after its kind unless it is an ordinary error.
+    /// Writes the message, after its kind unless that would add nothing.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.kind, self.message.as_str()) {
             (kind, "") => f.write_str(kind.as_str()),
-            (ErrorKind::Error, message) => f.write_str(message),
+            (ErrorKind::Error | ErrorKind::Superseded, message) => f.write_str(message),
             (kind, message) => write!(f, "{kind}: {message}"),
         }
     }
@@ -226,7 +277,7 @@ pub struct Record {
     /// When a delayed, retrying or waiting task becomes ready, or when it expires, if that is earlier.
     pub due_at: Option<Timestamp>,
     /// What a waiting task waits for, as display text: the steps and signals of a [workflow], or the
-    /// earlier tasks of an ordered group. Empty if a workflow only waits for a time.
+    /// earlier tasks of its ordered group or unique key. Empty if a workflow only waits for a time.
     ///
     /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
     pub waits_for: Option<String>,
@@ -322,6 +373,18 @@ impl Record {
     /// The value of [`Record::waits_for`] for a task in an ordered group.
     #[doc(hidden)]
     pub const WAITS_FOR_GROUP: &'static str = "the earlier tasks of its group";
+
+    /// The value of [`Record::waits_for`] for a task whose call arrived during a run.
+    #[doc(hidden)]
+    pub const WAITS_FOR_KEY: &'static str = "the previous task with its unique key";
+
+    /// Returns the task that runs instead of this one, because it has a later call with the same unique key.
+    pub fn superseded_by(&self) -> Option<TaskId> {
+        let failure = self
+            .last_failure()
+            .filter(|failure| self.status == Status::Cancelled && failure.kind == ErrorKind::Superseded)?;
+        failure.message.strip_prefix(SUPERSEDED_BY)?.parse().ok()
+    }
 
     /// Returns the record of a queued task with default options and no arguments, as a test fixture.
     pub fn new(id: TaskId, task: impl Into<String>) -> Self {

@@ -17,7 +17,7 @@ pub enum Status {
     /// Failed, and its retry is not due yet.
     Retrying,
     /// Either a suspended [workflow] that is waiting for a step, a signal or a timer, or a task in an
-    /// ordered group that is waiting for earlier tasks to finish.
+    /// ordered group or with a unique key that is waiting for earlier tasks to finish.
     ///
     /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
     Waiting,

@@ -150,7 +150,12 @@ impl SubscriberDef {
             retry_to: None,
             max_attempts: u32::MAX,
             timeout: None,
-            backoff: Backoff::DEFAULT,
+            backoff: Backoff::Exponential {
+                base: Duration::from_secs(1),
+                factor: 2.0,
+                cap: Duration::from_secs(600),
+                jitter: 0.2,
+            },
             dead_letter: None,
             delayed_retry: None,
             ordered_by: None,

@@ -1,5 +1,7 @@
 //! Errors of task handlers, and whether they are retried.
 
+use std::any::{type_name, type_name_of_val};
+use std::backtrace::Backtrace;
 use std::error::Error as StdError;
 use std::fmt;
 use std::time::Duration;
@@ -56,28 +58,29 @@ pub enum Directive {
 ///     Ok(text.trim().parse::<u64>().permanent()?)
 /// }
 /// ```
-pub struct TaskError(Mark);
+pub struct TaskError(Box<Mark>);
 
 impl TaskError {
     /// Creates a retryable error. The task is retried after its backoff if it has attempts left. If the error or one of
     /// its causes is a [`ClassifiedError`], its retry behaviour applies instead.
     pub fn new(error: impl Into<BoxError>) -> Self {
-        Self::from_boxed(error.into())
+        Self::from_boxed(type_name_of_val(&error), error.into())
     }
 
     /// Creates a permanent error: the task fails at once, without a retry.
     pub fn permanent(error: impl Into<BoxError>) -> Self {
-        Self(Mark { directive: Directive::Permanent, source: error.into() })
+        Self::new(error).with(Directive::Permanent)
     }
 
     /// Creates a retryable error with its own delay, which replaces the backoff. The task must have attempts left.
     pub fn retry_after(delay: Duration, error: impl Into<BoxError>) -> Self {
-        Self(Mark { directive: Directive::RetryAfter(delay), source: error.into() })
+        Self::new(error).with(Directive::RetryAfter(delay))
     }
 
     /// Snoozes the task: it runs again after `delay`, without using up an attempt.
     pub fn snooze(delay: Duration) -> Self {
-        Self(Mark { directive: Directive::Snooze(delay), source: "snoozed".into() })
+        let source = Source::Boxed("snoozed".into(), Backtrace::disabled());
+        Self(Box::new(Mark { directive: Directive::Snooze(delay), type_name: type_name::<Self>(), source }))
     }
 
     /// Reports that an external service has rate-limited the task, for example with HTTP status 429.
@@ -86,13 +89,13 @@ impl TaskError {
     /// this applies to all tasks with its name in its queue. This task then runs again ahead of the others, without
     /// using up an attempt.
     pub fn rate_limited(delay: Duration, error: impl Into<BoxError>) -> Self {
-        Self(Mark { directive: Directive::RateLimited(delay.min(MAX_RATE_LIMITED)), source: error.into() })
+        Self::new(error).with(Directive::RateLimited(delay.min(MAX_RATE_LIMITED)))
     }
 
     /// Returns the same error as a permanent one.
     #[doc(hidden)]
     pub fn into_permanent(self) -> Self {
-        Self(Mark { directive: Directive::Permanent, ..self.0 })
+        self.with(Directive::Permanent)
     }
 
     /// Returns true if this error fails the task without a retry.
@@ -103,7 +106,7 @@ impl TaskError {
     /// Returns an error for a secret whose encryption key is missing.
     #[doc(hidden)]
     pub fn missing_key(message: String) -> Self {
-        Self(Mark { directive: Directive::MissingKey, source: message.into() })
+        Self::new(message).with(Directive::MissingKey)
     }
 
     #[doc(hidden)]
@@ -111,9 +114,47 @@ impl TaskError {
         self.0.directive
     }
 
-    fn from_boxed(source: BoxError) -> Self {
-        let outermost_mark = chain(&*source).find_map(|error| error.downcast_ref::<Mark>());
-        Self(Mark { directive: outermost_mark.map_or(Directive::Retry, |mark| mark.directive), source })
+    /// Returns the original error. Use its `downcast_ref` to get the concrete type, and its `source` for the causes.
+    pub fn get_ref(&self) -> &(dyn StdError + Send + Sync + 'static) {
+        self.0.source.error()
+    }
+
+    /// Returns the name of the original error's type, such as `std::io::error::Error` or `anyhow::Error`.
+    pub fn type_name(&self) -> &'static str {
+        self.0.type_name
+    }
+
+    /// Returns where the error became a `TaskError`: at its `?`, or when the task returned it. With the `anyhow` feature, an
+    /// `anyhow::Error` keeps its own backtrace.
+    ///
+    /// It is captured only if `RUST_BACKTRACE` or `RUST_LIB_BACKTRACE` is set, see [`Backtrace::capture`].
+    pub fn backtrace(&self) -> &Backtrace {
+        match &self.0.source {
+            Source::Boxed(_, backtrace) => backtrace,
+            #[cfg(feature = "anyhow")]
+            Source::Anyhow(error) => error.backtrace(),
+        }
+    }
+
+    fn with(mut self, directive: Directive) -> Self {
+        self.0.directive = directive;
+        self
+    }
+
+    fn from_boxed(type_name: &'static str, error: BoxError) -> Self {
+        match error.downcast::<ClassifiedError>() {
+            Ok(classified) => Self(classified.0),
+            Err(error) => Self::from_source(type_name, Source::Boxed(error, Backtrace::capture())),
+        }
+    }
+
+    fn from_source(type_name: &'static str, source: Source) -> Self {
+        let outermost_mark = chain(source.error()).find_map(|error| error.downcast_ref::<Mark>());
+        Self(Box::new(Mark {
+            directive: outermost_mark.map_or(Directive::Retry, |mark| mark.directive),
+            type_name,
+            source,
+        }))
     }
 }
 
@@ -130,7 +171,7 @@ impl fmt::Display for TaskError {
 }
 
 /// Formats an error and its causes. Some errors end with the text of their cause, which is then not repeated.
-pub(super) fn with_causes(error: &dyn StdError) -> String {
+pub fn with_causes(error: &dyn StdError) -> String {
     let mut text = error.to_string();
     // A mark has the text of the error before it.
     for cause in error.source().into_iter().flat_map(chain).filter(|cause| !cause.is::<Mark>()) {
@@ -151,7 +192,15 @@ impl fmt::Debug for TaskError {
 /// Converts every `std::error::Error`, boxed errors, strings and `anyhow::Error`.
 impl<E: Into<BoxError> + 'static> From<E> for TaskError {
     fn from(error: E) -> Self {
-        Self::from_boxed(error.into())
+        #[cfg(feature = "anyhow")]
+        let mut error = error;
+        // A box would hide its backtrace and the type of its error.
+        #[cfg(feature = "anyhow")]
+        if let Some(error) = <dyn std::any::Any>::downcast_mut::<anyhow::Error>(&mut error) {
+            let error = std::mem::replace(error, anyhow::Error::msg(""));
+            return Self::from_source(type_name::<E>(), Source::Anyhow(error));
+        }
+        Self::new(error)
     }
 }
 
@@ -171,27 +220,50 @@ impl From<TaskError> for anyhow::Error {
 /// the outermost one applies.
 ///
 /// [`Context`]: https://docs.rs/dtq/latest/dtq/struct.Context.html
-pub struct ClassifiedError(Mark);
+pub struct ClassifiedError(Box<Mark>);
 
 /// An error with its directive.
 ///
 /// It is the source of a [`ClassifiedError`] and has the same text. A transparent wrapper hides the type of the error that it
 /// wraps, but returns the source of that error, so only this type can always be found in a chain.
-#[derive(Debug)]
 struct Mark {
     directive: Directive,
-    source: BoxError,
+    type_name: &'static str,
+    source: Source,
+}
+
+enum Source {
+    Boxed(BoxError, Backtrace),
+    #[cfg(feature = "anyhow")]
+    Anyhow(anyhow::Error),
+}
+
+impl Source {
+    fn error(&self) -> &(dyn StdError + Send + Sync + 'static) {
+        match self {
+            Self::Boxed(error, _) => &**error,
+            #[cfg(feature = "anyhow")]
+            Self::Anyhow(error) => &**error,
+        }
+    }
+}
+
+/// Error reporters take the type of an error from this text.
+impl fmt::Debug for Mark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self.source.error(), f)
+    }
 }
 
 impl fmt::Display for Mark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.source, f)
+        fmt::Display::fmt(self.source.error(), f)
     }
 }
 
 impl StdError for Mark {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
-        self.source.source()
+        self.source.error().source()
     }
 }
 
@@ -209,14 +281,14 @@ impl fmt::Display for ClassifiedError {
 
 impl fmt::Debug for ClassifiedError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}: {:?}", self.0.directive, self.0.source)
+        write!(f, "{:?}: {:?}", self.0.directive, self.0)
     }
 }
 
 impl StdError for ClassifiedError {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
         // The default needs no mark.
-        if self.0.directive == Directive::Retry { self.0.source() } else { Some(&self.0) }
+        if self.0.directive == Directive::Retry { self.0.source() } else { Some(&*self.0) }
     }
 }
 
@@ -255,54 +327,21 @@ impl<T, E: Into<BoxError>> ResultExt<T> for Result<T, E> {
     }
 }
 
-/// Error types that a task may return. The compiler infers `M`, which selects the conversion.
+/// Error types that a task may return: [`TaskError`], and everything that converts into a [`BoxError`]. That includes the
+/// errors of anyhow, eyre and miette.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the error of a task",
     label = "not an error that a task can return",
     note = "implement `std::error::Error` for it (it must be Send + Sync + 'static), or return `dtq::TaskError`",
-    note = "a boxed error must be `Send + Sync`: `Box<dyn std::error::Error + Send + Sync>`",
-    note = "`anyhow::Error` requires dtq's `anyhow` feature"
+    note = "a boxed error must be `Send + Sync`: `Box<dyn std::error::Error + Send + Sync>`"
 )]
-pub trait IntoTaskError<M> {
+pub trait IntoTaskError {
     /// Converts the error into a [`TaskError`].
     fn into_task_error(self) -> TaskError;
 }
 
-/// Marker for any `std::error::Error`.
-#[derive(Debug)]
-pub struct ViaStdError;
-/// Marker for [`TaskError`] itself.
-#[derive(Debug)]
-pub struct ViaTaskError;
-/// Marker for [`BoxError`].
-#[derive(Debug)]
-pub struct ViaBoxError;
-/// Marker for `anyhow::Error`.
-#[cfg(feature = "anyhow")]
-#[derive(Debug)]
-pub struct ViaAnyhow;
-
 #[diagnostic::do_not_recommend]
-impl<E: StdError + Send + Sync + 'static> IntoTaskError<ViaStdError> for E {
-    fn into_task_error(self) -> TaskError {
-        self.into()
-    }
-}
-
-impl IntoTaskError<ViaTaskError> for TaskError {
-    fn into_task_error(self) -> TaskError {
-        self
-    }
-}
-
-impl IntoTaskError<ViaBoxError> for BoxError {
-    fn into_task_error(self) -> TaskError {
-        self.into()
-    }
-}
-
-#[cfg(feature = "anyhow")]
-impl IntoTaskError<ViaAnyhow> for anyhow::Error {
+impl<E: Into<TaskError>> IntoTaskError for E {
     fn into_task_error(self) -> TaskError {
         self.into()
     }

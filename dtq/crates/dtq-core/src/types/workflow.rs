@@ -27,9 +27,6 @@ pub struct WorkflowStep {
 pub enum StepKind {
     /// Its result.
     Run,
-    /// Only the reply to the call, because the task is detached. The step ends at once: as `succeeded` if the store accepts the
-    /// call, and as `failed` if another task holds its unique key.
-    Detach,
     /// The compensation of the [previous](WorkflowStep::previous) task. If that is a failed workflow, it is requeued and cancelled.
     /// The step never gets a new task, and ends as `cancelled` instead.
     Compensate,

@@ -24,7 +24,7 @@ The keys that encrypt secrets are read from DTQ_ENCRYPTION_KEYS.
 
 Exit codes:
   0    success
-  1    the store failed, or the requested item does not exist;
+  1    the store or a service failed, or the requested item does not exist;
        `doctor` or `tasks --check` found a problem;
        a confirmation was declined
   2    an option, a setting or a task is invalid, or a confirmation

@@ -25,6 +25,7 @@ fn flag(option: &'static NamedOption) -> Arg {
         ValueKind::Queue => flag.value_name("NAME"),
         ValueKind::Priority => flag.value_name("0..9").value_parser(str::parse::<u8>),
         ValueKind::Count => flag.value_name("N").value_parser(str::parse::<u32>),
+        ValueKind::Attempts => flag.value_name("N"),
         ValueKind::Duration => flag.value_name("DURATION"),
         ValueKind::Time => flag.value_name("TIME"),
         ValueKind::Boolean => flag.value_name("BOOL").value_parser(clap::value_parser!(bool)),
@@ -42,6 +43,10 @@ fn value(&NamedOption { name, kind, .. }: &NamedOption, matches: &ArgMatches) ->
     Some(match kind {
         ValueKind::Priority => Value::from(*matches.get_one::<u8>(name)?),
         ValueKind::Count => Value::from(*matches.get_one::<u32>(name)?),
+        ValueKind::Attempts => {
+            let text = matches.get_one::<String>(name)?;
+            text.parse::<u32>().map_or_else(|_| text.as_str().into(), Value::from)
+        }
         ValueKind::Boolean => Value::from(*matches.get_one::<bool>(name)?),
         ValueKind::Pairs => matches.get_many::<(String, String)>(name)?.cloned().collect(),
         ValueKind::Queue | ValueKind::Duration | ValueKind::Time | ValueKind::Key | ValueKind::Mode => {

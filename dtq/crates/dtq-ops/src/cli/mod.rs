@@ -9,7 +9,9 @@ mod filter;
 #[cfg(feature = "simulation")]
 mod in_process;
 mod log_escaping;
+mod mounted;
 mod output;
+mod own_flags;
 mod progress;
 mod ready_file;
 mod session;
@@ -23,7 +25,9 @@ mod worker;
 use std::process::ExitCode;
 
 use args::{Command, ProgramArgs, StoreArgs, ToolArgs, WorkerArgs, parse_as};
+use clap::{ArgMatches, Args, FromArgMatches};
 use commands::StoreCommand;
+use commands::completions::named;
 use dtq_core::internal::{boxed_local, suggest};
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::client::Client;
@@ -34,7 +38,10 @@ use dtq_runtime::worker::app::App;
 use error::{CliError, CliResult};
 #[cfg(feature = "simulation")]
 pub use in_process::run_command;
+pub use mounted::Cli;
 use output::{Output, note};
+pub use own_flags::NoFlags;
+use own_flags::OwnFlags;
 use session::Session;
 use set_up::SetUpFn;
 pub use set_up::{SetUp, setup_result};
@@ -50,14 +57,39 @@ pub const DEFAULT_CONNECT: Connect = Client::connect;
 
 /// Runs a program with `#[dtq::main]`: parses the command line, reads the settings, and runs the worker or another
 /// command. `version` is that of the program's package.
-pub fn main(
-    program: &'static str,
+pub fn main<F: own_flags::ProgramFlags>(
+    name: &'static str,
     version: Option<&str>,
     connect: Connect,
-    set_up: impl for<'a> FnOnce(&'a mut App) -> SetUp<'a>,
+    set_up: impl for<'a> FnOnce(&'a mut App, F) -> SetUp<'a>,
 ) -> ExitCode {
     log_escaping::escape_panics();
-    finish(program, run_program(program, version, connect, Box::new(set_up)))
+    let ended = parse_with(name, OwnFlags(F::augment_args)).and_then(|(command_line, args, own)| {
+        let program = Program { name, version, connect, command_line: Some(command_line) };
+        run_program(
+            program,
+            args,
+            Box::new(|app| set_up(app, F::from_arg_matches(&own).unwrap_or_else(|error| error.exit()))),
+        )
+    });
+    finish(name, ended)
+}
+
+/// Parses the arguments of the process. Returns the definition of its command line, the arguments of dtq, and those of the program.
+fn parse_with(name: &'static str, flags: OwnFlags) -> CliResult<(clap::Command, ProgramArgs, ArgMatches)> {
+    let mut command_line = flags.add_to(named::<ProgramArgs>(name))?;
+    let matches = command_line.get_matches_mut();
+    let args = ProgramArgs::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    Ok((command_line, args, flags.find(&matches).unwrap_or_else(|error| error.exit()).clone()))
+}
+
+/// A program with tasks.
+struct Program<'a> {
+    name: &'static str,
+    version: Option<&'a str>,
+    connect: Connect,
+    /// `None` if dtq is only one of its subcommands.
+    command_line: Option<clap::Command>,
 }
 
 /// Runs the command `dtq`.
@@ -75,16 +107,14 @@ fn finish(program: &str, ended: CliResult<ExitCode>) -> ExitCode {
     })
 }
 
-fn run_program(
-    program: &'static str,
-    version: Option<&str>,
-    connect: Connect,
-    set_up: SetUpFn<'_>,
-) -> CliResult<ExitCode> {
-    let args: ProgramArgs = parse_as(program);
+fn run_program(program: Program<'_>, args: ProgramArgs, set_up: SetUpFn<'_>) -> CliResult<ExitCode> {
+    let Program { name: program, version, connect, command_line } = program;
     let store = StoreSettings::read(&args.store, connect);
     match args.command.unwrap_or_else(|| Command::Worker(WorkerArgs::default())) {
-        Command::Completions(completions) => completions.run::<ProgramArgs>(program)?,
+        Command::Completions(completions) => {
+            let missing = || CliError::usage("a subcommand has no completions of its own");
+            completions.run(command_line.ok_or_else(missing)?, program)?;
+        }
         Command::Worker(flags) => {
             let store = store?;
             let mut settings = Settings::read(&store.sources, flags.or(args.worker)).map_err(CliError::usage)?;
@@ -137,7 +167,7 @@ fn run_tool(name: &'static str, args: ToolArgs) -> CliResult<ExitCode> {
     match args.command {
         Command::Worker(_) => return Err(without_tasks("worker")),
         Command::Tasks(_) => return Err(without_tasks("tasks")),
-        Command::Completions(completions) => completions.run::<ToolArgs>(name)?,
+        Command::Completions(completions) => completions.run(named::<ToolArgs>(name), name)?,
         Command::Serve(flags) => {
             serve(name, &StoreSettings::read(&args.store, Client::connect)?, flags.listen, flags.label)?;
         }

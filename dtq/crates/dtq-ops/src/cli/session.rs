@@ -78,21 +78,26 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the task with an idempotency key, among the tasks of these queues and with this name. Without queues, it
-    /// searches all of them. A key that does not select exactly one task is an error.
-    pub(super) async fn id_by_key(&self, key: &str, queues: &[QueueName], task: Option<&str>) -> CliResult<TaskId> {
+    /// Returns the tasks with a key, newest first, among the tasks of these queues and with this name. Without queues, it
+    /// searches all of them. A key that does not select exactly one task name and queue is an error.
+    pub(super) async fn ids_by_key(
+        &self,
+        key: &str,
+        queues: &[QueueName],
+        task: Option<&str>,
+    ) -> CliResult<Vec<TaskId>> {
         self.check_queues_exist(queues).await?;
         let names_by_id = find_by_key(&self.client, queues, key, task).await?;
 
         if names_by_id.len() > 1 {
-            let tasks: Vec<_> = names_by_id.iter().map(|(id, name)| format!("{id} ({name})")).collect();
+            let tasks: Vec<_> =
+                names_by_id.iter().flat_map(|(ids, name)| ids.iter().map(move |id| format!("{id} ({name})"))).collect();
             let tasks = tasks.join(", ");
             return Err(CliError::usage(format!("several tasks have the key {key:?}: {tasks}; add --task or --queue")));
         }
         names_by_id.into_keys().next().ok_or_else(|| {
             CliError::failure(format!(
-                "no matching task has the idempotency key {key:?}: it was never used, or has expired; tasks cannot be found by a \
-                 unique key, so use `list --task NAME` for those"
+                "no matching task has the key {key:?}: it was never used, has expired, or is the unique key of a finished task"
             ))
         })
     }

@@ -1,11 +1,12 @@
 //! The set-up function under `#[dtq::main]`.
 
 use std::any::Any;
+use std::error::Error;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use dtq_core::types::task_error::{BoxError, IntoTaskError};
+use dtq_core::types::task_error::{BoxError, IntoTaskError, TaskError, with_causes};
 use dtq_runtime::worker::app::App;
 use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, dispatcher};
@@ -47,7 +48,7 @@ async fn warn_if_long(mut set_up: SetUp<'_>) -> Result<SetUpValue, BoxError> {
     tracing::warn!(
         after = ?SLOW_SET_UP,
         "the set-up function is still running, and the worker starts when it returns. Do not wait for results there, and \
-         use `tokio::spawn` for long-running work"
+         use `App::service` for long-running work"
     );
     set_up.await
 }
@@ -64,7 +65,7 @@ pub fn setup_result<R: SetUpResult<M>, M>(returned: R) -> Result<SetUpValue, Box
 #[diagnostic::on_unimplemented(
     message = "a set-up function cannot return `{Self}`",
     label = "not a valid return type for a set-up function",
-    note = "return `()` or `Result<T, E>`, where `E` is any error that a task may return, such as `anyhow::Error`"
+    note = "return `()` or `Result<T, E>`, where `E` is an error such as `Box<dyn std::error::Error>` or `anyhow::Error`"
 )]
 pub trait SetUpResult<M> {
     /// Converts the value into a `Result` with boxed types.
@@ -84,11 +85,16 @@ impl SetUpResult<Infallible> for () {
     }
 }
 
-impl<T: 'static, E: IntoTaskError<M>, M> SetUpResult<M> for Result<T, E> {
+#[diagnostic::do_not_recommend]
+impl<T: 'static, E: IntoTaskError> SetUpResult<TaskError> for Result<T, E> {
     fn into_result(self) -> Result<SetUpValue, BoxError> {
-        match self {
-            Ok(kept) => Ok(Box::new(kept)),
-            Err(error) => Err(error.into_task_error().to_string().into()),
-        }
+        Ok(Box::new(self.map_err(|error| error.into_task_error().to_string())?))
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<T: 'static> SetUpResult<BoxError> for Result<T, Box<dyn Error>> {
+    fn into_result(self) -> Result<SetUpValue, BoxError> {
+        Ok(Box::new(self.map_err(|error| with_causes(&*error))?))
     }
 }

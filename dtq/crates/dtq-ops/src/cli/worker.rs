@@ -92,9 +92,12 @@ fn work(
     Ok(ExitCode::from(code))
 }
 
-/// Runs the worker until a signal arrives, and returns the exit code.
+/// Runs the worker until a signal arrives or a service fails, and returns the exit code.
 async fn run_until_signal(running: RunningWorker, mut signals: Signals) -> u8 {
-    signals.next().await;
+    tokio::select! {
+        () = signals.next() => {}
+        () = running.service_failed() => {}
+    }
     systemd::stopping();
     let second = async {
         // A signal to a process and its group arrives twice and must count once.
@@ -104,6 +107,7 @@ async fn run_until_signal(running: RunningWorker, mut signals: Signals) -> u8 {
     };
     tokio::select! {
         stopped = boxed(running.stop()) => match stopped {
+            ShutdownReport { service_failed: true, .. } => exit::FAILURE,
             ShutdownReport { drained: true, .. } => 0,
             ShutdownReport { drained: false, .. } => exit::NOT_DRAINED,
         },

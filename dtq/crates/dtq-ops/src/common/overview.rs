@@ -59,6 +59,8 @@ pub(crate) struct QueueState {
     pub(crate) limits: QueueLimits,
     /// How long the oldest ready task has waited; `None` if no task is ready.
     pub(crate) oldest: Option<Duration>,
+    /// For how long the task that has been failing longest has done so.
+    pub(crate) failing_for: Option<Duration>,
     /// The time until a task or a schedule is due.
     #[cfg_attr(not(feature = "web"), expect(dead_code))]
     pub(crate) next_due: Option<Duration>,
@@ -130,7 +132,7 @@ impl Overview {
                 .await
                 .or_else(|error| if error.is_transient() { Err(error) } else { Ok(Vec::new()) })
         };
-        let (QueueStatus { stats, oldest_ready, next_due }, limits, minutes, schedules) =
+        let (QueueStatus { stats, oldest_ready, failing_since, next_due }, limits, minutes, schedules) =
             tokio::try_join!(client.store().queue_status(name), queue.limits(), minutes, queue.schedules())?;
         let oldest = oldest_ready.map(|at| self.now().since(at));
         let unknown = unknown_tasks::find(client, name, &stats, &self.workers, self.sample_size).await?;
@@ -140,6 +142,7 @@ impl Overview {
             stats,
             limits,
             oldest,
+            failing_for: failing_since.map(|since| self.now().since(since)),
             next_due,
             minutes,
             schedules,

@@ -16,18 +16,18 @@ pub(crate) async fn queues_or_all(client: &Client, queues: &[QueueName]) -> Resu
     if queues.is_empty() { client.queues().await } else { Ok(queues.to_vec()) }
 }
 
-/// Returns the tasks with an idempotency key, each with the task name under which it has the key.
+/// Returns the tasks with a key, newest first, in one list for each queue and task name.
 pub(crate) async fn find_by_key(
     client: &Client,
     queues: &[QueueName],
     key: &str,
     task: Option<&str>,
-) -> Result<BTreeMap<TaskId, String>, StoreError> {
+) -> Result<BTreeMap<Vec<TaskId>, String>, StoreError> {
     let queues = queues_or_all(client, queues).await?;
     let mut names_by_id = BTreeMap::new();
     for found in read_each(&queues, |queue| client.store().find_by_key(queue, key)).await {
-        let selected = found?.into_iter().filter(|(name, _)| task.is_none_or(|task| task == name));
-        names_by_id.extend(selected.map(|(name, id)| (id, name)));
+        let selected = found?.by_name().into_iter().filter(|(name, _)| task.is_none_or(|task| task == name));
+        names_by_id.extend(selected.map(|(name, ids)| (ids, name)));
     }
     Ok(names_by_id)
 }

@@ -1,5 +1,6 @@
 //! The report of `doctor`: all problems with their remedies, and what is in order.
 
+use super::recovery;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -119,6 +120,7 @@ async fn check_all(
         .filter(|queue| findings.iter().all(|finding| finding.queue.as_ref() != Some(&queue.name)))
         .count();
     results.extend((healthy > 0).then(|| CheckResult::ok("queues", format!("{healthy} healthy"))));
+    results.extend(recovery::find(client, &overview).await.into_iter().map(|text| CheckResult::ok("tasks", text)));
     results.extend(registry.and_then(|registry| undeployed(registry, workers)));
     Ok(results)
 }
@@ -129,7 +131,7 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
         Kind::Unavailable | Kind::Unreadable | Kind::Memory => "store",
         Kind::Settings => "settings",
         Kind::NoWorker | Kind::Failing | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => "queues",
-        Kind::FailingTask | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
+        Kind::FailingTask | Kind::FailingForLong | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
         Kind::HeldGroup => "groups",
         Kind::MissingKey => "secrets",
         Kind::BlockedWorkflow | Kind::UnreadableSignal | Kind::StuckWorkflow => "workflows",

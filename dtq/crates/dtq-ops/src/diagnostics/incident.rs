@@ -12,9 +12,11 @@ use dtq_core::types::{
 use dtq_runtime::admin::ErrorGroup;
 use dtq_runtime::client::{Client, Queue};
 
+use super::change::{self, Change};
+use super::recovery::has_recovered;
 use super::workflows::FailedWorkflows;
 use crate::common::overview::{Overview, QueueState};
-use crate::text::phrases::{count, duration, percent};
+use crate::text::phrases::{count, percent};
 
 /// A queue fails if, within `WINDOW`, `MIN_FAILURES` attempts and `MIN_FAILURE_PERCENT` percent of all attempts fail.
 const WINDOW: Duration = Duration::from_secs(5 * 60);
@@ -24,11 +26,8 @@ pub(super) const MIN_FAILURE_PERCENT: u64 = 20;
 /// So many successes end an incident early, after a whole minute with few failures.
 const MIN_RECOVERY_SUCCESSES: u64 = 10;
 
-/// A time without failures that does not end an incident.
+/// A longer time with few failures ends an incident.
 const MAX_GAP: Duration = Duration::from_secs(3 * 60);
-
-/// How long before the start a change counts as a possible cause.
-const CHANGE_WINDOW: Duration = Duration::from_secs(15 * 60);
 
 /// How much later than its end an attempt may be counted.
 const MAX_COUNT_DELAY: Duration = Duration::from_secs(15);
@@ -39,12 +38,16 @@ pub(super) const MAX_SCAN: usize = 200;
 /// The number of retries that are read. They are fewer, because Redis reads them with their payloads.
 const MAX_RETRIES_SCANNED: usize = 25;
 
+/// The number of latest failures whose records are read, to find out which version they ran on.
+const EXAMPLES: usize = 8;
+
 /// A time in which many attempts of a queue failed.
 #[derive(Debug, Clone)]
 pub(crate) struct Incident {
     pub(crate) start: Timestamp,
     /// `None` while it lasts.
     pub(crate) end: Option<Timestamp>,
+    pub(super) last_failure: Option<Timestamp>,
     /// The number of failed attempts.
     pub(super) failures: u64,
     /// The number of dead letters since the start.
@@ -77,32 +80,10 @@ pub(crate) struct Cause {
     pub(crate) tasks: String,
     /// The latest of them.
     pub(crate) latest: TaskId,
+    /// Some of the latest, and the earliest.
+    pub(super) examples: Vec<TaskId>,
     /// A kind of error that most of the failed tasks have, such as `94 % timeouts`.
     pub(super) main_kind: Option<String>,
-}
-
-/// A new version or a manual action.
-#[derive(Debug, Clone)]
-pub(crate) struct Change {
-    at: Timestamp,
-    /// Such as `version 1.8.0`.
-    pub(crate) subject: String,
-    /// Such as `started on 6 workers`.
-    pub(crate) predicate: String,
-    #[cfg_attr(not(feature = "web"), allow(dead_code, reason = "only the dashboard shows it"))]
-    pub(crate) is_version: bool,
-    /// True for a version that has followed another one.
-    pub(super) can_roll_back: bool,
-}
-
-impl Change {
-    /// Formats the time from the change to the start of an incident, such as `2 min after`.
-    pub(crate) fn distance(&self, start: Timestamp) -> String {
-        match start.since(self.at) {
-            time if time.as_secs() < 60 => "right after".into(),
-            time => format!("{} after", duration(time)),
-        }
-    }
 }
 
 /// A task whose last attempt failed: its id, its name and the error.
@@ -116,8 +97,10 @@ pub(super) async fn find(
     failed_workflows: &[FailedWorkflows],
 ) -> Result<Option<Incident>, StoreError> {
     let queue = client.queue(&state.name);
-    let Some(period) = latest_period(&queue, state).await? else { return Ok(None) };
-    let Period { start, end, is_ongoing, counts, .. } = extend_start(&queue, period).await?;
+    let deployments = Vec::from_iter(overview.versions.iter().map(|version| version.since));
+    let Some(period) = latest_period(&queue, state, &deployments).await? else { return Ok(None) };
+    let Period { start, end, is_ongoing, counts, .. } = extend_start(&queue, period, &deployments).await?;
+    let is_ongoing = is_ongoing && !is_repaired(&queue, overview.now()).await?;
     let from = start.minus(MAX_COUNT_DELAY);
     let mut letters = queue.dead_letters().newest_first().list(MAX_SCAN).await?;
     letters.retain(|letter| letter.finished_at >= Some(from));
@@ -135,11 +118,30 @@ pub(super) async fn find(
     let blocked = failed.iter().filter(|(.., failure)| failure.kind == ErrorKind::Blocked).count();
     let is_blocked_workflows = 2 * blocked > failed.len();
     let cause = cause(&failed).or_else(|| workflows.as_ref().map(FailedWorkflows::cause));
-    let change = last_change(&queue, overview, start).await?;
-    let end = Some(end).filter(|_| !is_ongoing);
+    let change = change::find(client, overview, state, start, cause.as_ref()).await?;
+    let end = Some(end.min(overview.now())).filter(|_| !is_ongoing);
     let age = overview.now().since(from);
     let failures = counts.failures();
-    Ok(Some(Incident { start, end, failures, dead_letters, age, cause, workflows, is_blocked_workflows, change }))
+    Ok(Some(Incident {
+        start,
+        end,
+        last_failure: counts.last_failure,
+        failures,
+        dead_letters,
+        age,
+        cause,
+        workflows,
+        is_blocked_workflows,
+        change,
+    }))
+}
+
+/// Returns true if tasks have failed often, and all of those have recovered.
+async fn is_repaired(queue: &Queue, now: Timestamp) -> Result<bool, StoreError> {
+    let (_, mut tasks) = queue.task_counts().await?;
+    let often = tasks.values().map(AttemptCounts::failures).max().unwrap_or(0).clamp(1, MIN_FAILURES);
+    tasks.retain(|_, counts| counts.failures() >= often);
+    Ok(!tasks.is_empty() && tasks.values().all(|counts| has_recovered(counts, now)))
 }
 
 /// Returns the number of dead letters since an instant, without reading them. It is an estimate if there are many older ones.
@@ -182,36 +184,40 @@ struct Period {
 }
 
 impl Period {
-    fn latest(points: &[SeriesPoint], span: SeriesSpan) -> Option<Self> {
-        let (first, last) = latest_run(points, span.step())?.into_inner();
+    fn latest(points: &[SeriesPoint], span: SeriesSpan, deployments: &[Timestamp]) -> Option<Self> {
+        let (first, last) = latest_run(points, span.step(), deployments)?.into_inner();
         let later = &points[last + 1..];
-        let has_recovered =
+        let has_ended =
             later.len() > 1 && later.iter().map(|point| point.counts.succeeded).sum::<u64>() >= MIN_RECOVERY_SUCCESSES;
         Some(Self {
             span,
             start: points[first].at,
             end: points[last].at.plus(span.step()),
-            is_ongoing: span == SeriesSpan::Hour && last + steps(WINDOW, span.step()) >= points.len() && !has_recovered,
+            is_ongoing: span == SeriesSpan::Hour && last + steps(WINDOW, span.step()) >= points.len() && !has_ended,
             may_start_earlier: first <= steps(MAX_GAP, span.step()),
             counts: points[first..=last].iter().map(|point| &point.counts).sum(),
         })
     }
 }
 
-async fn latest_period(queue: &Queue, state: &QueueState) -> Result<Option<Period>, StoreError> {
-    let recent = Period::latest(&state.minutes, SeriesSpan::Hour);
+async fn latest_period(
+    queue: &Queue,
+    state: &QueueState,
+    deployments: &[Timestamp],
+) -> Result<Option<Period>, StoreError> {
+    let recent = Period::latest(&state.minutes, SeriesSpan::Hour, deployments);
     if recent.is_some() || state.stats.dead_letters == 0 {
         return Ok(recent);
     }
-    Ok(Period::latest(&queue.series(SeriesSpan::EightHours).await?, SeriesSpan::EightHours))
+    Ok(Period::latest(&queue.series(SeriesSpan::EightHours).await?, SeriesSpan::EightHours, deployments))
 }
 
 /// Reads longer series until one contains the start.
-async fn extend_start(queue: &Queue, mut period: Period) -> Result<Period, StoreError> {
+async fn extend_start(queue: &Queue, mut period: Period, deployments: &[Timestamp]) -> Result<Period, StoreError> {
     for span in SeriesSpan::ALL {
         if span > period.span && period.may_start_earlier {
             // Sums over longer steps can hide a short period, and show another one.
-            let longer = Period::latest(&queue.series(span).await?, span);
+            let longer = Period::latest(&queue.series(span).await?, span, deployments);
             let Some(longer) = longer.filter(|longer| (longer.start..=longer.end).contains(&period.start)) else {
                 break;
             };
@@ -226,7 +232,7 @@ fn steps(time: Duration, step: Duration) -> usize {
 }
 
 /// Returns the first and the last point of the latest incident.
-fn latest_run(points: &[SeriesPoint], step: Duration) -> Option<RangeInclusive<usize>> {
+fn latest_run(points: &[SeriesPoint], step: Duration, deployments: &[Timestamp]) -> Option<RangeInclusive<usize>> {
     let have_failures = |points: &[SeriesPoint], at_least: u64| {
         let failures = points.iter().map(|point| point.counts.failures()).sum();
         failures >= at_least
@@ -235,12 +241,23 @@ fn latest_run(points: &[SeriesPoint], step: Duration) -> Option<RangeInclusive<u
     let is_failing = |at: &usize| have_failures(&points[*at..=*at], 1);
     let width = steps(WINDOW, step).max(1);
     let window = points.windows(width).rposition(|window| have_failures(window, MIN_FAILURES))?;
-    let mut first = (window..window + width).find(is_failing)?;
     let last = (window..window + width).rfind(is_failing)?;
-    while let Some(earlier) = (first.saturating_sub(steps(MAX_GAP, step) + 1)..first).find(is_failing) {
+    let mut first = last;
+    while let Some(earlier) = (first.saturating_sub(steps(MAX_GAP, step) + 1)..first).rfind(is_failing)
+        && !are_separate(&points[earlier..=first], step, deployments)
+    {
         first = earlier;
     }
     Some(first..=last)
+}
+
+/// Returns true if the first and the last point belong to different incidents, because a version started or the queue worked in between.
+fn are_separate(points: &[SeriesPoint], step: Duration, deployments: &[Timestamp]) -> bool {
+    let [earlier, gap @ .., later] = points else { return false };
+    let between = earlier.counts.last_failure.unwrap_or(earlier.at)..later.at.plus(step);
+    let counts: AttemptCounts = gap.iter().map(|point| &point.counts).sum();
+    let has_worked = gap.len() > 1 && counts.failures() == 0 && counts.succeeded >= MIN_RECOVERY_SUCCESSES;
+    has_worked || !gap.is_empty() && deployments.iter().any(|at| between.contains(at))
 }
 
 /// Returns the most frequent error. `failed` has the latest task first.
@@ -249,13 +266,14 @@ fn cause(failed: &[FailedTask]) -> Option<Cause> {
     let (error, with_error) = *by_frequency(&errors).first()?;
     let mut alike = failed.iter().zip(&errors).filter(|(_, its)| *its == error).map(|(task, _)| task).peekable();
     let latest = alike.peek()?.0.clone();
+    let examples = alike.clone().take(EXAMPLES).chain(alike.clone().last()).map(|(id, ..)| id.clone()).collect();
     let names = by_frequency(alike.map(|(_, name, _)| name));
     let tasks = describe_tasks(&names, failed.len());
     let kinds = by_frequency(failed.iter().filter_map(|(.., failure)| plural(failure.kind)));
     let kinds = kinds.into_iter().chain([("with the same error", with_error)]);
     let mut shares = kinds.map(|(kind, tasks)| (kind, percent(tasks, failed.len() as u64)));
     let main_kind = shares.find(|(_, share)| *share > 50).map(|(kind, share)| format!("{share}% {kind}"));
-    Some(Cause { error: error.clone(), tasks, latest, main_kind })
+    Some(Cause { error: error.clone(), tasks, latest, examples, main_kind })
 }
 
 /// Formats the three most frequent task names with their counts, and says when they come from a sample.
@@ -288,32 +306,6 @@ fn plural(kind: ErrorKind) -> Option<&'static str> {
     }
 }
 
-async fn last_change(queue: &Queue, overview: &Overview, start: Timestamp) -> Result<Option<Change>, StoreError> {
-    let actions = queue.audit(None, MAX_SCAN).await?.into_iter().map(|entry| Change {
-        at: entry.at,
-        subject: format!("the action “{}”", entry.action.as_str().replace('_', " ")),
-        predicate: format!("by {}", entry.actor.name),
-        is_version: false,
-        can_roll_back: false,
-    });
-    let versions = overview.versions.iter().map(|version| Change {
-        at: version.since,
-        subject: format!("version {}", version.name),
-        predicate: match overview.workers.iter().filter(|worker| worker.version == version.name).count() {
-            0 => "started (it is no longer running)".into(),
-            workers => format!("started on {}", count(workers as u64, "worker")),
-        },
-        is_version: true,
-        can_roll_back: overview.versions.iter().any(|other| other.since <= version.since && other.name != version.name),
-    });
-    // The start is rounded down to a step of its span. A version within that step may be the cause, while a manual action
-    // there is more likely a response.
-    let step = span_since(start, overview.now()).step();
-    let before =
-        actions.filter(|change| change.at < start).chain(versions.filter(|change| change.at < start.plus(step)));
-    Ok(before.filter(|change| start.since(change.at) <= CHANGE_WINDOW).max_by_key(|change| change.at))
-}
-
 /// Returns the shortest span that contains an instant.
 pub(crate) fn span_since(at: Timestamp, now: Timestamp) -> SeriesSpan {
     SeriesSpan::ALL
@@ -335,7 +327,7 @@ mod tests {
             let counts = AttemptCounts { retried, succeeded: 10 - retried, ..AttemptCounts::default() };
             SeriesPoint { at: Timestamp::default(), counts, sample: None, _non_exhaustive: NonExhaustive }
         };
-        latest_run(&minutes.bytes().map(point).collect::<Vec<_>>(), SeriesSpan::Hour.step())
+        latest_run(&minutes.bytes().map(point).collect::<Vec<_>>(), SeriesSpan::Hour.step(), &[])
     }
 
     #[test]
@@ -361,8 +353,9 @@ mod tests {
     }
 
     #[test]
-    fn three_good_minutes_do_not_end_an_incident_and_four_do() {
-        assert_eq!(run("0990009999"), Some(1..=9));
-        assert_eq!(run("09900009999"), Some(7..=10));
+    fn two_minutes_without_failures_end_an_incident_and_so_do_four_with_few() {
+        assert_eq!([run("09909999"), run("099009999")], [Some(1..=7), Some(5..=8)]);
+        assert_eq!(run("0991119999"), Some(1..=9));
+        assert_eq!(run("09911119999"), Some(7..=10));
     }
 }

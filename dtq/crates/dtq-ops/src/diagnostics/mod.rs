@@ -1,12 +1,14 @@
 //! Finds the problems of a store, its queues and its workers. `doctor` and the dashboard show the same ones.
 //! docs/operations/runbook.md has a section for each kind.
 
+mod change;
 pub(crate) mod doctor;
 pub(crate) mod incident;
 #[cfg(feature = "cli")]
 pub(crate) mod incompatible_tasks;
 mod outbox;
 mod queues;
+pub(crate) mod recovery;
 mod store;
 mod workers;
 pub(crate) mod workflows;
@@ -56,6 +58,7 @@ pub(crate) enum Kind {
     /// A queue failed earlier, and dead letters are left.
     Failed,
     UnknownTask,
+    FailingForLong,
     StuckWorkflow,
     BlockedWorker,
     LongRunning,
@@ -161,7 +164,7 @@ impl Finding {
             Kind::Stalled => "check the logs of the idle workers for store errors, then restart them".into(),
             Kind::Failing => {
                 let change = self.incident.as_ref().and_then(|incident| incident.change.as_ref());
-                let suspect = change.filter(|change| change.can_roll_back);
+                let suspect = change.filter(|change| change.is_version);
                 let roll_back = suspect.map(|version| format!("roll back {} or ", version.subject)).unwrap_or_default();
                 let requeue = match workflows {
                     Some(command) => format!(" and requeue the workflows: {command}"),
@@ -172,8 +175,11 @@ impl Finding {
             }
             Kind::FailingTask => match workflows {
                 Some(command) => format!("fix the task, then requeue the workflows: {command}"),
-                None => "fix the task, then requeue its dead letters".into(),
-            },
+                None => "fix the task, then requeue its dead letters if it has any".into(),
+},
+Kind::FailingForLong => format!(
+"`{program} list --queue {queue} --status retrying` shows the errors; once the cause is fixed, wait for the next \
+                 retry, or run `{program} run-now --queue {queue} --status retrying`"),
             Kind::BlockedWorkflow => format!(
                 "deploy a version that passes `tasks --check`, then run `{program} run-now --queue {queue} --error-kind blocked`; \
                  to abandon a workflow, use a command such as `{program} cancel --force {id}`"
@@ -195,7 +201,7 @@ impl Finding {
             Kind::Paused => format!("{program} queue resume {queue}"),
             Kind::Stopped => match &self.task {
                 Some(task) => format!("{program} queue limits {queue} --task-concurrency {task}=declared"),
-                None => format!("{program} queue limits {queue} --concurrency N"),
+                None => format!("{program} queue limits {queue} --concurrency declared"),
             },
             Kind::Failed => {
                 let since = self.incident.as_ref().map(Incident::dead_letters_since).unwrap_or_default();
@@ -209,7 +215,7 @@ impl Finding {
                  `aliases`; to abandon a task, run `{program} cancel --force ID` (for a workflow, cancel its steps first)"
             ),
             Kind::StuckWorkflow => {
-                "fix the workflow's code; workers retry at least every ten minutes, and nothing is lost".into()
+                "fix the workflow's code; workers keep retrying, and nothing is lost".into()
             }
             Kind::BlockedWorker => {
                 "restart the worker, and add timeouts to the blocking calls in the task functions that its \

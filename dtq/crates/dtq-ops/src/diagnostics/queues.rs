@@ -11,6 +11,7 @@ use dtq_runtime::client::Client;
 use dtq_runtime::secret::MISSING_KEY_DELAY;
 
 use super::incident::{self, Cause, Incident, MIN_FAILURE_PERCENT, MIN_FAILURES};
+use super::recovery::{has_recovered, last_failure};
 use super::workflows::{self, FailedWorkflows};
 use super::{Finding, Kind};
 use crate::common::overview::{Overview, QueueState};
@@ -18,6 +19,9 @@ use crate::text::phrases::{count, count_are, duration, minute, number, percent};
 
 /// Shorter waits and attempts are never reported.
 const MIN_REPORTED_WAIT: Duration = Duration::from_secs(60);
+
+/// A single task is reported when it has been failing for this long.
+const LONG_FAILURE: Duration = Duration::from_secs(3600);
 
 /// The number of minutes that the checks examine.
 const RECENT_MINUTES: usize = 5;
@@ -60,6 +64,9 @@ pub(super) async fn find(
     found.extend(workflows::blocked(queue));
     found.extend(workflows::unreadable_signals(client, overview, queue).await?);
     found.extend(workflows::stuck(queue));
+    if found.is_empty() {
+        found.extend(failing_for_long(queue));
+    }
     found.extend(long_running(client, overview, queue).await?);
     found.extend(late_schedules(queue, now));
     Ok(found.into_iter().map(|finding| finding.in_queue(&queue.name)).collect())
@@ -97,7 +104,13 @@ async fn missing_key(client: &Client, overview: &Overview, queue: &QueueState) -
     let at_least = if queue.stats.delayed > limit as u64 { "At least " } else { "" };
     let headline =
         format!("{at_least}{} waiting for an encryption key in {}.", count_are(tasks.len() as u64, "task"), queue.name);
-    let cause = Cause { error: failure.message.clone(), tasks: task.clone(), latest: id.clone(), main_kind: None };
+    let cause = Cause {
+        error: failure.message.clone(),
+        tasks: task.clone(),
+        latest: id.clone(),
+        examples: Vec::new(),
+        main_kind: None,
+    };
     Ok(Some(Finding {
         cause: Some(cause),
         ..Finding::new(Kind::MissingKey, headline, "Waiting does not use up attempts, and nothing is lost.")
@@ -176,6 +189,7 @@ fn failure(queue: &QueueState, mut incident: Incident, now: Timestamp) -> Findin
         }
         finding.workflows = Some(workflows);
     }
+    finding.detail += &last_failure(incident.last_failure, now);
     Finding { incident: Some(incident), ..finding }
 }
 
@@ -197,7 +211,7 @@ async fn failing_task(
     let is_blocked = |name: &str| queue.retrying_workflows.blocked.iter().any(|workflow| workflow.task == name);
     let failing = tasks
         .into_iter()
-        .filter(|(task, _)| !is_blocked(task))
+        .filter(|(task, counts)| !is_blocked(task) && !has_recovered(counts, now))
         .filter(|(_, counts)| counts.failures() >= MIN_FAILURES && 2 * counts.failures() > counts.attempts());
     Ok(failing.max_by_key(|(_, counts)| counts.failures()).map(|(task, counts)| {
         let headline = format!("The task {task} is failing in {}.", queue.name);
@@ -211,8 +225,20 @@ async fn failing_task(
             finding.cause = Some(workflows.cause());
             finding.workflows = Some(workflows);
         }
+        finding.detail += &last_failure(counts.last_failure, now);
         Finding { task: Some(task), ..finding }
     }))
+}
+
+/// Reports tasks whose retries have become too rare for the other checks.
+fn failing_for_long(queue: &QueueState) -> Option<Finding> {
+    let time = queue.failing_for.filter(|time| *time >= LONG_FAILURE)?;
+    let headline = format!("A task in {} has been failing for {}.", queue.name, duration(time));
+    Some(Finding::new(
+        Kind::FailingForLong,
+        headline,
+        format!("{} waiting for a retry.", count_are(queue.stats.retrying, "task")),
+    ))
 }
 
 /// Reports a queue that loses tasks by their time to live. Its wait cannot grow, so it never falls behind.

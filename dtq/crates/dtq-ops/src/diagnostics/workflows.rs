@@ -35,6 +35,7 @@ pub(super) fn blocked(queue: &QueueState) -> Option<Finding> {
     let headline =
         format!("{at_least}{} blocked in {}.", count_are(retrying.blocked.len() as u64, "workflow"), queue.name);
     let cause = Cause {
+        examples: Vec::new(),
         error: last_failure.as_ref()?.message.clone(),
         tasks: task.clone(),
         latest: id.clone(),
@@ -128,6 +129,7 @@ impl FailedWorkflows {
 
     pub(super) fn cause(&self) -> Cause {
         Cause {
+            examples: Vec::new(),
             error: ErrorGroup::pattern_of(&self.step.message),
             tasks: format!("the {} step of {}", self.step.task, self.task),
             latest: self.latest.clone(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub(crate) use dtq_core::internal::counts::{count, number};
-use dtq_core::types::Timestamp;
+use dtq_core::types::{DeclaredQueueLimits, Timestamp};
 
 use super::times::format_utc;
 
@@ -13,6 +13,14 @@ const SAME_DAY: Duration = Duration::from_secs(20 * 3600);
 /// Formats `1 task is` or `1,204 tasks are`.
 pub(crate) fn count_are(number: u64, noun: &str) -> String {
     format!("{} {}", count(number, noun), if number == 1 { "is" } else { "are" })
+}
+
+/// Describes the declared limits of a queue, such as `concurrency 1, rate 100/m`, if there are any.
+pub(crate) fn declared_limits(limits: &DeclaredQueueLimits) -> Option<String> {
+    let mut parts = Vec::from_iter(limits.concurrency.map(|max| format!("concurrency {max}")));
+    parts.extend(limits.rate.map(|rate| format!("rate {rate}")));
+    parts.extend(limits.max_depth.map(|max| format!("depth {max}")));
+    (!parts.is_empty()).then(|| parts.join(", "))
 }
 
 /// Returns a share in percent, rounded down, so that 100 means all.

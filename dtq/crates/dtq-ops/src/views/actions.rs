@@ -58,6 +58,10 @@ pub(crate) struct BulkReportView {
     /// The number of workflow steps that were not requeued. Requeue their workflows instead, which rerun the steps they
     /// need.
     skipped_steps: u64,
+    /// The number of tasks that were not requeued, because their unique key has a later call.
+    superseded: u64,
+    /// How many of those were dead letters that are now discarded.
+    discarded: u64,
     /// The tasks that were not requeued because another task holds their unique key.
     key_conflicts: Vec<KeyConflictView>,
     /// The workflows that were not requeued because they have unconfirmed effects, or could not continue.
@@ -77,7 +81,17 @@ struct KeyConflictView {
 
 impl From<BulkReport> for BulkReportView {
     fn from(
-        BulkReport { done, requested, skipped, skipped_steps, key_conflicts, refused_workflows, .. }: BulkReport,
+        BulkReport {
+            done,
+            requested,
+            skipped,
+            skipped_steps,
+            superseded,
+            discarded,
+            key_conflicts,
+            refused_workflows,
+            ..
+        }: BulkReport,
     ) -> Self {
         let conflicts = key_conflicts.into_iter().map(|task| KeyConflictView { id: task.id, holder: task.holder });
         let refused =
@@ -87,6 +101,8 @@ impl From<BulkReport> for BulkReportView {
             requested,
             skipped,
             skipped_steps,
+            superseded,
+            discarded,
             key_conflicts: conflicts.collect(),
             refused_workflows: refused.collect(),
         }

@@ -47,6 +47,8 @@ pub(crate) struct LimitsView {
     /// The number of tasks that count towards `max_depth`.
     depth: u64,
     max_depth: Option<u32>,
+    /// The limits of the queue in the code of its workers. The effective ones differ if an operator has overridden them.
+    declared: DeclaredView,
     running: u64,
     concurrency: Option<u32>,
     /// The rate limit, such as `100/m`.
@@ -125,6 +127,14 @@ impl Serialize for LimitView {
     }
 }
 
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = DeclaredLimits))]
+struct DeclaredView {
+    max_depth: Option<u32>,
+    concurrency: Option<u32>,
+    rate: Option<String>,
+}
+
 impl LimitsView {
     pub(crate) fn new(queue: &QueueName, limits: &QueueLimits) -> Self {
         let paused = limits.paused.as_ref().map(|pause| PauseView {
@@ -137,6 +147,11 @@ impl LimitsView {
             paused,
             depth: limits.depth,
             max_depth: limits.max_depth,
+            declared: DeclaredView {
+                max_depth: limits.declared.max_depth,
+                concurrency: limits.declared.concurrency,
+                rate: limits.declared.rate.map(|rate| rate.to_string()),
+            },
             running: limits.running,
             concurrency: limits.concurrency,
             rate: limits.rate.map(|rate| rate.to_string()),

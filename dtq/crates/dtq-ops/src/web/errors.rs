@@ -57,7 +57,7 @@ struct FieldError {
 /// The fields that only some errors have.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
 pub(super) struct Extensions {
-    /// The task that holds the idempotency key or unique key.
+    /// The task that holds the idempotency key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) id: Option<TaskId>,
     /// The task's status, which does not permit the request.
@@ -259,9 +259,7 @@ impl From<EnqueueError> for HttpError {
         let detail = error.to_string();
         match error {
             EnqueueError::Store { cause, .. } => cause.into(),
-            EnqueueError::InProgress { id, .. } | EnqueueError::Unique { holder: id, .. } => {
-                Self::conflict(detail).with(|problem| problem.id = Some(id))
-            }
+            EnqueueError::InProgress { id, .. } => Self::conflict(detail).with(|problem| problem.id = Some(id)),
             EnqueueError::QueueFull { queue, depth, limit, .. } => {
                 let detail =
                     format!("the queue {queue} has reached its depth limit: try again later, or raise the limit");

@@ -22,6 +22,8 @@ pub(super) struct Snapshot {
     pub(super) overview: Arc<Overview>,
     /// The most urgent first.
     pub(super) findings: Vec<Finding>,
+    /// A sentence for each task that has stopped failing.
+    pub(super) recoveries: Vec<String>,
 }
 
 impl Site {
@@ -36,7 +38,8 @@ impl Site {
         let read = async {
             let overview = self.overview().await?;
             let findings = diagnostics::find(&self.client, &overview).await?;
-            Ok(Arc::new(Snapshot { overview, findings }))
+            let recoveries = diagnostics::recovery::find(&self.client, &overview).await;
+            Ok(Arc::new(Snapshot { overview, findings, recoveries }))
         };
         self.snapshots.get((), Box::pin(read)).await
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dtq_core::internal::canonical::payload_hash;
 use dtq_core::store::StoreError;
-use dtq_core::types::{Idempotency, NewTask, OnConflict, Record, TaskId, WorkerInfo};
+use dtq_core::types::{Idempotency, NewTask, Record, TaskId, WorkerInfo};
 use dtq_runtime::admin::enqueue_by_name::unknown_task_hint;
 use dtq_runtime::client::validation::RESERVED_KEY_PREFIX;
 use dtq_runtime::client::{Client, EnqueueError, Handle};
@@ -104,8 +104,7 @@ impl Submission {
     fn reuses_key_of(&self, earlier: &Record) -> bool {
         let NewTask { payload, idempotency, unique, .. } = &self.task;
         let held = unique.as_ref().filter(|unique| earlier.unique_key.as_ref() == Some(&unique.key));
-        let on_conflict = held.map(|unique| unique.on_conflict);
-        let may_be_replaced = matches!(on_conflict, Some(OnConflict::Replace | OnConflict::Debounce { .. }));
+        let may_be_replaced = held.is_some_and(|unique| unique.mode.merges_calls());
         let is_same_call = may_be_replaced || payload_hash(&earlier.payload) == payload_hash(payload);
         !is_same_call && earlier.idempotency_key.as_ref() == idempotency.as_ref().map(|idempotency| &idempotency.key)
     }

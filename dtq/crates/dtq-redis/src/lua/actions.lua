@@ -5,6 +5,7 @@
 -- Reply    outcomes: for each target an outcome, which may be `not_found`, `changed` (it finished again meanwhile), or its status
 --          if the action does not apply to that; and the holder of a key that is in the way
 
+local dead = require('dead')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
@@ -20,23 +21,28 @@ end
 
 -- Applies an action to the targets, or to the first ones if the payloads are large. Writes the audit log, and returns the reply.
 -- An action has `refusal(task)`, which changes nothing, and `apply(task)`. Both return an outcome. A task has changed if that is
--- `done` or `requested`.
+-- `done` or `requested`. A dead letter that is refused as `obsolete` is discarded.
 function actions.apply(q, action, request)
   local outcomes = {}
-  local changed = 0
+  local changed, discarded = 0, 0
   local bytes = 0
   for i, target in ipairs(request.targets) do
     local task = tasks.find(q, target.id)
     local refusal, holder = refusal_of(action, task, target.finished_at)
     local outcome = refusal or request.dry_run and 'done' or action.apply(task)
     if outcome == 'done' or outcome == 'requested' then changed = changed + 1 end
+    if outcome == 'obsolete' and not request.dry_run then
+      dead.discard(q, task)
+      discarded = discarded + 1
+    end
     outcomes[i] = { outcome = outcome, holder = holder }
     bytes = bytes + (task and #task.payload or 0)
     if bytes >= ready.BYTES then break end
   end
 
-  if changed > 0 and request.audit.actor ~= '' and not request.dry_run then
-    queue.audit(q, request.action, request.audit, changed)
+  if request.audit.actor ~= '' and not request.dry_run then
+    if discarded > 0 then queue.audit(q, 'discard', request.audit, discarded) end
+    if changed > 0 then queue.audit(q, request.action, request.audit, changed) end
   end
   queue.close(q)
   return { outcomes = outcomes }

@@ -1,10 +1,12 @@
 -- attempt.lua: ends attempts, and finishes tasks.
 
 local due = require('due')
+local failing = require('failing')
 local finished = require('finished')
 local flags = require('flags')
 local keys = require('keys')
 local limits = require('limits')
+local merging = require('merging')
 local on_failure = require('on_failure')
 local order = require('order')
 local queue = require('queue')
@@ -15,7 +17,9 @@ local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
 
-local attempt = { MAX_ATTEMPTS = 5 }
+local MAX_CRASHES = 5
+
+local attempt = {}
 
 -- Finishes a task that has no entry any more, or whose entry the caller removes.
 function attempt.finish(q, task, status, result)
@@ -28,12 +32,21 @@ function attempt.finish(q, task, status, result)
   queue.count(q, status, 1)
   queue.event(q, status, task.id, task.attempt)
   workflows.task_ended(q, task, status, result)
-  if task.options.ordered then order.finish(q, task, status) end
+  failing.remove(q, task)
+  if task.options.merges then keys.keep_latest(q, task, order.members(q, task.name, task.options)[1] or task.id, retention) end
+  if order.applies(task.options) then order.finish(q, task, status) end
+end
+
+local function last_failure(task)
+  return task.record.failures and task.record.failures[#task.record.failures]
 end
 
 -- Finishes a task whose time to live has ended.
 function attempt.expire(q, task)
   attempt.finish(q, task, 'expired')
+  if not task.options.on_failure then return end
+  local last = last_failure(task)
+  on_failure(q, task, 'expired', 'its time to live ended' .. (last and '; last error: ' .. last[5] or ''))
 end
 
 -- Runs a dropped task again instead of ending it as cancelled. A workflow starts from the beginning.
@@ -61,7 +74,7 @@ function attempt.fail(q, task)
   local is_kept = task.options.dead_letter ~= false or is_compensation or flags.has(task, flags.WANTS_DEAD_LETTER)
   local status = is_kept and 'dead_lettered' or 'failed'
   attempt.finish(q, task, status)
-  if task.options.on_failure then on_failure(q, task) end
+  if task.options.on_failure then on_failure(q, task, unpack(last_failure(task), 4, 5)) end
   return status
 end
 
@@ -71,9 +84,59 @@ local function suspend(q, task, time, wakes, writes, waits_for)
   local is_awake = (counters[1] or '0') ~= wakes or (counters[2] or '0') ~= writes
   task.suspended = not is_awake and waits_for or nil
   task.attempt = 1 -- It has made progress, so the next failure is the first.
+  failing.remove(q, task)
   due.add(q, task, 'waiting', is_awake and q.now or time, is_awake and 0 or nil)
   queue.event(q, 'retry_scheduled', task.id, task.attempt)
   return 'waiting'
+end
+
+-- Ends a task whose successor runs instead. For the arguments see `attempt.close` and `merging.take_over`.
+local function supersede(q, task, successor, outcome, delay, is_failing)
+  local is_retry = outcome == 'retry'
+  merging.take_over(q, task, successor, (is_retry or outcome == 'snooze') and delay or 0, is_failing, is_retry)
+  task.record.cancel = 'superseded by task ' .. queue.name(q) .. ':' .. successor.id
+  tasks.add_failure(q, task, 'superseded', task.record.cancel)
+  attempt.finish(q, task, 'cancelled')
+  return 'cancelled'
+end
+
+-- Runs a task again whose worker was lost, unless it has no attempts or crashes left. Returns its status.
+local function recover(q, task)
+  local options = task.options
+  local is_workflow = tasks.is_started_workflow(task)
+  options.crashes = (options.crashes or 0) + 1
+  local crashes_left = options.workflow and math.huge or (options.max_crashes or MAX_CRASHES) - options.crashes
+  local left = is_workflow and math.huge or math.min(tasks.max_attempts(options) - task.attempt, crashes_left)
+  if left <= 0 then return attempt.fail(q, task) end
+
+  queue.event(q, 'reclaimed', task.id, task.attempt)
+  task.attempt, task.is_reclaimed = task.attempt + 1, true
+  local is_suspect = options.reclaimed or left == 1
+  local priority = is_suspect and ready.SUSPECTS or is_workflow and tasks.priority(task) or ready.FRONT
+  tasks.make_ready(q, task, priority)
+  if priority == ready.FRONT then suspects.record_reclaim(q) end
+  return 'queued'
+end
+
+-- Returns a task to the backlog after a retry, a snooze, a rate limit or a release. Returns its status.
+local function run_again(q, task, outcome, delay)
+  if outcome == 'retry' or outcome == 'snooze' then
+    local status = outcome == 'retry' and 'retrying' or 'delayed'
+    if outcome == 'retry' then queue.count(q, 'retries', 1) end
+    if outcome == 'retry' and task.record.interrupted then delay = 0 end
+    due.add(q, task, status, q.now + delay, delay)
+    queue.event(q, 'retry_scheduled', task.id, task.attempt)
+    return status
+  end
+
+  if outcome == 'rate_limited' then
+    tasks.make_ready(q, task, ready.FRONT)
+  else
+    task.is_reclaimed = task.options.suspect -- A released suspect has not been cleared.
+    tasks.make_ready(q, task, task.options.suspect and ready.SUSPECTS or tasks.priority(task), tasks.ready_since(task))
+  end
+  queue.event(q, 'released', task.id, task.attempt)
+  return 'queued'
 end
 
 -- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and `task.worker`.
@@ -94,53 +157,20 @@ function attempt.close(q, task, outcome, delay, kind, text)
   -- A workflow decides itself when it ends as cancelled.
   local is_workflow = tasks.is_started_workflow(task)
   if reason and not is_workflow or outcome == 'cancelled' then return attempt.cancel(q, task, reason or text) end
+  if kind ~= '' then tasks.add_failure(q, task, kind, text) end
   if task.record.damaged then
-    if kind ~= '' then tasks.add_failure(q, task, kind, text) end
     tasks.add_failure(q, task, 'undecodable', task.defect)
     return attempt.fail(q, task)
   end
   if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
-  if outcome == 'release' then
-    task.is_reclaimed = task.options.suspect -- A released suspect has not been cleared.
-    local priority = task.options.suspect and ready.SUSPECTS or tasks.priority(task)
-    tasks.make_ready(q, task, priority, task.options.ready or ready.time(entry))
-    queue.event(q, 'released', task.id, task.attempt)
-    return 'queued'
-  end
-  if outcome == 'rate_limited' then
-    tasks.add_failure(q, task, kind, text)
-    limits.hold(q, task, delay)
-    tasks.make_ready(q, task, ready.FRONT)
-    queue.event(q, 'released', task.id, task.attempt)
-    return 'queued'
-  end
-  if outcome == 'snooze' then
-    if kind ~= '' then tasks.add_failure(q, task, kind, text) end
-    due.add(q, task, 'delayed', q.now + delay, delay)
-    queue.event(q, 'retry_scheduled', task.id, task.attempt)
-    return 'delayed'
-  end
+  if outcome == 'rate_limited' then limits.hold(q, task, delay) end
 
-  tasks.add_failure(q, task, kind, text)
-  if outcome == 'retry' then
-    if task.record.interrupted then delay = 0 end
-    due.add(q, task, 'retrying', q.now + delay, delay)
-    queue.count(q, 'retries', 1)
-    queue.event(q, 'retry_scheduled', task.id, task.attempt)
-    return 'retrying'
-  end
-  local is_unlimited = is_workflow or task.options.max_attempts == 0
-  local max_attempts = is_unlimited and math.huge or task.options.max_attempts or attempt.MAX_ATTEMPTS
-  if outcome == 'lost' and task.attempt < max_attempts then
-    queue.event(q, 'reclaimed', task.id, task.attempt)
-    task.attempt, task.is_reclaimed = task.attempt + 1, true
-    local is_suspect = task.options.reclaimed or task.attempt == max_attempts
-    local priority = is_suspect and ready.SUSPECTS or is_workflow and tasks.priority(task) or ready.FRONT
-    tasks.make_ready(q, task, priority)
-    if priority == ready.FRONT then suspects.record_reclaim(q) end
-    return 'queued'
-  end
-  return attempt.fail(q, task)
+  local successor = merging.successor(q, task)
+  if successor then return supersede(q, task, successor, outcome, delay, kind ~= '') end
+  if outcome == 'lost' then return recover(q, task) end
+  if outcome == 'failed' then return attempt.fail(q, task) end
+  if kind ~= '' then failing.add(q, task) elseif outcome == 'snooze' then failing.remove(q, task) end
+  return run_again(q, task, outcome, delay)
 end
 
 return attempt

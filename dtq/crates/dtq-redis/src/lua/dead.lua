@@ -15,7 +15,7 @@ local workflows = require('workflows')
 local dead = {}
 
 -- Removes a dead letter from the list.
-function dead.unlist(q, task)
+local function unlist(q, task)
   if not task.record.dead then return end
   -- A damaged record must not remove another dead letter.
   local entry = redis.call('XRANGE', q.root .. 'dead', task.record.dead, task.record.dead)[1]
@@ -24,8 +24,16 @@ function dead.unlist(q, task)
   task.record.dead = nil
 end
 
+-- Removes a dead letter from the list, and keeps its record.
+function dead.discard(q, task)
+  unlist(q, task)
+  task.record.discarded = q.now
+  tasks.rewrite_finished(q, task)
+end
+
 -- Deletes a finished task with its keys, reports and record.
 function dead.delete(q, task)
+  unlist(q, task)
   finished.remove(q, task)
   tasks.delete_finished(q, task)
   reports.delete(q, task)
@@ -38,7 +46,11 @@ function dead.obstacle(q, task)
   if task.name == tasks.UNKNOWN_NAME then return 'damaged' end
   if tasks.is_pruned(task) then return 'pruned' end
   if workflows.has_steps(q, task) then return 'steps' end
-  if task.options.unique_key then
+  if task.options.merges then
+    for _, other in ipairs(order.members(q, task.name, task.options)) do
+      if tasks.find_unfinished(q, other) then return 'unique', other end
+    end
+  elseif task.options.unique_key then
     local _, other = keys.holder(q, task.name, task.options)
     if other and other ~= task.id then return 'unique', other end
   end
@@ -55,13 +67,13 @@ function dead.requeue(q, task, changes)
   local times, attempts = unpack(options.requeued or { 0, 0 })
   options.requeued = { times + 1, attempts + task.attempt, q.now }
   options.was_step = options.step or options.was_step
-  task.record.cancel, options.ttl_from, options.step = nil, nil, changes.step
+  task.record.cancel, options.ttl_from, options.crashes, options.step = nil, nil, nil, changes.step
   flags.clear(task, flags.CREATOR_LEFT)
   flags.clear(task, flags.JOINED)
   task.attempt, task.payload = 1, changes.payload or task.payload
   if changes.payload then tasks.set_payload_hash(task, changes.payload_hash) end
   tasks.delete_finished(q, task)
-  dead.unlist(q, task)
+  unlist(q, task)
   reports.keep(q, task)
   local restart = changes.restart or task.status == 'succeeded'
   if restart or changes.payload then reports.drop_checkpoint(q, task) end
@@ -71,7 +83,7 @@ function dead.requeue(q, task, changes)
       redis.call('ZADD', q.root .. 'unreadable', q.now, task.id)
     end
   end
-  if options.ordered and not order.rejoin(q, task) then
+  if order.applies(options) and not order.rejoin(q, task) then
     order.wait(q, task)
   else
     tasks.make_ready(q, task, tasks.priority(task))

@@ -5,7 +5,6 @@ local config = require('limits/config')
 local due = require('due')
 local eligible = require('limits/eligible')
 local flags = require('flags')
-local keys = require('keys')
 local leases = require('leases')
 local limits = require('limits')
 local parse = require('parse')
@@ -106,12 +105,11 @@ local function try_start(q, claim, entry, fields, candidate)
   end
 
   local task = tasks.open(entry, fields)
-  if task.options.id or task.options.unique_key then tasks.attach(task, tasks.text(q, task.id)) end
+  if task.options.id or task.options.merges then tasks.attach(task, tasks.text(q, task.id)) end
   if drop_if_unusable(q, task) or park_if_blocked(q, claim, task, candidate) then
     claim.skips = claim.skips - 1
     return false
   end
-  keys.start(q, task)
   start_within_limits(q, claim, task, fields, candidate)
   return true
 end
@@ -292,7 +290,6 @@ function delivery.start_resumptions(q, claim, priorities)
       ready.remove(q, entry)
       tasks.make_ready(q, task, tasks.own_priority(task), tasks.ready_since(task))
     else
-      keys.start(q, task)
       queue.event(q, 'started', task.id, task.attempt)
       deliver_task(claim, task, fields)
     end

@@ -80,6 +80,13 @@ local function unset(q, member)
   end
 end
 
+-- Removes a task at once, so that the same call can add it again. The caller changes the counter of its status.
+function due.withdraw(q, id)
+  unset(q, id)
+  redis.call('ZREM', q.root .. 'due', id)
+  due.refresh(q)
+end
+
 -- Returns the first of a time and of those that this call sets.
 function due.first(q, time)
   for i = 1, q.due and #q.due or 0, 2 do time = math.min(time, q.due[i]) end
@@ -104,11 +111,9 @@ function due.add(q, task, status, time, delay)
   queue.count(q, status, 1)
 end
 
--- Makes a task ready, or calls `expire(task)` if its time to live has ended. The caller removes the task from `due`.
-function due.promote_task(q, task, expire)
+-- Makes a task ready. The caller removes the task from `due`.
+function due.promote_task(q, task)
   queue.count(q, task.status, -1)
-  if (tasks.deadline(task) or math.huge) <= q.now then return expire(task) end
-
   local is_retry = task.status == 'retrying'
   if is_retry then task.attempt = task.attempt + 1 end
   local is_workflow = tasks.is_started_workflow(task)
@@ -118,9 +123,8 @@ function due.promote_task(q, task, expire)
   queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
 end
 
--- Promotes due tasks, up to BATCH tasks and a number of bytes. Calls `expire(task)` for tasks whose time to live has
--- ended, and `others[kind](name)` for the members that are not tasks.
-function due.promote(q, expire, others)
+-- Removes due members, up to BATCH and a number of bytes. Calls `promote(task)` for tasks, and `others[kind](name)` for the rest.
+function due.promote(q, promote, others)
   -- All tasks are read first, because the expiry of a step changes the record of its workflow.
   local found = {}
   local bytes = 0
@@ -140,7 +144,7 @@ function due.promote(q, expire, others)
 
   for _, task in ipairs(found) do
     if task.status == 'waiting' then unset(q, task.id) end -- Such an expiry may have resumed it.
-    due.promote_task(q, task, expire)
+    promote(task)
   end
   due.refresh(q)
 end

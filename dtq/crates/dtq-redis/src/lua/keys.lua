@@ -3,11 +3,13 @@
 --
 --   idempotency:<name>/<key>   without TTL until the task finishes, then for `key_retention` ms. The key of a call that was
 --                              merged into the task has this TTL from the start.
---   unique:<name>/<key>        until the task finishes, starts (`unique_until` is `started`), or for `unique_period` ms
---   keyed                      set: the names that have had an idempotency key
+--   unique:<name>/<key>        a unique key that skips calls: until the task finishes, or for `unique_period` ms
+--   latest:<name>/<key>        a unique key that merges calls: the task with the latest call. It exists while the record of a
+--                              finished task with the key does, so that a requeue cannot run outdated arguments.
+--   keyed                      set: the names that have had a key
 --
--- Options: idempotency_key, key_retention, unique_key, unique_until, unique_period, aliases. A task releases only keys
--- that hold its own id.
+-- Options: idempotency_key, key_retention, unique_key, unique_period, merges, aliases. A task releases only keys that hold its
+-- own id.
 
 local queue = require('queue')
 local tasks = require('tasks')
@@ -20,6 +22,13 @@ end
 
 local function idempotency(q, name, key) return q.root .. 'idempotency:' .. name .. '/' .. key end
 local function unique(q, name, key) return q.root .. 'unique:' .. name .. '/' .. key end
+local function latest(q, name, key) return q.root .. 'latest:' .. name .. '/' .. key end
+
+-- Adds a name to `keyed`, once in each call.
+local function list_name(q, name)
+  q.keyed = q.keyed or {}
+  q.keyed[name] = q.keyed[name] or redis.call('SADD', q.root .. 'keyed', name)
+end
 
 -- Returns the task with an idempotency key under one name; nil if the key is free.
 function keys.find(q, name, key)
@@ -52,10 +61,31 @@ end
 -- `...`: further arguments of SET.
 local function take_idempotency(q, id, name, options, ...)
   if not options.idempotency_key then return end
-  q.keyed = q.keyed or {} -- A call adds each name to the set once.
   for _, one in ipairs(names_of(name, options)) do
     redis.call('SET', idempotency(q, one, options.idempotency_key), id, ...)
-    q.keyed[one] = q.keyed[one] or redis.call('SADD', q.root .. 'keyed', one)
+    list_name(q, one)
+  end
+end
+
+-- Records that a task has the latest call for its unique key.
+function keys.set_latest(q, id, name, options)
+  for _, one in ipairs(names_of(name, options)) do redis.call('SET', latest(q, one, options.unique_key), id, 'XX', 'KEEPTTL') end
+end
+
+-- Remembers the latest call for the key of a task for at least `retention` ms. `last`: the key's last unfinished task.
+function keys.keep_latest(q, task, last, retention)
+  for _, name in ipairs(retention > 0 and names_of(task.name, task.options) or {}) do
+    local key, expiry = latest(q, name, task.options.unique_key), queue.digits(retention)
+    local is_new = redis.call('SET', key, last, 'NX', 'PX', expiry)
+    if not is_new and redis.call('PTTL', key) < retention then redis.call('PEXPIRE', key, expiry) end
+  end
+end
+
+-- Returns the id of the task that has a later call than a finished one, or nil.
+function keys.later_call(q, task)
+  for _, name in ipairs(names_of(task.name, task.options)) do
+    local id = redis.call('GET', latest(q, name, task.options.unique_key))
+    if id and id ~= task.id then return id end
   end
 end
 
@@ -65,7 +95,8 @@ function keys.take(q, id, name, options, is_known)
   if not options.unique_key then return end
   local expiry = options.unique_period and { 'PX', options.unique_period } or {}
   for _, one in ipairs(names_of(name, options)) do
-    redis.call('SET', unique(q, one, options.unique_key), id, unpack(expiry))
+    if not options.merges then redis.call('SET', unique(q, one, options.unique_key), id, unpack(expiry)) end
+    list_name(q, one)
   end
 end
 
@@ -99,17 +130,13 @@ function keys.release_idempotency(q, task)
   return true
 end
 
--- Called when a task starts.
-function keys.start(q, task)
-  if task.options.unique_until == 'started' then release_unique(q, task) end
-end
-
 -- Called when a task finishes. `retention`: for how many ms its record is kept, or 0 to release its idempotency key now.
 function keys.finish(q, task, status, retention)
   local options = task.options
-  if not options.idempotency_key and not options.unique_key then return end
+  local is_released = options.unique_key and not options.merges and not (options.unique_period and status == 'succeeded')
+  if not options.idempotency_key and not is_released then return end
   queue.defer(q, function()
-    if options.unique_key and not (options.unique_period and status == 'succeeded') then release_unique(q, task) end
+    if is_released then release_unique(q, task) end
     if options.idempotency_key then expire_idempotency(q, task, retention) end
   end)
 end

@@ -1,6 +1,7 @@
 -- limit_changes.lua: changes limits. Running tasks continue, and count.
 --
 -- A change has a `field` of limits/config.lua, a `task` if that field is by task name, and the new `limit`, or none to remove it.
+-- For the whole queue, it has `is_declared` if it comes from a worker. An operator's -1 lifts the declared limit.
 
 local config = require('limits/config')
 local eligible = require('limits/eligible')
@@ -20,15 +21,27 @@ local function assign(target, key, limit)
 end
 
 -- Changes a limit of the queue in memory. Returns whether it has changed, and whether running tasks need permits now.
-local function set_for_queue(q, field, limit)
-  local all = config.read(q)
+local function set_for_queue(q, change)
+  local all, field, limit = config.read(q), change.field, change.limit
+  local declared, overridden = all.queue_declared or {}, all.queue_set or {}
+  all.queue_declared, all.queue_set = declared, overridden
+
+  local has_changed
+  if change.is_declared then
+    has_changed, limit = assign(declared, field, limit), all[field]
+  else
+    -- Removing a limit must not override one that is declared later.
+    has_changed = assign(overridden, field, limit and (limit ~= -1 or declared[field]) and true)
+  end
+  if not overridden[field] then limit = declared[field] elseif limit == -1 then limit = nil end
+
   local is_new = limit and not all[field]
-  return assign(all, field, limit), field == 'concurrency' and is_new
+  return assign(all, field, limit) or has_changed, field == 'concurrency' and is_new
 end
 
 -- The same for a limit of a task name.
-local function set_for_name(q, field, limit, name)
-  local all = config.read(q)
+local function set_for_name(q, change)
+  local all, field, limit, name = config.read(q), change.field, change.limit, change.task
   local had_limit = config.concurrency_of(q, name)
   -- Groups with parked tasks lose their limits, but are still served round-robin. Workers repeat this declaration.
   local loses_groups = field == 'groups' and not limit and all.groups and all.groups[name]
@@ -64,7 +77,7 @@ function limit_changes.apply(q, changes)
   local effective, needs_backfill = {}, false
   for _, change in ipairs(changes) do
     local set = change.task and set_for_name or set_for_queue
-    local has_changed, needs_permits = set(q, change.field, change.limit, change.task)
+    local has_changed, needs_permits = set(q, change)
     if has_changed then effective[#effective + 1] = change end
     needs_backfill = needs_backfill or needs_permits
   end

@@ -33,7 +33,8 @@ local function read_current(q, key)
 end
 
 -- Returns a function `try_declare(subject, value)`, which records that a worker declares a value. It returns false if a
--- worker that started later declares another one. `stamp`: that of the worker, or nil in its first declaration.
+-- worker that started later declares another one. Without a value, it returns whether no worker declares any.
+-- `stamp`: that of the worker, or nil in its first declaration.
 function manifest.declarer(q, stamp)
   local key = q.root .. 'declarations'
   local current, accepted = read_current(q, key), {}
@@ -43,6 +44,7 @@ function manifest.declarer(q, stamp)
   end)
 
   return function(subject, value)
+    if not value then return not current[subject] end
     local digest = redis.sha1hex(value)
     local stored = current[subject] or { stamp = -1 }
     if stamp and stamp <= stored.stamp and digest ~= stored.digest then return false end

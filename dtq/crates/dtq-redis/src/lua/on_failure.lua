@@ -1,4 +1,4 @@
--- on_failure.lua: enqueues the task that handles a permanent failure. `FailureHandler::task_for` does the same in Rust.
+-- on_failure.lua: enqueues the task that handles a failure or an expiry. `FailureHandler::task_for` does the same in Rust.
 --
 -- The `on_failure` option has the `name`, `priority` and `options` of that task, and the name of its `argument`.
 
@@ -7,20 +7,19 @@ local queue = require('queue')
 local tasks = require('tasks')
 local workflows = require('workflows')
 
-local function payload_for(q, task, argument)
-  local failures = task.record.failures
-  local failure = failures[#failures]
+local function payload_for(q, task, argument, kind, message)
   return '{' .. cjson.encode(argument) .. ':{"id":"' .. queue.name(q) .. ':' .. task.id .. '","error":{"kind":'
-    .. cjson.encode(failure[4]) .. ',"message":' .. cjson.encode(failure[5]) .. '},"args":' .. task.payload .. '}}'
+    .. cjson.encode(kind) .. ',"message":' .. cjson.encode(message) .. '},"args":' .. task.payload .. '}}'
 end
 
-return function(q, task)
+return function(q, task, kind, message)
   local handler = task.options.on_failure
   local options = { meta = task.options.meta }
   for name, value in pairs(handler.options or {}) do options[name] = value end
 
   local text = next(options) and cjson.encode(options) or ''
-  local id = create.enqueue(q, handler.priority, handler.name, payload_for(q, task, handler.argument), options, text, '')
+  local payload = payload_for(q, task, handler.argument, kind, message)
+  local id = create.enqueue(q, handler.priority, handler.name, payload, options, text, '')
   -- A workflow without retention has just lost its history.
   if tasks.is_started_workflow(task) and redis.call('EXISTS', (workflows.keys(q, task.id))) == 1 then
     workflows.append(q, task.id, cjson.encode({ on_failure = { name = handler.name, task = queue.name(q) .. ':' .. id } }))

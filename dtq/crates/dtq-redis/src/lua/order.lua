@@ -3,6 +3,7 @@
 --
 --   order:<name> <group>   sorted set: the ids of the group's unfinished tasks, by position. A dead letter that holds the group
 --                          stays in it.
+--   order:<name>/<key>     the same for the tasks with a unique key that merges calls, see merging.lua
 --   held_groups            sorted set: these dead letters, by the time of their failure
 --   holders                hash, by id: the `name`, `group` and `aliases` of each, because its record expires
 --
@@ -19,12 +20,29 @@ local MAX_LOST = 8
 
 local order = {}
 
-local function key(q, name, group) return q.root .. 'order:' .. name .. ' ' .. group end
+local function key(q, name, options)
+  return q.root .. 'order:' .. name .. (options.merges and '/' .. options.unique_key or ' ' .. options.group)
+end
 
 local function keys_of(q, name, options)
-  local keys = { key(q, name, options.group) }
-  for _, alias in ipairs(options.aliases or {}) do keys[#keys + 1] = key(q, alias, options.group) end
+  local keys = { key(q, name, options) }
+  for _, alias in ipairs(options.aliases or {}) do keys[#keys + 1] = key(q, alias, options) end
   return keys
+end
+
+-- Returns whether a task with these options waits for earlier ones.
+function order.applies(options)
+  return options.ordered or options.merges
+end
+
+-- Returns the ids of the tasks with a unique key that merges calls, newest first.
+function order.members(q, name, options)
+  local longest = {}
+  for _, group_key in ipairs(keys_of(q, name, options)) do
+    local ids = redis.call('ZREVRANGE', group_key, '0', '-1')
+    if #ids > #longest then longest = ids end
+  end
+  return longest
 end
 
 local function first_of(group_key)
@@ -34,7 +52,7 @@ end
 -- Returns whether no other task precedes a task. `id`: nil for a task that is not stored yet.
 function order.is_first(q, id, name, options)
   for _, group_key in ipairs(keys_of(q, name, options)) do
-    if first_of(group_key) ~= id then return false end
+    if (first_of(group_key) or id) ~= id then return false end
   end
   return true
 end
@@ -57,9 +75,17 @@ function order.wait(q, task)
   queue.count(q, 'waiting', 1)
 end
 
+-- Makes a due task ready, unless it must wait for an earlier one. The caller has removed it from `due`.
+function order.promote(q, task)
+  local may_follow = task.options.merges and task.status == 'delayed' and not tasks.is_started_workflow(task)
+  if not may_follow or order.is_first(q, task.id, task.name, task.options) then return due.promote_task(q, task) end
+  queue.count(q, task.status, -1)
+  order.wait(q, task)
+end
+
 -- Returns whether the record of a task names a group.
 local function is_member(q, task, group_key)
-  for _, own in ipairs(task.options.ordered and keys_of(q, task.name, task.options) or {}) do
+  for _, own in ipairs(order.applies(task.options) and keys_of(q, task.name, task.options) or {}) do
     if own == group_key then return true end
   end
   return false
@@ -72,15 +98,17 @@ local function start_if_first(q, task, group_key, name, options)
   if not is_member(q, task, group_key) then
     -- Its dead letter must hold or release this group.
     tasks.set_damaged(task)
-    task.name, task.options = name, { group = options.group, ordered = options.ordered, aliases = options.aliases }
+    task.name, task.options = name, {
+      group = options.group, ordered = options.ordered, aliases = options.aliases,
+      merges = options.merges, unique_key = options.merges and options.unique_key,
+    }
   elseif task.status ~= 'waiting' or tasks.is_started_workflow(task) then
     return
   elseif not order.is_first(q, task.id, task.name, task.options) then
     return
   end
 
-  redis.call('ZREM', q.root .. 'due', task.id)
-  due.refresh(q)
+  due.withdraw(q, task.id)
   due.promote_task(q, task)
   q.has_new_tasks = true
 end
@@ -142,7 +170,7 @@ local function end_hold(q, id)
   return cjson.decode(text)
 end
 
--- Called when an ordered task finishes.
+-- Called when a task finishes.
 function order.finish(q, task, status)
   local options = task.options
   if status ~= 'dead_lettered' or options.ordered ~= 'hold' then return leave(q, task.id, task.name, options) end
@@ -168,7 +196,7 @@ function order.held_groups(q, count)
   local oldest = redis.call('ZRANGE', q.root .. 'held_groups', 0, count - 1, 'WITHSCORES')
   for i = 1, #oldest, 2 do
     local holder = cjson.decode(redis.call('HGET', q.root .. 'holders', oldest[i]))
-    local waiting = redis.call('ZCARD', key(q, holder.name, holder.group)) - 1
+    local waiting = redis.call('ZCARD', key(q, holder.name, holder)) - 1
     list[#list + 1] = {
       dead_letter = oldest[i], since = tonumber(oldest[i + 1]), task = holder.name, group = holder.group, waiting = waiting,
     }

@@ -17,6 +17,8 @@ local function is_millis(value) return type(value) == 'number' and value % 1 == 
 
 local function is_count(value) return is_millis(value) and value < 2 ^ 32 end
 
+local function is_priority(value) return is_count(value) and value <= 9 end
+
 local function is_period(value) return is_millis(value) and value > 0 end
 
 local function matches(value, pattern) return is_text(value) and string.find(value, pattern) ~= nil end
@@ -68,16 +70,17 @@ local are_options
 
 local function is_handler(handler)
   return type(handler) == 'table' and parse.is_name(handler.name) and is_text(handler.argument)
-    and is_count(handler.priority) and handler.priority <= 9 and (handler.options == nil or are_options(handler.options))
+    and is_priority(handler.priority) and (handler.options == nil or are_options(handler.options))
 end
 
 local OPTIONS = {
   id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
   max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
+  max_crashes = is_count, crashes = is_count, priority = is_priority,
   workflow = is_flag, enqueued = is_millis, ttl_from = is_millis, requeued = is_requeued,
   group = is_text, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
   idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
-  unique_key = is_text, unique_until = is_text, unique_period = is_period, payload_hash = is_text,
+  unique_key = is_text, merges = is_flag, unique_period = is_period, payload_hash = is_text,
 }
 
 -- Returns whether a value is an object whose fields pass their checks.
@@ -92,7 +95,7 @@ end
 
 function are_options(options)
   return conforms(options, OPTIONS) and (options.group or not options.ordered)
-    and (options.key_retention or not options.idempotency_key)
+    and (options.key_retention or not options.idempotency_key) and (options.unique_key or not options.merges)
 end
 
 -- Returns the options of an entry.

@@ -7,6 +7,7 @@
 
 local attempt = require('attempt')
 local due = require('due')
+local failing = require('failing')
 local finished = require('finished')
 local leases = require('leases')
 local limits = require('limits')
@@ -74,7 +75,7 @@ local function check_some_waiting(q)
     local task = tasks.find_unfinished(q, id)
     if task then
       if task.defect then due.hasten(q, id) end
-      if task.options.ordered then order.continue(q, task.name, task.options) end
+      if order.applies(task.options) then order.continue(q, task.name, task.options) end
       if tasks.is_started_workflow(task) then workflows.end_lost_steps(q, id) end
       bytes = bytes + #task.payload
     end
@@ -89,6 +90,7 @@ end
 local function clean_up(q, priorities, consumer)
   trim_before(q.root .. 'dead', (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
   check_some_waiting(q)
+  failing.remove_lost(q)
   local _, has_more = finished.remove_expired(q)
   for priority in string.gmatch(priorities, '%d+') do
     local stream = q.root .. 'p' .. priority

@@ -1,7 +1,6 @@
 -- resumptions.lua: the claim of started workflows. They have their own streams (see ready.lua), due times (`timers` in due.lua)
 -- and notification (`resume` in queue.lua), so that they never wait behind other tasks. operations/claim.lua describes `claim`.
 
-local attempt = require('attempt')
 local config = require('limits/config')
 local delivery = require('delivery')
 local due = require('due')
@@ -25,7 +24,7 @@ local function promote(q, latest)
       redis.call('ZADD', timers, time, id) -- The clock was set back.
     else
       due.remove(q, id)
-      due.promote_task(q, task, function() attempt.expire(q, task) end)
+      due.promote_task(q, task)
       bytes = bytes + #task.payload
       if bytes >= ready.BYTES then break end
     end

@@ -105,17 +105,7 @@ local function create_step(q, call, step, how)
   if not holder.ended and workflows.performs(holder, step) and not flags.has(holder, flags.CREATOR_LEFT) then
     return own(q, id)
   end
-  if word == 'unique' then return refuse(q, step, id, 'holds its unique key') end
   return share(q, step, holder)
-end
-
--- Enqueues a detached task, and returns the end of the step that waits for the reply.
-local function detach(q, call, step)
-  call.options.step = nil
-  call.text = cjson.encode(call.options)
-  local word, id = string.match(create_task(q, call), '^([%l_]*) ?(%S+)$')
-  if word == 'unique' then return refuse(q, step, id, 'holds its unique key') end
-  return nil, workflows.step_entry(step, { queue = queue.name(q), id = id, shared = true }, 'succeeded', 'null')
 end
 
 -- Enqueues a task of a workflow in the queue `name`. For the other arguments see enqueue.lua. Returns nothing for a task without
@@ -130,7 +120,6 @@ function steps.enqueue(q, name, priority, task_name, payload, text, how_text)
   end
 
   local how = tasks.decode(how_text)
-  if how.step_kind == 'detach' then return step, detach(workflows.queue(q, name), call, step) end
   if how.previous then
     local link, entry = continue_previous(q, call, step, how)
     if link or entry then return step, link, entry end

@@ -11,7 +11,7 @@
 --                   delay          with `due`: the length of the wait, unless the task waits for an instant
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
---                   merged         `ttl`, `ttl_from`, `retention` and `meta`, which replace these options of the entry
+--                   merged         the options in MERGED, which replace those of the entry
 --                   payload_hash   with a payload: replaces this option of the entry
 --                   cancel         reason of a cancellation request
 --                   dropped        the step that made this request, see `WorkflowStore::cancel_steps`
@@ -37,7 +37,9 @@
 --   suspect                                see suspects.lua
 --   ready                                  when the task became ready, if that is not the time in the entry's name
 --   enqueued                               when it was enqueued, if that is not the time in its id
---   max_attempts (0 for no limit), timeout, retention, dead_letter, ttl, workflow
+--   max_attempts (0 for no limit), max_crashes, timeout, retention, dead_letter, ttl, workflow
+--   crashes                                how many attempts were lost with their worker
+--   priority                               if a merged call has raised it above the one in the id
 --   ttl_from                               when `ttl` began, if at a merged call or at the insert into an outbox
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
@@ -46,6 +48,7 @@
 --   meta                                   the metadata: an object of strings
 --   step, was_step                         see workflows.lua; `was_step`: its step before it was requeued
 --   idempotency_key, unique_key, ..        see keys.lua
+--   merges                                 see merging.lua
 --   payload_hash                           of a task with a key: equal arguments have the same one, see canonical.rs
 --
 -- A task with a damaged record has a `defect`, like one with an invalid entry. It does not start again: the claim or the
@@ -56,7 +59,7 @@ local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
 
-local tasks = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20 }
+local tasks = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20, MAX_ATTEMPTS = 30 }
 
 -- The name of a task whose name was lost with its record. It is not a valid name.
 tasks.UNKNOWN_NAME = '(unknown)'
@@ -65,6 +68,9 @@ local DAMAGED = 'its stored record is damaged; another program may have overwrit
 
 -- As `TaskSummary::PAYLOAD_PREVIEW`.
 local PAYLOAD_PREVIEW = 160
+
+-- The options that a merged call can change without giving the task a new entry.
+local MERGED = { 'ttl', 'ttl_from', 'retention', 'meta', 'max_attempts', 'checkpoint' }
 
 -- Returns the options of a new task from their JSON text.
 function tasks.decode(text)
@@ -76,15 +82,20 @@ function tasks.is_started_workflow(task)
   return flags.has(task, flags.STARTED_WORKFLOW)
 end
 
--- Returns the priority with which a task was enqueued.
+-- Returns the priority of a task, from 0 to 9.
 function tasks.own_priority(task)
-  return tonumber(string.sub(task.id, 1, 1))
+  return task.options.priority or tonumber(string.sub(task.id, 1, 1))
 end
 
 -- Returns the stream in which a task becomes ready.
 function tasks.priority(task)
   if not tasks.is_started_workflow(task) then return tasks.own_priority(task) end
   return task.record.cancel and ready.CANCELLED or ready.RESUMED
+end
+
+-- Returns the limit of attempts in some options, which may be infinite.
+function tasks.max_attempts(options)
+  return options.max_attempts == 0 and math.huge or options.max_attempts or tasks.MAX_ATTEMPTS
 end
 
 -- Returns when a task was enqueued.
@@ -103,7 +114,7 @@ function tasks.deadline(task)
   if task.options.ttl and not tasks.is_started_workflow(task) then return task.options.ttl + ttl_start(task) end
 end
 
--- Returns whether the time to live of a task at an entry has ended. It does not apply to a reclaimed task, which had started.
+-- Returns whether the time to live of a task has ended. It does not apply to a reclaimed task, which had started.
 function tasks.is_expired(q, task)
   return not task.options.reclaimed and (tasks.deadline(task) or math.huge) <= q.now
 end
@@ -150,9 +161,8 @@ end
 
 -- Like `update`, after a merged call has changed options. An entry cannot be changed.
 function tasks.update_merged(q, task)
-  local options = task.options
-  task.record.merged = { ttl = options.ttl, ttl_from = options.ttl_from, retention = options.retention, meta = options.meta }
-  task.record.payload_hash = task.new_payload and options.payload_hash
+  task.record.merged, task.record.payload_hash, task.new_payload = {}, task.options.payload_hash, task.payload
+  for _, name in ipairs(MERGED) do task.record.merged[name] = task.options[name] end
   tasks.update(q, task)
 end
 
@@ -171,13 +181,9 @@ local function attach_record(task, record, payload)
   task.record, task.new_payload = record, payload
   task.has_record, task.payload = true, payload or task.payload
   if record.damaged then tasks.set_damaged(task) end
-  local merged = task.record.merged
-  local options = task.options
-  if merged and options then
-    options.ttl, options.ttl_from, options.retention = merged.ttl, merged.ttl_from, merged.retention
-    options.meta = merged.meta
-  end
-  if options and task.record.payload_hash then tasks.set_payload_hash(task, task.record.payload_hash) end
+  if not task.options then return end
+  if record.payload_hash then tasks.set_payload_hash(task, record.payload_hash) end
+  for _, name in ipairs(record.merged and MERGED or {}) do task.options[name] = record.merged[name] end
 end
 
 -- Adds the record to a task that was read from an entry, or of which only the id is known.

@@ -166,7 +166,7 @@ fn delivery(claim: &Claim, now: Timestamp, entry: &str, head: Value, payload: Va
     Some(Delivery {
         task: head,
         payload,
-        priority: id.priority(),
+        priority: options.priority(&id),
         policy: options.policy(),
         enqueued_at: options.enqueued_at(&id),
         expires_at: options.expires_at(options.enqueued_at(&id)),

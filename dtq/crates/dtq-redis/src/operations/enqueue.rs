@@ -73,8 +73,12 @@ pub(super) async fn enqueue(store: &RedisStore, tasks: Vec<NewTask>) -> Result<V
     // order.
     let mut next = calls.iter();
     let mut in_progress = FuturesOrdered::new();
-    // Calls that are repeated after a broken connection may overtake each other, which ordered tasks must not.
-    let concurrent_calls = if tasks.iter().any(|task| task.ordered.is_some()) { 1 } else { CONCURRENT_CALLS };
+    // Calls that are repeated after a broken connection may overtake each other, which ordered and merged tasks must not.
+    let concurrent_calls = if tasks.iter().any(|task| task.ordered.is_some() || task.merge_key().is_some()) {
+        1
+    } else {
+        CONCURRENT_CALLS
+    };
     let mut is_first = true;
     loop {
         let limit = if is_first { 1 } else { concurrent_calls };
@@ -180,7 +184,6 @@ pub(super) fn read(queue: &QueueName, text: &str) -> Option<EnqueueOutcome> {
     Some(match word {
         "existing" => EnqueueOutcome::Existing { id, other_arguments },
         "in_progress" => EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }),
-        "unique" => EnqueueOutcome::Refused(Refusal::Unique(id)),
         _ => return None,
     })
 }

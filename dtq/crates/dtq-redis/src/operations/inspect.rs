@@ -1,9 +1,8 @@
 //! Reads tasks, counts and queues.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use dtq_core::store::{QueueStatus, Result};
+use dtq_core::store::{KeyMatches, QueueStatus, Result};
 use dtq_core::types::{Fraction, LogLine, NonExhaustive, Progress, QueueName, QueueStats, Record, TaskId, Timestamp};
 use redis::Value;
 use serde_json::json;
@@ -55,12 +54,15 @@ fn log_line(fields: Fields<'_>) -> Option<LogLine> {
     })
 }
 
-pub(super) async fn find_by_key(store: &RedisStore, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
+pub(super) async fn find_by_key(store: &RedisStore, queue: &QueueName, key: &str) -> Result<KeyMatches> {
     let reply = store.request(&LIBRARY.find_by_key, queue).with(json!({ "key": key })).send(&store.router).await?;
     reply.read("the tasks with this key", |reply| {
-        let mut found = BTreeMap::new();
-        for task in reply.objects("tasks") {
-            found.insert(task.get("name")?, task.task_id(queue, "id")?);
+        let mut found = KeyMatches::default();
+        for task in reply.objects("idempotent") {
+            found.idempotent.insert(task.get("name")?, task.task_id(queue, "id")?);
+        }
+        for task in reply.objects("unique") {
+            found.unique.entry(task.get("name")?).or_default().push(task.task_id(queue, "id")?);
         }
         Some(found)
     })
@@ -70,7 +72,12 @@ pub(super) async fn queue_status(store: &RedisStore, queue: &QueueName) -> Resul
     let reply = store.request(&LIBRARY.queue_status, queue).send(&store.router).await?;
     reply.read(format_args!("the counts of {queue:?}"), |reply| {
         let stats = stats(reply.object("counts")?);
-        Some(QueueStatus { stats, oldest_ready: reply.time("oldest_ready"), next_due: reply.duration("next_due") })
+        Some(QueueStatus {
+            stats,
+            oldest_ready: reply.time("oldest_ready"),
+            failing_since: reply.time("failing_since"),
+            next_due: reply.duration("next_due"),
+        })
     })
 }
 

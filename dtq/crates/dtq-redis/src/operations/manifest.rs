@@ -49,7 +49,10 @@ fn for_queue(store: &RedisStore, manifest: &QueueManifest) -> Request {
         json!({ "task": task, "concurrency": concurrency, "rate": rate, "groups": groups })
     });
     let schedules = Value::from_iter(manifest.schedules.iter().map(|spec| schedules::attach(&mut request, spec)));
-    request.with(json!({ "limits": Value::from_iter(limits), "schedules": schedules }))
+    let of_queue = manifest.queue_limits.map(
+        |own| json!({ "depth": own.max_depth, "concurrency": own.concurrency, "rate": own.rate.map(Rate::parts) }),
+    );
+    request.with(json!({ "queue_limits": of_queue, "limits": Value::from_iter(limits), "schedules": schedules }))
 }
 
 fn outcome(word: &str) -> Option<DeclareOutcome> {

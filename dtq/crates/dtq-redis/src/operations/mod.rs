@@ -33,11 +33,11 @@ use async_trait::async_trait;
 use dtq_core::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BeginOnceRequest, CancelStepsRequest,
     CancellationQuery, Cancellations, Claim, ClaimReply, Declaration, DeclareReply, EndOnceRequest, EnqueueOutcome,
-    EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor, KeptStep, ListedTasks, Measurement,
-    OnceState, OutboxRow, OutboxStore, PruneReply, PruneRequest, QueueRequest, QueueStatus, RelayOutcome, RenewOutcome,
-    Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules,
-    SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo,
-    StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkQuery,
+    EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor, KeptStep, KeyMatches, ListedTasks,
+    Measurement, OnceState, OutboxRow, OutboxStore, PruneReply, PruneRequest, QueueRequest, QueueStatus, RelayOutcome,
+    RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore,
+    Schedules, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store,
+    StoreInfo, StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkQuery,
     WorkerStore, WorkflowStore,
 };
 use dtq_core::types::{AuditEntry, Delivery, EventPage, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp};
@@ -79,7 +79,7 @@ impl TaskStore for RedisStore {
         enqueue::enqueue(self, tasks).await
     }
 
-    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
+    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<KeyMatches> {
         inspect::find_by_key(self, queue, key).await
     }
 

@@ -2,8 +2,8 @@
 
 use dtq_core::store::{QueueChange, QueueRequest, Result};
 use dtq_core::types::{
-    Actor, GroupLimits, HeldGroup, Limit, LimitChanges, NonExhaustive, PauseInfo, QueueLimits, QueueName, QueuedGroup,
-    Rate, TaskLimit,
+    Actor, DeclaredQueueLimits, GroupLimits, HeldGroup, Limit, LimitChanges, NonExhaustive, PauseInfo, QueueLimits,
+    QueueName, QueuedGroup, Rate, TaskLimit,
 };
 use serde_json::{Value, json};
 
@@ -31,19 +31,30 @@ pub(super) async fn change(store: &RedisStore, QueueRequest { queue, change, act
 
 /// Returns the changes for `lua/limit_changes.lua`.
 fn limit_changes(changes: &LimitChanges) -> Vec<Value> {
+    let count = |limit: Option<Limit>| limit.map(|limit| limit.bound().map_or(UNLIMITED, i64::from));
+    let rate = |limit: Option<Limit<Rate>>| {
+        limit.map(|limit| limit.bound().map_or(json!(UNLIMITED), |rate| json!(rate.parts())))
+    };
     let mut list = Vec::new();
-    list.extend(changes.depth.map(|depth| json!({ "field": "depth", "limit": depth.bound() })));
-    list.extend(changes.concurrency.map(|limit| json!({ "field": "concurrency", "limit": limit.bound() })));
-    list.extend(changes.rate.map(|rate| json!({ "field": "rate", "limit": rate.bound().map(Rate::parts) })));
-    for (task, limit) in &changes.tasks {
-        let limit = limit.map(|limit| limit.bound().map_or(UNLIMITED, i64::from));
-        list.push(json!({ "field": "set", "task": task, "limit": limit }));
+    list.extend(changes.depth.map(|limit| json!({ "field": "depth", "limit": count(limit) })));
+    list.extend(changes.concurrency.map(|limit| json!({ "field": "concurrency", "limit": count(limit) })));
+    list.extend(changes.rate.map(|limit| json!({ "field": "rate", "limit": rate(limit) })));
+    for (task, &limit) in &changes.tasks {
+        list.push(json!({ "field": "set", "task": task, "limit": count(limit) }));
     }
-    for (task, rate) in &changes.rates {
-        let limit = rate.map(|rate| rate.bound().map_or(json!(UNLIMITED), |rate| json!(rate.parts())));
-        list.push(json!({ "field": "set_rate", "task": task, "limit": limit }));
+    for (task, &limit) in &changes.rates {
+        list.push(json!({ "field": "set_rate", "task": task, "limit": rate(limit) }));
     }
     list
+}
+
+fn declared_limits(fields: Fields<'_>) -> DeclaredQueueLimits {
+    DeclaredQueueLimits {
+        max_depth: fields.get("depth"),
+        concurrency: fields.get("concurrency"),
+        rate: fields.get("rate").map(Rate::of_parts),
+        _non_exhaustive: NonExhaustive,
+    }
 }
 
 pub(super) async fn limits(store: &RedisStore, queue: &QueueName) -> Result<QueueLimits> {
@@ -62,6 +73,7 @@ fn queue_limits(queue: &QueueName, fields: Fields<'_>) -> Option<QueueLimits> {
         max_depth: fields.get("max_depth"),
         concurrency: fields.get("concurrency"),
         rate: fields.get("rate").map(Rate::of_parts),
+        declared: fields.object("declared").map(declared_limits).unwrap_or_default(),
         // It is negative if a counter was changed by hand.
         depth: fields.get("depth").unwrap_or(0),
         running: fields.get("running")?,

@@ -104,8 +104,8 @@ impl Action {
             (_, ActionOutcome::Done) => self.past_participle().to_owned(),
             (Self::RunNow, ActionOutcome::InvalidStatus(Status::Waiting)) => {
                 format!(
-                    "{outcome}; a workflow has to wait for its step, signal or timer, and an ordered task for the \
-                     earlier tasks in its group"
+                    "{outcome}; a workflow has to wait for its step, signal or timer, and another task for the \
+                     earlier tasks with its group or unique key"
                 )
             }
             (Self::Cancel, ActionOutcome::InvalidStatus(Status::DeadLettered)) => {
@@ -142,6 +142,10 @@ pub struct BulkReport {
     /// The number of workflow steps that were not requeued. Requeue their workflows, which repeat the steps that they
     /// need.
     pub skipped_steps: u64,
+    /// The number of tasks that were not requeued, because their unique key has a later call. See [`ActionOutcome::Superseded`].
+    pub superseded: u64,
+    /// How many of those were dead letters that are now discarded.
+    pub discarded: u64,
     /// The tasks that were not requeued because another task holds their unique key.
     pub key_conflicts: Vec<KeyConflict>,
     /// The workflows that were not requeued because they have unconfirmed effects, or could not continue.
@@ -174,6 +178,10 @@ impl BulkReport {
         match outcome {
             ActionOutcome::Done => self.done += 1,
             ActionOutcome::Requested => self.requested += 1,
+            ActionOutcome::Superseded { discarded, .. } => {
+                self.superseded += 1;
+                self.discarded += u64::from(discarded);
+            }
             ActionOutcome::KeyConflict(holder) => self.key_conflicts.push(KeyConflict { id, holder }),
             ActionOutcome::Unconfirmed(_) | ActionOutcome::CannotContinue(_) => {
                 self.refused_workflows.push(RefusedWorkflow { id, outcome });
@@ -195,6 +203,11 @@ impl BulkReport {
         if self.skipped_steps > 0 {
             parts
                 .push(format!("{} skipped (requeue the workflow instead)", count(self.skipped_steps, "workflow step")));
+        }
+        for (number, fate) in
+            [(self.discarded, "discarded"), (self.superseded.saturating_sub(self.discarded), "skipped")]
+        {
+            parts.extend((number > 0).then(|| format!("{number} {fate} (superseded by a later call)")));
         }
         if !self.key_conflicts.is_empty() {
             parts.push(format!("{} skipped (unique key in use)", self.key_conflicts.len()));

@@ -82,7 +82,7 @@ impl Definition {
             None => Keys::default(),
         };
         let task = NewTask { payload, aliases: self.other_names(&name), ..overrides.resolve(self.defaults(&name))? };
-        let task = overrides.add_keys(task, built);
+        let task = overrides.add_keys(task, built, self.unique_mode);
 
         let missing = [task.idempotency.is_none(), task.unique.is_none(), task.group.is_none()];
         for ((option, template), is_missing) in self.templates().into_iter().zip(missing) {

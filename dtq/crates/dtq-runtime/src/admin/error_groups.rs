@@ -111,7 +111,9 @@ impl ErrorGroup {
     }
 
     /// Returns the first line of a message with `#` in place of each number and each word of hexadecimal digits, such
-    /// as ids, hashes and addresses. The text is truncated to [`ErrorGroup::MAX_PATTERN`] bytes.
+    /// as ids, hashes and addresses. HTTP status codes stay, as in `status 503` or `404 Not Found`.
+    ///
+    /// The text is truncated to [`ErrorGroup::MAX_PATTERN`] bytes.
     pub fn pattern_of(message: &str) -> String {
         let mut out = String::new();
         let mut rest = message.lines().next().unwrap_or_default();
@@ -122,11 +124,32 @@ impl ErrorGroup {
                 rest = &rest[first.len_utf8()..];
                 continue;
             }
-            without_numbers(&rest[..word], &mut out);
-            rest = &rest[word..];
+            let (word, after) = rest.split_at(word);
+            if is_http_status(&out, word, after) {
+                out.push_str(word);
+            } else {
+                without_numbers(word, &mut out);
+            }
+            rest = after;
         }
         cut(out, Self::MAX_PATTERN)
     }
+}
+
+/// Returns true for a number from 100 to 599 that follows a word such as `status`, or precedes its reason phrase.
+fn is_http_status(before: &str, word: &str, after: &str) -> bool {
+    let Some(status) = http::StatusCode::from_bytes(word.as_bytes()).ok().filter(|status| status.as_u16() < 600) else {
+        return false;
+    };
+    let mut words = before
+        .trim_end_matches([' ', ':', '=', '(', '"'])
+        .trim_end_matches(['/', '#', '.'])
+        .rsplit(|c: char| !c.is_ascii_alphabetic());
+    let previous = words.next().unwrap_or_default().to_ascii_lowercase();
+    let is_announced = ["http", "status", "statuscode", "code", "returned", "responded"].contains(&&*previous)
+        && !before.ends_with('/');
+    is_announced
+        || status.canonical_reason().is_some_and(|reason| after.trim_start_matches([' ', ':', '(']).starts_with(reason))
 }
 
 fn without_numbers(word: &str, out: &mut String) {
@@ -151,6 +174,15 @@ fn without_numbers(word: &str, out: &mut String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn http_status_codes_stay() {
+        for kept in ["HTTP 503", "server error (502 Bad Gateway)", "status_code=429", "upstream returned 500"] {
+            assert_eq!(ErrorGroup::pattern_of(kept), kept);
+        }
+        assert_eq!(ErrorGroup::pattern_of("HTTP/1.1 401 for order 404"), "HTTP/#.# 401 for order #");
+        assert_eq!(ErrorGroup::pattern_of("order 404 not found at /status/200"), "order # not found at /status/#");
+    }
 
     #[test]
     fn messages_that_differ_in_numbers_are_alike() {

@@ -11,6 +11,7 @@ use crate::admin::RequeueError;
 use crate::registry::Keys;
 use crate::registry::definition::Definition;
 use crate::registry::signature::Signature;
+use crate::task::keys::ALL_ARGUMENTS;
 
 /// The canonical text of each argument.
 type Arguments = BTreeMap<String, Vec<u8>>;
@@ -22,12 +23,15 @@ fn arguments(payload: &[u8]) -> Arguments {
 
 impl Definition {
     /// Returns the first argument in a template whose value differs.
-    fn changed_argument<'t>(&self, template: &'t str, old: &Arguments, new: &Arguments) -> Option<&'t str> {
+    fn changed_argument<'t>(&'t self, template: &'t str, old: &Arguments, new: &Arguments) -> Option<&'t str> {
         let differs = |argument: &&str| match (old.get(*argument), new.get(*argument)) {
             // The argument may be stored under any of the aliases.
             (None, None) => self.argument_aliases.iter().any(|alias| old.get(alias) != new.get(alias)),
             (old, new) => old != new,
         };
+        if template == ALL_ARGUMENTS {
+            return self.arguments.iter().map(String::as_str).find(differs);
+        }
         template.split(['{', '}']).skip(1).step_by(2).find(differs)
     }
 }
@@ -38,7 +42,7 @@ fn still_valid(signature: Option<&Signature>, task: &Record, payload: &[u8]) -> 
     let Keys { idempotency, unique, group } = keys_of(payload);
     [
         task.idempotency_key.is_none() || task.idempotency_key == idempotency.map(|new| new.key),
-        task.unique_key.is_none() || task.unique_key == unique.map(|new| new.key),
+        task.unique_key.is_none() || task.unique_key == unique,
         group.is_some() && group == keys_of(&task.payload).group,
     ]
 }

@@ -1,4 +1,4 @@
-//! Finds a task by its idempotency key.
+//! Finds a task by its key.
 
 use std::fmt;
 use std::future::Future;
@@ -13,12 +13,12 @@ use super::{Client, Handle, current};
 use crate::task::definition::{Task, TaskDef};
 
 /// A lookup in flight. It is not generic over the task, so that it is compiled once.
-type Lookup = Pin<Box<dyn Future<Output = Result<Option<Handle<()>>, StoreError>> + Send>>;
+type Lookup = Pin<Box<dyn Future<Output = Result<Vec<Handle<()>>, StoreError>> + Send>>;
 
-/// A lookup of a task by its idempotency key, returned by the task's generated `by_key` function.
+/// A lookup of a task by its idempotency key or unique key, returned by the task's `by_key` and `by_arguments` functions.
 ///
-/// Awaiting it returns a [`Handle`] to the task, finished or not, or `None` if no task has the key or the key has
-/// expired. It does not find a task by its unique key.
+/// Awaiting it returns a [`Handle`] to the task, or `None` if there is none. An idempotency key also finds a finished task, until the
+/// key expires. A unique key finds the task that waits, or else the one that runs, or whose `period` has not ended.
 ///
 /// ```
 /// #[dtq::task(idempotency_key = "order-{order}")]
@@ -40,6 +40,12 @@ pub struct KeyLookup<T: Task> {
     task: PhantomData<fn() -> T>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum KeyKind {
+    Idempotency,
+    Unique,
+}
+
 /// A lookup without the type of its task.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyQuery {
@@ -47,13 +53,29 @@ pub(crate) struct KeyQuery {
     pub(crate) key: String,
     pub(crate) queue: String,
     pub(crate) client: Option<Client>,
+    /// The kind of the key, or `None` for both.
+    pub(crate) kind: Option<KeyKind>,
 }
 
 impl<T: Task> KeyLookup<T> {
     /// Creates a lookup in the task's own queue.
     pub fn new(key: impl Into<String>) -> Self {
-        let query = KeyQuery { def: const { &T::DEF }, key: key.into(), queue: T::DEF.queue.to_owned(), client: None };
+        let query = KeyQuery {
+            def: const { &T::DEF },
+            key: key.into(),
+            queue: T::DEF.queue.to_owned(),
+            client: None,
+            kind: None,
+        };
         Self { query, lookup: None, task: PhantomData }
+    }
+
+    /// Creates a lookup of the unique key of a call.
+    #[doc(hidden)]
+    pub fn of_call(call: &T) -> Self {
+        let mut lookup = Self::new(call.unique().unwrap_or_default());
+        lookup.query.kind = Some(KeyKind::Unique);
+        lookup
     }
 
     /// Searches this queue instead of the task's own.
@@ -76,15 +98,22 @@ impl<T: Task> KeyLookup<T> {
 impl KeyQuery {
     /// Names the task and the key, for error messages.
     pub(crate) fn describe(&self) -> String {
-        format!("`{}` with the idempotency key {:?}", self.def.name, self.key)
+        let kind = if self.kind == Some(KeyKind::Idempotency) { "idempotency key" } else { "key" };
+        format!("`{}` with the {kind} {:?}", self.def.name, self.key)
     }
 
+    /// Returns the tasks with the key, newest first.
     pub(crate) fn start(self) -> Lookup {
-        let mut names = self.def.names();
         Box::pin(async move {
             let client = self.client.map_or_else(|| current::get(false), Ok)?;
             let mut found = client.store().find_by_key(client.queue(self.queue).name()?, &self.key).await?;
-            Ok(names.find_map(|name| found.remove(name)).map(|id| client.handle(id)))
+            let idempotent = self.def.names().find_map(|name| found.idempotent.remove(name));
+            let unique = self.def.names().filter_map(|name| found.unique.remove(name)).max_by_key(Vec::len);
+            let ids = match (self.kind, idempotent) {
+                (Some(KeyKind::Unique), _) | (None, None) => unique.unwrap_or_default(),
+                (_, id) => Vec::from_iter(id),
+            };
+            Ok(ids.into_iter().map(|id| client.handle(id)).collect())
         })
     }
 }
@@ -94,7 +123,7 @@ impl<T: Task> Future for KeyLookup<T> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let lookup = self.lookup.take().unwrap_or_else(|| self.query.clone().start());
-        poll_or_keep(lookup, &mut self.lookup, cx).map_ok(|found| found.map(Handle::of))
+        poll_or_keep(lookup, &mut self.lookup, cx).map_ok(|found| found.into_iter().next().map(Handle::of))
     }
 }
 

@@ -8,7 +8,7 @@ use std::task::{self, Poll};
 use std::time::Duration;
 
 use dtq_core::internal::poll_or_keep;
-use dtq_core::types::{Delay, Idempotency, NewTask, Timestamp, Unique};
+use dtq_core::types::{Delay, Idempotency, NewTask, Timestamp, UniqueMode};
 use tokio::time::Instant;
 
 use super::overrides::Overrides;
@@ -78,7 +78,7 @@ impl Options {
     }
 
     fn with_keys(&self, task: NewTask, built: Keys) -> NewTask {
-        let mut task = self.overrides.add_keys(task, built);
+        let mut task = self.overrides.add_keys(task, built, self.def.unique_mode);
         if task.uses_aliases() {
             task.aliases = self.def.aliases.iter().map(|&alias| alias.to_owned()).collect();
         }
@@ -133,11 +133,20 @@ macro_rules! option_methods {
             self
         }
 
-        /// Sets the maximum number of attempts, including the first. It must be at least 1; the default is 5.
+        /// Sets the maximum number of attempts, including the first: at least 1, or
+        /// [`UNLIMITED_ATTEMPTS`](crate::UNLIMITED_ATTEMPTS). The default is 30.
         ///
         /// This has no effect on a workflow.
         pub fn max_attempts(mut self, attempts: u32) -> Self {
             self.options.overrides.max_attempts = Some(attempts);
+            self
+        }
+
+        /// Sets how many attempts may end with the loss of their worker. It must be at least 1; the default is 5.
+        ///
+        /// This has no effect on a workflow.
+        pub fn max_crashes(mut self, crashes: u32) -> Self {
+            self.options.overrides.max_crashes = Some(crashes);
             self
         }
 
@@ -191,13 +200,18 @@ macro_rules! option_methods {
             self
         }
 
-        /// Sets the unique key, which only one task can hold at a time.
+        /// Sets the unique key, which combines the calls that ask for the same work: a text of 1 to 512 bytes.
         ///
-        /// By default a task holds the key until it finishes, and another call with the key returns a handle to that
-        /// task. Pass a string of 1 to 512 bytes, or a [`Unique`] to change this. This overrides the task's `unique`
-        /// option.
-        pub fn unique(mut self, key: impl Into<Unique>) -> Self {
+        /// It replaces the key of the task's `unique` or `debounce` option, and keeps its [mode](Self::unique_mode).
+        pub fn unique(mut self, key: impl Into<String>) -> Self {
             self.options.overrides.keys.unique = Some(key.into());
+            self
+        }
+
+        /// Sets how calls with the same unique key are combined. The default is the task's own mode, or else
+        /// [`UniqueMode::Latest`]. The enqueue fails if neither the task nor the call has a unique key.
+        pub fn unique_mode(mut self, mode: UniqueMode) -> Self {
+            self.options.overrides.unique_mode = Some(mode);
             self
         }
 
@@ -276,7 +290,7 @@ macro_rules! option_methods {
 ///   has been stored, and enqueuing it again creates a duplicate unless it has an [idempotency
 ///   key](Call::idempotency_key).
 /// - [`QueueFull`](EnqueueError::QueueFull) if the queue has reached its depth limit.
-/// - [`InProgress`](EnqueueError::InProgress) or [`Unique`](EnqueueError::Unique) if another task holds the call's key.
+/// - [`InProgress`](EnqueueError::InProgress) if another task holds the call's key.
 /// - Another variant if the call is invalid, for example because it exceeds the [`ClientLimits`](crate::ClientLimits).
 ///   Nothing was sent.
 ///
@@ -387,7 +401,7 @@ impl<T: Task> CallMany<T> {
     ///
     /// # Errors
     /// The outer error means that a call is invalid and nothing was sent, or that the store failed
-    /// ([`EnqueueError::Store`]). An inner error ([`EnqueueError::InProgress`], [`EnqueueError::Unique`] or
+    /// ([`EnqueueError::Store`]). An inner error ([`EnqueueError::InProgress`] or
     /// [`EnqueueError::QueueFull`]) concerns one call and does not affect the others.
     pub async fn enqueue_each(self) -> Result<Vec<Result<Handle<T::Output>, EnqueueError>>, EnqueueError> {
         Ok(handles(self.enqueue().await?).collect())

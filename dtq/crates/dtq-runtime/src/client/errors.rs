@@ -8,7 +8,7 @@ use dtq_core::types::{DatabaseError, ErrorKind, Failure, NameError, QueueName, S
 
 /// The error returned when a task cannot be enqueued.
 ///
-/// [`Store`](Self::Store), [`InProgress`](Self::InProgress), [`Unique`](Self::Unique) and
+/// [`Store`](Self::Store), [`InProgress`](Self::InProgress) and
 /// [`QueueFull`](Self::QueueFull) come from the store, and [`Database`](Self::Database) comes from the application's
 /// database. Every other variant means that the call is invalid and nothing was sent.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -111,17 +111,6 @@ pub enum EnqueueError {
         key: String,
         /// The task that is in progress.
         id: TaskId,
-    },
-    /// Another task holds the unique key, and the conflict policy rejects the call. See
-    /// [`OnConflict`](dtq_core::types::OnConflict).
-    #[error("task {task:?}: the unique key {key:?} is held by task {holder}")]
-    Unique {
-        /// The task that was to be enqueued.
-        task: String,
-        /// The key.
-        key: String,
-        /// The task that holds it.
-        holder: TaskId,
     },
     /// The attempt that makes the call has no time left, see [`Context::deadline`](crate::Context::deadline).
     #[error("task {task:?}: the attempt that enqueues it has run out of time (Call::within)")]

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::future::Future;
 use std::marker::PhantomData;
+use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -86,8 +87,7 @@ impl<T> Handle<T> {
 
     /// Returns true if the call found an existing task with the same key but different arguments.
     ///
-    /// The call's own arguments were discarded, and the client has logged a warning. The encoded arguments are compared
-    /// byte by byte, so a type without a stable order, such as `HashMap`, can differ even if the values are equal.
+    /// The call's own arguments were discarded, and the client has logged a warning. This is false for a merged call.
     pub fn payload_differs(&self) -> bool {
         self.other_arguments
     }
@@ -135,6 +135,8 @@ impl<T: DeserializeOwned> Handle<T> {
     /// The wait covers all retries, and continues through an outage of the store. All waiters of a client on one
     /// Tokio runtime share a reader of the store's event log, so waiting for many tasks at once is cheap.
     ///
+    /// If the task is [superseded](Record::superseded_by), this waits for its successor and returns that result.
+    ///
     /// # Errors
     /// - [`ResultError::NotSucceeded`] if the task failed permanently, was cancelled or expired.
     /// - [`ResultError::Timeout`] if the task has not finished in time. The task is not cancelled.
@@ -149,9 +151,23 @@ impl<T: DeserializeOwned> Handle<T> {
     /// This method is cancel safe. Dropping the future does not affect the task, and you can wait again for as long as
     /// the result is retained.
     pub async fn result(&self, timeout: Duration) -> Result<T, ResultError> {
+        let deadline = Instant::now().checked_add(timeout);
+        let mut id = self.id.clone();
+        loop {
+            match Self::new(self.client.clone(), id, false).result_or_successor(timeout, deadline).await? {
+                ControlFlow::Break(result) => return Ok(result),
+                ControlFlow::Continue(successor) => id = successor,
+            }
+        }
+    }
+
+    async fn result_or_successor(
+        &self,
+        timeout: Duration,
+        deadline: Option<Instant>,
+    ) -> Result<ControlFlow<T, TaskId>, ResultError> {
         // Subscribes before the first read of the record, so that no end is missed in between.
         let mut waiter = self.client.inner.watch.subscribe(&self.id);
-        let deadline = Instant::now().checked_add(timeout);
         let mut missed = false;
         let mut status = None;
         loop {
@@ -162,13 +178,18 @@ impl<T: DeserializeOwned> Handle<T> {
                 status = Some(record.status);
             }
             match record {
-                Some(Ok(Some(record))) if record.status.is_terminal() => return self.result_of(record),
+                Some(Ok(Some(record))) if record.status.is_terminal() => {
+                    return match record.superseded_by() {
+                        Some(successor) => Ok(ControlFlow::Continue(successor)),
+                        None => self.result_of(record).map(ControlFlow::Break),
+                    };
+                }
                 // With a retention of zero the record is deleted when the task ends. The event of the end may still be
                 // in flight.
                 Some(Ok(None)) if seen.is_none() && !is_past_deadline && !std::mem::replace(&mut missed, true) => {
                     waiter.changed_soon(deadline).await;
                 }
-                Some(Ok(None)) => return self.result_without_record(seen),
+                Some(Ok(None)) => return self.result_without_record(seen).map(ControlFlow::Break),
                 // A transient error may pass before the deadline.
                 Some(Err(error)) if is_past_deadline || !error.is_transient() => return Err(error.into()),
                 None => return Err(ResultError::Timeout { id: self.id.clone(), after: timeout, status }),

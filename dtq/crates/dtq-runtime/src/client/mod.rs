@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use batching::Batcher;
 pub use by_key::KeyLookup;
-pub(crate) use by_key::KeyQuery;
+pub(crate) use by_key::{KeyKind, KeyQuery};
 pub use call::{Call, CallMany};
 use completion::CompletionWatcher;
 pub use current::ClientScope;
@@ -314,7 +314,7 @@ impl Client {
     ///
     /// # Errors
     /// The outer error means that a task is invalid and nothing was sent, or that the store failed
-    /// ([`EnqueueError::Store`]). An inner error ([`EnqueueError::InProgress`], [`EnqueueError::Unique`] or
+    /// ([`EnqueueError::Store`]). An inner error ([`EnqueueError::InProgress`] or
     /// [`EnqueueError::QueueFull`]) concerns one task and does not affect the others.
     pub async fn enqueue_raw(
         &self,

@@ -6,7 +6,7 @@ use std::fmt;
 
 use dtq_core::internal::suggest;
 use dtq_core::internal::times::{duration, rfc3339};
-use dtq_core::types::{Delay, OnConflict, QueueName, Unique, Until};
+use dtq_core::types::{Delay, QueueName, UNLIMITED_ATTEMPTS, UniqueMode};
 use serde::de::{self, DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -52,6 +52,8 @@ pub enum ValueKind {
     Priority,
     /// A positive integer.
     Count,
+    /// A positive integer, or `unlimited`.
+    Attempts,
     /// A text such as `10m`.
     Duration,
     /// A text in the format of RFC 3339.
@@ -96,10 +98,11 @@ const OPTIONS: &[NamedOption] = &[
         set(&mut call.priority, decode(value)?)
     })
     .open_to(Trust::Submitter),
-    NamedOption::new("max_attempts", ValueKind::Count, "The maximum number of attempts", |call, value| {
-        set(&mut call.max_attempts, decode(value)?)
-    })
-    .open_to(Trust::Submitter),
+    NamedOption::new("max_attempts", ValueKind::Attempts, "The maximum number of attempts, or unlimited", set_attempts)
+        .open_to(Trust::Submitter),
+    NamedOption::new("max_crashes", ValueKind::Count, "How many attempts may lose their worker", |call, value| {
+        set(&mut call.max_crashes, decode(value)?)
+    }),
     NamedOption::new("timeout", ValueKind::Duration, "The time limit of each attempt, such as 30s", |call, value| {
         set(&mut call.timeout, duration(&text(value)?)?)
     }),
@@ -150,8 +153,8 @@ const OPTIONS: &[NamedOption] = &[
         set_keep,
     )
     .not_in_schedules(),
-    NamedOption::new("unique", ValueKind::Key, "A key that only one task can hold at a time", |call, value| {
-        set(&mut call.keys.unique, text(value)?.into())
+    NamedOption::new("unique", ValueKind::Key, "A key that combines calls for the same work", |call, value| {
+        set(&mut call.keys.unique, text(value)?)
     })
     .not_in_schedules()
     .open_to(Trust::Restricted),
@@ -172,20 +175,12 @@ const OPTIONS: &[NamedOption] = &[
     .not_in_schedules()
     .open_to(Trust::Submitter),
     NamedOption::new(
-        "unique_until",
+        "unique_mode",
         ValueKind::Mode,
-        "How long the unique key is held: finished (the default), started, or a duration",
-        set_until,
+        "How calls with the unique key are combined: latest, until_finished, or a period such as 1h",
+        set_unique_mode,
     )
     .not_in_schedules(),
-    NamedOption::new(
-        "on_conflict",
-        ValueKind::Mode,
-        "What to do if the unique key is held: skip (the default), replace, reschedule or error",
-        set_on_conflict,
-    )
-    .not_in_schedules()
-    .open_to(Trust::Submitter),
 ];
 
 fn set<T>(option: &mut Option<T>, value: T) -> Result<(), String> {
@@ -215,43 +210,31 @@ fn set_keep(call: &mut Overrides, value: Value) -> Result<(), String> {
     Ok(())
 }
 
-fn unique(call: &mut Overrides) -> Result<&mut Unique, String> {
-    call.keys.unique.as_mut().ok_or_else(|| "it needs the `unique` option".to_owned())
+fn set_attempts(call: &mut Overrides, value: Value) -> Result<(), String> {
+    let attempts = if value == "unlimited" { Ok(UNLIMITED_ATTEMPTS) } else { decode(value) };
+    set(&mut call.max_attempts, attempts.map_err(|_| "write a whole number, or unlimited")?)
 }
 
-fn unique_without_debounce(call: &mut Overrides) -> Result<&mut Unique, String> {
-    match unique(call)? {
-        Unique { on_conflict: OnConflict::Debounce { .. }, .. } => {
-            Err("`debounce` already decides this: leave it out".to_owned())
-        }
-        unique => Ok(unique),
+fn set_unique_mode(call: &mut Overrides, value: Value) -> Result<(), String> {
+    if call.unique_mode.is_some() {
+        return Err("`debounce` already decides this: leave it out".to_owned());
     }
-}
-
-fn set_until(call: &mut Overrides, value: Value) -> Result<(), String> {
-    unique_without_debounce(call)?.until = match text(value)?.as_str() {
-        "started" => Until::Started,
-        "finished" => Until::Finished,
-        period => Until::Period(duration(period).map_err(|_| "write finished, started, or a duration such as 1h")?),
+    let mode = match text(value)?.as_str() {
+        "latest" => UniqueMode::Latest,
+        "until_finished" => UniqueMode::UntilFinished,
+        period => {
+            UniqueMode::Period(duration(period).map_err(|_| "write latest, until_finished, or a period such as 1h")?)
+        }
     };
-    Ok(())
-}
-
-fn set_on_conflict(call: &mut Overrides, value: Value) -> Result<(), String> {
-    unique_without_debounce(call)?.on_conflict =
-        decode(text(value)?.into()).map_err(|_| "write skip, replace, reschedule or error")?;
-    Ok(())
+    set(&mut call.unique_mode, mode)
 }
 
 fn set_debounce(call: &mut Overrides, value: Value) -> Result<(), String> {
-    let unique = unique(call)?;
-    let wait = duration(&text(value)?)?;
-    *unique = unique.clone().debounce(wait, wait.saturating_mul(10));
-    Ok(())
+    set(&mut call.unique_mode, UniqueMode::debounce(duration(&text(value)?)?))
 }
 
 fn set_max_wait(call: &mut Overrides, value: Value) -> Result<(), String> {
-    let OnConflict::Debounce { max_wait, .. } = &mut unique(call)?.on_conflict else {
+    let Some(UniqueMode::Debounce { max_wait, .. }) = &mut call.unique_mode else {
         return Err("it needs the `debounce` option".to_owned());
     };
     *max_wait = duration(&text(value)?)?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq_core::types::{Delay, Metadata, NewTask, NonExhaustive, Policy, Priority, QueueName};
+use dtq_core::types::{Delay, Metadata, NewTask, NonExhaustive, Policy, Priority, QueueName, Unique, UniqueMode};
 
 use super::EnqueueError;
 use crate::task::definition::Defaults;
@@ -20,6 +20,8 @@ pub struct Overrides {
     pub keys: Keys,
     pub(super) priority: Option<u8>,
     pub(super) max_attempts: Option<u32>,
+    pub(super) max_crashes: Option<u32>,
+    pub(super) unique_mode: Option<UniqueMode>,
     pub(super) timeout: Option<Duration>,
     pub(super) retention: Option<Duration>,
     pub(super) ttl: Option<Duration>,
@@ -43,6 +45,9 @@ impl Overrides {
                 "an ordered task cannot overtake earlier tasks in its group: leave out this option",
             ));
         }
+        if self.unique_mode.is_some() && self.keys.unique.is_none() && !task.has_unique_key {
+            return Err(invalid("unique", "the call has a mode but no unique key: set a key"));
+        }
 
         Ok(NewTask {
             priority,
@@ -57,7 +62,8 @@ impl Overrides {
 
     fn policy(&self, own: Policy) -> Policy {
         let policy = Policy {
-            max_attempts: self.max_attempts.or(own.max_attempts),
+            max_attempts: self.max_attempts.map_or(own.max_attempts, Policy::attempt_limit),
+            max_crashes: self.max_crashes.unwrap_or(own.max_crashes),
             timeout: self.timeout.or(own.timeout),
             retention: self.retention.unwrap_or(own.retention),
             ttl: self.ttl.or(own.ttl),
@@ -68,10 +74,10 @@ impl Overrides {
         if own.workflow { policy.for_workflow() } else { policy }
     }
 
-    /// Gives a resolved task its keys. `built` are those of its arguments.
-    pub(crate) fn add_keys(&self, mut task: NewTask, built: Keys) -> NewTask {
+    /// Gives a resolved task its keys. `built` are those of its arguments, and `mode` is that of its definition.
+    pub(crate) fn add_keys(&self, mut task: NewTask, built: Keys, mode: UniqueMode) -> NewTask {
         let Keys { idempotency, unique, group } = self.keys.clone();
-        task.unique = unique.or(built.unique);
+        task.unique = unique.or(built.unique).map(|key| Unique::new(key, self.unique_mode.unwrap_or(mode)));
         task.group = group.or(built.group);
         match idempotency.or(built.idempotency) {
             Some(key) => task.idempotent(key),

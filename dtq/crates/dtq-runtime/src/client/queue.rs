@@ -175,14 +175,24 @@ impl Queue {
         self.client.store().audit(AuditQuery { queue: self.name()?.clone(), before, limit }).await
     }
 
-    /// Returns the tasks with an idempotency key, finished or not, ordered by id. Each task name has its own keys, so
+    /// Returns the longest time for which an unfinished task has been failing or rate-limited, or `None` if none is.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
+    pub async fn failing_for(&self) -> Result<Option<Duration>, StoreError> {
+        let store = self.client.store();
+        let Some(since) = store.queue_status(self.name()?).await?.failing_since else { return Ok(None) };
+        Ok(Some(store.now().await?.since(since)))
+    }
+
+    /// Returns the tasks with an idempotency key or a unique key, ordered by id. Each task name has its own keys, so
     /// there can be several. A program that has the task function can use its [`by_key`](super::KeyLookup) instead.
     ///
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn find_by_key(&self, key: &str) -> Result<Vec<TaskId>, StoreError> {
-        let by_name = self.client.store().find_by_key(self.name()?, key).await?;
+        let by_name = self.client.store().find_by_key(self.name()?, key).await?.by_name();
         // A task holds its key under each of its aliases, too.
-        Ok(Vec::from_iter(BTreeSet::from_iter(by_name.into_values())))
+        Ok(Vec::from_iter(BTreeSet::from_iter(by_name.into_values().flatten())))
     }
 }

@@ -16,18 +16,16 @@ pub(super) struct Names(Vec<Named>);
 struct Named {
     task: String,
     idempotency_key: String,
-    unique_key: String,
 }
 
 impl Names {
-    /// Returns `None` when no task has a key, so that none can be refused for its key.
+    /// Returns `None` when no task has an idempotency key, so that none can be refused for its key.
     pub(super) fn of(tasks: &[NewTask]) -> Option<Self> {
         let named = |task: &NewTask| Named {
             task: task.task.clone(),
             idempotency_key: task.idempotency.as_ref().map(|key| key.key.clone()).unwrap_or_default(),
-            unique_key: task.unique.as_ref().map(|key| key.key.clone()).unwrap_or_default(),
         };
-        tasks.iter().any(NewTask::has_keys).then(|| Self(tasks.iter().map(named).collect()))
+        tasks.iter().any(|task| task.idempotency.is_some()).then(|| Self(tasks.iter().map(named).collect()))
     }
 }
 
@@ -63,10 +61,9 @@ fn stored(reply: &EnqueueOutcome) -> Option<TaskId> {
 }
 
 fn error(refusal: Refusal, named: Named, stored: &Arc<[TaskId]>) -> EnqueueError {
-    let Named { task, idempotency_key, unique_key } = named;
+    let Named { task, idempotency_key } = named;
     match refusal {
         Refusal::InProgress { id, .. } => EnqueueError::InProgress { task, key: idempotency_key, id },
-        Refusal::Unique(holder) => EnqueueError::Unique { task, key: unique_key, holder },
         Refusal::Full(QueueFull { queue, depth, limit }) => {
             EnqueueError::QueueFull { queue, depth, limit, enqueued: stored.clone() }
         }

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use dtq_core::internal::codec;
 use dtq_core::store::BATCH;
-use dtq_core::types::{
-    Delay, MAX_KEY_LEN, NewTask, OnConflict, OnDeadLetter, Timestamp, Unique, Until, check_task_name,
-};
+use dtq_core::types::{Delay, MAX_KEY_LEN, NewTask, OnDeadLetter, Timestamp, UniqueMode, check_task_name};
 
 use super::EnqueueError;
 
@@ -83,6 +81,9 @@ impl ClientLimits {
         if task.policy.max_attempts == Some(0) {
             return invalid("max_attempts", "it must be at least 1");
         }
+        if task.policy.max_crashes == 0 {
+            return invalid("max_crashes", "it must be at least 1");
+        }
         if task.policy.timeout.is_some_and(|timeout| timeout.is_zero()) {
             return invalid("timeout", "it must be longer than zero");
         }
@@ -95,10 +96,10 @@ impl ClientLimits {
         }
         if let Some(key) = &task.unique {
             check_key(&task.task, "unique", &key.key)?;
-            if key.until == Until::Period(Duration::ZERO) {
+            if key.mode == UniqueMode::Period(Duration::ZERO) {
                 return invalid("unique", "its period must be longer than zero");
             }
-            if let OnConflict::Debounce { wait, max_wait } = key.on_conflict
+            if let UniqueMode::Debounce { wait, max_wait } = key.mode
                 && (wait.is_zero() || max_wait < wait)
             {
                 return invalid(
@@ -142,8 +143,8 @@ fn order_conflict(task: &NewTask) -> Option<(&'static str, &'static str)> {
     let on_dead_letter = task.ordered?;
     if task.group.is_none() {
         Some(("ordered", "tasks are ordered within a group: give the task a group"))
-    } else if task.unique.as_ref().is_some_and(Unique::merges_calls) {
-        Some(("unique", "an ordered task cannot be changed by a later call: use `skip` or `error` on a conflict"))
+    } else if task.merge_key().is_some() {
+        Some(("unique", "an ordered task cannot be changed by a later call: hold its key until it has finished"))
     } else if task.delay != Delay::None {
         Some(("delay", "a delayed task would block its whole ordered group: delay another task that enqueues this one"))
     } else if on_dead_letter == OnDeadLetter::Hold && !task.policy.dead_letter {
@@ -164,7 +165,7 @@ fn check_key(task: &str, option: &'static str, key: &str) -> Result<(), EnqueueE
         0 => Err(EnqueueError::Invalid {
             task: task.to_owned(),
             option,
-            rule: "the key is empty, or an argument in it could not be formatted",
+            rule: "the key is empty, or an argument in it is a secret or could not be formatted",
         }),
         size if size > MAX_KEY_LEN => {
             Err(EnqueueError::KeyTooLong { task: task.to_owned(), option, size, limit: MAX_KEY_LEN })

@@ -330,7 +330,7 @@ impl Context {
     /// `work` again.
     // Not an `async fn`, because the compiler would report a type error three times: at the call, at its
     // future and at the `.await`.
-    pub fn once<'a, T, E, M, F>(
+    pub fn once<'a, T, E, F>(
         &'a self,
         key: impl Into<String>,
         ttl: Duration,
@@ -338,8 +338,7 @@ impl Context {
     ) -> OnceFuture<'a, T>
     where
         T: OnceValue + Send + 'a,
-        E: IntoTaskError<M> + 'a,
-        M: 'a,
+        E: IntoTaskError + 'a,
         F: Future<Output = Result<T, E>> + Send + 'a,
     {
         Box::pin(self.inner.once.once(&self.inner.lease, key.into(), ttl, work))
@@ -352,6 +351,10 @@ impl Context {
     /// Returns the worker's store, or `None` for a detached context.
     pub(crate) fn store(&self) -> Option<Arc<dyn Store>> {
         self.inner.once.store.clone()
+    }
+
+    pub(crate) fn timeout(&self) -> Option<Duration> {
+        self.inner.timeout
     }
 
     pub(crate) fn state<T: ?Sized + Send + Sync + 'static>(&self) -> Option<&T> {

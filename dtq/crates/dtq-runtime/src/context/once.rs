@@ -68,7 +68,7 @@ pub(crate) struct OnceResults {
 }
 
 impl OnceResults {
-    pub(crate) async fn once<T, E, M, F>(
+    pub(crate) async fn once<T, E, F>(
         &self,
         lease: &Lease,
         key: String,
@@ -77,7 +77,7 @@ impl OnceResults {
     ) -> Result<T, ClassifiedError>
     where
         T: OnceValue,
-        E: IntoTaskError<M>,
+        E: IntoTaskError,
         F: Future<Output = Result<T, E>>,
     {
         if key.is_empty() || key.len() > MAX_KEY_LEN {

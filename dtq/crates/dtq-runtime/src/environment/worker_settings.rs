@@ -168,25 +168,23 @@ fn count(text: &str) -> Result<usize, String> {
 
 fn queues(config: WorkerConfig, list: &str) -> Result<WorkerConfig, String> {
     let invalid = |text: &str, rule: String| format!("{text:?}: {rule}");
-    let mut plain = Vec::new();
-    let mut weighted = Vec::new();
-    for text in list.split(',').filter(|_| !list.is_empty()) {
-        let (name, weight) = text.split_once('=').map_or((text, None), |(name, weight)| (name, Some(weight)));
+    if list.is_empty() {
+        return Err(invalid("", "name at least one queue".into()));
+    }
+    let mut queues = Vec::new();
+    for text in list.split(',') {
+        let (name, weight) = text.split_once('=').unwrap_or((text, "1"));
         let name = QueueName::new(name.trim()).map_err(|error| invalid(text, error.to_string()))?;
-        match weight {
-            None => plain.push(name),
-            Some(weight) => match weight.trim().parse::<u32>() {
-                Ok(weight @ 1..) => weighted.push((name, weight)),
-                _ => return Err(invalid(text, "a weight must be a whole number, 1 or more".into())),
-            },
-        }
+        let Ok(weight @ 1..) = weight.trim().parse::<u32>() else {
+            return Err(invalid(text, "a weight must be a whole number, 1 or more".into()));
+        };
+        queues.push((name, weight));
     }
-    match (plain.is_empty(), weighted.is_empty()) {
-        (true, true) => Err(invalid("", "name at least one queue".into())),
-        (false, true) => Ok(config.queues(plain)),
-        (true, false) => Ok(config.weighted_queues(weighted)),
-        (false, false) => Err(invalid(list, "give either all queues or none of them a weight".into())),
-    }
+    Ok(if list.contains('=') {
+        config.weighted_queues(queues)
+    } else {
+        config.queues(queues.into_iter().map(|(name, _)| name))
+    })
 }
 
 #[cfg(test)]

@@ -4,10 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use dtq_core::internal::boxed;
-use dtq_core::store::{
-    EnqueueOutcome, MAX_UNREAD_SIGNALS, OutboxRow, Refusal, RelayOutcome, RowAction, SignalOutcome, StoreError,
-    WorkflowRef,
-};
+use dtq_core::store::{MAX_UNREAD_SIGNALS, OutboxRow, RelayOutcome, RowAction, SignalOutcome, StoreError, WorkflowRef};
 use dtq_core::types::{DatabaseError, QueueName};
 use futures_util::future::BoxFuture;
 
@@ -260,9 +257,6 @@ impl Answers<'_> {
         }
         match (&row.action, refusal) {
             (Err(reason), _) => reason.clone(),
-            (_, RelayOutcome::Enqueue(EnqueueOutcome::Refused(Refusal::Unique(holder)))) => {
-                format!("task {holder} holds the unique key and cannot be changed; the row waits until the key is free")
-            }
             (Ok(RowAction::Signal { workflow, name, .. }), RelayOutcome::Signal(SignalOutcome::TooMany)) => format!(
                 "signal {name:?}: workflow {} has {MAX_UNREAD_SIGNALS} unread signals; the row waits until the workflow reads some",
                 describe(self.queue, workflow)

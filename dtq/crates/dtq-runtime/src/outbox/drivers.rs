@@ -102,6 +102,7 @@ pub fn unblock<T: Send + 'static>(
 /// | `tokio_postgres` (0.7.19 or later) | `.in_transaction(&tx).await` | nothing: it has no pool |
 /// | `deadpool_postgres` | `.in_transaction(&tx).await` | `Pool` |
 /// | `diesel::Postgres` (2, with the `r2d2` feature) | `.in_transaction_blocking(&mut *conn)` | `r2d2::Pool` |
+/// | `diesel_async::deadpool`, `diesel_async::bb8` (0.10, for Postgres) | `.in_transaction(&mut *conn).await` | `Pool` |
 ///
 /// The driver's crate must be a direct dependency and must not be renamed. `sqlx::Any` supports Postgres and SQLite.
 #[macro_export]
@@ -209,15 +210,7 @@ macro_rules! driver {
                 }
             }
 
-            struct Line(String);
-
-            impl ::diesel::QueryableByName<::diesel::pg::Pg> for Line {
-                fn build<'a>(row: &impl ::diesel::row::NamedRow<'a, ::diesel::pg::Pg>) -> ::diesel::deserialize::Result<Self> {
-                    let field = ::diesel::row::Row::get(row, 0_usize).ok_or("a row has no column")?;
-                    let text = ::diesel::deserialize::FromSql::<Text, ::diesel::pg::Pg>::from_nullable_sql;
-                    text(::diesel::row::Field::value(&field)).map(Self)
-                }
-            }
+            $crate::driver!(@diesel_line);
 
             impl Database<Driver> for Pool<ConnectionManager<PgConnection>> {
                 fn dialect(&self) -> Dialect {
@@ -234,7 +227,74 @@ macro_rules! driver {
             }
         });
     };
+    (diesel_async::$pool:ident) => {
+        $crate::driver!(@scope {
+            use ::diesel::sql_types::Text;
+            use ::diesel_async::pooled_connection::$pool::Pool;
+            use ::diesel_async::{AnsiTransactionManager, AsyncPgConnection, TransactionManager};
 
+            impl Transaction<Driver> for &mut AsyncPgConnection {
+                fn dialect(&self) -> Dialect {
+                    Dialect::Postgres
+                }
+
+                fn execute<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, u64>
+                where
+                    Self: 'a,
+                {
+                    Box::pin(async move {
+                        let depth = AnsiTransactionManager::transaction_manager_status_mut(self).transaction_depth()?;
+                        $crate::__private::require_transaction(depth.is_some())?;
+                        let query = ::diesel::sql_query(sql).bind::<Text, _>(parameter);
+                        Ok(::diesel_async::RunQueryDsl::execute(query, self).await?.try_into()?)
+                    })
+                }
+            }
+
+            impl Transaction<Driver> for &mut $crate::driver!(@diesel_async_connection $pool) {
+                fn dialect(&self) -> Dialect {
+                    Dialect::Postgres
+                }
+
+                fn execute<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, u64>
+                where
+                    Self: 'a,
+                {
+                    Transaction::<Driver>::execute(&mut **self, sql, parameter)
+                }
+            }
+
+            $crate::driver!(@diesel_line);
+
+            impl Database<Driver> for Pool<AsyncPgConnection> {
+                fn dialect(&self) -> Dialect {
+                    Dialect::Postgres
+                }
+
+                fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
+                    Box::pin(async move {
+                        let query = ::diesel::sql_query(sql).bind::<Text, _>(parameter);
+                        let lines = ::diesel_async::RunQueryDsl::load::<Line>(query, &mut *self.get().await?).await?;
+                        Ok(lines.into_iter().map(|line| line.0).collect())
+                    })
+                }
+            }
+        });
+    };
+
+    (@diesel_async_connection deadpool) => { ::diesel_async::pooled_connection::deadpool::Object<AsyncPgConnection> };
+    (@diesel_async_connection bb8) => { ::diesel_async::pooled_connection::bb8::PooledConnection<'_, AsyncPgConnection> };
+    (@diesel_line) => {
+        struct Line(String);
+
+        impl ::diesel::QueryableByName<::diesel::pg::Pg> for Line {
+            fn build<'a>(row: &impl ::diesel::row::NamedRow<'a, ::diesel::pg::Pg>) -> ::diesel::deserialize::Result<Self> {
+                let field = ::diesel::row::Row::get(row, 0_usize).ok_or("a row has no column")?;
+                let text = ::diesel::deserialize::FromSql::<Text, ::diesel::pg::Pg>::from_nullable_sql;
+                text(::diesel::row::Field::value(&field)).map(Self)
+            }
+        }
+    };
     // The closures return the name of the database.
     (@sqlx $database:ident, $connection_type:ident, |$connection:ident| $of_connection:expr, |$pool:ident| $of_pool:expr) => {
         $crate::driver!(@scope {
@@ -311,7 +371,8 @@ macro_rules! driver {
     ($($other:tt)*) => {
         ::std::compile_error!(
             "dtq has no driver with this name: choose `sqlx::Postgres`, `sqlx::Sqlite`, `sqlx::Any`, `sea_orm::Postgres`, \
-             `tokio_postgres`, `deadpool_postgres` or `diesel::Postgres`, or implement the traits in `dtq::outbox` yourself"
+             `tokio_postgres`, `deadpool_postgres`, `diesel::Postgres`, `diesel_async::deadpool` or `diesel_async::bb8`, \
+             or implement the traits in `dtq::outbox` yourself"
         );
     };
 }

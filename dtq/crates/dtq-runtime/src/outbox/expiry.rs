@@ -26,7 +26,7 @@ pub(super) async fn workflow_age(
     names: &[String],
     key: &str,
 ) -> Result<Option<Duration>, StoreError> {
-    let holders = store.find_by_key(queue, key).await?;
+    let holders = store.find_by_key(queue, key).await?.idempotent;
     let Some(id) = names.iter().find_map(|name| holders.get(name)) else { return Ok(None) };
     let Some(workflow) = store.get(id).await? else { return Ok(None) };
     let delay =

@@ -23,8 +23,7 @@ impl<T: Task> Call<T> {
     ///
     /// # Errors
     /// Returns [`EnqueueError::Database`] if the connection is not in a transaction, or if the statement fails.
-    /// If the call is invalid, no statement is run. A unique key with
-    /// [`OnConflict::Error`](crate::OnConflict::Error) is invalid here, because no caller could receive the conflict.
+    /// If the call is invalid, no statement is run.
     pub fn in_transaction<'a, M>(
         self,
         transaction: impl Transaction<M> + 'a,

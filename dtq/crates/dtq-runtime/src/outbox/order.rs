@@ -61,11 +61,13 @@ impl Resolver<'_> {
 
         let definition = self.definition(&content.name).await?;
         let [idempotency, unique, group] = definition.templates();
-        let merges = matches!(option("on_conflict").as_deref(), Some("replace" | "reschedule"));
-        let row_merges_calls = option("unique").is_some() && (merges || option("debounce").is_some());
+        let merges = match option("unique_mode") {
+            Some(mode) => mode == "latest",
+            None => definition.unique_mode.merges_calls() || option("debounce").is_some(),
+        };
         let (source, (name, template)) = if definition.ordered.is_some() {
             (Source::Group, group)
-        } else if unique.1.is_some() && idempotency.1.is_none() || row_merges_calls {
+        } else if merges && (unique.1.is_some() || option("unique").is_some()) {
             (Source::UniqueKey, unique)
         } else {
             (Source::Workflow, idempotency)
@@ -79,8 +81,11 @@ impl Resolver<'_> {
 
     fn order_of_task(&self, task: &NewTask) -> Option<Order> {
         let group = task.ordered.and(task.group.as_ref()).map(|group| (Source::Group, group));
-        let unique =
-            task.unique.as_ref().filter(|unique| unique.merges_calls()).map(|unique| (Source::UniqueKey, &unique.key));
+        let unique = task
+            .unique
+            .as_ref()
+            .filter(|unique| unique.mode.merges_calls())
+            .map(|unique| (Source::UniqueKey, &unique.key));
         let workflow = task.idempotency.as_ref().map(|idempotency| (Source::Workflow, &idempotency.key));
         let (source, key) = group.or(unique).or(workflow)?;
         Some(Order { key: self.order_key(&task.queue, source, &task.task, key), waits: source != Source::Workflow })

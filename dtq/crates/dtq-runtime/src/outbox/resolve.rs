@@ -12,7 +12,7 @@ use dtq_core::types::{Delay, NewTask, QueueName, TaskId, stored_secrets};
 use serde_json::value::RawValue;
 
 use super::expiry::{self, SIGNAL_TTL};
-use super::row_format::{Options, Resolved, SignalOptions, check_conflict_rule, field_names};
+use super::row_format::{Options, Resolved, SignalOptions, field_names};
 use super::table::Content;
 use crate::admin::enqueue_by_name::{CallError, NamedCall};
 use crate::client::{Client, EnqueueError};
@@ -101,7 +101,6 @@ impl<'a> Resolver<'a> {
     /// Checks a task, and lets its delay and its time to live count from the insert.
     fn enqueue(&self, mut task: NewTask, age: Duration) -> Result<RowAction, ResolveError> {
         self.client.limits().check(&task)?;
-        check_conflict_rule(&task)?;
         if let Delay::After(delay) = &mut task.delay {
             *delay = delay.saturating_sub(age);
         }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use dtq_core::internal::codec::json;
 use dtq_core::types::{
-    Delay, FailureHandler, Idempotency, MAX_KEY_LEN, Metadata, NewTask, OnConflict, OnDeadLetter, Policy, Priority,
-    QueueName, TaskId, Timestamp, Unique, millis,
+    Delay, FailureHandler, Idempotency, MAX_KEY_LEN, Metadata, NewTask, OnDeadLetter, Policy, Priority, QueueName,
+    TaskId, Timestamp, Unique, millis,
 };
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -81,21 +81,7 @@ pub(super) struct StoredTask {
     meta: Metadata,
 }
 
-/// Rejects a task whose conflicts only its caller could handle.
-pub(super) fn check_conflict_rule(task: &NewTask) -> Result<(), EnqueueError> {
-    if task.unique.as_ref().is_some_and(|unique| unique.on_conflict == OnConflict::Error) {
-        return Err(EnqueueError::Invalid {
-            task: task.task.clone(),
-            option: "unique",
-            rule: "`on_conflict = \"error\"` cannot report a conflict after the commit: use `skip`, or give this call \
-                 its own `unique` key",
-        });
-    }
-    Ok(())
-}
-
 pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
-    check_conflict_rule(&new)?;
     // Names every field, so that a new option needs a decision. Only a workflow creates steps, and only a relay sets the age.
     let NewTask {
         queue,

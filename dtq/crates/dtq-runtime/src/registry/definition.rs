@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dtq_core::internal::boxed;
 use dtq_core::store::StoreError;
-use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy};
+use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy, UniqueMode};
 use futures_util::future::BoxFuture;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -32,11 +32,12 @@ pub struct Definition {
     pub(crate) backoff: Option<String>,
     /// A template over the arguments, such as `order-{order}`.
     pub(crate) idempotency_key: Option<String>,
-    /// The template of the unique key.
+    /// The template of the unique key; `{..}` stands for all arguments.
     pub(crate) unique: Option<String>,
-    /// True if `unique` is the key of the `debounce` option.
+    /// How calls with that key are combined: `latest`, `until_finished`, or an object with `debounce` or `period_ms`.
+    #[cfg_attr(feature = "web", schema(value_type = Value))]
     #[serde(default)]
-    pub(crate) debounced: bool,
+    pub(crate) unique_mode: UniqueMode,
     /// The template of the group.
     pub(crate) group: Option<String>,
     /// `null` unless the groups are ordered. Otherwise, what a dead letter does to its group.
@@ -113,7 +114,7 @@ impl Definition {
             backoff: backoff(def),
             idempotency_key: def.idempotency_key.map(str::to_owned),
             unique: def.unique.map(str::to_owned),
-            debounced: def.debounced,
+            unique_mode: def.unique_mode,
             group: def.group.map(str::to_owned),
             ordered: def.ordered,
             on_failure: def.failure_handler().map(Arc::unwrap_or_clone),
@@ -139,7 +140,15 @@ impl Definition {
     /// Returns what a call starts from. `name` may be an alias.
     pub(crate) fn defaults<'a>(&'a self, name: &'a str) -> Defaults<'a> {
         let Self { ref queue, priority, policy, ordered, .. } = *self;
-        Defaults { name, queue, priority, policy, ordered, on_failure: self.on_failure.clone().map(Arc::new) }
+        Defaults {
+            name,
+            queue,
+            priority,
+            policy,
+            ordered,
+            has_unique_key: self.unique.is_some(),
+            on_failure: self.on_failure.clone().map(Arc::new),
+        }
     }
 
     /// Returns the name and the aliases of the task, except the one that a call uses.

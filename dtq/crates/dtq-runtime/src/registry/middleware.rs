@@ -3,6 +3,7 @@
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::registration::Registration;
 use crate::context::Context;
@@ -21,6 +22,11 @@ impl Middleware {
         function: impl Fn(Context, Next) -> F + Send + Sync + 'static,
     ) {
         self.0.push(Arc::new(move |ctx, next| Box::pin(function(ctx, next))));
+    }
+
+    /// Returns how long the functions may take to report a timeout.
+    pub(crate) fn timeout_grace(&self) -> Duration {
+        if self.0.is_empty() { Duration::ZERO } else { Duration::from_secs(1) }
     }
 
     /// Runs an attempt of a task.
@@ -62,7 +68,7 @@ impl Next {
         std::iter::once(self.arguments()).chain(self.call.others.iter().map(|payload| &payload[..]))
     }
 
-    /// Runs the rest of the attempt, and returns how it ended. A panic counts as a failure.
+    /// Runs the rest of the attempt, and returns how it ended. A panic or a timeout counts as a failure.
     pub async fn run(self) -> AttemptOutcome {
         self.start().await
     }
@@ -79,8 +85,16 @@ impl Next {
         // A panic also counts as a failure for the middleware around it.
         Box::pin(panics::catch_handler(move || match function {
             Some(function) => function(self.call.ctx.clone(), self),
-            None => (self.handler)(self.call),
+            None => self.call_handler(),
         }))
+    }
+
+    fn call_handler(self) -> HandlerFuture {
+        let Some((limit, left)) = self.call.ctx.timeout().zip(self.call.ctx.time_until_timeout()) else {
+            return (self.handler)(self.call);
+        };
+        let limited = tokio::time::timeout(left, (self.handler)(self.call));
+        Box::pin(async move { limited.await.unwrap_or_else(|_| AttemptOutcome::timed_out(limit)) })
     }
 }
 

@@ -37,6 +37,18 @@ pub enum RegistryError {
          with App::register (a library crate is linked only if the program refers to it: `use` one of its items)"
     )]
     Empty,
+    /// Two tasks declare the same queue with different limits.
+    #[error(
+        "the tasks at {first} and {second} declare different limits for the queue {queue:?}: let both use one constant"
+    )]
+    QueueLimits {
+        /// The name of the queue.
+        queue: &'static str,
+        /// The location of one task.
+        first: &'static Location<'static>,
+        /// The location of the other.
+        second: &'static Location<'static>,
+    },
     /// Two tasks have the same name.
     #[error(
         "two tasks are named {name:?}: one at {first}, one at {second}; give one of them #[dtq::task(name = \"..\")]"
@@ -149,12 +161,17 @@ impl Registry {
         if tasks.is_empty() {
             return Err(RegistryError::Empty);
         }
+        check_queues(&tasks)?;
         let aliases = aliases(&tasks)?;
         Ok(Self { tasks, aliases, ..Self::empty() })
     }
 
     pub(crate) fn with_hooks(self, middleware: &Middleware, redaction: &ErrorRedaction) -> Self {
         Self { middleware: Arc::new(middleware.clone()), redaction: redaction.clone(), ..self }
+    }
+
+    pub(crate) fn middleware(&self) -> &Middleware {
+        &self.middleware
     }
 
     pub(crate) fn redaction(&self) -> &ErrorRedaction {
@@ -267,6 +284,16 @@ fn check(def: &TaskDef) -> Result<(), RegistryError> {
     QueueName::new(def.queue).map_err(name)?;
     Priority::new(def.priority).map_err(|source| RegistryError::Priority { location, source })?;
     def.recurrence().map_err(|source| RegistryError::Schedule { location, source })?;
+    Ok(())
+}
+
+fn check_queues(tasks: &BTreeMap<&'static str, Registration>) -> Result<(), RegistryError> {
+    let mut declared = BTreeMap::new();
+    for def in tasks.values().map(|task| &task.def).filter(|def| def.queue_limits.is_some()) {
+        if let Some(first) = declared.insert(def.queue, def).filter(|first| first.queue_limits != def.queue_limits) {
+            return Err(RegistryError::QueueLimits { queue: def.queue, first: first.location, second: def.location });
+        }
+    }
     Ok(())
 }
 

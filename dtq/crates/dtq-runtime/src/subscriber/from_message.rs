@@ -1,5 +1,6 @@
 //! Payload types of subscribers.
 
+use dtq_core::types::binary;
 use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
@@ -76,6 +77,12 @@ impl<T: FromJson> FromMessage for Json<T> {
 impl FromMessage for Bytes {
     fn from_message(message: &Message) -> Result<Self, String> {
         bytes(message).cloned()
+    }
+}
+
+impl FromMessage for binary::Bytes {
+    fn from_message(message: &Message) -> Result<Self, String> {
+        Bytes::from_message(message).map(Self)
     }
 }
 

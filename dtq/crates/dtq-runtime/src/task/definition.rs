@@ -9,8 +9,8 @@ use dtq_core::internal::codec;
 use dtq_core::internal::decode_errors::without_values;
 use dtq_core::schedule::{Recurrence, RecurrenceError};
 use dtq_core::types::{
-    Backoff, FailureHandler, Idempotency, MissedRunPolicy, OnDeadLetter, OverlapPolicy, Policy, Priority, QueueName,
-    Rate, Unique,
+    Backoff, DeclaredQueueLimits, FailureHandler, Idempotency, MissedRunPolicy, OnDeadLetter, OverlapPolicy, Policy,
+    Priority, QueueName, Rate, UniqueMode,
 };
 
 use super::arguments::{Fields, Payload};
@@ -37,7 +37,7 @@ pub trait Task: Sized + 'static {
     }
 
     /// Returns the unique key of this call, built from its arguments by the option `unique`.
-    fn unique(&self) -> Option<Unique> {
+    fn unique(&self) -> Option<String> {
         None
     }
 
@@ -97,12 +97,12 @@ pub(super) fn decode_verbosely<T: Task>(payload: &[u8]) -> Result<T, String> {
 }
 
 /// A task that a [workflow](crate::Flow) can await as a step. `#[dtq::task]` implements it unless the task has
-/// `debounce`, a unique key with `replace` or `reschedule`, or an ordered group that a dead letter holds.
+/// `debounce`, `unique` in its default mode, or an ordered group that a dead letter holds.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be awaited as a step",
     label = "this task must be detached: write `flow.enqueue(..)`",
-    note = "`debounce`, `on_conflict = \"replace\"` and `\"reschedule\"` merge calls, so the result could belong to a \
-         call with different arguments",
+    note = "`unique` and `debounce` merge calls, so the result could belong to a call with different arguments; a step \
+         can have `unique(until = \"finished\")`",
     note = "`on_dead_letter = \"hold\"` needs a dead letter, but a failed step returns its error to the workflow"
 )]
 pub trait StepTask: Task {}
@@ -115,6 +115,8 @@ pub struct BatchOptions {
     pub size: u32,
     /// How long the first task of a batch waits for more tasks.
     pub wait: Duration,
+    /// How many batches may run at once in a queue, across all workers.
+    pub concurrency: Option<u32>,
     /// The name of the argument that is collected, and its aliases.
     pub each: &'static [&'static str],
 }
@@ -122,7 +124,13 @@ pub struct BatchOptions {
 impl BatchOptions {
     /// Creates the options of `batch(size, wait)`. `each` has the name of the collected argument and its aliases.
     pub const fn new(size: u32, wait: Duration, each: &'static [&'static str]) -> Self {
-        Self { size, wait, each }
+        Self { size, wait, concurrency: None, each }
+    }
+
+    /// Limits how many batches run at once.
+    #[must_use]
+    pub const fn concurrency(self, batches: u32) -> Self {
+        Self { concurrency: Some(batches), ..self }
     }
 }
 
@@ -136,6 +144,9 @@ pub struct TaskDef {
     pub name: &'static str,
     /// The queue.
     pub queue: &'static str,
+    /// The limits of the queue, if it is a [`QueueDef`](crate::QueueDef).
+    #[doc(hidden)]
+    pub queue_limits: Option<DeclaredQueueLimits>,
     /// The priority, 0 to 9.
     pub priority: u8,
     /// The attempts, the time limits and the retention, as they are written in the attribute.
@@ -176,9 +187,9 @@ pub struct TaskDef {
     /// The template of the unique key.
     #[doc(hidden)]
     pub unique: Option<&'static str>,
-    /// True if `unique` is the key of the `debounce` option.
+    /// How calls with the same unique key are combined.
     #[doc(hidden)]
-    pub debounced: bool,
+    pub unique_mode: UniqueMode,
     /// The names of the payload arguments.
     #[doc(hidden)]
     pub arguments: &'static [&'static str],
@@ -256,6 +267,7 @@ impl TaskDef {
         Self {
             name,
             queue: QueueName::DEFAULT,
+            queue_limits: None,
             priority: 5,
             policy: Policy::DEFAULT,
             concurrency: None,
@@ -270,7 +282,7 @@ impl TaskDef {
             backoff: Backoff::DEFAULT,
             idempotency_key: None,
             unique: None,
-            debounced: false,
+            unique_mode: UniqueMode::Latest,
             arguments: &[],
             argument_aliases: &[],
             secret_arguments: &[],
@@ -308,7 +320,15 @@ impl TaskDef {
     /// Returns what a call starts from.
     pub(crate) fn defaults(&self) -> Defaults<'static> {
         let Self { name, queue, priority, ordered, .. } = *self;
-        Defaults { name, queue, priority, policy: self.stored_policy(), ordered, on_failure: self.failure_handler() }
+        Defaults {
+            name,
+            queue,
+            priority,
+            policy: self.stored_policy(),
+            ordered,
+            has_unique_key: self.unique.is_some(),
+            on_failure: self.failure_handler(),
+        }
     }
 }
 
@@ -319,6 +339,7 @@ pub(crate) struct Defaults<'a> {
     pub(crate) priority: u8,
     pub(crate) policy: Policy,
     pub(crate) ordered: Option<OnDeadLetter>,
+    pub(crate) has_unique_key: bool,
     pub(crate) on_failure: Option<Arc<FailureHandler>>,
 }
 

@@ -2,10 +2,9 @@
 
 use std::future::Future;
 
-use dtq_core::types::Policy;
-
 use super::definition::{Task, TaskDef, is_same_text};
 use super::outcome::{AttemptOutcome, not_ready};
+use super::shared_options::limits_attempts;
 use crate::context::Context;
 use crate::context::shared_state::StateType;
 
@@ -97,8 +96,7 @@ pub const fn implementation_conflict(def: &TaskDef, arguments: usize, each: Opti
         (None, None) => true,
         _ => false,
     };
-    let has_limits = def.policy.timeout.is_some()
-        || !matches!((def.policy.max_attempts, Policy::DEFAULT.max_attempts), (Some(own), Some(default)) if own == default)
+    let has_limits = limits_attempts(def)
         || def.concurrency.is_some()
         || def.rate.is_some()
         || def.group.is_some()
@@ -110,8 +108,8 @@ pub const fn implementation_conflict(def: &TaskDef, arguments: usize, each: Opti
         Some("the implementation must have `#[each]` on the same argument as its declaration")
     } else if def.workflow && has_limits {
         Some(
-            "a workflow cannot have `timeout`, `max_attempts`, `concurrency`, `rate`, `group` or `batch`: move these \
-             options from its declaration to its steps",
+            "a workflow cannot have `timeout`, `max_attempts`, `max_crashes`, `concurrency`, `rate`, `group` or `batch`: \
+             move these options from its declaration to its steps",
         )
     } else {
         None

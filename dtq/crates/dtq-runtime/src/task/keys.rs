@@ -2,7 +2,11 @@
 
 use std::fmt::{Display, Write};
 
-use dtq_core::types::{Idempotency, Unique};
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use dtq_core::internal::canonical;
+use dtq_core::types::{Idempotency, MAX_KEY_LEN, stored_secrets};
+use sha2::{Digest, Sha256};
 
 use super::definition::Task;
 
@@ -12,7 +16,7 @@ pub struct Keys {
     /// The idempotency key.
     pub idempotency: Option<Idempotency>,
     /// The unique key.
-    pub unique: Option<Unique>,
+    pub unique: Option<String>,
     /// The group.
     pub group: Option<String>,
 }
@@ -49,6 +53,21 @@ pub fn key(template: &str, arguments: &[&dyn Display]) -> String {
         key.push_str(text);
     }
     key
+}
+
+/// The template of a unique key that consists of all arguments.
+pub const ALL_ARGUMENTS: &str = "{..}";
+
+/// Returns the key for [`ALL_ARGUMENTS`]: their canonical JSON, or its hash if that is too long. It is empty if they have a secret.
+pub fn key_of_arguments(payload: &[u8]) -> String {
+    if stored_secrets::any(payload) {
+        return String::new();
+    }
+    let text = canonical::call_text(payload);
+    if text.len() > MAX_KEY_LEN {
+        return format!("sha256:{}", BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text)));
+    }
+    String::from_utf8(text).unwrap_or_default()
 }
 
 /// Returns the keys of a stored call. The error may quote a value.

@@ -6,3 +6,4 @@ pub(crate) mod failed_task;
 pub(crate) mod implementation;
 pub(crate) mod keys;
 pub(crate) mod outcome;
+pub(crate) mod shared_options;

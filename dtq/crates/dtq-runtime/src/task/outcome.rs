@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dtq_core::internal::codec;
 use dtq_core::store::Suspension;
 use dtq_core::types::task_error::{Directive, IntoTaskError, TaskError};
-use dtq_core::types::{ErrorKind, Failure};
+use dtq_core::types::{ErrorKind, Failure, binary};
 use serde::Serialize;
 
 use crate::secret::Secret;
@@ -53,6 +53,22 @@ impl AttemptOutcome {
             Self::Retry { failure, .. } | Self::RateLimited { failure, .. } | Self::Failed(failure) => Some(failure),
             Self::Succeeded(_) | Self::Snooze(_) | Self::Suspend(_) | Self::Drop(_) | Self::Batch(_) => None,
         }
+    }
+
+    /// Like [`failure`](Self::failure), but also returns the errors of the single tasks in a batch.
+    pub fn failures(&self) -> impl Iterator<Item = &Failure> {
+        let each = if let Self::Batch(each) = self { each } else { std::slice::from_ref(self) };
+        each.iter().filter_map(Self::failure)
+    }
+
+    pub(crate) fn timed_out(limit: Duration) -> Self {
+        let message = format!("ran longer than its timeout of {}", humantime::format_duration(limit));
+        Self::Retry { after: None, failure: Failure::new(ErrorKind::Timeout, message) }
+    }
+
+    /// Drops the errors that the handler returned, and keeps their messages.
+    pub(crate) fn drop_originals(&mut self) {
+        self.map_errors(&str::to_owned);
     }
 
     /// Replaces each error message with the text that `change` returns for it.
@@ -188,16 +204,16 @@ pub(crate) fn not_ready() -> AttemptOutcome {
 }
 
 /// Converts the return value of a handler into the end of the attempt.
-pub fn settled<T: Storable, E: IntoTaskError<M>, M>(outcome: Result<Outcome<T>, E>) -> AttemptOutcome {
+pub fn settled<T: Storable, E: IntoTaskError>(outcome: Result<Outcome<T>, E>) -> AttemptOutcome {
     ended(outcome.map_err(IntoTaskError::into_task_error))
 }
 
 /// Converts the return value of a handler for a task with `permanent_if = rule`. When `rule` returns true, the error is
 /// permanent, whatever directive the handler gave it.
-pub fn permanent_if<T, E, M>(outcome: Result<Outcome<T>, E>, rule: fn(&E) -> bool) -> AttemptOutcome
+pub fn permanent_if<T, E>(outcome: Result<Outcome<T>, E>, rule: fn(&E) -> bool) -> AttemptOutcome
 where
     T: Storable,
-    E: IntoTaskError<M>,
+    E: IntoTaskError,
 {
     ended(outcome.map_err(|error| {
         let permanent = rule(&error);
@@ -233,8 +249,9 @@ fn requested() -> Failure {
 /// Ends an attempt with an error.
 impl From<TaskError> for AttemptOutcome {
     fn from(error: TaskError) -> Self {
-        let failure = |kind| Failure::new(kind, error.to_string());
-        match error.directive() {
+        let directive = error.directive();
+        let failure = |kind| Failure::of_error(kind, error);
+        match directive {
             Directive::Permanent => Self::Failed(failure(ErrorKind::Permanent)),
             Directive::Retry => Self::Retry { after: None, failure: failure(ErrorKind::Error) },
             Directive::RetryAfter(delay) => Self::Retry { after: Some(delay), failure: failure(ErrorKind::Error) },
@@ -274,7 +291,7 @@ macro_rules! plain_outputs {
 
 plain_outputs! {
     (), bool, char, String, PathBuf, SystemTime, u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize, f32, f64, Duration,
-    serde_json::Value,
+    serde_json::Value, binary::Bytes,
 }
 
 impl<T: Serialize + Send + 'static> TaskOutput for Secret<T> {}

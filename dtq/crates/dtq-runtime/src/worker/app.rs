@@ -4,7 +4,9 @@ use std::future::Future;
 
 #[cfg(feature = "subscribers")]
 use dtq_core::types::SubscriberDef;
+use dtq_core::types::task_error::IntoTaskError;
 
+use super::services::{Service, Shutdown};
 use super::subscriptions::Subscribers;
 use crate::context::Context;
 use crate::context::shared_state::States;
@@ -54,6 +56,7 @@ pub struct App {
     fallbacks: Vec<Registration>,
     subscribers: Subscribers,
     outboxes: Vec<Outbox>,
+    pub(super) services: Vec<Service>,
     only_explicit: bool,
 }
 
@@ -77,8 +80,9 @@ impl App {
     /// function that is added is the outermost.
     ///
     /// The function must call [`Next::run`] to run the task, and usually returns what that returns. It may also return
-    /// a different outcome, such as an error, without running the task. When the attempt reaches its timeout or is
-    /// cancelled, the future of the function is dropped.
+    /// a different outcome, such as an error, without running the task. [`Failure::error`](dtq_core::types::Failure::error)
+    /// has the original error of a failed attempt. The future of the function is dropped one second after the timeout of the attempt,
+    /// or together with that of a cancelled task.
     ///
     /// ```
     /// use std::time::Instant;
@@ -133,6 +137,28 @@ impl App {
     /// requests keep busy. It enqueues to all queues. Call this once for each database that has an outbox.
     pub fn outbox<M: 'static>(&mut self, database: impl Database<M>) -> &mut Self {
         self.outboxes.push(Outbox::new(database));
+        self
+    }
+
+    /// Runs a future beside the worker, such as a web server, and drains it with the worker. `name` identifies it in the log.
+    ///
+    /// The function is called when the worker starts, so commands and tests do not run it. It must return soon after its
+    /// [`Shutdown`] completes, and is dropped at the end of the drain timeout. If it returns an error or panics, the worker shuts
+    /// down, and a program exits with code 1.
+    ///
+    /// ```
+    /// # async fn serve_until(_: impl Future<Output = ()>) -> std::io::Result<()> { Ok(()) }
+    /// # fn set_up(app: &mut dtq::App) {
+    /// app.service("http", |shutdown| serve_until(shutdown));
+    /// # }
+    /// ```
+    pub fn service<F, E>(&mut self, name: &'static str, start: impl FnOnce(Shutdown) -> F + Send + 'static) -> &mut Self
+    where
+        F: Future<Output = Result<(), E>> + Send + 'static,
+        E: IntoTaskError,
+    {
+        let run = async |shutdown| start(shutdown).await.map_err(E::into_task_error);
+        self.services.push(Service::new(name, Box::new(|shutdown| Box::pin(run(shutdown)))));
         self
     }
 

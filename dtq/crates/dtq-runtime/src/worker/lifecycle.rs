@@ -11,6 +11,7 @@ use dtq_core::types::WorkerId;
 use futures_util::future::join;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
 
 use super::app::App;
 use super::attempt::execute::Executor;
@@ -22,6 +23,7 @@ use super::health::readiness::{LoopMonitor, Readiness};
 use super::health::subscriber_stats::SubscriberStats;
 use super::health::supervise::supervise;
 use super::leases::renewal;
+use super::services::Service;
 use super::state::WorkerState;
 use super::state::capacity::Capacity;
 use super::subscriptions::{self, Subscriptions};
@@ -78,6 +80,7 @@ pub struct Worker {
     registry: Registry,
     subscriptions: Subscriptions,
     outboxes: Vec<Outbox>,
+    services: Vec<Service>,
     states: States,
     config: WorkerConfig,
 }
@@ -91,15 +94,16 @@ impl Worker {
     /// - [`WorkerError::Config`] if a setting is out of range.
     /// - `WorkerError::Subscriber` if a subscriber is invalid or has no server to read from.
     /// - [`WorkerError::Store`] if the [URL for subscribers](WorkerConfig::subscribe_url) is invalid.
-    pub fn new(client: Client, app: App, mut config: WorkerConfig) -> Result<Self, WorkerError> {
+    pub fn new(client: Client, mut app: App, mut config: WorkerConfig) -> Result<Self, WorkerError> {
         let outboxes = app.outboxes();
+        let services = std::mem::take(&mut app.services);
         let (registry, subscribers, states) = app.checked()?;
         if config.queues.is_empty() {
             config = config.weighted_queues(registry.queues().into_iter().map(|queue| (queue, 1)));
         }
         config.check().map_err(WorkerError::Config)?;
         let subscriptions = Subscriptions::new(subscribers, &states, &client, &config)?;
-        Ok(Self { client, registry, subscriptions, outboxes, states, config })
+        Ok(Self { client, registry, subscriptions, outboxes, services, states, config })
     }
 
     /// Returns the tasks that this worker runs.
@@ -143,7 +147,7 @@ impl Worker {
             tasks = worker.registry.names(MAX_LOGGED_NAMES),
             queues = worker.config.queue_list(), concurrency = worker.config.concurrency,
             threads = worker.config.threads, lease = %humantime::format_duration(worker.config.lease), "worker started");
-        Ok(RunningWorker::launch(worker, &self.subscriptions, outboxes)?)
+        Ok(RunningWorker::launch(worker, &self.subscriptions, outboxes, self.services)?)
     }
 
     async fn probe(&self) -> Result<(), StoreError> {
@@ -170,6 +174,8 @@ pub struct ShutdownReport {
     /// True if all running tasks finished and were settled. False if some tasks were released unfinished, or
     /// could not be settled.
     pub drained: bool,
+    /// True if a [service](App::service) has returned an error or panicked.
+    pub service_failed: bool,
 }
 
 /// A handle to a running worker, returned by [`Worker::start`].
@@ -185,6 +191,7 @@ pub struct RunningWorker {
     renewal_ended: oneshot::Receiver<()>,
     readiness: Readiness,
     running_subscriptions: subscriptions::Running,
+    service_failed: CancellationToken,
 }
 
 /// What can be observed of a worker, also after it has stopped.
@@ -215,6 +222,7 @@ impl RunningWorker {
         worker: Arc<WorkerState>,
         subscriptions: &Subscriptions,
         outboxes: Vec<(Outbox, Arc<RelayProgress>)>,
+        services: Vec<Service>,
     ) -> std::io::Result<Self> {
         let monitor = LoopMonitor::new(worker.config.ready_threshold);
         let readiness = monitor.readiness();
@@ -255,7 +263,16 @@ impl RunningWorker {
 
         let relays =
             outboxes.into_iter().map(|outbox| tokio::spawn(in_process(boxed(relay(worker.clone(), outbox))))).collect();
-        Ok(Self { worker, claim, settle, relays, renewal_ended, readiness, running_subscriptions })
+        let service_failed = CancellationToken::new();
+        for service in services {
+            service.start(&worker, service_failed.clone());
+        }
+        Ok(Self { worker, claim, settle, relays, renewal_ended, readiness, running_subscriptions, service_failed })
+    }
+
+    /// Waits until a [service](App::service) fails. The caller should then [stop](Self::stop) the worker.
+    pub async fn service_failed(&self) {
+        self.service_failed.cancelled().await;
     }
 
     /// Returns the worker's id, which is random for each start.
@@ -341,6 +358,9 @@ impl RunningWorker {
         let _ = tokio::time::timeout(FINAL_SETTLE_TIMEOUT, left).await;
 
         tracing::info!(worker = %worker.id, drained, "worker stopped");
-        ShutdownReport { drained: drained && settled && !worker.settlement_failed.load(Ordering::Acquire) }
+        ShutdownReport {
+            drained: drained && settled && !worker.settlement_failed.load(Ordering::Acquire),
+            service_failed: self.service_failed.is_cancelled(),
+        }
     }
 }

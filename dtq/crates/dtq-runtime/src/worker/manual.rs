@@ -21,7 +21,7 @@ use super::claim::schedule_runs::{self, FailedRuns};
 use super::leases::reports;
 use super::state::WorkerState;
 use super::state::capacity::{Capacity, Permits};
-use super::state::manifest::{Part, limits_in};
+use super::state::manifest::Part;
 use crate::client::Client;
 use crate::context::shared_state::States;
 use crate::environment::worker_config::WorkerConfig;
@@ -83,7 +83,7 @@ impl ManualWorker {
         let mut claimed = Claimed::default();
         for queue in queues {
             if lock(&self.declared).insert(queue.clone()) {
-                Part::of_queue(queue, limits_in(&worker.registry, queue), Vec::new()).declare(worker.store()).await?;
+                Part::of_queue(&worker.registry, queue, Vec::new()).declare(worker.store()).await?;
             }
             self.claim_from(queue, ClaimKind::Tasks, &self.capacity, &mut claimed).await?;
             self.claim_from(queue, ClaimKind::Resumptions, &self.resumptions, &mut claimed).await?;
@@ -157,7 +157,7 @@ pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSp
     queues.dedup();
     for queue in &queues {
         let schedules = schedules.iter().filter(|spec| spec.id.queue() == queue).cloned().collect();
-        Part::of_queue(queue, Vec::new(), schedules).declare(store).await?;
+        Part::of_queue(&Registry::empty(), queue, schedules).declare(store).await?;
     }
     for queue in store.queues().await? {
         if !queues.contains(&queue) && !store.schedules(&queue).await?.schedules.is_empty() {

@@ -13,6 +13,7 @@ pub mod lifecycle;
 #[cfg(feature = "sqlite")]
 mod manual;
 mod pruning;
+pub(crate) mod services;
 pub(crate) mod state;
 #[cfg_attr(not(feature = "subscribers"), path = "no_subscriptions.rs")]
 mod subscriptions;

@@ -10,7 +10,7 @@ use dtq_core::store::{
     AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Replacement, Store, StoreError,
     Suspension,
 };
-use dtq_core::types::{ErrorKind, Failure, Lease, NewTask, Record, Timestamp, Until};
+use dtq_core::types::{ErrorKind, Failure, Lease, NewTask, Record, Timestamp};
 
 use super::errors::Stop;
 use super::execution::{Execution, Next};
@@ -416,7 +416,7 @@ fn forced_cancellation(history: &History) -> Option<String> {
 /// Returns true if a running task holds a key of a call.
 fn holds_key(holder: &Record, call: &NewTask) -> bool {
     let idempotency = call.idempotency.as_ref().map(|idempotency| &idempotency.key);
-    let unique = call.unique.as_ref().filter(|unique| unique.until != Until::Started).map(|unique| &unique.key);
+    let unique = call.unique.as_ref().filter(|unique| !unique.mode.merges_calls()).map(|unique| &unique.key);
     let is_same_task = holder.task == call.task || call.aliases.contains(&holder.task);
     is_same_task
         && *holder.id.queue() == call.queue

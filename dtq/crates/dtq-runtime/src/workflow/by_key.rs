@@ -1,4 +1,4 @@
-//! Acts on the task with an idempotency key, without its id.
+//! Acts on the task with a key, without its id.
 
 use std::time::Duration;
 
@@ -8,28 +8,37 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::signals::{Recipient, Signal, SignalCall};
-use crate::client::{KeyLookup, ResultError};
+use crate::client::{KeyKind, KeyLookup, KeyQuery, ResultError};
 use crate::task::definition::Task;
 
 impl<T: Task> KeyLookup<T> {
-    /// Sends a signal to the workflow with this key. See [`Client::signal`](crate::Client::signal).
+    /// Sends a signal to the workflow with this idempotency key. See [`Client::signal`](crate::Client::signal). A unique key does
+    /// not name a recipient, because two workflows may have it.
     ///
     /// # Errors
     /// Awaiting the call returns [`SignalError::NotFound`](crate::SignalError::NotFound) if no task has the key, and
     /// otherwise the errors of [`Client::signal`](crate::Client::signal).
     pub fn signal<V: Serialize>(self, signal: Signal<V>, value: V) -> SignalCall<V> {
-        SignalCall::new(Recipient::Key(self.query().clone()), signal, value)
+        SignalCall::new(
+            Recipient::Key(KeyQuery { kind: Some(KeyKind::Idempotency), ..self.query().clone() }),
+            signal,
+            value,
+        )
     }
 
-    /// Cancels the task with this key. Returns [`ActionOutcome::NotFound`] if there is none.
+    /// Cancels the task with this key. For a unique key, it cancels both the waiting and the running task, and returns the outcome
+    /// of the latter. Returns [`ActionOutcome::NotFound`] if there is none.
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
     pub async fn cancel(self, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
-        match self.await? {
-            Some(handle) => handle.cancel(reason).await,
-            None => Ok(ActionOutcome::NotFound),
+        let reason = reason.into();
+        let mut outcome = ActionOutcome::NotFound;
+        let lookup = self.query().clone().start();
+        for task in lookup.await? {
+            outcome = task.cancel(reason.as_str()).await?;
         }
+        Ok(outcome)
     }
 
     /// Returns the record of the task with this key, or `None` if there is none.

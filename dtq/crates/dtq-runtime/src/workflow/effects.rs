@@ -145,7 +145,7 @@ impl Reader<'_> {
             if task.parent.as_ref().is_some_and(|parent| tree.contains(parent)) {
                 self.add(EffectKind::Shared, &task.task);
             } else if let Some(key) = &task.idempotency_key
-                && self.store.find_by_key(id.queue(), key).await?.get(&task.task) == Some(&id)
+                && self.store.find_by_key(id.queue(), key).await?.idempotent.get(&task.task) == Some(&id)
             {
                 self.survey.failed_holder = Some(task);
             }

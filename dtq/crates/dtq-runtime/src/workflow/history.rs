@@ -114,7 +114,7 @@ pub enum HistoryEventState {
     Open,
     /// The step has succeeded, the timer has fired, or the signal was received. Events without a duration always have this state.
     Done,
-    /// A task of the step has failed or expired, or the store has refused the detached task.
+    /// A task of the step has failed or expired.
     Failed,
     /// The step was cancelled, a cancellation kept the detached task from starting, or the function stopped waiting for the timer
     /// or the signal.
@@ -139,7 +139,6 @@ impl HistoryEvent {
             (Kind::Timer, State::Done) => "fired",
             (Kind::Signal, State::Done) => "received",
             (Kind::Enqueue | Kind::OnFailure, State::Done) => "enqueued",
-            (Kind::Enqueue, State::Failed) => "refused",
             (Kind::Patch, State::Done) => "applied",
             (Kind::Cancellation | Kind::Requeue, State::Done) => "requested",
             (_, State::Failed) if self.error.as_ref().is_some_and(|error| error.status == Status::Expired) => "expired",
@@ -271,11 +270,8 @@ impl<'a> Events<'a> {
             }
             Command::Enqueue(invocation) => {
                 event = new(HistoryEventKind::Enqueue, &invocation.task);
-                let tasks = self.journal.tasks.get(number)?;
-                event.task = tasks.ends.values().find_map(|end| end.task.clone());
-                event.error = tasks.refusal().and_then(|end| result_of(&invocation.task, end).err());
-                if !tasks.has_started() {
-                    event.end(tasks.refusal().map(|_| (HistoryEventState::Failed, tasks.last_end.1)).or(dropped));
+                if !self.journal.tasks.get(number)?.has_started() {
+                    event.end(dropped);
                 }
             }
             Command::Patch(name) => event = new(HistoryEventKind::Patch, name),

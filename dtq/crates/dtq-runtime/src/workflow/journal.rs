@@ -5,7 +5,7 @@ use std::mem::take;
 
 use dtq_core::internal::codec;
 use dtq_core::store::{History, HistoryCursor, HistoryEntry, StepEnd};
-use dtq_core::types::{NewTask, OnConflict, Status, TaskId, Timestamp, Until, stored_secrets};
+use dtq_core::types::{NewTask, Status, TaskId, Timestamp, UniqueMode, stored_secrets};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -132,11 +132,6 @@ pub(super) struct Recorded {
     /// The name of their `on_failure` task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) on_failure: Option<String>,
-    /// True for a detached task that the store may refuse. It has a step of the kind [`StepKind::Detach`].
-    ///
-    /// [`StepKind::Detach`]: dtq_core::types::StepKind::Detach
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) needs_reply: bool,
 }
 
 impl Recorded {
@@ -159,9 +154,8 @@ impl Recorded {
             calls_workflow: issued.calls_workflow,
             has_key: task.is_some_and(NewTask::has_keys),
             keeps_key: task.is_some_and(|task| task.idempotency.is_some())
-                || unique.is_some_and(|unique| matches!(unique.until, Until::Period(_))),
+                || unique.is_some_and(|unique| matches!(unique.mode, UniqueMode::Period(_))),
             on_failure: task.and_then(|task| Some(task.on_failure.as_ref()?.task.clone())),
-            needs_reply: !command.is_step() && unique.is_some_and(|unique| unique.on_conflict != OnConflict::Skip),
             command,
         })
     }
@@ -215,28 +209,18 @@ pub(super) struct Tasks {
     pub(super) last_end: (Position, Timestamp),
     /// The failed tasks from before a requeue.
     pub(super) previous: BTreeMap<u32, TaskId>,
-    /// When one of them first failed or was refused. A requeue does not reset it.
+    /// When one of them first failed. A requeue does not reset it.
     pub(super) failed_at: Option<Timestamp>,
-    is_detached: bool,
 }
 
 impl Tasks {
-    /// Returns the store's refusal of a detached task.
-    pub(super) fn refusal(&self) -> Option<&StepEnd> {
-        self.ends.get(&0).filter(|end| self.is_detached && end.status != Status::Succeeded)
-    }
-
     /// Returns true if a task was ever enqueued.
     pub(super) fn has_started(&self) -> bool {
-        self.refusal().is_none() && (self.enqueued > 0 || !self.ends.is_empty() || !self.previous.is_empty())
+        self.enqueued > 0 || !self.ends.is_empty() || !self.previous.is_empty()
     }
 
-    /// Prepares another call for a detached task that was refused.
-    pub(super) fn forget_refusal(&mut self) {
-        if self.refusal().is_some() {
-            self.ends.clear();
-            self.enqueued = 0;
-        }
+    pub(super) fn are_enqueued(&self) -> bool {
+        self.enqueued >= self.count
     }
 
     pub(super) fn is_complete(&self) -> bool {
@@ -454,7 +438,6 @@ impl Journal {
                 turns.into_iter().for_each(|turn| self.add_turn(turn));
                 for (number, count) in enqueued {
                     let Some(tasks) = self.tasks.get_mut(&number) else { continue };
-                    tasks.forget_refusal();
                     tasks.enqueued = count;
                 }
                 self.unreadable.extend(unreadable);
@@ -490,7 +473,6 @@ impl Journal {
             last_end: Default::default(),
             previous: BTreeMap::new(),
             failed_at: None,
-            is_detached: !command.is_step(),
         };
         self.tasks.insert(number, tasks);
     }
@@ -500,7 +482,6 @@ impl Journal {
         self.requeue = None;
         self.has_concluded = false;
         self.first_after_requeue = self.next_number;
-        self.tasks.values_mut().for_each(Tasks::forget_refusal);
 
         for (index, mut turn) in take(&mut self.turns).into_iter().enumerate() {
             let is_removed = turns.contains(&index);

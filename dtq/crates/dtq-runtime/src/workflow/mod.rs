@@ -43,7 +43,7 @@ use std::time::Duration;
 
 use commands::{Command, Invocation, Timer};
 use dtq_core::internal::lock;
-use dtq_core::types::{Delay, NewTask, TaskId, Timestamp, Unique};
+use dtq_core::types::{Delay, NewTask, TaskId, Timestamp};
 use errors::Stop;
 pub use errors::{ReplayError, SignalError, StepError};
 pub(crate) use export::Forecast;
@@ -156,10 +156,8 @@ impl Flow {
 
     /// Enqueues a detached task, which the workflow neither waits for nor cancels. A replay does not enqueue it again.
     ///
-    /// If the holder of its unique key cannot be replaced or rescheduled, the workflow and its later calls wait until the key is
-    /// free. With `on_conflict = "error"`, the workflow fails instead. Like a step, the task does not start once the workflow is
-    /// cancelled, unless it is part of the [compensation](Flow::cancelled), or the function returns before it receives the
-    /// cancellation.
+    /// Like a step, the task does not start once the workflow is cancelled, unless it is part of the
+    /// [compensation](Flow::cancelled), or the function returns before it receives the cancellation.
     #[track_caller]
     pub fn enqueue<T: Task>(&self, call: Call<T>) {
         let tasks = self.tasks(&call);
@@ -318,10 +316,11 @@ impl Flow {
     #[track_caller]
     fn step<T>(&self, def: &TaskDef, calls: &impl Calls, parts: Option<u32>, read: Read<T>) -> FlowFuture<T> {
         let mut tasks = self.tasks(calls);
-        if tasks.iter().any(|task| task.unique.as_ref().is_some_and(Unique::merges_calls)) {
+        if tasks.iter().any(|task| task.merge_key().is_some()) {
             self.shared().stop(Stop::Failed(format!(
-                "`{}` cannot be a step, because `debounce`, `replace` and `reschedule` merge calls, and its result \
-                 could belong to a call with different arguments: enqueue it with `flow.enqueue(..)`",
+                "`{}` cannot be a step, because its unique key merges calls, and its result \
+                 could belong to a call with different arguments: enqueue it with `flow.enqueue(..)`, or use \
+                 `UniqueMode::UntilFinished`",
                 def.name
             )));
         }

@@ -169,7 +169,7 @@ impl EncodedSignal {
             Recipient::Id(client, id) => (client, id),
             Recipient::Key(query) => {
                 let workflow = query.describe();
-                let handle = query.start().await?.ok_or(SignalError::NotFound { workflow })?;
+                let handle = query.start().await?.pop().ok_or(SignalError::NotFound { workflow })?;
                 (handle.client().clone(), handle.id().clone())
             }
         };

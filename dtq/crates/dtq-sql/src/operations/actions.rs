@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq_core::store::{ActionOutcome, ActionRequest, HistoryEntry, RequeueFrom, Target, TaskAction};
-use dtq_core::types::{ErrorKind, EventKind, Failure, Status, Timestamp};
+use dtq_core::types::{AuditAction, ErrorKind, EventKind, Failure, Status, Timestamp};
 use rusqlite::params;
 
 use super::cancellations;
@@ -23,10 +23,18 @@ pub(super) fn act(txn: &mut Txn<'_>, request: &ActionRequest, targets: &[Target]
     };
     let replies = targets.iter().map(|target| one(&mut queue_txn, request, target)).collect::<JobResult<Vec<_>>>()?;
     let changed_tasks = replies.iter().filter(|(_, changed)| *changed).count();
-    if changed_tasks > 0 && !request.actor.name.is_empty() {
-        queue_txn.audit(request.action.audited_as(), &request.description, changed_tasks, &request.actor)?;
+    let discarded = replies.iter().filter(|(outcome, _)| discards(request, outcome)).count();
+    for (action, count) in [(AuditAction::Discard, discarded), (request.action.audited_as(), changed_tasks)] {
+        if count > 0 && !request.actor.name.is_empty() {
+            queue_txn.audit(action, &request.description, count, &request.actor)?;
+        }
     }
     Ok(replies.into_iter().map(|(outcome, _)| outcome).collect())
+}
+
+/// Returns true if a requeue discards a dead letter instead.
+fn discards(request: &ActionRequest, outcome: &ActionOutcome) -> bool {
+    !request.dry_run && matches!(outcome, ActionOutcome::Superseded { discarded: true, .. })
 }
 
 fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobResult<Reply> {
@@ -34,6 +42,9 @@ fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobR
         return Ok((ActionOutcome::NotFound, false));
     };
     if let Some(refusal) = refusal(txn, &head, &request.action, target)? {
+        if discards(request, &refusal) {
+            discard(txn, &head)?;
+        }
         return Ok((refusal, false));
     }
     if request.dry_run {
@@ -158,7 +169,11 @@ fn refusal_of_finished(
             ActionOutcome::InvalidStatus(head.status)
         }));
     }
-    let TaskAction::Requeue { .. } = action else { return Ok(None) };
+    let TaskAction::Requeue { cancel, .. } = action else { return Ok(None) };
+    if !cancel && let Some(by) = txn.later_call(head)? {
+        let discarded = head.status == Status::DeadLettered && !head.discarded && !head.flags.is_started_workflow();
+        return Ok(Some(ActionOutcome::Superseded { by, discarded }));
+    }
     if txn.is_pruned(head.seq)? {
         return Ok(Some(ActionOutcome::Pruned));
     }
@@ -181,7 +196,7 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     let key = if head.flags.is_started_workflow() { RESUMED | sequence } else { place(head.priority, sequence) };
     let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, attempt = 1, requeues = requeues + 1,
                    earlier = earlier + attempt, requeued_at = ?5, started_at = ?5, discarded_at = NULL,
-                   cancel_reason = NULL, result = NULL,
+                   cancel_reason = NULL, result = NULL, crashes = 0,
                    flags = flags & ~?6, wait_ms = NULL, ttl_from = NULL
                WHERE seq = ?1";
     let now = txn.now.as_millis();
@@ -191,9 +206,8 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
         txn.prepare("UPDATE tasks SET payload = ?2 WHERE seq = ?1")?.execute(params![head.seq, payload])?;
     }
     let restart = restart || head.status == Status::Succeeded;
-    if head.flags.has_checkpoint() && (restart || payload.is_some()) {
-        txn.prepare("UPDATE reports SET checkpoint = NULL WHERE task = ?1")?.execute([head.seq])?;
-        txn.clear_flags(head.seq, TaskFlags::CHECKPOINT)?;
+    if restart || payload.is_some() {
+        txn.drop_checkpoint(head)?;
     }
     if head.flags.is_step() {
         txn.check_step_at(head.seq, None)?;

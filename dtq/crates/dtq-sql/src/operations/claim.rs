@@ -103,10 +103,15 @@ fn promote(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     Ok(())
 }
 
-/// Makes a task ready, or lets it expire if its time to live has ended.
+/// Makes a task ready, unless its time to live has ended or it must wait for an earlier task.
 pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
     if head.expired(txn.now) {
         return txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None)).map(drop);
+    }
+
+    let may_follow = head.flags.merges_calls() && head.status == Status::Delayed && !head.flags.is_started_workflow();
+    if may_follow && !txn.is_first(head.seq)? {
+        return txn.delay(head, Status::Waiting, Timestamp::NEVER, None, head.settled);
     }
 
     let is_retry = head.status == Status::Retrying;

@@ -10,7 +10,7 @@ use rusqlite::params;
 use super::{once, outbox};
 use crate::engine::transaction::QueueTxn;
 use crate::errors::JobResult;
-use crate::task_format::{DISCARDED, Keyed, TaskFlags, status_code};
+use crate::task_format::{DISCARDED, TaskFlags, status_code};
 
 /// The interval between sweeps of a queue that has nothing left to delete.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -39,6 +39,7 @@ impl QueueTxn<'_> {
         budget -= once::delete_expired(self, budget)?;
         budget -= outbox::delete_expired(self, budget)?;
         budget -= self.sweep_keys(budget)?;
+        budget -= self.sweep_latest_calls(budget)?;
         // Claims do this too, but only while a task of the queue has groups.
         self.delete_idle_groups()?;
         let has_backlog = budget == 0 || self.shrink()?;
@@ -77,9 +78,9 @@ impl QueueTxn<'_> {
         let rows = self
             .prepare(sql)?
             .query_map(params![self.queue.id, code, self.now.as_millis(), limit], |row| {
-                Ok((row.get(0)?, Keyed::read(row.get(1)?), TaskFlags::read(row.get(2)?)))
+                Ok((row.get(0)?, row.get(1)?, TaskFlags::read(row.get(2)?)))
             })?
-            .collect::<rusqlite::Result<Vec<(i64, Keyed, TaskFlags)>>>()?;
+            .collect::<rusqlite::Result<Vec<(i64, bool, TaskFlags)>>>()?;
         for &(seq, keyed, flags) in &rows {
             self.uncount_record(seq, code)?;
             self.delete(seq, true, keyed, flags)?;

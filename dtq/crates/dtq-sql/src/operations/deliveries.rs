@@ -189,7 +189,6 @@ impl<'a> Deliveries<'a> {
         let at = txn.now;
         txn.prepare(sql)?.execute([head.seq, running, self.lease_until, number, OPEN, at.as_millis(), worker])?;
         txn.unpark(head)?;
-        txn.release_at_start(head)?;
 
         // A redelivered task keeps its attempt.
         if head.status != Status::Running {

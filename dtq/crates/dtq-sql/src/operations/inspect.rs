@@ -11,7 +11,7 @@ use dtq_core::types::{
 use rusqlite::{OptionalExtension, Row, params};
 
 use super::reports::Reports;
-use super::{reports, steps, task_keys, workers, workflows};
+use super::{failing, reports, steps, task_keys, workers, workflows};
 use crate::engine::queue_row::read_counts;
 use crate::engine::reader::View;
 use crate::errors::JobResult;
@@ -129,11 +129,7 @@ fn attempts(view: &View<'_>, seq: i64) -> JobResult<Vec<Attempt>> {
 }
 
 pub(super) fn read_failure(row: &Row<'_>, first: usize) -> rusqlite::Result<Failure> {
-    Ok(Failure {
-        kind: ErrorKind::from_name(&text_at(row, first)?),
-        message: text_at(row, first + 1)?,
-        _non_exhaustive: NonExhaustive,
-    })
+    Ok(Failure::new(ErrorKind::from_name(&text_at(row, first)?), text_at(row, first + 1)?))
 }
 
 /// Returns the counts of a queue. Each transition updates them, so this reads one row.
@@ -149,6 +145,7 @@ pub(super) fn queue_status(view: &View<'_>, queue: &QueueName) -> JobResult<Queu
     Ok(QueueStatus {
         stats: stats(view, queue)?,
         oldest_ready: oldest_ready(view, queue)?,
+        failing_since: failing::since(view, queue)?,
         next_due: next_due(view, queue)?,
     })
 }

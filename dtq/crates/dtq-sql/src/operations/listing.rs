@@ -2,7 +2,7 @@
 
 use dtq_core::store::{ListOrder, ListedTasks, TaskQuery};
 use dtq_core::types::{Failure, NonExhaustive, Status, TaskSummary, Timestamp};
-use rusqlite::{OptionalExtension, Row, params};
+use rusqlite::{Connection, OptionalExtension, Row, params};
 
 use super::inspect::read_failure;
 use super::{task_keys, workflows};
@@ -140,7 +140,7 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: Head) -> Job
         due_at: head.due_at(),
         waits_for: workflows::waits_for(view, &head)?,
         finished_at,
-        last_failure: last_failure(view, head.seq)?,
+        last_failure: last_failure(view.conn, head.seq)?,
         requeues: count_at(row, HEAD + 2)?,
         requeued_at: head.was_requeued().then_some(head.requeued_at),
         is_step: head.flags.is_step(),
@@ -153,7 +153,7 @@ fn payload<'r>(row: &'r Row<'_>) -> rusqlite::Result<&'r [u8]> {
     Ok(row.get_ref(HEAD + 3)?.as_blob()?)
 }
 
-fn last_failure(view: &View<'_>, seq: i64) -> JobResult<Option<Failure>> {
+pub(super) fn last_failure(conn: &Connection, seq: i64) -> JobResult<Option<Failure>> {
     let sql = "SELECT kind, message FROM attempts WHERE task = ?1 ORDER BY n DESC LIMIT 1";
-    Ok(view.conn.prepare_cached(sql)?.query_row([seq], |row| read_failure(row, 0)).optional()?)
+    Ok(conn.prepare_cached(sql)?.query_row([seq], |row| read_failure(row, 0)).optional()?)
 }

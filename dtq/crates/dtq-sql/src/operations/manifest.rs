@@ -83,7 +83,19 @@ fn declare_limits(txn: &mut Txn<'_>, manifest: &QueueManifest, stamp: Option<Tim
             newest.push(task);
         }
     }
-    queues::declare(txn, &manifest.queue, &newest)
+
+    let subject = format!("queue {}", manifest.queue);
+    let applies = match manifest.queue_limits {
+        Some(own) => {
+            let value = format!("{:?} {:?} {:?}", own.max_depth, own.concurrency, own.rate.map(Rate::parts));
+            try_declare(txn, &subject, &value, stamp)?
+        }
+        None => {
+            let mut current = txn.conn.prepare_cached("SELECT 1 FROM declarations WHERE subject = ?1")?;
+            !manifest.limits.is_empty() && !current.exists([subject])?
+        }
+    };
+    queues::declare(txn, &manifest.queue, applies.then(|| manifest.queue_limits.unwrap_or_default()), &newest)
 }
 
 pub(super) fn definitions(view: &View<'_>, name: Option<&str>) -> JobResult<BTreeMap<String, String>> {

@@ -9,16 +9,20 @@ mod clock_steps;
 mod deliveries;
 pub(super) mod enqueue;
 mod events;
+mod failing;
 mod inspect;
 mod kept_steps;
+mod latest_calls;
 mod listing;
 mod manifest;
 mod may_start;
+mod merging;
 mod once;
 mod order;
 mod outbox;
 mod probe;
 mod pruning;
+mod queue_limits;
 mod queues;
 mod reclaim;
 mod redelivery;
@@ -48,11 +52,11 @@ use dtq_core::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BATCH, BeginOnceRequest, CancelStepsRequest,
     CancellationQuery, Cancellations, Claim, ClaimReply, DEFAULT_RETENTION_SIZE, Declaration, DeclareReply,
     EndOnceRequest, EnqueueOutcome, EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor, KeptStep,
-    ListedTasks, Measurement, OnceState, OutboxRow, OutboxStore, PruneReply, PruneRequest, QueueRequest, QueueStatus,
-    RelayOutcome, RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun,
-    ScheduleStore, Schedules, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome,
-    SignalRequest, Store, StoreInfo, StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore,
-    WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
+    KeyMatches, ListedTasks, Measurement, OnceState, OutboxRow, OutboxStore, PruneReply, PruneRequest, QueueRequest,
+    QueueStatus, RelayOutcome, RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest,
+    ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement,
+    SignalOutcome, SignalRequest, Store, StoreInfo, StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskStore,
+    TelemetryStore, WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
 };
 use dtq_core::types::{AuditEntry, Delivery, EventPage, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp};
 
@@ -88,7 +92,7 @@ impl TaskStore for SqliteStore {
         self.write_batches("enqueue", tasks, enqueue::run).await
     }
 
-    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<BTreeMap<String, TaskId>> {
+    async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<KeyMatches> {
         let queue = queue.clone();
         let key = key.to_owned();
         self.read("find_by_key", move |view| task_keys::find(view, &queue, &key)).await

@@ -3,42 +3,61 @@
 //!
 //! A task is in the group of its name and of each of its aliases, so that the order holds while it is renamed. It starts when it is
 //! the first in all of them.
+//!
+//! The tasks with a unique key that merges calls form such a group, too.
+
+use std::collections::BTreeMap;
 
 use dtq_core::store::BATCH;
-use dtq_core::types::{HeldGroup, NewTask, NonExhaustive, QueueName, QueuedGroup, Status, Timestamp};
+use dtq_core::types::{HeldGroup, NewTask, NonExhaustive, QueueName, QueuedGroup, Status, TaskId, Timestamp};
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
 use super::claim::promote_task;
+use crate::engine::reader::View;
 use crate::engine::transaction::QueueTxn;
 use crate::errors::JobResult;
-use crate::task_format::{Head, LocalId, OPEN, sql_limit};
+use crate::task_format::{Head, LocalId, OPEN, sql_limit, text_at};
 
 /// The rows of the tasks that are in the same group as the row `own`.
 const SAME_GROUP: &str =
     "group_order WHERE queue = own.queue AND name = own.name AND grp = own.grp AND position IS NOT NULL";
 
-fn names(task: &NewTask) -> impl Iterator<Item = &String> {
-    std::iter::once(&task.task).chain(&task.aliases)
+/// Returns the columns `name` and `grp` of each row of a new task.
+pub(super) fn groups(task: &NewTask) -> impl Iterator<Item = (String, Option<&str>)> {
+    std::iter::once(&task.task).chain(&task.aliases).map(|name| match task.merge_key() {
+        Some(key) => (format!("{name}/"), Some(key)),
+        None => (name.clone(), task.group.as_deref()),
+    })
 }
 
 impl QueueTxn<'_> {
-    /// Returns true if a new task must wait for earlier ones.
-    pub(super) fn has_predecessor(&self, task: &NewTask) -> JobResult<bool> {
-        let sql = "SELECT 1 FROM group_order WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND position IS NOT NULL";
-        for name in names(task) {
-            if self.prepare(sql)?.exists(params![self.queue.id, name, task.group])? {
-                return Ok(true);
-            }
+    /// Returns the last task of the group that a new task would join.
+    pub(super) fn last_in_order(&self, task: &NewTask) -> JobResult<Option<Head>> {
+        let sql = "SELECT position, task FROM group_order WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND position IS NOT NULL
+                   ORDER BY position DESC LIMIT 1";
+        let mut last: Option<(i64, i64)> = None;
+        for (name, group) in groups(task) {
+            last = last.max(
+                self.prepare(sql)?.query_row(params![self.queue.id, name, group], |row| row.try_into()).optional()?,
+            );
         }
-        Ok(false)
+        last.map_or(Ok(None), |(_, seq)| self.by_row(seq))
+    }
+
+    /// Returns the last task of the group to which a task belongs or has belonged.
+    pub(super) fn last_in_order_of(&self, head: &Head) -> JobResult<Option<Head>> {
+        let sql = "SELECT other.task FROM group_order own JOIN group_order other USING (queue, name, grp)
+                   WHERE own.task = ?1 AND other.position IS NOT NULL ORDER BY other.position DESC LIMIT 1";
+        let last = self.prepare(sql)?.query_row([head.seq], |row| row.get(0)).optional()?;
+        last.map_or(Ok(None), |seq| self.by_row(seq))
     }
 
     /// Adds a new task to the end of its group.
     pub(super) fn join_order(&mut self, seq: i64, task: &NewTask) -> JobResult<()> {
         let position = self.queue.next_sequence();
         let sql = "INSERT OR IGNORE INTO group_order (task, name, grp, queue, position) VALUES (?1, ?2, ?3, ?4, ?5)";
-        for name in names(task) {
-            self.prepare(sql)?.execute(params![seq, name, task.group, self.queue.id, position])?;
+        for (name, group) in groups(task) {
+            self.prepare(sql)?.execute(params![seq, name, group, self.queue.id, position])?;
         }
         Ok(())
     }
@@ -77,7 +96,7 @@ impl QueueTxn<'_> {
 
     /// Makes a waiting task ready if no other precedes it. A task whose time to live has ended is left to the next promotion, so that
     /// one transition does not expire a whole group.
-    fn start_if_first(&mut self, seq: i64) -> JobResult<()> {
+    pub(super) fn start_if_first(&mut self, seq: i64) -> JobResult<()> {
         let Some(head) = self.by_row(seq)? else { return Ok(()) };
         if head.waits_for_group() && !head.expired(self.now) && self.is_first(seq)? {
             promote_task(self, &head)?;
@@ -85,7 +104,7 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    fn is_first(&self, seq: i64) -> JobResult<bool> {
+    pub(super) fn is_first(&self, seq: i64) -> JobResult<bool> {
         let sql = format!(
             "SELECT 1 FROM group_order own WHERE task = ?1 AND EXISTS (SELECT 1 FROM {SAME_GROUP} AND position < own.position)"
         );
@@ -103,6 +122,41 @@ impl QueueTxn<'_> {
             self.prepare(sql)?.query_map(params, |row| row.get(0))?.collect::<rusqlite::Result<_>>()?;
         expired.into_iter().try_for_each(|seq| self.leave_order(seq))
     }
+}
+
+/// Returns the unique key of a task, if it merges calls.
+pub(super) fn merge_key(conn: &Connection, head: &Head) -> JobResult<Option<String>> {
+    if !head.flags.merges_calls() {
+        return Ok(None);
+    }
+    let mut select = conn.prepare_cached("SELECT grp FROM group_order WHERE task = ?1")?;
+    Ok(select.query_row([head.seq], |row| text_at(row, 0)).optional()?)
+}
+
+/// Returns the unfinished tasks with a unique key that merges calls: by task name, and newest first.
+pub(super) fn with_merge_key(
+    view: &View<'_>,
+    queue: &QueueName,
+    key: &str,
+) -> JobResult<BTreeMap<String, Vec<TaskId>>> {
+    let in_queue = "own.queue = (SELECT id FROM queues WHERE name = ?1) AND position IS NOT NULL";
+    let mut next_name =
+        view.conn.prepare_cached(&format!("SELECT min(name) FROM group_order own WHERE {in_queue} AND name > ?2"))?;
+    let mut members = view.conn.prepare_cached(&format!(
+        "SELECT seq, priority, enqueued_at FROM group_order own JOIN tasks ON seq = task
+         WHERE {in_queue} AND own.name = ?2 AND own.grp = ?3 ORDER BY position DESC"
+    ))?;
+
+    let mut found = BTreeMap::<_, Vec<_>>::new();
+    let mut name = String::new();
+    while let Some(next) = next_name.query_row([queue.as_str(), &name], |row| row.get(0))? {
+        name = next;
+        let Some(task) = name.strip_suffix('/') else { continue };
+        for id in members.query_map([queue.as_str(), &name, key], |row| LocalId::read(row, 0))? {
+            found.entry(task.to_owned()).or_default().push(id?.in_queue(queue));
+        }
+    }
+    Ok(found)
 }
 
 /// Returns when the first hold of a queue ends by itself.

@@ -10,7 +10,7 @@ use rusqlite::{OptionalExtension, Row, params};
 
 use crate::engine::transaction::{QueueTxn, Txn};
 use crate::errors::JobResult;
-use crate::task_format::{Head, Keyed, TaskFlags, sql_limit, status_code};
+use crate::task_format::{Head, TaskFlags, sql_limit, status_code};
 
 /// The number of tasks and of bytes after which a call stops.
 const MAX_TASKS: usize = 1024;
@@ -46,15 +46,15 @@ fn needed_flags(status: i64) -> i64 {
 }
 
 /// Returns the bytes that pruning a record frees, from the lengths of its payload and its result.
-fn freed_bytes(keyed: Keyed, payload: u64, result: u64) -> u64 {
-    if keyed == Keyed::No { payload + result + RECORD_OVERHEAD } else { payload }
+fn freed_bytes(keyed: bool, payload: u64, result: u64) -> u64 {
+    if keyed { payload } else { payload + result + RECORD_OVERHEAD }
 }
 
 struct Prunable {
     seq: i64,
     /// The end of its retention.
     key: i64,
-    keyed: Keyed,
+    keyed: bool,
     flags: TaskFlags,
     /// The bytes that pruning it frees.
     size: u64,
@@ -62,7 +62,7 @@ struct Prunable {
 
 impl Prunable {
     fn read(row: &Row<'_>) -> rusqlite::Result<Self> {
-        let keyed = Keyed::read(row.get(2)?);
+        let keyed = row.get(2)?;
         let size = freed_bytes(keyed, row.get::<_, u32>(4)?.into(), row.get::<_, u32>(5)?.into());
         Ok(Self { seq: row.get(0)?, key: row.get(1)?, keyed, flags: TaskFlags::read(row.get(3)?), size })
     }
@@ -70,7 +70,7 @@ impl Prunable {
     /// Deletes the record. If the task has a key, deletes only its payload.
     fn prune(&self, txn: &mut QueueTxn<'_>) -> JobResult<()> {
         txn.queue.set_retained(txn.queue.retained().saturating_sub(self.size));
-        if self.keyed == Keyed::No {
+        if !self.keyed {
             return txn.delete(self.seq, true, self.keyed, self.flags);
         }
         let payload: Vec<u8> =
@@ -148,7 +148,7 @@ impl QueueTxn<'_> {
     /// retention. Unlike [`Self::count_record`], this needs no query.
     pub(super) fn count_success(&mut self, head: &Head, payload_len: usize, result_len: usize, key: i64) {
         let payload_len = payload_len as u64;
-        if head.was_requeued() || head.keyed != Keyed::No && payload_len <= u64::from(SMALL_PAYLOAD) {
+        if head.was_requeued() || head.keyed && payload_len <= u64::from(SMALL_PAYLOAD) {
             return;
         }
         self.count_bytes(freed_bytes(head.keyed, payload_len, result_len as u64), key);

@@ -2,13 +2,13 @@
 
 use dtq_core::store::{DeclaredLimits, QueueChange, QueueRequest};
 use dtq_core::types::{
-    Actor, AuditAction, Limit, LimitChanges, NonExhaustive, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate,
-    TaskLimit, Timestamp,
+    Actor, AuditAction, DeclaredQueueLimits, Limit, LimitChanges, NonExhaustive, PauseInfo, QueueLimits, QueueName,
+    QueuedGroup, Rate, TaskLimit, Timestamp,
 };
 use rusqlite::{OptionalExtension, params};
 
 use super::inspect::stats;
-use super::order;
+use super::{order, queue_limits};
 use crate::engine::reader::View;
 use crate::engine::transaction::{QueueTxn, Txn};
 use crate::errors::{JobError, JobResult};
@@ -45,30 +45,7 @@ fn set_paused(mut queue_txn: QueueTxn<'_>, request: &QueueRequest, pause: bool) 
 }
 
 fn set_limits(mut queue_txn: QueueTxn<'_>, request: &QueueRequest, changes: &LimitChanges) -> JobResult<bool> {
-    let mut changed = false;
-
-    if let Some(depth) = changes.depth.map(Limit::bound).filter(|depth| *depth != queue_txn.queue.max_depth) {
-        queue_txn
-            .prepare("UPDATE queues SET max_depth = ?2 WHERE id = ?1")?
-            .execute(params![queue_txn.queue.id, depth])?;
-        queue_txn.queue.max_depth = depth;
-        changed = true;
-    }
-    if let Some(limit) = changes.concurrency.map(Limit::bound).filter(|limit| *limit != queue_txn.queue.concurrency) {
-        queue_txn
-            .prepare("UPDATE queues SET concurrency = ?2 WHERE id = ?1")?
-            .execute(params![queue_txn.queue.id, limit])?;
-        queue_txn.queue.concurrency = limit;
-        changed = true;
-    }
-    if let Some(rate) = changes.rate.map(Limit::bound).filter(|rate| *rate != queue_txn.queue.rate) {
-        queue_txn
-            .prepare("UPDATE queues SET rate = ?2 WHERE id = ?1")?
-            .execute(params![queue_txn.queue.id, rate.map(Rate::write)])?;
-        queue_txn.queue.rate = rate;
-        changed = true;
-    }
-
+    let mut changed = queue_txn.override_queue_limits(changes)?;
     for (name, limit) in &changes.tasks {
         let setting = limit.map(|limit| limit.bound().map_or(-1, i64::from));
         changed |= queue_txn.set_limit(name, "setting", &setting)?;
@@ -85,14 +62,20 @@ fn set_limits(mut queue_txn: QueueTxn<'_>, request: &QueueRequest, changes: &Lim
 }
 
 /// Stores the limits that workers declare.
-pub(super) fn declare(txn: &mut Txn<'_>, queue: &QueueName, tasks: &[&(String, DeclaredLimits)]) -> JobResult<()> {
+pub(super) fn declare(
+    txn: &mut Txn<'_>,
+    queue: &QueueName,
+    of_queue: Option<DeclaredQueueLimits>,
+    tasks: &[&(String, DeclaredLimits)],
+) -> JobResult<()> {
     // A declaration without limits does not create the queue.
-    let limited = tasks.iter().any(|(_, limits)| *limits != DeclaredLimits::default());
+    let limited = of_queue.is_some_and(|limits| limits != DeclaredQueueLimits::default())
+        || tasks.iter().any(|(_, limits)| *limits != DeclaredLimits::default());
     if !limited && txn.queue(queue)?.is_none() {
         return Ok(());
     }
     let mut queue_txn = txn.queue_or_create(queue)?;
-    let mut changed = false;
+    let mut changed = of_queue.map_or(Ok(false), |limits| queue_txn.declare_queue_limits(&limits))?;
     for (name, DeclaredLimits { concurrency, rate, groups }) in tasks {
         let groups_changed = match groups {
             Some(groups) => {
@@ -143,6 +126,7 @@ pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> JobResult<QueueLimit
     let stats = stats(view, queue)?;
     limits.depth = stats.backlog();
     limits.running = stats.running;
+    limits.declared = queue_limits::declared(view.conn, id)?;
     limits.tasks = tasks(view, id)?;
     (limits.held_group_count, limits.held_groups) = order::held_groups(view.conn, id, queue)?;
     Ok(limits)

@@ -1,6 +1,6 @@
 //! Reclaims running tasks whose lease has expired.
 
-use dtq_core::store::{BATCH, LostAttempt};
+use dtq_core::store::{BATCH, LostAttempt, Transition};
 use dtq_core::types::{ErrorKind, EventKind, Failure, Status};
 use rusqlite::OptionalExtension;
 
@@ -9,7 +9,7 @@ use super::suspects;
 use super::transitions::TaskEnd;
 use crate::engine::transaction::QueueTxn;
 use crate::errors::JobResult;
-use crate::task_format::{Head, OPEN, TaskFlags};
+use crate::task_format::{Head, OPEN, TaskFlags, count_at};
 
 /// Ends lost attempts, up to [`BATCH`]. Their tasks are ready or finished afterwards.
 pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> {
@@ -18,44 +18,55 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
     }
     for (head, body) in first_by_status(txn, Status::Running, txn.now.as_millis(), BATCH)? {
         let failure = failure(txn, &head)?;
-        let mut lost = LostAttempt {
+        claimed.lost.push(LostAttempt {
             task: head.id().in_queue(&claimed.claim.queue),
             name: body.name,
             attempt: head.attempt,
-            status: Status::Queued,
             reason: failure.message.clone(),
+            status: end_attempt(txn, &head, failure)?,
             metadata: body.metadata,
-        };
-        if let Some(end) = task_end(&head, &failure) {
-            lost.status = txn.finish(&head, &end)?;
-        } else {
-            txn.add_attempt(&head, &failure)?;
-            txn.queue.event(EventKind::Reclaimed, head.attempt, head.id());
-            let attempt = head.attempt.saturating_add(1);
-            if head.flags.was_reclaimed() || head.policy.is_last_attempt(attempt) {
-                suspects::add(txn, &head, attempt, OPEN, txn.now)?;
-            } else {
-                if head.flags.is_started_workflow() {
-                    txn.make_ready(&head, attempt, OPEN, txn.now)?;
-                } else {
-                    txn.make_ready_first(&head, attempt, OPEN)?;
-                }
-                txn.set_flags(head.seq, TaskFlags::RECLAIMED)?;
-            }
-        }
-        claimed.lost.push(lost);
+        });
     }
     Ok(())
 }
 
-/// Returns how a lost task ends, or `None` if it may run again.
-fn task_end(head: &Head, lost: &Failure) -> Option<TaskEnd<'static>> {
-    if let Some(reason) = &head.cancel_reason
-        && !head.flags.is_started_workflow()
-    {
-        return Some(TaskEnd::by_store(head, Status::Cancelled, Some(Failure::new(ErrorKind::Cancelled, reason))));
+/// Ends a lost attempt, and returns the new status of its task.
+fn end_attempt(txn: &mut QueueTxn<'_>, head: &Head, failure: Failure) -> JobResult<Status> {
+    if let Some(reason) = head.cancel_reason.as_ref().filter(|_| !head.flags.is_started_workflow()) {
+        let failure = Failure::new(ErrorKind::Cancelled, reason);
+        return txn.finish(head, &TaskEnd::by_store(head, Status::Cancelled, Some(failure)));
     }
-    head.policy.is_last_attempt(head.attempt).then(|| TaskEnd::failed(head, lost.clone(), OPEN))
+    if let Some(successor) = txn.successor(head)? {
+        return txn.supersede(head, successor, &Transition::Failed { failure }, OPEN);
+    }
+    let left = count_crash(txn, head)?;
+    if left == 0 {
+        return txn.finish(head, &TaskEnd::failed(head, failure, OPEN));
+    }
+
+    txn.add_attempt(head, &failure)?;
+    txn.queue.event(EventKind::Reclaimed, head.attempt, head.id());
+    let attempt = head.attempt.saturating_add(1);
+    if head.flags.was_reclaimed() || left == 1 {
+        suspects::add(txn, head, attempt, OPEN, txn.now)?;
+        return Ok(Status::Queued);
+    }
+    if head.flags.is_started_workflow() {
+        txn.make_ready(head, attempt, OPEN, txn.now)?;
+    } else {
+        txn.make_ready_first(head, attempt, OPEN)?;
+    }
+    txn.set_flags(head.seq, TaskFlags::RECLAIMED)?;
+    Ok(Status::Queued)
+}
+
+/// Counts a lost attempt. Returns how many further attempts the task gets if all of them are lost.
+fn count_crash(txn: &QueueTxn<'_>, head: &Head) -> JobResult<u32> {
+    let sql = "UPDATE tasks SET crashes = min(crashes, ?2) + 1 WHERE seq = ?1 RETURNING crashes";
+    let policy = &head.policy;
+    let crashes = txn.prepare(sql)?.query_row([head.seq, policy.max_crashes.into()], |row| count_at(row, 0))?;
+    let left = if policy.workflow { u32::MAX } else { policy.max_crashes.saturating_sub(crashes) };
+    Ok(policy.max_attempts.map_or(left, |limit| left.min(limit.saturating_sub(head.attempt))))
 }
 
 fn failure(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Failure> {

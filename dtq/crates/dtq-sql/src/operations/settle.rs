@@ -46,24 +46,36 @@ fn absorb_duplicate(txn: &mut QueueTxn<'_>, lease: &Lease) -> JobResult<SettleOu
 fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobResult<Status> {
     let Settlement { delivery, transition } = settlement;
     let settled = transition_code(transition);
+    let may_be_superseded =
+        !matches!(transition, Transition::Succeeded { .. } | Transition::Cancelled { .. } | Transition::Suspend(_));
+    if may_be_superseded && let Some(successor) = txn.successor(head)? {
+        if let Transition::RateLimited { delay, .. } = transition {
+            txn.hold(head, *delay)?;
+        }
+        return txn.supersede(head, successor, transition, settled);
+    }
     if let Some(end) = task_end(head, settlement, settled) {
         return txn.finish(head, &end);
     }
+
+    if let Some(failure) = transition.failure() {
+        txn.add_attempt(head, failure)?;
+        txn.mark_failing(head, head)?;
+    } else if *transition != Transition::Release {
+        txn.unmark_failing(head)?;
+    }
     match transition {
-        Transition::Retry { delay, failure } => {
-            txn.add_attempt(head, failure)?;
+        Transition::Retry { delay, .. } => {
             let delay = if head.flags.is_interrupted() { Duration::ZERO } else { *delay };
             delay_task(txn, head, Status::Retrying, delay, settled)
         }
         Transition::Snooze { delay } => delay_task(txn, head, Status::Delayed, *delay, settled),
-        Transition::Postpone { delay, failure } => {
-            txn.add_attempt(head, failure)?;
-            txn.set_flags(head.seq, TaskFlags::REFUSED)?;
+        Transition::Postpone { delay, .. } => {
+            txn.set_flags(head.seq, TaskFlags::HAS_FAILURES)?;
             delay_task(txn, head, Status::Delayed, *delay, settled)
         }
-        Transition::RateLimited { delay, failure } => {
-            txn.add_attempt(head, failure)?;
-            txn.set_flags(head.seq, TaskFlags::REFUSED)?;
+        Transition::RateLimited { delay, .. } => {
+            txn.set_flags(head.seq, TaskFlags::HAS_FAILURES)?;
             txn.hold(head, *delay)?;
             txn.make_ready_first(head, head.attempt, settled)?;
             txn.queue.event(EventKind::Released, head.attempt, head.id());

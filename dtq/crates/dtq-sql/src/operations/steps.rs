@@ -37,8 +37,8 @@ impl Link {
 
 /// Enqueues a task of a workflow.
 pub(super) fn enqueue(txn: &mut Txn<'_>, task: &NewTask) -> JobResult<()> {
-    let Some(step) = task.step.as_ref().filter(|step| step.kind != StepKind::Detach) else {
-        return txn.queue_or_create(&task.queue)?.detach(task);
+    let Some(step) = &task.step else {
+        return enqueue::within_depth(&mut txn.queue_or_create(&task.queue)?, task, None).map(drop);
     };
 
     if let Some(previous) = &step.previous
@@ -130,24 +130,6 @@ fn end_value(status: Status, result: Option<&[u8]>, message: Option<&str>) -> Jo
 }
 
 impl QueueTxn<'_> {
-    /// Enqueues a detached task. If it has a step, that ends with the reply.
-    fn detach(&mut self, call: &NewTask) -> JobResult<()> {
-        let reply = enqueue::within_depth(self, &NewTask { step: None, ..call.clone() }, None)?;
-        let Some(step) = &call.step else { return Ok(()) };
-        let id = match reply {
-            EnqueueOutcome::Refused(Refusal::Unique(holder)) => {
-                return self.refuse(step, LocalId::of(&holder), "holds its unique key");
-            }
-            EnqueueOutcome::New(id)
-            | EnqueueOutcome::Existing { id, .. }
-            | EnqueueOutcome::Refused(Refusal::InProgress { id, .. }) => LocalId::of(&id),
-            EnqueueOutcome::Refused(Refusal::Full(_)) => {
-                return Err(JobError::Data("a depth limit was applied to a detached task".to_owned()));
-            }
-        };
-        self.end_step(&Link::new(step, true), Some(id), Status::Succeeded, RawValue::NULL.to_owned())
-    }
-
     /// Cancels the step in a row of `steps`. It drops its task, unless somebody else needs that task or has already dropped it.
     fn cancel_step(&mut self, row: i64, task: i64, reason: &str, force: bool) -> JobResult<()> {
         let Some(mut head) = self.by_row(task)? else { return Ok(()) };
@@ -258,7 +240,6 @@ impl QueueTxn<'_> {
                 other_arguments
                     .then_some("has the same key but other arguments: use another key, or pass the same arguments"),
             ),
-            Some(EnqueueOutcome::Refused(Refusal::Unique(id))) => (id, Some("holds its unique key")),
             _ => {
                 let id = enqueue::insert(self, call)?;
                 return self.own(step, LocalId::of(&id).seq).map(drop);

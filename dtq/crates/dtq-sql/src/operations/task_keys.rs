@@ -1,15 +1,17 @@
 //! Idempotency keys and unique keys of tasks. A task has a row for each key under its name and under each of its aliases,
-//! so that the key stays valid while the task is renamed.
+//! so that the key stays valid while the task is renamed. Unique keys that merge calls are in `merging.rs` instead.
 
+use dtq_core::store::KeyMatches;
 use std::collections::BTreeMap;
 
-use dtq_core::types::{Idempotency, NewTask, QueueName, Status, TaskId, Timestamp, Unique, Until};
+use dtq_core::types::{Idempotency, NewTask, QueueName, Status, TaskId, Timestamp, Unique, UniqueMode};
 use rusqlite::{OptionalExtension, Row, params};
 
+use super::order;
 use crate::engine::reader::View;
 use crate::engine::transaction::QueueTxn;
 use crate::errors::JobResult;
-use crate::task_format::{Head, Keyed, LocalId, millis, text_at};
+use crate::task_format::{Head, LocalId, millis, text_at};
 
 /// The expiry of a key that does not expire.
 const NEVER: i64 = i64::MAX;
@@ -27,15 +29,8 @@ impl Kind {
     }
 }
 
-/// Returns the stored code of an [`Until`].
-fn until_code(until: Until) -> i64 {
-    match until {
-        Until::Started => 2,
-        Until::Finished => 3,
-        Until::Period(_) => 4,
-    }
-}
-
+/// The codes in `until` for unique keys.
+const UNTIL_FINISHED: i64 = 3;
 const UNTIL_PERIOD_ENDS: i64 = 4;
 
 /// The code in `until` for the idempotency key of a call that was merged into the task. Its expiry never changes.
@@ -112,10 +107,12 @@ impl QueueTxn<'_> {
         if let Some(Idempotency { key, keep, _non_exhaustive: _ }) = &task.idempotency {
             self.take(id, task, Kind::Idempotency, key, (0, millis(*keep), NEVER))?;
         }
-        if let Some(Unique { key, until, .. }) = &task.unique {
-            let period = if let Until::Period(period) = until { Some(millis(*period)) } else { None };
+        if let Some(Unique { key, mode, .. }) = &task.unique
+            && !mode.merges_calls()
+        {
+            let period = if let UniqueMode::Period(period) = mode { Some(millis(*period)) } else { None };
             let expires_at = period.map_or(NEVER, |period| self.now.as_millis().saturating_add(period));
-            let times = (until_code(*until), period.unwrap_or(0), expires_at);
+            let times = (period.map_or(UNTIL_FINISHED, |_| UNTIL_PERIOD_ENDS), period.unwrap_or(0), expires_at);
             self.take(id, task, Kind::Unique, key, times)?;
         }
         Ok(())
@@ -150,36 +147,27 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    /// Releases the key that a task holds only until it starts.
-    pub(super) fn release_at_start(&self, head: &Head) -> JobResult<()> {
-        if head.keyed == Keyed::UntilStarted {
-            self.free(head, until_code(Until::Started), until_code(Until::Started))?;
-        }
-        Ok(())
-    }
-
     /// Starts the retention of the idempotency key of a finished task, and releases its unique key.
     pub(super) fn release_at_end(&self, head: &Head, status: Status) -> JobResult<()> {
-        if head.keyed == Keyed::No {
+        if !head.keyed {
             return Ok(());
         }
         let sql =
             "UPDATE keys SET expires_at = ?3 + time_ms WHERE task = ?1 AND kind = ?2 AND held = 1 AND until <> ?4";
         self.prepare(sql)?.execute(params![head.seq, Kind::Idempotency as i64, self.now.as_millis(), MERGED])?;
         // A succeeded task keeps its unique key for the rest of the period.
-        let last = if status == Status::Succeeded { UNTIL_PERIOD_ENDS - 1 } else { UNTIL_PERIOD_ENDS };
-        self.free(head, 0, last)
-    }
-
-    fn free(&self, head: &Head, from: i64, to: i64) -> JobResult<()> {
-        let sql = "UPDATE keys SET held = 0 WHERE task = ?1 AND kind = ?2 AND until BETWEEN ?3 AND ?4 AND held = 1";
-        self.prepare(sql)?.execute(params![head.seq, Kind::Unique as i64, from, to])?;
+        let last = if status == Status::Succeeded { UNTIL_FINISHED } else { UNTIL_PERIOD_ENDS };
+        let sql = "UPDATE keys SET held = 0 WHERE task = ?1 AND kind = ?2 AND until <= ?3 AND held = 1";
+        self.prepare(sql)?.execute(params![head.seq, Kind::Unique as i64, last])?;
         Ok(())
     }
 
     /// Returns the other task that holds this task's unique key, if there is one.
     pub(super) fn holder_of_unique(&self, head: &Head) -> JobResult<Option<LocalId>> {
-        if head.keyed == Keyed::No {
+        if head.flags.merges_calls() {
+            return Ok(self.last_in_order_of(head)?.map(|last| last.id()));
+        }
+        if !head.keyed {
             return Ok(None);
         }
         let mut select = self.prepare("SELECT key FROM keys WHERE task = ?1 AND kind = ?2 ORDER BY seq")?;
@@ -200,7 +188,7 @@ impl QueueTxn<'_> {
 
     /// Assigns the keys of a requeued task again, except for keys that another task holds.
     pub(crate) fn reassign_keys(&self, head: &Head) -> JobResult<()> {
-        if head.keyed == Keyed::No {
+        if !head.keyed {
             return Ok(());
         }
         let own = "SELECT seq, kind, key, CASE WHEN until = ?2 THEN ?3 + time_ms ELSE ?4 END FROM keys
@@ -236,34 +224,42 @@ impl QueueTxn<'_> {
     }
 }
 
-/// Returns the tasks with an idempotency key, by task name.
-pub(super) fn find(view: &View<'_>, queue: &QueueName, key: &str) -> JobResult<BTreeMap<String, TaskId>> {
+pub(super) fn find(view: &View<'_>, queue: &QueueName, key: &str) -> JobResult<KeyMatches> {
+    let mut unique = order::with_merge_key(view, queue, key)?;
+    for (name, id) in holders(view, queue, Kind::Unique, key)? {
+        unique.entry(name).or_default().push(id);
+    }
+    Ok(KeyMatches { idempotent: holders(view, queue, Kind::Idempotency, key)?, unique })
+}
+
+/// Returns the tasks that hold a key, by task name.
+fn holders(view: &View<'_>, queue: &QueueName, kind: Kind, key: &str) -> JobResult<BTreeMap<String, TaskId>> {
     let mut found = BTreeMap::new();
     let mut from = String::new();
-    while let Some(name) = first_name(view, queue, &from)? {
+    while let Some(name) = first_name(view, queue, kind, &from)? {
         // `0` follows the slash, so this skips all keys of the name.
         from = format!("{name}0");
-        if let Some(id) = find_scoped(view, queue, &scoped(&name, key))? {
+        if let Some(id) = find_scoped(view, queue, kind, &scoped(&name, key))? {
             found.insert(name, id);
         }
     }
     Ok(found)
 }
 
-/// Returns the task name of the first stored idempotency key that is not less than `from`.
-fn first_name(view: &View<'_>, queue: &QueueName, from: &str) -> JobResult<Option<String>> {
+/// Returns the task name of the first stored key that is not less than `from`.
+fn first_name(view: &View<'_>, queue: &QueueName, kind: Kind, from: &str) -> JobResult<Option<String>> {
     let sql = "SELECT key FROM keys WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND kind = ?2 AND key >= ?3
                AND held = 1 ORDER BY key LIMIT 1";
-    let params = params![queue.as_str(), Kind::Idempotency as i64, from];
+    let params = params![queue.as_str(), kind as i64, from];
     let key: Option<String> = view.conn.prepare_cached(sql)?.query_row(params, |row| row.get(0)).optional()?;
     Ok(key.and_then(|key| Some(key.split_once('/')?.0.to_owned())))
 }
 
-fn find_scoped(view: &View<'_>, queue: &QueueName, key: &str) -> JobResult<Option<TaskId>> {
+fn find_scoped(view: &View<'_>, queue: &QueueName, kind: Kind, key: &str) -> JobResult<Option<TaskId>> {
     let sql = "SELECT t.seq, t.priority, t.enqueued_at, t.status, t.key FROM keys k JOIN tasks t ON t.seq = k.task
                WHERE k.queue = (SELECT id FROM queues WHERE name = ?1) AND k.kind = ?2 AND k.key = ?3 AND k.held = 1
                      AND k.expires_at > ?4";
-    let params = params![queue.as_str(), Kind::Idempotency as i64, key, view.now.as_millis()];
+    let params = params![queue.as_str(), kind as i64, key, view.now.as_millis()];
     let read = |row: &Row<'_>| {
         let status = crate::task_format::status_of(row.get(3)?, 3)?;
         let next_cleanup = status.is_terminal() && row.get::<_, i64>(4)? <= view.now.as_millis();
@@ -275,12 +271,12 @@ fn find_scoped(view: &View<'_>, queue: &QueueName, key: &str) -> JobResult<Optio
 
 /// Returns the idempotency key and the unique key of a task, for its record.
 pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<(Option<String>, Option<String>)> {
-    if head.keyed == Keyed::No {
-        return Ok((None, None));
+    let mut keys = (None, order::merge_key(view.conn, head)?);
+    if !head.keyed {
+        return Ok(keys);
     }
     let mut select = view.conn.prepare_cached("SELECT kind, key FROM keys WHERE task = ?1 AND until <> ?2")?;
     let mut rows = select.query([head.seq, MERGED])?;
-    let mut keys = (None, None);
     while let Some(row) = rows.next()? {
         let key = text_at(row, 1)?.split_once('/').map(|(_, key)| key.to_owned());
         if row.get::<_, i64>(0)? == Kind::Idempotency as i64 {

@@ -5,12 +5,13 @@ use std::time::Duration;
 use dtq_core::types::{Attempt, ErrorKind, EventKind, Failure, Lease, Policy, Status, TaskId, Timestamp};
 use rusqlite::{OptionalExtension, params};
 
+use super::listing::last_failure;
 use super::pruning::pruned_payload;
 use super::{enqueue, kept_steps, workers};
 use crate::engine::transaction::QueueTxn;
 use crate::errors::JobResult;
 use crate::lease_token::Token;
-use crate::task_format::{Body, Head, Keyed, LocalId, OPEN, TaskFlags, head, millis, status_code};
+use crate::task_format::{Body, Head, LocalId, OPEN, TaskFlags, head, millis, status_code};
 
 /// How a task ends.
 pub(super) struct TaskEnd<'a> {
@@ -198,19 +199,43 @@ impl QueueTxn<'_> {
         self.queue.event(end.event(), head.attempt, head.id());
 
         let delete_at = self.retain(head, end.status)?;
+        self.unmark_failing(head)?;
+        if let Some(delete_at) = delete_at.filter(|_| head.flags.merges_calls()) {
+            self.keep_latest_call(head, delete_at)?;
+        }
         if head.flags.is_ordered() {
             self.finish_in_order(head, end.status, delete_at)?;
         }
-        if let (Status::Failed | Status::DeadLettered, Some(failure)) = (end.status, &end.failure)
-            && head.flags.has_failure_handler()
+        if head.flags.has_failure_handler()
+            && let Some(failure) = self.failure_to_handle(head, end)?
         {
-            enqueue::insert_failure_handler(self, head, failure)?;
+            enqueue::insert_failure_handler(self, head, &failure)?;
         }
         match delete_at {
             None => self.remove(head)?,
             Some(delete_at) => self.keep_finished(head, end, delete_at)?,
         }
         Ok(end.status)
+    }
+
+    /// Returns the error that an `on_failure` task gets, or `None` if this end does not trigger one.
+    fn failure_to_handle(&self, head: &Head, end: &TaskEnd<'_>) -> JobResult<Option<Failure>> {
+        Ok(match end.status {
+            Status::Failed | Status::DeadLettered => end.failure.clone(),
+            Status::Expired => {
+                let last = last_failure(self.conn, head.seq)?.map(|last| format!("; last error: {}", last.message));
+                Some(Failure::new(ErrorKind::Expired, format!("its time to live ended{}", last.unwrap_or_default())))
+            }
+            _ => None,
+        })
+    }
+
+    pub(super) fn drop_checkpoint(&self, head: &Head) -> JobResult<()> {
+        if !head.flags.has_checkpoint() {
+            return Ok(());
+        }
+        self.prepare("UPDATE reports SET checkpoint = NULL WHERE task = ?1")?.execute([head.seq])?;
+        self.clear_flags(head.seq, TaskFlags::CHECKPOINT)
     }
 
     fn count_transition(&mut self, head: &Head, to: Status) {
@@ -230,21 +255,7 @@ impl QueueTxn<'_> {
         Ok(other != hashed && pruned_payload(&other) != hashed)
     }
 
-    /// Changes the due time of a waiting task. A ready task becomes delayed again.
-    pub(super) fn reschedule(&mut self, head: &Head, due: Timestamp, delay: Option<Duration>) -> JobResult<()> {
-        if head.status == Status::Queued {
-            self.delay(head, Status::Delayed, due, delay, head.settled)?;
-        } else {
-            let key = due_or_expiry(head, due);
-            let sql = "UPDATE tasks SET key = ?2, wait_ms = ?3 WHERE seq = ?1";
-            self.prepare(sql)?.execute(params![head.seq, key, delay.map(millis)])?;
-            self.queue.wakes.due_at(key);
-        }
-        self.queue.event(EventKind::RetryScheduled, head.attempt, head.id());
-        Ok(())
-    }
-
-    /// Sets the due time of a delayed or retrying task.
+    /// Sets the due time of a task that keeps its status.
     pub(super) fn set_due(&mut self, head: &Head, due: Timestamp) -> JobResult<()> {
         let key = due_or_expiry(head, due);
         self.prepare("UPDATE tasks SET key = ?2 WHERE seq = ?1")?.execute([head.seq, key])?;
@@ -297,14 +308,14 @@ impl QueueTxn<'_> {
         let may_have_attempts = head.attempt > 1
             || head.status == Status::Retrying
             || head.was_requeued()
-            || head.flags.was_refused()
+            || head.flags.has_failures()
             || head.flags.is_started_workflow();
         self.delete(head.seq, may_have_attempts, head.keyed, head.flags)
     }
 
     /// Deletes a task with its attempts, keys and reports.
-    pub(super) fn delete(&mut self, seq: i64, attempts: bool, keyed: Keyed, flags: TaskFlags) -> JobResult<()> {
-        if keyed != Keyed::No {
+    pub(super) fn delete(&mut self, seq: i64, attempts: bool, keyed: bool, flags: TaskFlags) -> JobResult<()> {
+        if keyed {
             self.delete_keys(seq)?;
         }
         if flags.is_ordered() {

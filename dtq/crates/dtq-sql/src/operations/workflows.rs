@@ -72,7 +72,8 @@ fn entries_from(conn: &Connection, workflow: i64, start: usize) -> JobResult<Vec
 /// Returns what a suspended workflow waits for.
 pub(super) fn waits_for(view: &View<'_>, head: &Head) -> JobResult<Option<String>> {
     if head.waits_for_group() {
-        return Ok(Some(Record::WAITS_FOR_GROUP.to_owned()));
+        let earlier = if head.flags.merges_calls() { Record::WAITS_FOR_KEY } else { Record::WAITS_FOR_GROUP };
+        return Ok(Some(earlier.to_owned()));
     }
     if !head.flags.is_suspended() {
         return Ok(None);

@@ -24,7 +24,7 @@ use crate::views::{self, ActionView, BulkReportView};
 /// The number of error groups that a confirmation shows.
 const SHOWN_ERRORS: usize = 5;
 
-/// The tasks to act on: by id, by idempotency key, or by a filter that names their queues.
+/// The tasks to act on: by id, by key, or by a filter that names their queues.
 #[derive(Debug, Clone, Args)]
 #[command(group = ArgGroup::new("which").args(["ids", "key", "queue"]).required(true).multiple(true))]
 pub(in crate::cli) struct Selection {
@@ -32,7 +32,7 @@ pub(in crate::cli) struct Selection {
     #[arg(conflicts_with_all = FilterArgs::ids_except(&[]), conflicts_with = "key", value_name = "ID")]
     ids: Vec<TaskId>,
 
-    /// Select the task with this idempotency key; --queue and --task narrow the search
+    /// Select the tasks with this idempotency key or unique key; --queue and --task narrow the search
     #[arg(long, value_name = "KEY", conflicts_with_all = FilterArgs::ids_except(&["queue", "task"]))]
     key: Option<String>,
 
@@ -145,7 +145,7 @@ impl Selection {
     async fn ids(&self, session: &Session) -> CliResult<Vec<TaskId>> {
         let filter = &self.filter.0;
         match &self.key {
-            Some(key) => Ok(vec![session.id_by_key(key, &filter.queue, filter.task.as_deref()).await?]),
+            Some(key) => session.ids_by_key(key, &filter.queue, filter.task.as_deref()).await,
             None => Ok(self.ids.clone()),
         }
     }

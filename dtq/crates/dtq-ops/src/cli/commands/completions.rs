@@ -14,9 +14,9 @@ pub(in crate::cli) struct Completions {
 
 impl Completions {
     /// Prints the completions for a program with this name.
-    pub(in crate::cli) fn run<A: CommandFactory>(&self, program: &'static str) -> CliResult {
+    pub(in crate::cli) fn run(&self, mut command_line: clap::Command, program: &'static str) -> CliResult {
         let mut text = Vec::new();
-        clap_complete::generate(self.shell, &mut named::<A>(program), program, &mut text);
+        clap_complete::generate(self.shell, &mut command_line, program, &mut text);
         Output::standard().write(&String::from_utf8_lossy(&text))
     }
 }

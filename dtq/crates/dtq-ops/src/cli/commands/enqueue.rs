@@ -58,10 +58,9 @@ impl Enqueue {
         let results = session.client.enqueue_raw(vec![task]).await;
         let handles: Result<Vec<_>, _> = results.and_then(|results| results.into_iter().collect());
         let handles = handles.map_err(|error| match error {
-            EnqueueError::Store { .. }
-            | EnqueueError::InProgress { .. }
-            | EnqueueError::Unique { .. }
-            | EnqueueError::QueueFull { .. } => CliError::failure(error),
+            EnqueueError::Store { .. } | EnqueueError::InProgress { .. } | EnqueueError::QueueFull { .. } => {
+                CliError::failure(error)
+            }
             // The client rejected the task before sending it.
             error => CliError::usage(error),
         })?;

@@ -5,9 +5,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use dtq_core::internal::times::duration;
 use dtq_core::types::stored_secrets::redacted_text;
-use dtq_core::types::{
-    Attempt, ErrorKind, Progress, QueueName, RawJson, Record, RequeueInfo, Status, TaskId, Timestamp,
-};
+use dtq_core::types::{Attempt, Progress, QueueName, RawJson, Record, RequeueInfo, Status, TaskId, Timestamp};
 use dtq_runtime::workflow::{HistoryEvent, HistoryEventState};
 
 use crate::cli::error::{CliError, CliResult, exit};
@@ -31,7 +29,7 @@ pub(in crate::cli) struct Get {
     #[arg(value_name = "ID")]
     ids: Vec<TaskId>,
 
-    /// Select the task with this idempotency key
+    /// Select the tasks with this idempotency key or unique key
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
 
@@ -64,7 +62,7 @@ impl Get {
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         let mut ids = self.ids.clone();
         if let Some(key) = &self.key {
-            ids.push(session.id_by_key(key, &self.queue, self.task.as_deref()).await?);
+            ids.extend(session.ids_by_key(key, &self.queue, self.task.as_deref()).await?);
         }
 
         let mut all_succeeded = true;
@@ -161,7 +159,7 @@ fn show(out: &mut Output, record: &Record, round: u32, now: Timestamp) -> CliRes
         } else {
             format!("{ended}, while waiting")
         };
-        if attempt.failure.kind == ErrorKind::Cancelled {
+        if attempt.failure.kind.is_cancellation() {
             let reason = &attempt.failure.message;
             rows.push(("cancelled", line.into()));
             rows.extend((!reason.is_empty()).then(|| ("  reason", reason.into())));
@@ -257,7 +255,7 @@ pub(super) fn precedes_attempt(status: Status) -> bool {
 
 /// Returns false for the entry of a task that was cancelled while it waited.
 fn has_started(attempt: &Attempt) -> bool {
-    attempt.failure.kind != ErrorKind::Cancelled || attempt.worker.is_some()
+    !attempt.failure.kind.is_cancellation() || attempt.worker.is_some()
 }
 
 /// Formats how often the task was requeued, and when it last was.

@@ -1,7 +1,11 @@
 //! The `tasks` command: lists registered tasks.
 
+use std::panic::catch_unwind;
+
 use clap::Args;
-use dtq_core::types::{OnDeadLetter, QueueName};
+use dtq_core::internal::backoff;
+use dtq_core::types::{OnDeadLetter, QueueName, UniqueMode};
+use dtq_runtime::__private::ALL_ARGUMENTS;
 use dtq_runtime::outbox::Outbox;
 use dtq_runtime::registry::Registry;
 use dtq_runtime::registry::definition::{self, Definition};
@@ -11,6 +15,7 @@ use super::check;
 use crate::cli::error::CliResult;
 use crate::cli::output::{Output, Table, name_column, number_column, text_column};
 use crate::cli::session::Session;
+use crate::text::phrases::{count, declared_limits, duration};
 
 /// Output options and checks.
 #[derive(Debug, Clone, Args)]
@@ -53,7 +58,7 @@ impl Tasks {
             name_column("task"),
             name_column("queue"),
             number_column("priority"),
-            number_column("attempts"),
+            name_column("attempts"),
             name_column("backoff"),
             name_column("arguments"),
             text_column("options"),
@@ -64,13 +69,34 @@ impl Tasks {
                 def.name.into(),
                 def.queue.into(),
                 def.priority.into(),
-                def.stored_policy().max_attempts.map_or("no limit".into(), Into::into),
+                attempts(def).into(),
                 definition::backoff(def).unwrap_or_default().into(),
                 def.arguments.join(", ").into(),
                 details(def).into(),
             ]);
         }
         out.table(&table, "no tasks are registered")
+    }
+}
+
+/// Formats the attempts of a task and the sum of their delays, such as `30 attempts over 18 h`.
+fn attempts(def: &TaskDef) -> String {
+    let Some(limit) = def.stored_policy().max_attempts else { return "no limit".to_owned() };
+    let attempts = count(limit.into(), "attempt");
+    // A custom function may panic.
+    match catch_unwind(|| backoff::span(&def.backoff, limit, 0.5)) {
+        Ok(Some(span)) if !span.is_zero() => format!("{attempts} over {}", duration(span)),
+        _ => attempts,
+    }
+}
+
+fn unique(key: &str, mode: UniqueMode) -> String {
+    let key = if key == ALL_ARGUMENTS { "by all arguments".to_owned() } else { format!("{key:?}") };
+    match mode {
+        UniqueMode::Latest => format!("unique {key}"),
+        UniqueMode::Debounce { .. } => format!("debounce {key}"),
+        UniqueMode::UntilFinished => format!("unique {key} until finished"),
+        UniqueMode::Period(period) => format!("unique {key} for {}", duration(period)),
     }
 }
 
@@ -83,7 +109,9 @@ fn details(def: &TaskDef) -> String {
     let rate = def.rate.map(|rate| format!("rate {rate}"));
     let group_limit = def.group_concurrency.map(|max| format!("group concurrency {max}"));
     let group_rate = def.group_rate.map(|rate| format!("group rate {rate}"));
-    let unique = def.unique.map(|key| format!("{} {key:?}", if def.debounced { "debounce" } else { "unique" }));
+    let unique = def.unique.map(|key| unique(key, def.unique_mode));
+    let batch_limit = def.batch.and_then(|batch| batch.concurrency).map(|max| format!("batch concurrency {max}"));
+    let queue_limits = def.queue_limits.as_ref().and_then(declared_limits).map(|limits| format!("queue {limits}"));
     let key = def.idempotency_key.map(|key| format!("idempotency key {key:?}"));
     let order = def.group.zip(def.ordered).map(|(group, on_dead_letter)| match on_dead_letter {
         OnDeadLetter::Release => format!("ordered by {group:?}"),
@@ -93,6 +121,7 @@ fn details(def: &TaskDef) -> String {
     [
         workflow,
         batch,
+        batch_limit,
         definition::recurrence(def),
         aliases,
         limit,
@@ -103,6 +132,7 @@ fn details(def: &TaskDef) -> String {
         key,
         order,
         on_failure,
+        queue_limits,
     ]
     .into_iter()
     .flatten()

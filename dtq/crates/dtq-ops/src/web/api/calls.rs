@@ -7,7 +7,7 @@ use dtq_runtime::client::named_options::{NamedOption, ValueKind};
 use dtq_runtime::client::overrides::Overrides;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use utoipa::openapi::schema::{ObjectBuilder, OneOfBuilder, Type};
+use utoipa::openapi::schema::{ObjectBuilder, OneOfBuilder, SchemaType, Type};
 use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
@@ -77,6 +77,12 @@ fn schema_of(kind: ValueKind) -> RefOr<Schema> {
         ValueKind::Queue => QueueName::schema(),
         ValueKind::Priority => Priority::schema(),
         ValueKind::Count => integer().minimum(Some(1)).maximum(Some(u32::MAX)).into(),
+        ValueKind::Attempts => integer()
+            .schema_type(SchemaType::from_iter([Type::Integer, Type::String]))
+            .minimum(Some(1))
+            .maximum(Some(u32::MAX))
+            .pattern(Some("^unlimited$"))
+            .into(),
         ValueKind::Duration => string().examples(["10m"]).into(),
         ValueKind::Time | ValueKind::Mode => string().into(),
         ValueKind::Boolean => bool::schema(),

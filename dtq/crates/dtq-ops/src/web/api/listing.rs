@@ -172,10 +172,10 @@ async fn reply(
     Ok(Json(TaskList { page, incomplete: listed.incomplete }).into_response())
 }
 
-/// Returns the tasks with an idempotency key, in one queue or in all.
+/// Returns the tasks with a key, in one queue or in all.
 async fn with_key(client: &Client, queue: Option<String>, key: &str) -> Result<Vec<TaskSummary>, HttpError> {
     let mut tasks = Vec::new();
-    for id in find_by_key(client, &selected_queues(queue.as_ref())?, key, None).await?.keys() {
+    for id in find_by_key(client, &selected_queues(queue.as_ref())?, key, None).await?.keys().flatten() {
         tasks.extend(client.get(id).await?.as_ref().map(TaskSummary::from));
     }
     Ok(tasks)

@@ -116,7 +116,7 @@ pub(super) async fn resume(
     Ok(Json(PauseOutcomeView { queue, paused: false, changed }).into_response())
 }
 
-/// Changes the given limits, and returns all limits. `null` removes a limit.
+/// Changes the given limits, and returns all limits. `"none"` removes a limit, and `null` restores the one that the workers declare.
 #[utoipa::path(
     patch,
     path = "/queues/{queue}/limits",
@@ -188,9 +188,9 @@ struct TaskLimitFields {
 impl QueueLimitFields {
     fn into_changes(self) -> Result<LimitChanges, HttpError> {
         let mut changes = LimitChanges::new();
-        changes.depth = self.max_depth.map(|limit| limit.unwrap_or(Limit::Unlimited));
-        changes.concurrency = self.concurrency.map(|limit| limit.unwrap_or(Limit::Unlimited));
-        changes.rate = self.rate.map(|rate| rate.unwrap_or(Limit::Unlimited));
+        changes.depth = self.max_depth;
+        changes.concurrency = self.concurrency;
+        changes.rate = self.rate;
 
         for (task, json) in self.tasks.unwrap_or_default() {
             let limits = Fields::from_json(Some(&json)).and_then(Fields::into_request);

@@ -108,11 +108,11 @@ async fn send_signal(visit: &Visit) -> Result<(), HttpError> {
     Ok(signals::send(&visit.client(), visit.site.registry(), &task, name, value.as_deref()).await?)
 }
 
-/// Returns the limits that the visitor has edited. Another person may have changed the others meanwhile.
+/// Returns the limits that the visitor has edited. Another person may have changed the others meanwhile. An empty field
+/// restores the declared limit.
 fn changed_limits(fields: &Fields) -> Result<LimitChanges, HttpError> {
-    fn edited<T>(fields: &Fields, name: &str, value: Option<T>) -> Option<Limit<T>> {
-        (fields.text(name) != fields.text(&format!("old_{name}")))
-            .then(|| value.map_or(Limit::Unlimited, Limit::AtMost))
+    fn edited<T>(fields: &Fields, name: &str, value: Option<T>) -> Option<Option<Limit<T>>> {
+        (fields.text(name) != fields.text(&format!("old_{name}"))).then(|| value.map(Limit::AtMost))
     }
     Ok(LimitChanges {
         concurrency: edited(fields, "concurrency", fields.optional("concurrency")?),

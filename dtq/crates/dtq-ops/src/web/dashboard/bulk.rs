@@ -53,6 +53,8 @@ pub(super) struct Progress {
     /// Running tasks and workflows, which end later.
     requested: u64,
     skipped: u64,
+    /// Dead letters that a later call has superseded.
+    discarded: u64,
     unconfirmed: Unconfirmed,
 }
 
@@ -61,7 +63,7 @@ fn request(visit: &Visit) -> impl Iterator<Item = (&str, &str)> {
     visit
         .fields
         .iter()
-        .filter(|(name, _)| !["after", "done", "requested", "skipped", confirmation::FOUND].contains(name))
+        .filter(|(name, _)| !["after", "done", "requested", "skipped", "discarded", confirmation::FOUND].contains(name))
 }
 
 impl Progress {
@@ -74,6 +76,7 @@ impl Progress {
             done: count("done")?,
             requested: count("requested")?,
             skipped: count("skipped")?,
+            discarded: count("discarded")?,
             unconfirmed,
         })
     }
@@ -81,7 +84,9 @@ impl Progress {
     pub(super) fn add(&mut self, report: &BulkReport) {
         self.done += report.done;
         self.requested += report.requested;
+        self.discarded += report.discarded;
         self.skipped += report.skipped
+            + report.superseded.saturating_sub(report.discarded)
             + report.skipped_steps
             + (report.key_conflicts.len() + report.refused_workflows.len()) as u64;
         self.unconfirmed.add(report);
@@ -89,7 +94,7 @@ impl Progress {
 
     /// Returns the page with the result. `path` is where the request was sent.
     pub(super) fn finished(&self, visit: &Visit, path: &str) -> Response {
-        let detail = match self.skipped {
+        let mut detail = match self.skipped {
             0 => String::new(),
             tasks if self.unconfirmed.is_empty() => {
                 format!("{} skipped, because the action does not currently apply.", number(tasks))
@@ -99,6 +104,9 @@ impl Progress {
                 number(tasks)
             ),
         };
+        if self.discarded > 0 {
+            detail += &format!(" {} discarded, because later calls have superseded them.", number(self.discarded));
+        }
         let buttons = html! {
             @if !self.unconfirmed.is_empty() { (self.unconfirmed.form(path, request(visit))) }
             a.button.primary href=(visit.here) { "Back" }
@@ -108,7 +116,12 @@ impl Progress {
 
     /// Returns the page with the form for the next part.
     fn continues(&self, visit: &Visit, cursor: &str) -> Response {
-        let counts = [("done", self.done), ("requested", self.requested), ("skipped", self.skipped)];
+        let counts = [
+            ("done", self.done),
+            ("requested", self.requested),
+            ("skipped", self.skipped),
+            ("discarded", self.discarded),
+        ];
         let state = counts.into_iter().map(|(name, count)| (name, count.to_string())).chain(self.unconfirmed.fields());
         let buttons = html! {
             form #next-part method="post" action="bulk" {

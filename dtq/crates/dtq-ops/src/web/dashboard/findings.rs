@@ -74,7 +74,7 @@ fn start(visit: &Visit, incident: &Incident) -> Markup {
             (change.distance(incident.start)) " "
             a href=(if change.is_version { "workers" } else { "activity" }) { (change.subject) } " " (change.predicate)
         } @else {
-            "with no deployment or manual action shortly before"
+            "with nothing that points to a deployment or a manual action"
         }
     }
 }
@@ -108,7 +108,7 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
         (Kind::MissingKey, Some(queue), _) => {
             open(&tasks_link(&format!("queue:{} status:delayed error_kind:missing_key", queue.name)), "Open tasks")
         }
-        (Kind::Failing | Kind::FailingTask, _, Some(id)) => {
+        (Kind::Failing | Kind::FailingTask | Kind::FailingForLong, _, Some(id)) => {
             html! { a.button.primary href=(task_link(id)) { "Open latest failure" } }
         }
         (Kind::Failed, Some(queue), Some(id)) => html! {
@@ -118,7 +118,7 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
                 (requeue_all(visit, &queue.name, incident))
             }
         },
-        (Kind::UnknownTask | Kind::FailingTask | Kind::StuckWorkflow, Some(queue), _) => {
+        (Kind::UnknownTask | Kind::FailingTask | Kind::FailingForLong | Kind::StuckWorkflow, Some(queue), _) => {
             let task = finding.task.as_ref().map(|name| format!(" task:{name}")).unwrap_or_default();
             let status = if finding.kind == Kind::UnknownTask { "" } else { " status:retrying,dead_lettered" };
             open(&tasks_link(&format!("queue:{}{task}{status}", queue.name)), "Open tasks")
@@ -165,7 +165,7 @@ pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
         Kind::BlockedWorkflow => ("failing", "blocked workflows", None),
         Kind::HeldGroup => ("failing", "held groups", None),
         Kind::MissingKey => ("failing", "missing key", None),
-        Kind::FailingTask => ("retrying", "failing task", None),
+        Kind::FailingTask | Kind::FailingForLong => ("retrying", "failing task", None),
         Kind::Expiring => ("retrying", "expiring tasks", None),
         Kind::Behind => ("retrying", "falling behind", None),
         Kind::Failed => ("retrying", "failed earlier", None),

@@ -60,7 +60,7 @@ impl FromRequest<Arc<Site>> for Visit {
             here = fields.back();
         }
         // An action must not wait for the search for problems.
-        let without_findings = |overview| Arc::new(Snapshot { overview, findings: Vec::new() });
+        let without_findings = |overview| Arc::new(Snapshot { overview, findings: Vec::new(), recoveries: Vec::new() });
         let snapshot = if is_form { site.overview().await.map(without_findings) } else { site.snapshot().await };
         let snapshot = snapshot
             .map_err(|error| Page::from_store_error(&error, access.role()).render(site, None).into_response())?;

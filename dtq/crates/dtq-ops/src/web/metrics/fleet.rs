@@ -118,11 +118,17 @@ fn queues(metrics: &mut Metrics, groups: &BTreeMap<&str, Group<'_>>) {
     sums(metrics.gauge("dtq_queue_desired_slots", help), |state| {
         desired_slots(&state.stats, state.next_due, &state.limits, &state.minutes)
     });
-    metrics.gauge("dtq_queue_oldest_queued_seconds", "How long the oldest ready task has waited.");
-    for (queue, group) in groups {
-        let oldest = group.queues.iter().filter_map(|state| state.oldest).max();
-        metrics.value(&[("queue", queue)], oldest.unwrap_or_default().as_secs_f64());
-    }
+    let longest = |metrics: &mut Metrics, value: fn(&QueueState) -> Option<Duration>| {
+        for (queue, group) in groups {
+            let longest = group.queues.iter().copied().filter_map(value).max();
+            metrics.value(&[("queue", queue)], longest.unwrap_or_default().as_secs_f64());
+        }
+    };
+    longest(metrics.gauge("dtq_queue_oldest_queued_seconds", "How long the oldest ready task has waited."), |state| {
+        state.oldest
+    });
+    let help = "The longest time for which an unfinished task has been failing.";
+    longest(metrics.gauge("dtq_queue_oldest_failing_seconds", help), |state| state.failing_for);
 }
 
 fn schedules(metrics: &mut Metrics, overview: &Overview, labels: &mut Labels) {

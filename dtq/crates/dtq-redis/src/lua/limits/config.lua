@@ -3,6 +3,8 @@
 --   limits   string, exists while any of these JSON fields does:
 --              paused                    `since`, `actor` and `reason`
 --              depth, concurrency, rate  of the queue. A rate is `[starts, seconds, burst]`.
+--              queue_declared, queue_set by each of these three: the limit in the code of workers, and true if an operator
+--                                        has overridden it
 --              declared, declared_rate   by task name: the concurrency limit and the rate in the code of workers
 --              set, set_rate             the same, set by hand. They take precedence, and -1 means no limit.
 --              groups                    by task name, the limits of each of its groups: `[concurrency, starts, seconds,
@@ -31,7 +33,7 @@ end
 -- Stores the configuration after the caller has changed it.
 function config.write(q)
   local all = q.config
-  for _, field in ipairs(config.BY_NAME) do
+  for _, field in ipairs({ 'queue_declared', 'queue_set', unpack(config.BY_NAME) }) do
     if all[field] and not next(all[field]) then all[field] = nil end
   end
   if not next(all) then return redis.call('DEL', q.root .. 'limits') end

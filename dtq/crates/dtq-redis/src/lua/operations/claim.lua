@@ -47,6 +47,7 @@ local reclaim = require('reclaim')
 local resumptions = require('resumptions')
 local schedules = require('schedules')
 local suspects = require('suspects')
+local tasks = require('tasks')
 
 local WATCH_GRACE = 1000
 
@@ -116,6 +117,12 @@ local function read_state(q, claim)
   }
 end
 
+local function promote(q, task)
+  if not tasks.is_expired(q, task) then return order.promote(q, task) end
+  queue.count(q, task.status, -1)
+  attempt.expire(q, task)
+end
+
 -- Promotes due tasks and reclaims lost ones. Returns the state of the queue after that.
 local function promote_and_reclaim(q, claim, state)
   local is_sweep = q.now <= claim.reclaims_until and (claim.forces_sweep or q.now >= state.sweep)
@@ -125,7 +132,7 @@ local function promote_and_reclaim(q, claim, state)
   local is_due = state.next_due and state.next_due <= q.now
   if is_due then
     claim.schedules = {}
-    due.promote(q, function(task) attempt.expire(q, task) end, {
+    due.promote(q, function(task) promote(q, task) end, {
       schedule = function(name) schedules.claim(q, name, claim.schedules) end,
       limit = function(name) limits.name_due(q, name) end,
       hold = function(id) order.release(q, id) end,

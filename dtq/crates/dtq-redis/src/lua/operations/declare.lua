@@ -1,6 +1,7 @@
 -- declare.lua: stores a part of a worker's manifest. See ../manifest.lua.
 -- Request  stamp; then either definitions: each with its task and json; or for a queue limits: each with its task, concurrency,
---          rate and groups, and schedules: each with its name, skips_overlaps and definition (attached)
+--          rate and groups, queue_limits: its depth, concurrency and rate, and schedules: each with its name, skips_overlaps and
+--          definition (attached)
 -- Reply    stamp, and outcomes: for each schedule `current`, `new`, `outdated`, `taken` or `full`
 --
 --   definitions   hash, by task name
@@ -22,8 +23,14 @@ local function declare_definitions(q, definitions, try_declare)
   queue.in_parts(changed, function(...) redis.call('HSET', key, ...) end)
 end
 
-local function declare_limits(q, declared, try_declare)
+local function declare_limits(q, declared, of_queue, try_declare)
   local changes = {}
+  local value = of_queue and cjson.encode({ of_queue.depth or false, of_queue.concurrency or false, of_queue.rate or false })
+  if (of_queue or declared[1]) and try_declare('queue', value) then
+    for i, field in ipairs({ 'depth', 'concurrency', 'rate' }) do
+      changes[i] = { field = field, limit = of_queue and of_queue[field], is_declared = true }
+    end
+  end
   for _, one in ipairs(declared) do
     if try_declare('limits ' .. one.task, cjson.encode({ one.concurrency or false, one.rate or false, one.groups or false })) then
       queue.extend(changes, {
@@ -61,7 +68,7 @@ return protocol.operation(function(q, request, attachments)
   local try_declare = manifest.declarer(q, request.stamp)
   local reply = { stamp = request.stamp or q.now, outcomes = {} }
   if request.definitions then declare_definitions(q, request.definitions, try_declare) end
-  if request.limits then declare_limits(q, request.limits, try_declare) end
+  if request.limits then declare_limits(q, request.limits, request.queue_limits, try_declare) end
 
   for i, one in ipairs(request.schedules or {}) do
     local definition = attachments[one.definition]

@@ -6,7 +6,6 @@ local actions = require('actions')
 local dead = require('dead')
 local order = require('order')
 local protocol = require('protocol')
-local tasks = require('tasks')
 
 return protocol.operation(function(q, request)
   local action = {}
@@ -16,14 +15,8 @@ return protocol.operation(function(q, request)
   end
 
   function action.apply(task)
-    dead.unlist(q, task)
     order.release(q, task.id)
-    if request.delete or task.defect then
-      dead.delete(q, task)
-    else
-      task.record.discarded = q.now
-      tasks.rewrite_finished(q, task)
-    end
+    if request.delete or task.defect then dead.delete(q, task) else dead.discard(q, task) end
     return 'done'
   end
 

@@ -6,16 +6,13 @@
 --        Otherwise it is JSON or empty:
 --          delay or at   ms, or the time at which it becomes ready
 --          age           ms of its time to live that it has spent in an outbox
---          on_conflict   if its unique key is held: `replace` or `reschedule` the holder, `debounce` for both, `error`;
---                        else the holder is returned
---          max_wait      for `debounce`: how long the holder waits after it was enqueued, at most
+--          max_wait      if it is debounced: how long its task waits after it was enqueued, at most
 --          repeats       queue and id of the failed task that runs again instead, for a step (see steps.lua)
 --          transfer      for a step: its queue may be on another node (see transfers.lua)
 -- Reply  a text. Its first line is `new` if the queue is new, else empty. Then follows a line for each task: its id, or
 --          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task has
 --                                       other arguments
 --          in_progress <id>             refused: this task of its idempotency key is unfinished; or `in_progress_other`
---          unique <id>                  refused: this task holds its unique key
 --          full <depth> <limit>         refused for the depth limit of the queue
 --
 -- A sender has at most one call in progress, and numbers its calls. After a lost reply it repeats the call.

@@ -1,15 +1,24 @@
--- find_by_key.lua: returns the tasks with an idempotency key.
+-- find_by_key.lua: returns the tasks with a key. See `KeyMatches`.
 -- Request  key
--- Reply    tasks: each with its id, and the name under which it has the key
+-- Reply    idempotent, unique: lists of tasks, each with its id and the name under which it has the key
 
 local keys = require('keys')
+local order = require('order')
 local protocol = require('protocol')
+local tasks = require('tasks')
 
 return protocol.operation(function(q, request)
-  local found = {}
+  local reply = { idempotent = {}, unique = {} }
   for _, name in ipairs(redis.call('SMEMBERS', q.root .. 'keyed')) do
     local task = keys.find(q, name, request.key)
-    if task then found[#found + 1] = { name = name, id = task.id } end
+    if task then table.insert(reply.idempotent, { name = name, id = task.id }) end
+
+    local ids = order.members(q, name, { merges = true, unique_key = request.key })
+    local _, holder = keys.holder(q, name, { unique_key = request.key })
+    ids[#ids + 1] = holder
+    for _, id in ipairs(ids) do
+      if tasks.find(q, id) then table.insert(reply.unique, { name = name, id = id }) end
+    end
   end
-  return { tasks = found }
+  return reply
 end)

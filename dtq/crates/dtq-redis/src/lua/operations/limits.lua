@@ -36,6 +36,7 @@ return protocol.operation(function(q, request)
   holds.drop_ended(q)
   local all = config.read(q)
   local reply = { paused = all.paused, max_depth = all.depth, concurrency = all.concurrency, rate = all.rate, tasks = {} }
+  reply.declared = all.queue_declared
   reply.depth, reply.running = ready.depth(q, redis.call('GET', q.root .. 'priorities') or '')
   reply.held_group_count, reply.held_groups = order.held_groups(q, request.groups)
 

@@ -1,7 +1,9 @@
 -- queue_status.lua: returns the counts and waiting times of a queue.
--- Reply    counts (queued, running, dead_letters, and the counters of ../queue.lua), oldest_ready, next_due (the time until then)
+-- Reply    counts (queued, running, dead_letters, and the counters of ../queue.lua), oldest_ready, failing_since,
+--          next_due (the time until then)
 
 local config = require('limits/config')
+local failing = require('failing')
 local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
@@ -52,6 +54,7 @@ return protocol.operation(function(q)
   return {
     counts = counts,
     oldest_ready = counts.queued > 0 and oldest_ready(q, priorities) or nil,
+    failing_since = failing.since(q),
     next_due = tonumber(next_due) and math.max(0, math.floor(next_due - q.now)),
   }
 end)

@@ -30,7 +30,7 @@ local function apply(q, row, attachments)
     local line, is_new, due_time =
       create.enqueue(q, task.priority, task.name, attachments[task.payload], tasks.decode(task.options), task.options, task.how)
     if is_new and not due_time then queue.notify(q) end
-    return { task = line }, not string.find(line, '^unique ')
+    return { task = line }, true
   elseif signal then
     local outcome = signals.send(q, find_workflow(q, signal.workflow), attachments[signal.entry], math.max(0, q.now - signal.age))
     return { signal = outcome }, outcome ~= 'not_found' and outcome ~= 'too_many'

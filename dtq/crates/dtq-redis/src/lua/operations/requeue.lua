@@ -1,11 +1,12 @@
 -- requeue.lua: runs finished tasks again. They keep their ids, and their attempts begin at 1.
 -- Request  see ../actions.lua; statuses, may_be_discarded, restart (workflows discard their history), payload (attached)
 --          and payload_hash of new arguments, cancel (a reason to cancel the tasks at once)
--- Reply    the outcomes `done` and `discarded`, and those of `dead.obstacle`
+-- Reply    the outcomes `done`, `discarded`, `superseded`, `obsolete` (a superseded dead letter), and those of `dead.obstacle`
 
 local actions = require('actions')
 local cancellation = require('cancellation')
 local dead = require('dead')
+local keys = require('keys')
 local protocol = require('protocol')
 local queue = require('queue')
 local tasks = require('tasks')
@@ -18,6 +19,8 @@ return protocol.operation(function(q, request, attachments)
   function action.refusal(task)
     local refusal = dead.refusal(task, statuses, request.may_be_discarded)
     if refusal then return refusal end
+    local later = task.options.merges and not request.cancel and keys.later_call(q, task)
+    if later then return task.record.dead and not tasks.is_started_workflow(task) and 'obsolete' or 'superseded', later end
     return dead.obstacle(q, task)
   end
 

@@ -14,7 +14,7 @@ return protocol.operation(function(q, request)
 
   function action.refusal(task)
     if task.status == 'waiting' and workflows.has_unreadable_signals(q, task) then return nil end
-    if task.status == 'waiting' and task.options.ordered and order.is_behind_lost(q, task) then return nil end
+    if task.status == 'waiting' and order.applies(task.options) and order.is_behind_lost(q, task) then return nil end
     if task.status ~= 'delayed' and task.status ~= 'retrying' then return task.status end
     if (tasks.deadline(task) or math.huge) <= q.now then return 'expired' end -- The next claim records the expiry.
   end
@@ -28,8 +28,8 @@ return protocol.operation(function(q, request)
       order.continue(q, task.name, task.options)
       return tasks.find_unfinished(q, task.id).status == 'waiting' and 'waiting' or 'done'
     end
-    due.remove(q, task.id)
-    due.promote_task(q, task)
+    due.withdraw(q, task.id)
+    order.promote(q, task)
     return 'done'
   end
 

@@ -47,13 +47,13 @@ local function ended_before(q, settlement)
   return 'stale'
 end
 
--- Ends an attempt whose lease is current. Returns the status of its task if a cancellation request or a defect may have
--- changed it.
+-- Ends an attempt whose lease is current. Returns the status of its task if a cancellation request, a defect or a successor
+-- may have changed it.
 local function close(q, settlement, fields, record)
   local task = tasks.open(settlement.entry, fields)
   tasks.attach(task, record)
   task.started, task.worker = settlement.started, settlement.worker
-  local may_differ = (task.record.cancel or task.defect) and settlement.outcome ~= 'succeeded'
+  local may_differ = (task.record.cancel or task.defect or task.options.merges) and settlement.outcome ~= 'succeeded'
   local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
   return may_differ and status
 end

@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dtq_core::internal::{canonical, lock};
-use dtq_core::types::{Delivery, stored_secrets};
+use dtq_core::types::{Delivery, Lease, stored_secrets};
 use tokio_util::sync::CancellationToken;
 
+use super::batch_permits::BatchPermits;
 use crate::secret::KeyRing;
 use crate::task::arguments::Payload;
 use crate::task::definition::BatchOptions;
@@ -80,11 +81,12 @@ pub(crate) struct Batches {
     slots: usize,
     /// Limits the wait of all batches.
     max_wait: Duration,
+    permits: BatchPermits,
 }
 
 impl Batches {
     pub(crate) fn new(slots: usize, max_wait: Duration) -> Self {
-        Self { open: Mutex::default(), slots, max_wait }
+        Self { open: Mutex::default(), slots, max_wait, permits: BatchPermits::default() }
     }
 
     /// Adds a task to its batch. Returns the batch if the task is its first one: the caller must start it.
@@ -134,13 +136,15 @@ impl Batches {
 
     /// Returns the tasks of a batch when it is full, has waited long enough, makes room for another one, or the worker stops.
     /// Before that, tasks that are cancelled `leave` it.
+    ///
+    /// A batch with a concurrency limit keeps growing until it has a permit. The second value is the lease that holds it.
     pub(super) async fn members(
         &self,
         options: &BatchOptions,
         batch: Arc<OpenBatch>,
         worker: &WorkerState,
         leave: impl Fn(Member),
-    ) -> Vec<Member> {
+    ) -> (Vec<Member>, Option<Lease>) {
         let mut cancellations = worker.leases.cancellations();
         let mut waited = pin!(tokio::time::sleep(options.wait.min(self.max_wait)));
 
@@ -155,8 +159,17 @@ impl Batches {
             }
         }
 
+        let mut permit = None;
+        if let (Some(limit), Some(task)) = (options.concurrency, worker.registry.get(&batch.key.0)) {
+            let first = || {
+                self.take_cancelled(&batch).into_iter().for_each(&leave);
+                lock(&batch.members).first().map(|member| member.delivery.lease.clone())
+            };
+            let acquire = self.permits.acquire(worker, task.def.name, limit, first);
+            permit = worker.stopping.run_until_cancelled(acquire).await.flatten();
+        }
         lock(&self.open).close(&batch);
-        std::mem::take(&mut *lock(&batch.members))
+        (std::mem::take(&mut *lock(&batch.members)), permit)
     }
 
     fn take_cancelled(&self, batch: &Arc<OpenBatch>) -> Vec<Member> {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Settlement, Transition};
-use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Metadata};
+use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease, Metadata};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -118,8 +118,8 @@ impl Executor {
         let this = self.clone();
         self.worker.tracker.spawn(in_process(boxed(async move {
             let leave = |member: Member| this.release(member.delivery);
-            let members = this.batches.members(&batch, opened, &this.worker, leave).await;
-            this.run_batch(members).await;
+            let (members, permit) = this.batches.members(&batch, opened, &this.worker, leave).await;
+            this.run_batch(members, permit).await;
         })));
     }
 
@@ -155,7 +155,7 @@ impl Executor {
     }
 
     /// Waits for a slot, and runs one attempt of each task in a batch.
-    async fn run_batch(&self, members: Vec<Member>) {
+    async fn run_batch(&self, members: Vec<Member>, permit: Option<Lease>) {
         let worker = &*self.worker;
         let Some(registration) = members.first().and_then(|member| worker.registry.get(&member.delivery.task)) else {
             return;
@@ -168,6 +168,12 @@ impl Executor {
 
         let members = self.startable(members).await;
         let Some(mut first) = members.first().map(|member| member.delivery.clone()) else { return };
+        if registration.def.batch.is_some_and(|batch| batch.concurrency.is_some())
+            && permit.as_ref() != Some(&first.lease)
+        {
+            // The permit has ended with the task that held it.
+            return members.into_iter().for_each(|member| self.release(member.delivery));
+        }
         // The longest time limit applies, so that a short one of one call does not end the others.
         let timeouts = members.iter().map(|member| member.delivery.policy.timeout);
         first.policy.timeout = timeouts.reduce(|one, other| Some(one?.max(other?))).flatten();
@@ -271,9 +277,11 @@ impl Executor {
             id: &lease.task_id,
             metadata: &delivery.metadata,
         };
-        let ended = run_handler(worker, identity, &token, delivery.policy.timeout, handler).await;
+        let grace = worker.registry.middleware().timeout_grace();
+        let ended = run_handler(worker, identity, &token, delivery.policy.timeout, grace, handler).await;
         traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
-        worker.counts.ran(delivery, registration.def.name, began.elapsed());
+        let has_failed = ended.as_ref().is_some_and(|ended| ended.failures().next().is_some());
+        worker.counts.ran(delivery, registration.def.name, began.elapsed(), has_failed);
 
         match returned.filter(|returned| !returned.is_cancelled()) {
             Some(returned) => {

@@ -1,5 +1,6 @@
 //! Runs an attempt: calls the handler within its limits, decides the next status of the task, and settles it.
 
+mod batch_permits;
 pub(crate) mod batches;
 pub(crate) mod blocking;
 pub(crate) mod execute;
@@ -10,7 +11,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
 
-use dtq_core::types::{ErrorKind, Failure};
+use dtq_core::types::ErrorKind;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -20,7 +21,7 @@ use crate::handler::panics;
 use crate::task::outcome::AttemptOutcome;
 
 /// Runs the handler of a task or message with timeout, cancellation, shutdown and panic handling. `token`
-/// requests the handler to stop.
+/// requests the handler to stop. `grace` is the time that middleware gets after the timeout.
 ///
 /// Returns how the handler ended. A panic or a timeout counts as a failure. Returns `None` if the handler was
 /// dropped: it did not stop within `cancel_grace`, or the drain timeout was over.
@@ -29,6 +30,7 @@ pub(crate) async fn run_handler<F: Future<Output = AttemptOutcome>>(
     identity: Handler<'_>,
     token: &CancellationToken,
     timeout: Option<Duration>,
+    grace: Duration,
     handler: impl FnOnce() -> F,
 ) -> Option<AttemptOutcome> {
     let stopped = async {
@@ -37,7 +39,7 @@ pub(crate) async fn run_handler<F: Future<Output = AttemptOutcome>>(
     };
     let timed_out = async {
         match timeout {
-            Some(timeout) => tokio::time::sleep(timeout).await,
+            Some(timeout) => tokio::time::sleep(timeout.saturating_add(grace)).await,
             None => std::future::pending().await,
         }
     };
@@ -56,15 +58,17 @@ pub(crate) async fn run_handler<F: Future<Output = AttemptOutcome>>(
     tokio::select! {
         biased;
         mut ended = running => {
+            if ended.failure().is_some_and(|failure| failure.kind == ErrorKind::Timeout) {
+                token.cancel();
+            }
+            ended.drop_originals();
             redaction.apply(&mut ended);
             Some(ended)
         }
         () = timed_out => {
             // A plain function cannot be stopped, but it can check the token.
             token.cancel();
-            let limit = humantime::format_duration(timeout.unwrap_or_default());
-            let failure = Failure::new(ErrorKind::Timeout, format!("ran longer than its timeout of {limit}"));
-            Some(AttemptOutcome::Retry { after: None, failure })
+            Some(AttemptOutcome::timed_out(timeout.unwrap_or_default()))
         }
         () = stopped => None,
         () = worker.abort.cancelled() => {

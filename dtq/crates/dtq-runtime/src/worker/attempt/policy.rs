@@ -63,7 +63,7 @@ mod tests {
             decide(ended, attempt, &Policy::DEFAULT, &Backoff::DEFAULT, 0.5)
         };
         assert_eq!(delay_of(decided(1)), Duration::from_secs(7200));
-        assert!(matches!(decided(5), Transition::Failed { .. }));
+        assert!(matches!(decided(30), Transition::Failed { .. }));
     }
 
     #[test]

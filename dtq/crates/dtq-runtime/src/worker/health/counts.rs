@@ -36,10 +36,11 @@ impl AttemptMetrics {
     }
 
     /// Records how long a task function ran, and how long its task waited. A batch counts once, with its first task.
-    pub(crate) fn ran(&self, delivery: &Delivery, task: &str, time: Duration) {
+    pub(crate) fn ran(&self, delivery: &Delivery, task: &str, time: Duration, has_failed: bool) {
         self.change(delivery.lease.task_id.queue(), task, |counts| {
             counts.waits.record(delivery.claimed_at.since(delivery.ready_at));
             counts.durations.record(time);
+            counts.last_failure = counts.last_failure.max(has_failed.then(|| delivery.claimed_at.plus(time)));
         });
     }
 
@@ -56,7 +57,12 @@ impl AttemptMetrics {
             | Transition::RateLimited { .. } => |counts| counts.other += 1,
             Transition::Release => return,
         };
-        self.change(delivery.lease.task_id.queue(), task, count);
+        self.change(delivery.lease.task_id.queue(), task, |counts| {
+            count(counts);
+            if let Transition::Succeeded { .. } = transition {
+                counts.last_success = counts.last_success.max(Some(delivery.claimed_at));
+            }
+        });
     }
 
     /// Counts an attempt of another worker that a claim found lost.

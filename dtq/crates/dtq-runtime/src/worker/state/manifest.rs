@@ -27,12 +27,9 @@ impl Manifest {
         let definitions = Part::new(ManifestPart::Definitions(registry.definitions()));
         let all_schedules = registry.schedules();
         let mut queues = BTreeMap::new();
-        for queue in names {
-            let limits = limits_in(registry, queue);
-            let schedules = Vec::from_iter(all_schedules.iter().filter(|spec| spec.id.queue() == queue).cloned());
-            if !limits.is_empty() || !schedules.is_empty() {
-                queues.insert(queue.clone(), Part::of_queue(queue, limits, schedules));
-            }
+        for queue in names.iter().filter(|queue| tasks_in(registry, queue).next().is_some()) {
+            let schedules = all_schedules.iter().filter(|spec| spec.id.queue() == queue).cloned().collect();
+            queues.insert(queue.clone(), Part::of_queue(registry, queue, schedules));
         }
 
         // The format need not be stable: if equal manifests get two hashes, the store only asks for both.
@@ -52,12 +49,16 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    pub(crate) fn of_queue(
-        queue: &QueueName,
-        limits: Vec<(String, DeclaredLimits)>,
-        schedules: Vec<ScheduleSpec>,
-    ) -> Self {
-        Self::new(ManifestPart::Queue(QueueManifest { queue: queue.clone(), limits, schedules }))
+    pub(crate) fn of_queue(registry: &Registry, queue: &QueueName, schedules: Vec<ScheduleSpec>) -> Self {
+        let limits =
+            tasks_in(registry, queue).flat_map(|def| def.names().map(|name| (name.to_owned(), limits_of(def))));
+        let queue_limits = tasks_in(registry, queue).find_map(|def| def.queue_limits);
+        Self::new(ManifestPart::Queue(QueueManifest {
+            queue: queue.clone(),
+            queue_limits,
+            limits: limits.collect(),
+            schedules,
+        }))
     }
 
     fn new(content: ManifestPart) -> Self {
@@ -97,10 +98,8 @@ impl Part {
     }
 }
 
-/// Returns the names and aliases of the tasks in a queue, each with its limits.
-pub(crate) fn limits_in(registry: &Registry, queue: &QueueName) -> Vec<(String, DeclaredLimits)> {
-    let tasks = registry.iter().map(|task| &task.def).filter(|def| def.queue == queue.as_str());
-    tasks.flat_map(|def| def.names().map(|name| (name.to_owned(), limits_of(def)))).collect()
+fn tasks_in<'a>(registry: &'a Registry, queue: &QueueName) -> impl Iterator<Item = &'a TaskDef> {
+    registry.iter().map(|task| &task.def).filter(|def| def.queue == queue.as_str())
 }
 
 fn limits_of(def: &TaskDef) -> DeclaredLimits {
@@ -110,5 +109,7 @@ fn limits_of(def: &TaskDef) -> DeclaredLimits {
         rate: def.group_rate.map(with_burst),
         _non_exhaustive: NonExhaustive,
     });
-    DeclaredLimits { concurrency: def.concurrency, rate: def.rate.map(with_burst), groups }
+    // Workers limit the batches themselves. The store only keeps them from claiming more than the next batch in advance.
+    let in_batches = def.batch.and_then(|batch| Some(batch.concurrency?.saturating_add(1).saturating_mul(batch.size)));
+    DeclaredLimits { concurrency: def.concurrency.or(in_batches), rate: def.rate.map(with_burst), groups }
 }

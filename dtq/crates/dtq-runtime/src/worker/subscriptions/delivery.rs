@@ -1,6 +1,7 @@
 //! Handles one message: waits for its turn and for a slot, calls the handler, and settles the message.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
@@ -96,7 +97,7 @@ impl Subscription {
             id: &message.id().unwrap_or_default(),
             metadata: &Metadata::new(),
         };
-        let ended = run_handler(&self.worker, identity, token, self.def().timeout, handler).await;
+        let ended = run_handler(&self.worker, identity, token, self.def().timeout, Duration::ZERO, handler).await;
 
         let ending = match ended {
             Some(ended) => self.decide(message, ended),

@@ -13,9 +13,6 @@ impl Execution {
         if self.withholds_tasks() {
             return Ok(self.next_while_being_cancelled());
         }
-        if let Some(next) = self.next_for_reply() {
-            return Ok(next);
-        }
 
         let is_waiting = !self.has_ended() && self.mailbox.awaited().next().is_some();
         if is_waiting {
@@ -42,13 +39,11 @@ impl Execution {
         Ok(self.conclude(outcome))
     }
 
-    fn next_while_being_cancelled(&mut self) -> Next {
-        match self.function.returned.clone() {
-            Some(outcome) if outcome.failure().is_some() => self.conclude(outcome),
-            None if self.mailbox.has_running_steps(&self.journal) => {
-                Next::Wait(None, "its cancelled steps to end".to_owned())
-            }
-            _ => Next::End(self.cancelled()),
+    fn next_while_being_cancelled(&self) -> Next {
+        if self.mailbox.has_running_steps(&self.journal) {
+            Next::Wait(None, "its cancelled steps to end".to_owned())
+        } else {
+            Next::End(self.cancelled())
         }
     }
 

@@ -151,13 +151,9 @@ impl Execution {
         self.journal.cancellation.is_some() && !self.is_compensating
     }
 
-    /// Returns true if a cancellation keeps the workflow from starting tasks. It comes too late for a function that returns, unless
-    /// a refused detached task has failed the workflow.
+    /// Returns true if a cancellation keeps the workflow from starting tasks. It comes too late for a function that returns.
     fn withholds_tasks(&self) -> bool {
-        let was_refused = |(number, pending): (&Number, &Pending)| {
-            pending.fails_if_refused() && self.journal.tasks.get(number).is_some_and(|tasks| tasks.failed_at.is_some())
-        };
-        self.is_being_cancelled() && (self.function.returned.is_none() || self.pending.iter().any(was_refused))
+        self.is_being_cancelled() && self.function.returned.is_none()
     }
 
     fn next_result(&self) -> Option<Received> {
@@ -312,14 +308,14 @@ impl Execution {
     }
 
     fn open(&mut self, issued: Issued, recorded: Recorded) {
-        let Recorded { number, needs_reply, .. } = recorded;
+        let number = recorded.number;
         let is_step = recorded.command.is_step();
         if issued.has_future() {
             self.mailbox.add(issued.id, recorded);
         }
-        let pending = Pending { tasks: issued.tasks, is_step, is_workflow: issued.calls_workflow, needs_reply };
+        let pending = Pending { tasks: issued.tasks, is_step, is_workflow: issued.calls_workflow };
         match self.journal.tasks.get(&number) {
-            Some(tasks) if !pending.is_done(tasks) => drop(self.pending.insert(number, pending)),
+            Some(tasks) if !tasks.are_enqueued() => drop(self.pending.insert(number, pending)),
             _ if !is_step => drop(self.journal.tasks.remove(&number)),
             _ => {}
         }

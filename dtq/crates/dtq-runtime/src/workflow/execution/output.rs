@@ -1,18 +1,12 @@
 //! What an execution leaves for its attempt to store: turns, log lines, steps to cancel and tasks to enqueue.
 
 use std::mem::take;
-use std::time::Duration;
 
 use dtq_core::store::BATCH;
-use dtq_core::types::{ErrorKind, Failure, NewTask, Status, StepKind, Unique, WorkflowStep};
+use dtq_core::types::{NewTask, Status, StepKind, WorkflowStep};
 
-use super::{Execution, Next};
-use crate::task::outcome::AttemptOutcome;
-use crate::workflow::journal::{Number, Progress, Tasks, result_of};
-
-/// The bounds of the pause before a refused detached task is called again. The pause is the time since the first refusal.
-const MIN_PAUSE: Duration = Duration::from_millis(250);
-const MAX_PAUSE: Duration = Duration::from_secs(60);
+use super::Execution;
+use crate::workflow::journal::{Number, Progress, Tasks};
 
 /// The size of the arguments that one transition enqueues, in bytes.
 const BATCH_BYTES: usize = 512 << 10;
@@ -22,19 +16,6 @@ pub(super) struct Pending {
     pub(super) tasks: Vec<NewTask>,
     pub(super) is_step: bool,
     pub(super) is_workflow: bool,
-    /// True for a detached task that the store may refuse. Later tasks wait until it is accepted.
-    pub(super) needs_reply: bool,
-}
-
-impl Pending {
-    /// Returns true for a detached task whose call is not repeated after a refusal.
-    pub(super) fn fails_if_refused(&self) -> bool {
-        self.needs_reply && !self.tasks.iter().any(|task| task.unique.as_ref().is_some_and(Unique::merges_calls))
-    }
-
-    pub(super) fn is_done(&self, stored: &Tasks) -> bool {
-        stored.enqueued >= stored.count && (!self.needs_reply || stored.has_succeeded())
-    }
 }
 
 impl Execution {
@@ -62,51 +43,18 @@ impl Execution {
     /// Returns the workflows with keys among the tasks to enqueue, and whether this workflow may wait for each.
     pub(in crate::workflow) fn keyed_workflow_calls(&self) -> impl Iterator<Item = (&NewTask, bool)> {
         let workflows = self.pending.values().filter(|pending| pending.is_workflow);
-        workflows.flat_map(|pending| {
-            pending
-                .tasks
-                .iter()
-                .filter(|task| task.has_keys())
-                .map(|task| (task, pending.is_step || pending.needs_reply))
-        })
+        workflows
+            .flat_map(|pending| pending.tasks.iter().filter(|task| task.has_keys()).map(|task| (task, pending.is_step)))
     }
 
     pub(in crate::workflow) fn has_pending_tasks(&self) -> bool {
         !self.pending.is_empty()
     }
 
-    /// Returns what the workflow does if the store has yet to accept a detached task. After a refusal, a call that merges is
-    /// repeated until the key is free, and any other call fails the workflow.
-    pub(super) fn next_for_reply(&mut self) -> Option<Next> {
-        let timer = self.mailbox.first_timer(&self.journal).filter(|_| !self.has_ended());
-        let (number, pending) = self.pending.iter().find(|(_, pending)| pending.needs_reply)?;
-        let (call, stored) = (pending.tasks.first()?, self.journal.tasks.get_mut(number)?);
-        let waits_for = format!("the unique key of {}", call.task);
-        let Some(Err(refusal)) = stored.refusal().map(|end| result_of(&call.task, end)) else {
-            return Some(Next::Wait(timer, waits_for));
-        };
-        if pending.fails_if_refused() {
-            let message = format!(
-                "the detached task `{}` was {}: requeue the workflow when the key is free",
-                call.task, refusal.message
-            );
-            return Some(Next::End(AttemptOutcome::Failed(Failure::new(ErrorKind::Permanent, message))));
-        }
-
-        let refused_at = stored.last_end.1;
-        let pause = refused_at.since(stored.failed_at.unwrap_or(refused_at)).clamp(MIN_PAUSE, MAX_PAUSE);
-        let retry_at = refused_at.plus(pause);
-        if (refused_at..retry_at).contains(&self.journal.now) {
-            return Some(Next::Wait(Some(timer.map_or(retry_at, |timer| timer.min(retry_at))), waits_for));
-        }
-        stored.forget_refusal();
-        Some(Next::Wait(timer, waits_for))
-    }
-
     /// Forgets the pending tasks that the store has accepted.
     pub(super) fn remove_done(&mut self) {
         self.pending.retain(|number, pending| {
-            let is_done = self.journal.tasks.get(number).is_none_or(|stored| pending.is_done(stored));
+            let is_done = self.journal.tasks.get(number).is_none_or(Tasks::are_enqueued);
             if is_done && !pending.is_step {
                 self.journal.tasks.remove(number);
             }
@@ -132,7 +80,7 @@ impl Execution {
                 (true, _) if stored.previous.is_empty() => continue,
                 (true, _) => Some(StepKind::Compensate),
                 (false, true) => Some(StepKind::Run),
-                (false, false) => pending.needs_reply.then_some(StepKind::Detach),
+                (false, false) => None,
             };
             let before = stored.enqueued;
             while let Some(task) =
@@ -156,7 +104,7 @@ impl Execution {
             }
 
             progress.enqueued.extend((stored.enqueued > before).then_some((command, stored.enqueued)));
-            if !pending.is_done(stored) {
+            if !stored.are_enqueued() {
                 break;
             }
         }

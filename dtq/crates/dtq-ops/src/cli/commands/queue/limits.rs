@@ -1,5 +1,7 @@
 //! The command `queue limits`.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use dtq_core::types::{
     HeldGroup, Limit, LimitChanges, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp,
@@ -8,7 +10,7 @@ use dtq_core::types::{
 use crate::cli::error::CliResult;
 use crate::cli::output::{Cell, Style, Table, escape, name_column, number_column, span};
 use crate::cli::session::Session;
-use crate::text::phrases::{count, count_are};
+use crate::text::phrases::{count, count_are, declared_limits};
 use crate::views;
 
 /// The limits to show or to change.
@@ -18,14 +20,14 @@ pub(in crate::cli) struct Limits {
     #[arg(value_name = "QUEUE")]
     queue: QueueName,
 
-    /// The depth limit: the maximum number of queued, delayed, retrying and waiting tasks; `none` removes the limit
-    #[arg(long, value_name = "N|none", value_parser = limit)]
-    max_depth: Option<Limit>,
+    /// The depth limit: the maximum number of queued, delayed, retrying and waiting tasks
+    #[arg(long, value_name = "N|none|declared", value_parser = change)]
+    max_depth: Option<Change>,
 
     /// The concurrency limit: how many of the queue's tasks may run at once, across all workers; `none` removes the
-    /// limit
-    #[arg(long, value_name = "N|none", value_parser = limit)]
-    concurrency: Option<Limit>,
+    /// limit, and `declared` restores the one that the workers declare
+    #[arg(long, value_name = "N|none|declared", value_parser = change)]
+    concurrency: Option<Change>,
 
     /// The concurrency limit for one task name; `declared` restores the limit that the workers declare; can be
     /// repeated
@@ -49,21 +51,27 @@ pub(in crate::cli) struct Limits {
 fn limit(text: &str) -> Result<Limit, String> {
     match text {
         "none" => Ok(Limit::Unlimited),
-        number => number.parse().map(Limit::AtMost).map_err(|_| "expected a whole number or `none`".into()),
+        number => number.parse().map(Limit::AtMost).map_err(|_| "expected a whole number, `none` or `declared`".into()),
     }
+}
+
+/// The new value of a limit, or `None` for the declared one.
+type Change = Option<Limit>;
+
+fn change(text: &str) -> Result<Change, String> {
+    if text == "declared" { Ok(None) } else { limit(text).map(Some) }
 }
 
 fn task_limit(text: &str) -> Result<(String, Option<Limit>), String> {
     let (name, bound) = text.split_once('=').ok_or("expected NAME=N, NAME=none or NAME=declared")?;
-    let bound = if bound == "declared" { None } else { Some(limit(bound)?) };
-    Ok((name.to_owned(), bound))
+    Ok((name.to_owned(), change(bound)?))
 }
 
 /// Parses a rate and its task name, which is empty for that of the queue.
 fn task_rate(text: &str) -> Result<(String, Option<Limit<Rate>>), String> {
     let (name, rate) = text.split_once('=').unwrap_or(("", text));
     let rate = match rate {
-        "declared" if !name.is_empty() => None,
+        "declared" => None,
         "none" => Some(Limit::Unlimited),
         rate => Some(Limit::AtMost(rate.parse()?)),
     };
@@ -92,29 +100,9 @@ impl Limits {
     }
 
     pub(in crate::cli) fn changes(&self) -> LimitChanges {
-        let mut changes = LimitChanges::new();
-        changes = match self.max_depth {
-            Some(Limit::AtMost(max)) => changes.depth(max),
-            Some(Limit::Unlimited) => changes.no_depth(),
-            None => changes,
-        };
-        changes = match self.concurrency {
-            Some(Limit::AtMost(max)) => changes.concurrency(max),
-            Some(Limit::Unlimited) => changes.no_concurrency(),
-            None => changes,
-        };
-        let changes = self.task_concurrency.iter().fold(changes, |changes, (name, limit)| match limit {
-            Some(Limit::AtMost(max)) => changes.task_concurrency(name, *max),
-            Some(Limit::Unlimited) => changes.no_task_concurrency(name),
-            None => changes.task_concurrency_as_declared(name),
-        });
-        self.rate.iter().fold(changes, |changes, (name, rate)| match rate {
-            Some(Limit::AtMost(rate)) if name.is_empty() => changes.rate(*rate),
-            _ if name.is_empty() => changes.no_rate(),
-            Some(Limit::AtMost(rate)) => changes.task_rate(name, *rate),
-            Some(Limit::Unlimited) => changes.no_task_rate(name),
-            None => changes.task_rate_as_declared(name),
-        })
+        let mut rates = BTreeMap::from_iter(self.rate.clone());
+        let tasks = BTreeMap::from_iter(self.task_concurrency.clone());
+        LimitChanges { depth: self.max_depth, concurrency: self.concurrency, rate: rates.remove(""), tasks, rates }
     }
 }
 
@@ -134,6 +122,7 @@ fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Tim
         ("running", of(limits.running, limits.concurrency).into()),
     ];
     rows.extend(limits.rate.map(|rate| ("rate", rate.to_string().into())));
+    rows.extend(declared_limits(&limits.declared).map(|text| ("declared", text.into())));
     session.out.key_values(&rows)?;
     show_task_limits(session, queue, limits, now)?;
     show_held_groups(session, limits, now)

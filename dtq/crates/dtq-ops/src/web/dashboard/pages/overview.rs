@@ -32,7 +32,11 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
         None => ("No tasks", no_tasks(&visit)),
     };
     let queues = or_notice("The queues", queues(&visit, span).await);
-    Ok(Page::new("Overview", title, html! { (head) (workflows(&visit)) (outbox(&visit)) @if has_queues { (queues) } }))
+    Ok(Page::new(
+        "Overview",
+        title,
+        html! { (head) (recoveries(&visit)) (workflows(&visit)) (outbox(&visit)) @if has_queues { (queues) } },
+    ))
 }
 
 fn problems(visit: &Visit) -> Markup {
@@ -58,6 +62,10 @@ fn no_problems(visit: &Visit) -> Markup {
     sentence(Severity::Plain, "No problems.", &detail, html! {})
 }
 
+fn recoveries(visit: &Visit) -> Markup {
+    html! { @for text in visit.snapshot.recoveries.iter().take(MAX_PROBLEMS) { dl.workflows { (fact("Recovered", text)) } } }
+}
+
 /// Returns the numbers of waiting and of blocked workflows, if there are any.
 fn workflows(visit: &Visit) -> Markup {
     let queues = &visit.overview().queues;
@@ -68,7 +76,7 @@ fn workflows(visit: &Visit) -> Markup {
     html! {
         @if waiting + blocked > 0 {
             dl.workflows {
-                (fact("Workflows and ordered tasks", html! {
+                (fact("Workflows, ordered and unique tasks", html! {
                     a href=(tasks_link("status:waiting")) { (number(waiting)) " waiting" } ", "
                     @if blocked > 0 {
                         a.bad href=(tasks_link("status:retrying error_kind:blocked")) {

@@ -9,7 +9,7 @@ use maud::{Markup, html};
 
 use super::{activity, overview};
 use crate::common::overview::QueueState;
-use crate::text::phrases::{count, duration, number, percent, time_of_day};
+use crate::text::phrases::{count, declared_limits, duration, number, percent, time_of_day};
 use crate::web::dashboard::charts::{Bars, Row, Series};
 use crate::web::dashboard::fields::{task_link, tasks_link};
 use crate::web::dashboard::findings;
@@ -89,7 +89,11 @@ fn limits_form(visit: &Visit, queue: &QueueState) -> Markup {
         let value = value.unwrap_or_default();
         form.input(label, name, &value).hidden(&format!("old_{name}"), value)
     });
-    form.ask("Limits", "Leave a field empty for no limit.", &[("limits", "Change limits")])
+    let help = match declared_limits(&queue.limits.declared) {
+        Some(declared) => format!("The workers declare {declared}. Leave a field empty to use what they declare."),
+        None => "Leave a field empty for no limit.".to_owned(),
+    };
+    form.ask("Limits", &help, &[("limits", "Change limits")])
 }
 
 fn purge_form(visit: &Visit, queue: &QueueState) -> Markup {

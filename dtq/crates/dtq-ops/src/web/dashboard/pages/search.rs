@@ -1,4 +1,4 @@
-//! Search: leads to a task by its id or idempotency key, to a queue, or to a list of tasks.
+//! Search: leads to a task by its id or key, to a queue, or to a list of tasks.
 
 use axum::response::{IntoResponse, Redirect, Response};
 use dtq_core::types::{MAX_KEY_LEN, TaskId, TaskSummary};
@@ -38,7 +38,7 @@ fn link_by_name(visit: &Visit, text: &str) -> Option<String> {
     is_task_name.then(|| tasks_link(&format!("task:{text}")))
 }
 
-/// Returns the tasks of all queues that have this text as their idempotency key.
+/// Returns the tasks of all queues that have this text as their key.
 async fn with_key(visit: &Visit, text: &str) -> Result<Vec<TaskId>, HttpError> {
     let is_filter = text.parse::<TaskFilter>().is_ok_and(|filter| !filter.reveals_payloads());
     // Keys are built from arguments, which a reader could guess.
@@ -47,7 +47,7 @@ async fn with_key(visit: &Visit, text: &str) -> Result<Vec<TaskId>, HttpError> {
     }
     let client = visit.client();
     let queues: Vec<_> = visit.overview().queues.iter().map(|queue| queue.name.clone()).collect();
-    Ok(find_by_key(&client, &queues, text, None).await?.into_keys().collect())
+    Ok(find_by_key(&client, &queues, text, None).await?.into_keys().flatten().collect())
 }
 
 async fn list(visit: &Visit, ids: &[TaskId]) -> Result<Page, HttpError> {

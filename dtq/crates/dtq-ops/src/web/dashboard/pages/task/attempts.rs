@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq_core::types::{Attempt, ErrorKind, Record, Status, Timestamp};
+use dtq_core::types::{Attempt, Record, Status, Timestamp};
 use maud::{Markup, html};
 
 use crate::text::phrases::{duration, time_of_day};
@@ -39,7 +39,7 @@ fn failed(timeline: &Timeline, attempt: &Attempt, waits_from: Timestamp) -> Mark
     let Attempt { number, started_at, ended_at, worker, failure, .. } = attempt;
     let lines =
         [("wait", timeline.line(waits_from, *started_at, 29.0)), ("down", timeline.line(*started_at, *ended_at, 39.0))];
-    let shape = if failure.kind == ErrorKind::Cancelled { "cancelled" } else { "failed" };
+    let shape = if failure.kind.is_cancellation() { "cancelled" } else { "failed" };
     let name =
         html! { "Attempt " (number) small { span.status.(shape) { (failure.kind.as_str().replace('_', " ")) } } };
     let cells = html! {

@@ -1,0 +1,179 @@
+//! The options that build a key from the arguments: `idempotency_key`, `unique`, `debounce` and `group`.
+
+use proc_macro2::TokenStream;
+use quote::{ToTokens, quote, quote_spanned};
+use syn::Expr;
+use syn::spanned::Spanned;
+
+use crate::entries::{Entry, OptionTable, Value, find};
+use crate::errors::Errors;
+use crate::options::{set, some};
+use crate::params::{self, Argument, Param};
+use crate::{function, suggest, types, values};
+
+const IDEMPOTENCY: &OptionTable = &[("key", "key = \"order-{order}\""), ("keep", "keep = \"24h\"")];
+
+const GROUP: &OptionTable = &[("key", "key = \"{tenant}\"")];
+
+const UNIQUE: &OptionTable =
+    &[("key", "key = \"order-{order}\""), ("until", "until = \"finished\""), ("period", "period = \"10m\"")];
+
+const DEBOUNCE: &OptionTable =
+    &[("key", "key = \"{user}\""), ("wait delay", "wait = \"10s\""), ("max_wait", "max_wait = \"5m\"")];
+
+/// The code of one option.
+pub(crate) struct Key {
+    /// The function of `Task` that builds the key.
+    pub(crate) function: TokenStream,
+    /// Statements that set the fields of `def`.
+    pub(crate) def: TokenStream,
+    /// True if a call may be merged into another one.
+    pub(crate) merges: bool,
+}
+
+/// Generates the keys of a task.
+pub(crate) struct Keys<'a> {
+    pub(crate) params: &'a [Param],
+    pub(crate) private: &'a TokenStream,
+}
+
+impl Keys<'_> {
+    pub(crate) fn option(&self, entry: &Entry, errors: &mut Errors) -> Option<Key> {
+        match &*entry.name() {
+            "group" => self.group(entry, errors),
+            "idempotency_key" => self.idempotency(entry, errors),
+            _ => self.unique(entry, errors),
+        }
+    }
+
+    fn group(&self, entry: &Entry, errors: &mut Errors) -> Option<Key> {
+        let fields = entry.fields(GROUP, errors);
+        let (template, key) = self.template(entry.main_value(&fields, GROUP, errors)?, false, errors)?;
+        let function = key_function(&quote!(group), &quote!(::std::string::String), &key);
+        Some(Key { function, def: set(&entry.key, &some(template)), merges: false })
+    }
+
+    fn idempotency(&self, entry: &Entry, errors: &mut Errors) -> Option<Key> {
+        let private = self.private;
+        let fields = entry.fields(IDEMPOTENCY, errors);
+        let (template, key) = self.template(entry.main_value(&fields, IDEMPOTENCY, errors)?, true, errors)?;
+        let keep =
+            find(&fields, "keep").and_then(|keep| self.duration(keep, 1, errors)).map(|time| quote!(.keep(#time)));
+        let ty = quote!(#private::Idempotency);
+        let function = key_function(&quote!(idempotency), &ty, &quote!(#ty::new(#key) #keep));
+        Some(Key { function, def: set(&entry.key, &some(template)), merges: false })
+    }
+
+    /// `unique` or `debounce`.
+    fn unique(&self, entry: &Entry, errors: &mut Errors) -> Option<Key> {
+        let private = self.private;
+        let is_debounced = entry.key == "debounce";
+        let fields = entry.fields(if is_debounced { DEBOUNCE } else { UNIQUE }, errors);
+        let mode = if is_debounced { self.debounce(entry, &fields, errors) } else { self.mode(&fields, errors) };
+        let (template, key) = match (&entry.value, find(&fields, "key")) {
+            (Value::Set(template), _) => self.template(template, false, errors)?,
+            (_, Some(field)) => self.template(field.set(errors)?, false, errors)?,
+            _ => self.all_arguments(entry, errors),
+        };
+        let (template, mode) = (some(template), mode?);
+        Some(Key {
+            function: key_function(&quote!(unique), &quote!(::std::string::String), &key),
+            def: quote!(def.unique = #template; def.unique_mode = #private::UniqueMode::#mode;),
+            merges: find(&fields, "until").or(find(&fields, "period")).is_none(),
+        })
+    }
+
+    fn mode(&self, fields: &[Entry], errors: &mut Errors) -> Option<TokenStream> {
+        match (find(fields, "until"), find(fields, "period")) {
+            (None, None) => return Some(quote!(Latest)),
+            (None, Some(period)) => return self.duration(period, 1, errors).map(|time| quote!(Period(#time))),
+            (Some(_), Some(period)) => {
+                errors.at(&period.key, "a key takes either `until` or `period`: remove one of the two");
+            }
+            (Some(until), None) => match until.set(errors)? {
+                value if values::is_word(value, "finished") => return Some(quote!(UntilFinished)),
+                value => errors.at(
+                    value,
+                    "write \"finished\" to skip calls until the task has finished, or remove `until` so that a call \
+                     during a run causes another run",
+                ),
+            },
+        }
+        None
+    }
+
+    fn debounce(&self, entry: &Entry, fields: &[Entry], errors: &mut Errors) -> Option<TokenStream> {
+        let Some(wait) = find(fields, "wait") else {
+            let remedy = match entry.value {
+                Value::List(_) => "add `wait = \"10s\"` inside the parentheses".to_owned(),
+                _ => format!("write `{}`", entry.example),
+            };
+            errors.at(&entry.key, format!("`debounce` needs a time to wait: {remedy}"));
+            return None;
+        };
+        let shortest = values::literal_millis(wait.set(errors)?).unwrap_or(1);
+        let wait = self.duration(wait, 1, errors)?;
+        let Some(max_wait) = find(fields, "max_wait") else { return Some(quote!(debounce(#wait))) };
+        let max_wait = self.duration(max_wait, shortest, errors)?;
+        Some(quote!(Debounce { wait: #wait, max_wait: #max_wait }))
+    }
+
+    fn duration(&self, field: &Entry, min: u64, errors: &mut Errors) -> Option<TokenStream> {
+        values::duration(field.set(errors)?, min, self.private, errors)
+    }
+
+    /// Returns a template, and the expression that fills it in.
+    fn template(&self, value: &Expr, needs_argument: bool, errors: &mut Errors) -> Option<(TokenStream, TokenStream)> {
+        let private = self.private;
+        let (template, names) = values::template(value, errors)?;
+        if names.is_empty() && needs_argument {
+            errors.at(
+                &template,
+                "the key contains no argument, so all calls would share one task: include an argument, as in \
+                 \"order-{order}\"",
+            );
+        }
+
+        let known: Vec<_> = params::arguments(self.params).map(Argument::name).collect();
+        let known: Vec<_> = known.iter().map(String::as_str).collect();
+        let mut parts = Vec::new();
+        for name in &names {
+            match params::arguments(self.params).find(|argument| argument.name() == *name) {
+                Some(argument) if types::is_called(&argument.ty, &["Secret"]) => errors.at(
+                    &template,
+                    format!("`{name}` is a secret, but keys and groups are stored and shown as text: use another argument, such as an id"),
+                ),
+                Some(argument) => {
+                    let field = argument.field();
+                    parts.push(quote_spanned!(function::at(argument.ty.span())=> &self.#field));
+                }
+                None => errors
+                    .at(&template, format!("`{name}` is not an argument of the task: {}", suggest::hint(name, &known))),
+            }
+        }
+
+        Some((template.to_token_stream(), quote!(#private::key(#template, &[#(#parts),*]))))
+    }
+
+    /// The same for an option without a template.
+    fn all_arguments(&self, entry: &Entry, errors: &mut Errors) -> (TokenStream, TokenStream) {
+        let private = self.private;
+        if let Some(secret) = params::arguments(self.params).find(|argument| types::mentions(&argument.ty, "Secret")) {
+            let (option, name) = (entry.name(), secret.name());
+            errors.at(
+                &entry.key,
+                format!(
+                    "`{name}` is a secret, so it cannot be part of a key: add `key = \"{{id}}\"` to `{option}(..)`"
+                ),
+            );
+        }
+        (
+            quote!(#private::ALL_ARGUMENTS),
+            quote!(#private::key_of_arguments(&#private::Task::to_payload(self).unwrap_or_default())),
+        )
+    }
+}
+
+fn key_function(name: &TokenStream, ty: &TokenStream, key: &TokenStream) -> TokenStream {
+    quote!(fn #name(&self) -> ::core::option::Option<#ty> { ::core::option::Option::Some(#key) })
+}

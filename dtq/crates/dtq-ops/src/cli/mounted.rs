@@ -1,0 +1,169 @@
+//! The command line as a subcommand of another program.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
+use dtq_core::store::StoreError;
+use dtq_runtime::client::Client;
+use dtq_runtime::worker::app::App;
+
+use super::args::ProgramArgs;
+use super::commands::completions::named;
+use super::error::CliError;
+use super::set_up::{SetUpFn, SetUpResult};
+use super::{Connect, DEFAULT_CONNECT, Program, finish, run_program};
+
+const WORDS: &str = "dtq-command";
+/// A hidden argument whose default is the name of the subcommand.
+const MOUNT: &str = "dtq-mount";
+
+/// The worker and the commands of [`#[dtq::main]`](https://docs.rs/dtq/latest/dtq/attr.main.html), as a subcommand of a program that has
+/// its own `main` and its own [clap] command line.
+///
+/// dtq parses everything from its command on, so its flags never collide with the program's. Write the program's global flags first,
+/// as in `shop --verbose jobs status`.
+///
+/// ```no_run
+/// use std::process::ExitCode;
+/// use clap::Parser;
+///
+/// #[derive(Parser)]
+/// enum Command {
+///     /// Migrate the database
+///     Migrate,
+///     /// Run and manage background tasks
+///     Jobs(dtq::Cli),
+/// }
+///
+/// #[tokio::main]
+/// async fn main() -> ExitCode {
+///     match Command::parse() {
+///         Command::Migrate => ExitCode::SUCCESS,
+///         Command::Jobs(jobs) => jobs.version(env!("CARGO_PKG_VERSION")).run(set_up).await,
+///     }
+/// }
+///
+/// async fn set_up(app: &mut dtq::App) {
+///     app.state(String::from("Hello"));
+/// }
+/// ```
+#[derive(Clone)]
+#[must_use = "call `run` or `run_blocking`"]
+pub struct Cli {
+    words: Vec<OsString>,
+    name: String,
+    version: Option<String>,
+    url: Option<String>,
+    connect: Connect,
+}
+
+impl Cli {
+    /// Sets the command that help texts and remedies show, such as `shop admin jobs`. The default is the name of the executable and
+    /// that of the subcommand.
+    pub fn name(self, name: impl Into<String>) -> Self {
+        Self { name: name.into(), ..self }
+    }
+
+    /// Sets the version that the worker reports, unless `DTQ_VERSION` is set. By default it has none.
+    pub fn version(self, version: impl Into<String>) -> Self {
+        Self { version: Some(version.into()), ..self }
+    }
+
+    /// Sets the URL of the store, for a program with its own configuration. It replaces `DTQ_URL` and `dtq.toml`, and `--url`
+    /// overrides it.
+    pub fn url(self, url: impl Into<String>) -> Self {
+        Self { url: Some(url.into()), ..self }
+    }
+
+    /// Sets the function that creates the client from the URL. The default is [`Client::connect`].
+    pub fn connect(self, connect: fn(&str) -> Result<Client, StoreError>) -> Self {
+        Self { connect, ..self }
+    }
+
+    /// Runs the command, prints its errors, and returns its exit code.
+    ///
+    /// `set_up` is like the function under `#[dtq::main]`: it returns `()` or a `Result`, and runs only if the command needs it. The
+    /// command has its own threads and its own Tokio runtime, so dropping this future does not stop it.
+    pub async fn run<R: SetUpResult<M>, M>(self, set_up: impl AsyncFnOnce(&mut App) -> R + Send + 'static) -> ExitCode {
+        const MAIN_STACK_SIZE: usize = 8 << 20;
+        let name = self.name.clone();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let thread = std::thread::Builder::new().name("dtq-main".into()).stack_size(MAIN_STACK_SIZE);
+        match thread.spawn(move || sender.send(self.run_blocking(set_up))) {
+            // Without a code, the set-up function has panicked, and its message is printed.
+            Ok(_) => receiver.await.unwrap_or(ExitCode::FAILURE),
+            Err(error) => finish(&name, Err(CliError::failure(error))),
+        }
+    }
+
+    /// Like [`run`](Self::run), for a `main` that is not async. It fails with exit code 2 inside a Tokio runtime.
+    pub fn run_blocking<R: SetUpResult<M>, M>(self, set_up: impl AsyncFnOnce(&mut App) -> R + 'static) -> ExitCode {
+        self.run_boxed(Box::new(|app| Box::pin(async move { set_up(app).await.into_result() })))
+    }
+
+    fn run_boxed(self, set_up: SetUpFn<'_>) -> ExitCode {
+        let name: &'static str = self.name.leak();
+        if tokio::runtime::Handle::try_current().is_ok() {
+            return finish(
+                name,
+                Err(CliError::usage("`run_blocking` was called inside a Tokio runtime: await `run` instead")),
+            );
+        }
+        let command =
+            named::<ProgramArgs>(name).no_binary_name(true).mut_subcommand("completions", |command| command.hide(true));
+        let mut args = match command
+            .try_get_matches_from(self.words)
+            .and_then(|matches| ProgramArgs::from_arg_matches(&matches))
+        {
+            Ok(args) => args,
+            Err(error) => {
+                let _ = error.print();
+                return u8::try_from(error.exit_code()).map_or(ExitCode::FAILURE, ExitCode::from);
+            }
+        };
+        args.store.url = args.store.url.or(self.url);
+        let program = Program { name, version: self.version.as_deref(), connect: self.connect, command_line: None };
+        finish(name, run_program(program, args, set_up))
+    }
+}
+
+/// Leaves out the URL and the arguments, which may contain passwords.
+impl std::fmt::Debug for Cli {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Cli").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl Args for Cli {
+    fn augment_args(command: Command) -> Command {
+        let mount = Arg::new(MOUNT).long(MOUNT).hide(true).default_value(command.get_name().to_owned());
+        let words = Arg::new(WORDS)
+            .value_name("COMMAND")
+            .help("A command such as worker or status; --help lists them")
+            .num_args(..)
+            .trailing_var_arg(true)
+            .allow_hyphen_values(true)
+            .value_parser(value_parser!(OsString));
+        command.disable_help_flag(true).arg(mount).arg(words)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for Cli {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let path = std::env::args_os().next().unwrap_or_default();
+        let executable = Path::new(&path).file_stem().unwrap_or_default().display();
+        let name = format!("{executable} {}", matches.get_one::<String>(MOUNT).map_or("", String::as_str));
+        let words = matches.get_many(WORDS).unwrap_or_default().cloned().collect();
+        Ok(Self { words, name, version: None, url: None, connect: DEFAULT_CONNECT })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|new| self.words = new.words)
+    }
+}

@@ -1,0 +1,109 @@
+//! Finds the deployment or the manual action with which an incident began.
+
+use std::time::Duration;
+
+use dtq_core::store::StoreError;
+use dtq_core::types::{Attempt, ProgramVersion, SeriesSpan, Timestamp};
+use dtq_runtime::admin::ErrorGroup;
+use dtq_runtime::client::Client;
+
+use super::incident::{Cause, MAX_SCAN, span_since};
+use crate::common::overview::{Overview, QueueState};
+use crate::text::phrases::{count, duration};
+
+/// How long before the start a change counts as a possible cause.
+const WINDOW: Duration = Duration::from_secs(15 * 60);
+
+/// A new version or a manual action.
+#[derive(Debug, Clone)]
+pub(crate) struct Change {
+    at: Timestamp,
+    /// Such as `version 1.8.0`.
+    pub(crate) subject: String,
+    /// Such as `started on 6 workers`.
+    pub(crate) predicate: String,
+    pub(crate) is_version: bool,
+}
+
+impl Change {
+    /// Formats the time from the change to the start of an incident, such as `2 min after`.
+    pub(crate) fn distance(&self, start: Timestamp) -> String {
+        match start.since(self.at) {
+            time if time.as_secs() < 60 => "right after".into(),
+            time => format!("{} after", duration(time)),
+        }
+    }
+}
+
+/// Returns the version that has brought an error, or else the last manual action before an incident.
+pub(super) async fn find(
+    client: &Client,
+    overview: &Overview,
+    queue: &QueueState,
+    start: Timestamp,
+    cause: Option<&Cause>,
+) -> Result<Option<Change>, StoreError> {
+    if let Some((version, cause)) = deployment_at(overview, start).zip(cause)
+        && !has_worked(overview, queue, version, start)
+        && occurs_only_on(client, overview, version, cause).await?
+    {
+        let workers = overview.workers.iter().filter(|worker| worker.version == version.name).count();
+        let predicate = format!("started on {}", count(workers as u64, "worker"));
+        return Ok(Some(Change {
+            at: version.since,
+            subject: format!("version {}", version.name),
+            predicate,
+            is_version: true,
+        }));
+    }
+
+    // An action within the first step of an incident is more likely a response.
+    let actions = client.queue(&queue.name).audit(None, MAX_SCAN).await?.into_iter();
+    let before = actions.filter(|entry| entry.at < start && start.since(entry.at) <= WINDOW);
+    Ok(before.max_by_key(|entry| entry.at).map(|entry| Change {
+        at: entry.at,
+        subject: format!("the action “{}”", entry.action.as_str().replace('_', " ")),
+        predicate: format!("by {}", entry.actor.name),
+        is_version: false,
+    }))
+}
+
+/// Returns the version that followed another one shortly before an incident, whose start is rounded down to a step of its span.
+fn deployment_at(overview: &Overview, start: Timestamp) -> Option<&ProgramVersion> {
+    let latest_start = start.plus(span_since(start, overview.now()).step());
+    let mut earlier = overview.versions.iter().rev().filter(|version| version.since < latest_start);
+    earlier
+        .next()
+        .filter(|version| start.since(version.since) <= WINDOW && earlier.any(|other| other.name != version.name))
+}
+
+/// Returns true if tasks succeeded for a whole minute between a deployment and an incident, and no other version can have run them.
+fn has_worked(overview: &Overview, queue: &QueueState, version: &ProgramVersion, start: Timestamp) -> bool {
+    let mut workers = overview.workers.iter().filter(|worker| worker.queues.contains(&queue.name));
+    let mut between = queue.minutes.iter().filter(|point| (version.since..start).contains(&point.at));
+    // Without the counts of those minutes, there is no evidence against the version.
+    let is_unknown = span_since(version.since, overview.now()) != SeriesSpan::Hour && version.since < start;
+    workers.all(|worker| worker.version == version.name)
+        && (is_unknown || between.any(|point| point.counts.succeeded > 0))
+}
+
+/// Returns true if the examples had their error on a worker with this version, but neither on another version nor before it started.
+async fn occurs_only_on(
+    client: &Client,
+    overview: &Overview,
+    version: &ProgramVersion,
+    cause: &Cause,
+) -> Result<bool, StoreError> {
+    let mut attempts = Vec::new();
+    for id in &cause.examples {
+        attempts.extend(client.get(id).await?.into_iter().flat_map(|task| task.attempts));
+    }
+    attempts.retain(|attempt| ErrorGroup::pattern_of(&attempt.failure.message) == cause.error);
+
+    let worker_of =
+        |attempt: &Attempt| overview.workers.iter().find(|worker| attempt.worker.as_ref() == Some(&worker.id));
+    let workers: Vec<_> = attempts.iter().filter_map(worker_of).collect();
+    Ok(!workers.is_empty()
+        && workers.iter().all(|worker| worker.version == version.name)
+        && attempts.iter().all(|attempt| attempt.ended_at >= version.since))
+}

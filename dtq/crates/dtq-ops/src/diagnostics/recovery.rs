@@ -1,0 +1,57 @@
+//! Finds the tasks that have stopped failing.
+
+use std::time::Duration;
+
+use dtq_core::store::StoreError;
+use dtq_core::types::{AttemptCounts, SeriesSpan, Timestamp};
+use dtq_runtime::client::Client;
+
+use super::incident::{MIN_FAILURE_PERCENT, MIN_FAILURES};
+use crate::common::overview::{Overview, QueueState, read_each};
+use crate::text::phrases::{duration, percent, time_of_day};
+
+/// Workers report their attempts at intervals, so a shorter time without failures proves nothing.
+const MIN_QUIET: Duration = Duration::from_secs(30);
+
+/// The minutes that `Queue::task_counts` covers at most.
+const MINUTES: usize = 15;
+
+/// Returns true if the attempts of one task name have stopped failing, and one has succeeded since. Silence alone may be a backoff.
+pub(super) fn has_recovered(counts: &AttemptCounts, now: Timestamp) -> bool {
+    counts.last_failure.is_some_and(|at| counts.last_success > Some(at) && now.since(at) >= MIN_QUIET)
+}
+
+/// Returns a sentence about the last failure, after a space, or nothing if its time is unknown.
+pub(super) fn last_failure(at: Option<Timestamp>, now: Timestamp) -> String {
+    at.map(|at| format!(" The last failure was at {}, {} ago.", time_of_day(at), duration(now.since(at))))
+        .unwrap_or_default()
+}
+
+/// Returns a sentence for each queue in which a failing task has recently recovered.
+pub(crate) async fn find(client: &Client, overview: &Overview) -> Vec<String> {
+    let found = read_each(&overview.queues, |queue| in_queue(client, queue, overview.now())).await;
+    // A queue that cannot be read has a finding.
+    found.into_iter().filter_map(|recovery| recovery.ok().flatten()).collect()
+}
+
+async fn in_queue(client: &Client, state: &QueueState, now: Timestamp) -> Result<Option<String>, StoreError> {
+    if state.minutes.iter().rev().take(MINUTES).map(|point| point.counts.failures()).sum::<u64>() < MIN_FAILURES {
+        return Ok(None);
+    }
+    let queue = client.queue(&state.name);
+    let recovered = queue
+        .task_counts()
+        .await?
+        .1
+        .into_iter()
+        .filter(|(_, counts)| counts.failures() >= MIN_FAILURES && has_recovered(counts, now));
+    let Some((task, counts)) = recovered.max_by_key(|(_, counts)| counts.failures()) else { return Ok(None) };
+
+    // Occasional failures need no repair.
+    let points = queue.task_series(&task, SeriesSpan::Hour).await?;
+    let was_failing =
+        points.iter().any(|point| percent(point.counts.failures(), point.counts.attempts()) >= MIN_FAILURE_PERCENT);
+    Ok(was_failing.then(|| {
+        format!("The task {task} is succeeding again in {}.{}", state.name, last_failure(counts.last_failure, now))
+    }))
+}

@@ -1,0 +1,54 @@
+-- failing.lua: since when tasks have been failing. See `QueueStatus::failing_since`.
+--
+--   failing   sorted set: unfinished tasks, by the time of their first failure
+
+local queue = require('queue')
+local tasks = require('tasks')
+
+local failing = {}
+
+local function key(q) return q.root .. 'failing' end
+
+local function write_added(q)
+  local members = {}
+  for id in pairs(q.failing) do
+    members[#members + 1] = q.now_text
+    members[#members + 1] = id
+  end
+  queue.in_parts(members, function(...) redis.call('ZADD', key(q), 'LT', ...) end)
+  q.failing = nil
+end
+
+-- Called when an attempt has failed and another one follows. The tasks of one call are written together.
+function failing.add(q, task)
+  if not q.failing then
+    q.failing = {}
+    queue.defer(q, function() write_added(q) end)
+  end
+  q.failing[task.id] = true
+end
+
+-- Like `add`, if the successor of the task makes the next attempt.
+function failing.pass_on(q, task, successor)
+  redis.call('ZADD', key(q), redis.call('ZSCORE', key(q), task.id) or q.now_text, successor.id)
+end
+
+function failing.remove(q, task)
+  if q.failing then q.failing[task.id] = nil end
+  if task.record.failures or task.record.damaged then redis.call('ZREM', key(q), task.id) end
+end
+
+-- Returns the earliest time, or nil.
+function failing.since(q)
+  return tonumber(redis.call('ZRANGE', key(q), 0, 0, 'WITHSCORES')[2])
+end
+
+-- Removes the first members if another program has deleted their tasks.
+function failing.remove_lost(q)
+  for _, id in ipairs(redis.call('ZRANGE', key(q), 0, queue.BATCH - 1)) do
+    if tasks.find_unfinished(q, id) then return end
+    redis.call('ZREM', key(q), id)
+  end
+end
+
+return failing

@@ -1,0 +1,142 @@
+-- merging.lua: unique keys that merge calls. Their tasks have the `merges` option, and form an ordered group (see order.lua) of
+-- at most two: one that runs, and its *successor*. `TaskStore::enqueue` and `TaskStore::settle` state the rules.
+
+local due = require('due')
+local failing = require('failing')
+local flags = require('flags')
+local limits = require('limits')
+local order = require('order')
+local queue = require('queue')
+local ready = require('ready')
+local reports = require('reports')
+local tasks = require('tasks')
+
+local MAX_COUNT = 2 ^ 32 - 1
+
+local merging = {}
+
+-- Returns the task with an id if a call may change it.
+local function find_changeable(q, id)
+  local task = id and tasks.find_unfinished(q, id)
+  local is_waiting = task and task.status ~= 'running' and not task.defect and not tasks.is_started_workflow(task)
+  return is_waiting and task.options.merges and task or nil
+end
+
+-- Returns the task into which a call is merged, or nil if it needs a new one.
+function merging.target(q, name, options)
+  return find_changeable(q, order.members(q, name, options)[1])
+end
+
+-- Returns the task that supersedes a running one if its attempt does not succeed, or nil.
+function merging.successor(q, task)
+  if not task.options.merges or flags.has(task, flags.WORKFLOW_KEYS) then return nil end
+  local last = order.members(q, task.name, task.options)[1]
+  local successor = last ~= task.id and find_changeable(q, last)
+  return successor and successor.record.due and not tasks.is_expired(q, successor) and successor or nil
+end
+
+local function raise_priority(task, priority)
+  if priority > tasks.own_priority(task) then task.options.priority = priority end
+end
+
+-- Raises the limit of attempts, so that `count` are left.
+local function allow_attempts(task, count)
+  local used = task.status == 'retrying' and task.attempt or task.attempt - 1
+  local limit = math.max(tasks.max_attempts(task.options), used + count)
+  task.options.max_attempts = limit >= MAX_COUNT and 0 or limit ~= tasks.MAX_ATTEMPTS and limit or nil
+end
+
+-- Returns when a task that is not retrying is due. That time is lost if the task expires earlier.
+local function own_due_time(q, task)
+  if task.status ~= 'delayed' then return q.now end
+  return task.record.due == tasks.deadline(task) and math.huge or math.max(q.now, task.record.due)
+end
+
+-- Takes a task out of the backlog, so that the caller can add it in another place.
+local function withdraw(q, task)
+  if task.status == 'queued' then
+    limits.withdraw(q, task)
+    ready.remove(q, task.entry)
+  else
+    due.withdraw(q, task.id)
+    queue.count(q, task.status, -1)
+  end
+end
+
+-- Adds a withdrawn task with a new due time.
+local function reschedule(q, task, status, time, delay)
+  due.add(q, task, status, time, time == q.now and 0 or delay)
+  queue.event(q, 'retry_scheduled', task.id, task.attempt)
+end
+
+-- Stores the changes of a task in `due` that keeps its status.
+local function rewrite(q, task)
+  local record = task.record
+  record.due = math.min(task.status == 'waiting' and due.NEVER or record.due, tasks.deadline(task) or math.huge)
+  tasks.write(q, task.id, record, task.payload)
+  due.set(q, task.id, record.due)
+end
+
+-- Gives a task the arguments and options of a call.
+local function adopt(q, task, call)
+  local own, new = task.options, call.options
+  ready.record_size(q, call.payload)
+  reports.drop_checkpoint(q, task)
+  task.payload, own.payload_hash, own.checkpoint = call.payload, new.payload_hash, nil
+  own.group, own.meta = new.group, new.meta
+  own.ttl, own.ttl_from = new.ttl, new.ttl and (new.ttl_from or q.now)
+  local retention = math.max(own.retention or tasks.RETENTION, new.retention or tasks.RETENTION)
+  own.retention = retention ~= tasks.RETENTION and retention or nil
+  raise_priority(task, call.priority)
+  allow_attempts(task, tasks.max_attempts(new))
+end
+
+-- Returns the new due time of a task into which a call is merged, or nil if it keeps its own.
+local function merged_due_time(q, task, call)
+  if task.status == 'retrying' then return nil end
+  local own = own_due_time(q, task)
+  local time = math.max(q.now, math.min(call.time, call.max_wait and tasks.enqueued_at(task) + call.max_wait or own))
+  return time ~= own and time or nil
+end
+
+-- Merges a call into a task. The call has a `payload`, `options`, a `priority` and a due `time`, and may have the `delay` until
+-- then and a `max_wait`.
+function merging.merge(q, task, call)
+  local time = merged_due_time(q, task, call)
+  local changes_lane = task.options.group ~= call.options.group or call.priority > tasks.own_priority(task)
+  local moves = time or task.status == 'queued' and changes_lane
+  if moves then withdraw(q, task) end
+  adopt(q, task, call)
+
+  if time then
+    reschedule(q, task, 'delayed', time, call.delay)
+  elseif moves then
+    tasks.make_ready(q, task, tasks.priority(task))
+  elseif task.status == 'queued' then
+    tasks.update_merged(q, task)
+  else
+    rewrite(q, task)
+    -- It may have missed its turn, because its time to live had ended.
+    if task.status == 'waiting' then order.continue(q, task.name, task.options) end
+  end
+end
+
+-- Lets a successor take over from a task that would have run again after `delay` ms. `is_failing`: its attempt has failed.
+function merging.take_over(q, task, successor, delay, is_failing, is_retry)
+  raise_priority(successor, tasks.own_priority(task))
+  if is_failing then
+    successor.record.failures = { task.record.failures[#task.record.failures] }
+    failing.pass_on(q, task, successor)
+  end
+  if not is_retry and own_due_time(q, successor) <= q.now + delay then return rewrite(q, successor) end
+
+  withdraw(q, successor)
+  if is_retry then
+    successor.status, successor.attempt = 'retrying', task.attempt
+    allow_attempts(successor, tasks.max_attempts(successor.options))
+    queue.count(q, 'retries', 1)
+  end
+  reschedule(q, successor, successor.status, q.now + delay, delay)
+end
+
+return merging

@@ -1,0 +1,96 @@
+//! Options that many tasks share: policies and declared queues.
+
+use dtq_core::types::{DeclaredQueueLimits, NonExhaustive, OnDeadLetter, Policy, Rate};
+
+use super::definition::{TaskDef, is_same_text};
+
+/// Options that many tasks share. [`dtq::policy!`](https://docs.rs/dtq/latest/dtq/macro.policy.html) creates it, and the `policy` option of a
+/// task applies it.
+#[derive(Debug, Clone, Copy)]
+pub struct TaskPolicy(#[doc(hidden)] pub TaskDef);
+
+impl TaskPolicy {
+    /// Gives its options to a task that has none yet.
+    #[doc(hidden)]
+    pub const fn apply(self, def: &mut TaskDef) {
+        *def = TaskDef { name: def.name, location: def.location, ..self.0 };
+    }
+}
+
+/// A queue with its limits. [`dtq::queue!`](https://docs.rs/dtq/latest/dtq/macro.queue.html) creates it, and the `queue` option of a task
+/// applies it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueDef {
+    /// The name.
+    pub name: &'static str,
+    /// The maximum number of tasks in the backlog.
+    pub max_depth: Option<u32>,
+    /// How many tasks may run at once, across all workers.
+    pub concurrency: Option<u32>,
+    /// How often tasks may start, across all workers.
+    pub rate: Option<Rate>,
+    /// The burst size, see [`Rate::burst`].
+    pub burst: Option<u32>,
+}
+
+impl QueueDef {
+    #[doc(hidden)]
+    pub const fn new(name: &'static str) -> Self {
+        Self { name, max_depth: None, concurrency: None, rate: None, burst: None }
+    }
+}
+
+/// The value of a `queue` option. It has an `impl` for each type, because a constant cannot call the method of a trait.
+#[derive(Debug)]
+pub struct QueueOption<T: QueueValue>(pub T);
+
+/// The types that a `queue` option accepts.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a queue",
+    label = "write a name such as \"high\", or a constant from `dtq::queue!`"
+)]
+pub trait QueueValue {}
+
+#[diagnostic::do_not_recommend]
+impl QueueValue for &'static str {}
+
+#[diagnostic::do_not_recommend]
+impl QueueValue for QueueDef {}
+
+impl QueueOption<&'static str> {
+    /// Puts a task into this queue.
+    pub const fn apply(self, def: &mut TaskDef) {
+        if !is_same_text(def.queue, self.0) {
+            (def.queue, def.queue_limits) = (self.0, None);
+        }
+    }
+}
+
+impl QueueOption<QueueDef> {
+    /// Puts a task into this queue.
+    pub const fn apply(self, def: &mut TaskDef) {
+        let QueueDef { name, max_depth, concurrency, rate, burst } = self.0;
+        let rate = if let (Some(rate), Some(burst)) = (rate, burst) { Some(rate.burst(burst)) } else { rate };
+        def.queue = name;
+        def.queue_limits = Some(DeclaredQueueLimits { max_depth, concurrency, rate, _non_exhaustive: NonExhaustive });
+    }
+}
+
+/// Returns true if a task sets its timeout, attempts or crashes, which a workflow cannot.
+pub(super) const fn limits_attempts(def: &TaskDef) -> bool {
+    let has_default_attempts =
+        matches!((def.policy.max_attempts, Policy::DEFAULT.max_attempts), (Some(own), Some(default)) if own == default);
+    def.policy.timeout.is_some() || !has_default_attempts || def.policy.max_crashes != Policy::DEFAULT.max_crashes
+}
+
+/// Returns a conflict between options that the macro cannot see, because they come from constants. The compiler reports it.
+pub const fn constant_conflict(def: &TaskDef) -> Option<&'static str> {
+    if def.workflow && limits_attempts(def) {
+        Some("the policy of a workflow cannot have `timeout`, `max_attempts` or `max_crashes`: put these on its steps")
+    } else if matches!(def.ordered, Some(OnDeadLetter::Hold)) && !def.policy.dead_letter {
+        Some("only a dead letter can hold an ordered group: write `dead_letter = true`")
+    } else {
+        None
+    }
+}

@@ -1,0 +1,182 @@
+//! Unique keys that merge calls: one task runs, one waits, and the latest call runs last.
+
+use std::time::Duration;
+
+use dtq::store::{ActionOutcome, RequeueFrom, SettleOutcome, TaskAction, Transition};
+use dtq::types::{Delivery, Record, Status, TaskId, UniqueMode};
+use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, failure, on_both_stores, queue, task};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn call(version: u32) -> TaskBuilder {
+    task("sync").latest("k").payload(version.to_string())
+}
+
+/// Claims the only task that may start.
+async fn runs(w: &World, id: &TaskId, version: u32) -> Delivery {
+    let [running] = w.claim(10).await.try_into().unwrap();
+    assert_eq!((&running.lease.task_id, &running.payload[..]), (id, version.to_string().as_bytes()));
+    running
+}
+
+async fn calls_during_a_run_cause_one_more_run_after_it(w: &World) {
+    let first = w.running(call(1)).await;
+    let second = w.enqueue(call(2)).await;
+    assert_eq!(w.enqueue_again(call(3)).await, existing(&second));
+    assert_eq!(w.record(&second).await.waits_for.as_deref(), Some(Record::WAITS_FOR_KEY));
+    let found = w.store().find_by_key(&queue("default"), "k").await.unwrap();
+    assert_eq!(found.unique["sync"], [second.clone(), first.lease.task_id.clone()]);
+    assert!(w.claim(10).await.is_empty());
+
+    w.succeed(&first).await;
+    w.succeed(&runs(w, &second, 3).await).await;
+    assert_eq!(w.stats().await.unfinished(), 0);
+}
+
+async fn a_successor_that_becomes_due_still_waits_for_the_run(w: &World) {
+    let first = w.running(call(1)).await;
+    let debounced = |version| call(version).unique_as("k", UniqueMode::debounce(MINUTE));
+    let second = w.enqueue(debounced(2)).await;
+    w.advance(MINUTE);
+    assert!(w.claim(10).await.is_empty());
+    assert_eq!(w.status(&second).await, Status::Waiting);
+
+    w.enqueue_again(debounced(3)).await;
+    w.succeed(&first).await;
+    assert!(w.claim(10).await.is_empty(), "the last call has postponed it");
+    w.advance(MINUTE);
+    runs(w, &second, 3).await;
+}
+
+async fn an_attempt_without_success_is_superseded(w: &World) {
+    let (delay, failure) = (Duration::ZERO, || failure("down"));
+    for transition in [
+        Transition::Retry { delay, failure: failure() },
+        Transition::Failed { failure: failure() },
+        Transition::Snooze { delay: 60 * MINUTE },
+        Transition::Postpone { delay: 60 * MINUTE, failure: failure() },
+        Transition::RateLimited { delay, failure: failure() },
+        Transition::Release,
+    ] {
+        let old = w.running(call(1).priority(8)).await;
+        let new = w.enqueue(call(2)).await;
+        for _ in 0..2 {
+            assert_eq!(
+                w.settle(&old, transition.clone()).await,
+                SettleOutcome::Applied(Status::Cancelled),
+                "{transition:?}"
+            );
+        }
+        assert_eq!(w.record(&old.lease.task_id).await.superseded_by().as_ref(), Some(&new));
+        let running = runs(w, &new, 2).await;
+        assert_eq!(running.priority.level(), 8);
+        w.succeed(&running).await;
+    }
+    let stats = w.stats().await;
+    assert_eq!((stats.unfinished(), stats.dead_letters), (0, 0));
+}
+
+async fn a_crashed_task_is_superseded(w: &World) {
+    let old = w.running(call(1)).await;
+    let new = w.enqueue(call(2)).await;
+    w.advance(LEASE + MINUTE);
+    let [running] = w.sweep(10).await.try_into().unwrap();
+    assert_eq!(running.lease.task_id, new);
+    assert_eq!(w.record(&old.lease.task_id).await.superseded_by(), Some(new));
+}
+
+async fn a_call_continues_a_backoff_and_gets_all_its_attempts(w: &World) {
+    let old = w.running(call(1).max_attempts(3)).await;
+    let new = w.enqueue(call(2).max_attempts(3).delay(600 * MINUTE)).await;
+    w.settle(&old, Transition::Retry { delay: 10 * MINUTE, failure: failure("down") }).await;
+    for (version, attempt) in [(3, 2), (4, 3)] {
+        assert_eq!(w.enqueue_again(call(version).max_attempts(3).priority(9)).await, existing(&new));
+        assert_eq!(w.stats().await.retrying, 1);
+        w.advance(9 * MINUTE);
+        assert!(w.claim(10).await.is_empty());
+        w.advance(MINUTE);
+        let running = runs(w, &new, version).await;
+        assert_eq!((running.lease.attempt, running.policy.max_attempts), (attempt, Some(attempt + 2)));
+        w.retry(&running, 10 * MINUTE).await;
+    }
+}
+
+async fn a_call_passes_on_its_priority_and_its_due_time(w: &World) {
+    w.enqueue_many(3, || task("backfill").priority(0)).await;
+    for delay in [Duration::ZERO, 60 * MINUTE] {
+        let id = w.enqueue(call(1).priority(0).delay(delay)).await;
+        w.enqueue_again(call(2).priority(9)).await;
+        w.enqueue_again(call(3).priority(0).delay(MINUTE)).await;
+        assert_eq!(w.record(&id).await.priority.level(), 9);
+        let running = w.claim(1).await.remove(0);
+        assert_eq!((&running.lease.task_id, &running.payload[..]), (&id, &b"3"[..]));
+        w.succeed(&running).await;
+    }
+}
+
+async fn a_call_discards_the_checkpoint_of_the_old_arguments(w: &World) {
+    let old = w.running(call(1)).await;
+    w.report_everything(&old).await;
+    w.release(&old).await;
+    w.enqueue_again(call(2)).await;
+    assert!(!runs(w, &old.lease.task_id, 2).await.resumes);
+    assert_eq!(w.record(&old.lease.task_id).await.checkpoint, None);
+}
+
+async fn a_cancelled_successor_supersedes_nothing(w: &World) {
+    let old = w.running(call(1)).await;
+    w.cancel(&w.enqueue(call(2)).await).await;
+    w.retry(&old, Duration::ZERO).await;
+    assert_eq!(w.enqueue_again(call(3)).await, existing(&old.lease.task_id));
+}
+
+async fn a_renamed_task_follows_its_old_name(w: &World) {
+    let old = w.running(call(1)).await;
+    let new = w.enqueue(task("renamed").alias("sync").latest("k")).await;
+    assert_eq!(w.enqueue_again(call(3)).await, existing(&new));
+    w.settle(&old, Transition::Release).await;
+    runs(w, &new, 3).await;
+}
+
+async fn of_many_dead_letters_the_latest_is_requeued(w: &World) {
+    for version in 1..=84 {
+        w.fail(&w.running(call(version)).await).await;
+    }
+    let latest = w.dead_letters().await.pop().unwrap().id;
+    let report = w.tasks().status(Status::DeadLettered).requeue("repaired").await.unwrap();
+    assert_eq!((report.done, report.superseded, report.discarded), (1, 83, 83));
+    runs(w, &latest, 84).await;
+    assert_eq!(w.stats().await.dead_letters, 0);
+}
+
+async fn a_dead_letter_stays_superseded_when_the_later_task_is_gone(w: &World) {
+    let old = w.running(call(1)).await;
+    w.fail(&old).await;
+    let new = w.running(call(2).retention(Duration::ZERO)).await;
+    w.succeed(&new).await;
+    w.advance(20 * 24 * 60 * MINUTE);
+    assert!(w.sweep(1).await.is_empty());
+    let requeue = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false, cancel: false };
+    let outcome = w.act_on(&old.lease.task_id, requeue).await;
+    assert_eq!(outcome, ActionOutcome::Superseded { by: new.lease.task_id, discarded: true });
+}
+
+async fn a_task_that_skips_calls_is_never_changed(w: &World) {
+    w.enqueue(task("sync").unique("k")).await;
+    assert!(w.enqueue_again(call(1)).await.is_new());
+}
+
+on_both_stores! {
+    calls_during_a_run_cause_one_more_run_after_it,
+    a_successor_that_becomes_due_still_waits_for_the_run,
+    an_attempt_without_success_is_superseded,
+    a_crashed_task_is_superseded,
+    a_call_continues_a_backoff_and_gets_all_its_attempts,
+    a_call_passes_on_its_priority_and_its_due_time,
+    a_call_discards_the_checkpoint_of_the_old_arguments,
+    a_cancelled_successor_supersedes_nothing,
+    a_renamed_task_follows_its_old_name,
+    of_many_dead_letters_the_latest_is_requeued,
+    a_dead_letter_stays_superseded_when_the_later_task_is_gone,
+    a_task_that_skips_calls_is_never_changed,
+}

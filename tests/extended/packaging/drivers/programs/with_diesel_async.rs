@@ -1,0 +1,35 @@
+use diesel_async::pooled_connection::AsyncDieselConnectionManager;
+use diesel_async::pooled_connection::deadpool::Pool;
+use diesel_async::{AsyncConnection, AsyncPgConnection};
+use dtq::outbox::{InboxKey, first_time};
+
+use crate::common::{KEEP, Result, note, print_first_note, variable};
+
+dtq::driver!(diesel_async::deadpool);
+
+async fn produce(pool: Pool<AsyncPgConnection>) -> Result {
+    let mut own = AsyncPgConnection::establish(&variable("POSTGRES")).await?;
+    let rolled_back = own.transaction(async |conn| -> Result {
+        note::enqueue("rolled back".into()).in_transaction(conn).await?;
+        Err("on purpose".into())
+    });
+    assert_eq!(rolled_back.await.unwrap_err().to_string(), "on purpose");
+
+    let mut pooled = pool.get().await?;
+    let error = first_time(&mut pooled, InboxKey::shared("diesel_async"), KEEP).await.unwrap_err();
+    assert!(error.to_string().contains("not in a transaction"), "{error}");
+
+    let committed = pooled.transaction(async |conn| -> Result {
+        assert!(first_time(&mut *conn, InboxKey::shared("diesel_async"), KEEP).await?);
+        assert!(!first_time(&mut *conn, InboxKey::shared("diesel_async"), KEEP).await?);
+        Ok(note::enqueue("diesel_async".into()).in_transaction(conn).await?)
+    });
+    committed.await
+}
+
+pub async fn run() -> Result {
+    let manager = AsyncDieselConnectionManager::new(variable("POSTGRES"));
+    let pool = Pool::builder(manager).build()?;
+    tokio::spawn(produce(pool.clone())).await??;
+    print_first_note(pool).await
+}

@@ -1,0 +1,145 @@
+//! The model's unique keys that merge calls.
+
+use dtq::types::event::EventKind;
+use dtq::types::{ErrorKind, Status};
+
+use super::answers::Why;
+use super::operations::{End, Hold, New, Ticks};
+use super::pure::Model;
+
+pub(super) const SUPERSEDED: Why = (ErrorKind::Superseded, "");
+
+impl Model {
+    /// The unfinished tasks with the key of a call, oldest first.
+    pub(super) fn with_key_of(&self, call: &New) -> Vec<usize> {
+        let has_key = |number: &usize| {
+            self.tasks[*number]
+                .as_ref()
+                .is_some_and(|task| !task.status.is_terminal() && task.new.merge_key() == call.merge_key())
+        };
+        if call.merge_key().is_none() { Vec::new() } else { (0..self.tasks.len()).filter(has_key).collect() }
+    }
+
+    /// The last of them, if a call may change it.
+    fn changeable(&mut self, call: &New) -> Option<usize> {
+        self.with_key_of(call)
+            .pop()
+            .filter(|&last| self.task(last).status != Status::Running && !self.has_started(last))
+    }
+
+    pub(super) fn has_predecessor(&mut self, number: usize) -> bool {
+        let new = self.task(number).new.clone();
+        self.with_key_of(&new).first().is_some_and(|first| *first != number)
+    }
+
+    /// Merges a call that is due at a time, and returns its task.
+    pub(super) fn merge(&mut self, payload: usize, call: &New, due: Ticks) -> Option<usize> {
+        let number = self.changeable(call)?;
+        let own_due = self.own_due(number);
+        let latest = if let Hold::Debounce(max_wait) = call.unique?.hold {
+            self.task(number).enqueued + max_wait
+        } else {
+            own_due
+        };
+        let due = due.min(latest).max(self.now);
+        self.adopt_lifetime(number, call);
+        self.set_latest_call(number, call);
+
+        let task = self.task(number);
+        let is_raised = call.priority > task.new.priority;
+        let used = task.attempt - u32::from(task.status != Status::Retrying);
+        task.payload = payload;
+        task.new.priority = task.new.priority.max(call.priority);
+        task.new.max_attempts = task.new.max_attempts.max(used + call.max_attempts);
+        match task.status {
+            Status::Retrying => {}
+            _ if due != own_due => self.reschedule(number, Status::Delayed, due),
+            Status::Queued if is_raised => {
+                (task.settled_by, task.suspect, task.reclaimed) = (None, false, false);
+                self.becomes_ready(number);
+            }
+            Status::Waiting => {
+                task.due = task.expires;
+                self.start_successor(call);
+            }
+            _ => {}
+        }
+        Some(number)
+    }
+
+    /// Ends a running task if it has a successor. Returns whether it did.
+    pub(super) fn supersede(&mut self, number: usize, end: End, failure: Option<Why>) -> bool {
+        let old = self.task(number).clone();
+        let Some(successor) = self.changeable(&old.new).filter(|&last| old.flow.is_none() && !self.is_overdue(last))
+        else {
+            return false;
+        };
+        let own_due = self.own_due(successor);
+        let new = self.task(successor);
+        new.new.priority = new.new.priority.max(old.new.priority);
+        new.attempts.extend(failure.map(|failure| (old.attempt, failure)));
+        if let End::Retry(delay) = end {
+            new.attempt = old.attempt;
+            new.new.max_attempts += old.attempt;
+            self.reschedule(successor, Status::Retrying, self.now + delay);
+        } else {
+            let due = self.now + if let End::Snooze(delay) = end { delay } else { 0 };
+            if due < own_due {
+                self.reschedule(successor, Status::Delayed, due);
+            }
+        }
+
+        failure.into_iter().for_each(|failure| self.note(number, failure));
+        self.finish(number, Status::Cancelled, Some(SUPERSEDED));
+        true
+    }
+
+    pub(super) fn start_successor(&mut self, call: &New) {
+        if let Some(&first) = self.with_key_of(call).first()
+            && self.task(first).status == Status::Waiting
+            && !self.has_started(first)
+            && !self.is_overdue(first)
+        {
+            self.promote_task(first);
+        }
+    }
+
+    pub(super) fn set_latest_call(&mut self, number: usize, call: &New) {
+        if let Some((latest, _)) = call.merge_key().and_then(|key| self.latest_calls.get_mut(&key)) {
+            *latest = number;
+        }
+    }
+
+    /// Remembers the latest call for as long as the record of a task that has just finished.
+    pub(super) fn keep_latest_call(&mut self, number: usize) {
+        let task = self.task(number).clone();
+        let Some(key) = task.new.merge_key() else { return };
+        let last = self.with_key_of(&task.new).pop().unwrap_or(0).max(number);
+        let (latest, until) =
+            self.latest_calls.remove(&key).filter(|(_, until)| *until > self.now).unwrap_or((last, 0));
+        self.latest_calls.insert(key, (latest, until.max(task.forgotten)));
+    }
+
+    pub(super) fn later_call(&self, number: usize) -> Option<usize> {
+        let (latest, _) = self.latest_calls.get(&self.tasks[number].as_ref()?.new.merge_key()?)?;
+        Some(*latest).filter(|latest| *latest != number)
+    }
+
+    fn own_due(&mut self, number: usize) -> Ticks {
+        let now = self.now;
+        match self.task(number) {
+            task if task.status != Status::Delayed => now,
+            task if task.due == task.expires => Ticks::MAX,
+            task => task.due.max(now),
+        }
+    }
+
+    fn reschedule(&mut self, number: usize, status: Status, due: Ticks) {
+        if self.task(number).status != status {
+            self.change(number, status);
+        }
+        let task = self.task(number);
+        (task.due, task.place, task.settled_by) = (due.min(task.expires), None, None);
+        self.event(number, EventKind::RetryScheduled);
+    }
+}

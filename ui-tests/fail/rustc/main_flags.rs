@@ -1,0 +1,4 @@
+struct Flags;
+
+#[dtq::main]
+async fn main(_app: &mut dtq::App, _flags: Flags) {}

@@ -1,0 +1,13 @@
+const OWN: dtq::TaskPolicy = dtq::policy!(unique, concurrency = 2, retries = 3, max_attempts = "forever", max_crashes = 0);
+const NAMELESS: dtq::QueueDef = dtq::queue!(concurrency = 0, burst = 3, workers = 1);
+const INVALID: dtq::QueueDef = dtq::queue!(name = "a b", max_depth = 0);
+
+#[dtq::task(batch(wait = "5s"), idempotency_key(keep = "7d"), debounce(key = "{row}", max_wait = "1m"))]
+async fn advice_keeps_the_other_settings(#[each] row: Vec<u64>) {}
+
+#[dtq::task(batch(size = 10, concurrency = 0))]
+async fn no_batches(#[each] _row: Vec<u64>) {}
+
+fn main() {
+    let _ = (OWN, NAMELESS, INVALID);
+}
