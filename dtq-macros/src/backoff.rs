@@ -8,14 +8,14 @@ use crate::entries::{self, OptionTable};
 use crate::errors::Errors;
 use crate::values;
 
-const FORMS: &str = "write `exponential(base = \"1s\", factor = 2, cap = \"10m\", jitter = 0.2)`, \
-                     `linear(step = \"1s\", cap = \"10m\")`, `fixed(\"5s\")`, a `Backoff` constant, or the path of a \
+const FORMS: &str = "write `exponential(base = \"1s\", factor = 2, cap = \"1h\", jitter = 0.2)`, \
+                     `linear(step = \"1s\", cap = \"1h\")`, `fixed(\"5s\")`, a `Backoff` constant, or the path of a \
                      `fn(u32) -> Duration`";
 
 const EXPONENTIAL: &OptionTable =
-    &[("base", "base = \"1s\""), ("factor", "factor = 2"), ("cap", "cap = \"10m\""), ("jitter", "jitter = 0.2")];
+    &[("base", "base = \"1s\""), ("factor", "factor = 2"), ("cap", "cap = \"1h\""), ("jitter", "jitter = 0.2")];
 
-const LINEAR: &OptionTable = &[("step", "step = \"1s\""), ("cap", "cap = \"10m\"")];
+const LINEAR: &OptionTable = &[("step", "step = \"1s\""), ("cap", "cap = \"1h\"")];
 
 /// The default of `cap` for tasks and for subscribers, in milliseconds.
 pub(crate) const TASK_CAP: u64 = 3_600_000;
@@ -87,10 +87,12 @@ fn fields(
         }
     }
 
-    if let Some((_, value)) = &cap
-        && values::literal_millis(value).zip(first_millis).is_some_and(|(cap, first)| cap < first)
-    {
-        errors.at(value, "`cap` is shorter than the first delay: increase it");
+    if let Some((cap, value)) = &mut cap {
+        match values::literal_millis(value).zip(first_millis) {
+            Some((cap, first)) if cap < first => errors.at(value, "`cap` is shorter than the first delay: increase it"),
+            Some(_) => {}
+            None => *cap = values::at_least(value, cap, &first, "a `cap` that is at least the first delay"),
+        }
     }
     // A first delay above the default cap replaces it.
     let cap = cap.map_or_else(|| quote!(#private::longer(#first, #private::millis(#default_cap))), |(cap, _)| cap);

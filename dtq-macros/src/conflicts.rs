@@ -217,11 +217,11 @@ fn check_schedule(params: &[Param], settings: &[Entry], errors: &mut Errors) {
 
     let keys = find_all(settings, &["unique", "debounce", "idempotency_key", "group"]);
     for entry in cron.and(every).into_iter().chain(keys) {
-        errors.at(
-            &entry.key,
-            "a scheduled task can declare only one schedule and no keys: remove this option; a group or a \
-             second schedule can be added at run time",
-        );
+        let remedy = match &*entry.name() {
+            "unique" => "write `overlap = \"skip\"` instead, or let it enqueue a unique task",
+            _ => "remove this option; a group or a second schedule can be added at run time",
+        };
+        errors.at(&entry.key, format!("a scheduled task can declare only one schedule and no keys: {remedy}"));
     }
     for Argument { ident, .. } in params::arguments(params).filter(|argument| !argument.default) {
         errors.at(ident, format!("a schedule calls the task without arguments: write `#[arg(default)] {ident}`"));

@@ -82,7 +82,11 @@ pub(crate) fn parse(tokens: TokenStream, known: &OptionTable, errors: &mut Error
         match known.iter().find(|(names, _)| own(names) == name) {
             None => errors.at(&entry.key, format!("unknown option `{name}`: {}", hint(&name, known))),
             Some(_) if entries.iter().any(|other| other.key == entry.key) => {
-                errors.at(&entry.key, format!("`{name}` is set twice: remove one of them"));
+                let remedy = match &*name {
+                    "policy" => "let one extend the other, as in `dtq::policy!(policy = BASE, ..)`",
+                    _ => "remove one of them",
+                };
+                errors.at(&entry.key, format!("`{name}` is set twice: {remedy}"));
             }
             Some((_, example)) => {
                 entry.example = example;

@@ -71,6 +71,11 @@ impl Keys<'_> {
         let fields = entry.fields(if is_debounced { DEBOUNCE } else { UNIQUE }, errors);
         let mode = if is_debounced { self.debounce(entry, &fields, errors) } else { self.mode(&fields, errors) };
         let (template, key) = match (&entry.value, find(&fields, "key")) {
+            (Value::Set(time), _) if !is_debounced && values::literal_millis(time).is_some() => {
+                let remedy = format!("write `unique(period = {})`", time.to_token_stream());
+                errors.at(time, format!("this is a key that all calls would share, not a duration: {remedy}"));
+                return None;
+            }
             (Value::Set(template), _) => self.template(template, false, errors)?,
             (_, Some(field)) => self.template(field.set(errors)?, false, errors)?,
             _ => self.all_arguments(entry, errors),
@@ -114,7 +119,9 @@ impl Keys<'_> {
         let shortest = values::literal_millis(wait.set(errors)?).unwrap_or(1);
         let wait = self.duration(wait, 1, errors)?;
         let Some(max_wait) = find(fields, "max_wait") else { return Some(quote!(debounce(#wait))) };
-        let max_wait = self.duration(max_wait, shortest, errors)?;
+        let duration = self.duration(max_wait, shortest, errors)?;
+        let max_wait =
+            values::at_least(max_wait.set(errors)?, &duration, &wait, "a `max_wait` that is at least the `wait`");
         Some(quote!(Debounce { wait: #wait, max_wait: #max_wait }))
     }
 
@@ -136,6 +143,14 @@ impl Keys<'_> {
 
         let known: Vec<_> = params::arguments(self.params).map(Argument::name).collect();
         let known: Vec<_> = known.iter().map(String::as_str).collect();
+        if !needs_argument && known.contains(&&*template.value()) {
+            let name = template.value();
+            errors.at(
+                &template,
+                format!("all calls would share the text \"{name}\": write \"{{{name}}}\" to use the argument"),
+            );
+        }
+
         let mut parts = Vec::new();
         for name in &names {
             match params::arguments(self.params).find(|argument| argument.name() == *name) {

@@ -3,9 +3,10 @@
 use proc_macro2::{Span, TokenStream};
 use quote::{quote, quote_spanned};
 use syn::spanned::Spanned;
+use syn::{Expr, ExprField, Member};
 
 use crate::backoff::{TASK_CAP, backoff};
-use crate::entries::{self, Entry, OptionTable};
+use crate::entries::{self, Entry, OptionTable, Value};
 use crate::errors::Errors;
 use crate::options::{self, set, some};
 use crate::{conflicts, function, task, values};
@@ -77,11 +78,23 @@ pub(crate) fn policy_first(settings: &[Entry]) -> impl Iterator<Item = &Entry> {
 
 /// Returns the statement that applies one of the [`OPTIONS`] to `def`.
 pub(crate) fn assign(entry: &Entry, private: &TokenStream, errors: &mut Errors) -> Option<TokenStream> {
+    if entry.key == "queue" && matches!(entry.value, Value::List(_)) {
+        errors.at(
+            &entry.key,
+            "declare the queue once with `const INDEX: QueueDef = dtq::queue!(..)`, and write `queue = INDEX`",
+        );
+        return None;
+    }
     let given = entry.set(errors)?;
     let name = entry.name();
     let stored = match &*name {
         "policy" => return Some(quote!(#private::TaskPolicy::apply(#given, &mut def);)),
         "queue" => {
+            if let Expr::Field(ExprField { member: Member::Named(field), .. }) = values::peel(given)
+                && field == "name"
+            {
+                errors.at(field, "the name alone would drop the limits of a declared queue: remove `.name`");
+            }
             let queue = options::value(&name, given, private, errors)?;
             let apply = quote_spanned!(given.span()=> apply);
             return Some(quote!(#private::QueueOption(#queue).#apply(&mut def);));

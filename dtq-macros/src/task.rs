@@ -3,7 +3,6 @@
 use proc_macro2::{Ident, TokenStream};
 use quote::{quote, quote_spanned};
 use syn::ext::IdentExt;
-use syn::spanned::Spanned;
 use syn::{Expr, FnArg, Path, ReturnType, Type};
 
 use crate::conflicts::{self, OptionEffects};
@@ -25,7 +24,7 @@ pub(crate) const OPTIONS: &OptionTable = &[
     ("max_attempts retries max_retries retry attempts", "max_attempts = 5"),
     ("max_crashes max_stalled", "max_crashes = 5"),
     ("timeout deadline time_limit", "timeout = \"30s\""),
-    ("backoff retry_delay", "backoff = fixed(\"5s\")"),
+    ("backoff retry_delay", "backoff = exponential(base = \"1s\", cap = \"1h\")"),
     ("permanent_if fatal_if retry_if", "permanent_if = is_permanent"),
     ("retention result_ttl keep_result", "retention = \"1h\""),
     ("ttl expires expires_in", "ttl = \"1h\""),
@@ -41,7 +40,7 @@ pub(crate) const OPTIONS: &OptionTable = &[
     ("idempotency_key key idempotent", "idempotency_key = \"order-{order}\""),
     ("batch batch_size", "batch(size = 100, wait = \"1s\")"),
     ("debounce", "debounce(key = \"{user}\", wait = \"10s\")"),
-    ("unique dedup deduplicate unique_by unique_for lock", "unique = \"order-{order}\""),
+    ("unique dedup deduplicate unique_by unique_key unique_for lock", "unique = \"order-{order}\""),
     ("cron schedule crontab", "cron = \"*/5 * * * *\""),
     ("tz timezone zone", "tz = \"Europe/Berlin\""),
     ("every interval", "every = \"30s\""),

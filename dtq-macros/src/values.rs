@@ -45,10 +45,21 @@ pub(crate) fn is_constant(expr: &Expr) -> bool {
 
 /// Returns a constant of a type, and lets the compiler report `wanted` unless `is_valid` is true for its `__value`.
 fn checked(expr: &Expr, ty: &TokenStream, is_valid: &TokenStream, wanted: &str) -> TokenStream {
+    let panic = panic_at(expr, wanted);
+    quote!(const { let __value: #ty = #expr; if #is_valid { __value } else { #panic } })
+}
+
+/// Returns the `duration` of `expr`, and lets the compiler report `wanted` if it is shorter than `min`. Either may be a constant.
+pub(crate) fn at_least(expr: &Expr, duration: &TokenStream, min: &TokenStream, wanted: &str) -> TokenStream {
+    let panic = panic_at(expr, wanted);
+    quote!(const { if (#duration).as_nanos() >= (#min).as_nanos() { #duration } else { #panic } })
+}
+
+fn panic_at(expr: &Expr, wanted: &str) -> TokenStream {
     let (first, last) = function::ends(expr);
     let message = format!("write {wanted}");
     let (panic, arguments) = (quote_spanned!(first=> ::core::panic!), quote_spanned!(last=> (#message)));
-    quote!(const { let __value: #ty = #expr; if #is_valid { __value } else { #panic #arguments } })
+    quote!(#panic #arguments)
 }
 
 /// Returns true for a string literal with this text.

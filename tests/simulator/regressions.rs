@@ -253,3 +253,32 @@ fn a_debounced_call_arrives_before_a_retry() {
         [Start(0, V1, vec![]), Enqueue(Call(0, vec![Does(FailOnce)])), Wait(1200), Enqueue(call(0)), Wait(1200)],
     ));
 }
+
+#[test]
+fn an_expired_successor_does_not_wait_beside_its_predecessor() {
+    check(&Scenario {
+        seed: 569_755,
+        functions: vec![Function { id: 1, options: vec![Unique(Latest), Ttl(1)], kind: Batch }],
+        changes: vec![],
+        script: vec![Start(0, V1, vec![]), Enqueue(Call(1, vec![])), Wait(30), Enqueue(Call(1, vec![])), Pause(90)],
+    });
+}
+
+#[test]
+fn a_requeue_knows_the_failure_handler_of_an_expired_workflow() {
+    check(&Scenario {
+        seed: 563_231,
+        functions: vec![
+            Function { id: 0, options: vec![], kind: Workflow(vec![Step(Call(1, vec![]))]) },
+            Function { id: 1, options: vec![], kind: Workflow(vec![Step(Call(2, vec![]))]) },
+            Function { id: 2, options: vec![], kind: Async(vec![]) },
+        ],
+        changes: vec![NewOptions(0, vec![OnFailure, Ttl(1)])],
+        script: vec![
+            Start(0, V2, vec![]),
+            Enqueue(Call(0, vec![Delay(3600)])),
+            Wait(1200),
+            Operate(One(Requeue, Fitting(0))),
+        ],
+    });
+}

@@ -35,7 +35,15 @@ async fn expression(order: u64) {
     let _ = order;
 }
 #[dtq::task(unique)]
-async fn with_secret(order: u64, card: dtq::Secret<String>) {}
+async fn with_secret(order: u64, card: dtq::Secret<String>) {
+    let _ = (order, card);
+}
+#[dtq::task(unique = "order")]
+async fn no_braces(order: u64) {
+    let _ = order;
+}
+#[dtq::task(unique = "1h")]
+async fn duration(order: u64) {
     let _ = order;
 }
 #[dtq::task(unique = "{order}{part}")]
@@ -44,5 +52,5 @@ async fn adjacent(order: u64, part: u64) {
 }
 
 fn main() {
-    let _ = (typo::enqueue(1), field::enqueue(1), empty::enqueue(1), flag::enqueue(1));
+    let _ = (typo::enqueue(1), field::enqueue(1), empty::enqueue(1));
 }

@@ -8,6 +8,13 @@ async fn advice_keeps_the_other_settings(#[each] row: Vec<u64>) {}
 #[dtq::task(batch(size = 10, concurrency = 0))]
 async fn no_batches(#[each] _row: Vec<u64>) {}
 
+#[dtq::task(queue = INDEX.name)]
+async fn only_the_name() {}
+#[dtq::task(queue(name = "index", concurrency = 1))]
+async fn inline_queue() {}
+#[dtq::task(policy = PATIENT, policy = URGENT)]
+async fn two_policies() {}
+
 fn main() {
     let _ = (OWN, NAMELESS, INVALID);
 }

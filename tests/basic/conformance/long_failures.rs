@@ -22,6 +22,9 @@ async fn a_failure_counts_across_attempts_and_successors_until_the_task_ends(w: 
     w.enqueue(task("a").latest("k")).await;
     w.settle(&second, Transition::Retry { delay: HOUR, failure: failure("down") }).await;
     w.advance(HOUR);
+    let released = w.claim_one().await;
+    w.enqueue(task("a").latest("k")).await;
+    w.settle(&released, Transition::Release).await;
     let third = w.claim_one().await;
     assert_eq!(failing_hours(w).await, Some(2));
     w.succeed(&third).await;

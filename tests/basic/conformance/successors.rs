@@ -85,6 +85,58 @@ async fn a_crashed_task_is_superseded(w: &World) {
     assert_eq!(w.record(&old.lease.task_id).await.superseded_by(), Some(new));
 }
 
+async fn a_poison_key_is_isolated_and_becomes_a_dead_letter_despite_calls(w: &World) {
+    let debounced = || task("sync").unique_as("k", UniqueMode::debounce(MINUTE)).delay(MINUTE);
+    let mut running = w.running(call(0)).await;
+    for crashes in 1..5 {
+        w.enqueue(call(crashes)).await;
+        w.advance(2 * LEASE);
+        if crashes == 3 {
+            w.sweep(0).await;
+            w.enqueue_again(debounced().priority(9)).await;
+        }
+        running = w.sweep(1).await.remove(0);
+        assert_eq!(running.suspect, crashes > 1);
+    }
+    let last = w.enqueue(call(5)).await;
+    w.advance(2 * LEASE);
+    assert_eq!(w.sweep(1).await[0].lease.task_id, last);
+    assert_eq!(w.status(&running.lease.task_id).await, Status::DeadLettered);
+}
+
+async fn a_call_brings_the_policy_of_a_new_deployment(w: &World) {
+    let id = w.enqueue(call(1).no_dead_letter()).await;
+    for (version, timeout) in [(2, Some(MINUTE)), (3, None)] {
+        let mut new = call(version).max_crashes(version).build();
+        new.policy.timeout = timeout;
+        w.store().enqueue(vec![new]).await.unwrap();
+        let running = runs(w, &id, version).await;
+        let policy = running.policy;
+        assert_eq!((policy.timeout, policy.max_crashes, policy.dead_letter), (timeout, version, true));
+        w.retry(&running, Duration::ZERO).await;
+    }
+}
+
+async fn a_longer_time_to_live_does_not_shorten_a_backoff(w: &World) {
+    let first = w.running(call(1).ttl(10 * MINUTE)).await;
+    w.retry(&first, 60 * MINUTE).await;
+    w.enqueue_again(call(2)).await;
+    w.advance(30 * MINUTE);
+    assert!(w.claim(1).await.is_empty());
+    w.advance(31 * MINUTE);
+    runs(w, &first.lease.task_id, 2).await;
+}
+
+async fn an_expired_successor_is_not_revived(w: &World) {
+    let first = w.running(call(1)).await;
+    let expired = w.enqueue(call(2).ttl(Duration::from_secs(1))).await;
+    w.advance(Duration::from_secs(2));
+    w.retry(&first, Duration::ZERO).await;
+    assert_eq!(w.status(&expired).await, Status::Expired);
+    w.enqueue_again(call(3)).await;
+    runs(w, &first.lease.task_id, 3).await;
+}
+
 async fn a_call_continues_a_backoff_and_gets_all_its_attempts(w: &World) {
     let old = w.running(call(1).max_attempts(3)).await;
     let new = w.enqueue(call(2).max_attempts(3).delay(600 * MINUTE)).await;
@@ -171,6 +223,10 @@ on_both_stores! {
     a_successor_that_becomes_due_still_waits_for_the_run,
     an_attempt_without_success_is_superseded,
     a_crashed_task_is_superseded,
+    a_poison_key_is_isolated_and_becomes_a_dead_letter_despite_calls,
+    a_call_brings_the_policy_of_a_new_deployment,
+    a_longer_time_to_live_does_not_shorten_a_backoff,
+    an_expired_successor_is_not_revived,
     a_call_continues_a_backoff_and_gets_all_its_attempts,
     a_call_passes_on_its_priority_and_its_due_time,
     a_call_discards_the_checkpoint_of_the_old_arguments,

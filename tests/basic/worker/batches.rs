@@ -206,7 +206,7 @@ async fn a_concurrency_limit_counts_batches_across_workers(w: &World) {
     })
     .await;
     for handle in &handles {
-        while handle.result(Duration::from_millis(50)).await.is_err() {
+        while let Err(dtq::ResultError::Timeout { .. }) = handle.result(Duration::from_millis(50)).await {
             fixture.probe.open(1);
         }
     }

@@ -191,7 +191,7 @@ async fn a_call_during_a_run_waits_its_turn(w: &World) {
     fixture.probe.wait_for("at 7", 1).await;
     let second = digests::enqueue(7).on(&fixture.client).await.unwrap();
     assert!(!second.is_duplicate());
-    assert_eq!(w.record(second.id()).await.status, dtq::types::Status::Waiting);
+    assert_eq!(w.record(second.id()).await.status, Status::Waiting);
     fixture.probe.open(2);
     first.result(TIMEOUT).await.unwrap();
     second.result(TIMEOUT).await.unwrap();

@@ -14,29 +14,32 @@ const ALERTS: &str = include_str!("../../../examples/deploy/alerts.yml");
 const CONFIG: &str = include_str!("../../../examples/deploy/prometheus.yml");
 const GRAFANA: &str = include_str!("../../../examples/deploy/grafana.json");
 
-/// Runs `promtool check` in a folder with these files. The first one is its input.
+/// Runs `promtool` in a folder with these files. The first one is its input.
 fn promtool(arguments: &[&str], files: &[(&str, &str)]) {
     let dir = temp_dir();
     files.iter().for_each(|(name, text)| fs::write(dir.path().join(name), text).unwrap());
     let input = fs::File::open(dir.path().join(files[0].0)).unwrap();
-    stdout_of(tool("promtool/usr/bin/promtool").arg("check").args(arguments).current_dir(dir.path()).stdin(input));
+    stdout_of(tool("promtool/usr/bin/promtool").args(arguments).current_dir(dir.path()).stdin(input));
 }
 
 #[test]
 fn prometheus_accepts_the_configuration_the_alerts_and_the_queries_of_the_dashboard() {
-    promtool(&["config", "config.yml"], &[("config.yml", CONFIG), ("alerts.yml", ALERTS), ("dtq.key", "dtq_0")]);
+    promtool(
+        &["check", "config", "config.yml"],
+        &[("config.yml", CONFIG), ("alerts.yml", ALERTS), ("dtq.key", "dtq_0")],
+    );
     let dashboard: Value = serde_json::from_str(&GRAFANA.replace("$__rate_interval", "5m")).unwrap();
     let targets = dashboard["panels"].as_array().unwrap().iter().flat_map(|panel| panel["targets"].as_array().unwrap());
     let rules: Value =
         targets.zip(0..).map(|(it, n)| json!({ "record": format!("q{n}"), "expr": it["expr"] })).collect();
     let rules = json!({ "groups": [{ "name": "dashboard", "rules": rules }] }).to_string();
-    promtool(&["rules", "rules.yml"], &[("rules.yml", &rules)]);
+    promtool(&["check", "rules", "rules.yml"], &[("rules.yml", &rules)]);
 }
 
 async fn assert_accepted(address: &str, path: &str, sample: &str) {
     let metrics = http::get(address, path, &[]).await.text;
     assert!(metrics.contains(sample), "{metrics}");
-    promtool(&["metrics"], &[("input", &metrics)]);
+    promtool(&["check", "metrics"], &[("input", &metrics)]);
 }
 
 async fn prometheus_accepts_the_metrics_of_a_worker(w: &World) {
@@ -59,7 +62,25 @@ async fn prometheus_accepts_the_metrics_of_a_store_with_many_queues(w: &World) {
     assert_accepted(&http::serve(client).await, "/metrics/fleet", r#"queue="other""#).await;
 }
 
+async fn a_long_failure_fires_its_alert(w: &World) {
+    let hour = Duration::from_secs(3600);
+    w.retry(&w.running(task("a")).await, 2 * hour).await;
+    w.advance(hour);
+    let metrics = http::get(&http::serve(w.client()).await, "/metrics/fleet", &[]).await.text;
+    let sample = metrics.lines().find(|line| line.starts_with("dtq_queue_oldest_failing_seconds")).unwrap();
+    let (series, seconds) = sample.rsplit_once(' ').unwrap();
+
+    let firing = r#"count(ALERTS{alertname="DtqTasksFailingForLong", alertstate="firing", queue="default"})"#;
+    let test = json!({ "rule_files": ["alerts.yml"], "tests": [{
+        "interval": "1m",
+        "input_series": [{ "series": series, "values": format!("{seconds}+60x10") }],
+        "promql_expr_test": [{ "expr": firing, "eval_time": "10m", "exp_samples": [{ "labels": "{}", "value": 1 }] }],
+    }] });
+    promtool(&["test", "rules", "test.yml"], &[("test.yml", &test.to_string()), ("alerts.yml", ALERTS)]);
+}
+
 on_both_stores! {
+    a_long_failure_fires_its_alert,
     prometheus_accepts_the_metrics_of_a_worker,
     prometheus_accepts_the_metrics_of_a_store_with_many_queues,
 }

@@ -23,6 +23,8 @@ struct Answer {
     changed: Option<u64>,
     /// The number that its dry run gave, if it has one.
     announced: Option<u64>,
+    /// Whether a requeue said that it discarded superseded dead letters.
+    has_discarded: bool,
     /// The effects that must be confirmed.
     unconfirmed: Vec<String>,
 }
@@ -109,7 +111,7 @@ impl Driver<'_> {
             return Ok(answer);
         }
 
-        if answer.changed == Some(0) && has_changed {
+        if answer.changed == Some(0) && !answer.has_discarded && has_changed {
             self.report(
                 Promise::RefusedActionChangesNothing,
                 format!("{operation:?} was refused, but tasks or schedules changed"),
@@ -282,6 +284,8 @@ impl Driver<'_> {
         Ok(Answer {
             changed: reply["done"].as_u64().or(Some((reply["outcome"] == "done").into())),
             announced: None,
+            has_discarded: reply["discarded"].as_u64() > Some(0)
+                || reply["message"].as_str().is_some_and(|message| message.starts_with("discarded")),
             unconfirmed: effects.map(|effect| effect["confirmation"].as_str().unwrap().to_owned()).collect(),
         })
     }
@@ -373,7 +377,12 @@ impl Driver<'_> {
 
 fn bulk_answer(report: Result<BulkReport, BulkError>, announced: Option<u64>) -> Checked<Answer> {
     match report {
-        Ok(report) => Ok(Answer { changed: Some(report.done + report.requested), announced, unconfirmed: Vec::new() }),
+        Ok(report) => Ok(Answer {
+            changed: Some(report.done + report.requested),
+            announced,
+            has_discarded: report.discarded > 0,
+            unconfirmed: Vec::new(),
+        }),
         // The remedy is to wait, and the action is not applied to anything.
         Err(BulkError::Store(dtq::StoreError::ClockBehind(_))) => Ok(Answer::of(false)),
         Err(error) => Err(Violation::new(Promise::CommandsWork, error)),

@@ -13,7 +13,7 @@ pub(super) fn check(_: &Run, ledger: &Ledger) -> Vec<Violation> {
     let is_deliberate =
         |id: &TaskId| ledger.tasks.get(id).is_some_and(|task| task.is_cancelled_on_purpose) || drops_itself(ledger, id);
 
-    for (id, task) in ledger.tasks.iter().filter(|(id, _)| !is_deliberate(id)) {
+    for (id, task) in ledger.tasks.iter().filter(|(id, _)| !is_deliberate(id) && !is_superseded(ledger, id)) {
         let Some(cancelled) = task.first(EventKind::Cancelled) else { continue };
         if ledger.call_of(id).is_some_and(|call| !matches!(call.origin, Origin::Step(_))) {
             report(Promise::CancellationsHaveACause, format!("nobody cancelled {id}"));
@@ -57,4 +57,26 @@ fn drops_itself(ledger: &Ledger, id: &TaskId) -> bool {
             && (other.function.merges_calls() || other.is_ambiguous)
     };
     call.has_dropped_itself || ledger.calls.values().filter(may_be_merged).any(|other| other.has_dropped_itself)
+}
+
+/// Returns true if a task that had started was cancelled in favour of another call with its unique key.
+pub(super) fn is_superseded(ledger: &Ledger, id: &TaskId) -> bool {
+    let task = &ledger.tasks[id];
+    let (Some(own), Some(cancelled)) = (ledger.call_of(id), task.first(EventKind::Cancelled)) else { return false };
+    let calls = ledger.calls.values().filter(|call| {
+        (call.function.id, call.key) == (own.function.id, own.key)
+            && (call.function.merges_calls() || call.is_ambiguous)
+            && call.began < cancelled.seen
+    });
+    let has_other_cause = task.is_cancelled_on_purpose || drops_itself(ledger, id);
+    let has_successor = ledger.tasks.iter().any(|(other_id, other)| {
+        other_id != id
+            && ledger.call_of(other_id).is_none_or(|call| call.function.id == own.function.id)
+            && other.first(EventKind::Queued).is_some_and(|queued| queued.seen <= cancelled.seen)
+            && other.ends().any(|end| end.seen >= cancelled.seen)
+    });
+    has_successor
+        && !has_other_cause
+        && task.first(EventKind::Started).is_some()
+        && (calls.count() > 1 || ledger.may_repeat(own))
 }

@@ -2,6 +2,7 @@
 
 use dtq::types::event::EventKind;
 
+use super::cancellation::is_superseded;
 use super::{Promise, Violation};
 use crate::ledger::{CallEntry, Event, Ledger, Reply, TaskEntry};
 use crate::program::Run;
@@ -75,7 +76,8 @@ fn has_fate(run: &Run, ledger: &Ledger, label: &str, call: &CallEntry) -> bool {
     let has_same_key = |other: &CallEntry| other.function.id == call.function.id && other.key == call.key;
     let mut others = ledger.calls.iter().filter(|(_, other)| has_same_key(other));
     let tasks = ledger.tasks.iter().filter(|(id, _)| ledger.call_of(id).is_some_and(has_same_key));
-    let mut later_ends = tasks.clone().flat_map(|(_, task)| task.ends()).filter(|end| end.seen > call.began);
+    let conclusive = tasks.clone().filter(|(id, _)| !is_superseded(ledger, id));
+    let mut later_ends = conclusive.flat_map(|(_, task)| task.ends()).filter(|end| end.seen > call.began);
     let has_period =
         run.versions_of(call.function.id).any(|function| matches!(function.unique(), Some(Mode::Period(_))));
     match call.function.unique() {

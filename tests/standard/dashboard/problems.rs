@@ -239,7 +239,7 @@ async fn a_task_has_recovered_when_it_succeeds_and_not_when_it_is_silent(w: &Wor
     open(w, "/").await.shows("The task charge is succeeding again in default.");
 }
 
-async fn a_task_with_rare_retries_is_a_problem_after_an_hour(w: &World) {
+async fn a_task_with_rare_retries_becomes_a_problem(w: &World) {
     w.heartbeat(info("w1"), ALIVE).await;
     w.retry(&w.running(task("charge")).await, 3 * HOUR).await;
     assert_eq!(problems(w).await, [""; 0]);
@@ -250,7 +250,7 @@ async fn a_task_with_rare_retries_is_a_problem_after_an_hour(w: &World) {
 on_both_stores!(
     a_version_is_named_only_if_its_workers_had_the_error,
     a_task_has_recovered_when_it_succeeds_and_not_when_it_is_silent,
-    a_task_with_rare_retries_is_a_problem_after_an_hour,
+    a_task_with_rare_retries_becomes_a_problem,
     a_held_group_is_a_problem_until_its_dead_letter_is_requeued,
     tasks_without_their_key_are_a_problem,
     one_failing_task_is_found_in_a_busy_queue,

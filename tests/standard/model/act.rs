@@ -51,7 +51,7 @@ impl Model {
         let task = self.task(number);
         let restart = task.status == Status::Succeeded;
         task.lives = (task.lives.0 + 1, task.lives.1 + task.attempt);
-        task.attempt = 1;
+        (task.attempt, task.crashes) = (1, 0);
         task.status = Status::Queued;
         task.expires = task.new.ttl.map_or(Ticks::MAX, |ttl| now + ttl);
         task.forgotten = Ticks::MAX;

@@ -86,6 +86,7 @@ impl Model {
             // A workflow cancels its steps first.
             let may_go_on = self.has_started(number);
             let task = self.task(number);
+            task.crashes += 1;
             let asked = task.cancel_requested && !may_go_on;
             let last = !task.has_started() && task.attempt >= task.new.max_attempts;
             let dead_letter = task.new.dead_letter;

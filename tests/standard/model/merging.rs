@@ -49,13 +49,15 @@ impl Model {
         let is_raised = call.priority > task.new.priority;
         let used = task.attempt - u32::from(task.status != Status::Retrying);
         task.payload = payload;
+        task.new.dead_letter = call.dead_letter;
         task.new.priority = task.new.priority.max(call.priority);
         task.new.max_attempts = task.new.max_attempts.max(used + call.max_attempts);
         match task.status {
-            Status::Retrying => {}
+            Status::Retrying => task.due = task.retry_at.min(task.expires),
+            _ if task.suspect => {}
             _ if due != own_due => self.reschedule(number, Status::Delayed, due),
             Status::Queued if is_raised => {
-                (task.settled_by, task.suspect, task.reclaimed) = (None, false, false);
+                (task.settled_by, task.reclaimed) = (None, false);
                 self.becomes_ready(number);
             }
             Status::Waiting => {
@@ -70,15 +72,19 @@ impl Model {
     /// Ends a running task if it has a successor. Returns whether it did.
     pub(super) fn supersede(&mut self, number: usize, end: End, failure: Option<Why>) -> bool {
         let old = self.task(number).clone();
-        let Some(successor) = self.changeable(&old.new).filter(|&last| old.flow.is_none() && !self.is_overdue(last))
-        else {
+        let Some(successor) = self.changeable(&old.new).filter(|_| old.flow.is_none()) else { return false };
+        if self.is_overdue(successor) {
+            self.finish(successor, Status::Expired, None);
             return false;
-        };
+        }
         let own_due = self.own_due(successor);
         let new = self.task(successor);
         new.new.priority = new.new.priority.max(old.new.priority);
         new.attempts.extend(failure.map(|failure| (old.attempt, failure)));
-        if let End::Retry(delay) = end {
+        new.crashes = old.crashes;
+        if failure.is_some_and(|(kind, _)| kind == ErrorKind::WorkerLost) && old.crashes > 1 {
+            self.make_suspect(successor);
+        } else if let End::Retry(delay) = end {
             new.attempt = old.attempt;
             new.new.max_attempts += old.attempt;
             self.reschedule(successor, Status::Retrying, self.now + delay);
@@ -125,6 +131,15 @@ impl Model {
         Some(*latest).filter(|latest| *latest != number)
     }
 
+    fn make_suspect(&mut self, number: usize) {
+        let now = self.now;
+        self.change(number, Status::Queued);
+        self.becomes_ready(number);
+        self.event(number, EventKind::Queued);
+        let task = self.task(number);
+        (task.suspect, task.reclaimed, task.lost_at) = (true, true, now);
+    }
+
     fn own_due(&mut self, number: usize) -> Ticks {
         let now = self.now;
         match self.task(number) {
@@ -139,6 +154,7 @@ impl Model {
             self.change(number, status);
         }
         let task = self.task(number);
+        task.retry_at = due;
         (task.due, task.place, task.settled_by) = (due.min(task.expires), None, None);
         self.event(number, EventKind::RetryScheduled);
     }

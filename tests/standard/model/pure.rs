@@ -28,6 +28,10 @@ pub(super) struct Task {
     pub(super) grant: Option<usize>,
     pub(super) lease_end: Ticks,
     pub(super) lease_length: Ticks,
+    /// The lost attempts, including those of the tasks that it has superseded.
+    pub(super) crashes: u32,
+    /// When its retry is due, even if it expires first.
+    pub(super) retry_at: Ticks,
     /// When it was last reclaimed.
     pub(super) lost_at: Ticks,
     /// True while it runs after it was reclaimed, or waits for that as a resumption.
@@ -171,6 +175,8 @@ impl Model {
             lease_end: 0,
             lease_length: 0,
             lost_at: 0,
+            crashes: 0,
+            retry_at: 0,
             reclaimed: false,
             suspect: false,
             cancel_requested: false,

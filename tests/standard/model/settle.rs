@@ -140,6 +140,7 @@ impl Model {
         self.change(number, status);
         let task = self.task(number);
         task.due = due.min(task.expires);
+        task.retry_at = due;
         task.has_timer = delay > 0;
         self.event(number, EventKind::RetryScheduled);
         status

@@ -7,11 +7,11 @@ use dtq::outbox::Relay;
 use dtq::prelude::*;
 use dtq::types::{Record, Status, UniqueMode};
 use dtq::{ClientLimits, Idempotency, SignalError};
-use dtq_tests::{DEFAULT, RecordingPool, TIMEOUT, World, eventually, on_both_stores};
+use dtq_tests::{DEFAULT, RecordingPool, TIMEOUT, World, on_both_stores};
 
 use crate::fixture::Fixture;
 use crate::program::numbered;
-use crate::tasks::{APPROVED, charge, echo, exclusive, hook, index, order, refresh};
+use crate::tasks::{APPROVED, charge, echo, hook, index, order, refresh};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

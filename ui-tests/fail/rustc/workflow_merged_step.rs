@@ -10,7 +10,7 @@ async fn sync(user: u64) {
     println!("{user}");
 }
 
-#[dtq::task(unique(key = "{user}"))]
+#[dtq::task(unique)]
 async fn remind(user: u64) {
     println!("{user}");
 }

@@ -112,7 +112,7 @@ impl TaskFlags {
     /// The ordered task holds its group while it is a dead letter.
     const HOLDS_GROUP: i64 = 32768;
     /// The task has a value in the column `on_failure`.
-    const ON_FAILURE: i64 = 65536;
+    pub(crate) const ON_FAILURE: i64 = 65536;
     /// Only steps need the task: no other caller has enqueued or requeued it.
     pub(crate) const ONLY_FOR_STEPS: i64 = 131_072;
     /// The task is being cancelled only because its last step has dropped it.

@@ -18,11 +18,6 @@ pub fn text(json: &[u8]) -> Vec<u8> {
     Comparison::Exact.text(json)
 }
 
-/// Returns the canonical [`text`] without what a [`Fingerprint`] ignores.
-pub fn call_text(json: &[u8]) -> Vec<u8> {
-    Comparison::SameCall.text(json)
-}
-
 /// Returns a hash of the canonical [`text`].
 pub fn text_hash(json: &[u8]) -> u64 {
     let mut hash = FnvHasher::default();

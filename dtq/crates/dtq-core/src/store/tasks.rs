@@ -37,8 +37,8 @@ pub trait TaskStore: Send + Sync {
     ///    - A *skipping* call returns the task that holds the key, and states whether its payload differs. A key whose task is
     ///      deleted or finished is free, unless it is held for a period.
     ///    - A *merging* call changes and returns the last unfinished task with the key, unless that is running or is a started
-    ///      workflow. The task gets the payload, group, metadata and time to live of the call, the higher priority and the longer
-    ///      retention. It loses its checkpoint, and its limit of attempts rises so that the call gets all of its own. The call's
+    ///      workflow. The task gets the payload, group, metadata, policy and failure handler of the call, but the higher priority and
+    ///      the longer retention. It loses its checkpoint, and its limit of attempts rises so that the call gets all of its own. The call's
     ///      idempotency key refers to it for its retention from now. If there is no task to change, the new one is the *successor*
     ///      of the unfinished one: it is `waiting` instead of `queued` until that has finished.
     /// 3. If the queue has reached its depth limit, the task is refused with [`Refusal::Full`]. The depth counts
@@ -118,7 +118,8 @@ pub trait TaskStore: Send + Sync {
     ///
     /// If a task with a successor would fail or run again, here or after a reclaim, it is *superseded*: it ends as `cancelled`, and
     /// the successor gets the higher priority and the earlier due time. After [`Transition::Retry`], the successor becomes `retrying`
-    /// with that attempt, failure and delay. A workflow with a history is never superseded.
+    /// with that attempt, failure and delay. The successor also gets the count of crashes, and becomes a suspect from the second
+    /// crash on. A task without crashes left is not superseded, and neither is a workflow with a history.
     async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>>;
 
     /// Renews leases for a full lease time from now. Replies are in the order of the leases.
@@ -323,6 +324,8 @@ pub struct LostAttempt {
     pub name: String,
     /// The number of the lost attempt.
     pub attempt: u32,
+    /// When the claim found it lost.
+    pub found_at: Timestamp,
     /// The new status of the task: `queued` if it runs again.
     pub status: Status,
     /// The worker, and why the store considers it gone.

@@ -55,6 +55,8 @@ pub struct RecordJson {
     requeues: u32,
     /// When its dead letter was discarded.
     discarded_at: Option<Timestamp>,
+    /// The task that runs instead, if a later call with its unique key has superseded this one.
+    superseded_by: Option<TaskId>,
     timeout_ms: Option<u64>,
     ttl_ms: Option<u64>,
     retention_ms: u64,
@@ -94,6 +96,7 @@ impl RecordJson {
             cancel_requested: record.cancel_requested,
             requeues: record.requeued.map_or(0, |requeued| requeued.times),
             discarded_at: record.discarded_at,
+            superseded_by: record.superseded_by(),
             timeout_ms: record.policy.timeout.map(millis),
             ttl_ms: record.policy.ttl.map(millis),
             retention_ms: millis(record.policy.retention),

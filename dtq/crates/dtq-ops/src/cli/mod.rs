@@ -25,7 +25,7 @@ mod worker;
 use std::process::ExitCode;
 
 use args::{Command, ProgramArgs, StoreArgs, ToolArgs, WorkerArgs, parse_as};
-use clap::{ArgMatches, Args, FromArgMatches};
+use clap::{ArgMatches, FromArgMatches};
 use commands::StoreCommand;
 use commands::completions::named;
 use dtq_core::internal::{boxed_local, suggest};
@@ -112,7 +112,11 @@ fn run_program(program: Program<'_>, args: ProgramArgs, set_up: SetUpFn<'_>) -> 
     let store = StoreSettings::read(&args.store, connect);
     match args.command.unwrap_or_else(|| Command::Worker(WorkerArgs::default())) {
         Command::Completions(completions) => {
-            let missing = || CliError::usage("a subcommand has no completions of its own");
+            let missing = || {
+                CliError::usage(
+                    "a subcommand has no completions of its own: generate those of the whole program with `clap_complete`",
+                )
+            };
             completions.run(command_line.ok_or_else(missing)?, program)?;
         }
         Command::Worker(flags) => {

@@ -1,6 +1,5 @@
 //! The report of `doctor`: all problems with their remedies, and what is in order.
 
-use super::recovery;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use dtq_runtime::client::Client;
 use dtq_runtime::registry::Registry;
 use tokio::time::Instant;
 
+use super::recovery;
 use crate::common::overview::{CheckDepth, Overview};
 use crate::diagnostics::{self, Finding, Kind};
 use crate::text::times::span;
@@ -213,6 +213,7 @@ fn undeployed(registry: &Registry, workers: &[WorkerInfo]) -> Option<CheckResult
 
 #[cfg(test)]
 mod tests {
+    
     use super::*;
 
     #[test]

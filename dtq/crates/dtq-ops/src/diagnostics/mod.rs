@@ -169,17 +169,19 @@ impl Finding {
                 let requeue = match workflows {
                     Some(command) => format!(" and requeue the workflows: {command}"),
                     None if dead_letters > 0 => " and requeue its dead letters".into(),
-                    None => String::new(),
+                    None => return format!("{roll_back}fix the cause; pause the queue only if that takes longer than the retries last"),
                 };
                 format!("pause the queue, {roll_back}fix the cause, then resume the queue{requeue}")
             }
             Kind::FailingTask => match workflows {
                 Some(command) => format!("fix the task, then requeue the workflows: {command}"),
                 None => "fix the task, then requeue its dead letters if it has any".into(),
-},
-Kind::FailingForLong => format!(
-"`{program} list --queue {queue} --status retrying` shows the errors; once the cause is fixed, wait for the next \
-                 retry, or run `{program} run-now --queue {queue} --status retrying`"),
+            },
+            Kind::FailingForLong => format!(
+                "`{program} list --queue {queue}` shows the errors; once the cause is fixed, the tasks continue by themselves; to \
+                 skip the wait, run `{program} run-now --queue {queue} --status retrying`, or `{program} queue resume {queue}` \
+                 for rate-limited tasks"
+            ),
             Kind::BlockedWorkflow => format!(
                 "deploy a version that passes `tasks --check`, then run `{program} run-now --queue {queue} --error-kind blocked`; \
                  to abandon a workflow, use a command such as `{program} cancel --force {id}`"

@@ -20,8 +20,8 @@ use crate::text::phrases::{count, count_are, duration, minute, number, percent};
 /// Shorter waits and attempts are never reported.
 const MIN_REPORTED_WAIT: Duration = Duration::from_secs(60);
 
-/// A single task is reported when it has been failing for this long.
-const LONG_FAILURE: Duration = Duration::from_secs(3600);
+/// A single task is reported when it has been failing for this long, as in the example alert.
+const LONG_FAILURE: Duration = Duration::from_secs(1800);
 
 /// The number of minutes that the checks examine.
 const RECENT_MINUTES: usize = 5;
@@ -234,11 +234,11 @@ async fn failing_task(
 fn failing_for_long(queue: &QueueState) -> Option<Finding> {
     let time = queue.failing_for.filter(|time| *time >= LONG_FAILURE)?;
     let headline = format!("A task in {} has been failing for {}.", queue.name, duration(time));
-    Some(Finding::new(
-        Kind::FailingForLong,
-        headline,
-        format!("{} waiting for a retry.", count_are(queue.stats.retrying, "task")),
-    ))
+    let detail = match queue.stats.retrying {
+        0 => "It is queued or running, and may be held back by a rate limit.".to_owned(),
+        retrying => format!("{} waiting for a retry.", count_are(retrying, "task")),
+    };
+    Some(Finding::new(Kind::FailingForLong, headline, detail))
 }
 
 /// Reports a queue that loses tasks by their time to live. Its wait cannot grow, so it never falls behind.

@@ -91,22 +91,23 @@ local function suspend(q, task, time, wakes, writes, waits_for)
 end
 
 -- Ends a task whose successor runs instead. For the arguments see `attempt.close` and `merging.take_over`.
-local function supersede(q, task, successor, outcome, delay, is_failing)
-  local is_retry = outcome == 'retry'
-  merging.take_over(q, task, successor, (is_retry or outcome == 'snooze') and delay or 0, is_failing, is_retry)
+local function supersede(q, task, successor, outcome, delay, has_failed)
+  merging.take_over(q, task, successor, outcome, delay, has_failed)
   task.record.cancel = 'superseded by task ' .. queue.name(q) .. ':' .. successor.id
   tasks.add_failure(q, task, 'superseded', task.record.cancel)
   attempt.finish(q, task, 'cancelled')
   return 'cancelled'
 end
 
+local function crashes_left(options)
+  return options.workflow and math.huge or (options.max_crashes or MAX_CRASHES) - options.crashes
+end
+
 -- Runs a task again whose worker was lost, unless it has no attempts or crashes left. Returns its status.
 local function recover(q, task)
   local options = task.options
   local is_workflow = tasks.is_started_workflow(task)
-  options.crashes = (options.crashes or 0) + 1
-  local crashes_left = options.workflow and math.huge or (options.max_crashes or MAX_CRASHES) - options.crashes
-  local left = is_workflow and math.huge or math.min(tasks.max_attempts(options) - task.attempt, crashes_left)
+  local left = is_workflow and math.huge or math.min(tasks.max_attempts(options) - task.attempt, crashes_left(options))
   if left <= 0 then return attempt.fail(q, task) end
 
   queue.event(q, 'reclaimed', task.id, task.attempt)
@@ -139,6 +140,17 @@ local function run_again(q, task, outcome, delay)
   return 'queued'
 end
 
+-- Decides what follows an attempt that has not succeeded. Returns the status of the task.
+local function follow_up(q, task, successor, outcome, delay, has_failed)
+  if outcome == 'lost' then task.options.crashes = (task.options.crashes or 0) + 1 end
+  local is_poison = outcome == 'lost' and crashes_left(task.options) <= 0
+  if successor and not is_poison then return supersede(q, task, successor, outcome, delay, has_failed) end
+  if outcome == 'lost' then return recover(q, task) end
+  if outcome == 'failed' then return attempt.fail(q, task) end
+  if has_failed then failing.add(q, task) elseif outcome == 'snooze' then failing.remove(q, task) end
+  return run_again(q, task, outcome, delay)
+end
+
 -- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and `task.worker`.
 -- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, or lost (the worker is gone)
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
@@ -166,11 +178,14 @@ function attempt.close(q, task, outcome, delay, kind, text)
   if outcome == 'rate_limited' then limits.hold(q, task, delay) end
 
   local successor = merging.successor(q, task)
-  if successor then return supersede(q, task, successor, outcome, delay, kind ~= '') end
-  if outcome == 'lost' then return recover(q, task) end
-  if outcome == 'failed' then return attempt.fail(q, task) end
-  if kind ~= '' then failing.add(q, task) elseif outcome == 'snooze' then failing.remove(q, task) end
-  return run_again(q, task, outcome, delay)
+  local has_expired = successor and tasks.is_expired(q, successor)
+  local status = follow_up(q, task, not has_expired and successor, outcome, delay, kind ~= '')
+  if has_expired then
+    -- A call must not revive it while the earlier task waits, too.
+    merging.withdraw(q, successor)
+    attempt.expire(q, successor)
+  end
+  return status
 end
 
 return attempt

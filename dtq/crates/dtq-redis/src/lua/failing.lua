@@ -28,14 +28,15 @@ function failing.add(q, task)
   q.failing[task.id] = true
 end
 
--- Like `add`, if the successor of the task makes the next attempt.
-function failing.pass_on(q, task, successor)
-  redis.call('ZADD', key(q), redis.call('ZSCORE', key(q), task.id) or q.now_text, successor.id)
+-- Gives the time of a task to its successor. `has_failed`: the task has failed just now.
+function failing.pass_on(q, task, successor, has_failed)
+  local since = redis.call('ZSCORE', key(q), task.id) or has_failed and q.now_text
+  if since then redis.call('ZADD', key(q), since, successor.id) end
 end
 
 function failing.remove(q, task)
   if q.failing then q.failing[task.id] = nil end
-  if task.record.failures or task.record.damaged then redis.call('ZREM', key(q), task.id) end
+  if task.record.failures or task.record.damaged or task.options.merges then redis.call('ZREM', key(q), task.id) end
 end
 
 -- Returns the earliest time, or nil.

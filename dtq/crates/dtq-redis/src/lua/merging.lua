@@ -13,6 +13,9 @@ local tasks = require('tasks')
 
 local MAX_COUNT = 2 ^ 32 - 1
 
+-- The options that a call replaces.
+local REPLACED = { 'group', 'meta', 'ttl', 'timeout', 'max_crashes', 'dead_letter', 'on_failure' }
+
 local merging = {}
 
 -- Returns the task with an id if a call may change it.
@@ -32,7 +35,7 @@ function merging.successor(q, task)
   if not task.options.merges or flags.has(task, flags.WORKFLOW_KEYS) then return nil end
   local last = order.members(q, task.name, task.options)[1]
   local successor = last ~= task.id and find_changeable(q, last)
-  return successor and successor.record.due and not tasks.is_expired(q, successor) and successor or nil
+  return successor and successor.record.due and successor or nil
 end
 
 local function raise_priority(task, priority)
@@ -53,7 +56,7 @@ local function own_due_time(q, task)
 end
 
 -- Takes a task out of the backlog, so that the caller can add it in another place.
-local function withdraw(q, task)
+function merging.withdraw(q, task)
   if task.status == 'queued' then
     limits.withdraw(q, task)
     ready.remove(q, task.entry)
@@ -83,8 +86,8 @@ local function adopt(q, task, call)
   ready.record_size(q, call.payload)
   reports.drop_checkpoint(q, task)
   task.payload, own.payload_hash, own.checkpoint = call.payload, new.payload_hash, nil
-  own.group, own.meta = new.group, new.meta
-  own.ttl, own.ttl_from = new.ttl, new.ttl and (new.ttl_from or q.now)
+  for _, name in ipairs(REPLACED) do own[name] = new[name] end
+  own.ttl_from = new.ttl and (new.ttl_from or q.now)
   local retention = math.max(own.retention or tasks.RETENTION, new.retention or tasks.RETENTION)
   own.retention = retention ~= tasks.RETENTION and retention or nil
   raise_priority(task, call.priority)
@@ -93,10 +96,23 @@ end
 
 -- Returns the new due time of a task into which a call is merged, or nil if it keeps its own.
 local function merged_due_time(q, task, call)
-  if task.status == 'retrying' then return nil end
+  if task.status == 'retrying' or task.options.suspect then return nil end
   local own = own_due_time(q, task)
   local time = math.max(q.now, math.min(call.time, call.max_wait and tasks.enqueued_at(task) + call.max_wait or own))
   return time ~= own and time or nil
+end
+
+-- Restores the due time of a retry that would have expired first, because the call may extend its time to live.
+local function restore_backoff(task)
+  local record = task.record
+  if task.status ~= 'retrying' or record.due ~= tasks.deadline(task) then return end
+  record.due = (record.since or record.due) + (record.delay or 0)
+end
+
+-- Adds a withdrawn task to the suspects.
+local function make_suspect(q, task)
+  task.is_reclaimed = true
+  tasks.make_ready(q, task, ready.SUSPECTS)
 end
 
 -- Merges a call into a task. The call has a `payload`, `options`, a `priority` and a due `time`, and may have the `delay` until
@@ -105,11 +121,14 @@ function merging.merge(q, task, call)
   local time = merged_due_time(q, task, call)
   local changes_lane = task.options.group ~= call.options.group or call.priority > tasks.own_priority(task)
   local moves = time or task.status == 'queued' and changes_lane
-  if moves then withdraw(q, task) end
+  if moves then merging.withdraw(q, task) end
+  restore_backoff(task)
   adopt(q, task, call)
 
   if time then
     reschedule(q, task, 'delayed', time, call.delay)
+  elseif moves and task.options.suspect then
+    make_suspect(q, task)
   elseif moves then
     tasks.make_ready(q, task, tasks.priority(task))
   elseif task.status == 'queued' then
@@ -121,22 +140,30 @@ function merging.merge(q, task, call)
   end
 end
 
--- Lets a successor take over from a task that would have run again after `delay` ms. `is_failing`: its attempt has failed.
-function merging.take_over(q, task, successor, delay, is_failing, is_retry)
+-- Lets a successor take over from a task. See `attempt.close` for `outcome` and `delay`. `has_failed`: the attempt has an error.
+function merging.take_over(q, task, successor, outcome, delay, has_failed)
   raise_priority(successor, tasks.own_priority(task))
-  if is_failing then
-    successor.record.failures = { task.record.failures[#task.record.failures] }
-    failing.pass_on(q, task, successor)
-  end
-  if not is_retry and own_due_time(q, successor) <= q.now + delay then return rewrite(q, successor) end
+  successor.options.crashes = task.options.crashes
+  if has_failed then successor.record.failures = { task.record.failures[#task.record.failures] } end
+  if has_failed or outcome == 'release' then failing.pass_on(q, task, successor, has_failed) end
 
-  withdraw(q, successor)
-  if is_retry then
+  if outcome ~= 'retry' and outcome ~= 'snooze' then delay = 0 end
+  if outcome == 'lost' and task.options.crashes > 1 then
+    merging.withdraw(q, successor)
+    make_suspect(q, successor)
+    queue.event(q, 'queued', successor.id, successor.attempt)
+  elseif outcome == 'retry' then
+    merging.withdraw(q, successor)
     successor.status, successor.attempt = 'retrying', task.attempt
     allow_attempts(successor, tasks.max_attempts(successor.options))
     queue.count(q, 'retries', 1)
+    reschedule(q, successor, 'retrying', q.now + delay, delay)
+  elseif q.now + delay < own_due_time(q, successor) then
+    merging.withdraw(q, successor)
+    reschedule(q, successor, 'delayed', q.now + delay, delay)
+  else
+    rewrite(q, successor)
   end
-  reschedule(q, successor, successor.status, q.now + delay, delay)
 end
 
 return merging

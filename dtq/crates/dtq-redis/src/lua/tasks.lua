@@ -70,7 +70,9 @@ local DAMAGED = 'its stored record is damaged; another program may have overwrit
 local PAYLOAD_PREVIEW = 160
 
 -- The options that a merged call can change without giving the task a new entry.
-local MERGED = { 'ttl', 'ttl_from', 'retention', 'meta', 'max_attempts', 'checkpoint' }
+local MERGED = {
+  'ttl', 'ttl_from', 'retention', 'meta', 'max_attempts', 'max_crashes', 'timeout', 'dead_letter', 'on_failure', 'checkpoint',
+}
 
 -- Returns the options of a new task from their JSON text.
 function tasks.decode(text)

@@ -112,7 +112,9 @@ impl Review<'_> {
         // Among other things, this shows that all steps have ended, so the history is complete.
         let dry_run = ActionRequest { targets: vec![target.clone()], dry_run: true, ..self.request.clone() };
         if let Some(refusal) = store.act(dry_run).await?.pop().filter(|outcome| !outcome.is_applied()) {
-            return Ok(Some(refusal));
+            // The store refuses a superseded dead letter again, and only then discards it.
+            let discards = matches!(refusal, ActionOutcome::Superseded { discarded: true, .. });
+            return Ok((!discards).then_some(refusal));
         }
 
         let mode = match (self.restart || task.status == Status::Succeeded, self.cancel) {

@@ -1,11 +1,11 @@
 //! Payload types of subscribers.
 
-use dtq_core::types::binary;
 use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
 use dtq_core::internal::codec;
 use dtq_core::internal::decode_errors::without_values;
+use dtq_core::types::binary;
 use serde::de::DeserializeOwned;
 
 use super::message::Message;

@@ -63,7 +63,7 @@ pub fn key_of_arguments(payload: &[u8]) -> String {
     if stored_secrets::any(payload) {
         return String::new();
     }
-    let text = canonical::call_text(payload);
+    let text = canonical::text(payload);
     if text.len() > MAX_KEY_LEN {
         return format!("sha256:{}", BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text)));
     }

@@ -55,7 +55,7 @@ impl AttemptOutcome {
         }
     }
 
-    /// Like [`failure`](Self::failure), but also returns the errors of the single tasks in a batch.
+    /// Like [`failure`](Self::failure), but also returns the errors of the individual tasks in a batch.
     pub fn failures(&self) -> impl Iterator<Item = &Failure> {
         let each = if let Self::Batch(each) = self { each } else { std::slice::from_ref(self) };
         each.iter().filter_map(Self::failure)

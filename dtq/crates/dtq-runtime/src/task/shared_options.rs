@@ -41,6 +41,18 @@ impl QueueDef {
     }
 }
 
+impl AsRef<str> for QueueDef {
+    fn as_ref(&self) -> &str {
+        self.name
+    }
+}
+
+impl From<QueueDef> for String {
+    fn from(queue: QueueDef) -> Self {
+        queue.name.to_owned()
+    }
+}
+
 /// The value of a `queue` option. It has an `impl` for each type, because a constant cannot call the method of a trait.
 #[derive(Debug)]
 pub struct QueueOption<T: QueueValue>(pub T);

@@ -32,6 +32,7 @@ mod replay;
 mod report;
 mod schedules;
 
+use crate::worker::declare_bounded_queues;
 use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
@@ -310,8 +311,13 @@ impl TestApp {
     /// instead, unless they name a client.
     pub fn scope<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
         let client = self.client.clone();
+        let registry = self.app().registry();
         async move {
             client.use_on_runtime(RuntimeUser::Test);
+            // The first drain reports an invalid registry, or a store that fails.
+            if let Ok(registry) = registry {
+                let _ = declare_bounded_queues(&client, &registry).await;
+            }
             client.into_scope(future).await
         }
     }

@@ -143,8 +143,8 @@ impl App {
     /// Runs a future beside the worker, such as a web server, and drains it with the worker. `name` identifies it in the log.
     ///
     /// The function is called when the worker starts, so commands and tests do not run it. It must return soon after its
-    /// [`Shutdown`] completes, and is dropped at the end of the drain timeout. If it returns an error or panics, the worker shuts
-    /// down, and a program exits with code 1.
+    /// [`Shutdown`] completes, and is dropped at the end of the drain timeout. If it returns an error or panics, the `worker` command
+    /// shuts down and exits with code 1. If you start the worker yourself, watch [`service_failed`](crate::RunningWorker::service_failed).
     ///
     /// ```
     /// # async fn serve_until(_: impl Future<Output = ()>) -> std::io::Result<()> { Ok(()) }

@@ -1,7 +1,7 @@
 //! A worker without background loops, for tests. The caller decides when it claims, settles and renews.
 //! Attempts run the same code as in other workers.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -38,6 +38,15 @@ pub(crate) struct ManualWorker {
     declared: Mutex<HashSet<QueueName>>,
     /// Sends the reports of attempts to the store.
     _reporter: AbortOnDropHandle<()>,
+}
+
+/// Declares the queues that have a depth limit, which must apply before the first claim.
+pub(crate) async fn declare_bounded_queues(client: &Client, registry: &Registry) -> Result<()> {
+    let bounded = registry.iter().filter(|task| task.def.queue_limits.is_some_and(|limits| limits.max_depth.is_some()));
+    for queue in bounded.filter_map(|task| task.def.queue.parse().ok()).collect::<BTreeSet<QueueName>>() {
+        Part::of_queue(registry, &queue, Vec::new()).declare(&**client.store()).await?;
+    }
+    Ok(())
 }
 
 /// The result of claims.

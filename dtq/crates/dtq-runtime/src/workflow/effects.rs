@@ -107,6 +107,11 @@ impl Reader<'_> {
             RequeueMode::Restart | RequeueMode::Cancel => rewind.started_since_first_failure(),
         };
         self.add_started(journal, started.into_iter());
+        // A workflow that ends before it has started has no history that names its `on_failure` task.
+        let has_failed = matches!(workflow.status, Status::Failed | Status::DeadLettered | Status::Expired);
+        if let Some(handler) = workflow.on_failure.as_ref().filter(|_| has_failed && workflow.policy.workflow) {
+            self.add(EffectKind::Ran, &handler.task);
+        }
         for (step, tasks) in rewind.steps() {
             self.add_failure_task(step, tasks);
             self.add_children(step, tasks, |status| status != Status::Succeeded);

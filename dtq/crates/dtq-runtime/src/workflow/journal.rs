@@ -209,7 +209,7 @@ pub(super) struct Tasks {
     pub(super) last_end: (Position, Timestamp),
     /// The failed tasks from before a requeue.
     pub(super) previous: BTreeMap<u32, TaskId>,
-    /// When one of them first failed. A requeue does not reset it.
+    /// When one of them first failed or expired. A requeue does not reset it.
     pub(super) failed_at: Option<Timestamp>,
 }
 
@@ -402,7 +402,7 @@ impl Journal {
                     return;
                 };
                 self.value_bytes += end.value.get().len();
-                if matches!(end.status, Status::Failed | Status::DeadLettered) {
+                if matches!(end.status, Status::Failed | Status::DeadLettered | Status::Expired) {
                     tasks.failed_at.get_or_insert(at);
                 }
                 tasks.ends.entry(end.part.unwrap_or(0)).or_insert(end);

@@ -3,15 +3,17 @@
 
 use std::time::Duration;
 
+use dtq_core::internal::codec::json;
 use dtq_core::store::Transition;
 use dtq_core::types::{EventKind, Failure, NewTask, Policy, Priority, Status, Timestamp, UniqueMode};
 use rusqlite::params;
 
 use super::enqueue::{delay, due, has_other_group};
+use super::suspects;
 use super::transitions::TaskEnd;
 use crate::engine::transaction::QueueTxn;
 use crate::errors::JobResult;
-use crate::task_format::{Head, LocalId, TaskFlags, millis, stored_metadata};
+use crate::task_format::{Head, LocalId, OPEN, TaskFlags, count_at, millis, stored_metadata};
 
 impl QueueTxn<'_> {
     /// Merges a call into the task that waits with its key, and returns that task. Returns `None` if the call needs a new one.
@@ -19,17 +21,20 @@ impl QueueTxn<'_> {
         let Some(mut head) = self.last_in_order(call)?.filter(is_changeable) else { return Ok(None) };
         let due = self.merged_due_time(&head, call);
         let changes_lane = call.priority > head.priority || has_other_group(self, &head, call)?;
+        let kept_due = self.full_due_time(&head)?;
         self.adopt_options(&mut head, call)?;
         match (due, head.status) {
             (Some(due), _) => self.reschedule(&head, Status::Delayed, due, delay(call.delay()))?,
-            (None, Status::Queued) if changes_lane => self.make_ready(&head, head.attempt, head.settled, self.now)?,
+            (None, Status::Queued) if changes_lane && !head.flags.is_suspect() => {
+                self.make_ready(&head, head.attempt, head.settled, self.now)?;
+            }
             (None, Status::Queued) => {}
             (None, Status::Waiting) => {
                 self.set_due(&head, Timestamp::NEVER)?;
                 // It may have missed its turn, because its time to live had ended.
                 self.start_if_first(head.seq)?;
             }
-            (None, _) => self.set_due(&head, Timestamp::from_millis(head.key))?,
+            (None, _) => self.set_due(&head, kept_due)?,
         }
 
         // The group changes last, because a parked task is found by its group.
@@ -41,14 +46,18 @@ impl QueueTxn<'_> {
         Ok(Some(head.id()))
     }
 
-    /// Returns the task that supersedes a running one if its attempt does not succeed.
-    pub(super) fn successor(&self, head: &Head) -> JobResult<Option<Head>> {
+    /// Returns the task that supersedes a running one if its attempt does not succeed. If the time to live of that task has
+    /// ended, it expires now, so that no call revives it while the earlier one waits, too.
+    pub(super) fn successor(&mut self, head: &Head) -> JobResult<Option<Head>> {
         if !head.flags.merges_calls() || head.flags.is_workflow() || head.cancel_reason.is_some() {
             return Ok(None);
         }
-        Ok(self
-            .last_in_order_of(head)?
-            .filter(|last| is_changeable(last) && last.status.has_due_time() && !last.expired(self.now)))
+        let mut successor =
+            self.last_in_order_of(head)?.filter(|last| is_changeable(last) && last.status.has_due_time());
+        if let Some(expired) = successor.take_if(|successor| successor.expired(self.now)) {
+            self.finish(&expired, &TaskEnd::by_store(&expired, Status::Expired, None))?;
+        }
+        Ok(successor)
     }
 
     /// Ends a running task, and lets its successor take over. `transition` is how the attempt has ended.
@@ -66,8 +75,14 @@ impl QueueTxn<'_> {
             self.add_attempt(&Head { seq: successor.seq, ..head.clone() }, failure)?;
             head.flags.0 |= TaskFlags::HAS_FAILURES;
             self.set_flags(successor.seq, TaskFlags::HAS_FAILURES)?;
+        }
+        if transition.failure().is_some() || *transition == Transition::Release && head.flags.is_failing() {
             self.mark_failing(&head, &successor)?;
         }
+        let sql =
+            "UPDATE tasks SET crashes = (SELECT crashes FROM tasks WHERE seq = ?2) WHERE seq = ?1 RETURNING crashes";
+        let crashes = self.prepare(sql)?.query_row([successor.seq, head.seq], |row| count_at(row, 0))?;
+        let is_lost = settled == OPEN;
 
         let delay = match transition {
             Transition::Retry { delay, .. } | Transition::Snooze { delay } | Transition::Postpone { delay, .. } => {
@@ -76,7 +91,10 @@ impl QueueTxn<'_> {
             _ => Duration::ZERO,
         };
         let due = self.now.plus(delay);
-        if let Transition::Retry { .. } = transition {
+        if is_lost && crashes > 1 {
+            suspects::add(self, &successor, successor.attempt, successor.settled, self.now)?;
+            self.queue.event(EventKind::Queued, successor.attempt, successor.id());
+        } else if let Transition::Retry { .. } = transition {
             successor.attempt = head.attempt;
             self.allow_attempts(&successor, head.attempt, successor.policy.max_attempts)?;
             self.reschedule(&successor, Status::Retrying, due, Some(delay))?;
@@ -86,6 +104,16 @@ impl QueueTxn<'_> {
 
         let failure = Failure::superseded(&successor.id().in_queue(&self.queue.name));
         self.finish(&head, &TaskEnd { settled, ..TaskEnd::by_store(&head, Status::Cancelled, Some(failure)) })
+    }
+
+    /// Returns the due time of a task, even if it is a retry that would have expired first. A call may extend its time to live.
+    fn full_due_time(&self, head: &Head) -> JobResult<Timestamp> {
+        let due = Timestamp::from_millis(head.key);
+        if head.status != Status::Retrying || head.expires_at() != Some(due) {
+            return Ok(due);
+        }
+        let sql = "SELECT CAST(started_at + coalesce(wait_ms, 0) AS BIGINT) FROM tasks WHERE seq = ?1";
+        Ok(self.prepare(sql)?.query_row([head.seq], |row| row.get(0).map(Timestamp::from_millis))?)
     }
 
     /// Returns when a task that is not retrying is due. That time is lost if the task expires earlier.
@@ -106,7 +134,7 @@ impl QueueTxn<'_> {
             _ => own,
         };
         let due = due(call.delay(), self.now).unwrap_or(self.now).min(latest).max(self.now);
-        (head.status != Status::Retrying && due != own).then_some(due)
+        (head.status != Status::Retrying && !head.flags.is_suspect() && due != own).then_some(due)
     }
 
     fn reschedule(&mut self, head: &Head, status: Status, due: Timestamp, delay: Option<Duration>) -> JobResult<()> {
@@ -119,10 +147,20 @@ impl QueueTxn<'_> {
         let ttl_from = self.now.minus(call.age);
         head.policy.ttl = call.policy.ttl;
         head.ttl_from = Some(ttl_from);
-        let sql = "UPDATE tasks SET ttl_ms = ?2, ttl_from = ?3, retention_ms = max(retention_ms, ?4) WHERE seq = ?1";
-        let values =
-            params![head.seq, call.policy.ttl.map(millis), ttl_from.as_millis(), millis(call.policy.retention)];
-        self.prepare(sql)?.execute(values)?;
+        let sql = "UPDATE tasks SET ttl_ms = ?2, ttl_from = ?3, retention_ms = max(retention_ms, ?4), timeout_ms = ?5,
+                       max_crashes = ?6, dead_letter = ?7, on_failure = ?8, flags = flags & ~?9 | ?10 WHERE seq = ?1";
+        self.prepare(sql)?.execute(params![
+            head.seq,
+            call.policy.ttl.map(millis),
+            ttl_from.as_millis(),
+            millis(call.policy.retention),
+            call.policy.timeout.map(millis),
+            call.policy.max_crashes,
+            call.policy.dead_letter,
+            call.on_failure.as_deref().map(json),
+            TaskFlags::ON_FAILURE,
+            TaskFlags::of(call).0 & TaskFlags::ON_FAILURE,
+        ])?;
 
         let used = if head.status == Status::Retrying { head.attempt } else { head.attempt - 1 };
         self.allow_attempts(head, used, call.policy.max_attempts)?;

@@ -22,6 +22,7 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
             task: head.id().in_queue(&claimed.claim.queue),
             name: body.name,
             attempt: head.attempt,
+            found_at: txn.now,
             reason: failure.message.clone(),
             status: end_attempt(txn, &head, failure)?,
             metadata: body.metadata,
@@ -36,10 +37,12 @@ fn end_attempt(txn: &mut QueueTxn<'_>, head: &Head, failure: Failure) -> JobResu
         let failure = Failure::new(ErrorKind::Cancelled, reason);
         return txn.finish(head, &TaskEnd::by_store(head, Status::Cancelled, Some(failure)));
     }
-    if let Some(successor) = txn.successor(head)? {
+    let crashes_left = count_crash(txn, head)?;
+    if let Some(successor) = txn.successor(head)?.filter(|_| crashes_left > 0) {
         return txn.supersede(head, successor, &Transition::Failed { failure }, OPEN);
     }
-    let left = count_crash(txn, head)?;
+    let left =
+        head.policy.max_attempts.map_or(crashes_left, |limit| crashes_left.min(limit.saturating_sub(head.attempt)));
     if left == 0 {
         return txn.finish(head, &TaskEnd::failed(head, failure, OPEN));
     }
@@ -60,13 +63,12 @@ fn end_attempt(txn: &mut QueueTxn<'_>, head: &Head, failure: Failure) -> JobResu
     Ok(Status::Queued)
 }
 
-/// Counts a lost attempt. Returns how many further attempts the task gets if all of them are lost.
+/// Counts a lost attempt. Returns how many crashes the task has left.
 fn count_crash(txn: &QueueTxn<'_>, head: &Head) -> JobResult<u32> {
     let sql = "UPDATE tasks SET crashes = min(crashes, ?2) + 1 WHERE seq = ?1 RETURNING crashes";
     let policy = &head.policy;
     let crashes = txn.prepare(sql)?.query_row([head.seq, policy.max_crashes.into()], |row| count_at(row, 0))?;
-    let left = if policy.workflow { u32::MAX } else { policy.max_crashes.saturating_sub(crashes) };
-    Ok(policy.max_attempts.map_or(left, |limit| left.min(limit.saturating_sub(head.attempt))))
+    Ok(if policy.workflow { u32::MAX } else { policy.max_crashes.saturating_sub(crashes) })
 }
 
 fn failure(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Failure> {

@@ -28,7 +28,7 @@ fn parameters(queue: i64) -> [i64; 5] {
     [queue, status_code(Status::Queued), PARKED, PARKED | SEQUENCE_MASK, TaskFlags::SUSPECT]
 }
 
-/// Makes a running task a suspect that waits for this attempt. `since` is when it became ready.
+/// Makes a task a suspect that waits for this attempt. `since` is when it became ready.
 pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head, attempt: u32, settled: i64, since: Timestamp) -> JobResult<()> {
     let key = PARKED | txn.queue.next_sequence();
     txn.make_ready_at(head, key, attempt, settled, since)?;

@@ -1,9 +1,9 @@
 //! Idempotency keys and unique keys of tasks. A task has a row for each key under its name and under each of its aliases,
 //! so that the key stays valid while the task is renamed. Unique keys that merge calls are in `merging.rs` instead.
 
-use dtq_core::store::KeyMatches;
 use std::collections::BTreeMap;
 
+use dtq_core::store::KeyMatches;
 use dtq_core::types::{Idempotency, NewTask, QueueName, Status, TaskId, Timestamp, Unique, UniqueMode};
 use rusqlite::{OptionalExtension, Row, params};
 

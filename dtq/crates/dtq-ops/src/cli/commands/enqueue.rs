@@ -72,7 +72,8 @@ impl Enqueue {
                 session.out.line(&id.to_string())?;
             }
             if handle.is_duplicate() && !self.json {
-                let other = if handle.payload_differs() { "; its arguments differ" } else { "" };
+                let other =
+                    if handle.payload_differs() { "; its arguments differ" } else { "; it has these arguments" };
                 let status = handle.status().await?.map(|status| format!(" and is {status}")).unwrap_or_default();
                 note(&format!("no new task was created: this task has the same key{status}{other}"));
             }

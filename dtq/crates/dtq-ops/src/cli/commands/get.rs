@@ -1,6 +1,7 @@
 //! The `get` command: shows the records of tasks.
 
 use std::time::Duration;
+use tokio::time::Instant;
 
 use clap::{ArgGroup, Args};
 use dtq_core::internal::times::duration;
@@ -67,11 +68,7 @@ impl Get {
 
         let mut all_succeeded = true;
         for (index, id) in ids.iter().enumerate() {
-            let found = match session.client.get(id).await? {
-                Some(record) => session.client.get_after(record, self.wait.unwrap_or_default()).await?,
-                None => None,
-            };
-            let Some(record) = found else {
+            let Some(record) = self.record(session, id.clone()).await? else {
                 note(&format!("{id} not found: it never existed, or its retention period has ended"));
                 all_succeeded = false;
                 continue;
@@ -82,7 +79,7 @@ impl Get {
                 continue;
             }
 
-            let history = session.client.history(id).await?;
+            let history = session.client.history(&record.id).await?;
             if self.json {
                 let history = HistoryView::new(history, None, self.events.unwrap_or(usize::MAX));
                 session.out.json(&RecordView::new(&record, history))?;
@@ -95,6 +92,19 @@ impl Get {
             }
         }
         if all_succeeded { Ok(()) } else { Err(CliError::silent(exit::FAILURE)) }
+    }
+
+    /// Returns the record of a task. With `--wait`, follows a superseded task to its successor.
+    async fn record(&self, session: &Session, mut id: TaskId) -> CliResult<Option<Record>> {
+        let Some(wait) = self.wait else { return Ok(session.client.get(&id).await?) };
+        let began = Instant::now();
+        while let Some(earlier) = session.client.get(&id).await? {
+            let record = session.client.get_after(earlier, wait.saturating_sub(began.elapsed())).await?;
+            let Some(successor) = record.as_ref().and_then(Record::superseded_by) else { return Ok(record) };
+            note(&format!("{id} was superseded by {successor}"));
+            id = successor;
+        }
+        Ok(None)
     }
 }
 

@@ -100,7 +100,7 @@ fn unique(key: &str, mode: UniqueMode) -> String {
     }
 }
 
-/// Formats the kind, schedule, aliases, concurrency limit, keys, order and `on_failure` task of a task.
+/// Formats the options of a task that have no column.
 fn details(def: &TaskDef) -> String {
     let workflow = def.workflow.then(|| "workflow".to_owned());
     let batch = def.batch.map(|batch| format!("batch of up to {}", batch.size));
@@ -118,6 +118,9 @@ fn details(def: &TaskDef) -> String {
         OnDeadLetter::Hold => format!("ordered by {group:?}; a dead letter holds its group"),
     });
     let on_failure = def.on_failure.map(|handler| format!("on failure {}", handler.name));
+    let timeout = def.policy.timeout.map(|time| format!("timeout {}", duration(time)));
+    let ttl = def.policy.ttl.map(|time| format!("ttl {}", duration(time)));
+    let dead_letter = (!def.policy.dead_letter).then(|| "no dead letter".to_owned());
     [
         workflow,
         batch,
@@ -132,6 +135,9 @@ fn details(def: &TaskDef) -> String {
         key,
         order,
         on_failure,
+        timeout,
+        ttl,
+        dead_letter,
         queue_limits,
     ]
     .into_iter()

@@ -1,11 +1,14 @@
 //! Routes that read one task.
 
+use std::time::Duration;
+
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
-use dtq_core::types::{RawJson, Record, Status};
+use dtq_core::types::{RawJson, Record, Status, TaskId};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use utoipa::{IntoParams, ToSchema};
 
 use super::fields::parse_field;
@@ -44,11 +47,9 @@ struct Unfinished {
 }
 
 /// Returns a task when it is finished, or after the wait.
-async fn find(site: &Site, access: &Access, path: &TaskPath, wait: Option<&String>) -> Result<Record, HttpError> {
-    let id = path.id()?;
-    let wait = parse_wait(wait)?;
+async fn find(site: &Site, access: &Access, id: &TaskId, wait: Duration) -> Result<Record, HttpError> {
     // The access is checked before the wait, whose length would reveal that the task exists.
-    let record = site.visible_task(access, &id).await?;
+    let record = site.visible_task(access, id).await?;
     if wait.is_zero() || record.status.is_terminal() {
         return Ok(record);
     }
@@ -72,7 +73,7 @@ pub(super) async fn one(
     QueryParams(params): QueryParams<RecordParams>,
 ) -> HandlerResult {
     let before = parse_field("history_before", params.history_before.as_deref(), str::parse)?;
-    let record = find(&site, &access, &path, params.wait.as_ref()).await?;
+    let record = find(&site, &access, &path.id()?, parse_wait(params.wait.as_ref())?).await?;
     let mut history = HistoryView::new(site.client.history(&record.id).await?, before, MAX_EVENTS);
     // A submitter owns the task, but not what its steps return or what others signal.
     if access.role() == Role::Submit {
@@ -106,7 +107,11 @@ pub(super) async fn result(
     PathParams(path): PathParams<TaskPath>,
     QueryParams(params): QueryParams<WaitParams>,
 ) -> HandlerResult {
-    let record = find(&site, &access, &path, params.wait.as_ref()).await?;
+    let (id, wait, began) = (path.id()?, parse_wait(params.wait.as_ref())?, Instant::now());
+    let mut record = find(&site, &access, &id, wait).await?;
+    while let Some(successor) = record.superseded_by() {
+        record = find(&site, &access, &successor, wait.saturating_sub(began.elapsed())).await?;
+    }
     match record.status {
         Status::Succeeded => Ok(Json(record.result.as_deref().map(RawJson::new)).into_response()),
         status if !status.is_terminal() => Ok((StatusCode::ACCEPTED, Json(Unfinished { status })).into_response()),

@@ -7,7 +7,7 @@
 --          delay or at   ms, or the time at which it becomes ready
 --          age           ms of its time to live that it has spent in an outbox
 --          max_wait      if it is debounced: how long its task waits after it was enqueued, at most
---          repeats       queue and id of the failed task that runs again instead, for a step (see steps.lua)
+--          previous      queue and id of the failed task that runs again instead, for a step (see steps.lua)
 --          transfer      for a step: its queue may be on another node (see transfers.lua)
 -- Reply  a text. Its first line is `new` if the queue is new, else empty. Then follows a line for each task: its id, or
 --          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task has

@@ -210,7 +210,7 @@ fn log_lost(lost: &[LostAttempt]) {
         tracing::warn!(%id, task, attempt, reason, tasks = again.len(), meta = metadata.log_field(),
             "attempt lost; the task will run again");
     }
-    for LostAttempt { task: id, name: task, attempt, status, reason, metadata } in ended {
+    for LostAttempt { task: id, name: task, attempt, status, reason, metadata, .. } in ended {
         tracing::error!(%id, task, attempt, %status, reason, meta = metadata.log_field(),
             "attempt lost; the task will not run again");
     }

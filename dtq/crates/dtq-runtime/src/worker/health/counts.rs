@@ -67,10 +67,13 @@ impl AttemptMetrics {
 
     /// Counts an attempt of another worker that a claim found lost.
     pub(crate) fn lost(&self, attempt: &LostAttempt) {
-        self.change(attempt.task.queue(), &attempt.name, |counts| match attempt.status {
-            Status::Failed | Status::DeadLettered => counts.failed += 1,
-            Status::Queued => counts.retried += 1,
-            _ => counts.other += 1,
+        self.change(attempt.task.queue(), &attempt.name, |counts| {
+            counts.last_failure = counts.last_failure.max(Some(attempt.found_at));
+            match attempt.status {
+                Status::Failed | Status::DeadLettered => counts.failed += 1,
+                Status::Queued => counts.retried += 1,
+                _ => counts.other += 1,
+            }
         });
     }
 
