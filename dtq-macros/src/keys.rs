@@ -71,7 +71,7 @@ impl Keys<'_> {
         let fields = entry.fields(if is_debounced { DEBOUNCE } else { UNIQUE }, errors);
         let mode = if is_debounced { self.debounce(entry, &fields, errors) } else { self.mode(&fields, errors) };
         let (template, key) = match (&entry.value, find(&fields, "key")) {
-            (Value::Set(time), _) if !is_debounced && values::literal_millis(time).is_some() => {
+            (Value::Set(time), _) if !is_debounced && values::literal_millis(time) > Some(0) => {
                 let remedy = format!("write `unique(period = {})`", time.to_token_stream());
                 errors.at(time, format!("this is a key that all calls would share, not a duration: {remedy}"));
                 return None;

@@ -81,7 +81,7 @@ pub(crate) fn assign(entry: &Entry, private: &TokenStream, errors: &mut Errors) 
     if entry.key == "queue" && matches!(entry.value, Value::List(_)) {
         errors.at(
             &entry.key,
-            "declare the queue once with `const INDEX: QueueDef = dtq::queue!(..)`, and write `queue = INDEX`",
+            "write `queue = \"high\"`; for limits, declare `const HIGH: QueueDef = dtq::queue!(..)` and write `queue = HIGH`",
         );
         return None;
     }

@@ -8,6 +8,6 @@ macro_rules! make {
 }
 make!(first, &str, "high");
 make!(second, u8, "a b");
-make!(third, u8, 3 + 4);
+make!(third, u8, 7);
 
 fn main() {}

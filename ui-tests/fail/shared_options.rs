@@ -3,7 +3,9 @@ const NAMELESS: dtq::QueueDef = dtq::queue!(concurrency = 0, burst = 3, workers 
 const INVALID: dtq::QueueDef = dtq::queue!(name = "a b", max_depth = 0);
 
 #[dtq::task(batch(wait = "5s"), idempotency_key(keep = "7d"), debounce(key = "{row}", max_wait = "1m"))]
-async fn advice_keeps_the_other_settings(#[each] row: Vec<u64>) {}
+async fn advice_keeps_the_other_settings(#[each] row: Vec<u64>) {
+    drop(row);
+}
 
 #[dtq::task(batch(size = 10, concurrency = 0))]
 async fn no_batches(#[each] _row: Vec<u64>) {}

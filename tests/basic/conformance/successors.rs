@@ -213,6 +213,16 @@ async fn a_dead_letter_stays_superseded_when_the_later_task_is_gone(w: &World) {
     assert_eq!(outcome, ActionOutcome::Superseded { by: new.lease.task_id, discarded: true });
 }
 
+async fn a_requeue_with_new_arguments_does_not_discard_a_superseded_dead_letter(w: &World) {
+    let old = w.running(call(1)).await;
+    w.fail(&old).await;
+    let by = w.enqueue(call(2)).await;
+    let payload = Some("{}".into());
+    let requeue = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload, restart: false, cancel: false };
+    assert_eq!(w.act_on(&old.lease.task_id, requeue).await, ActionOutcome::Superseded { by, discarded: false });
+    assert_eq!(w.stats().await.dead_letters, 1);
+}
+
 async fn a_task_that_skips_calls_is_never_changed(w: &World) {
     w.enqueue(task("sync").unique("k")).await;
     assert!(w.enqueue_again(call(1)).await.is_new());
@@ -234,5 +244,6 @@ on_both_stores! {
     a_renamed_task_follows_its_old_name,
     of_many_dead_letters_the_latest_is_requeued,
     a_dead_letter_stays_superseded_when_the_later_task_is_gone,
+    a_requeue_with_new_arguments_does_not_discard_a_superseded_dead_letter,
     a_task_that_skips_calls_is_never_changed,
 }

@@ -41,7 +41,9 @@ async fn a_lost_attempt_is_a_failure(w: &World) {
     fixture.process().await;
     fixture.reaches(&handle, Status::DeadLettered).await;
     lasting(Duration::from_secs(20)).await;
-    assert_eq!(total(&fixture).await, with!(AttemptCounts::default(), failed = 1));
+    let counts = total(&fixture).await;
+    assert!(counts.last_failure.is_some());
+    assert_eq!(counts, with!(AttemptCounts::default(), failed = 1, last_failure = counts.last_failure));
 }
 
 async fn a_heartbeat_has_the_version_and_the_running_tasks(w: &World) {

@@ -86,7 +86,7 @@ async fn options_that_contradict_the_order_are_rejected(w: &World) {
         (call().at(w.now()), "delay another task that enqueues this one"),
         (call().priority(9), "cannot overtake"),
         (call().queue("other"), "only one queue"),
-        (call().unique("u"), "hold its key until"),
+        (call().unique("u"), "set `unique_mode`"),
         (call().dead_letter(false), "keep dead letters"),
     ] {
         let error = call.await.unwrap_err().to_string();

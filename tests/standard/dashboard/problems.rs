@@ -221,7 +221,7 @@ async fn a_version_is_named_only_if_its_workers_had_the_error(w: &World) {
     }
 }
 
-async fn a_task_has_recovered_when_it_succeeds_and_not_when_it_is_silent(w: &World) {
+async fn a_task_has_recovered_when_a_retry_succeeds_and_not_when_it_is_silent(w: &World) {
     let count = async |counts| {
         w.store()
             .add_to_series(&queue("default"), Measurement::Counts([("charge".into(), counts)].into()))
@@ -229,12 +229,15 @@ async fn a_task_has_recovered_when_it_succeeds_and_not_when_it_is_silent(w: &Wor
             .unwrap();
     };
     w.heartbeat(info("w1"), ALIVE).await;
-    w.enqueue(task("charge").delay(HOUR)).await;
+    w.retry(&w.running(task("charge")).await, HOUR).await;
     count(with!(AttemptCounts::default(), retried = 50, last_failure = Some(w.now()))).await;
     w.advance(2 * MINUTE);
     open(w, "/").await.shows("has been failing").shows("The last failure was at").shows("2 min ago");
 
     count(with!(AttemptCounts::default(), succeeded = 1, last_success = Some(w.now()))).await;
+    open(w, "/").await.shows("has been failing");
+
+    count(with!(AttemptCounts::default(), succeeded = 1, last_successful_retry = Some(w.now()))).await;
     assert_eq!(problems(w).await, [""; 0]);
     open(w, "/").await.shows("The task charge is succeeding again in default.");
 }
@@ -249,7 +252,7 @@ async fn a_task_with_rare_retries_becomes_a_problem(w: &World) {
 
 on_both_stores!(
     a_version_is_named_only_if_its_workers_had_the_error,
-    a_task_has_recovered_when_it_succeeds_and_not_when_it_is_silent,
+    a_task_has_recovered_when_a_retry_succeeds_and_not_when_it_is_silent,
     a_task_with_rare_retries_becomes_a_problem,
     a_held_group_is_a_problem_until_its_dead_letter_is_requeued,
     tasks_without_their_key_are_a_problem,

@@ -446,7 +446,7 @@ local RECORD = {
   status = is_text, name = is_text, options = are_options, entry = is_entry, from = is_entry, merged = are_options,
   since = is_millis, due = is_millis, delay = is_millis, started = is_millis, ended = is_millis, discarded = is_millis,
   cancel = is_text, interrupted = is_flag, suspended = is_text, worker = is_text, result = is_count, damaged = is_flag,
-  permit = is_lane, failures = are_failures, dropped = is_step,
+  permit = is_lane, failures = are_failures, dropped = is_step, payload_hash = is_text,
   flags = function(value) return matches(value, '^%l*$') end,
   dead = function(value) return has_stream_id(value, '^') end,
 }
@@ -813,6 +813,7 @@ modules['tasks'] = (function(...)
 --                   entry          else: where the task is. The payload of the record replaces the payload of the
 --                                entry.
 --                   merged         the options in MERGED, which replace those of the entry
+--                   payload_hash   with a payload: replaces this option of the entry
 --                   cancel         reason of a cancellation request
 --                   dropped        the step that made this request, see `WorkflowStore::cancel_steps`
 --                   interrupted    the request came during this attempt of a workflow, so a retry has no delay
@@ -870,7 +871,9 @@ local DAMAGED = 'its stored record is damaged; another program may have overwrit
 local PAYLOAD_PREVIEW = 160
 
 -- The options that a merged call can change without giving the task a new entry.
-local MERGED = { 'ttl', 'ttl_from', 'retention', 'meta', 'max_attempts', 'payload_hash', 'checkpoint' }
+local MERGED = {
+  'ttl', 'ttl_from', 'retention', 'meta', 'max_attempts', 'max_crashes', 'timeout', 'dead_letter', 'on_failure', 'checkpoint',
+}
 
 -- Returns the options of a new task from their JSON text.
 function tasks.decode(text)
@@ -961,7 +964,7 @@ end
 
 -- Like `update`, after a merged call has changed options. An entry cannot be changed.
 function tasks.update_merged(q, task)
-  task.record.merged, task.new_payload = {}, task.payload
+  task.record.merged, task.record.payload_hash, task.new_payload = {}, task.options.payload_hash, task.payload
   for _, name in ipairs(MERGED) do task.record.merged[name] = task.options[name] end
   tasks.update(q, task)
 end
@@ -981,8 +984,9 @@ local function attach_record(task, record, payload)
   task.record, task.new_payload = record, payload
   task.has_record, task.payload = true, payload or task.payload
   if record.damaged then tasks.set_damaged(task) end
-  if not record.merged or not task.options then return end
-  for _, name in ipairs(MERGED) do task.options[name] = record.merged[name] end
+  if not task.options then return end
+  if record.payload_hash then tasks.set_payload_hash(task, record.payload_hash) end
+  for _, name in ipairs(record.merged and MERGED or {}) do task.options[name] = record.merged[name] end
 end
 
 -- Adds the record to a task that was read from an entry, or of which only the id is known.
@@ -3995,18 +3999,34 @@ local failing = {}
 
 local function key(q) return q.root .. 'failing' end
 
--- Called when an attempt has failed and another one follows.
-function failing.add(q, task)
-  redis.call('ZADD', key(q), 'LT', q.now_text, task.id)
+local function write_added(q)
+  local members = {}
+  for id in pairs(q.failing) do
+    members[#members + 1] = q.now_text
+    members[#members + 1] = id
+  end
+  queue.in_parts(members, function(...) redis.call('ZADD', key(q), 'LT', ...) end)
+  q.failing = nil
 end
 
--- Like `add`, if the successor of the task makes the next attempt.
-function failing.pass_on(q, task, successor)
-  redis.call('ZADD', key(q), redis.call('ZSCORE', key(q), task.id) or q.now_text, successor.id)
+-- Called when an attempt has failed and another one follows. The tasks of one call are written together.
+function failing.add(q, task)
+  if not q.failing then
+    q.failing = {}
+    queue.defer(q, function() write_added(q) end)
+  end
+  q.failing[task.id] = true
+end
+
+-- Gives the time of a task to its successor. `has_failed`: the task has failed just now.
+function failing.pass_on(q, task, successor, has_failed)
+  local since = redis.call('ZSCORE', key(q), task.id) or has_failed and q.now_text
+  if since then redis.call('ZADD', key(q), since, successor.id) end
 end
 
 function failing.remove(q, task)
-  if task.record.failures or task.record.damaged then redis.call('ZREM', key(q), task.id) end
+  if q.failing then q.failing[task.id] = nil end
+  if task.record.failures or task.record.damaged or task.options.merges then redis.call('ZREM', key(q), task.id) end
 end
 
 -- Returns the earliest time, or nil.
@@ -4040,6 +4060,9 @@ local tasks = require('tasks')
 
 local MAX_COUNT = 2 ^ 32 - 1
 
+-- The options that a call replaces.
+local REPLACED = { 'group', 'meta', 'ttl', 'timeout', 'max_crashes', 'dead_letter', 'on_failure' }
+
 local merging = {}
 
 -- Returns the task with an id if a call may change it.
@@ -4059,7 +4082,7 @@ function merging.successor(q, task)
   if not task.options.merges or flags.has(task, flags.WORKFLOW_KEYS) then return nil end
   local last = order.members(q, task.name, task.options)[1]
   local successor = last ~= task.id and find_changeable(q, last)
-  return successor and successor.record.due and not tasks.is_expired(q, successor) and successor or nil
+  return successor and successor.record.due and successor or nil
 end
 
 local function raise_priority(task, priority)
@@ -4080,7 +4103,7 @@ local function own_due_time(q, task)
 end
 
 -- Takes a task out of the backlog, so that the caller can add it in another place.
-local function withdraw(q, task)
+function merging.withdraw(q, task)
   if task.status == 'queued' then
     limits.withdraw(q, task)
     ready.remove(q, task.entry)
@@ -4110,8 +4133,8 @@ local function adopt(q, task, call)
   ready.record_size(q, call.payload)
   reports.drop_checkpoint(q, task)
   task.payload, own.payload_hash, own.checkpoint = call.payload, new.payload_hash, nil
-  own.group, own.meta = new.group, new.meta
-  own.ttl, own.ttl_from = new.ttl, new.ttl and (new.ttl_from or q.now)
+  for _, name in ipairs(REPLACED) do own[name] = new[name] end
+  own.ttl_from = new.ttl and (new.ttl_from or q.now)
   local retention = math.max(own.retention or tasks.RETENTION, new.retention or tasks.RETENTION)
   own.retention = retention ~= tasks.RETENTION and retention or nil
   raise_priority(task, call.priority)
@@ -4120,10 +4143,23 @@ end
 
 -- Returns the new due time of a task into which a call is merged, or nil if it keeps its own.
 local function merged_due_time(q, task, call)
-  if task.status == 'retrying' then return nil end
+  if task.status == 'retrying' or task.options.suspect then return nil end
   local own = own_due_time(q, task)
   local time = math.max(q.now, math.min(call.time, call.max_wait and tasks.enqueued_at(task) + call.max_wait or own))
   return time ~= own and time or nil
+end
+
+-- Restores the due time of a retry that would have expired first, because the call may extend its time to live.
+local function restore_backoff(task)
+  local record = task.record
+  if task.status ~= 'retrying' or record.due ~= tasks.deadline(task) then return end
+  record.due = (record.since or record.due) + (record.delay or 0)
+end
+
+-- Adds a withdrawn task to the suspects.
+local function make_suspect(q, task)
+  task.is_reclaimed = true
+  tasks.make_ready(q, task, ready.SUSPECTS)
 end
 
 -- Merges a call into a task. The call has a `payload`, `options`, a `priority` and a due `time`, and may have the `delay` until
@@ -4132,11 +4168,14 @@ function merging.merge(q, task, call)
   local time = merged_due_time(q, task, call)
   local changes_lane = task.options.group ~= call.options.group or call.priority > tasks.own_priority(task)
   local moves = time or task.status == 'queued' and changes_lane
-  if moves then withdraw(q, task) end
+  if moves then merging.withdraw(q, task) end
+  restore_backoff(task)
   adopt(q, task, call)
 
   if time then
     reschedule(q, task, 'delayed', time, call.delay)
+  elseif moves and task.options.suspect then
+    make_suspect(q, task)
   elseif moves then
     tasks.make_ready(q, task, tasks.priority(task))
   elseif task.status == 'queued' then
@@ -4148,22 +4187,30 @@ function merging.merge(q, task, call)
   end
 end
 
--- Lets a successor take over from a task that would have run again after `delay` ms. `is_failing`: its attempt has failed.
-function merging.take_over(q, task, successor, delay, is_failing, is_retry)
+-- Lets a successor take over from a task. See `attempt.close` for `outcome` and `delay`. `has_failed`: the attempt has an error.
+function merging.take_over(q, task, successor, outcome, delay, has_failed)
   raise_priority(successor, tasks.own_priority(task))
-  if is_failing then
-    successor.record.failures = { task.record.failures[#task.record.failures] }
-    failing.pass_on(q, task, successor)
-  end
-  if not is_retry and own_due_time(q, successor) <= q.now + delay then return rewrite(q, successor) end
+  successor.options.crashes = task.options.crashes
+  if has_failed then successor.record.failures = { task.record.failures[#task.record.failures] } end
+  if has_failed or outcome == 'release' then failing.pass_on(q, task, successor, has_failed) end
 
-  withdraw(q, successor)
-  if is_retry then
+  if outcome ~= 'retry' and outcome ~= 'snooze' then delay = 0 end
+  if outcome == 'lost' and task.options.crashes > 1 then
+    merging.withdraw(q, successor)
+    make_suspect(q, successor)
+    queue.event(q, 'queued', successor.id, successor.attempt)
+  elseif outcome == 'retry' then
+    merging.withdraw(q, successor)
     successor.status, successor.attempt = 'retrying', task.attempt
     allow_attempts(successor, tasks.max_attempts(successor.options))
     queue.count(q, 'retries', 1)
+    reschedule(q, successor, 'retrying', q.now + delay, delay)
+  elseif q.now + delay < own_due_time(q, successor) then
+    merging.withdraw(q, successor)
+    reschedule(q, successor, 'delayed', q.now + delay, delay)
+  else
+    rewrite(q, successor)
   end
-  reschedule(q, successor, successor.status, q.now + delay, delay)
 end
 
 return merging
@@ -4421,22 +4468,23 @@ local function suspend(q, task, time, wakes, writes, waits_for)
 end
 
 -- Ends a task whose successor runs instead. For the arguments see `attempt.close` and `merging.take_over`.
-local function supersede(q, task, successor, outcome, delay, is_failing)
-  local is_retry = outcome == 'retry'
-  merging.take_over(q, task, successor, (is_retry or outcome == 'snooze') and delay or 0, is_failing, is_retry)
+local function supersede(q, task, successor, outcome, delay, has_failed)
+  merging.take_over(q, task, successor, outcome, delay, has_failed)
   task.record.cancel = 'superseded by task ' .. queue.name(q) .. ':' .. successor.id
   tasks.add_failure(q, task, 'superseded', task.record.cancel)
   attempt.finish(q, task, 'cancelled')
   return 'cancelled'
 end
 
+local function crashes_left(options)
+  return options.workflow and math.huge or (options.max_crashes or MAX_CRASHES) - options.crashes
+end
+
 -- Runs a task again whose worker was lost, unless it has no attempts or crashes left. Returns its status.
 local function recover(q, task)
   local options = task.options
   local is_workflow = tasks.is_started_workflow(task)
-  options.crashes = (options.crashes or 0) + 1
-  local crashes_left = options.workflow and math.huge or (options.max_crashes or MAX_CRASHES) - options.crashes
-  local left = is_workflow and math.huge or math.min(tasks.max_attempts(options) - task.attempt, crashes_left)
+  local left = is_workflow and math.huge or math.min(tasks.max_attempts(options) - task.attempt, crashes_left(options))
   if left <= 0 then return attempt.fail(q, task) end
 
   queue.event(q, 'reclaimed', task.id, task.attempt)
@@ -4469,6 +4517,17 @@ local function run_again(q, task, outcome, delay)
   return 'queued'
 end
 
+-- Decides what follows an attempt that has not succeeded. Returns the status of the task.
+local function follow_up(q, task, successor, outcome, delay, has_failed)
+  if outcome == 'lost' then task.options.crashes = (task.options.crashes or 0) + 1 end
+  local is_poison = outcome == 'lost' and crashes_left(task.options) <= 0
+  if successor and not is_poison then return supersede(q, task, successor, outcome, delay, has_failed) end
+  if outcome == 'lost' then return recover(q, task) end
+  if outcome == 'failed' then return attempt.fail(q, task) end
+  if has_failed then failing.add(q, task) elseif outcome == 'snooze' then failing.remove(q, task) end
+  return run_again(q, task, outcome, delay)
+end
+
 -- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and `task.worker`.
 -- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, or lost (the worker is gone)
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
@@ -4496,11 +4555,14 @@ function attempt.close(q, task, outcome, delay, kind, text)
   if outcome == 'rate_limited' then limits.hold(q, task, delay) end
 
   local successor = merging.successor(q, task)
-  if successor then return supersede(q, task, successor, outcome, delay, kind ~= '') end
-  if outcome == 'lost' then return recover(q, task) end
-  if outcome == 'failed' then return attempt.fail(q, task) end
-  if kind ~= '' then failing.add(q, task) elseif outcome == 'snooze' then failing.remove(q, task) end
-  return run_again(q, task, outcome, delay)
+  local has_expired = successor and tasks.is_expired(q, successor)
+  local status = follow_up(q, task, not has_expired and successor, outcome, delay, kind ~= '')
+  if has_expired then
+    -- A call must not revive it while the earlier task waits, too.
+    merging.withdraw(q, successor)
+    attempt.expire(q, successor)
+  end
+  return status
 end
 
 return attempt
@@ -5819,7 +5881,7 @@ modules['operations/enqueue'] = (function(...)
 --          delay or at   ms, or the time at which it becomes ready
 --          age           ms of its time to live that it has spent in an outbox
 --          max_wait      if it is debounced: how long its task waits after it was enqueued, at most
---          repeats       queue and id of the failed task that runs again instead, for a step (see steps.lua)
+--          previous      queue and id of the failed task that runs again instead, for a step (see steps.lua)
 --          transfer      for a step: its queue may be on another node (see transfers.lua)
 -- Reply  a text. Its first line is `new` if the queue is new, else empty. Then follows a line for each task: its id, or
 --          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task has
@@ -7080,7 +7142,10 @@ return protocol.operation(function(q, request, attachments)
     local refusal = dead.refusal(task, statuses, request.may_be_discarded)
     if refusal then return refusal end
     local later = task.options.merges and not request.cancel and keys.later_call(q, task)
-    if later then return task.record.dead and not tasks.is_started_workflow(task) and 'obsolete' or 'superseded', later end
+    if later then
+      local discards = task.record.dead and not changes.payload and not tasks.is_started_workflow(task)
+      return discards and 'obsolete' or 'superseded', later
+    end
     return dead.obstacle(q, task)
   end
 

@@ -161,6 +161,7 @@ pub enum ActionOutcome {
         /// The task with the latest call for its unique key.
         by: TaskId,
         /// True if the action discards its dead letter. That of a workflow stays, because it may need a compensation.
+        /// A requeue with new arguments never discards.
         discarded: bool,
     },
     /// The workflow was not requeued: some of its steps have not ended.

@@ -3,10 +3,10 @@
 //! ```text
 //!  0      1 if the point has a sample
 //!  1-4    ready tasks, running tasks, wait of the oldest ready task, total of expired tasks
-//!  5-6    the last failure and the last success, in milliseconds since the epoch
-//!  7-10   attempts: succeeded, retried, failed, other
-//! 11-27   waiting times: their sum, then the buckets
-//! 28-44   durations: the same
+//!  5-7    the last failure, success and successful retry, in milliseconds since the epoch
+//!  8-11   attempts: succeeded, retried, failed, other
+//! 12-28   waiting times: their sum, then the buckets
+//! 29-45   durations: the same
 //! ```
 //!
 //! Stores merge two points number by number. They take the maximum of the first [`MAXIMA`], and the sum of the others.
@@ -20,7 +20,7 @@ use crate::types::{AttemptCounts, Histogram, NonExhaustive, QueueSample, SeriesP
 const SAMPLE: usize = 5;
 
 /// The number of leading numbers that are maxima.
-pub const MAXIMA: usize = SAMPLE + 2;
+pub const MAXIMA: usize = SAMPLE + 3;
 
 /// Numbers to merge into the current point of one series.
 pub struct Addition {
@@ -53,8 +53,8 @@ pub fn additions(measurement: &Measurement) -> Vec<Addition> {
 
 fn numbers(counts: &AttemptCounts) -> Vec<u64> {
     let mut numbers = vec![0; SAMPLE];
-    numbers
-        .extend([counts.last_failure, counts.last_success].map(|at| at.unwrap_or_default().as_millis().unsigned_abs()));
+    let times = [counts.last_failure, counts.last_success, counts.last_successful_retry];
+    numbers.extend(times.map(|at| at.unwrap_or_default().as_millis().unsigned_abs()));
     numbers.extend([counts.succeeded, counts.retried, counts.failed, counts.other]);
     for times in [&counts.waits, &counts.durations] {
         numbers.push(micros(times.sum));
@@ -73,7 +73,7 @@ pub fn read(at: Timestamp, text: &str) -> Option<SeriesPoint> {
     let mut numbers = serde_json::from_str::<Vec<f64>>(text).ok()?.into_iter();
     let mut next = || numbers.next().unwrap_or_default() as u64;
     let [sampled, queued, running, oldest, expired] = std::array::from_fn(|_| next());
-    let [last_failure, last_success] =
+    let [last_failure, last_success, last_successful_retry] =
         std::array::from_fn(|_| i64::try_from(next()).ok().filter(|at| *at > 0).map(Timestamp::from_millis));
     let [succeeded, retried, failed, other] = std::array::from_fn(|_| next());
     let mut times = || Histogram { sum: Duration::from_micros(next()), buckets: std::array::from_fn(|_| next()) };
@@ -82,6 +82,7 @@ pub fn read(at: Timestamp, text: &str) -> Option<SeriesPoint> {
         counts: AttemptCounts {
             last_failure,
             last_success,
+            last_successful_retry,
             succeeded,
             retried,
             failed,

@@ -78,10 +78,12 @@ pub struct AttemptCounts {
     pub waits: Histogram,
     /// How long task functions ran. A batch counts once.
     pub durations: Histogram,
-    /// When the latest failed attempt ended. Attempts that lost their worker have no such time.
+    /// When the latest failed attempt ended, or was found to have lost its worker.
     pub last_failure: Option<Timestamp>,
     /// When the latest successful attempt began.
     pub last_success: Option<Timestamp>,
+    /// When the latest successful attempt began that was not the first of its task.
+    pub last_successful_retry: Option<Timestamp>,
     #[doc(hidden)]
     pub _non_exhaustive: NonExhaustive,
 }
@@ -97,6 +99,7 @@ impl AttemptCounts {
         self.durations.add(&more.durations);
         self.last_failure = self.last_failure.max(more.last_failure);
         self.last_success = self.last_success.max(more.last_success);
+        self.last_successful_retry = self.last_successful_retry.max(more.last_successful_retry);
     }
 
     /// Returns the number of all attempts.

@@ -81,7 +81,7 @@ fn deployment_at(overview: &Overview, start: Timestamp) -> Option<&ProgramVersio
 fn has_worked(overview: &Overview, queue: &QueueState, version: &ProgramVersion, start: Timestamp) -> bool {
     let mut workers = overview.workers.iter().filter(|worker| worker.queues.contains(&queue.name));
     let mut between = queue.minutes.iter().filter(|point| (version.since..start).contains(&point.at));
-    // Without the counts of those minutes, there is no evidence against the version.
+    // Without the counts of those minutes, the version gets the benefit of the doubt.
     let is_unknown = span_since(version.since, overview.now()) != SeriesSpan::Hour && version.since < start;
     workers.all(|worker| worker.version == version.name)
         && (is_unknown || between.any(|point| point.counts.succeeded > 0))

@@ -213,7 +213,6 @@ fn undeployed(registry: &Registry, workers: &[WorkerInfo]) -> Option<CheckResult
 
 #[cfg(test)]
 mod tests {
-    
     use super::*;
 
     #[test]

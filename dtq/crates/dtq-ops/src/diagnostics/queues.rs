@@ -211,7 +211,7 @@ async fn failing_task(
     let is_blocked = |name: &str| queue.retrying_workflows.blocked.iter().any(|workflow| workflow.task == name);
     let failing = tasks
         .into_iter()
-        .filter(|(task, counts)| !is_blocked(task) && !has_recovered(counts, now))
+        .filter(|(task, counts)| !is_blocked(task) && !has_recovered(counts, queue, now))
         .filter(|(_, counts)| counts.failures() >= MIN_FAILURES && 2 * counts.failures() > counts.attempts());
     Ok(failing.max_by_key(|(_, counts)| counts.failures()).map(|(task, counts)| {
         let headline = format!("The task {task} is failing in {}.", queue.name);

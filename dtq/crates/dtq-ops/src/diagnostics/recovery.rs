@@ -17,8 +17,11 @@ const MIN_QUIET: Duration = Duration::from_secs(30);
 const MINUTES: usize = 15;
 
 /// Returns true if the attempts of one task name have stopped failing, and one has succeeded since. Silence alone may be a backoff.
-pub(super) fn has_recovered(counts: &AttemptCounts, now: Timestamp) -> bool {
-    counts.last_failure.is_some_and(|at| counts.last_success > Some(at) && now.since(at) >= MIN_QUIET)
+pub(super) fn has_recovered(counts: &AttemptCounts, queue: &QueueState, now: Timestamp) -> bool {
+    // While failed tasks wait for a retry, the success of a new call says nothing about them.
+    let awaits_retries = counts.retried > 0 && queue.failing_for.is_some();
+    let success = if awaits_retries { counts.last_successful_retry } else { counts.last_success };
+    counts.last_failure.is_some_and(|at| success > Some(at) && now.since(at) >= MIN_QUIET)
 }
 
 /// Returns a sentence about the last failure, after a space, or nothing if its time is unknown.
@@ -44,7 +47,7 @@ async fn in_queue(client: &Client, state: &QueueState, now: Timestamp) -> Result
         .await?
         .1
         .into_iter()
-        .filter(|(_, counts)| counts.failures() >= MIN_FAILURES && has_recovered(counts, now));
+        .filter(|(_, counts)| counts.failures() >= MIN_FAILURES && has_recovered(counts, state, now));
     let Some((task, counts)) = recovered.max_by_key(|(_, counts)| counts.failures()) else { return Ok(None) };
 
     // Occasional failures need no repair.

@@ -32,7 +32,6 @@ mod replay;
 mod report;
 mod schedules;
 
-use crate::worker::declare_bounded_queues;
 use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
@@ -61,6 +60,7 @@ use crate::task::definition::Task;
 use crate::task::implementation::Implementation;
 use crate::task::outcome::{AttemptOutcome, Outcome, Storable, settled};
 use crate::worker::app::App;
+use crate::worker::declare_bounded_queues;
 
 /// The environment of one test: an in-memory store, a manual clock, and the program's tasks with their shared state.
 ///

@@ -169,9 +169,10 @@ fn refusal_of_finished(
             ActionOutcome::InvalidStatus(head.status)
         }));
     }
-    let TaskAction::Requeue { cancel, .. } = action else { return Ok(None) };
+    let TaskAction::Requeue { cancel, payload, .. } = action else { return Ok(None) };
     if !cancel && let Some(by) = txn.later_call(head)? {
-        let discarded = head.status == Status::DeadLettered && !head.discarded && !head.flags.is_started_workflow();
+        let is_dead_letter = head.status == Status::DeadLettered && !head.discarded;
+        let discarded = is_dead_letter && payload.is_none() && !head.flags.is_started_workflow();
         return Ok(Some(ActionOutcome::Superseded { by, discarded }));
     }
     if txn.is_pruned(head.seq)? {

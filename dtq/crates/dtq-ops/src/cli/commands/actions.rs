@@ -123,15 +123,17 @@ impl Selection {
     ) -> CliResult {
         let options = &self.options;
         if options.dry_run {
-            let mut selected = 0;
+            let (mut selected, mut discarded) = (0, 0);
             for (id, outcome) in session.client.dry_run_on_ids(ids, request, &options.guard).await? {
                 if outcome.is_applied() {
                     selected += 1;
+                } else if matches!(outcome, ActionOutcome::Superseded { discarded: true, .. }) {
+                    discarded += 1;
                 } else if !options.json {
                     note_refusal(&id.to_string(), action, &outcome);
                 }
             }
-            return options.print_dry_run(session, action, selected);
+            return options.print_dry_run(session, action, selected, discarded);
         }
 
         if !matches!(action, Action::Requeue | Action::RunNow) {
@@ -166,9 +168,9 @@ impl ActionOptions {
             if !self.json {
                 note_refused_workflows(&preview.skipped);
             }
-            return self.print_dry_run(session, action, preview.counts.values().sum());
+            return self.print_dry_run(session, action, preview.counts.values().sum(), preview.skipped.discarded);
         }
-        if preview.counts.is_empty() {
+        if preview.counts.is_empty() && preview.skipped.discarded == 0 {
             let has_matches = preview.skipped != BulkReport::default();
             if !has_matches {
                 note("no matching tasks");
@@ -181,16 +183,20 @@ impl ActionOptions {
         self.print_report(session, action, report)
     }
 
-    fn print_dry_run(&self, session: &mut Session, action: Action, selected: u64) -> CliResult {
+    fn print_dry_run(&self, session: &mut Session, action: Action, selected: u64, discarded: u64) -> CliResult {
         #[derive(Serialize)]
         struct DryRun {
             selected: u64,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            discarded: Option<u64>,
         }
 
+        let discarded = (discarded > 0).then_some(discarded);
         if self.json {
-            return session.out.json(&DryRun { selected });
+            return session.out.json(&DryRun { selected, discarded });
         }
-        session.out.line(&format!("{selected} would be {}", action.past_participle()))
+        let others = discarded.map(|letters| format!(", {letters} discarded (superseded by a later call)"));
+        session.out.line(&format!("{selected} would be {}{}", action.past_participle(), others.unwrap_or_default()))
     }
 
     /// Prints the result of a bulk action. The exit code is 1 if a task could not be requeued.
@@ -297,6 +303,10 @@ fn describe_preview(action: Action, filter: &TaskFilter, preview: &Preview) -> S
     let mut lines = vec![format!("{tasks} will be {} ({filter}):", action.past_participle())];
     for (queue, tasks) in &preview.counts {
         lines.push(format!("  {tasks:>6}  in {queue}"));
+    }
+    if preview.skipped.discarded > 0 {
+        let letters = count(preview.skipped.discarded, "dead letter");
+        lines.push(format!("{letters} will be discarded (superseded by a later call)."));
     }
     if !preview.errors.groups.is_empty() {
         lines.push("The most common errors:".to_owned());

@@ -20,7 +20,10 @@ return protocol.operation(function(q, request, attachments)
     local refusal = dead.refusal(task, statuses, request.may_be_discarded)
     if refusal then return refusal end
     local later = task.options.merges and not request.cancel and keys.later_call(q, task)
-    if later then return task.record.dead and not tasks.is_started_workflow(task) and 'obsolete' or 'superseded', later end
+    if later then
+      local discards = task.record.dead and not changes.payload and not tasks.is_started_workflow(task)
+      return discards and 'obsolete' or 'superseded', later
+    end
     return dead.obstacle(q, task)
   end
 

@@ -61,6 +61,8 @@ impl AttemptMetrics {
             count(counts);
             if let Transition::Succeeded { .. } = transition {
                 counts.last_success = counts.last_success.max(Some(delivery.claimed_at));
+                let retry = (delivery.lease.attempt > 1).then_some(delivery.claimed_at);
+                counts.last_successful_retry = counts.last_successful_retry.max(retry);
             }
         });
     }
