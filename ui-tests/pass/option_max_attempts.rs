@@ -8,5 +8,5 @@ async fn for_ever() {}
 
 #[test]
 fn works() {
-    assert_eq!((once::DEF.policy.max_attempts.unwrap(), for_ever::DEF.policy.max_attempts.unwrap()), (1, u32::MAX));
+    assert_eq!((once::DEF.policy.max_attempts, for_ever::DEF.policy.max_attempts), (Some(1), None));
 }

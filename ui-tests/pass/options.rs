@@ -25,7 +25,7 @@ async fn fixed() {}
 async fn custom() {}
 #[dtq::task(backoff = exponential)]
 async fn defaults() {}
-#[dtq::task(backoff = exponential(base = "20m"))]
+#[dtq::task(backoff = exponential(base = "2h"))]
 async fn long_base() {}
 #[dtq::task()]
 async fn none(r#type: u8, plain: u8) {
@@ -52,15 +52,15 @@ fn works() {
     let Backoff::Exponential { base, factor, cap, jitter } = def.backoff else { panic!() };
     assert_eq!((base, factor, cap, jitter), (Duration::from_millis(250), 1.5, Duration::from_secs(60), 0.0));
     let Backoff::Linear { step, cap } = linear::DEF.backoff else { panic!() };
-    assert_eq!((step, cap), (Duration::from_secs(10), Duration::from_secs(600)));
+    assert_eq!((step, cap), (Duration::from_secs(10), Duration::from_secs(3600)));
     assert_eq!(linear::DEF.policy.retention, Duration::ZERO);
     assert!(matches!(fixed::DEF.backoff, Backoff::Fixed(delay) if delay == Duration::from_secs(5)));
     let Backoff::Custom(function) = custom::DEF.backoff else { panic!() };
     assert_eq!(function(3), Duration::from_secs(6));
     let Backoff::Exponential { base, factor, cap, jitter } = defaults::DEF.backoff else { panic!() };
-    assert_eq!((base, factor, cap, jitter), (Duration::from_secs(1), 2.0, Duration::from_secs(600), 0.2));
+    assert_eq!((base, factor, cap, jitter), (Duration::from_secs(1), 2.0, Duration::from_secs(3600), 0.2));
     let Backoff::Exponential { cap, .. } = long_base::DEF.backoff else { panic!() };
-    assert_eq!(cap, Duration::from_secs(1200));
+    assert_eq!(cap, Duration::from_secs(7200));
     assert_eq!((none::DEF.name, none::DEF.arguments), ("none", &["type", "plain"][..]));
     assert!(
         none::DEF.location.file().ends_with("options.rs") && none::DEF.location.line() == 31,
