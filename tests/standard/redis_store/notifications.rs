@@ -58,7 +58,7 @@ async fn blocks(w: &World, count: usize) {
     eventually("so many wait", || async { (blocked(w) == count).then_some(()) }).await;
 }
 
-/// Connections on which a command blocks, or is held back by a pause of the server.
+/// Connections on which a command blocks.
 fn blocked(w: &World) -> usize {
     let clients: String = w.server().command(&["CLIENT", "LIST"]);
     let blocks = |client: &&str| {
@@ -230,24 +230,14 @@ async fn what_a_worker_whose_later_queue_takes_all_room_watches_in_earlier_ones_
 async fn woken_without_room(delay: Duration) {
     let w = World::redis().await;
     let fixture = WorkerFixture::new(&w);
-    let producer = Client::with_store(w.second_store().await);
-    for client in [&fixture.client, &producer] {
-        is_noted::enqueue("not read".into()).queue("third").on(client).await.unwrap();
-    }
     let busy = apart(&fixture, still().concurrency(1).queues(["first", "second"].map(queue))).await;
     blocks(&w, 1).await;
     let other = apart(&fixture, still().queues([queue("second")])).await;
     wait_idle(&fixture, 2).await;
-    // Both arrive before a worker is notified of the first one.
-    w.server().command::<()>(&["CLIENT", "PAUSE", "60000", "WRITE"]);
-    let second = is_noted::enqueue("second".into()).queue("second").delay(delay).on(&fixture.client);
-    let second = tokio::spawn(second);
-    blocks(&w, 3).await;
-    let first = tokio::spawn(takes_the_slot::enqueue().on(&producer));
-    blocks(&w, 4).await;
-    w.server().command::<()>(&["CLIENT", "UNPAUSE"]);
-    let second = second.await.unwrap().unwrap();
-    let first = first.await.unwrap().unwrap();
+    // The first enqueue sends no notification, as if another worker had already got one.
+    w.server().command::<()>(&["SET", "dtq:{first}:backlog", "1"]);
+    let first = takes_the_slot::enqueue().on(&fixture.client).await.unwrap();
+    let second = is_noted::enqueue("second".into()).queue("second").delay(delay).on(&fixture.client).await.unwrap();
     match delay {
         Duration::ZERO => second.result(TIMEOUT).await.unwrap(),
         _ => keeps_watch(&w, "second", &other).await,

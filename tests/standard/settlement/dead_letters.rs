@@ -49,8 +49,9 @@ async fn stream_over_the_cap_without_a_place_for_dead_letters_is_dropped_and_cou
     fixture.handled("error #3").await;
     fixture.settled().await;
     fixture.counts(&worker, |stats| stats.dropped, 1).await;
-    let stats = worker.subscriber_stats()[0];
-    assert_eq!((stats.retried, stats.dead_lettered), (2, 0));
+    // A retry is counted when its reply arrives, which may be after the next attempt.
+    fixture.counts(&worker, |stats| stats.retried, 2).await;
+    assert_eq!(worker.subscriber_stats()[0].dead_lettered, 0);
     assert!(worker.stop().await.drained);
 }
 
