@@ -143,7 +143,7 @@ fn entry(tokens: &[TokenTree], errors: &mut Errors) -> Option<Entry> {
 }
 
 /// The name of a setting, without those in other frameworks.
-fn own(names: &'static str) -> &'static str {
+pub(crate) fn own(names: &'static str) -> &'static str {
     names.split(' ').next().unwrap_or(names)
 }
 

@@ -36,7 +36,11 @@ const QUEUE: &OptionTable = &[
 
 pub(crate) fn policy(args: TokenStream) -> TokenStream {
     let mut errors = Errors::default();
-    let (settings, private) = entries::parse_with_crate(args, task::OPTIONS, &mut errors);
+    // Other options of a task are known only if they are written, so that they get their own error but are not suggested.
+    let words: Vec<_> = args.clone().into_iter().map(|token| token.to_string()).collect();
+    let is_known = |name: &str| OPTIONS.contains(&name) || words.iter().any(|word| word == name);
+    let known: Vec<_> = task::OPTIONS.iter().copied().filter(|(names, _)| is_known(entries::own(names))).collect();
+    let (settings, private) = entries::parse_with_crate(args, &known, &mut errors);
     let mut statements = TokenStream::new();
     for entry in policy_first(&settings) {
         match &*entry.name() {
@@ -109,6 +113,10 @@ pub(crate) fn assign(entry: &Entry, private: &TokenStream, errors: &mut Errors) 
         "dead_letter" => values::boolean(given, errors)?,
         "retention" => values::duration(given, 0, private, errors)?,
         _ if values::is_word(given, "none") => quote!(::core::option::Option::None),
+        _ if matches!(values::peel(given), Expr::Path(path) if path.path.is_ident("None")) => {
+            errors.at(given, format!("write `{name} = \"none\"`"));
+            return None;
+        }
         _ => some(values::duration(given, 1, private, errors)?),
     };
     let field = function::without_lints(&entry.key);

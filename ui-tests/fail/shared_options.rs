@@ -17,6 +17,8 @@ async fn inline_queue() {}
 #[dtq::task(policy = PATIENT, policy = URGENT)]
 async fn two_policies() {}
 
+const UNKNOWN: dtq::TaskPolicy = dtq::policy!(colour = 1, timeout = None);
+
 fn main() {
-    let _ = (OWN, NAMELESS, INVALID);
+    let _ = (OWN, NAMELESS, INVALID, UNKNOWN);
 }
