@@ -101,6 +101,7 @@ fn claim() -> anyhow::Result<Claim> {
         unknown: Vec::new(),
         accepts_suspect: true,
         quota: None,
+        epoch: None,
     })
 }
 

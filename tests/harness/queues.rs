@@ -45,12 +45,7 @@ impl World {
 
     /// Declares the limits of a task of the default queue.
     pub async fn declare_limits(&self, task: &str, limits: DeclaredLimits) {
-        let manifest = QueueManifest {
-            queue: queue(DEFAULT),
-            queue_limits: None,
-            limits: vec![(task.to_owned(), limits)],
-            schedules: Vec::new(),
-        };
+        let manifest = QueueManifest { limits: vec![(task.to_owned(), limits)], ..QueueManifest::new(queue(DEFAULT)) };
         self.declare_part(ManifestPart::Queue(manifest)).await;
     }
 

@@ -64,12 +64,7 @@ impl World {
 
     /// Declares schedules as a worker does. Returns its stamp and the first outcome.
     pub async fn declare(&self, specs: &[ScheduleSpec], stamp: Option<Timestamp>) -> (Timestamp, DeclareOutcome) {
-        let manifest = QueueManifest {
-            queue: specs[0].id.queue().clone(),
-            queue_limits: None,
-            limits: Vec::new(),
-            schedules: specs.to_vec(),
-        };
+        let manifest = QueueManifest { schedules: specs.to_vec(), ..QueueManifest::new(specs[0].id.queue().clone()) };
         let declared =
             self.store().declare(Declaration { part: ManifestPart::Queue(manifest), stamp }).await.expect("declare");
         assert_eq!(declared.outcomes.len(), specs.len());

@@ -56,6 +56,7 @@ pub fn claim_request(max: usize) -> Claim {
         unknown: Vec::new(),
         accepts_suspect: true,
         quota: None,
+        epoch: None,
     }
 }
 

@@ -5,12 +5,7 @@ use dtq::types::limits::{DeclaredQueueLimits, LimitChanges, Rate};
 use dtq_tests::{World, on_both_stores, queue, task, with};
 
 async fn declare(w: &World, limits: DeclaredQueueLimits) {
-    let manifest = QueueManifest {
-        queue: queue("default"),
-        queue_limits: Some(limits),
-        limits: Vec::new(),
-        schedules: Vec::new(),
-    };
+    let manifest = QueueManifest { queue_limits: Some(limits), ..QueueManifest::new(queue("default")) };
     w.declare_part(ManifestPart::Queue(manifest)).await;
 }
 

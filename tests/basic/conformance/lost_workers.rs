@@ -165,6 +165,17 @@ async fn it_is_noticed_without_a_sweep_within_a_second(w: &World) {
     assert!(status.attempt == 2 || again.len() == 1);
 }
 
+async fn a_task_that_a_worker_has_retried_as_a_workflow_has_unlimited_attempts(w: &World) {
+    let mut blocked = w.running(task("declared").max_attempts(2)).await;
+    blocked.policy = blocked.policy.for_workflow();
+    w.retry(&blocked, Duration::ZERO).await;
+    assert_eq!(w.record(&blocked.lease.task_id).await.policy, blocked.policy);
+
+    assert_eq!(look(w, "first").await[0].lease.attempt, 2);
+    w.advance(LEASE + SECOND);
+    assert_eq!(look(w, "second").await[0].lease.attempt, 3);
+}
+
 on_both_stores! {
     tasks_of_a_dead_worker_are_reclaimed_when_their_leases_end,
     the_lost_attempt_names_the_worker,
@@ -179,4 +190,5 @@ on_both_stores! {
     a_survivor_with_long_leases_notices_it_as_soon,
     the_last_attempt_of_a_dead_worker_is_final,
     it_is_noticed_without_a_sweep_within_a_second,
+    a_task_that_a_worker_has_retried_as_a_workflow_has_unlimited_attempts,
 }

@@ -30,12 +30,7 @@ impl Version {
         let limits = vec![(task.to_owned(), DeclaredLimits { concurrency, ..DeclaredLimits::default() })];
         let parts = [
             ManifestPart::Definitions([(task.to_owned(), format!("{concurrency:?}"))].into()),
-            ManifestPart::Queue(QueueManifest {
-                queue: queue(DEFAULT),
-                queue_limits: None,
-                limits,
-                schedules: Vec::new(),
-            }),
+            ManifestPart::Queue(QueueManifest { limits, ..QueueManifest::new(queue(DEFAULT)) }),
         ];
         for (part, stamp) in parts.into_iter().zip(&mut self.stamps) {
             *stamp = Some(w.store().declare(Declaration { part, stamp: *stamp }).await.unwrap().stamp);

@@ -228,6 +228,18 @@ async fn a_task_that_skips_calls_is_never_changed(w: &World) {
     assert!(w.enqueue_again(call(1)).await.is_new());
 }
 
+async fn a_cancelled_successor_is_requeued_once_the_earlier_task_has_ended(w: &World) {
+    let first = w.running(call(1)).await;
+    let second = w.enqueue(call(2)).await;
+    w.cancel(&second).await;
+    let requeue =
+        || TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false };
+    assert_eq!(w.act_on(&second, requeue()).await, ActionOutcome::KeyConflict(first.lease.task_id.clone()));
+    w.succeed(&first).await;
+    assert_eq!(w.act_on(&second, requeue()).await, ActionOutcome::Done);
+    runs(w, &second, 2).await;
+}
+
 on_both_stores! {
     calls_during_a_run_cause_one_more_run_after_it,
     a_successor_that_becomes_due_still_waits_for_the_run,
@@ -246,4 +258,5 @@ on_both_stores! {
     a_dead_letter_stays_superseded_when_the_later_task_is_gone,
     a_requeue_with_new_arguments_does_not_discard_a_superseded_dead_letter,
     a_task_that_skips_calls_is_never_changed,
+    a_cancelled_successor_is_requeued_once_the_earlier_task_has_ended,
 }

@@ -241,6 +241,15 @@ async fn suspects_wait_while_their_name_is_held(w: &World) {
     assert_eq!(w.drain(claim_request(100)).await.len(), 2);
 }
 
+async fn a_released_suspect_does_not_wait_for_leases_that_began_after_its_reclaim(w: &World) {
+    suspects(w, [task("a")]).await;
+    w.enqueue(task("b")).await;
+    assert_eq!(w.claim_with(Claim { accepts_suspect: false, ..claim_request(1) }).await.deliveries.len(), 1);
+    w.advance(LEASE * 3 / 5);
+    w.settle(&the_next_suspect(w).await, Transition::Release).await;
+    the_next_suspect(w).await;
+}
+
 on_both_stores! {
     tasks_that_lost_two_attempts_start_one_by_one,
     suspects_wait_for_the_other_leases_of_their_dead_worker,
@@ -261,4 +270,5 @@ on_both_stores! {
     suspects_use_the_rate_of_their_group,
     a_claim_says_when_the_rate_permits_the_next_suspect,
     suspects_wait_while_their_name_is_held,
+    a_released_suspect_does_not_wait_for_leases_that_began_after_its_reclaim,
 }

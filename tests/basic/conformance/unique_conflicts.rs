@@ -124,9 +124,9 @@ async fn put_off(w: &World, status: Status, task: TaskBuilder) -> TaskId {
 }
 
 async fn a_waiting_task_takes_the_new_due_time(w: &World) {
-    for status in [Status::Delayed, Status::Queued] {
+    for (status, event) in [(Status::Delayed, EventKind::Queued), (Status::Queued, EventKind::RetryScheduled)] {
         let id = put_off(w, status, latest().payload("\"old\"")).await;
-        assert_eq!(w.events_of(&id).await.last(), Some(&EventKind::RetryScheduled), "{status}");
+        assert_eq!(w.events_of(&id).await.last(), Some(&event), "{status}");
         let stats = w.stats().await;
         assert_eq!((stats.unfinished(), stats.queued), (1, 0), "{status}");
         w.assert_left(w.claim_with(claim_request(1)).await.next_due, MINUTE * 120);
@@ -158,7 +158,7 @@ async fn conflicts_within_one_batch_meet_the_task_of_that_batch(w: &World) {
     assert!(answers[0].is_new() && answers[3].is_new());
     assert_eq!(answers[1..3], [existing(first), existing(first)]);
     let kinds = w.events_of(first).await;
-    assert_eq!(kinds, [EventKind::Queued, EventKind::RetryScheduled, EventKind::RetryScheduled]);
+    assert_eq!(kinds, [EventKind::Queued, EventKind::RetryScheduled]);
     assert_eq!(w.claim_one().await.lease.task_id, *last);
     w.assert_left(w.claim_with(claim_request(1)).await.next_due, MINUTE * 3);
     let replace = |n: usize| task("c").latest("k").payload(n.to_string());

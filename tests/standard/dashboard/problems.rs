@@ -250,8 +250,23 @@ async fn a_task_with_rare_retries_becomes_a_problem(w: &World) {
     assert_eq!(problems(w).await, ["A task in default has been failing for 2 h."]);
 }
 
+async fn a_version_on_which_the_task_worked_for_a_few_seconds_is_not_named(w: &World) {
+    deploy(w, "w0", "v1").await;
+    let start = next_minute(w);
+    deploy(w, "w1", "v2").await;
+    for _ in 0..10 {
+        w.succeed(&w.running(task("charge")).await).await;
+    }
+    minutes(w, 1, 10, 20).await;
+    fail_many(w, 5, || task("charge"), "503").await;
+    let page = open(w, "/").await;
+    page.shows(&format!("failing since {start}."));
+    assert!(!page.html.contains("roll back"));
+}
+
 on_both_stores!(
     a_version_is_named_only_if_its_workers_had_the_error,
+    a_version_on_which_the_task_worked_for_a_few_seconds_is_not_named,
     a_task_has_recovered_when_a_retry_succeeds_and_not_when_it_is_silent,
     a_task_with_rare_retries_becomes_a_problem,
     a_held_group_is_a_problem_until_its_dead_letter_is_requeued,

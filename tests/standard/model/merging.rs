@@ -152,10 +152,10 @@ impl Model {
     fn reschedule(&mut self, number: usize, status: Status, due: Ticks) {
         if self.task(number).status != status {
             self.change(number, status);
+            self.event(number, EventKind::RetryScheduled);
         }
         let task = self.task(number);
         task.retry_at = due;
         (task.due, task.place, task.settled_by) = (due.min(task.expires), None, None);
-        self.event(number, EventKind::RetryScheduled);
     }
 }

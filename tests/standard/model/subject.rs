@@ -345,6 +345,7 @@ impl<'r> Store<'r> {
             unknown: Vec::new(),
             accepts_suspect: request.accepts_suspect(),
             quota: None,
+            epoch: None,
         };
         let claimed = self.handle_of(request.worker).claim(claim).await?;
         let delivered = claimed.deliveries.iter().map(|delivery| Delivered {

@@ -70,13 +70,7 @@ async fn declare(w: &World) -> String {
     w.declare_part(ManifestPart::Definitions([("plain".into(), "{}".into())].into())).await;
     let groups = Some(GroupLimits::new(Some(1), Some(Rate::per_second(5))));
     let tasks = vec![("call".into(), DeclaredLimits { concurrency: Some(3), groups, ..DeclaredLimits::default() })];
-    w.declare_part(ManifestPart::Queue(QueueManifest {
-        queue: queue(GROUPS),
-        queue_limits: None,
-        limits: tasks,
-        schedules: Vec::new(),
-    }))
-    .await;
+    w.declare_part(ManifestPart::Queue(QueueManifest { limits: tasks, ..QueueManifest::new(queue(GROUPS)) })).await;
     w.planned(every(300, NIGHTLY), 5 * MINUTE).await.to_string()
 }
 

@@ -31,7 +31,7 @@ fn still() -> WorkerConfig {
 /// A worker with connections of its own. It has no workflows, so only its wait for tasks blocks a connection.
 async fn apart(fixture: &WorkerFixture<'_>, config: WorkerConfig) -> RunningWorker {
     let mut app = fixture.app();
-    app.only_registered().register::<is_noted>().register::<takes_the_slot>();
+    app.only_registered().register::<is_noted>().register::<takes_the_slot>().register::<runs_alone>();
     let client = Client::with_store(fixture.w.second_store().await);
     Worker::new(client, app, config).unwrap().start().await.unwrap()
 }
@@ -268,5 +268,25 @@ async fn a_worker_that_died_on_its_watch_costs_little_time() {
     ghost.claim(Claim { worker: worker("ghost"), ..claim_request(1) }).await.unwrap();
     let worker = fixture.worker_with(still()).await;
     late.result(TIMEOUT).await.unwrap();
+    worker.stop().await;
+}
+
+#[dtq::task(queue = "limited", concurrency = 1)]
+async fn runs_alone(#[state] probe: &Probe) {
+    probe.note("alone");
+    probe.inside(probe.gate()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_claim_from_an_emptied_store_keeps_the_declared_limits() {
+    let w = World::redis().await;
+    let fixture = WorkerFixture::new(&w);
+    let worker = apart(&fixture, still().queues([queue("limited")])).await;
+    wait_idle(&fixture, 1).await;
+    w.server().command::<()>(&["FLUSHALL"]);
+    runs_alone::enqueue_many([(); 3]).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("alone", 1).await;
+    assert_eq!(fixture.client.queue("limited").stats().await.unwrap().running, 1);
+    fixture.probe.open(3);
     worker.stop().await;
 }

@@ -117,8 +117,8 @@ impl TaskFlags {
     pub(crate) const ONLY_FOR_STEPS: i64 = 131_072;
     /// The task is being cancelled only because its last step has dropped it.
     pub(crate) const DROPPED: i64 = 262_144;
-    /// The caller knew that the task is a workflow.
-    const CALLED_AS_WORKFLOW: i64 = 524_288;
+    /// The caller or a worker has said that the task is a workflow.
+    pub(crate) const KNOWN_AS_WORKFLOW: i64 = 524_288;
     /// The ordered task has a unique key that merges calls.
     const MERGES: i64 = 1 << 20;
     /// The task has a row in `failing`.
@@ -139,7 +139,7 @@ impl TaskFlags {
             None if task.merge_key().is_some() => Self::ORDERED | Self::MERGES,
             None => 0,
         };
-        let workflow = if task.policy.workflow { Self::CALLED_AS_WORKFLOW } else { 0 };
+        let workflow = if task.policy.workflow { Self::KNOWN_AS_WORKFLOW } else { 0 };
         Self(order | workflow | if task.on_failure.is_some() { Self::ON_FAILURE } else { 0 })
     }
 
@@ -427,14 +427,14 @@ fn read_policy(row: &Row<'_>, flags: TaskFlags) -> rusqlite::Result<Policy> {
     let policy = Policy {
         max_attempts: row.get::<_, Option<i64>>(9)?.map(|_| count_at(row, 9)).transpose()?,
         max_crashes: count_at(row, 20)?,
-        workflow: flags.0 & TaskFlags::CALLED_AS_WORKFLOW != 0,
+        workflow: flags.0 & TaskFlags::KNOWN_AS_WORKFLOW != 0,
         timeout: row.get::<_, Option<i64>>(10)?.map(duration),
         retention: duration(row.get(11)?),
         dead_letter: row.get(12)?,
         ttl: row.get::<_, Option<i64>>(13)?.map(duration),
         _non_exhaustive: NonExhaustive,
     };
-    Ok(if flags.is_started_workflow() { policy.for_workflow() } else { policy })
+    Ok(if policy.workflow || flags.is_started_workflow() { policy.for_workflow() } else { policy })
 }
 
 impl Body {

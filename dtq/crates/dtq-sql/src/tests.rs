@@ -76,6 +76,7 @@ fn claim(max: usize) -> Claim {
         unknown: Vec::new(),
         accepts_suspect: true,
         quota: None,
+        epoch: None,
     }
 }
 

@@ -870,10 +870,9 @@ local DAMAGED = 'its stored record is damaged; another program may have overwrit
 -- As `TaskSummary::PAYLOAD_PREVIEW`.
 local PAYLOAD_PREVIEW = 160
 
--- The options that a merged call can change without giving the task a new entry.
-local MERGED = {
-  'ttl', 'ttl_from', 'retention', 'meta', 'max_attempts', 'max_crashes', 'timeout', 'dead_letter', 'on_failure', 'checkpoint',
-}
+-- The options that a merged call replaces, and all that it can change without giving the task a new entry.
+tasks.REPLACED = { 'meta', 'ttl', 'timeout', 'max_crashes', 'dead_letter', 'on_failure' }
+local MERGED = queue.extend({ 'ttl_from', 'retention', 'max_attempts', 'checkpoint' }, tasks.REPLACED)
 
 -- Returns the options of a new task from their JSON text.
 function tasks.decode(text)
@@ -2413,6 +2412,7 @@ modules['limits/config'] = (function(...)
 --              backfill                  see permits.lua
 --              has_parked                tasks may be parked although their name has no limit: it had one, or a worker
 --                                        did not know them
+--              epoch                     when the string was created, as digits. It shows that the server was emptied.
 --
 -- State of a call: `q.config`, the decoded JSON, and `q.rules`, the effective limits by task name.
 
@@ -2436,7 +2436,10 @@ function config.write(q)
   for _, field in ipairs({ 'queue_declared', 'queue_set', unpack(config.BY_NAME) }) do
     if all[field] and not next(all[field]) then all[field] = nil end
   end
+  local epoch = all.epoch
+  all.epoch = nil
   if not next(all) then return redis.call('DEL', q.root .. 'limits') end
+  all.epoch = epoch or q.now_text
   redis.call('SET', q.root .. 'limits', cjson.encode(all))
 end
 
@@ -4060,9 +4063,6 @@ local tasks = require('tasks')
 
 local MAX_COUNT = 2 ^ 32 - 1
 
--- The options that a call replaces.
-local REPLACED = { 'group', 'meta', 'ttl', 'timeout', 'max_crashes', 'dead_letter', 'on_failure' }
-
 local merging = {}
 
 -- Returns the task with an id if a call may change it.
@@ -4116,7 +4116,7 @@ end
 -- Adds a withdrawn task with a new due time.
 local function reschedule(q, task, status, time, delay)
   due.add(q, task, status, time, time == q.now and 0 or delay)
-  queue.event(q, 'retry_scheduled', task.id, task.attempt)
+  if status ~= 'delayed' or task.status ~= 'delayed' then queue.event(q, 'retry_scheduled', task.id, task.attempt) end
 end
 
 -- Stores the changes of a task in `due` that keeps its status.
@@ -4132,8 +4132,8 @@ local function adopt(q, task, call)
   local own, new = task.options, call.options
   ready.record_size(q, call.payload)
   reports.drop_checkpoint(q, task)
-  task.payload, own.payload_hash, own.checkpoint = call.payload, new.payload_hash, nil
-  for _, name in ipairs(REPLACED) do own[name] = new[name] end
+  task.payload, own.payload_hash, own.group, own.checkpoint = call.payload, new.payload_hash, new.group, nil
+  for _, name in ipairs(tasks.REPLACED) do own[name] = new[name] end
   own.ttl_from = new.ttl and (new.ttl_from or q.now)
   local retention = math.max(own.retention or tasks.RETENTION, new.retention or tasks.RETENTION)
   own.retention = retention ~= tasks.RETENTION and retention or nil
@@ -6196,13 +6196,15 @@ modules['operations/claim'] = (function(...)
 --        5 time until which it may reclaim tasks, or 0
 --        6 `suspect` if the worker accepts one (see suspects.lua), `resumptions` to claim only those
 --          (see resumptions.lua), or empty
---        7 only if it has a field: a JSON object with
+--        7 the epoch of the limits that it has declared (see limits/config.lua), or 0
+--        8 only if it has a field: a JSON object with
 --            sweep       true to look for lost tasks now
 --            unknown     names of the tasks that the worker does not know
 --            quota       `names` of tasks, and the `max` number of them to deliver
 --            running     if a reply to this worker may have been lost: the entries of all tasks that it runs
 -- Reply  1 time of the store
---        2 `more` if other tasks are ready, `others` if the worker knows none of those, `paused`, or empty
+--        2 `more` if other tasks are ready, `others` if the worker knows none of those, `paused`, `undeclared` if the
+--          epoch differs, or empty
 --        3 ms until the next task or schedule is due, or -1
 --        4 ms until an overdue lease expires, or -1
 --        5 name and text of each schedule that is due, or nil
@@ -6254,7 +6256,7 @@ local NONE = {}
 --   has_suspect_for_others   a suspect is left for another worker
 --   status, next_due, next_expiry, schedules, lost, has_suspects, over_quota   items of the reply
 local function new_claim(ARGV)
-  local rare = ARGV[7] and cjson.decode(ARGV[7]) or NONE
+  local rare = ARGV[8] and cjson.decode(ARGV[8]) or NONE
   local claim = {
     -- The request.
     worker = ARGV[2],
@@ -6273,7 +6275,7 @@ local function new_claim(ARGV)
     streams = '', -- all streams of the queue, including those of resumptions
     deliveries = {},
   }
-  if ARGV[7] then
+  if ARGV[8] then
     claim.forces_sweep = rare.sweep
     claim.running = rare.running and queue.set_of(rare.running) -- the set of entries that the worker has received
     if rare.quota then delivery.set_quota(claim, rare.quota.max) end
@@ -6464,6 +6466,10 @@ return function(KEYS, ARGV)
 
   if claim.running then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
   if config.read(q).paused then return finish_paused(q, claim) end
+  if ARGV[7] ~= '0' and ARGV[7] ~= config.read(q).epoch then
+    claim.status = 'undeclared'
+    return reply(q, claim)
+  end
 
   state = promote_and_reclaim(q, claim, state)
   q.has_new_tasks = false
@@ -6485,7 +6491,8 @@ modules['operations/settle'] = (function(...)
 -- ARGV   1 bound of the event stream, 2 number of attempts for the general path
 --        then for each of them, in the order of their entries:
 --        entry, task id, attempt number, when it began, worker, outcome (see attempt.lua), delay in ms or
---        empty, kind of failure, `result` or empty, text: the failure, the reason, the result, or empty
+--        empty, kind of failure, `result` or empty, text: the failure, the reason, the result, or empty; `workflow` if one
+--        has failed, or empty
 --        then for each run of successes (see successes.lua): worker, priority, retention, `keys` or empty, number of tasks,
 --        their ids in the stream, their records
 -- Reply  for each attempt that did not end as wanted: its position in the call, from 1, and
@@ -6502,7 +6509,7 @@ local ready = require('ready')
 local successes = require('successes')
 local tasks = require('tasks')
 
-local ARGS_PER_ATTEMPT = 9
+local ARGS_PER_ATTEMPT = 10
 
 -- The statuses that an outcome can lead to, each with the number of attempts that are added by then.
 local LEADS_TO = {
@@ -6535,6 +6542,7 @@ local function close(q, settlement, fields, record)
   local task = tasks.open(settlement.entry, fields)
   tasks.attach(task, record)
   task.started, task.worker = settlement.started, settlement.worker
+  if settlement.is_workflow then task.options.workflow, task.options.max_attempts, task.options.timeout = true, 0, nil end
   local may_differ = (task.record.cancel or task.defect or task.options.merges) and settlement.outcome ~= 'succeeded'
   local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
   return may_differ and status
@@ -6583,11 +6591,11 @@ local function read_settlements(ARGV)
   local settlements = {}
   local at = 3
   for position = 1, tonumber(ARGV[2]) do
-    local entry, id, number, started, worker, outcome, delay, kind, text = unpack(ARGV, at, at + ARGS_PER_ATTEMPT - 1)
+    local entry, id, number, started, worker, outcome, delay, kind, text, workflow = unpack(ARGV, at, at + ARGS_PER_ATTEMPT - 1)
     if outcome == 'succeeded' and kind ~= 'result' then text = nil end
     settlements[position] = {
       position = position, entry = entry, id = id, number = tonumber(number), started = tonumber(started), worker = worker,
-      outcome = outcome, delay = tonumber(delay), kind = kind, text = text,
+      outcome = outcome, delay = tonumber(delay), kind = kind, text = text, is_workflow = workflow ~= '',
     }
     at = at + ARGS_PER_ATTEMPT
   end
@@ -7371,10 +7379,11 @@ modules['operations/declare'] = (function(...)
 -- Request  stamp; then either definitions: each with its task and json; or for a queue limits: each with its task, concurrency,
 --          rate and groups, queue_limits: its depth, concurrency and rate, and schedules: each with its name, skips_overlaps and
 --          definition (attached)
--- Reply    stamp, and outcomes: for each schedule `current`, `new`, `outdated`, `taken` or `full`
+-- Reply    stamp, epoch, and outcomes: for each schedule `current`, `new`, `outdated`, `taken` or `full`
 --
 --   definitions   hash, by task name
 
+local config = require('limits/config')
 local limit_changes = require('limit_changes')
 local manifest = require('manifest')
 local protocol = require('protocol')
@@ -7437,7 +7446,10 @@ return protocol.operation(function(q, request, attachments)
   local try_declare = manifest.declarer(q, request.stamp)
   local reply = { stamp = request.stamp or q.now, outcomes = {} }
   if request.definitions then declare_definitions(q, request.definitions, try_declare) end
-  if request.limits then declare_limits(q, request.limits, request.queue_limits, try_declare) end
+  if request.limits then
+    declare_limits(q, request.limits, request.queue_limits, try_declare)
+    reply.epoch = tonumber(config.read(q).epoch)
+  end
 
   for i, one in ipairs(request.schedules or {}) do
     local definition = attachments[one.definition]

@@ -46,6 +46,13 @@ pub struct QueueManifest {
     pub schedules: Vec<ScheduleSpec>,
 }
 
+impl QueueManifest {
+    /// Returns a manifest without tasks, limits and schedules.
+    pub const fn new(queue: QueueName) -> Self {
+        Self { queue, queue_limits: None, limits: Vec::new(), schedules: Vec::new() }
+    }
+}
+
 /// The limits of a task in the code of its workers; `None` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DeclaredLimits {
@@ -62,6 +69,9 @@ pub struct DeclaredLimits {
 pub struct DeclareReply {
     /// The stamp of the worker, which orders its declarations among those of other workers.
     pub stamp: Timestamp,
+    /// Changes when the store loses the limits of the queue, see [`Claim::epoch`](super::Claim::epoch). `None` if there are no
+    /// limits, or if the store cannot lose them while a worker runs.
+    pub epoch: Option<Timestamp>,
     /// The result for each schedule, in the order given.
     pub outcomes: Vec<DeclareOutcome>,
 }

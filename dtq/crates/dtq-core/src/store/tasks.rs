@@ -44,7 +44,7 @@ pub trait TaskStore: Send + Sync {
     /// 3. If the queue has reached its depth limit, the task is refused with [`Refusal::Full`]. The depth counts
     ///    the backlog. The limit does not apply to retries, requeues and tasks of schedules.
     /// 4. Otherwise the task is stored with its keys, as `queued`, or as `delayed` if it is not due. Event: `Queued`.
-    ///    If a merged call changes the due time of the other task, the event is `RetryScheduled`.
+    ///    If a merged call delays a task that had another status, the event is `RetryScheduled`.
     ///
     /// If a caller repeats the call, tasks without a key are stored again. If the store itself repeats a call because
     /// the reply was lost, it stores no duplicates. After an error that [may be applied](StoreError::may_be_applied),
@@ -120,6 +120,9 @@ pub trait TaskStore: Send + Sync {
     /// the successor gets the higher priority and the earlier due time. After [`Transition::Retry`], the successor becomes `retrying`
     /// with that attempt, failure and delay. The successor also gets the count of crashes, and becomes a suspect from the second
     /// crash on. A task without crashes left is not superseded, and neither is a workflow with a history.
+    ///
+    /// The caller of a declared task does not know whether it is a workflow. If the policy of the delivery says so after a failed
+    /// attempt, the task gets the policy of a workflow.
     async fn settle(&self, settlements: Vec<Settlement>) -> Result<Vec<SettleOutcome>>;
 
     /// Renews leases for a full lease time from now. Replies are in the order of the leases.
@@ -278,6 +281,9 @@ pub struct Claim {
     pub accepts_suspect: bool,
     /// Names that the claim skips once it has delivered a number of their tasks.
     pub quota: Option<Quota>,
+    /// The [epoch](super::DeclareReply::epoch) of the worker's last declaration. If the queue has another one, the claim only redelivers
+    /// tasks, and sets [`ClaimReply::needs_manifest`].
+    pub epoch: Option<Timestamp>,
 }
 
 /// How many tasks with certain names a [`Claim`] may deliver. It skips further ones, as it skips [`Claim::unknown`].
@@ -309,6 +315,8 @@ pub struct ClaimReply {
     pub over_quota: bool,
     /// True when the queue is paused.
     pub paused: bool,
+    /// True if the worker must declare its limits and claim again.
+    pub needs_manifest: bool,
     /// Schedules that are due.
     pub due_schedules: Vec<DueSchedule>,
     /// Attempts that this claim found lost. Their tasks are ready or finished now.

@@ -63,9 +63,9 @@ impl TaskSummary {
     /// The maximum length of [`TaskSummary::payload_preview`] in bytes.
     pub const PAYLOAD_PREVIEW: usize = 160;
 
-    /// Returns the idempotency key, or else the unique key.
+    /// Returns the unique key, or else the idempotency key.
     pub fn key(&self) -> Option<&str> {
-        self.idempotency_key.as_deref().or(self.unique_key.as_deref())
+        self.unique_key.as_deref().or(self.idempotency_key.as_deref())
     }
 
     /// Returns the start of a payload, up to the last whole character.

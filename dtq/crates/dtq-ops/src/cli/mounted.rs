@@ -123,7 +123,7 @@ impl Cli {
                 return u8::try_from(error.exit_code()).map_or(ExitCode::FAILURE, ExitCode::from);
             }
         };
-        args.store.url = args.store.url.or(self.url);
+        args.store.own_url = self.url;
         let program = Program { name, version: self.version.as_deref(), connect: self.connect, command_line: None };
         finish(name, run_program(program, args, set_up))
     }

@@ -45,6 +45,9 @@ impl Sources {
     pub(super) fn url(&self, args: &StoreArgs) -> Result<Setting<String>, String> {
         let given = |url: &String| !url.is_empty();
         let flag = args.url.clone().filter(given);
+        if let (None, Some(value)) = (&flag, args.own_url.clone().filter(given)) {
+            return Ok(Setting { value, source: "the program's configuration".into() });
+        }
         let found = self.pick("url", flag)?.filter(|found| given(&found.value));
         let found = found.or_else(|| self.in_file("url").filter(|found| given(&found.value)));
         Ok(found.unwrap_or_else(|| Setting { value: DEFAULT_URL.into(), source: "the default".into() }))

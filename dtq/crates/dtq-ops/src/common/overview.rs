@@ -1,16 +1,18 @@
 //! The state of all queues and workers at one time.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtq_core::internal::join_boxed;
 use dtq_core::store::{Fleet, QueueStatus, StoreError, StoreInfo};
 use dtq_core::types::{
-    Backlog, NonExhaustive, ProgramVersion, QueueLimits, QueueName, QueueStats, RelayInfo, SeriesPoint, SeriesSpan,
-    Timestamp, WorkerInfo,
+    AttemptCounts, Backlog, NonExhaustive, ProgramVersion, QueueLimits, QueueName, QueueStats, RelayInfo, SeriesPoint,
+    SeriesSpan, Timestamp, WorkerInfo,
 };
 use dtq_runtime::admin::unavailable::{FLEET, Unavailable};
 use dtq_runtime::client::{Client, ScheduleInfo};
 use futures_util::FutureExt;
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use crate::common::unknown_tasks::{self, UnknownTasks};
@@ -66,16 +68,24 @@ pub(crate) struct QueueState {
     pub(crate) next_due: Option<Duration>,
     /// The last hour.
     pub(crate) minutes: Vec<SeriesPoint>,
+    task_counts: OnceCell<TaskCounts>,
     pub(crate) schedules: Vec<ScheduleInfo>,
     /// The next tasks that no live worker has.
     pub(crate) unknown: Vec<UnknownTasks>,
     pub(crate) retrying_workflows: RetryingWorkflows,
 }
 
+type TaskCounts = (Duration, BTreeMap<String, AttemptCounts>);
+
 impl QueueState {
+    /// Returns `Queue::task_counts`, which is read only once.
+    pub(crate) async fn task_counts(&self, client: &Client) -> Result<&TaskCounts, StoreError> {
+        self.task_counts.get_or_try_init(|| async { client.queue(&self.name).task_counts().await }).await
+    }
+
     /// Returns the attempts of the last complete minute.
     #[cfg(feature = "web")]
-    pub(crate) fn last_minute(&self) -> dtq_core::types::AttemptCounts {
+    pub(crate) fn last_minute(&self) -> AttemptCounts {
         self.minutes.iter().nth_back(1).map(|point| point.counts.clone()).unwrap_or_default()
     }
 }
@@ -145,6 +155,7 @@ impl Overview {
             failing_for: failing_since.map(|since| self.now().since(since)),
             next_due,
             minutes,
+            task_counts: OnceCell::new(),
             schedules,
             unknown,
             retrying_workflows,

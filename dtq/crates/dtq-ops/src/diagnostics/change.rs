@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{Attempt, ProgramVersion, SeriesSpan, Timestamp};
+use dtq_core::types::{ProgramVersion, Record, SeriesSpan, Status, TaskId, Timestamp, WorkerId};
 use dtq_runtime::admin::ErrorGroup;
 use dtq_runtime::client::Client;
 
 use super::incident::{Cause, MAX_SCAN, span_since};
-use crate::common::overview::{Overview, QueueState};
+use crate::common::overview::{Overview, QueueState, read_each};
 use crate::text::phrases::{count, duration};
 
 /// How long before the start a change counts as a possible cause.
 const WINDOW: Duration = Duration::from_secs(15 * 60);
+
+/// How many successes before the first failure show that a version has worked. A bug may affect only some arguments.
+const MIN_SUCCESSES: usize = 10;
 
 /// A new version or a manual action.
 #[derive(Debug, Clone)]
@@ -45,7 +48,7 @@ pub(super) async fn find(
 ) -> Result<Option<Change>, StoreError> {
     if let Some((version, cause)) = deployment_at(overview, start).zip(cause)
         && !has_worked(overview, queue, version, start)
-        && occurs_only_on(client, overview, version, cause).await?
+        && began_with(client, overview, version, cause).await?
     {
         let workers = overview.workers.iter().filter(|worker| worker.version == version.name).count();
         let predicate = format!("started on {}", count(workers as u64, "worker"));
@@ -87,23 +90,36 @@ fn has_worked(overview: &Overview, queue: &QueueState, version: &ProgramVersion,
         && (is_unknown || between.any(|point| point.counts.succeeded > 0))
 }
 
-/// Returns true if the examples had their error on a worker with this version, but neither on another version nor before it started.
-async fn occurs_only_on(
+/// Returns true if the examples had their error on a worker with this version, but neither on another version nor before it started,
+/// and their task did not work on this version at first.
+async fn began_with(
     client: &Client,
     overview: &Overview,
     version: &ProgramVersion,
     cause: &Cause,
 ) -> Result<bool, StoreError> {
-    let mut attempts = Vec::new();
-    for id in &cause.examples {
-        attempts.extend(client.get(id).await?.into_iter().flat_map(|task| task.attempts));
+    let has_version = |worker: Option<&WorkerId>| {
+        overview.workers.iter().find(|live| worker == Some(&live.id)).map(|live| live.version == version.name)
+    };
+    let examples = records(client, &cause.examples).await?;
+    let failures: Vec<_> = examples
+        .iter()
+        .flat_map(|task| task.attempts.iter().map(move |attempt| (task, attempt)))
+        .filter(|(_, attempt)| ErrorGroup::pattern_of(&attempt.failure.message) == cause.error)
+        .collect();
+    let on_version: Vec<_> = failures.iter().filter_map(|(_, attempt)| has_version(attempt.worker.as_ref())).collect();
+    let Some((task, first)) = failures.iter().min_by_key(|(_, attempt)| attempt.ended_at) else { return Ok(false) };
+    if on_version.is_empty() || on_version.contains(&false) || first.ended_at < version.since {
+        return Ok(false);
     }
-    attempts.retain(|attempt| ErrorGroup::pattern_of(&attempt.failure.message) == cause.error);
 
-    let worker_of =
-        |attempt: &Attempt| overview.workers.iter().find(|worker| attempt.worker.as_ref() == Some(&worker.id));
-    let workers: Vec<_> = attempts.iter().filter_map(worker_of).collect();
-    Ok(!workers.is_empty()
-        && workers.iter().all(|worker| worker.version == version.name)
-        && attempts.iter().all(|attempt| attempt.ended_at >= version.since))
+    let successes = client.queue(task.id.queue()).tasks().status(Status::Succeeded).task(&task.task);
+    let earlier = successes.finished_before(first.ended_at).newest_first().page(None, 2 * MIN_SUCCESSES).await?;
+    let ids: Vec<_> = earlier.tasks.into_iter().map(|task| task.id).collect();
+    let earlier = records(client, &ids).await?;
+    Ok(earlier.iter().filter(|task| has_version(task.worker.as_ref()) == Some(true)).count() < MIN_SUCCESSES)
+}
+
+async fn records(client: &Client, ids: &[TaskId]) -> Result<Vec<Record>, StoreError> {
+    read_each(ids, |id| client.get(id)).await.into_iter().filter_map(Result::transpose).collect()
 }

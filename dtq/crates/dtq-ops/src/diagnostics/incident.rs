@@ -100,7 +100,7 @@ pub(super) async fn find(
     let deployments = Vec::from_iter(overview.versions.iter().map(|version| version.since));
     let Some(period) = latest_period(&queue, state, &deployments).await? else { return Ok(None) };
     let Period { start, end, is_ongoing, counts, .. } = extend_start(&queue, period, &deployments).await?;
-    let is_ongoing = is_ongoing && !is_repaired(&queue, state, overview.now()).await?;
+    let is_ongoing = is_ongoing && !is_repaired(client, state, overview.now()).await?;
     let from = start.minus(MAX_COUNT_DELAY);
     let mut letters = queue.dead_letters().newest_first().list(MAX_SCAN).await?;
     letters.retain(|letter| letter.finished_at >= Some(from));
@@ -137,11 +137,11 @@ pub(super) async fn find(
 }
 
 /// Returns true if tasks have failed often, and all of those have recovered.
-async fn is_repaired(queue: &Queue, state: &QueueState, now: Timestamp) -> Result<bool, StoreError> {
-    let (_, mut tasks) = queue.task_counts().await?;
+async fn is_repaired(client: &Client, state: &QueueState, now: Timestamp) -> Result<bool, StoreError> {
+    let (_, tasks) = state.task_counts(client).await?;
     let often = tasks.values().map(AttemptCounts::failures).max().unwrap_or(0).clamp(1, MIN_FAILURES);
-    tasks.retain(|_, counts| counts.failures() >= often);
-    Ok(!tasks.is_empty() && tasks.values().all(|counts| has_recovered(counts, state, now)))
+    let mut failing = tasks.values().filter(|counts| counts.failures() >= often).peekable();
+    Ok(failing.peek().is_some() && failing.all(|counts| has_recovered(counts, state, now)))
 }
 
 /// Returns the number of dead letters since an instant, without reading them. It is an estimate if there are many older ones.

@@ -207,10 +207,10 @@ async fn failing_task(
     if recent(queue).iter().map(|point| point.counts.failures()).sum::<u64>() < MIN_FAILURES {
         return Ok(None);
     }
-    let (time, tasks) = client.queue(&queue.name).task_counts().await?;
+    let &(time, ref tasks) = queue.task_counts(client).await?;
     let is_blocked = |name: &str| queue.retrying_workflows.blocked.iter().any(|workflow| workflow.task == name);
     let failing = tasks
-        .into_iter()
+        .iter()
         .filter(|(task, counts)| !is_blocked(task) && !has_recovered(counts, queue, now))
         .filter(|(_, counts)| counts.failures() >= MIN_FAILURES && 2 * counts.failures() > counts.attempts());
     Ok(failing.max_by_key(|(_, counts)| counts.failures()).map(|(task, counts)| {
@@ -220,13 +220,13 @@ async fn failing_task(
         let detail = format!("{failures} of {attempts} attempts failed in the last {}.", duration(time));
         let mut finding = Finding::new(Kind::FailingTask, headline, detail);
         let from = now.minus(time);
-        if let Some(workflows) = FailedWorkflows::because_of(failed_workflows, &queue.name, Some(&task), from) {
+        if let Some(workflows) = FailedWorkflows::because_of(failed_workflows, &queue.name, Some(task), from) {
             finding.detail += &format!(" {}", workflows.summary());
             finding.cause = Some(workflows.cause());
             finding.workflows = Some(workflows);
         }
         finding.detail += &last_failure(counts.last_failure, now);
-        Finding { task: Some(task), ..finding }
+        Finding { task: Some(task.clone()), ..finding }
     }))
 }
 

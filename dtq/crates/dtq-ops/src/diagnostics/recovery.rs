@@ -41,17 +41,13 @@ async fn in_queue(client: &Client, state: &QueueState, now: Timestamp) -> Result
     if state.minutes.iter().rev().take(MINUTES).map(|point| point.counts.failures()).sum::<u64>() < MIN_FAILURES {
         return Ok(None);
     }
-    let queue = client.queue(&state.name);
-    let recovered = queue
-        .task_counts()
-        .await?
-        .1
-        .into_iter()
-        .filter(|(_, counts)| counts.failures() >= MIN_FAILURES && has_recovered(counts, state, now));
+    let (_, tasks) = state.task_counts(client).await?;
+    let recovered =
+        tasks.iter().filter(|(_, counts)| counts.failures() >= MIN_FAILURES && has_recovered(counts, state, now));
     let Some((task, counts)) = recovered.max_by_key(|(_, counts)| counts.failures()) else { return Ok(None) };
 
     // Occasional failures need no repair.
-    let points = queue.task_series(&task, SeriesSpan::Hour).await?;
+    let points = client.queue(&state.name).task_series(task, SeriesSpan::Hour).await?;
     let was_failing =
         points.iter().any(|point| percent(point.counts.failures(), point.counts.attempts()) >= MIN_FAILURE_PERCENT);
     Ok(was_failing.then(|| {

@@ -13,9 +13,6 @@ local tasks = require('tasks')
 
 local MAX_COUNT = 2 ^ 32 - 1
 
--- The options that a call replaces.
-local REPLACED = { 'group', 'meta', 'ttl', 'timeout', 'max_crashes', 'dead_letter', 'on_failure' }
-
 local merging = {}
 
 -- Returns the task with an id if a call may change it.
@@ -69,7 +66,7 @@ end
 -- Adds a withdrawn task with a new due time.
 local function reschedule(q, task, status, time, delay)
   due.add(q, task, status, time, time == q.now and 0 or delay)
-  queue.event(q, 'retry_scheduled', task.id, task.attempt)
+  if status ~= 'delayed' or task.status ~= 'delayed' then queue.event(q, 'retry_scheduled', task.id, task.attempt) end
 end
 
 -- Stores the changes of a task in `due` that keeps its status.
@@ -85,8 +82,8 @@ local function adopt(q, task, call)
   local own, new = task.options, call.options
   ready.record_size(q, call.payload)
   reports.drop_checkpoint(q, task)
-  task.payload, own.payload_hash, own.checkpoint = call.payload, new.payload_hash, nil
-  for _, name in ipairs(REPLACED) do own[name] = new[name] end
+  task.payload, own.payload_hash, own.group, own.checkpoint = call.payload, new.payload_hash, new.group, nil
+  for _, name in ipairs(tasks.REPLACED) do own[name] = new[name] end
   own.ttl_from = new.ttl and (new.ttl_from or q.now)
   local retention = math.max(own.retention or tasks.RETENTION, new.retention or tasks.RETENTION)
   own.retention = retention ~= tasks.RETENTION and retention or nil

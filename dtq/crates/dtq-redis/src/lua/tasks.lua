@@ -69,10 +69,9 @@ local DAMAGED = 'its stored record is damaged; another program may have overwrit
 -- As `TaskSummary::PAYLOAD_PREVIEW`.
 local PAYLOAD_PREVIEW = 160
 
--- The options that a merged call can change without giving the task a new entry.
-local MERGED = {
-  'ttl', 'ttl_from', 'retention', 'meta', 'max_attempts', 'max_crashes', 'timeout', 'dead_letter', 'on_failure', 'checkpoint',
-}
+-- The options that a merged call replaces, and all that it can change without giving the task a new entry.
+tasks.REPLACED = { 'meta', 'ttl', 'timeout', 'max_crashes', 'dead_letter', 'on_failure' }
+local MERGED = queue.extend({ 'ttl_from', 'retention', 'max_attempts', 'checkpoint' }, tasks.REPLACED)
 
 -- Returns the options of a new task from their JSON text.
 function tasks.decode(text)

@@ -25,7 +25,8 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<ClaimRepl
             ClaimKind::Resumptions => "resumptions",
             ClaimKind::Tasks if claim.accepts_suspect => "suspect",
             ClaimKind::Tasks => "",
-        });
+        })
+        .arg(claim.epoch.map_or(0, task_format::instant));
     let rare = RareArguments::of(claim);
     if rare != RareArguments::default() {
         call.arg(task_format::json(&rare));
@@ -118,7 +119,8 @@ fn read(claim: &Claim, answer: Value) -> Option<(ClaimReply, bool)> {
 
     let claimed = ClaimReply {
         deliveries,
-        more: state == "more",
+        more: state == "more" || state == "undeclared",
+        needs_manifest: state == "undeclared",
         has_suspects,
         next_due,
         next_upkeep,

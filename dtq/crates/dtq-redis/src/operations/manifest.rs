@@ -37,6 +37,7 @@ pub(super) async fn declare(store: &RedisStore, Declaration { part, stamp }: &De
     reply.read("the outcomes", |reply| {
         Some(DeclareReply {
             stamp: reply.time("stamp")?,
+            epoch: reply.time("epoch"),
             outcomes: reply.texts("outcomes").map(outcome).collect::<Option<_>>()?,
         })
     })

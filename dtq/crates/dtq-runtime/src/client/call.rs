@@ -154,7 +154,13 @@ macro_rules! option_methods {
         ///
         /// This has no effect on a workflow.
         pub fn timeout(mut self, timeout: Duration) -> Self {
-            self.options.overrides.timeout = Some(timeout);
+            self.options.overrides.timeout = Some(dtq_core::types::Limit::AtMost(timeout));
+            self
+        }
+
+        /// Lifts the time limit that the task has in its attribute or its policy.
+        pub fn no_timeout(mut self) -> Self {
+            self.options.overrides.timeout = Some(dtq_core::types::Limit::Unlimited);
             self
         }
 

@@ -6,7 +6,7 @@ use std::fmt;
 
 use dtq_core::internal::suggest;
 use dtq_core::internal::times::{duration, rfc3339};
-use dtq_core::types::{Delay, QueueName, UNLIMITED_ATTEMPTS, UniqueMode};
+use dtq_core::types::{Delay, Limit, QueueName, UNLIMITED_ATTEMPTS, UniqueMode};
 use serde::de::{self, DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -103,8 +103,9 @@ const OPTIONS: &[NamedOption] = &[
     NamedOption::new("max_crashes", ValueKind::Count, "How many attempts may lose their worker", |call, value| {
         set(&mut call.max_crashes, decode(value)?)
     }),
-    NamedOption::new("timeout", ValueKind::Duration, "The time limit of each attempt, such as 30s", |call, value| {
-        set(&mut call.timeout, duration(&text(value)?)?)
+    NamedOption::new("timeout", ValueKind::Duration, "The time limit of each attempt, or none", |call, value| {
+        let text = text(value)?;
+        set(&mut call.timeout, if text == "none" { Limit::Unlimited } else { Limit::AtMost(duration(&text)?) })
     }),
     NamedOption::new("retention", ValueKind::Duration, "How long the finished task is kept", |call, value| {
         set(&mut call.retention, duration(&text(value)?)?)

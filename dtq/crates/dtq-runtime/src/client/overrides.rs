@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq_core::types::{Delay, Metadata, NewTask, NonExhaustive, Policy, Priority, QueueName, Unique, UniqueMode};
+use dtq_core::types::{
+    Delay, Limit, Metadata, NewTask, NonExhaustive, Policy, Priority, QueueName, Unique, UniqueMode,
+};
 
 use super::EnqueueError;
 use crate::task::definition::Defaults;
@@ -22,7 +24,7 @@ pub struct Overrides {
     pub(super) max_attempts: Option<u32>,
     pub(super) max_crashes: Option<u32>,
     pub(super) unique_mode: Option<UniqueMode>,
-    pub(super) timeout: Option<Duration>,
+    pub(super) timeout: Option<Limit<Duration>>,
     pub(super) retention: Option<Duration>,
     pub(super) ttl: Option<Duration>,
     pub(super) dead_letter: Option<bool>,
@@ -64,7 +66,7 @@ impl Overrides {
         let policy = Policy {
             max_attempts: self.max_attempts.map_or(own.max_attempts, Policy::attempt_limit),
             max_crashes: self.max_crashes.unwrap_or(own.max_crashes),
-            timeout: self.timeout.or(own.timeout),
+            timeout: self.timeout.map_or(own.timeout, Limit::bound),
             retention: self.retention.unwrap_or(own.retention),
             ttl: self.ttl.or(own.ttl),
             dead_letter: self.dead_letter.unwrap_or(own.dead_letter),

@@ -80,13 +80,9 @@ impl Resolver<'_> {
     }
 
     fn order_of_task(&self, task: &NewTask) -> Option<Order> {
-        let group = task.ordered.and(task.group.as_ref()).map(|group| (Source::Group, group));
-        let unique = task
-            .unique
-            .as_ref()
-            .filter(|unique| unique.mode.merges_calls())
-            .map(|unique| (Source::UniqueKey, &unique.key));
-        let workflow = task.idempotency.as_ref().map(|idempotency| (Source::Workflow, &idempotency.key));
+        let group = task.ordered.and(task.group.as_deref()).map(|group| (Source::Group, group));
+        let unique = task.merge_key().map(|key| (Source::UniqueKey, key));
+        let workflow = task.idempotency.as_ref().map(|idempotency| (Source::Workflow, &*idempotency.key));
         let (source, key) = group.or(unique).or(workflow)?;
         Some(Order { key: self.order_key(&task.queue, source, &task.task, key), waits: source != Source::Workflow })
     }

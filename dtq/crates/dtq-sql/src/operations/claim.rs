@@ -61,6 +61,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
         next_upkeep,
         over_quota,
         paused: false,
+        needs_manifest: false,
         due_schedules,
         lost,
     })

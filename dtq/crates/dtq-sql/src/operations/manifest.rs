@@ -48,7 +48,7 @@ pub(super) fn declare(txn: &mut Txn<'_>, declaration: &Declaration) -> JobResult
             }
         }
     }
-    Ok(DeclareReply { stamp: stamp.unwrap_or(txn.now), outcomes })
+    Ok(DeclareReply { stamp: stamp.unwrap_or(txn.now), epoch: None, outcomes })
 }
 
 /// Records that a worker declares a value. Returns false if a worker that started later declares another one.

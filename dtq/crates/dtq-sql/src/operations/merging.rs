@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dtq_core::internal::codec::json;
 use dtq_core::store::Transition;
-use dtq_core::types::{EventKind, Failure, NewTask, Policy, Priority, Status, Timestamp, UniqueMode};
+use dtq_core::types::{ErrorKind, EventKind, Failure, NewTask, Policy, Priority, Status, Timestamp, UniqueMode};
 use rusqlite::params;
 
 use super::enqueue::{delay, due, has_other_group};
@@ -13,7 +13,7 @@ use super::suspects;
 use super::transitions::TaskEnd;
 use crate::engine::transaction::QueueTxn;
 use crate::errors::JobResult;
-use crate::task_format::{Head, LocalId, OPEN, TaskFlags, count_at, millis, stored_metadata};
+use crate::task_format::{Head, LocalId, TaskFlags, count_at, millis, stored_metadata};
 
 impl QueueTxn<'_> {
     /// Merges a call into the task that waits with its key, and returns that task. Returns `None` if the call needs a new one.
@@ -82,7 +82,7 @@ impl QueueTxn<'_> {
         let sql =
             "UPDATE tasks SET crashes = (SELECT crashes FROM tasks WHERE seq = ?2) WHERE seq = ?1 RETURNING crashes";
         let crashes = self.prepare(sql)?.query_row([successor.seq, head.seq], |row| count_at(row, 0))?;
-        let is_lost = settled == OPEN;
+        let is_lost = transition.failure().is_some_and(|failure| failure.kind == ErrorKind::WorkerLost);
 
         let delay = match transition {
             Transition::Retry { delay, .. } | Transition::Snooze { delay } | Transition::Postpone { delay, .. } => {
@@ -139,7 +139,9 @@ impl QueueTxn<'_> {
 
     fn reschedule(&mut self, head: &Head, status: Status, due: Timestamp, delay: Option<Duration>) -> JobResult<()> {
         self.delay(head, status, due, if due == self.now { Some(Duration::ZERO) } else { delay }, head.settled)?;
-        self.queue.event(EventKind::RetryScheduled, head.attempt, head.id());
+        if status != head.status {
+            self.queue.event(EventKind::RetryScheduled, head.attempt, head.id());
+        }
         Ok(())
     }
 

@@ -46,6 +46,9 @@ fn absorb_duplicate(txn: &mut QueueTxn<'_>, lease: &Lease) -> JobResult<SettleOu
 fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobResult<Status> {
     let Settlement { delivery, transition } = settlement;
     let settled = transition_code(transition);
+    if delivery.policy.workflow && !head.policy.workflow && transition.failure().is_some() {
+        txn.set_flags(head.seq, TaskFlags::KNOWN_AS_WORKFLOW)?;
+    }
     let may_be_superseded =
         !matches!(transition, Transition::Succeeded { .. } | Transition::Cancelled { .. } | Transition::Suspend(_));
     if may_be_superseded && let Some(successor) = txn.successor(head)? {
@@ -84,7 +87,7 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
         Transition::Suspend(suspension) => txn.suspend(head, suspension, settled),
         _ => {
             if head.flags.is_suspect() {
-                suspects::add(txn, head, head.attempt, settled, delivery.ready_at)?;
+                suspects::release(txn, head, settled)?;
             } else {
                 txn.make_ready(head, head.attempt, settled, delivery.ready_at)?;
             }

@@ -35,6 +35,14 @@ pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head, attempt: u32, settled: i6
     txn.set_flags(head.seq, TaskFlags::SUSPECT | TaskFlags::RECLAIMED)
 }
 
+/// Lets a running suspect wait again. It counts as ready since its reclaim, so that it awaits no further leases.
+pub(super) fn release(txn: &mut QueueTxn<'_>, head: &Head, settled: i64) -> JobResult<()> {
+    let sql = "SELECT max(ended_at) FROM attempts WHERE task = ?1";
+    let reclaimed_at: Option<i64> = txn.prepare(sql)?.query_row([head.seq], |row| row.get(0))?;
+    let since = reclaimed_at.map_or(head.started_at, Timestamp::from_millis).min(head.started_at);
+    add(txn, head, head.attempt, settled, since)
+}
+
 /// Delivers a suspect if the claim accepts one. Returns true if suspects are waiting afterwards.
 pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<bool> {
     if !any_waiting(txn.conn, txn.queue.id)? {

@@ -77,6 +77,7 @@ impl Simulated {
                 unknown: Vec::new(),
                 accepts_suspect: false,
                 quota: None,
+                epoch: None,
             };
             let mut claimed = store.claim(claim).await?;
             self.fleet.observed().claims += 1;

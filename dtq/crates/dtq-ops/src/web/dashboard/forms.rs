@@ -164,5 +164,6 @@ pub(super) fn requeue_or_discard(form: Form<'_>, letters: &str, effect: &str) ->
     let requeue = format!("Requeue {letters}");
     let discard = format!("Discard {letters}");
     let purge = format!("Purge {letters}");
-    form.ask(&requeue, effect, &[("requeue", &requeue), ("discard", &discard), ("purge", &purge)])
+    let effect = format!("{effect} A requeue discards those that a later call with their unique key has superseded.");
+    form.ask(&requeue, &effect, &[("requeue", &requeue), ("discard", &discard), ("purge", &purge)])
 }

@@ -13,6 +13,7 @@
 --              backfill                  see permits.lua
 --              has_parked                tasks may be parked although their name has no limit: it had one, or a worker
 --                                        did not know them
+--              epoch                     when the string was created, as digits. It shows that the server was emptied.
 --
 -- State of a call: `q.config`, the decoded JSON, and `q.rules`, the effective limits by task name.
 
@@ -36,7 +37,10 @@ function config.write(q)
   for _, field in ipairs({ 'queue_declared', 'queue_set', unpack(config.BY_NAME) }) do
     if all[field] and not next(all[field]) then all[field] = nil end
   end
+  local epoch = all.epoch
+  all.epoch = nil
   if not next(all) then return redis.call('DEL', q.root .. 'limits') end
+  all.epoch = epoch or q.now_text
   redis.call('SET', q.root .. 'limits', cjson.encode(all))
 end
 

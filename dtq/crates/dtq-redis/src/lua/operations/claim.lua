@@ -7,13 +7,15 @@
 --        5 time until which it may reclaim tasks, or 0
 --        6 `suspect` if the worker accepts one (see suspects.lua), `resumptions` to claim only those
 --          (see resumptions.lua), or empty
---        7 only if it has a field: a JSON object with
+--        7 the epoch of the limits that it has declared (see limits/config.lua), or 0
+--        8 only if it has a field: a JSON object with
 --            sweep       true to look for lost tasks now
 --            unknown     names of the tasks that the worker does not know
 --            quota       `names` of tasks, and the `max` number of them to deliver
 --            running     if a reply to this worker may have been lost: the entries of all tasks that it runs
 -- Reply  1 time of the store
---        2 `more` if other tasks are ready, `others` if the worker knows none of those, `paused`, or empty
+--        2 `more` if other tasks are ready, `others` if the worker knows none of those, `paused`, `undeclared` if the
+--          epoch differs, or empty
 --        3 ms until the next task or schedule is due, or -1
 --        4 ms until an overdue lease expires, or -1
 --        5 name and text of each schedule that is due, or nil
@@ -65,7 +67,7 @@ local NONE = {}
 --   has_suspect_for_others   a suspect is left for another worker
 --   status, next_due, next_expiry, schedules, lost, has_suspects, over_quota   items of the reply
 local function new_claim(ARGV)
-  local rare = ARGV[7] and cjson.decode(ARGV[7]) or NONE
+  local rare = ARGV[8] and cjson.decode(ARGV[8]) or NONE
   local claim = {
     -- The request.
     worker = ARGV[2],
@@ -84,7 +86,7 @@ local function new_claim(ARGV)
     streams = '', -- all streams of the queue, including those of resumptions
     deliveries = {},
   }
-  if ARGV[7] then
+  if ARGV[8] then
     claim.forces_sweep = rare.sweep
     claim.running = rare.running and queue.set_of(rare.running) -- the set of entries that the worker has received
     if rare.quota then delivery.set_quota(claim, rare.quota.max) end
@@ -275,6 +277,10 @@ return function(KEYS, ARGV)
 
   if claim.running then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
   if config.read(q).paused then return finish_paused(q, claim) end
+  if ARGV[7] ~= '0' and ARGV[7] ~= config.read(q).epoch then
+    claim.status = 'undeclared'
+    return reply(q, claim)
+  end
 
   state = promote_and_reclaim(q, claim, state)
   q.has_new_tasks = false

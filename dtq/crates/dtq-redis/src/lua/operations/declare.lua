@@ -2,10 +2,11 @@
 -- Request  stamp; then either definitions: each with its task and json; or for a queue limits: each with its task, concurrency,
 --          rate and groups, queue_limits: its depth, concurrency and rate, and schedules: each with its name, skips_overlaps and
 --          definition (attached)
--- Reply    stamp, and outcomes: for each schedule `current`, `new`, `outdated`, `taken` or `full`
+-- Reply    stamp, epoch, and outcomes: for each schedule `current`, `new`, `outdated`, `taken` or `full`
 --
 --   definitions   hash, by task name
 
+local config = require('limits/config')
 local limit_changes = require('limit_changes')
 local manifest = require('manifest')
 local protocol = require('protocol')
@@ -68,7 +69,10 @@ return protocol.operation(function(q, request, attachments)
   local try_declare = manifest.declarer(q, request.stamp)
   local reply = { stamp = request.stamp or q.now, outcomes = {} }
   if request.definitions then declare_definitions(q, request.definitions, try_declare) end
-  if request.limits then declare_limits(q, request.limits, request.queue_limits, try_declare) end
+  if request.limits then
+    declare_limits(q, request.limits, request.queue_limits, try_declare)
+    reply.epoch = tonumber(config.read(q).epoch)
+  end
 
   for i, one in ipairs(request.schedules or {}) do
     local definition = attachments[one.definition]

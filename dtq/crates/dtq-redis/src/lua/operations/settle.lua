@@ -3,7 +3,8 @@
 -- ARGV   1 bound of the event stream, 2 number of attempts for the general path
 --        then for each of them, in the order of their entries:
 --        entry, task id, attempt number, when it began, worker, outcome (see attempt.lua), delay in ms or
---        empty, kind of failure, `result` or empty, text: the failure, the reason, the result, or empty
+--        empty, kind of failure, `result` or empty, text: the failure, the reason, the result, or empty; `workflow` if one
+--        has failed, or empty
 --        then for each run of successes (see successes.lua): worker, priority, retention, `keys` or empty, number of tasks,
 --        their ids in the stream, their records
 -- Reply  for each attempt that did not end as wanted: its position in the call, from 1, and
@@ -20,7 +21,7 @@ local ready = require('ready')
 local successes = require('successes')
 local tasks = require('tasks')
 
-local ARGS_PER_ATTEMPT = 9
+local ARGS_PER_ATTEMPT = 10
 
 -- The statuses that an outcome can lead to, each with the number of attempts that are added by then.
 local LEADS_TO = {
@@ -53,6 +54,7 @@ local function close(q, settlement, fields, record)
   local task = tasks.open(settlement.entry, fields)
   tasks.attach(task, record)
   task.started, task.worker = settlement.started, settlement.worker
+  if settlement.is_workflow then task.options.workflow, task.options.max_attempts, task.options.timeout = true, 0, nil end
   local may_differ = (task.record.cancel or task.defect or task.options.merges) and settlement.outcome ~= 'succeeded'
   local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
   return may_differ and status
@@ -101,11 +103,11 @@ local function read_settlements(ARGV)
   local settlements = {}
   local at = 3
   for position = 1, tonumber(ARGV[2]) do
-    local entry, id, number, started, worker, outcome, delay, kind, text = unpack(ARGV, at, at + ARGS_PER_ATTEMPT - 1)
+    local entry, id, number, started, worker, outcome, delay, kind, text, workflow = unpack(ARGV, at, at + ARGS_PER_ATTEMPT - 1)
     if outcome == 'succeeded' and kind ~= 'result' then text = nil end
     settlements[position] = {
       position = position, entry = entry, id = id, number = tonumber(number), started = tonumber(started), worker = worker,
-      outcome = outcome, delay = tonumber(delay), kind = kind, text = text,
+      outcome = outcome, delay = tonumber(delay), kind = kind, text = text, is_workflow = workflow ~= '',
     }
     at = at + ARGS_PER_ATTEMPT
   end

@@ -244,6 +244,7 @@ pub(crate) fn claim_request(config: &WorkerConfig, worker: &WorkerId, queue: &Qu
         unknown: Vec::new(),
         accepts_suspect: false,
         quota: None,
+        epoch: None,
     }
 }
 

@@ -15,6 +15,7 @@ use super::queue::Queue;
 use super::{ClaimLoop, claim_request};
 use crate::environment::worker_config::QueueOrder;
 use crate::worker::state::capacity::Permits;
+use crate::worker::state::manifest::Part;
 
 /// The result of a claim round.
 #[derive(Default)]
@@ -151,9 +152,10 @@ impl ClaimLoop {
     async fn send_claim(&self, queue: &Queue, options: ClaimOptions) -> Result<ClaimReply> {
         let ClaimOptions { max, quota, accepts_suspect, redeliver } = options;
         let worker = self.worker();
+        let part = worker.manifest.queues.get(&queue.name);
         if self.claims_tasks() {
             // Otherwise the first claim could exceed the limits.
-            if let Some(part) = worker.manifest.queues.get(&queue.name).filter(|part| !part.is_declared()) {
+            if let Some(part) = part.filter(|part| !part.is_declared()) {
                 part.declare(worker.store()).await?;
             }
             failpoint::reach("claim", "before");
@@ -168,6 +170,7 @@ impl ClaimLoop {
             unknown: worker.unknown_tasks.names(),
             accepts_suspect,
             quota,
+            epoch: part.and_then(Part::epoch),
             ..claim_request(&worker.config, &worker.id, &queue.name, max)
         };
         let claimed = worker.store().claim(claim).await;
@@ -184,6 +187,10 @@ impl ClaimLoop {
                 claimed.lost.iter().for_each(|attempt| worker.counts.lost(attempt));
                 if redeliver {
                     queue.redelivered(Instant::now());
+                }
+                // An error must not lose redelivered tasks. The next claim asks again.
+                if let Some(part) = part.filter(|_| claimed.needs_manifest && claimed.deliveries.is_empty()) {
+                    part.declare(worker.store()).await?;
                 }
             }
             Err(error) if error.may_be_applied() => queue.reply_lost(worker.config.lease, Instant::now()),

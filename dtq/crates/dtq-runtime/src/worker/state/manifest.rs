@@ -44,6 +44,7 @@ impl Manifest {
 pub(crate) struct Part {
     content: ManifestPart,
     stamp: OnceLock<Timestamp>,
+    epoch: Mutex<Option<Timestamp>>,
     /// The schedules whose rejection was logged.
     rejected: Mutex<HashSet<ScheduleId>>,
 }
@@ -62,7 +63,7 @@ impl Part {
     }
 
     fn new(content: ManifestPart) -> Self {
-        Self { content, stamp: OnceLock::new(), rejected: Mutex::default() }
+        Self { content, stamp: OnceLock::new(), epoch: Mutex::default(), rejected: Mutex::default() }
     }
 
     /// Returns true if a declaration has succeeded.
@@ -70,8 +71,13 @@ impl Part {
         self.stamp.get().is_some()
     }
 
+    pub(crate) fn epoch(&self) -> Option<Timestamp> {
+        *lock(&self.epoch)
+    }
+
     pub(crate) async fn declare(&self, store: &dyn Store) -> Result<()> {
         let reply = store.declare(Declaration { part: self.content.clone(), stamp: self.stamp.get().copied() }).await?;
+        *lock(&self.epoch) = reply.epoch;
         self.stamp.get_or_init(|| reply.stamp);
         if let ManifestPart::Queue(queue) = &self.content {
             for (spec, outcome) in queue.schedules.iter().zip(reply.outcomes) {
