@@ -74,13 +74,25 @@ impl Entry {
 
 /// Parses a list of known settings. An invalid setting is an error and does not hide the others.
 pub(crate) fn parse(tokens: TokenStream, known: &OptionTable, errors: &mut Errors) -> Vec<Entry> {
+    parse_suggesting(tokens, known, |_| true, errors)
+}
+
+fn parse_suggesting(
+    tokens: TokenStream,
+    known: &OptionTable,
+    is_suggested: fn(&str) -> bool,
+    errors: &mut Errors,
+) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
     let tokens: Vec<_> = tokens.into_iter().collect();
     for setting in tokens.split(|token| matches!(token, TokenTree::Punct(comma) if comma.as_char() == ',')) {
         let Some(mut entry) = entry(setting, errors) else { continue };
         let name = entry.name();
         match known.iter().find(|(names, _)| own(names) == name) {
-            None => errors.at(&entry.key, format!("unknown option `{name}`: {}", hint(&name, known))),
+            None => {
+                let suggested: Vec<_> = known.iter().copied().filter(|(names, _)| is_suggested(own(names))).collect();
+                errors.at(&entry.key, format!("unknown option `{name}`: {}", hint(&name, &suggested)));
+            }
             Some(_) if entries.iter().any(|other| other.key == entry.key) => {
                 let remedy = match &*name {
                     "policy" => "let one extend the other, as in `dtq::policy!(policy = BASE, ..)`",
@@ -97,13 +109,15 @@ pub(crate) fn parse(tokens: TokenStream, known: &OptionTable, errors: &mut Error
     entries
 }
 
-/// Like [`parse`], but returns the `crate` option as the path of the module that generated code uses.
+/// Like [`parse`], but returns the `crate` option as the path of the module that generated code uses. `is_suggested` selects the
+/// settings that the error for an unknown one may name.
 pub(crate) fn parse_with_crate(
     args: TokenStream,
     known: &OptionTable,
+    is_suggested: fn(&str) -> bool,
     errors: &mut Errors,
 ) -> (Vec<Entry>, TokenStream) {
-    let mut settings = parse(args, known, errors);
+    let mut settings = parse_suggesting(args, known, is_suggested, errors);
     let krate = settings.iter().position(|entry| entry.key == "crate").map(|at| settings.remove(at));
     let krate = krate.and_then(|entry| {
         let value = entry.set(errors)?;
@@ -143,7 +157,7 @@ fn entry(tokens: &[TokenTree], errors: &mut Errors) -> Option<Entry> {
 }
 
 /// The name of a setting, without those in other frameworks.
-pub(crate) fn own(names: &'static str) -> &'static str {
+fn own(names: &'static str) -> &'static str {
     names.split(' ').next().unwrap_or(names)
 }
 

@@ -54,7 +54,7 @@ pub(crate) fn expand(
     expand: impl FnOnce(Input, Errors) -> TokenStream,
 ) -> TokenStream {
     let mut errors = Errors::default();
-    let (settings, private) = entries::parse_with_crate(args, known, &mut errors);
+    let (settings, private) = entries::parse_with_crate(args, known, |_| true, &mut errors);
 
     match syn::parse2::<Function>(item.clone()) {
         Ok(mut function) => {

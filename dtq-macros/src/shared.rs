@@ -36,11 +36,8 @@ const QUEUE: &OptionTable = &[
 
 pub(crate) fn policy(args: TokenStream) -> TokenStream {
     let mut errors = Errors::default();
-    // Other options of a task are known only if they are written, so that they get their own error but are not suggested.
-    let words: Vec<_> = args.clone().into_iter().map(|token| token.to_string()).collect();
-    let is_known = |name: &str| OPTIONS.contains(&name) || words.iter().any(|word| word == name);
-    let known: Vec<_> = task::OPTIONS.iter().copied().filter(|(names, _)| is_known(entries::own(names))).collect();
-    let (settings, private) = entries::parse_with_crate(args, &known, &mut errors);
+    let (settings, private) =
+        entries::parse_with_crate(args, task::OPTIONS, |name| OPTIONS.contains(&name), &mut errors);
     let mut statements = TokenStream::new();
     for entry in policy_first(&settings) {
         match &*entry.name() {
@@ -57,7 +54,7 @@ pub(crate) fn policy(args: TokenStream) -> TokenStream {
 
 pub(crate) fn queue(args: TokenStream) -> TokenStream {
     let mut errors = Errors::default();
-    let (settings, private) = entries::parse_with_crate(args, QUEUE, &mut errors);
+    let (settings, private) = entries::parse_with_crate(args, QUEUE, |_| true, &mut errors);
     let (names, limits): (Vec<_>, Vec<_>) = settings.into_iter().partition(|entry| entry.key == "name");
     if names.is_empty() {
         errors.at_span(Span::call_site(), "a queue needs a name: add `name = \"index\"`");

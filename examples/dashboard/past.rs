@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use dtq::clock::{Clock, ManualClock};
-use dtq::store::{Claim, ClaimKind, Heartbeat, Measurement, Member, Settlement, Transition, sampling};
+use dtq::store::{Claim, Heartbeat, Measurement, Member, Settlement, Transition, sampling};
 use dtq::types::limits::LimitChanges;
 use dtq::types::metrics::AttemptCounts;
 use dtq::types::worker::{WorkerId, WorkerInfo};
@@ -89,20 +89,7 @@ async fn add_load(client: &Client) -> anyhow::Result<()> {
 }
 
 fn claim() -> anyhow::Result<Claim> {
-    Ok(Claim {
-        kind: ClaimKind::Tasks,
-        queue: "gateway".parse()?,
-        worker: WorkerId::named(STABLE),
-        max: 12,
-        lease: HOURS,
-        reclaim_until: None,
-        sweep: false,
-        holding: None,
-        unknown: Vec::new(),
-        accepts_suspect: true,
-        quota: None,
-        epoch: None,
-    })
+    Ok(Claim { accepts_suspect: true, ..Claim::new("gateway".parse()?, WorkerId::named(STABLE), 12, HOURS) })
 }
 
 /// Settles and counts gateway calls.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq::store::{Claim, ClaimKind};
+use dtq::store::Claim;
 use dtq::types::worker::{WorkerId, WorkerInfo};
 use dtq::types::{
     Delay, ErrorKind, Failure, FailureHandler, Idempotency, NewTask, OnDeadLetter, Policy, Priority, QueueName, TaskId,
@@ -45,18 +45,9 @@ pub fn failure(message: &str) -> Failure {
 /// A claim by worker `w1` of up to `max` tasks of the default queue, without a sweep. Change it by struct update.
 pub fn claim_request(max: usize) -> Claim {
     Claim {
-        kind: ClaimKind::Tasks,
-        queue: queue(DEFAULT),
-        worker: worker("w1"),
-        max,
-        lease: LEASE,
         reclaim_until: Some(Timestamp::MAX),
-        sweep: false,
-        holding: None,
-        unknown: Vec::new(),
         accepts_suspect: true,
-        quota: None,
-        epoch: None,
+        ..Claim::new(queue(DEFAULT), worker("w1"), max, LEASE)
     }
 }
 

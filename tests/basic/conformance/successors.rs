@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{ActionOutcome, RequeueFrom, SettleOutcome, TaskAction, Transition};
+use dtq::store::{ActionOutcome, RequeueFrom, SettleOutcome, TaskAction, TaskQuery, Transition};
 use dtq::types::{Delivery, Record, Status, TaskId, UniqueMode};
 use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, failure, on_both_stores, queue, task};
 
@@ -232,12 +232,18 @@ async fn a_cancelled_successor_is_requeued_once_the_earlier_task_has_ended(w: &W
     let first = w.running(call(1)).await;
     let second = w.enqueue(call(2)).await;
     w.cancel(&second).await;
-    let requeue =
-        || TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false };
-    assert_eq!(w.act_on(&second, requeue()).await, ActionOutcome::KeyConflict(first.lease.task_id.clone()));
+    let requeue = TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false };
+    assert_eq!(w.act_on(&second, requeue).await, ActionOutcome::KeyConflict(first.lease.task_id.clone()));
     w.succeed(&first).await;
-    assert_eq!(w.act_on(&second, requeue()).await, ActionOutcome::Done);
+    w.requeue(&second).await;
     runs(w, &second, 2).await;
+}
+
+async fn a_listing_shows_the_unique_key_of_a_task_with_both_keys(w: &World) {
+    let id = w.enqueue(call(1).key("request")).await;
+    let record = w.record(&id).await;
+    let listed = w.list(TaskQuery::new(id.queue().clone(), Status::Queued, 1)).await;
+    assert_eq!(listed[0].key(), record.unique_key.as_deref());
 }
 
 on_both_stores! {
@@ -259,4 +265,5 @@ on_both_stores! {
     a_requeue_with_new_arguments_does_not_discard_a_superseded_dead_letter,
     a_task_that_skips_calls_is_never_changed,
     a_cancelled_successor_is_requeued_once_the_earlier_task_has_ended,
+    a_listing_shows_the_unique_key_of_a_task_with_both_keys,
 }

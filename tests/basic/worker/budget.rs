@@ -33,6 +33,9 @@ async fn hands_on(ctx: &Context, own_ttl: Option<u64>) -> Result<String, TaskErr
     }
 }
 
+#[dtq::task(timeout = "1h")]
+async fn has_a_timeout() {}
+
 fn assert_about(left: u64, expected: Duration) {
     let expected = u64::try_from(expected.as_millis()).unwrap();
     assert!(left <= expected && left + 15_000 >= expected, "{left} ms, expected {expected}");
@@ -47,6 +50,8 @@ async fn the_budget_ends_with_the_timeout_or_the_time_to_live(w: &World) {
         call = if let Some(timeout) = timeout { call.timeout(timeout) } else { call };
         call.on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap()
     };
+    let lifted = has_a_timeout::enqueue().no_timeout().on(&fixture.client).await.unwrap();
+    assert_eq!(w.record(lifted.id()).await.policy.timeout, None);
     assert_eq!(left(None, None).await, None);
     assert_about(left(Some(MINUTE), None).await.unwrap(), MINUTE);
     assert_about(left(None, Some(MINUTE)).await.unwrap(), MINUTE);

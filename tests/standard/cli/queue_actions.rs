@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use dtq::store::Transition;
+use dtq::store::{DeclaredLimits, Transition};
+use dtq::types::limits::GroupLimits;
 use dtq::types::{ErrorKind, Failure, Status};
 use dtq_tests::{queue, task};
 
@@ -130,13 +131,22 @@ async fn a_task_whose_calls_are_refused_is_shown(w: &World) {
     let fixture = ProgramFixture::new(w);
     let failure = Failure::new(ErrorKind::RateLimited, "429");
     let transition = Transition::RateLimited { delay: Duration::from_secs(3600), failure };
-    w.settle_to(&w.running(task("charge")).await, transition, Status::Queued).await;
+    w.settle_to(&w.running(task("charge")).await, transition.clone(), Status::Queued).await;
     for verb in [&["queue", "limits", "default"][..], &["queue", "list"], &["status"]] {
         let shown = fixture.stdout(verb);
         assert!(shown.contains("charge in \"default\" is rate limited for another "), "{shown}");
     }
     fixture.stdout(&["queue", "resume", "default"]);
-    assert!(!fixture.stdout(&["queue", "list"]).contains("no charge starts"));
+    assert!(!fixture.stdout(&["queue", "list"]).contains("rate limited"));
+
+    w.cancel_backlog().await;
+    w.declare_limits(
+        "sync",
+        DeclaredLimits { groups: Some(GroupLimits::new(None, None)), ..DeclaredLimits::default() },
+    )
+    .await;
+    w.settle_to(&w.running(task("sync").group("a").priority(9)).await, transition, Status::Queued).await;
+    assert!(fixture.stdout(&["status"]).contains("groups of sync in \"default\" are rate limited"));
 }
 
 async fn prune_deletes_the_records_of_succeeded_tasks_after_a_confirmation(w: &World) {

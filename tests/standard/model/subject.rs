@@ -335,17 +335,15 @@ impl<'r> Store<'r> {
     async fn claim(&mut self, request: &ClaimRequest) -> Result<Answer, StoreError> {
         let claim = Claim {
             kind: request.kind,
-            queue: queue(QUEUES[request.queue]),
-            worker: worker(WORKERS[request.worker]),
-            max: request.max,
-            lease: time(request.lease),
             reclaim_until: Some(Timestamp::MAX),
             sweep: request.sweep,
-            holding: None,
-            unknown: Vec::new(),
             accepts_suspect: request.accepts_suspect(),
-            quota: None,
-            epoch: None,
+            ..Claim::new(
+                queue(QUEUES[request.queue]),
+                worker(WORKERS[request.worker]),
+                request.max,
+                time(request.lease),
+            )
         };
         let claimed = self.handle_of(request.worker).claim(claim).await?;
         let delivered = claimed.deliveries.iter().map(|delivery| Delivered {

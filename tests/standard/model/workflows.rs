@@ -226,7 +226,8 @@ impl Model {
         let mut links = self.flow_mut(workflow).links.clone();
         links.retain(|link| number.is_none_or(|number| number == link.number));
         for link in links {
-            if self.task(link.task).dropped_by != Some((workflow, link)) && self.has_other_owner(workflow, link) {
+            let dropped_by = self.task(link.task).dropped_by;
+            if dropped_by.map_or_else(|| self.has_other_owner(workflow, link), |step| step != (workflow, link)) {
                 self.leave(workflow, link);
                 continue;
             }

@@ -53,6 +53,14 @@ async fn mounted_commands_know_the_tasks_of_their_program() {
     for _ in 0..2 {
         stdout_of(&mut jobs(&["enqueue", "render_readme", r#"{"package": "serde"}"#]));
     }
+    let id = stdout_of(&mut jobs(&[
+        "enqueue",
+        "update_index",
+        r#"{"package": "serde", "version": "1"}"#,
+        "--timeout",
+        "none",
+    ]));
+    assert_eq!(w.record(&id.trim().parse().unwrap()).await.policy.timeout, None);
     stdout_of(&mut jobs(&["tasks", "--check"]));
     assert_eq!(w.stats().await.queued, 1);
 

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use dtq_core::internal::clock::{Clock, ManualClock};
 use dtq_core::store::{
-    ActionOutcome, ActionRequest, AdminStore, Claim, ClaimKind, EnqueueOutcome, EventQuery, SettleOutcome, Settlement,
-    TaskQuery, TaskStore, TelemetryStore, Transition, WaitRequest,
+    ActionOutcome, ActionRequest, AdminStore, Claim, EnqueueOutcome, EventQuery, SettleOutcome, Settlement, TaskQuery,
+    TaskStore, TelemetryStore, Transition, WaitRequest,
 };
 use dtq_core::types::{
     Actor, Delivery, ErrorKind, EventCursor, EventKind, Failure, NewTask, NonExhaustive, Policy, Priority, QueueName,
@@ -65,18 +65,10 @@ async fn add(store: &SqliteStore, task: NewTask) -> TaskId {
 fn claim(max: usize) -> Claim {
     let worker = WorkerId::named("w");
     Claim {
-        kind: ClaimKind::Tasks,
-        queue: queue(),
-        worker,
-        max,
-        lease: Duration::from_secs(30),
         reclaim_until: Some(Timestamp::MAX),
         sweep: true,
-        holding: None,
-        unknown: Vec::new(),
         accepts_suspect: true,
-        quota: None,
-        epoch: None,
+        ..Claim::new(queue(), worker, max, Duration::from_secs(30))
     }
 }
 

@@ -4090,8 +4090,7 @@ local function raise_priority(task, priority)
 end
 
 -- Raises the limit of attempts, so that `count` are left.
-local function allow_attempts(task, count)
-  local used = task.status == 'retrying' and task.attempt or task.attempt - 1
+local function allow_attempts(task, used, count)
   local limit = math.max(tasks.max_attempts(task.options), used + count)
   task.options.max_attempts = limit >= MAX_COUNT and 0 or limit ~= tasks.MAX_ATTEMPTS and limit or nil
 end
@@ -4116,7 +4115,7 @@ end
 -- Adds a withdrawn task with a new due time.
 local function reschedule(q, task, status, time, delay)
   due.add(q, task, status, time, time == q.now and 0 or delay)
-  if status ~= 'delayed' or task.status ~= 'delayed' then queue.event(q, 'retry_scheduled', task.id, task.attempt) end
+  if status ~= task.status then queue.event(q, 'retry_scheduled', task.id, task.attempt) end
 end
 
 -- Stores the changes of a task in `due` that keeps its status.
@@ -4138,7 +4137,7 @@ local function adopt(q, task, call)
   local retention = math.max(own.retention or tasks.RETENTION, new.retention or tasks.RETENTION)
   own.retention = retention ~= tasks.RETENTION and retention or nil
   raise_priority(task, call.priority)
-  allow_attempts(task, tasks.max_attempts(new))
+  allow_attempts(task, task.status == 'retrying' and task.attempt or task.attempt - 1, tasks.max_attempts(new))
 end
 
 -- Returns the new due time of a task into which a call is merged, or nil if it keeps its own.
@@ -4201,8 +4200,8 @@ function merging.take_over(q, task, successor, outcome, delay, has_failed)
     queue.event(q, 'queued', successor.id, successor.attempt)
   elseif outcome == 'retry' then
     merging.withdraw(q, successor)
-    successor.status, successor.attempt = 'retrying', task.attempt
-    allow_attempts(successor, tasks.max_attempts(successor.options))
+    successor.attempt = task.attempt
+    allow_attempts(successor, task.attempt, tasks.max_attempts(successor.options))
     queue.count(q, 'retries', 1)
     reschedule(q, successor, 'retrying', q.now + delay, delay)
   elseif q.now + delay < own_due_time(q, successor) then
@@ -6440,10 +6439,10 @@ local function watch_leases(q, claim, state)
   claim.next_expiry = math.max(state.expiry - q.now, state.sweep - q.now, pause)
 end
 
--- Ends the claim of a paused queue, which starts no task and needs no notifications.
-local function finish_paused(q, claim)
-  claim.status = 'paused'
-  redis.call('DEL', q.root .. 'wake', q.root .. 'watch')
+-- Ends a claim that may start no task.
+local function refuse(q, claim, status)
+  claim.status = status
+  if status == 'paused' then redis.call('DEL', q.root .. 'wake', q.root .. 'watch') end
   if claim.deliveries[1] then queue.record_time(q) end
   return reply(q, claim)
 end
@@ -6465,11 +6464,8 @@ return function(KEYS, ARGV)
   if ARGV[6] == 'resumptions' then return claim_resumptions(q, claim) end
 
   if claim.running then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
-  if config.read(q).paused then return finish_paused(q, claim) end
-  if ARGV[7] ~= '0' and ARGV[7] ~= config.read(q).epoch then
-    claim.status = 'undeclared'
-    return reply(q, claim)
-  end
+  if config.read(q).paused then return refuse(q, claim, 'paused') end
+  if ARGV[7] ~= '0' and ARGV[7] ~= config.read(q).epoch then return refuse(q, claim, 'undeclared') end
 
   state = promote_and_reclaim(q, claim, state)
   q.has_new_tasks = false

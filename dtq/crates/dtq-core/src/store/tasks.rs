@@ -286,6 +286,26 @@ pub struct Claim {
     pub epoch: Option<Timestamp>,
 }
 
+impl Claim {
+    /// Creates a claim of up to `max` tasks with any name. It reclaims none, and accepts no suspect.
+    pub fn new(queue: QueueName, worker: WorkerId, max: usize, lease: Duration) -> Self {
+        Self {
+            kind: ClaimKind::Tasks,
+            queue,
+            worker,
+            max,
+            lease,
+            reclaim_until: None,
+            sweep: false,
+            holding: None,
+            unknown: Vec::new(),
+            accepts_suspect: false,
+            quota: None,
+            epoch: None,
+        }
+    }
+}
+
 /// How many tasks with certain names a [`Claim`] may deliver. It skips further ones, as it skips [`Claim::unknown`].
 #[derive(Debug, Clone)]
 pub struct Quota {
@@ -349,6 +369,13 @@ pub struct Settlement {
     pub delivery: Delivery,
     /// How the attempt ended.
     pub transition: Transition,
+}
+
+impl Settlement {
+    /// Returns true if a workflow's attempt has failed. A store records this, because a producer may not know that it is a workflow.
+    pub fn is_workflow_failure(&self) -> bool {
+        self.delivery.policy.workflow && self.transition.failure().is_some()
+    }
 }
 
 /// The change of status with which an attempt ends.

@@ -197,3 +197,18 @@ fn json(name: &str, found: &Setting<String>) -> Result<bool, String> {
         other => Err(format!("{name} (from {}): {other:?} is neither text nor json", found.source)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_url_of_the_program_yields_to_the_flag() {
+        let mut args = StoreArgs { own_url: Some("own.db".into()), ..StoreArgs::default() };
+        let sources = Sources::read(&args).unwrap();
+        let Setting { value, source } = sources.url(&args).unwrap();
+        assert_eq!((&*value, &*source), ("own.db", "the program's configuration"));
+        args.url = Some("other.db".into());
+        assert_eq!(sources.url(&args).unwrap().value, "other.db");
+    }
+}

@@ -48,7 +48,8 @@ pub(super) async fn find(
 ) -> Result<Option<Change>, StoreError> {
     if let Some((version, cause)) = deployment_at(overview, start).zip(cause)
         && !has_worked(overview, queue, version, start)
-        && began_with(client, overview, version, cause).await?
+        && let Some((task, at)) = first_failure_on(client, overview, version, cause).await?
+        && !has_task_worked(client, overview, version, &task, at).await?
     {
         let workers = overview.workers.iter().filter(|worker| worker.version == version.name).count();
         let predicate = format!("started on {}", count(workers as u64, "worker"));
@@ -90,34 +91,46 @@ fn has_worked(overview: &Overview, queue: &QueueState, version: &ProgramVersion,
         && (is_unknown || between.any(|point| point.counts.succeeded > 0))
 }
 
-/// Returns true if the examples had their error on a worker with this version, but neither on another version nor before it started,
-/// and their task did not work on this version at first.
-async fn began_with(
+/// Returns the example that failed first, and when. Returns `None` unless the examples had their error on a worker with this version,
+/// and neither on another version nor before it started.
+async fn first_failure_on(
     client: &Client,
     overview: &Overview,
     version: &ProgramVersion,
     cause: &Cause,
-) -> Result<bool, StoreError> {
-    let has_version = |worker: Option<&WorkerId>| {
-        overview.workers.iter().find(|live| worker == Some(&live.id)).map(|live| live.version == version.name)
-    };
+) -> Result<Option<(Record, Timestamp)>, StoreError> {
     let examples = records(client, &cause.examples).await?;
     let failures: Vec<_> = examples
         .iter()
         .flat_map(|task| task.attempts.iter().map(move |attempt| (task, attempt)))
         .filter(|(_, attempt)| ErrorGroup::pattern_of(&attempt.failure.message) == cause.error)
         .collect();
-    let on_version: Vec<_> = failures.iter().filter_map(|(_, attempt)| has_version(attempt.worker.as_ref())).collect();
-    let Some((task, first)) = failures.iter().min_by_key(|(_, attempt)| attempt.ended_at) else { return Ok(false) };
-    if on_version.is_empty() || on_version.contains(&false) || first.ended_at < version.since {
-        return Ok(false);
-    }
+    let on_version: Vec<_> =
+        failures.iter().filter_map(|(_, attempt)| has_version(overview, attempt.worker.as_ref(), version)).collect();
+    let first = failures.iter().map(|&(task, attempt)| (task, attempt.ended_at)).min_by_key(|&(_, at)| at);
+    let is_only_on_version = !on_version.is_empty() && !on_version.contains(&false);
+    Ok(first.filter(|&(_, at)| is_only_on_version && at >= version.since).map(|(task, at)| (task.clone(), at)))
+}
 
+/// Returns true if tasks with the name of `task` often succeeded on this version before an instant.
+async fn has_task_worked(
+    client: &Client,
+    overview: &Overview,
+    version: &ProgramVersion,
+    task: &Record,
+    before: Timestamp,
+) -> Result<bool, StoreError> {
     let successes = client.queue(task.id.queue()).tasks().status(Status::Succeeded).task(&task.task);
-    let earlier = successes.finished_before(first.ended_at).newest_first().page(None, 2 * MIN_SUCCESSES).await?;
+    let earlier = successes.finished_before(before).newest_first().page(None, 2 * MIN_SUCCESSES).await?;
     let ids: Vec<_> = earlier.tasks.into_iter().map(|task| task.id).collect();
     let earlier = records(client, &ids).await?;
-    Ok(earlier.iter().filter(|task| has_version(task.worker.as_ref()) == Some(true)).count() < MIN_SUCCESSES)
+    Ok(earlier.iter().filter(|task| has_version(overview, task.worker.as_ref(), version) == Some(true)).count()
+        >= MIN_SUCCESSES)
+}
+
+/// Returns `None` for a worker that is gone.
+fn has_version(overview: &Overview, worker: Option<&WorkerId>, version: &ProgramVersion) -> Option<bool> {
+    overview.workers.iter().find(|live| worker == Some(&live.id)).map(|live| live.version == version.name)
 }
 
 async fn records(client: &Client, ids: &[TaskId]) -> Result<Vec<Record>, StoreError> {

@@ -40,8 +40,7 @@ local function raise_priority(task, priority)
 end
 
 -- Raises the limit of attempts, so that `count` are left.
-local function allow_attempts(task, count)
-  local used = task.status == 'retrying' and task.attempt or task.attempt - 1
+local function allow_attempts(task, used, count)
   local limit = math.max(tasks.max_attempts(task.options), used + count)
   task.options.max_attempts = limit >= MAX_COUNT and 0 or limit ~= tasks.MAX_ATTEMPTS and limit or nil
 end
@@ -66,7 +65,7 @@ end
 -- Adds a withdrawn task with a new due time.
 local function reschedule(q, task, status, time, delay)
   due.add(q, task, status, time, time == q.now and 0 or delay)
-  if status ~= 'delayed' or task.status ~= 'delayed' then queue.event(q, 'retry_scheduled', task.id, task.attempt) end
+  if status ~= task.status then queue.event(q, 'retry_scheduled', task.id, task.attempt) end
 end
 
 -- Stores the changes of a task in `due` that keeps its status.
@@ -88,7 +87,7 @@ local function adopt(q, task, call)
   local retention = math.max(own.retention or tasks.RETENTION, new.retention or tasks.RETENTION)
   own.retention = retention ~= tasks.RETENTION and retention or nil
   raise_priority(task, call.priority)
-  allow_attempts(task, tasks.max_attempts(new))
+  allow_attempts(task, task.status == 'retrying' and task.attempt or task.attempt - 1, tasks.max_attempts(new))
 end
 
 -- Returns the new due time of a task into which a call is merged, or nil if it keeps its own.
@@ -151,8 +150,8 @@ function merging.take_over(q, task, successor, outcome, delay, has_failed)
     queue.event(q, 'queued', successor.id, successor.attempt)
   elseif outcome == 'retry' then
     merging.withdraw(q, successor)
-    successor.status, successor.attempt = 'retrying', task.attempt
-    allow_attempts(successor, tasks.max_attempts(successor.options))
+    successor.attempt = task.attempt
+    allow_attempts(successor, task.attempt, tasks.max_attempts(successor.options))
     queue.count(q, 'retries', 1)
     reschedule(q, successor, 'retrying', q.now + delay, delay)
   elseif q.now + delay < own_due_time(q, successor) then

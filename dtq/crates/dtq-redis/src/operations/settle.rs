@@ -94,8 +94,7 @@ async fn send(
     for Attempt { token, settlement, .. } in general {
         command.arg(token.entry).arg(token.task).arg(token.attempt).arg(token.started.as_millis()).arg(token.worker);
         write_transition(&mut command, &settlement.transition);
-        let is_failed_workflow = settlement.delivery.policy.workflow && settlement.transition.failure().is_some();
-        command.arg(if is_failed_workflow { "workflow" } else { "" });
+        command.arg(if settlement.is_workflow_failure() { "workflow" } else { "" });
     }
     for run in successes.chunk_by(|one, other| one.run == other.run) {
         write_run(&mut command, run);

@@ -16,7 +16,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::attempt::execute::Executor;
 use super::attempt::settle::Finished;
-use super::claim::claim_request;
 use super::claim::schedule_runs::{self, FailedRuns};
 use super::leases::reports;
 use super::state::WorkerState;
@@ -119,7 +118,7 @@ impl ManualWorker {
             sweep: true,
             unknown: worker.unknown_tasks.names(),
             accepts_suspect: true,
-            ..claim_request(&worker.config, &worker.id, queue, permits.count())
+            ..Claim::new(queue.clone(), worker.id.clone(), permits.count(), worker.config.lease)
         };
         let reply = worker.store().claim(claim).await?;
         all.more |= reply.more;
@@ -180,7 +179,7 @@ pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSp
     let mut next_due = None;
     for queue in queues {
         for _ in 0..MAX_ROUNDS {
-            let claimed = store.claim(claim_request(&config, &worker, &queue, 0)).await?;
+            let claimed = store.claim(Claim::new(queue.clone(), worker.clone(), 0, config.lease)).await?;
             if claimed.due_schedules.is_empty() {
                 next_due = [next_due, claimed.next_due].into_iter().flatten().min();
                 break;

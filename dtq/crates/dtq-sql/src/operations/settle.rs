@@ -46,7 +46,7 @@ fn absorb_duplicate(txn: &mut QueueTxn<'_>, lease: &Lease) -> JobResult<SettleOu
 fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobResult<Status> {
     let Settlement { delivery, transition } = settlement;
     let settled = transition_code(transition);
-    if delivery.policy.workflow && !head.policy.workflow && transition.failure().is_some() {
+    if settlement.is_workflow_failure() && !head.policy.workflow {
         txn.set_flags(head.seq, TaskFlags::KNOWN_AS_WORKFLOW)?;
     }
     let may_be_superseded =

@@ -135,7 +135,7 @@ impl QueueTxn<'_> {
         let Some(mut head) = self.by_row(task)? else { return Ok(()) };
         let has_dropped = self.prepare("SELECT 1 FROM steps WHERE seq = ?1 AND dropped")?.exists([row])?;
         let has_others = self.prepare("SELECT 1 FROM steps WHERE task = ?1 AND seq <> ?2")?.exists([task, row])?;
-        if !has_dropped && (has_others || !head.flags.is_only_for_steps()) {
+        if !has_dropped && (has_others || head.flags.is_dropped() || !head.flags.is_only_for_steps()) {
             return self.leave(row, &head, reason);
         }
         if head.cancel_reason.is_none() {

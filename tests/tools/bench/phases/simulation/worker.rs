@@ -66,18 +66,8 @@ impl Simulated {
         let config = &self.fleet.config;
         loop {
             let claim = Claim {
-                kind: ClaimKind::Tasks,
-                queue: self.queue.clone(),
-                worker: self.id.clone(),
-                max: 1,
-                lease: config.lease,
                 reclaim_until: Some(Timestamp::MAX),
-                sweep: false,
-                holding: None,
-                unknown: Vec::new(),
-                accepts_suspect: false,
-                quota: None,
-                epoch: None,
+                ..Claim::new(self.queue.clone(), self.id.clone(), 1, config.lease)
             };
             let mut claimed = store.claim(claim).await?;
             self.fleet.observed().claims += 1;

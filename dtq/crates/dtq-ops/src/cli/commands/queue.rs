@@ -101,6 +101,12 @@ pub(super) fn print_pauses(
     if let Some(pause) = &limits.paused {
         session.out.line(&format!("{queue:?} has been paused {}", since(pause, now)))?;
     }
+    for task in &limits.tasks {
+        if task.busiest_groups.iter().any(|group| group.rate_limited_until > Some(now)) {
+            let hint = format!("run `{} queue limits {queue}` for details", session.program);
+            session.out.line(&format!("groups of {} in {queue:?} are rate limited; {hint}", escape(&task.task)))?;
+        }
+    }
     print_rate_limited(session, queue, limits, now)
 }
 

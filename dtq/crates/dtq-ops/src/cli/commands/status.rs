@@ -97,12 +97,6 @@ impl Status {
                     let program = session.program;
                     session.out.line(&format!("{queue}: {groups} held; run `{program} doctor` to see why"))?;
                 }
-                for limit in &limits.tasks {
-                    if limit.busiest_groups.iter().any(|group| group.rate_limited_until.is_some()) {
-                        let hint = format!("run `{} queue limits {queue}` for details", session.program);
-                        session.out.line(&format!("{queue}: groups of {} are rate limited; {hint}", limit.task))?;
-                    }
-                }
                 if tasks.is_empty() {
                     continue;
                 }

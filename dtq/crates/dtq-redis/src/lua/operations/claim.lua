@@ -251,10 +251,10 @@ local function watch_leases(q, claim, state)
   claim.next_expiry = math.max(state.expiry - q.now, state.sweep - q.now, pause)
 end
 
--- Ends the claim of a paused queue, which starts no task and needs no notifications.
-local function finish_paused(q, claim)
-  claim.status = 'paused'
-  redis.call('DEL', q.root .. 'wake', q.root .. 'watch')
+-- Ends a claim that may start no task.
+local function refuse(q, claim, status)
+  claim.status = status
+  if status == 'paused' then redis.call('DEL', q.root .. 'wake', q.root .. 'watch') end
   if claim.deliveries[1] then queue.record_time(q) end
   return reply(q, claim)
 end
@@ -276,11 +276,8 @@ return function(KEYS, ARGV)
   if ARGV[6] == 'resumptions' then return claim_resumptions(q, claim) end
 
   if claim.running then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
-  if config.read(q).paused then return finish_paused(q, claim) end
-  if ARGV[7] ~= '0' and ARGV[7] ~= config.read(q).epoch then
-    claim.status = 'undeclared'
-    return reply(q, claim)
-  end
+  if config.read(q).paused then return refuse(q, claim, 'paused') end
+  if ARGV[7] ~= '0' and ARGV[7] ~= config.read(q).epoch then return refuse(q, claim, 'undeclared') end
 
   state = promote_and_reclaim(q, claim, state)
   q.has_new_tasks = false

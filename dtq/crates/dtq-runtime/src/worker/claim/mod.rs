@@ -12,8 +12,7 @@ use std::time::Duration;
 
 use activity::Activity;
 use dtq_core::internal::{boxed, lock};
-use dtq_core::store::{BATCH, Claim, ClaimKind, Result, WaitRequest};
-use dtq_core::types::{QueueName, WorkerId};
+use dtq_core::store::{BATCH, ClaimKind, Result, WaitRequest};
 use functions::{Functions, ThreadRequest};
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
@@ -28,7 +27,7 @@ use super::health::outage::Outage;
 use super::health::readiness::LoopMonitor;
 use super::state::WorkerState;
 use super::state::capacity::Capacity;
-use crate::environment::worker_config::{QueueOrder, WorkerConfig};
+use crate::environment::worker_config::QueueOrder;
 use crate::worker::health::observer::CallObserver;
 
 pub(crate) struct ClaimLoop {
@@ -227,24 +226,6 @@ impl ClaimLoop {
             tokio::time::sleep(HEAD_START).await;
         }
         Ok(())
-    }
-}
-
-/// Returns a request to claim up to `max` tasks. It reclaims none.
-pub(crate) fn claim_request(config: &WorkerConfig, worker: &WorkerId, queue: &QueueName, max: usize) -> Claim {
-    Claim {
-        kind: ClaimKind::Tasks,
-        queue: queue.clone(),
-        worker: worker.clone(),
-        max,
-        lease: config.lease,
-        reclaim_until: None,
-        sweep: false,
-        holding: None,
-        unknown: Vec::new(),
-        accepts_suspect: false,
-        quota: None,
-        epoch: None,
     }
 }
 

@@ -9,10 +9,10 @@ use dtq_core::store::{Claim, ClaimReply, LostAttempt, Quota, Result, StoreError,
 use dtq_core::types::{Delivery, Status};
 use tokio::time::Instant;
 
+use super::ClaimLoop;
 use super::activity::{QueueActivity, Visit};
 use super::functions::needs_thread;
 use super::queue::Queue;
-use super::{ClaimLoop, claim_request};
 use crate::environment::worker_config::QueueOrder;
 use crate::worker::state::capacity::Permits;
 use crate::worker::state::manifest::Part;
@@ -171,7 +171,7 @@ impl ClaimLoop {
             accepts_suspect,
             quota,
             epoch: part.and_then(Part::epoch),
-            ..claim_request(&worker.config, &worker.id, &queue.name, max)
+            ..Claim::new(queue.name.clone(), worker.id.clone(), max, worker.config.lease)
         };
         let claimed = worker.store().claim(claim).await;
         if reclaim_until.is_some() {
@@ -188,9 +188,8 @@ impl ClaimLoop {
                 if redeliver {
                     queue.redelivered(Instant::now());
                 }
-                // An error must not lose redelivered tasks. The next claim asks again.
-                if let Some(part) = part.filter(|_| claimed.needs_manifest && claimed.deliveries.is_empty()) {
-                    part.declare(worker.store()).await?;
+                if let Some(part) = part.filter(|_| claimed.needs_manifest) {
+                    part.mark_undeclared();
                 }
             }
             Err(error) if error.may_be_applied() => queue.reply_lost(worker.config.lease, Instant::now()),

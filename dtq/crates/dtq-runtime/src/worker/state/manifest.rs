@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::Hasher;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 use dtq_core::internal::lock;
@@ -44,6 +45,7 @@ impl Manifest {
 pub(crate) struct Part {
     content: ManifestPart,
     stamp: OnceLock<Timestamp>,
+    is_declared: AtomicBool,
     epoch: Mutex<Option<Timestamp>>,
     /// The schedules whose rejection was logged.
     rejected: Mutex<HashSet<ScheduleId>>,
@@ -63,12 +65,22 @@ impl Part {
     }
 
     fn new(content: ManifestPart) -> Self {
-        Self { content, stamp: OnceLock::new(), epoch: Mutex::default(), rejected: Mutex::default() }
+        Self {
+            content,
+            stamp: OnceLock::new(),
+            is_declared: AtomicBool::new(false),
+            epoch: Mutex::default(),
+            rejected: Mutex::default(),
+        }
     }
 
-    /// Returns true if a declaration has succeeded.
+    /// Returns true if a declaration has succeeded, and the store is not known to have lost it.
     pub(crate) fn is_declared(&self) -> bool {
-        self.stamp.get().is_some()
+        self.is_declared.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn mark_undeclared(&self) {
+        self.is_declared.store(false, Ordering::Release);
     }
 
     pub(crate) fn epoch(&self) -> Option<Timestamp> {
@@ -79,6 +91,7 @@ impl Part {
         let reply = store.declare(Declaration { part: self.content.clone(), stamp: self.stamp.get().copied() }).await?;
         *lock(&self.epoch) = reply.epoch;
         self.stamp.get_or_init(|| reply.stamp);
+        self.is_declared.store(true, Ordering::Release);
         if let ManifestPart::Queue(queue) = &self.content {
             for (spec, outcome) in queue.schedules.iter().zip(reply.outcomes) {
                 self.log_rejection(&spec.id, outcome);
