@@ -1,13 +1,13 @@
 //! Groups of a task, which take turns and have limits of their own.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use dtq::store::{Claim, DeclaredLimits, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{Delivery, ErrorKind, Failure, Status, TaskId};
-use dtq_tests::{DEFAULT, LEASE, World, claim_request, on_both_stores, queue, task, worker};
+use dtq_tests::{DEFAULT, LEASE, TaskBuilder, World, claim_request, on_both_stores, queue, task, worker};
 use futures_util::future::join_all;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -26,17 +26,6 @@ async fn enqueue(w: &World, groups: &mut HashMap<TaskId, String>, group: &str, c
     ids
 }
 
-/// Claims up to `slots` tasks. The store may need several claims to find the group whose turn it is.
-async fn start(w: &World, slots: usize) -> Vec<Delivery> {
-    for _ in 0..1000 {
-        let claimed = w.claim_with(claim_request(slots)).await;
-        if !claimed.deliveries.is_empty() || !claimed.more {
-            return claimed.deliveries;
-        }
-    }
-    panic!("claiming does not end");
-}
-
 fn groups_of(held: &[Delivery], groups: &HashMap<TaskId, String>) -> String {
     held.iter().map(|delivery| groups.get(&delivery.lease.task_id).map_or("-", |group| group.as_str())).collect()
 }
@@ -49,14 +38,14 @@ async fn a_group_with_many_tasks_does_not_delay_the_others(w: &World) {
     enqueue(w, &mut groups, "C", 3).await;
     let mut order = String::new();
     for _ in 0..8 {
-        let held = start(w, 1).await;
+        let held = w.claim(1).await;
         order += &groups_of(&held, &groups);
         w.succeed(&held[0]).await;
     }
     assert_eq!(order, "ABCACACA");
     // A new group has its turn after those that wait.
     enqueue(w, &mut groups, "D", 2).await;
-    assert_eq!(groups_of(&start(w, 5).await, &groups), "ADADA");
+    assert_eq!(groups_of(&w.claim(5).await, &groups), "ADADA");
 }
 
 async fn tasks_of_a_group_keep_their_order_and_priority(w: &World) {
@@ -65,7 +54,7 @@ async fn tasks_of_a_group_keep_their_order_and_priority(w: &World) {
     let a = enqueue(w, &mut groups, "A", 2).await;
     let b = enqueue(w, &mut groups, "B", 2).await;
     let urgent = w.enqueue(task("a").group("A").priority(9)).await;
-    let ids: Vec<_> = start(w, 10).await.into_iter().map(|delivery| delivery.lease.task_id).collect();
+    let ids: Vec<_> = w.claim(10).await.into_iter().map(|delivery| delivery.lease.task_id).collect();
     assert_eq!(ids.len(), 5);
     let place = |id: &TaskId| ids.iter().position(|other| other == id).unwrap();
     assert!(place(&urgent) < place(&a[0]) && place(&a[0]) < place(&a[1]) && place(&b[0]) < place(&b[1]), "{ids:?}");
@@ -77,7 +66,7 @@ async fn a_group_runs_no_more_tasks_than_its_limit(w: &World) {
     enqueue(w, &mut groups, "A", 5).await;
     enqueue(w, &mut groups, "B", 1).await;
     w.enqueue(task("b")).await;
-    let held = start(w, 10).await;
+    let held = w.claim(10).await;
     let mut started: Vec<_> = groups_of(&held, &groups).chars().collect();
     started.sort_unstable();
     assert_eq!(started, ['-', 'A', 'A', 'B']);
@@ -85,13 +74,13 @@ async fn a_group_runs_no_more_tasks_than_its_limit(w: &World) {
     assert!(none.deliveries.is_empty() && !none.more);
     let of_a: Vec<_> = held.iter().filter(|one| groups_of(std::slice::from_ref(one), &groups) == "A").collect();
     w.retry(of_a[0], Duration::ZERO).await;
-    assert_eq!(groups_of(&start(w, 10).await, &groups), "A", "the retry has the same group");
-    assert!(start(w, 10).await.is_empty());
+    assert_eq!(groups_of(&w.claim(10).await, &groups), "A", "the retry has the same group");
+    assert!(w.claim(10).await.is_empty());
     // A reclaimed task counts once.
     w.advance(LEASE * 2);
     let again = w.sweep(10).await;
     assert_eq!((again.len(), groups_of(&again, &groups).matches('A').count()), (4, 2));
-    assert!(start(w, 10).await.is_empty());
+    assert!(w.claim(10).await.is_empty());
 }
 
 /// On Redis, several of these claims are in one millisecond.
@@ -113,7 +102,7 @@ async fn each_group_has_its_own_rate(w: &World) {
     enqueue(w, &mut groups, "A", 3).await;
     enqueue(w, &mut groups, "B", 2).await;
     for expected in ["AB", "AB", "A", ""] {
-        let held = start(w, 10).await;
+        let held = w.claim(10).await;
         assert_eq!(groups_of(&held, &groups), expected);
         for delivery in &held {
             w.succeed(delivery).await;
@@ -133,16 +122,16 @@ async fn the_limits_of_the_name_apply_too(w: &World) {
     for group in ["A", "B", "C"] {
         enqueue(w, &mut groups, group, 3).await;
     }
-    let held = start(w, 10).await;
+    let held = w.claim(10).await;
     assert_eq!(groups_of(&held, &groups), "ABC");
     w.succeed(&held[1]).await;
-    assert_eq!(groups_of(&start(w, 10).await, &groups), "A");
+    assert_eq!(groups_of(&w.claim(10).await, &groups), "A");
     w.succeed(&held[0]).await;
     w.succeed(&held[2]).await;
-    assert_eq!(groups_of(&start(w, 10).await, &groups), "BC");
+    assert_eq!(groups_of(&w.claim(10).await, &groups), "BC");
 }
 
-async fn tasks_without_a_group_keep_their_place(w: &World) {
+async fn tasks_with_and_without_a_group_take_turns(w: &World) {
     declare(w, None, None).await;
     let mut groups = HashMap::new();
     enqueue(w, &mut groups, "A", 3).await;
@@ -150,18 +139,18 @@ async fn tasks_without_a_group_keep_their_place(w: &World) {
     w.enqueue(task("a")).await;
     let mut order = String::new();
     for _ in 0..6 {
-        order += &groups_of(&start(w, 1).await, &groups);
+        order += &groups_of(&w.claim(1).await, &groups);
     }
-    assert_eq!(order, "A---AA");
+    assert_eq!(order, "A-A-A-");
 }
 
 async fn a_rate_of_groups_does_not_delay_tasks_without_one(w: &World) {
     declare(w, None, Some(Rate::per_hour(1))).await;
     let mut groups = HashMap::new();
     enqueue(w, &mut groups, "A", 2).await;
-    assert_eq!(start(w, 10).await.len(), 1);
+    assert_eq!(w.claim(10).await.len(), 1);
     w.enqueue(task("a")).await;
-    assert_eq!(groups_of(&start(w, 10).await, &groups), "-");
+    assert_eq!(groups_of(&w.claim(10).await, &groups), "-");
 }
 
 async fn a_worker_that_does_not_know_the_task_changes_no_group(w: &World) {
@@ -171,8 +160,8 @@ async fn a_worker_that_does_not_know_the_task_changes_no_group(w: &World) {
     enqueue(w, &mut groups, "B", 2).await;
     let old = Claim { worker: worker("old"), unknown: vec!["a".into()], ..claim_request(10) };
     assert!(w.drain(old).await.is_empty());
-    assert_eq!(groups_of(&start(w, 10).await, &groups), "AB");
-    assert!(start(w, 10).await.is_empty());
+    assert_eq!(groups_of(&w.claim(10).await, &groups), "AB");
+    assert!(w.claim(10).await.is_empty());
 }
 
 async fn waiting_tasks_can_be_cancelled(w: &World) {
@@ -180,30 +169,30 @@ async fn waiting_tasks_can_be_cancelled(w: &World) {
     let mut groups = HashMap::new();
     let a = enqueue(w, &mut groups, "A", 3).await;
     enqueue(w, &mut groups, "B", 2).await;
-    let held = start(w, 10).await;
+    let held = w.claim(10).await;
     assert_eq!(held.len(), 2);
     w.cancel(&a[1]).await;
     w.succeed(&held[0]).await;
-    let next = start(w, 10).await;
+    let next = w.claim(10).await;
     assert_eq!((next.len(), &next[0].lease.task_id), (1, &a[2]));
     assert_eq!(w.cancel_backlog().await, 1);
     w.succeed(&next[0]).await;
     w.succeed(&held[1]).await;
-    assert!(start(w, 10).await.is_empty());
+    assert!(w.claim(10).await.is_empty());
     enqueue(w, &mut groups, "B", 1).await;
-    assert_eq!(start(w, 10).await.len(), 1);
+    assert_eq!(w.claim(10).await.len(), 1);
 }
 
 async fn a_new_version_without_groups_starts_the_tasks_that_wait(w: &World) {
     declare(w, Some(1), None).await;
     let mut groups = HashMap::new();
     enqueue(w, &mut groups, "A", 3).await;
-    let held = start(w, 10).await;
+    let held = w.claim(10).await;
     assert_eq!(held.len(), 1);
     w.declare_limits("a", DeclaredLimits::default()).await;
     w.succeed(&held[0]).await;
     enqueue(w, &mut groups, "B", 1).await;
-    assert_eq!(start(w, 10).await.len(), 3);
+    assert_eq!(w.claim(10).await.len(), 3);
 }
 
 async fn refuse(w: &World, delivery: &Delivery, delay: Duration) {
@@ -216,12 +205,12 @@ async fn a_refused_call(w: &World, rate: Option<Rate>) {
     let mut groups = HashMap::new();
     let a = enqueue(w, &mut groups, "A", 4).await;
     enqueue(w, &mut groups, "B", 2).await;
-    let held = start(w, 2).await;
+    let held = w.claim(2).await;
     assert_eq!(groups_of(&held, &groups), "AB");
     refuse(w, &held[0], 20 * MINUTE).await;
     w.succeed(&held[1]).await;
     w.advance(2 * MINUTE);
-    let held = start(w, 10).await;
+    let held = w.claim(10).await;
     assert_eq!(groups_of(&held, &groups), "B");
     w.succeed(&held[0]).await;
     let claimed = w.claim_with(claim_request(10)).await;
@@ -233,7 +222,7 @@ async fn a_refused_call(w: &World, rate: Option<Rate>) {
     assert_eq!((shown.queued_groups, busiest.group.as_str(), busiest.queued), (1, "A", 4));
     assert!(busiest.rate_limited_until.is_some());
     w.advance(18 * MINUTE + MINUTE / 2);
-    let next = start(w, 10).await;
+    let next = w.claim(10).await;
     assert_eq!((&next[0].lease.task_id, next[0].lease.attempt), (&a[0], 1), "the refused call is repeated first");
     assert_eq!(next.len(), if rate.is_some() { 1 } else { 4 }, "after that, the rate is even");
     assert_eq!(
@@ -242,10 +231,10 @@ async fn a_refused_call(w: &World, rate: Option<Rate>) {
     );
     if rate.is_none() {
         refuse(w, &next[0], 60 * MINUTE).await;
-        assert!(start(w, 10).await.is_empty());
+        assert!(w.claim(10).await.is_empty());
         assert!(w.resume(DEFAULT).await);
         assert!(!w.resume(DEFAULT).await);
-        assert_eq!(start(w, 10).await.len(), 1);
+        assert_eq!(w.claim(10).await.len(), 1);
     }
 }
 
@@ -261,14 +250,14 @@ async fn new_groups_do_not_delay_an_old_one(w: &World) {
     declare(w, None, Some(Rate::per_minute(1))).await;
     let mut groups = HashMap::new();
     enqueue(w, &mut groups, "old", 3).await;
-    assert_eq!(groups_of(&start(w, 1).await, &groups), "old");
+    assert_eq!(groups_of(&w.claim(1).await, &groups), "old");
     w.advance(2 * MINUTE);
     enqueue(w, &mut groups, "X", 1).await;
     // New groups never end. Only those that came before the old one's time may start before it.
     let mut order = Vec::new();
     for n in 0..4 {
         enqueue(w, &mut groups, &format!("new {n}"), 2).await;
-        order.push(groups_of(&start(w, 1).await, &groups));
+        order.push(groups_of(&w.claim(1).await, &groups));
         w.advance(Duration::from_secs(1));
     }
     assert!(order[..2].contains(&"old".to_owned()), "{order:?}");
@@ -281,7 +270,7 @@ async fn two_tasks_with_groups_share_a_queue(w: &World) {
         w.enqueue_many(3, || task(name).group("A")).await;
         w.enqueue_many(3, || task(name).group("B")).await;
     }
-    let held = start(w, 20).await;
+    let held = w.claim(20).await;
     let names: String = held.iter().map(|delivery| delivery.task.as_str()).collect();
     assert_eq!((names.len(), names.matches('a').count()), (12, 6), "{names}");
 }
@@ -290,11 +279,11 @@ async fn a_held_group_delays_no_other_task(w: &World) {
     declare(w, Some(3), None).await;
     let mut groups = HashMap::new();
     enqueue(w, &mut groups, "A", 5).await;
-    let held = start(w, 2).await;
+    let held = w.claim(2).await;
     refuse(w, &held[0], DAY).await;
     w.enqueue(task("a")).await;
     enqueue(w, &mut groups, "B", 1).await;
-    assert_eq!(groups_of(&start(w, 10).await, &groups), "-B");
+    assert_eq!(groups_of(&w.claim(10).await, &groups), "-B");
     // The worker of a running task of the group dies: its next attempt waits, too.
     w.advance(LEASE * 2);
     let again = w.claim_with(Claim { worker: worker("w2"), sweep: true, ..claim_request(10) }).await.deliveries;
@@ -312,7 +301,7 @@ async fn a_task_of_low_priority_delays_no_other_group(w: &World) {
     groups.insert(high, "B".to_owned());
     w.advance(Duration::from_millis(2));
     w.enqueue_many(4, || task("b")).await;
-    assert_eq!(groups_of(&start(w, 2).await, &groups), "AB");
+    assert_eq!(groups_of(&w.claim(4).await, &groups), "AB--");
 }
 
 async fn nothing_is_left_when_a_new_version_has_no_groups(w: &World) {
@@ -320,14 +309,14 @@ async fn nothing_is_left_when_a_new_version_has_no_groups(w: &World) {
     let mut groups = HashMap::new();
     enqueue(w, &mut groups, "A", 2).await;
     for _ in 0..2 {
-        let held = start(w, 10).await;
+        let held = w.claim(10).await;
         w.declare_limits("a", DeclaredLimits::default()).await;
         for delivery in &held {
             w.succeed(delivery).await;
         }
     }
     w.declare_limits("a", DeclaredLimits::default()).await;
-    assert!(start(w, 10).await.is_empty());
+    assert!(w.claim(10).await.is_empty());
     assert_eq!(w.limits().await.tasks, []);
 }
 
@@ -392,7 +381,7 @@ async fn any_sequence_of_calls_keeps_the_limits(w: &World) {
                 break;
             }
             w.advance(MINUTE);
-            for delivery in start(w, 10).await {
+            for delivery in w.claim(10).await {
                 w.succeed(&delivery).await;
             }
         }
@@ -407,7 +396,7 @@ async fn a_new_group_starts_although_many_are_at_their_limit(w: &World) {
     }
     assert_eq!(w.drain(claim_request(100)).await.len(), 200);
     w.enqueue(task("a").group("new")).await;
-    assert_eq!(start(w, 10).await.len(), 1);
+    assert_eq!(w.claim(10).await.len(), 1);
 }
 
 async fn only_limited_tasks_are_listed(w: &World) {
@@ -422,15 +411,15 @@ async fn a_refused_call_holds_a_group_with_a_concurrency_limit(w: &World) {
     w.enqueue_many(2, || task("a").group("A")).await;
     let first = w.claim_one().await;
     refuse(w, &first, 60 * MINUTE).await;
-    assert_eq!(start(w, 10).await.len(), 0);
+    assert_eq!(w.claim(10).await.len(), 0);
 }
 
 async fn limits_of_groups_apply_to_tasks_that_waited_before(w: &World) {
     w.declare_limit("a", Some(1)).await;
     w.enqueue_many(5, || task("a").group("A")).await;
-    assert_eq!(start(w, 10).await.len(), 1);
+    assert_eq!(w.claim(10).await.len(), 1);
     declare(w, Some(1), None).await;
-    assert_eq!(start(w, 10).await.len(), 0, "one of the group runs");
+    assert_eq!(w.claim(10).await.len(), 0, "one of the group runs");
 }
 
 async fn a_reclaimed_task_waits_while_its_group_is_held(w: &World) {
@@ -449,14 +438,55 @@ async fn a_group_continues_after_its_consumer_group_was_deleted(w: &World) {
     declare(w, Some(1), None).await;
     w.enqueue_many(3, || task("a").group("A")).await;
     w.claim_one().await;
-    assert_eq!(start(w, 10).await.len(), 0);
-    w.server().command::<i64>(&["XGROUP", "DESTROY", "dtq:{default}:p5", "workers"]);
+    assert_eq!(w.claim(10).await.len(), 0);
+    w.server().command::<i64>(&["XGROUP", "DESTROY", "dtq:{default}:p25", "workers"]);
     for _ in 0..5 {
-        for delivery in start(w, 10).await {
+        for delivery in w.sweep(10).await {
             w.settle(&delivery, Transition::Succeeded { result: None }).await;
         }
     }
     assert_eq!(w.stats().await.unfinished(), 0);
+}
+
+async fn the_first_claim_serves_every_kind_behind_a_backlog(w: &World) {
+    // No worker has declared the groups yet.
+    let mut groups = HashMap::new();
+    w.enqueue_many(1_500, || task("b")).await;
+    enqueue(w, &mut groups, "A", 1_500).await;
+    enqueue(w, &mut groups, "B", 1).await;
+    groups.insert(w.enqueue(task("b").priority(9)).await, "!".into());
+    groups.insert(w.enqueue(task("b").priority(4)).await, "?".into());
+    assert_eq!(groups_of(&w.claim(7).await, &groups), "!ABA---");
+    assert_eq!(groups_of(&w.claim(5).await, &groups), "---AA");
+    assert_eq!(w.limits().await.tasks.iter().map(|limit| limit.throttled).sum::<u64>(), 0, "no plain task is parked");
+}
+
+async fn groups_start_before_lower_priorities(w: &World) {
+    let mut groups = HashMap::new();
+    w.enqueue_many(3, || task("b").priority(4)).await;
+    groups.insert(w.enqueue(task("a").group("A").priority(0)).await, "A".into());
+    assert_eq!(groups_of(&w.claim(2).await, &groups), "A-");
+}
+
+async fn an_expired_task_does_not_use_the_turn_of_its_group(w: &World) {
+    let mut groups = HashMap::new();
+    w.enqueue_many(3, || task("a").group("A").ttl(MINUTE)).await;
+    enqueue(w, &mut groups, "A", 1).await;
+    enqueue(w, &mut groups, "B", 3).await;
+    w.advance(2 * MINUTE);
+    assert_eq!(groups_of(&w.claim(1).await, &groups), "A");
+}
+
+async fn tasks_of_every_kind_in_one_call_have_their_own_ids(w: &World) {
+    let kinds = || [task("a").group("A"), task("b"), task("b"), task("c").delay(MINUTE), task("a").group("B")];
+    let mut ids = Vec::new();
+    for _ in 0..10 {
+        ids.extend(w.enqueue_new(kinds().into_iter().chain(kinds()).map(TaskBuilder::build).collect()).await);
+    }
+    for (id, name) in ids.iter().zip(["a", "b", "b", "c", "a"].iter().cycle()) {
+        assert_eq!(w.record(id).await.task, *name);
+    }
+    assert_eq!(ids.iter().collect::<HashSet<_>>().len(), 100);
 }
 
 on_both_stores! {
@@ -480,9 +510,13 @@ on_both_stores! {
     claims_at_the_same_time_keep_the_turns,
     each_group_has_its_own_rate,
     the_limits_of_the_name_apply_too,
-    tasks_without_a_group_keep_their_place,
+    tasks_with_and_without_a_group_take_turns,
     a_rate_of_groups_does_not_delay_tasks_without_one,
     a_worker_that_does_not_know_the_task_changes_no_group,
     waiting_tasks_can_be_cancelled,
     a_new_version_without_groups_starts_the_tasks_that_wait,
+    the_first_claim_serves_every_kind_behind_a_backlog,
+    groups_start_before_lower_priorities,
+    an_expired_task_does_not_use_the_turn_of_its_group,
+    tasks_of_every_kind_in_one_call_have_their_own_ids,
 }

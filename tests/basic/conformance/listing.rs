@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtq::Client;
 use dtq::admin::Tasks;
 use dtq::store::{Claim, MAX_SCAN, TaskQuery, Transition};
-use dtq::types::{Status, TaskId, TaskSummary};
+use dtq::types::{OnDeadLetter, Status, TaskId, TaskSummary};
 use dtq_tests::{DEFAULT, World, all_pages, claim_request, failure, on_both_stores, queue, task};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -364,6 +364,17 @@ async fn delayed_tasks_are_paged_past_the_timers_of_rate_limits(w: &World) {
     assert_eq!(in_all_ways(select(w, DEFAULT, &[Status::Delayed])).await, [delayed]);
 }
 
+async fn a_listing_examines_no_task_with_another_status(w: &World) {
+    w.retry(&w.running(task("a")).await, Duration::from_secs(7200)).await;
+    w.enqueue_many(20, || task("a").delay(Duration::from_secs(3600))).await;
+    w.enqueue_many(21, || task("a").ordered("g", OnDeadLetter::Release)).await;
+    for (status, count) in [(Status::Retrying, 1), (Status::Delayed, 20), (Status::Waiting, 20)] {
+        let query = TaskQuery { max_scan: count + 1, ..TaskQuery::new(queue(DEFAULT), status, 50) };
+        let page = w.store().list(query).await.unwrap();
+        assert_eq!((page.tasks.len(), page.next), (count, None), "{status}");
+    }
+}
+
 on_both_stores! {
     a_summary_matches_the_record,
     what_happened_before_is_reported_too,
@@ -384,4 +395,5 @@ on_both_stores! {
     a_page_continues_past_queues_and_tasks_that_do_not_match,
     a_long_search_says_that_it_is_incomplete,
     delayed_tasks_are_paged_past_the_timers_of_rate_limits,
+    a_listing_examines_no_task_with_another_status,
 }

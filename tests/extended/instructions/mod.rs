@@ -5,14 +5,18 @@ use std::path::Path;
 use std::time::Duration;
 
 use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq::store::{Claim, Settlement, TaskStore, Transition};
-use dtq::types::NewTask;
-use dtq_tests::{RedisServer, ServerConfig, claim_request, eventually, failure, task};
+use dtq::store::{
+    Claim, Declaration, DeclaredLimits, ManifestPart, QueueManifest, Settlement, TaskStore, Transition, WorkerStore,
+};
+use dtq::types::limits::{GroupLimits, Rate};
+use dtq::types::{Delivery, OnDeadLetter};
+use dtq_tests::{DEFAULT, RedisServer, ServerConfig, TaskBuilder, claim_request, eventually, failure, queue, task};
 
-const TASKS: usize = 4096;
+const TASKS: usize = 2048;
 const ENQUEUE_SIZE: usize = 128;
 const CLAIM_SIZE: usize = 64;
 const PAYLOAD_SIZE: usize = 183;
+const SUCCESS: Transition = Transition::Succeeded { result: None };
 
 /// Returns the instructions for one task: the difference between a short and a long run, which both include the server's start.
 async fn per_task(run: impl AsyncFn(&RedisServer, usize)) -> u64 {
@@ -31,24 +35,53 @@ async fn per_task(run: impl AsyncFn(&RedisServer, usize)) -> u64 {
     (count(ENQUEUE_SIZE + TASKS).await - count(ENQUEUE_SIZE).await) / TASKS as u64
 }
 
-/// Enqueues, claims and settles tasks. `new_task` and `transition` get the number of the task.
-async fn with_dtq(new_task: fn(usize) -> NewTask, transition: fn(usize) -> Transition) -> u64 {
-    per_task(async |server, tasks| {
+/// Tasks of one kind. The functions get the number of the task or of the attempt.
+struct Workload {
+    name: &'static str,
+    /// The multiple of bare stream commands that a task may take.
+    limit: f64,
+    new_task: fn(usize) -> TaskBuilder,
+    transition: fn(usize, &Delivery) -> Transition,
+    attempts: usize,
+    /// The queue has other task names with groups and limits.
+    is_shared: bool,
+}
+
+impl Workload {
+    fn new(name: &'static str, limit: f64, new_task: fn(usize) -> TaskBuilder) -> Self {
+        Self { name, limit, new_task, transition: |_, _| SUCCESS, attempts: 1, is_shared: true }
+    }
+
+    /// Enqueues, claims and settles tasks.
+    async fn run(&self, server: &RedisServer, tasks: usize) {
         let options = RedisOptions::default().response_timeout(Duration::from_secs(120));
         let store = RedisStore::connect(&server.url(), options).unwrap();
-        for first in (0..tasks).step_by(ENQUEUE_SIZE) {
-            store.enqueue((first..first + ENQUEUE_SIZE).map(new_task).collect()).await.unwrap();
+        if self.is_shared {
+            let limits = DeclaredLimits {
+                concurrency: Some(8),
+                rate: Some(Rate::per_second(100)),
+                groups: Some(GroupLimits::default()),
+            };
+            let manifest =
+                QueueManifest { limits: vec![("export".into(), limits)], ..QueueManifest::new(queue(DEFAULT)) };
+            store.declare(Declaration { part: ManifestPart::Queue(manifest), stamp: None }).await.unwrap();
         }
-        for first in (0..tasks).step_by(CLAIM_SIZE) {
+        for first in (0..tasks).step_by(ENQUEUE_SIZE) {
+            store
+                .enqueue((first..first + ENQUEUE_SIZE).map(|number| (self.new_task)(number).build()).collect())
+                .await
+                .unwrap();
+        }
+        for first in (0..tasks * self.attempts).step_by(CLAIM_SIZE) {
             // The search for lost tasks runs twice a second, so its share would depend on the speed of the machine.
             let claim = Claim { reclaim_until: None, ..claim_request(CLAIM_SIZE) };
             let deliveries = store.claim(claim).await.unwrap().deliveries;
             assert_eq!(deliveries.len(), CLAIM_SIZE);
-            let settlement = |(delivery, number)| Settlement { delivery, transition: transition(number) };
+            let settlement =
+                |(delivery, number)| Settlement { transition: (self.transition)(number, &delivery), delivery };
             store.settle(deliveries.into_iter().zip(first..).map(settlement).collect()).await.unwrap();
         }
-    })
-    .await
+    }
 }
 
 /// Adds, reads, acknowledges and deletes stream entries. The limits are multiples of this, so that they apply to any build of
@@ -88,45 +121,53 @@ fn payload() -> String {
     "7".repeat(PAYLOAD_SIZE)
 }
 
-/// The task in the README.
-fn charge(_: usize) -> NewTask {
-    task("charge").timeout(Duration::from_secs(30)).payload(payload()).build()
+/// The task in the README, with any name.
+fn named(name: &str) -> TaskBuilder {
+    task(name).timeout(Duration::from_secs(30)).payload(payload())
 }
 
 /// Tasks with three names, each with its own trace context.
-fn mixed(number: usize) -> NewTask {
-    let mut task = charge(number);
-    task.task = ["charge", "ship", "notify"][number % 3].into();
-    task.metadata.insert("traceparent", format!("00-{number:032x}-{number:016x}-01"));
-    task
+fn traced(number: usize) -> TaskBuilder {
+    named(["charge", "ship", "notify"][number % 3]).meta("traceparent", &format!("00-{number:032x}-{number:016x}-01"))
+}
+
+fn retry(delay: Duration) -> Transition {
+    Transition::Retry { delay, failure: failure("the gateway is busy") }
 }
 
 /// Results, and two failures in each claim.
-fn mostly_results(number: usize) -> Transition {
+fn mostly_results(number: usize, _: &Delivery) -> Transition {
     match number % 32 {
-        7 => Transition::Retry { delay: Duration::from_secs(3600), failure: failure("the gateway is busy") },
+        7 => retry(Duration::from_secs(3600)),
         _ => Transition::Succeeded { result: Some(number.to_string().into()) },
     }
 }
 
+fn third_succeeds(_: usize, delivery: &Delivery) -> Transition {
+    if delivery.lease.attempt < 3 { retry(Duration::ZERO) } else { SUCCESS }
+}
+
 #[tokio::test]
-async fn a_task_takes_few_more_instructions_than_bare_stream_commands() {
-    let bare = with_bare_commands().await;
+async fn each_kind_of_task_stays_within_its_multiple_of_bare_stream_commands() {
     let workloads = [
-        ("the task in the README", with_dtq(charge, |_| Transition::Succeeded { result: None }).await, 2.85),
-        ("mixed tasks", with_dtq(mixed, mostly_results).await, 4.2),
+        Workload { is_shared: false, ..Workload::new("plain, alone", 2.85, |_| named("charge")) },
+        Workload::new("plain", 3.0, |_| named("charge")),
+        Workload { transition: mostly_results, ..Workload::new("traced", 4.2, traced) },
+        Workload::new("unique", 9.0, |number| named("charge").latest(number.to_string())),
+        Workload::new("groups", 9.0, |number| named("charge").group((number % 256).to_string())),
+        Workload::new("ordered", 20.0, |number| {
+            named("charge").ordered(&(number % 128).to_string(), OnDeadLetter::Release)
+        }),
+        Workload::new("delayed", 10.0, |_| named("charge").delay(Duration::from_millis(1))),
+        Workload { transition: third_succeeds, attempts: 3, ..Workload::new("failing", 36.0, |_| named("charge")) },
     ];
-    let ratio = |instructions| instructions as f64 / bare as f64;
-    for (name, instructions, _) in workloads {
-        eprintln!(
-            "{name}: {instructions} instructions, {:.2} times the {bare} of bare stream commands",
-            ratio(instructions)
-        );
+    let bare = with_bare_commands().await;
+    let mut exceeded = Vec::new();
+    for workload @ Workload { name, limit, .. } in &workloads {
+        let instructions = per_task(async |server, tasks| workload.run(server, tasks).await).await;
+        let ratio = instructions as f64 / bare as f64;
+        eprintln!("{name}: {instructions} instructions, {ratio:.2} times the {bare} of bare commands (limit: {limit})");
+        exceeded.extend((ratio > *limit).then_some(name));
     }
-    for (name, instructions, limit) in workloads {
-        assert!(
-            ratio(instructions) <= limit,
-            "{name}: the limit is {limit} times the instructions of bare stream commands"
-        );
-    }
+    assert!(exceeded.is_empty(), "too many instructions: {exceeded:?}");
 }

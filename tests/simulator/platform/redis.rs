@@ -31,7 +31,7 @@ const STEADY_TIME: Duration = Duration::from_secs(3);
 
 /// The keys that describe a queue, its workers and its schedules, and its logs. See docs/internals/redis-keys.md. The index of
 /// finished tasks is emptied by the search for lost tasks, for which each run would have to wait several seconds.
-const LASTING_KEYS: &str = "alerted audit backlog cleanup clock counted counters declarations events expiry finished keyed large \
+const LASTING_KEYS: &str = "turn alerted audit backlog cleanup clock counted counters declarations events expiry finished keyed large \
                             limits next others priorities prunable relayed resume schedules series sweep wake watch";
 
 /// Runs a scenario. The timing differs from run to run.

@@ -104,7 +104,7 @@ impl Place {
         step.cmd("XRANGE").arg(&stream).arg(&["-", "+"]);
         step.cmd("XPENDING").arg(&stream).arg(&["workers", "-", "+"]).arg(TASKS);
         step.cmd("HGETALL").arg(self.key("tasks")).cmd("EVAL").arg(FINISHED).arg(0).arg(self.key("done:"));
-        step.cmd("ZCARD").arg(self.key("due")).cmd("XLEN").arg(self.key("dead"));
+        step.cmd("ZCARD").arg(self.key("due:retrying")).cmd("XLEN").arg(self.key("dead"));
         step.cmd("HGETALL").arg(self.key("counters")).cmd("XRANGE").arg(self.key("events")).arg(&["-", "+"]);
         let mut values = step.query::<Vec<Value>>(connection).unwrap().into_iter();
         let mut next = || values.next().unwrap();
@@ -162,7 +162,7 @@ impl Snapshot {
             ["succeeded", "retrying", "dead_lettered"].map(|status| self.in_status(status));
         assert_eq!(succeeded + retrying + dead, ended);
         assert_eq!((self.counted("succeeded"), self.events_of("succeeded")), (succeeded, succeeded));
-        assert_eq!((self.counted("retrying"), self.events_of("retry_scheduled")), (retrying, retrying));
+        assert_eq!(self.events_of("retry_scheduled"), retrying);
         assert_eq!((self.counted("dead_lettered"), self.events_of("dead_lettered")), (dead, dead));
         assert_eq!((self.scheduled, self.letters), (retrying, dead));
         for (id, record) in &self.records {

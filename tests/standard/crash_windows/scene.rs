@@ -192,7 +192,14 @@ impl<'w> Scene<'w> {
                 held += redis::from_redis_value::<i64>(summary[0].clone()).unwrap();
             }
         }
-        Left { ready: entries - held, held, scheduled: server.command(&["ZCARD", "dtq:{default}:due"]) }
+        Left {
+            ready: entries - held,
+            held,
+            scheduled: ["delayed", "retrying"]
+                .map(|status| server.command::<i64>(&["ZCARD", &format!("dtq:{{default}}:due:{status}")]))
+                .iter()
+                .sum(),
+        }
     }
 
     fn left_on_sqlite(&self) -> Left {

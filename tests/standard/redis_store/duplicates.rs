@@ -11,7 +11,7 @@ use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, failure, task}
 use super::keys::{copy_entry, entries};
 
 const STREAM: &str = "dtq:{default}:p5";
-const DUE: &str = "dtq:{default}:due";
+const DUE: &str = "dtq:{default}:due:retrying";
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Counts its runs, and waits for the test.

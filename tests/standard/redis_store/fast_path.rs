@@ -1,11 +1,11 @@
-//! Simple tasks take a fast path, on which the worker encodes their records. It must leave the same data as the general path.
+//! Most successes take a fast path, on which the worker encodes their records. It must leave the same data as the general path.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dtq::store::{DeclaredLimits, SettleOutcome, Settlement, Transition};
 use dtq::types::limits::GroupLimits;
-use dtq::types::{Delivery, NewTask, Status, Timestamp};
+use dtq::types::{Delivery, NewTask, OnDeadLetter, Status, Timestamp};
 use dtq_tests::{Monitor, RedisServer, World, failure, task};
 use serde_json::{Value, json};
 
@@ -15,8 +15,8 @@ enum Path {
     General,
 }
 
-/// Returns simple tasks with every option that they can have.
-fn simple_tasks(path: Path) -> Vec<NewTask> {
+/// Returns tasks with every option that the fast path accepts.
+fn all_kinds(path: Path) -> Vec<NewTask> {
     let builders = [
         task("plain"),
         task("options").max_attempts(2).timeout(Duration::from_secs(30)).no_dead_letter(),
@@ -28,9 +28,14 @@ fn simple_tasks(path: Path) -> Vec<NewTask> {
         task("keyed").key("large \" ü").alias("renamed").payload("7".repeat(300)),
         task("keyed").key("forgotten").retention(Duration::ZERO),
         task("grouped").group("shop 1"),
+        task("unique").unique("a/b"),
+        task("latest").latest("k"),
+        task("latest").latest("l").alias("older"),
+        task("ordered").ordered("shop 2", OnDeadLetter::Hold),
+        task("expiring").ttl(Duration::from_secs(600)),
         task("traced"),
     ];
-    // A due time in the past changes nothing, except that the enqueue and the claim decode the options.
+    // A due time in the past changes nothing, except that the enqueue decodes the options.
     let builders = builders.map(|task| if path == Path::General { task.at(Timestamp::from_millis(1)) } else { task });
     let mut tasks = Vec::from(builders.map(dtq_tests::TaskBuilder::build));
     let with_metadata = tasks.last_mut().unwrap();
@@ -44,7 +49,7 @@ async fn settle(w: &World, path: Path, deliveries: &[Delivery], transitions: &[T
     let settlements = deliveries.iter().cloned().zip(transitions.iter().cloned().cycle());
     let settlements = settlements.map(|(mut delivery, transition)| {
         if path == Path::General {
-            // The token ends with the options, from which the worker learns that the task is simple.
+            // The token ends with the options, from which the worker learns which path to take.
             delivery.lease.token.push('?');
         }
         Settlement { delivery, transition }
@@ -82,9 +87,9 @@ fn dump(server: &RedisServer) -> BTreeMap<String, (Value, i64)> {
     keys.map(|key| (key.clone(), (value(&key), server.command(&["PTTL", &key])))).collect()
 }
 
-/// Runs the simple tasks on each path, on servers whose clocks stand at the same time, and compares what they store.
+/// Runs the tasks on each path, on servers whose clocks stand at the same time, and compares what they store.
 /// `prepare` runs before the enqueue, and `meanwhile` between the claim and the settlement.
-async fn assert_same(prepare: impl AsyncFn(&World), meanwhile: impl AsyncFn(&World, &[Delivery])) {
+async fn assert_same(prepare: impl AsyncFn(&World), meanwhile: impl AsyncFn(&World, &mut Vec<Delivery>)) {
     let transitions = [
         Transition::Succeeded { result: None },
         Transition::Succeeded { result: Some("\"a\nresult\"".into()) },
@@ -104,10 +109,10 @@ async fn assert_same(prepare: impl AsyncFn(&World), meanwhile: impl AsyncFn(&Wor
             w.server().command::<()>(&["FLUSHALL"]);
             w.server().stop_clock(now);
             prepare(w).await;
-            let ids = w.enqueue_new(simple_tasks(path)).await;
-            let deliveries = w.claim(ids.len()).await;
+            let ids = w.enqueue_new(all_kinds(path)).await;
+            let mut deliveries = w.claim(ids.len()).await;
             assert_eq!(deliveries.len(), ids.len());
-            meanwhile(w, &deliveries).await;
+            meanwhile(w, &mut deliveries).await;
 
             w.server().stop_clock(now.plus(Duration::from_millis(7)));
             let outcomes = settle(w, path, &deliveries, &transitions).await;
@@ -140,7 +145,7 @@ async fn raw_keys_both_paths_release_the_same_permits() {
 
 #[tokio::test]
 async fn raw_keys_both_paths_store_the_same_after_renewals_reports_and_cancellations() {
-    let meanwhile = async |w: &World, deliveries: &[Delivery]| {
+    let meanwhile = async |w: &World, deliveries: &mut Vec<Delivery>| {
         for three in deliveries.chunks_exact(3) {
             w.renew(&[&three[0].lease]).await;
             w.report_everything(&three[1]).await;
@@ -152,7 +157,7 @@ async fn raw_keys_both_paths_store_the_same_after_renewals_reports_and_cancellat
 
 #[tokio::test]
 async fn raw_keys_both_paths_reject_the_same_stale_leases() {
-    let release_some = async |w: &World, deliveries: &[Delivery]| {
+    let release_some = async |w: &World, deliveries: &mut Vec<Delivery>| {
         for delivery in deliveries.iter().step_by(3) {
             w.release(delivery).await;
         }
@@ -160,13 +165,40 @@ async fn raw_keys_both_paths_reject_the_same_stale_leases() {
     assert_same(async |_| {}, release_some).await;
 }
 
+/// Replaces each attempt with a later one: a retry, or the same attempt after a snooze.
+async fn run_again(w: &World, deliveries: &mut Vec<Delivery>, is_retry: bool) {
+    for delivery in &*deliveries {
+        if is_retry { w.retry(delivery, Duration::ZERO).await } else { w.snooze(delivery, Duration::ZERO).await }
+    }
+    let count = deliveries.len();
+    *deliveries = w.claim(count).await;
+    assert_eq!(deliveries.len(), count);
+}
+
+#[tokio::test]
+async fn raw_keys_both_paths_store_the_same_in_later_attempts() {
+    for is_retry in [true, false] {
+        assert_same(async |_| {}, async |w, deliveries| run_again(w, deliveries, is_retry).await).await;
+    }
+}
+
+#[tokio::test]
+async fn raw_keys_both_paths_start_the_same_successors() {
+    for successor in [|| task("latest").latest("k"), || task("ordered").ordered("shop 2", OnDeadLetter::Hold)] {
+        assert_same(async |_| {}, async |w, _| drop(w.enqueue(successor()).await)).await;
+    }
+}
+
 /// Without this, the tests above could compare a path with itself.
 #[tokio::test]
 async fn raw_keys_only_the_general_path_reads_the_stream() {
     for path in [Path::Fast, Path::General] {
         let w = World::redis().await;
-        w.enqueue_new(simple_tasks(path)).await;
-        let deliveries = w.claim(100).await;
+        w.enqueue_new(all_kinds(path)).await;
+        let mut deliveries = w.claim(100).await;
+        let mut retried = deliveries.split_off(8);
+        run_again(&w, &mut retried, true).await;
+        deliveries.extend(retried);
         let mut monitor = Monitor::start(w.server());
         settle(&w, path, &deliveries, &[Transition::Succeeded { result: Some("1".into()) }]).await;
         let reads = monitor.seen(w.server()).iter().any(|line| line.contains("XRANGE"));

@@ -11,7 +11,8 @@ const STREAM: &str = "dtq:{default}:p5";
 /// Deletes the stream entry of a task in its first attempt.
 fn delete_entry(w: &World, id: &TaskId) {
     let entry = format!("{}-{}", id.time(), id.number());
-    assert_eq!(w.server().command::<u64>(&["XDEL", STREAM, &entry]), 1);
+    let deleted = [STREAM, "dtq:{default}:p25"].map(|stream| w.server().command::<u64>(&["XDEL", stream, &entry]));
+    assert_eq!(deleted.iter().sum::<u64>(), 1);
 }
 
 #[tokio::test]

@@ -68,7 +68,7 @@ async fn raw_keys_nothing_is_left_of_drained_tasks_without_retention() {
     for stream in streams(server) {
         assert_eq!(entries(server, &stream), (0, 0), "{stream}");
     }
-    assert!(!server.keys().contains(&"dtq:{default}:due".to_owned()));
+    assert!(!server.keys().iter().any(|key| key.starts_with("dtq:{default}:due")));
 }
 
 #[tokio::test]

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares dtq with apalis, and optionally with another commit of dtq. docs/internals/benchmarks.md has the details.
+# Compares dtq with BullMQ and apalis, and optionally with another commit of dtq. See docs/internals/benchmarks.md.
 #
 #   tests/tools/compare/run.sh [--baseline COMMIT] [--help | OPTION..]
 set -euo pipefail
@@ -17,7 +17,8 @@ if [ "${1:-}" = --baseline ]; then
     cp -Rp "$crate" "$sources/tests/tools/"
     cp -p tests/tools/bench/slow_line.rs "$sources/tests/tools/bench/"
     cargo build --release --manifest-path "$sources/$crate/Cargo.toml"
-    cp "$CARGO_TARGET_DIR/release/compare" "$sources/compare"
+    cp "$CARGO_TARGET_DIR/release/"{compare,commands} "$sources/"
     set -- --baseline-program "$sources/compare" "${@:3}"
 fi
-cargo run --release --manifest-path "$crate/Cargo.toml" -- "$@"
+cargo build --release --manifest-path "$crate/Cargo.toml"
+"$CARGO_TARGET_DIR/release/compare" "$@"

@@ -122,7 +122,7 @@ impl Servers {
             for key in server.query::<Vec<String>>(&format!("KEYS dtq:{{{queue}}}:p[0-9]*"))? {
                 ensure!(server.query::<u64>(&format!("XLEN {key}"))? == 0, "{key} still has entries");
             }
-            for key in server.query::<Vec<String>>(&format!("KEYS dtq:{{{queue}}}:due"))? {
+            for key in server.query::<Vec<String>>(&format!("KEYS dtq:{{{queue}}}:due*"))? {
                 let due: Vec<String> = server.query(&format!("ZRANGE {key} 0 -1"))?;
                 // Only schedules stay.
                 ensure!(due.iter().all(|entry| entry.starts_with('@')), "{key} still has {due:?}");

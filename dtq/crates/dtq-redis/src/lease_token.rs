@@ -21,11 +21,15 @@ pub(crate) struct Token<'a> {
     pub(crate) attempt: u32,
     pub(crate) started: Timestamp,
     pub(crate) worker: &'a str,
-    /// The options of the task as JSON, or empty. The worker needs them to encode the record of a first attempt.
+    /// The options of the task as JSON, or empty. The worker needs them to encode the record of a success.
     pub(crate) options: &'a str,
 }
 
 impl<'a> Token<'a> {
+    pub(crate) fn is_first_entry(&self) -> bool {
+        self.task == task_format::first_id(self.entry)
+    }
+
     pub(crate) fn write(&self) -> String {
         let Self { entry, task, attempt, started, worker, options } = self;
         // `=` means that the task's id is the id of its first entry.

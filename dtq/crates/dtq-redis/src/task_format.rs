@@ -217,9 +217,13 @@ impl Options {
         self
     }
 
-    /// Returns true if the store has nothing to decide about a task with these options until an attempt fails. Such a task
-    /// takes the fast path, see `lua/successes.lua`.
-    fn is_simple(&self) -> bool {
+    /// Returns true if the store must release a key or continue an ordered group when the task finishes.
+    fn has_key_or_order(&self) -> bool {
+        self.idempotency_key.is_some() || self.unique_key.is_some() || self.ordered.is_some()
+    }
+
+    /// Returns true if a success with these options can take the fast path, see `lua/successes.lua`.
+    fn has_plain_success(&self) -> bool {
         // Names every field, so that a new option needs a decision.
         matches!(
             self,
@@ -232,26 +236,26 @@ impl Options {
                 workflow: _,
                 idempotency_key: _,
                 key_retention: _,
+                unique_key: _,
+                unique_period: _,
+                merges: _,
+                priority: _,
                 payload_hash: _,
                 aliases: _,
                 group: _,
+                ordered: _,
                 on_failure: _,
                 meta: _,
-                ordered: None,
-                id: None,
-                attempt: None,
+                id: _,
+                attempt: _,
+                ready: _,
+                enqueued: _,
+                ttl: _,
+                ttl_from: _,
                 reclaimed: false,
                 suspect: false,
                 checkpoint: false,
-                ready: None,
-                enqueued: None,
-                ttl: None,
-                ttl_from: None,
                 requeued: None,
-                unique_key: None,
-                merges: false,
-                priority: None,
-                unique_period: None,
                 step: None,
                 was_step: None,
             }
@@ -326,6 +330,11 @@ impl Options {
     }
 }
 
+/// Returns the id of the task whose first entry this is. The stream for tasks with a group has a 2 before its priority.
+pub(crate) fn first_id(entry: &str) -> &str {
+    entry.strip_prefix('2').filter(|id| !id.starts_with('-')).unwrap_or(entry)
+}
+
 /// Returns the options of a new task.
 pub(crate) fn options(task: &NewTask) -> String {
     Options::of_task(task).write()
@@ -335,35 +344,43 @@ pub(crate) fn options(task: &NewTask) -> String {
 pub(crate) fn enqueue_arguments(task: &NewTask) -> (String, Cow<'static, str>) {
     let options = Options::of_task(task);
     let how = enqueue_options(task);
-    let how = if !options.is_simple() || !how.is_empty() {
-        how.into()
-    } else if task.idempotency.is_some() {
-        "keyed".into()
-    } else {
-        "simple".into()
+    let how = match &task.group {
+        _ if !how.is_empty() || options.has_key_or_order() || options.ttl.is_some() => how.into(),
+        Some(group) => format!("simple {group}").into(),
+        None => "simple".into(),
     };
     (options.write(), how)
 }
 
-/// The options of a simple task that the store needs beside its record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SimpleOptions {
+/// The options of a task that has succeeded on the fast path.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct SuccessOptions<'a> {
+    /// As its record has them.
+    text: Cow<'a, str>,
     /// In milliseconds.
     pub(crate) retention: u64,
-    pub(crate) has_key: bool,
+    pub(crate) has_key_or_order: bool,
 }
 
-impl SimpleOptions {
-    /// Parses stored options. Returns `None` unless the task is simple.
-    pub(crate) fn read(text: &str) -> Option<Self> {
-        // If the text differs, it may have an option of a newer version.
-        let options =
-            Options::read(text.as_bytes()).filter(|options| options.is_simple() && options.write() == text)?;
-        Some(Self { retention: options.retention.unwrap_or(RETENTION), has_key: options.idempotency_key.is_some() })
+impl<'a> SuccessOptions<'a> {
+    /// Parses the options of a delivery. Returns `None` if they need the general path.
+    pub(crate) fn read(text: &'a str) -> Option<Self> {
+        // The store may reorder the fields and escape slashes. Any other difference is an option that this version would lose.
+        let length = |text: &str| text.len() - text.matches('\\').count();
+        let options = Options::read(text.as_bytes())
+            .filter(|options| options.has_plain_success() && length(&options.write()) == length(text))?;
+        Some(Self {
+            retention: options.retention.unwrap_or(RETENTION),
+            has_key_or_order: options.has_key_or_order(),
+            text: match options {
+                Options { id: None, ready: None, .. } => text.into(),
+                _ => Options { id: None, ready: None, ..options }.write().into(),
+            },
+        })
     }
 }
 
-/// The JSON object in the record of a first attempt that succeeded, without `ended`.
+/// The JSON object in the record of a task that succeeded, without `ended` and `failures`.
 #[derive(Serialize)]
 struct StoredSuccess<'a> {
     name: &'a str,
@@ -372,23 +389,26 @@ struct StoredSuccess<'a> {
     started: i64,
     worker: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
+    from: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     result: Option<usize>,
 }
 
-/// Encodes the record of a simple task whose first attempt succeeded, and returns it from the field after `ended`. `buffer`
+/// Encodes the record of a task that has succeeded, and returns it from the field after `ended`. `buffer`
 /// is overwritten.
 pub(crate) fn success_record<'a>(
     buffer: &'a mut Vec<u8>,
     delivery: &Delivery,
     token: &Token<'_>,
-    options: SimpleOptions,
+    options: &SuccessOptions<'_>,
     result: Option<&[u8]>,
 ) -> &'a [u8] {
     let fields = StoredSuccess {
         name: &delivery.task,
-        options: Some(token.options).filter(|text| !text.is_empty()).and_then(|text| serde_json::from_str(text).ok()),
+        options: Some(&*options.text).filter(|text| !text.is_empty()).and_then(|text| serde_json::from_str(text).ok()),
         started: token.started.as_millis(),
         worker: token.worker,
+        from: (!token.is_first_entry()).then_some(token.entry),
         result: result.map(<[u8]>::len),
     };
     buffer.clear();
@@ -598,13 +618,16 @@ mod tests {
     }
 
     #[test]
-    fn only_known_options_without_effect_on_a_success_are_simple() {
-        let simple = |retention, has_key| Some(SimpleOptions { retention, has_key });
-        assert_eq!(SimpleOptions::read(""), simple(RETENTION, false));
-        assert_eq!(SimpleOptions::read(r#"{"timeout":1,"retention":0,"group":"g"}"#), simple(0, false));
-        assert_eq!(SimpleOptions::read(r#"{"idempotency_key":"k","key_retention":9}"#), simple(RETENTION, true));
-        for text in [r#"{"unique_key":"k"}"#, r#"{"timeout":1,"of_a_newer_version":1}"#, "{\n\"timeout\":1}", "[]"] {
-            assert_eq!(SimpleOptions::read(text), None, "{text}");
+    fn a_success_takes_the_fast_path_only_if_no_option_is_lost() {
+        let fast = |text: &'static str, retention, has_key_or_order| {
+            Some(SuccessOptions { text: text.into(), retention, has_key_or_order })
+        };
+        assert_eq!(SuccessOptions::read(""), fast("", RETENTION, false));
+        assert_eq!(SuccessOptions::read(r#"{"retention":0,"id":"5-100-0"}"#), fast(r#"{"retention":0}"#, 0, false));
+        let keyed = r#"{"merges":true,"unique_key":"a\/b"}"#;
+        assert_eq!(SuccessOptions::read(keyed), fast(keyed, RETENTION, true));
+        for text in [r#"{"newer":1}"#, r#"{"requeued":[1,1,1]}"#, "?"] {
+            assert_eq!(SuccessOptions::read(text), None, "{text}");
         }
     }
 

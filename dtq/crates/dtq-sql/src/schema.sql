@@ -5,7 +5,7 @@
 -- page.
 
 -- Increment this with each change of the tables.
-PRAGMA user_version = 6;
+PRAGMA user_version = 7;
 
 CREATE TABLE queues (
     id            INTEGER PRIMARY KEY,
@@ -32,6 +32,7 @@ CREATE TABLE queues (
     rate          TEXT,                       -- how often tasks may start: starts, seconds and burst; NULL: no limit
     tat           INTEGER NOT NULL DEFAULT 0, -- the theoretical arrival time of the rate (GCRA), in microseconds
     by_name       INTEGER NOT NULL DEFAULT 0, -- 1: a task name has a limit or parked tasks
+    groups_first  INTEGER NOT NULL DEFAULT 1, -- 1: tasks with a group go first in the next claim, see selection.rs
     schedules_at  INTEGER,                    -- the earliest check_at of its schedules
     retained      INTEGER NOT NULL DEFAULT 0, -- the size of the records that may be pruned, in bytes
     prune_from    INTEGER NOT NULL DEFAULT 0, -- none of these records has a lower key

@@ -41,8 +41,7 @@ pub(crate) const HEAD: usize = 22;
 /// The number of columns in [`head_and_body!`].
 pub(crate) const HEAD_AND_BODY: usize = HEAD + 4;
 
-/// A bit in the key of a queued task that was skipped because its name may not start. It is higher than all other bits,
-/// so skipped tasks sort last.
+/// A bit in the key of a queued task that waits in a lane. It is higher than all other bits, so parked tasks sort last.
 pub(crate) const PARKED: i64 = 1 << 46;
 
 /// The id of a task without its queue.
@@ -123,6 +122,8 @@ impl TaskFlags {
     const MERGES: i64 = 1 << 20;
     /// The task has a row in `failing`.
     pub(crate) const FAILING: i64 = 1 << 21;
+    /// The task has a value in the column `grp`.
+    pub(crate) const GROUPED: i64 = 1 << 22;
     /// The bits that apply to one attempt.
     pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT | Self::RESUMING | Self::INTERRUPTED;
 
@@ -140,7 +141,12 @@ impl TaskFlags {
             None => 0,
         };
         let workflow = if task.policy.workflow { Self::KNOWN_AS_WORKFLOW } else { 0 };
-        Self(order | workflow | if task.on_failure.is_some() { Self::ON_FAILURE } else { 0 })
+        let grouped = if task.group.is_some() { Self::GROUPED } else { 0 };
+        Self(order | workflow | grouped | if task.on_failure.is_some() { Self::ON_FAILURE } else { 0 })
+    }
+
+    pub(crate) const fn has_group(self) -> bool {
+        self.0 & Self::GROUPED != 0
     }
 
     pub(crate) const fn is_ordered(self) -> bool {

@@ -25,7 +25,7 @@ modules['queue'] = (function(...)
 --
 --   events     stream, an entry for each call: pairs of a kind of event and task ids. `/2` after an id is the
 --              attempt, if not 1.
---   counters   hash: numbers of tasks by status, of retries, of missed schedule runs, and of bytes (see finished.lua)
+--   counters   hash: numbers of finished tasks by status, of retries, of missed schedule runs, and of bytes (see finished.lua)
 --   wake       sorted set with at most one member: the notification for which idle workers wait. It wakes one of them.
 --              `others`, `backlog` and `watch` limit who is woken: see claim.lua.
 --   resume     like `wake`, for the claims of resumptions (see resumptions.lua)
@@ -35,14 +35,15 @@ modules['queue'] = (function(...)
 -- BATCH: how many tasks a call promotes, reclaims or skips at most. MAX_TTL: the longest time to live of a key in ms.
 local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000, MAX_TTL = 1e13 }
 
--- The statuses of the tasks in `due`. Each has a counter.
-queue.WITH_DUE_TIME = { delayed = true, retrying = true, waiting = true }
-
 -- Lua's `unpack` fails at about 8,000 values. Lists that are not bounded by BATCH go through `queue.in_parts`.
 local MAX_UNPACK = 4096
 
 -- How often the time is recorded, in ms. A shorter step of the clock may go unnoticed.
 local CLOCK_INTERVAL = 1000
+
+-- The texts of the integers up to MAX_SMALL that were formatted so far.
+local MAX_SMALL = 255
+local small_integers = {}
 
 -- Returns the time of the store in ms, as digits.
 function queue.read_time()
@@ -81,18 +82,25 @@ function queue.open(root, max_events)
     notified = false,
     has_resumptions = false,
     has_new_tasks = false, -- the end of a task has made another one ready, which a claim may not have seen
+    sequences = false, -- see ready.lua
+    checked_stream = false,
     config = false, -- see limits/config.lua
   }, clock)
 end
 
 -- Formats an integer below 2^31 as an argument of a command. The server is slow to format a number itself.
 function queue.integer(number)
-  return string.format('%d', number)
+  local text = small_integers[number] or string.format('%d', number)
+  if number >= 0 and number <= MAX_SMALL then small_integers[number] = text end
+  return text
 end
 
 -- Formats an integer of any size. Some servers would write a round one with an exponent.
 function queue.digits(number)
-  return string.format('%.0f', number)
+  -- `%d` is much faster than `%.0f`, but may have only 32 bits.
+  if number < 1e9 then return queue.integer(number) end
+  local low = number % 1e9
+  return string.format('%d%09d', (number - low) / 1e9, low)
 end
 
 -- Returns the items of a list, which may be nil, as a set.
@@ -146,7 +154,7 @@ end
 -- Adds an event of a task.
 function queue.event(q, kind, id, attempt)
   local events = q.events
-  if attempt ~= 1 then id = id .. '/' .. attempt end
+  if attempt ~= 1 then id = id .. '/' .. queue.digits(attempt) end
   if not events or events[#events - 1] ~= kind then return queue.add_events(q, kind, { id }) end
   local ids = events[#events]
   ids[#ids + 1] = id
@@ -158,7 +166,7 @@ function queue.count(q, name, by)
   q.counters[name] = (q.counters[name] or 0) + by
 end
 
--- Runs a function after the events are written.
+-- Calls a function with `q` after the events are written.
 function queue.defer(q, callback)
   q.deferred = queue.extend(q.deferred, { callback })
 end
@@ -203,22 +211,10 @@ local function write_events(q)
   queue.in_parts(events, function(...) redis.call('XADD', q.root .. 'events', 'MAXLEN', '~', q.max_events, '*', ...) end)
 end
 
--- Corrects a negative counter at the expense of the others. The status of a damaged record is only a guess, see tasks.lua.
-local function rebalance(key, negative)
-  for other in pairs(queue.WITH_DUE_TIME) do
-    local own, others = unpack(redis.call('HMGET', key, negative, other))
-    local moved = math.min(-own, tonumber(others) or 0)
-    if moved > 0 then redis.call('HSET', key, negative, own + moved, other, others - moved) end
-  end
-end
-
 local function write_counters(q)
-  local key = q.root .. 'counters'
-  local negative
   for name, by in pairs(q.counters) do
-    if by ~= 0 and redis.call('HINCRBY', key, name, queue.integer(by)) < 0 and queue.WITH_DUE_TIME[name] then negative = name end
+    if by ~= 0 then redis.call('HINCRBY', q.root .. 'counters', name, queue.integer(by)) end
   end
-  if negative then rebalance(key, negative) end
 end
 
 local function delete_ended(q)
@@ -237,7 +233,7 @@ function queue.close(q)
   if q.events then write_events(q) end
   if q.counters then write_counters(q) end
   if q.deferred then
-    for _, callback in ipairs(q.deferred) do callback() end
+    for _, callback in ipairs(q.deferred) do callback(q) end
   end
   local is_untaken = q.notified and redis.call('ZADD', q.root .. 'wake', '0', 'claim') == 0
   if q.has_resumptions then redis.call('ZADD', q.root .. 'resume', '0', 'claim') end
@@ -338,7 +334,7 @@ local function is_flag(value) return type(value) == 'boolean' end
 -- cjson encodes up to 14 digits exactly.
 local function is_millis(value) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < 1e14 end
 
-local function is_count(value) return is_millis(value) and value < 2 ^ 32 end
+local function is_count(value) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < 2 ^ 32 end
 
 local function is_priority(value) return is_count(value) and value <= 9 end
 
@@ -346,20 +342,21 @@ local function is_period(value) return is_millis(value) and value > 0 end
 
 local function matches(value, pattern) return is_text(value) and string.find(value, pattern) ~= nil end
 
--- Returns whether a value ends with the id of a stream entry, whose numbers have 64 bits.
-local function has_stream_id(value, prefix)
-  if not is_text(value) then return false end
-  local time, number = string.match(value, prefix .. '(%d+)%-(%d+)$')
-  return time ~= nil and #time < 20 and #number < 20
+-- Returns whether a value matches a pattern for the id of a stream entry, whose numbers have 64 bits. The pattern captures the
+-- positions at which they begin.
+local function has_stream_id(value, pattern)
+  if type(value) ~= 'string' then return false end
+  local time, number = string.match(value, pattern)
+  return time ~= nil and number - time <= 20 and #value - number < 19
 end
 
-local function is_entry(value) return has_stream_id(value, '^%d%d?%-') end
+local function is_entry(value) return has_stream_id(value, '^%d%d?%-()%d+%-()%d+$') end
 
-local function is_id(value) return has_stream_id(value, '^%d%-%d%d') end
+local function is_id(value) return has_stream_id(value, '^%d%-()%d%d%d+%-()%d+$') end
 
 -- Returns whether a worker can decode a task name. Valid names are ASCII, and have no braces.
 function parse.is_name(name)
-  return is_text(name) and not string.find(name, '[{\128-\255]')
+  return type(name) == 'string' and string.find(name, '^[^{\128-\255]*$') ~= nil
 end
 
 local function is_requeued(list)
@@ -448,7 +445,7 @@ local RECORD = {
   cancel = is_text, interrupted = is_flag, suspended = is_text, worker = is_text, result = is_count, damaged = is_flag,
   permit = is_lane, failures = are_failures, dropped = is_step, payload_hash = is_text,
   flags = function(value) return matches(value, '^%l*$') end,
-  dead = function(value) return has_stream_id(value, '^') end,
+  dead = function(value) return has_stream_id(value, '^()%d+%-()%d+$') end,
 }
 
 -- Returns the object in the first line of a text if it conforms, and the text after that line.
@@ -457,13 +454,15 @@ local function decode(text, checks)
   if is_json and conforms(object, checks) then return object, rest end
 end
 
+local WITH_DUE_TIME = { delayed = true, retrying = true, waiting = true }
+
 -- Returns the record of an unfinished task, and its payload if it has one.
 function parse.record(text)
   local record, payload = decode(text, RECORD)
   if not record then return nil end
   local is_complete = record.entry or record.damaged
   if record.status then
-    is_complete = queue.WITH_DUE_TIME[record.status] and parse.is_name(record.name) and record.options and record.due and payload
+    is_complete = WITH_DUE_TIME[record.status] and parse.is_name(record.name) and record.options and record.due and payload
   end
   if is_complete then return record, payload end
 end
@@ -495,6 +494,190 @@ end
 
 return parse
 end)()
+modules['due'] = (function(...)
+-- due.lua: the times at which a claim has work. backlog.lua stores the tasks that wait for them.
+--
+--   due:<status>   sorted set, by time (ms): the ids of the delayed, retrying or waiting tasks
+--   due            the same for the times of schedules, limits and holds
+--   next           the first of all these times. A claim reads only this string while nothing is due.
+--   timers         sorted set: the started workflows in these sets that have a time, for the claims of resumptions. The score is
+--                  0 if the workflow is due and its cancellation was requested, because a pause does not stop it.
+--
+-- Changes are written at the end of the call. Until then, `q.due` has by set and member the new time, or false for a removal.
+-- `q.first_changed` is the earliest time that they add or remove.
+
+local queue = require('queue')
+
+-- NEVER: the due time of a workflow without a timer, as `Timestamp::NEVER`.
+local due = { NEVER = 99999999999999 }
+
+local OTHERS = 'due'
+local SETS = { OTHERS, 'due:delayed', 'due:retrying', 'due:waiting' }
+local OF_STATUS = { delayed = SETS[2], retrying = SETS[3], waiting = SETS[4] }
+
+-- The kinds of members that are not tasks, by their first character.
+local KINDS = { ['@'] = 'schedule', ['~'] = 'limit', ['!'] = 'hold' }
+
+-- Returns the member for the next check of a schedule, see schedules.lua.
+function due.schedule(name) return '@' .. name end
+
+-- Returns the member for a task name that waits for a time, or without a name for a queue that does. See limits/eligible.lua.
+function due.limit(name) return '~' .. (name or '') end
+
+-- Returns the member for the end of a dead letter that holds a group, see order.lua.
+function due.hold(id) return '!' .. id end
+
+-- Returns the key of the tasks with a status.
+function due.key(q, status) return q.root .. OF_STATUS[status] end
+
+-- Returns the number of tasks by status.
+function due.count(q)
+  local counts = {}
+  for status, set in pairs(OF_STATUS) do counts[status] = redis.call('ZCARD', q.root .. set) end
+  return counts
+end
+
+-- Returns the stored status and time of a task, or nil.
+function due.find(q, id)
+  for status, set in pairs(OF_STATUS) do
+    local time = redis.call('ZSCORE', q.root .. set, id)
+    if time then return status, tonumber(time) end
+  end
+end
+
+-- Updates `next`, unless it is before `changed`. Notifies an idle worker if it is earlier than before, because workers wait until
+-- the time that they know. `q.is_watched`: a worker learns of it from the reply.
+local function refresh(q, changed)
+  local before = tonumber(redis.call('GET', q.root .. 'next')) or due.NEVER
+  if before < changed then return end
+  local first = due.NEVER
+  for _, set in ipairs(SETS) do
+    first = math.min(first, redis.call('ZRANGE', q.root .. set, '0', '0', 'WITHSCORES')[2] or first)
+  end
+
+  if first == before then return end
+  if first == due.NEVER then return redis.call('DEL', q.root .. 'next') end
+  redis.call('SET', q.root .. 'next', queue.digits(first))
+  if not q.is_watched and first < before then queue.notify(q) end
+end
+
+local function write_set(key, times)
+  local added, removed = {}, {}
+  for member, time in pairs(times) do
+    if time then
+      added[#added + 1] = queue.digits(time)
+      added[#added + 1] = member
+    else
+      removed[#removed + 1] = member
+    end
+  end
+  queue.in_parts(added, function(...) redis.call('ZADD', key, ...) end)
+  queue.in_parts(removed, function(...) redis.call('ZREM', key, ...) end)
+end
+
+-- Writes the changes of the call so far.
+function due.flush(q)
+  if not q.due then return end
+  for set, times in pairs(q.due) do write_set(q.root .. set, times) end
+  if q.first_changed < due.NEVER then refresh(q, q.first_changed) end
+  q.due = nil
+end
+
+-- `before`: the former time of the member; NEVER if it had none, or 0 if it is not known.
+local function change(q, set, member, before, time)
+  if not q.due then
+    q.due, q.first_changed = {}, due.NEVER
+    queue.defer(q, due.flush)
+  end
+  if time then queue.record_time(q) end
+  q.due[set] = q.due[set] or {}
+  q.due[set][member] = time
+  q.first_changed = math.min(q.first_changed, before, time or before)
+end
+
+-- Sets the time of a schedule, a limit or a hold.
+function due.set(q, member, time) change(q, OTHERS, member, 0, time) end
+
+-- Removes that time.
+function due.remove(q, member) change(q, OTHERS, member, 0, false) end
+
+-- Adds a task that gets a status.
+function due.add_task(q, id, status, time) change(q, OF_STATUS[status], id, due.NEVER, time) end
+
+-- Gives a task the changed time of its record.
+function due.move_task(q, id, record) change(q, OF_STATUS[record.status], id, 0, record.due) end
+
+-- Removes a task whose status ends.
+function due.remove_task(q, task) change(q, OF_STATUS[task.status], task.id, task.record.due, false) end
+
+-- Makes a member of any set due now, if it has a time.
+function due.hasten(q, member)
+  for _, set in ipairs(SETS) do redis.call('ZADD', q.root .. set, 'XX', 'LT', q.now_text, member) end
+  refresh(q, 0)
+end
+
+-- Sets the time of a started workflow in `timers`. Notifies a worker if the workflow is due or has the first time.
+function due.set_timer(q, task, time)
+  if time >= due.NEVER then return end
+  local is_due = time <= q.now
+  redis.call('ZADD', q.root .. 'timers', is_due and task.record.cancel and 0 or time, task.id)
+  if is_due or redis.call('ZRANGE', q.root .. 'timers', 0, 0)[1] == task.id then queue.notify_resumptions(q) end
+end
+
+-- Returns the first of a time and of those that this call sets.
+function due.first(q, first)
+  if not q.due then return first end
+  for _, times in pairs(q.due) do
+    for _, time in pairs(times) do first = math.min(first, time or first) end
+  end
+  return first
+end
+
+local function read_due(q, set)
+  return redis.call('ZRANGEBYSCORE', q.root .. set, '-inf', q.now_text, 'LIMIT', '0', queue.integer(queue.BATCH))
+end
+
+-- Returns the ids of the first BATCH tasks that are due, and the set of each by id.
+local function due_tasks(q)
+  local ids, set_of, pages = {}, {}, {}
+  for i = 2, #SETS do
+    local page = read_due(q, SETS[i])
+    if page[1] then pages[#pages + 1] = page end
+    for _, id in ipairs(page) do
+      if not set_of[id] then ids[#ids + 1], set_of[id] = id, SETS[i] end
+    end
+  end
+  if not pages[2] then return ids, set_of end
+
+  local time_of = {}
+  for _, page in ipairs(pages) do
+    local times = redis.call('ZMSCORE', q.root .. set_of[page[1]], unpack(page))
+    -- The fraction keeps the order within one ms.
+    for i, id in ipairs(page) do time_of[id] = (times[i] or 0) + i / (queue.BATCH + 1) end
+  end
+  table.sort(ids, function(one, other) return time_of[one] < time_of[other] end)
+  return { unpack(ids, 1, math.min(#ids, queue.BATCH)) }, set_of
+end
+
+-- Removes a batch of due members. Calls `take_task(id)` for each task until it returns false, and `others[kind](name)` for the
+-- rest. The caller flushes the changes.
+function due.take(q, take_task, others)
+  for _, member in ipairs(read_due(q, OTHERS)) do
+    due.remove(q, member)
+    local kind = KINDS[string.sub(member, 1, 1)]
+    if kind then others[kind](string.sub(member, 2)) end
+  end
+
+  local ids, set_of = due_tasks(q)
+  for _, id in ipairs(ids) do
+    change(q, set_of[id], id, 0, false)
+    if not take_task(id) then break end
+  end
+  if not q.due then refresh(q, 0) end -- Another program has removed the members.
+end
+
+return due
+end)()
 modules['ready'] = (function(...)
 -- ready.lua: the streams of ready and running tasks.
 --
@@ -502,20 +685,35 @@ modules['ready'] = (function(...)
 --   p10          reclaimed tasks, which start before all others
 --   p11          reclaimed tasks that start one at a time, see suspects.lua
 --   p12, p13     workflows to resume; in p13 if their cancellation was requested. See resumptions.lua.
+--   p30 .. p20   like p10 .. p0, for tasks with a group. Claims never read these in order, but find their entries in the lanes
+--                (see limits.lua). Their ids are reserved in p10 .. p0, so that no two tasks get the same one.
 --   priorities   the streams that exist, in the order in which a claim reads them, such as `10 5`
 --   large        exists while a payload in these streams may be larger than LARGE bytes. Then entries are read one by
 --                one.
 --
--- An entry is named after its priority and its id in the stream, such as `5-1796025140123-7`. Its fields are the task
--- name with the payload, and `options` with a JSON object if there are options (see tasks.lua).
+-- An entry is named after its stream and its id in it, such as `5-1796025140123-7`. The *head* of a task is its name, and if it
+-- has options (see tasks.lua), a space and their JSON. The fields of an entry show how much a claim must read:
 --
--- A claim need not read the options of a simple task (see successes.lua), so its entry has only the first field. The name of that
--- field is the task's *head*: its name, and if it has options, a space and the JSON object.
+--   <head> <payload>                         nothing else
+--   <head> <payload> id <id> attempt <n>     whether its record has changed, as in a later entry. In a first entry, whose task
+--                                            can be merged with a call, the id is empty.
+--   <name> <payload> options <JSON>          its options too, because it may have expired
 
+local due = require('due')
 local queue = require('queue')
 
 -- BYTES: approximate size of the payloads in one call. The server runs no other command during a call.
 local ready = { GROUP = queue.GROUP, FRONT = 10, SUSPECTS = 11, RESUMED = 12, CANCELLED = 13, LARGE = 8192, BYTES = 524288 }
+
+-- GROUPED: by priority, its stream for tasks with a group. UNGROUPED: the reverse. STREAMS: all streams, the most urgent first.
+ready.GROUPED, ready.UNGROUPED, ready.STREAMS = {}, {}, {}
+for number = ready.CANCELLED, 0, -1 do
+  local priority, grouped = '' .. number, '' .. number + 20
+  ready.STREAMS[#ready.STREAMS + 1] = priority
+  if number <= ready.FRONT then
+    ready.GROUPED[priority], ready.UNGROUPED[grouped], ready.STREAMS[#ready.STREAMS + 1] = grouped, priority, grouped
+  end
+end
 
 -- How far an id may be ahead of the time at which the call began, in ms.
 local CLOCK_TOLERANCE = 1000
@@ -526,6 +724,11 @@ function ready.locate(q, entry)
   return q.root .. 'p' .. string.sub(entry, 1, priority_end), string.sub(entry, priority_end + 2)
 end
 
+-- Returns the id of the task whose first entry this is.
+function ready.first_id(entry)
+  return string.find(entry, '^2%d') and string.sub(entry, 2) or entry
+end
+
 -- Returns the time at which an entry was added.
 function ready.time(entry)
   return tonumber(string.match(entry, '^%d+%-(%d+)'))
@@ -533,14 +736,18 @@ end
 
 -- Returns whether the time in the name of a new entry is in the future. After the clock was set back, a stream keeps the time
 -- of its last id and only raises the sequence number. So the usual id, which ends in 0, needs no look at the clock.
-function ready.is_ahead(q, entry)
-  return string.sub(entry, -2) ~= '-0' and ready.time(entry) > q.now + CLOCK_TOLERANCE
+function ready.is_ahead(q, priority, entry)
+  -- The time of a stream cannot get ahead during a call.
+  if q.checked_stream == priority or string.sub(entry, -2) == '-0' then return false end
+  if ready.time(entry) > q.now + CLOCK_TOLERANCE then return true end
+  q.checked_stream = priority
+  return false
 end
 
--- Finds the streams that exist. A queue has at most 14.
+-- Finds the streams that exist.
 function ready.refresh(q)
   local found = {}
-  for priority = ready.CANCELLED, 0, -1 do
+  for _, priority in ipairs(ready.STREAMS) do
     if redis.call('EXISTS', q.root .. 'p' .. priority) == 1 then found[#found + 1] = priority end
   end
   local priorities = table.concat(found, ' ')
@@ -554,16 +761,68 @@ function ready.split(priorities)
   return others or priorities, resumptions or ''
 end
 
--- Adds an entry to the end of a stream, and returns its id in it. `...` are its fields.
-local function append(q, priority, ...)
+-- Returns a list of streams without those for tasks with a group.
+function ready.without_grouped(priorities)
+  return (string.gsub(priorities, ' ?[23]%d', ''))
+end
+
+-- Adds an entry to the end of a stream, and returns its id in it. `wanted`: that id, or `*`. `...` are its fields.
+local function append(q, priority, wanted, ...)
   local stream = q.root .. 'p' .. priority
-  local id = redis.call('XADD', stream, 'NOMKSTREAM', '*', ...)
+  local id = redis.pcall('XADD', stream, 'NOMKSTREAM', wanted, ...)
   if not id then
     redis.call('XGROUP', 'CREATE', stream, ready.GROUP, '0', 'MKSTREAM')
     ready.refresh(q)
-    id = redis.call('XADD', stream, '*', ...)
+    return redis.call('XADD', stream, wanted, ...)
   end
+  -- A reserved id can be too low if another program has changed a stream.
+  return type(id) == 'string' and id or redis.call('XADD', stream, '*', ...)
+end
+
+-- Uses up an id of a stream, and returns it.
+local function skip_id(q, priority, wanted)
+  local id = append(q, priority, wanted, '', '')
+  redis.call('XDEL', q.root .. 'p' .. priority, id)
   return id
+end
+
+local function write_reservations(q)
+  for priority, sequence in pairs(q.sequences) do
+    if sequence.unwritten then skip_id(q, priority, sequence.unwritten) end
+  end
+  q.sequences = false
+end
+
+local function next_id(sequence)
+  sequence.number = sequence.number + 1
+  return sequence.time .. '-' .. queue.integer(sequence.number)
+end
+
+-- Reserves an id of a stream. From then on the call numbers the entries of that stream itself, so that further reservations need
+-- no command. `q.sequences` has by priority the `time` and `number` of the last id, and that id if it is `unwritten`.
+local function reserve_id(q, priority)
+  if not q.sequences then
+    q.sequences = {}
+    queue.defer(q, write_reservations)
+  end
+  local sequence = q.sequences[priority]
+  if sequence then
+    sequence.unwritten = next_id(sequence)
+    return sequence.unwritten
+  end
+
+  local id = skip_id(q, priority, '*')
+  local time, number = string.match(id, '^(%d+)%-(%d+)$')
+  q.sequences[priority] = { time = time, number = tonumber(number), unwritten = false }
+  return id
+end
+
+-- Returns the id with which to add an entry to a stream.
+local function wanted_id(q, priority)
+  local sequence = q.sequences and q.sequences[priority]
+  if not sequence then return '*' end
+  sequence.unwritten = false
+  return next_id(sequence)
 end
 
 -- Notes that there may be a large payload.
@@ -571,11 +830,18 @@ function ready.record_size(q, payload)
   if #payload > ready.LARGE then redis.call('SET', q.root .. 'large', 1) end
 end
 
--- Adds a task, and returns the name of its entry. `options`: JSON, or nil.
-function ready.add(q, priority, name, payload, options)
+-- Adds an entry with these fields, and returns its name.
+function ready.add(q, priority, name, payload, ...)
   ready.record_size(q, payload)
-  if options then return priority .. '-' .. append(q, priority, name, payload, 'options', options) end
-  return priority .. '-' .. append(q, priority, name, payload)
+  return priority .. '-' .. append(q, priority, wanted_id(q, priority), name, payload, ...)
+end
+
+-- The same for a task with a group. Also returns the id of the task, if this is its first entry.
+function ready.add_grouped(q, priority, name, payload, ...)
+  ready.record_size(q, payload)
+  local grouped = ready.GROUPED[priority]
+  local id = append(q, grouped, reserve_id(q, priority), name, payload, ...)
+  return grouped .. '-' .. id, priority .. '-' .. id
 end
 
 -- Adds an entry with this head for each of `payloads[first]` to `payloads[last]`, and appends their names to a list. The stream
@@ -588,21 +854,20 @@ function ready.add_simple(q, priority, head, payloads, first, last, entries)
   for i = first, last do
     local payload = payloads[i]
     if #payload > ready.LARGE then ready.record_size(q, payload) end
-    entries[offset + i] = prefix .. call('XADD', stream, '*', head, payload)
+    entries[offset + i] = prefix .. call('XADD', stream, q.sequences and wanted_id(q, priority) or '*', head, payload)
   end
 end
 
 -- Returns the name of a new entry without adding it, as the id of a task that is not ready yet.
 function ready.reserve(q, priority)
-  local id = append(q, priority, '', '')
-  redis.call('XDEL', q.root .. 'p' .. priority, id)
-  return priority .. '-' .. id
+  return priority .. '-' .. reserve_id(q, priority)
 end
 
 -- Acknowledges and deletes an entry at the end of the call.
 function ready.remove(q, entry)
   local stream, id = ready.locate(q, entry)
-  queue.acknowledge(q, stream, { id })
+  local ids = q.ended and q.ended[stream]
+  if ids then ids[#ids + 1] = id else queue.acknowledge(q, stream, { id }) end
 end
 
 -- Returns the fields of an entry; nil if it is gone.
@@ -610,6 +875,14 @@ function ready.read(q, entry)
   local stream, id = ready.locate(q, entry)
   local found = redis.call('XRANGE', stream, id, id)[1]
   return found and found[2]
+end
+
+-- Returns the name and the fields of the first entry of a task; no fields if it is gone.
+function ready.read_first(q, id)
+  if not string.find(id, '^%d%-%d+%-%d+$') then return id end
+  local fields = ready.read(q, id)
+  if fields then return id, fields end
+  return '2' .. id, ready.read(q, '2' .. id)
 end
 
 -- Returns the fields of entries in the given order, and false for deleted ones. Consecutive entries are read with one
@@ -621,7 +894,7 @@ function ready.read_many(q, entries)
     local stream, first = ready.locate(q, entries[i])
     local prefix, number = string.match(entries[i], '^(.*%-)(%d+)$')
     local last = i
-    while entries[last + 1] == prefix .. number + last + 1 - i do last = last + 1 end
+    while entries[last + 1] == prefix .. queue.integer(number + last + 1 - i) do last = last + 1 end
     local page = redis.call('XRANGE', stream, first, select(2, ready.locate(q, entries[last])))
     local at = 1
     for j = i, last do
@@ -671,8 +944,7 @@ end
 -- Returns the number of tasks in the backlog, and the number of running ones.
 function ready.depth(q, priorities)
   local queued, running = ready.count(q, priorities)
-  local counters = redis.call('HMGET', q.root .. 'counters', 'delayed', 'retrying', 'waiting')
-  for i = 1, #counters do queued = queued + (tonumber(counters[i]) or 0) end
+  for _, count in pairs(due.count(q)) do queued = queued + count end
   return queued, running
 end
 
@@ -680,7 +952,7 @@ end
 function ready.has_unread(q, priorities, last_read)
   local read_stream, read_id
   if last_read then read_stream, read_id = ready.locate(q, last_read) end
-  for priority in string.gmatch(priorities, '%d+') do
+  for priority in string.gmatch(ready.without_grouped(priorities), '%d+') do
     local stream = q.root .. 'p' .. priority
     local last = stream == read_stream and read_id or (ready.group(stream) or {})['last-delivered-id']
     if redis.call('XRANGE', stream, last and '(' .. last or '-', '+', 'COUNT', '1')[1] then return true end
@@ -800,9 +1072,9 @@ return reports
 end)()
 modules['tasks'] = (function(...)
 -- tasks.lua: the state of a task, and the format of its record. Only this file encodes records, except that workers
--- encode most of the record of a simple task that succeeded (see successes.lua).
+-- encode most of the record of a task that succeeded (see successes.lua).
 --
--- The id of a task is the name of its first entry (see ready.lua). A task without a record is in its first attempt,
+-- The id of a task comes from the name of its first entry (see ready.lua). A task without a record is in its first attempt,
 -- at that entry: running if the entry is pending, else queued. A record is a JSON object, then a line break and the
 -- payload, if it has one:
 --
@@ -855,6 +1127,7 @@ modules['tasks'] = (function(...)
 -- A task with a damaged record has a `defect`, like one with an invalid entry. It does not start again: the claim or the
 -- settlement that finds it makes it a dead letter.
 
+local due = require('due')
 local flags = require('flags')
 local parse = require('parse')
 local queue = require('queue')
@@ -936,6 +1209,19 @@ function tasks.text(q, id)
   return redis.call('HGET', q.root .. 'tasks', id)
 end
 
+-- Returns how the record of a task begins from when it gets an entry until the record changes, so that a claim need not decode
+-- it. cjson writes no spaces.
+local function fresh_start(entry)
+  return '{ "entry":"' .. entry .. '"'
+end
+
+-- Returns whether the text of a record is unchanged since its task got this entry, and whether it has no other fields.
+function tasks.is_fresh(text, entry)
+  local start = fresh_start(entry)
+  local is_fresh = string.sub(text, 1, #start) == start and string.sub(text, -1) == '}'
+  return is_fresh, is_fresh and #text == #start + 1
+end
+
 -- Returns the record of an unfinished task from its text, and its payload if it has one. The record is empty without a text.
 local function decode_record(text)
   if not text then return {} end
@@ -985,7 +1271,8 @@ local function attach_record(task, record, payload)
   if record.damaged then tasks.set_damaged(task) end
   if not task.options then return end
   if record.payload_hash then tasks.set_payload_hash(task, record.payload_hash) end
-  for _, name in ipairs(record.merged and MERGED or {}) do task.options[name] = record.merged[name] end
+  if not record.merged then return end
+  for _, name in ipairs(MERGED) do task.options[name] = record.merged[name] end
 end
 
 -- Adds the record to a task that was read from an entry, or of which only the id is known.
@@ -1029,14 +1316,14 @@ end
 
 -- Returns the task at an entry, without its record. `defect` is set if another program has written an invalid entry.
 function tasks.open(entry, fields)
-  local name, text = fields[1], fields[4]
+  local name, text = fields[1], fields[3] ~= 'id' and fields[4]
   if not text then name, text = tasks.split_head(name) end
   local options = not text and {} or parse.options(text)
   local defect = not options and 'invalid options: ' .. text
     or not parse.is_name(name) and 'invalid task name: it has a brace or is not ASCII'
   options = options or {}
   return {
-    id = options.id or entry, entry = entry, attempt = options.attempt or 1, name = name, payload = fields[2],
+    id = options.id or ready.first_id(entry), entry = entry, attempt = options.attempt or 1, name = name, payload = fields[2],
     options = options, record = {}, defect = defect,
   }
 end
@@ -1048,13 +1335,10 @@ function tasks.load(q, entry, fields)
   return task
 end
 
--- Returns a replacement for the damaged record of a task in `due`, or nil if the task is not there. The status is a guess.
-local function replace_delayed(q, id, text)
-  local time = redis.call('ZSCORE', q.root .. 'due', id)
-  if not time then return nil end
-  local status = string.match(text, '"status":"(%l+)"')
-  status = queue.WITH_DUE_TIME[status or ''] and status or 'delayed'
-  return { damaged = true, status = status, name = tasks.UNKNOWN_NAME, options = {}, due = tonumber(time) }
+-- Returns a replacement for the damaged record of a task with a due time, or nil if it has none.
+local function replace_delayed(q, id)
+  local status, time = due.find(q, id)
+  return status and { damaged = true, status = status, name = tasks.UNKNOWN_NAME, options = {}, due = time }
 end
 
 -- Returns an unfinished task; nil if the task is unknown or finished. A queued task whose record is damaged may have no
@@ -1063,7 +1347,7 @@ function tasks.find_unfinished(q, id)
   local text = tasks.text(q, id)
   local record, payload = decode_record(text)
   local is_misplaced = record.damaged and not record.status and not record.entry
-  local replacement = is_misplaced and replace_delayed(q, id, text)
+  local replacement = is_misplaced and replace_delayed(q, id)
   if replacement then record, payload = replacement, text end
   if record.status then
     return {
@@ -1072,8 +1356,8 @@ function tasks.find_unfinished(q, id)
     }
   end
 
-  local entry = record.entry or id
-  local fields = string.find(entry, '^%d+%-%d+%-%d+$') and ready.read(q, entry)
+  local entry, fields = record.entry, record.entry and ready.read(q, record.entry)
+  if not entry then entry, fields = ready.read_first(q, id) end
   local task = fields and tasks.open(entry, fields)
   if task and task.id == id then
     task.status = ready.holder(q, entry) and 'running' or 'queued'
@@ -1187,7 +1471,7 @@ end
 local OF_ENTRY = { id = true, attempt = true, reclaimed = true, suspect = true, checkpoint = true, ready = true }
 
 -- Returns the options of a task without an entry; nil if all have their default values.
-local function own_options(task)
+function tasks.own_options(task)
   local own = task.attempt ~= 1 and { attempt = task.attempt } or nil
   for name, value in pairs(task.options) do
     if not OF_ENTRY[name] then
@@ -1202,40 +1486,22 @@ end
 function tasks.write_delayed(q, task, status, time, delay)
   local record = task.record
   tasks.write(q, task.id, {
-    status = status, name = task.name, options = own_options(task) or {}, due = time, delay = delay, since = q.now,
+    status = status, name = task.name, options = tasks.own_options(task) or {}, due = time, delay = delay, since = q.now,
     from = task.from, dropped = record.dropped,
     failures = record.failures, flags = record.flags, cancel = record.cancel, suspended = task.suspended,
   }, task.payload)
 end
 
--- Adds an entry for a task, and returns its name. `text`: the options as JSON, or nil. `is_simple`: see successes.lua. If the
--- clock was set back, the name has a later time than now, and the options record the true one.
-function tasks.add_entry(q, priority, name, payload, options, text, is_simple)
-  local entry = is_simple and ready.add(q, priority, tasks.head(name, text), payload)
-    or ready.add(q, priority, name, payload, text)
-  if options.ready or not ready.is_ahead(q, entry) then return entry end
-
-  redis.call('XDEL', ready.locate(q, entry))
-  options.ready = q.now
-  if not options.id then options.enqueued = q.now end
-  return ready.add(q, priority, name, payload, cjson.encode(options))
-end
-
--- Adds a task to the end of a stream, and returns the name of its entry. `time`: when the task had become ready, if it
--- was released.
-function tasks.make_ready(q, task, priority, time)
-  local options = own_options(task) or {}
-  local record = task.record
-  options.id, options.ready, options.reclaimed = task.id, time, task.is_reclaimed
-  options.suspect = priority == ready.SUSPECTS or nil
-  options.checkpoint = flags.has(task, flags.CHECKPOINT) or nil
-  local entry = tasks.add_entry(q, priority, task.name, task.payload, options, cjson.encode(options))
-  tasks.write(q, task.id, {
-    entry = entry, from = task.from, failures = record.failures, flags = record.flags, cancel = record.cancel,
-    dropped = record.dropped, damaged = record.damaged,
-  })
-  if priority >= ready.RESUMED then queue.notify_resumptions(q) else queue.notify(q) end
-  return entry
+-- Writes the record of a task that has a new entry.
+function tasks.write_ready(q, task, entry)
+  local old = task.record
+  local record = { from = task.from, failures = old.failures, flags = old.flags, cancel = old.cancel, dropped = old.dropped }
+  if old.damaged then
+    record.entry, record.damaged = entry, true
+    return tasks.write(q, task.id, record)
+  end
+  local rest = next(record) and ',' .. string.sub(cjson.encode(record), 2) or '}'
+  redis.call('HSET', q.root .. 'tasks', task.id, fresh_start(entry) .. rest)
 end
 
 -- Returns a task as JSON for task_format.rs, with these of its failures.
@@ -1262,55 +1528,60 @@ end
 -- no payloads.
 local function add_dead_letter(q, task)
   local summary = tasks.summary({
-    status = 'dead_lettered', name = task.name, options = own_options(task) or {}, payload = task.payload,
+    status = 'dead_lettered', name = task.name, options = tasks.own_options(task) or {}, payload = task.payload,
     record = { ended = q.now, failures = task.record.failures, flags = task.record.flags },
   })
   return redis.call('XADD', q.root .. 'dead', '*', 'id', task.id, 'summary', summary)
 end
 
--- Deletes the record of an unfinished task, if it has one.
-function tasks.delete_record(q, task)
-  if task.has_record then redis.call('HDEL', q.root .. 'tasks', task.id) end
+-- Deletes the records of unfinished tasks.
+function tasks.delete_records(q, ids)
+  redis.call('HDEL', q.root .. 'tasks', unpack(ids))
 end
 
--- Stores the encoded records of tasks that finish. `fields`: pairs of id and record, in the order of the ids. The call takes that
--- list over. `retention`: in ms, more than 0.
-function tasks.store_finished(q, fields, retention)
+-- Stores the encoded records of tasks that finish. `fields`: pairs of id and record. The call takes that list over.
+-- `retention`: in ms, more than 0. `is_sorted`: the ids are in order.
+function tasks.store_finished(q, fields, retention, is_sorted)
   if retention ~= tasks.RETENTION then
     local expiry = queue.digits(retention)
     for i = 1, #fields, 2 do redis.call('SET', q.root .. 'done:' .. fields[i], fields[i + 1], 'PX', expiry) end
     return
   end
 
-  local key = finished_key(q, fields[1])
-  if fields[3] and key ~= finished_key(q, fields[#fields - 1]) then
-    -- The tasks belong to several hashes. Halving finds the boundaries without computing the key of each task.
-    local middle = 2 * math.ceil(#fields / 4)
-    tasks.store_finished(q, { unpack(fields, 1, middle) }, retention)
-    return tasks.store_finished(q, { unpack(fields, middle + 1) }, retention)
+  local by_key = q.finished or {}
+  q.finished, q.finished_retention = by_key, retention
+  local key = is_sorted and finished_key(q, fields[1])
+  if key and (not fields[3] or key == finished_key(q, fields[#fields - 1])) then
+    by_key[key] = queue.extend(by_key[key], fields)
+    return
   end
-  q.finished, q.finished_retention = q.finished or {}, retention
-  q.finished[key] = queue.extend(q.finished[key], fields)
+  for i = 1, #fields, 2 do
+    key = finished_key(q, fields[i])
+    local list = by_key[key] or {}
+    by_key[key], list[#list + 1] = list, fields[i]
+    list[#list + 1] = fields[i + 1]
+  end
 end
 
 -- Writes the record of a task that finishes, and returns its retention in ms and its length.
 function tasks.write_finished(q, task, status, result)
   local retention = tasks.retention(task, status)
-  tasks.delete_record(q, task)
+  if task.has_record then tasks.delete_records(q, { task.id }) end
   if retention == 0 then return 0, 0 end
 
   local record = {
-    name = task.name, options = own_options(task), ended = q.now, failures = task.record.failures, flags = task.record.flags,
+    name = task.name, options = tasks.own_options(task), ended = q.now, failures = task.record.failures,
+    flags = task.record.flags,
   }
   if status == 'succeeded' then
     record.started, record.worker, record.result = task.started, task.worker, result and #result
-    record.from = task.from ~= task.id and task.from or nil
+    record.from = task.options.id and task.from
   else
     record.status, record.from, record.cancel = status, task.from, task.record.cancel
     record.dead = status == 'dead_lettered' and add_dead_letter(q, task) or nil
   end
   local text = cjson.encode(record) .. '\n' .. task.payload .. (result or '')
-  tasks.store_finished(q, { task.id, text }, retention)
+  tasks.store_finished(q, { task.id, text }, retention, true)
   return retention, #text
 end
 
@@ -1412,7 +1683,7 @@ function finished.add(q, task, status, retention, size)
   add(q, key_of(q, status, may_prune), q.now + retention, { task.id }, may_prune and bytes or 0)
 end
 
--- Like `add`, for first attempts without keys that succeeded and are kept. `size`: the total length of their records.
+-- Like `add`, for tasks without keys that succeeded and are kept. `size`: the total length of their records.
 function finished.add_simple(q, ids, retention, size)
   add(q, key_of(q, 'succeeded', true), q.now + retention, { unpack(ids) }, size + #ids * OVERHEAD)
 end
@@ -1692,6 +1963,7 @@ local tasks = require('tasks')
 
 local CURSOR_RETENTION = 60000
 local PRECEDENCE = 60000
+local RECLAIMED = ready.FRONT .. ' ' .. ready.GROUPED['' .. ready.FRONT]
 local STREAM_PATTERN = '^' .. ready.SUSPECTS .. ' ?'
 
 local suspects = {}
@@ -1717,7 +1989,7 @@ end
 -- Returns whether other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
 -- They count only for a while, because a limit may keep them waiting for long.
 function suspects.others_start_first(q)
-  return redis.call('EXISTS', q.root .. 'reclaimed') == 1 and ready.count(q, tostring(ready.FRONT)) > 0
+  return redis.call('EXISTS', q.root .. 'reclaimed') == 1 and ready.count(q, RECLAIMED) > 0
 end
 
 -- Assigns the first waiting suspect for which `may_start` is true to a consumer. Returns its task and the fields of its
@@ -1887,160 +2159,6 @@ end
 
 return registry
 end)()
-modules['due'] = (function(...)
--- due.lua: delayed, retrying and waiting tasks, and the times of schedules and rates.
---
---   due    sorted set, by time (ms): ids of tasks, and the members below
---   next   the first of these times. A claim reads only this string while nothing is due.
---   timers sorted set: the started workflows in `due` that have a time, for the claims of resumptions. The score is 0 if the
---          workflow is due and its cancellation was requested, because a pause does not stop it.
-
-local queue = require('queue')
-local ready = require('ready')
-local tasks = require('tasks')
-
--- NEVER: the due time of a workflow without a timer, as `Timestamp::NEVER`.
-local due = { NEVER = 99999999999999 }
-
--- The kinds of members that are not tasks, by their first character.
-local KINDS = { ['@'] = 'schedule', ['~'] = 'limit', ['!'] = 'hold' }
-
--- Returns the member for the next check of a schedule, see schedules.lua.
-function due.schedule(name) return '@' .. name end
-
--- Returns the member for a task name that waits for a time, or without a name for a queue that does. See limits/eligible.lua.
-function due.limit(name) return '~' .. (name or '') end
-
--- Returns the member for the end of a dead letter that holds a group, see order.lua.
-function due.hold(id) return '!' .. id end
-
--- Returns the kind and the name of a member; nil for a task.
-function due.parse(member)
-  local kind = KINDS[string.sub(member, 1, 1)]
-  return kind, kind and string.sub(member, 2)
-end
-
--- Updates `next`. Notifies an idle worker if it is earlier than before, because workers wait until the time that they
--- know. `q.is_watched`: a worker learns of it from the reply.
-function due.refresh(q)
-  local first = redis.call('ZRANGE', q.root .. 'due', 0, 0, 'WITHSCORES')[2]
-  local before = redis.call('GET', q.root .. 'next')
-  if first == before then return end
-  if not first then return redis.call('DEL', q.root .. 'next') end
-  redis.call('SET', q.root .. 'next', first)
-  if not q.is_watched and (not before or tonumber(first) < tonumber(before)) then queue.notify(q) end
-end
-
--- Sets the time of a task or schedule, at the end of the call.
-function due.set(q, member, time)
-  if not q.due then
-    q.due = {}
-    queue.record_time(q)
-    queue.defer(q, function()
-      queue.in_parts(q.due, function(...) redis.call('ZADD', q.root .. 'due', ...) end)
-      q.due = nil -- A later deferred function may set other times.
-      due.refresh(q)
-    end)
-  end
-  q.due[#q.due + 1] = time
-  q.due[#q.due + 1] = member
-end
-
--- Makes a task with a damaged record due now, if it is in `due`. The next claim makes it a dead letter.
-function due.hasten(q, id)
-  redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, id)
-  due.refresh(q)
-end
-
--- Sets the time of a started workflow in `timers`. Notifies a worker if the workflow is due or has the first time.
-function due.set_timer(q, task, time)
-  if time >= due.NEVER then return end
-  local is_due = time <= q.now
-  redis.call('ZADD', q.root .. 'timers', is_due and task.record.cancel and 0 or time, task.id)
-  if is_due or redis.call('ZRANGE', q.root .. 'timers', 0, 0)[1] == task.id then queue.notify_resumptions(q) end
-end
-
--- Takes back the times that this call has set for a member.
-local function unset(q, member)
-  for i = #(q.due or {}), 2, -2 do
-    if q.due[i] == member then
-      table.remove(q.due, i)
-      table.remove(q.due, i - 1)
-    end
-  end
-end
-
--- Removes a task at once, so that the same call can add it again. The caller changes the counter of its status.
-function due.withdraw(q, id)
-  unset(q, id)
-  redis.call('ZREM', q.root .. 'due', id)
-  due.refresh(q)
-end
-
--- Returns the first of a time and of those that this call sets.
-function due.first(q, time)
-  for i = 1, q.due and #q.due or 0, 2 do time = math.min(time, q.due[i]) end
-  return time
-end
-
--- Removes tasks or schedules, at the end of the call.
-function due.remove(q, member)
-  queue.defer(q, function()
-    redis.call('ZREM', q.root .. 'due', member)
-    due.refresh(q)
-  end)
-end
-
--- Stores a task until it is due. A task that expires before it is due is checked when it expires.
--- status: `delayed`, `retrying` or `waiting`. delay: the length of the wait in ms, or nil if the task waits for an instant.
-function due.add(q, task, status, time, delay)
-  time = math.min(time, tasks.deadline(task) or time)
-  tasks.write_delayed(q, task, status, time, delay)
-  due.set(q, task.id, time)
-  if tasks.is_started_workflow(task) then due.set_timer(q, task, time) end
-  queue.count(q, status, 1)
-end
-
--- Makes a task ready. The caller removes the task from `due`.
-function due.promote_task(q, task)
-  queue.count(q, task.status, -1)
-  local is_retry = task.status == 'retrying'
-  if is_retry then task.attempt = task.attempt + 1 end
-  local is_workflow = tasks.is_started_workflow(task)
-  if is_workflow then redis.call('ZREM', q.root .. 'timers', task.id) end
-  if is_retry or is_workflow then task.from = task.record.from end
-  tasks.make_ready(q, task, tasks.priority(task))
-  queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
-end
-
--- Removes due members, up to BATCH and a number of bytes. Calls `promote(task)` for tasks, and `others[kind](name)` for the rest.
-function due.promote(q, promote, others)
-  -- All tasks are read first, because the expiry of a step changes the record of its workflow.
-  local found = {}
-  local bytes = 0
-  for _, member in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'due', '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
-    local kind, name = due.parse(member)
-    local task = not name and tasks.find_unfinished(q, member)
-    if kind ~= 'schedule' then redis.call('ZREM', q.root .. 'due', member) end
-    if kind then others[kind](name) end
-    if task and task.record.due then
-      found[#found + 1] = task
-      bytes = bytes + #task.payload
-      if bytes >= ready.BYTES then break end
-    elseif not name then
-      queue.event(q, 'duplicate_absorbed', member, task and task.attempt or 1)
-    end
-  end
-
-  for _, task in ipairs(found) do
-    if task.status == 'waiting' then unset(q, task.id) end -- Such an expiry may have resumed it.
-    promote(task)
-  end
-  due.refresh(q)
-end
-
-return due
-end)()
 modules['keys'] = (function(...)
 -- keys.lua: task keys. Each is a string that holds the id of its task. A task has its keys under its name and under each
 -- of its aliases, so that they stay valid while it is renamed.
@@ -2061,7 +2179,7 @@ local tasks = require('tasks')
 local keys = {}
 
 local function names_of(name, options)
-  return { name, unpack(options.aliases or {}) }
+  return options.aliases and { name, unpack(options.aliases) } or { name }
 end
 
 local function idempotency(q, name, key) return q.root .. 'idempotency:' .. name .. '/' .. key end
@@ -2160,7 +2278,8 @@ local function expire_idempotency(q, task, retention)
   for _, name in ipairs(names_of(task.name, task.options)) do
     local key = idempotency(q, name, task.options.idempotency_key)
     if redis.call('GET', key) == task.id then
-      if retention == 0 then redis.call('DEL', key) else redis.call('PEXPIRE', key, task.options.key_retention) end
+      local expiry = queue.digits(task.options.key_retention)
+      if retention == 0 then redis.call('DEL', key) else redis.call('PEXPIRE', key, expiry) end
     end
   end
 end
@@ -2187,215 +2306,6 @@ end
 
 return keys
 end)()
-modules['order'] = (function(...)
--- order.lua: ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are
--- `waiting` and have no entry, so no retry, release or reclaim can change the order.
---
---   order:<name> <group>   sorted set: the ids of the group's unfinished tasks, by position. A dead letter that holds the group
---                          stays in it.
---   order:<name>/<key>     the same for the tasks with a unique key that merges calls, see merging.lua
---   held_groups            sorted set: these dead letters, by the time of their failure
---   holders                hash, by id: the `name`, `group` and `aliases` of each, because its record expires
---
--- The `ordered` option is `release` or `hold`. A task is in the group of its name and of each of its aliases, so that the order
--- holds while it is renamed. It starts when it is the first in all of them. A member of `due` ends the hold of a dead letter
--- when its retention does.
-
-local due = require('due')
-local queue = require('queue')
-local tasks = require('tasks')
-
--- How many lost tasks one call removes from the front of a group.
-local MAX_LOST = 8
-
-local order = {}
-
-local function key(q, name, options)
-  return q.root .. 'order:' .. name .. (options.merges and '/' .. options.unique_key or ' ' .. options.group)
-end
-
-local function keys_of(q, name, options)
-  local keys = { key(q, name, options) }
-  for _, alias in ipairs(options.aliases or {}) do keys[#keys + 1] = key(q, alias, options) end
-  return keys
-end
-
--- Returns whether a task with these options waits for earlier ones.
-function order.applies(options)
-  return options.ordered or options.merges
-end
-
--- Returns the ids of the tasks with a unique key that merges calls, newest first.
-function order.members(q, name, options)
-  local longest = {}
-  for _, group_key in ipairs(keys_of(q, name, options)) do
-    local ids = redis.call('ZREVRANGE', group_key, '0', '-1')
-    if #ids > #longest then longest = ids end
-  end
-  return longest
-end
-
-local function first_of(group_key)
-  return redis.call('ZRANGE', group_key, '0', '0')[1]
-end
-
--- Returns whether no other task precedes a task. `id`: nil for a task that is not stored yet.
-function order.is_first(q, id, name, options)
-  for _, group_key in ipairs(keys_of(q, name, options)) do
-    if (first_of(group_key) or id) ~= id then return false end
-  end
-  return true
-end
-
--- Adds a task to the end of its group, unless it is in it.
-function order.join(q, id, name, options)
-  for _, group_key in ipairs(keys_of(q, name, options)) do
-    local last = redis.call('ZRANGE', group_key, '-1', '-1', 'WITHSCORES')[2]
-    redis.call('ZADD', group_key, 'NX', (last or 0) + 1, id)
-  end
-end
-
--- Stores a task until it is the first of its group, or until it expires. `due` is written immediately here and in
--- `start_if_first`, because one call may do both.
-function order.wait(q, task)
-  local time = tasks.deadline(task) or due.NEVER
-  tasks.write_delayed(q, task, 'waiting', time)
-  redis.call('ZADD', q.root .. 'due', time, task.id)
-  due.refresh(q)
-  queue.count(q, 'waiting', 1)
-end
-
--- Makes a due task ready, unless it must wait for an earlier one. The caller has removed it from `due`.
-function order.promote(q, task)
-  local may_follow = task.options.merges and task.status == 'delayed' and not tasks.is_started_workflow(task)
-  if not may_follow or order.is_first(q, task.id, task.name, task.options) then return due.promote_task(q, task) end
-  queue.count(q, task.status, -1)
-  order.wait(q, task)
-end
-
--- Returns whether the record of a task names a group.
-local function is_member(q, task, group_key)
-  for _, own in ipairs(order.applies(task.options) and keys_of(q, task.name, task.options) or {}) do
-    if own == group_key then return true end
-  end
-  return false
-end
-
--- Makes the first task of a group ready if it is waiting and no other precedes it. A task whose time to live has ended is left
--- to the next promotion, so that one call does not expire a whole group. `name` and `options`: those of a task of the group.
-local function start_if_first(q, task, group_key, name, options)
-  if not task.record.due or math.min(task.record.due, tasks.deadline(task) or math.huge) <= q.now then return end
-  if not is_member(q, task, group_key) then
-    -- Its dead letter must hold or release this group.
-    tasks.set_damaged(task)
-    task.name, task.options = name, {
-      group = options.group, ordered = options.ordered, aliases = options.aliases,
-      merges = options.merges, unique_key = options.merges and options.unique_key,
-    }
-  elseif task.status ~= 'waiting' or tasks.is_started_workflow(task) then
-    return
-  elseif not order.is_first(q, task.id, task.name, task.options) then
-    return
-  end
-
-  due.withdraw(q, task.id)
-  due.promote_task(q, task)
-  q.has_new_tasks = true
-end
-
-local function hold(q, id, name, options)
-  local holder = { name = name, group = options.group, aliases = options.aliases }
-  redis.call('HSET', q.root .. 'holders', id, cjson.encode(holder))
-  redis.call('ZADD', q.root .. 'held_groups', q.now, id)
-  redis.call('ZADD', q.root .. 'due', q.now + tasks.DEAD_LETTER_RETENTION, due.hold(id))
-  due.refresh(q)
-end
-
--- Returns whether a task waits only for tasks that have ended without leaving its groups.
-function order.is_behind_lost(q, task)
-  local has_lost = false
-  for _, group_key in ipairs(keys_of(q, task.name, task.options)) do
-    for _, id in ipairs(redis.call('ZRANGE', group_key, 0, MAX_LOST)) do
-      if id == task.id then break end
-      if tasks.find_unfinished(q, id) or redis.call('HEXISTS', q.root .. 'holders', id) == 1 then return false end
-      has_lost = true
-    end
-  end
-  return has_lost
-end
-
--- Continues one group. Its first task may have ended without leaving it, because its record was damaged or its entry deleted.
-local function continue_group(q, group_key, name, options)
-  for _ = 1, MAX_LOST do
-    local first = first_of(group_key)
-    if not first then return end
-    local task = tasks.find_unfinished(q, first)
-    if task then return start_if_first(q, task, group_key, name, options) end
-    if redis.call('HEXISTS', q.root .. 'holders', first) == 1 then return end
-
-    local finished = options.ordered == 'hold' and tasks.find_finished(q, first)
-    if finished and finished.record.dead then return hold(q, first, name, options) end
-    redis.call('ZREM', group_key, first)
-  end
-end
-
--- Starts the first task in each group of a task, if it may start.
-function order.continue(q, name, options)
-  for _, group_key in ipairs(keys_of(q, name, options)) do continue_group(q, group_key, name, options) end
-end
-
-local function leave(q, id, name, options)
-  for _, group_key in ipairs(keys_of(q, name, options)) do redis.call('ZREM', group_key, id) end
-  order.continue(q, name, options)
-end
-
--- Ends the hold of a dead letter, which keeps its position. Returns its holder entry, or nil if it held no group.
-local function end_hold(q, id)
-  local text = redis.call('HGET', q.root .. 'holders', id)
-  if not text then return nil end
-  redis.call('HDEL', q.root .. 'holders', id)
-  redis.call('ZREM', q.root .. 'held_groups', id)
-  redis.call('ZREM', q.root .. 'due', due.hold(id))
-  due.refresh(q)
-  return cjson.decode(text)
-end
-
--- Called when a task finishes.
-function order.finish(q, task, status)
-  local options = task.options
-  if status ~= 'dead_lettered' or options.ordered ~= 'hold' then return leave(q, task.id, task.name, options) end
-  hold(q, task.id, task.name, options)
-end
-
--- Releases the group that a dead letter holds, if there is one.
-function order.release(q, id)
-  local holder = end_hold(q, id)
-  if holder then leave(q, id, holder.name, { group = holder.group, ordered = 'hold', aliases = holder.aliases }) end
-end
-
--- Returns a requeued task to its group: to the front if it held the group, else to the end. Returns whether it may start.
-function order.rejoin(q, task)
-  end_hold(q, task.id)
-  order.join(q, task.id, task.name, task.options)
-  return order.is_first(q, task.id, task.name, task.options)
-end
-
--- Returns the number of held groups, and a list of the `count` that have been held longest. See `HeldGroup`.
-function order.held_groups(q, count)
-  local list = {}
-  local oldest = redis.call('ZRANGE', q.root .. 'held_groups', 0, count - 1, 'WITHSCORES')
-  for i = 1, #oldest, 2 do
-    local holder = cjson.decode(redis.call('HGET', q.root .. 'holders', oldest[i]))
-    local waiting = redis.call('ZCARD', key(q, holder.name, holder)) - 1
-    list[#list + 1] = {
-      dead_letter = oldest[i], since = tonumber(oldest[i + 1]), task = holder.name, group = holder.group, waiting = waiting,
-    }
-  end
-  return redis.call('ZCARD', q.root .. 'held_groups'), list
-end
-
-return order
-end)()
 modules['limits/config'] = (function(...)
 -- limits/config.lua: the configured limits of a queue.
 --
@@ -2410,6 +2320,7 @@ modules['limits/config'] = (function(...)
 --                                        burst]`, with 0 for no limit
 --              held                      see holds.lua
 --              backfill                  see permits.lua
+--              rebuilding                see ../consumer_groups.lua
 --              has_parked                tasks may be parked although their name has no limit: it had one, or a worker
 --                                        did not know them
 --              epoch                     when the string was created, as digits. It shows that the server was emptied.
@@ -2492,9 +2403,21 @@ function config.rules(q, name)
     group_concurrency = concurrency > 0 and concurrency,
     group_rate = starts > 0 and { starts, seconds, burst },
   }
+  -- Whether a start is counted: towards these limits, or towards the concurrency limit of the queue.
+  rules.counts_starts = rules.concurrency or rules.rate or rules.group_concurrency or rules.group_rate or all.concurrency
   q.rules = q.rules or {}
   q.rules[name] = rules
   return rules
+end
+
+-- Gives a task name groups without limits, unless it has groups. A task may be enqueued before any worker has declared them.
+function config.add_groups(q, name)
+  local rules = config.rules(q, name)
+  if rules.has_groups then return end
+  local all = config.read(q)
+  all.groups = all.groups or {}
+  all.groups[name], rules.has_groups = { 0, 0, 0, 0 }, true
+  config.write(q)
 end
 
 -- Returns the lane of a group.
@@ -2502,9 +2425,9 @@ function config.lane(name, group)
   return name .. ' ' .. group
 end
 
--- Returns the lane of a task, and its group. The group is nil unless the task's name has groups.
-function config.lane_of(q, task)
-  local group = config.rules(q, task.name).has_groups and task.options.group
+-- Returns the lane of a task, and its group if it has one.
+function config.lane_of(task)
+  local group = task.options.group
   return group and config.lane(task.name, group) or task.name, group
 end
 
@@ -2613,8 +2536,9 @@ function holds.group_until(q, name, group)
   return tonumber(redis.call('ZSCORE', groups_key(q, name), group) or 0)
 end
 
--- Returns `group_until` for each group of a list.
+-- Returns `group_until` for each group of a list, or an empty list if no group is held.
 function holds.groups_until(q, name, groups)
+  if redis.call('EXISTS', groups_key(q, name)) == 0 then return {} end
   local ends = redis.call('ZMSCORE', groups_key(q, name), unpack(groups))
   for i = 1, #groups do ends[i] = tonumber(ends[i] or 0) end
   return ends
@@ -2742,7 +2666,7 @@ modules['limits/permits'] = (function(...)
 -- the queue has a limit. The queue needs no set, because its running tasks are the pending entries of its streams.
 --
 -- Tasks that are already running when a limit is added get their permits in batches. Meanwhile the `backfill` field of the
--- configuration is the priority and the entry at which the next batch begins, and no limited task starts.
+-- configuration is the stream and the entry at which the next batch begins, and no limited task starts.
 --
 -- A call keeps no state.
 
@@ -2750,6 +2674,9 @@ local config = require('limits/config')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
+
+-- The position of the suspects in `ready.STREAMS`. No limit applies to the streams before them.
+local FIRST_STREAM = 3
 
 local permits = {}
 
@@ -2760,9 +2687,10 @@ function permits.count(q, lane)
   return redis.call('SCARD', key(q, lane))
 end
 
--- Returns whether a lane has a free permit. `limit`: its concurrency limit, or nil.
-function permits.is_available(q, lane, limit)
-  return not limit or not config.read(q).backfill and permits.count(q, lane) < limit
+-- Returns the number of free permits of a lane. `limit`: its concurrency limit, or nil.
+function permits.available(q, lane, limit)
+  if not limit then return math.huge end
+  return config.read(q).backfill and 0 or math.max(0, limit - permits.count(q, lane))
 end
 
 -- Returns whether a task has a permit of its name.
@@ -2797,13 +2725,14 @@ end
 
 -- Starts a backfill at the first stream. The caller writes the configuration.
 function permits.begin_backfill(q)
-  config.read(q).backfill = ready.SUSPECTS .. ' -'
+  config.read(q).backfill = FIRST_STREAM .. ' -'
 end
 
 -- Gives permits to BATCH running tasks from a position. Returns the next position, or nil after the last task.
-local function backfill_from(q, first_priority, from)
+local function backfill_from(q, first_stream, from)
   local budget = queue.BATCH
-  for priority = first_priority, 0, -1 do
+  for position = first_stream, #ready.STREAMS do
+    local priority = ready.STREAMS[position]
     while true do
       local page = redis.pcall('XPENDING', q.root .. 'p' .. priority, ready.GROUP, from, '+', budget)
       if page.err or not page[1] then break end
@@ -2812,13 +2741,13 @@ local function backfill_from(q, first_priority, from)
         local fields = ready.read(q, entry)
         if fields then
           local task = tasks.load(q, entry, fields)
-          permits.acquire(q, task, config.lane_of(q, task))
+          permits.acquire(q, task, config.lane_of(task))
         end
       end
 
       from = '(' .. page[#page][1]
       budget = budget - #page
-      if budget <= 0 then return priority .. ' ' .. from end
+      if budget <= 0 then return position .. ' ' .. from end
     end
     from = '-'
   end
@@ -2828,8 +2757,8 @@ end
 -- Continues the backfill with one batch. Returns whether it is complete.
 function permits.backfill(q)
   local all = config.read(q)
-  local priority, from = string.match(all.backfill, '^(%d+) (.+)$')
-  all.backfill = backfill_from(q, tonumber(priority), from)
+  local position, from = string.match(all.backfill, '^(%d+) (.+)$')
+  all.backfill = backfill_from(q, tonumber(position), from)
   config.write(q)
   return not all.backfill
 end
@@ -2843,53 +2772,43 @@ modules['limits/parked'] = (function(...)
 --   parked:<lane>    sorted set: a member for each parked task. All scores are 0, and the members sort in the order in which
 --                    the tasks start. Their entries stay in the stream, but are not in its pending list.
 --
--- State of a call, in `q.parked`. Writes are buffered until `parked.flush`, so that a lane costs a few commands for all of
--- its tasks. These commands get their numbers as text, because the server is slow to format a number.
---
---   changes   by lane: `added`, the arguments of a ZADD, and `removed`, the number of removed tasks
---   pages     by lane: its first members as the call has read them, and how many of them are `taken` but not yet deleted
---   empty     the set of task names that have no parked task without a group
+-- State of a call: `q.parked`, the additions that are not written yet, both as a list and by lane. Each has the `name` and the
+-- `group` of its lane, and the arguments of a ZADD.
 
+local config = require('limits/config')
+local queue = require('queue')
 local ready = require('ready')
 
-local ZEROS = '00000000000000000000'
+-- The rank of each stream: 00 for the highest priority.
+local RANKS = {}
+for priority = 0, ready.FRONT do
+  local rank = (priority > 0 and '0' or '') .. ready.FRONT - priority
+  RANKS['' .. priority], RANKS[ready.GROUPED['' .. priority]] = rank, rank
+end
+
+-- Numbers sort as text if they begin with their length.
+local LENGTHS = {}
+for length = 1, 20 do LENGTHS[length] = '' .. 10 + length end
 
 local parked = {}
 
 local function key(q, lane) return q.root .. 'parked:' .. lane end
 
-local function state(q)
-  if not q.parked then q.parked = { changes = {}, pages = {}, empty = {} } end
-  return q.parked
-end
-
-local function changes_of(q, lane)
-  local changes = state(q).changes
-  if not changes[lane] then changes[lane] = { added = {}, removed = 0 } end
-  return changes[lane]
-end
-
--- Returns the member for an entry: 2 digits of rank (0 for the highest priority), 15 of time, 20 of the entry's sequence
--- number, a space, and the entry.
-function parked.member(entry)
+-- Returns the member for an entry: its rank, its time and its sequence number, a space, and its stream.
+local function member_of(entry)
   local priority, time, number = string.match(entry, '^(%d+)%-(%d+)%-(%d+)$')
-  local rank = string.format('%02d', ready.FRONT - priority)
-  return rank .. string.sub(ZEROS, 1, 15 - #time) .. time .. string.sub(ZEROS, 1, 20 - #number) .. number .. ' ' .. entry
+  return (RANKS[priority] or '00') .. LENGTHS[#time] .. time .. '-' .. LENGTHS[#number] .. number .. ' ' .. priority
 end
 
--- Returns the rank and the time of a member.
-function parked.rank_and_time(member)
-  return string.sub(member, 1, 2), string.sub(member, 3, 17)
+-- Returns the stream of a member, and its id in it.
+function parked.locate(member)
+  local time, number, priority = string.match(member, '^....(%d+%-)..(%d+) (%d+)$')
+  return priority, priority and time .. number
 end
 
--- Returns the part of a member that orders the tasks of the same ms.
-function parked.sequence(member)
-  return string.sub(member, 18)
-end
-
--- Returns the entry of a member.
-function parked.entry(member)
-  return string.sub(member, 39)
+-- Returns a text that sorts after the members with a priority, and before those with a lower one.
+function parked.end_of(priority)
+  return RANKS[priority] .. '9'
 end
 
 -- Returns the stored number of parked tasks.
@@ -2897,297 +2816,261 @@ function parked.count(q, lane)
   return redis.call('ZCARD', key(q, lane))
 end
 
--- Deletes the members that were taken from a lane's page, and drops the page.
-local function close_page(q, lane)
-  local pages = state(q).pages
-  local page = pages[lane]
-  if page and page.taken > 0 then redis.call('ZREM', key(q, lane), unpack(page, 1, page.taken)) end
-  pages[lane] = nil
+-- Returns up to `count` members that sort before `bound`.
+function parked.peek(q, lane, bound, count)
+  return redis.call('ZRANGEBYLEX', key(q, lane), '-', '(' .. bound, 'LIMIT', '0', queue.integer(count))
 end
 
--- Returns the first member of a task name's own lane, if it has one.
-function parked.first_of_name(q, name)
-  local empty = state(q).empty
-  if empty[name] then return nil end
-  local first = redis.call('ZRANGE', key(q, name), '0', '0')[1]
-  empty[name] = not first
-  return first
+-- Removes up to `count` members from the front. Returns a list in which each is followed by its score.
+function parked.pop(q, lane, count)
+  return redis.call('ZPOPMIN', key(q, lane), queue.integer(count))
 end
 
--- Returns the first member of a group's lane, if it has one. `prefetch`: how many more the call will probably need.
-function parked.first_of_group(q, lane, prefetch)
-  local pages = state(q).pages
-  local page = pages[lane]
-  if not page or page.taken == #page then
-    close_page(q, lane)
-    page = redis.call('ZRANGE', key(q, lane), '0', string.format('%d', prefetch))
-    page.taken = 0
-    pages[lane] = page
-  end
-  return page[page.taken + 1]
-end
-
--- Adds an entry to a lane.
-function parked.add(q, lane, entry)
-  local added = changes_of(q, lane).added
-  added[#added + 1] = '0'
-  added[#added + 1] = parked.member(entry)
-end
-
--- Removes a member. Returns false if it was not in the lane.
-function parked.remove(q, lane, member)
-  local page = state(q).pages[lane]
-  if page and page[page.taken + 1] == member then
-    page.taken = page.taken + 1
+-- Adds an entry to the lane of a task name, or of one of its groups. Returns the number of unwritten additions.
+function parked.add(q, entry, name, group)
+  local lane = group and config.lane(name, group) or name
+  local all = q.parked or { count = 0, by_lane = {} }
+  all.count = all.count + 1
+  local added = all.by_lane[lane]
+  if added then
+    added[#added + 1] = '0'
+    added[#added + 1] = member_of(entry)
   else
-    close_page(q, lane)
-    if redis.call('ZREM', key(q, lane), member) == 0 then return false end
+    added = { '0', member_of(entry), name = name, group = group, lane = lane, growth = 0 }
+    q.parked, all.by_lane[lane], all[#all + 1] = all, added, added
   end
-
-  local changes = changes_of(q, lane)
-  changes.removed = changes.removed + 1
-  return true
+  return all.count
 end
 
--- Returns whether any lane has changed since the last flush.
-function parked.has_changes(q)
-  return next(state(q).changes) ~= nil
+-- Removes a stored entry. Returns false if it was not in the lane.
+function parked.remove(q, lane, entry)
+  return redis.call('ZREM', key(q, lane), member_of(entry)) == 1
 end
 
--- Writes the changes and drops the state. Returns by how many tasks each changed lane has grown.
+-- Writes the additions. Returns them, each with the `growth` of its lane.
 function parked.flush(q)
-  local growth = {}
-  for lane, changes in pairs(state(q).changes) do
-    close_page(q, lane)
-    local added = changes.added[1] and redis.call('ZADD', key(q, lane), unpack(changes.added)) or 0
-    growth[lane] = added - changes.removed
-  end
+  local all = q.parked or {}
+  for _, added in ipairs(all) do added.growth = redis.call('ZADD', key(q, added.lane), unpack(added)) end
   q.parked = nil
-  return growth
+  return all
 end
 
 return parked
 end)()
 modules['limits/round_robin'] = (function(...)
--- limits/round_robin.lua: serves the groups of a task name round-robin, so that one group's backlog cannot starve the others.
+-- limits/round_robin.lua: serves groups round-robin, so that one group's backlog cannot starve the others.
 --
 --   groups:<name>        sorted set: the groups with parked tasks, by the number of these tasks
 --   round_robin:<name>   sorted set: the rotation. It has the same groups, by the time from which their next task may start.
 --
--- The first group of the rotation is served next. A group that has started a task moves to the back: its score becomes the
--- current time, or a later one if its rate or a hold requires that. A group without a free permit leaves the rotation when it
--- gets to the front, and returns when one of its tasks ends. The fraction of a score orders the groups within one ms.
+-- The group with the lowest score is served next, whatever its task name is. A group that joins or has started a task moves to
+-- the back: its score becomes the current time, or a later one if its rate or a hold requires that. The fraction of a score
+-- orders the groups within one ms. A group without a free permit leaves the rotation, and returns when one of its tasks ends.
 --
--- State of a call, in `q.round_robin`:
+-- A claim serves a *round* at a time: a list of turns of different groups. A *turn* has a `name`, a `group` and its `lane`, the
+-- `members` that it has taken (see `parked.pop`), the `growth` of its lane, and how many more tasks its `permits` let start.
 --
---   slots     how many tasks the call may still start, which determines how far it reads ahead
---   windows   by task name: the front of its rotation as the call has read it, see `front`
---   joined    by lane: the score of a group that gets a task, if that is its first one
---   served    by lane: the score of a group that has started a task. `round_robin.flush` writes both.
---   back      by task name: the latest score in `served`
---   joins     the number of scores that `join_score` has returned
+-- State of a call: `q.fraction`, the last fraction that it has used.
 
 local config = require('limits/config')
 local holds = require('limits/holds')
 local parked = require('limits/parked')
 local permits = require('limits/permits')
+local queue = require('queue')
 local rate = require('limits/rate')
-local ready = require('ready')
 
--- Groups that join have a fraction below SERVED, and groups that were served have one above it. STEP separates two groups.
-local SERVED = 0.5
-local STEP = 1 / 4096
-
--- A window has one group for each slot, and this many more.
-local SPARE_GROUPS = 4
+-- Fractions have four digits. A smaller step would be lost in the precision of a score.
+local STEP = 3
+local MAX_FRACTION = 9996
 
 local round_robin = {}
 
 local function sizes_key(q, name) return q.root .. 'groups:' .. name end
 local function rotation_key(q, name) return q.root .. 'round_robin:' .. name end
 
-local function state(q)
-  if not q.round_robin then q.round_robin = { slots = 0, windows = {}, joined = {}, served = {}, back = {}, joins = 0 } end
-  return q.round_robin
-end
+-- Returns the bound of the scores that permit a start now.
+local function until_now(q) return '(' .. queue.digits(q.now + 1) end
 
--- Returns the score of a group that joins at a time. Its fraction stays below SERVED for the first 2,047 groups of a call.
-local function join_score(q, time)
-  local own = state(q)
-  own.joins = own.joins + 1
-  return time + own.joins * STEP
-end
-
--- Returns a score behind all groups that were served before, even by another call in the same ms.
-local function back_score(q, name)
-  local back = state(q).back
-  local low = q.now + SERVED
-  local last = back[name]
-    or redis.call('ZRANGE', rotation_key(q, name), low + SERVED / 2, low, 'BYSCORE', 'REV', 'LIMIT', 0, 1, 'WITHSCORES')[2]
-  back[name] = (last or low) + STEP
-  return back[name]
-end
-
--- Returns a group's score as text: `time`, or later if its rate or a hold requires that. `held_until`: the end of its hold,
--- if the caller has read it.
-function round_robin.score(q, name, group, time, held_until)
+-- Returns from when the rate and the hold of a group permit a start. `held_until`: the end of its hold, if the caller has read
+-- it.
+function round_robin.start_time(q, name, group, held_until)
+  local limit = config.rules(q, name).group_rate
   held_until = held_until or holds.group_until(q, name, group)
-  local by_rate = rate.next_start(q, config.lane(name, group), config.rules(q, name).group_rate)
-  return string.format('%.4f', math.max(time, held_until, by_rate))
+  return limit and math.max(held_until, math.ceil(rate.next_start(q, config.lane(name, group), limit))) or held_until
 end
 
--- Writes the sizes and scores of the changed groups of a task name. `growth`: see `parked.flush`.
-local function write_groups(q, name, groups, growth)
-  local own = state(q)
-  local old_sizes = redis.call('ZMSCORE', sizes_key(q, name), unpack(groups))
+-- Moves a list of groups to the back. `condition`: `NX` if they join the rotation, or `XX` if they must be in it.
+local function move_to_back(q, name, groups, condition)
+  if not groups[1] then return end
+  local key, now = rotation_key(q, name), q.now
+  local last = redis.call('ZREVRANGEBYSCORE', key, until_now(q), q.now_text, 'WITHSCORES', 'LIMIT', '0', '1')[2]
+  local fraction = math.max(q.fraction or 0, math.ceil(((last or now) - now) * 10000))
   local held_until = holds.groups_until(q, name, groups)
 
-  local sizes, scores, emptied = {}, {}, {}
+  local scores = {}
   for i, group in ipairs(groups) do
-    local lane = config.lane(name, group)
-    local size = (old_sizes[i] or 0) + growth[lane]
-    local time = own.served[lane] or not old_sizes[i] and own.joined[lane]
-    if size < 1 then
-      emptied[#emptied + 1] = group
-    else
-      sizes[#sizes + 1] = string.format('%d', size)
+    local time = round_robin.start_time(q, name, group, held_until[i] or 0)
+    if fraction < MAX_FRACTION then fraction = fraction + STEP end
+    scores[2 * i - 1] = string.format('%s.%04d', time > now and queue.digits(time) or q.now_text, fraction)
+    scores[2 * i] = group
+  end
+  q.fraction = fraction
+  redis.call('ZADD', key, condition, unpack(scores))
+end
+
+-- Returns the items of a list that have a group, in one list for each task name.
+local function by_name(items)
+  local lists, list_of = {}, {}
+  for _, item in ipairs(items) do
+    local list = item.group and list_of[item.name]
+    if list then
+      list[#list + 1] = item
+    elseif item.group then
+      list_of[item.name] = { item }
+      lists[#lists + 1] = list_of[item.name]
+    end
+  end
+  return lists
+end
+
+-- Stores the `growth` of some lanes of one task name. Returns whether a group has joined the rotation.
+local function resize(q, lanes)
+  local name, groups = lanes[1].name, {}
+  for i = 1, #lanes do groups[i] = lanes[i].group end
+  local old_sizes = redis.call('ZMSCORE', sizes_key(q, name), unpack(groups))
+
+  local sizes, joined, emptied = {}, {}, {}
+  for i, group in ipairs(groups) do
+    local size = (old_sizes[i] or 0) + lanes[i].growth
+    if size > 0 then
+      sizes[#sizes + 1] = queue.integer(size)
       sizes[#sizes + 1] = group
-      if time then
-        scores[#scores + 1] = round_robin.score(q, name, group, time, held_until[i])
-        scores[#scores + 1] = group
-      end
+      if not old_sizes[i] then joined[#joined + 1] = group end
+    else
+      emptied[#emptied + 1], lanes[i].is_empty = group, true
     end
   end
 
   if sizes[1] then redis.call('ZADD', sizes_key(q, name), unpack(sizes)) end
-  if scores[1] then redis.call('ZADD', rotation_key(q, name), unpack(scores)) end
   if emptied[1] then
     redis.call('ZREM', sizes_key(q, name), unpack(emptied))
     redis.call('ZREM', rotation_key(q, name), unpack(emptied))
   end
+  move_to_back(q, name, joined, 'NX')
+  return joined[1] ~= nil
 end
 
--- Writes the changes to parked tasks, and the resulting changes to their groups.
-function round_robin.flush(q)
-  local growth = parked.flush(q)
-  local changed = {}
-  for lane in pairs(growth) do
-    local name, group = config.parse_lane(lane)
-    if group then
-      changed[name] = changed[name] or {}
-      table.insert(changed[name], group)
-    end
+-- Writes the tasks that the call has parked. Adds the names that have new groups to a set.
+function round_robin.flush(q, names)
+  if not q.parked then return end
+  for _, lanes in ipairs(by_name(parked.flush(q))) do
+    if resize(q, lanes) then names[lanes[1].name] = true end
   end
-  for name, groups in pairs(changed) do write_groups(q, name, groups, growth) end
-
-  local own = state(q)
-  own.windows, own.joined, own.served = {}, {}, {}
 end
 
--- Sets how many tasks the call may still start.
-function round_robin.set_slots(q, slots)
-  state(q).slots = slots
+-- Called when a task leaves the lane of a group without a turn.
+function round_robin.shrink(q, name, group)
+  resize(q, { { name = name, group = group, growth = -1 } })
 end
 
--- Called for each task that starts, with or without a group.
-function round_robin.use_slot(q)
-  local own = q.round_robin
-  if own and own.slots > 0 then own.slots = own.slots - 1 end
-end
-
--- Returns the group at the front of the rotation, its score, and the size of the window.
---
--- A window is a list of groups and scores, with the fields `at` (the index of the front), `size` (the number of groups that
--- were read) and `is_complete` (the rotation has no others).
-local function front(q, name)
-  local own = state(q)
-  local window = own.windows[name]
-  local score = window and tonumber(window[window.at + 1])
-  local is_exhausted = not window or not score and not window.is_complete
-  -- If no group of the window may start now, those that this call has served may do so again.
-  local is_outdated = (not score or math.floor(score) > q.now) and parked.has_changes(q)
-
-  if is_exhausted or is_outdated then
-    round_robin.flush(q)
-    local count = own.slots + SPARE_GROUPS
-    window = redis.call('ZRANGE', rotation_key(q, name), 0, count - 1, 'WITHSCORES')
-    window.at = 1
-    window.size = #window / 2
-    window.is_complete = window.size < count
-    own.windows[name] = window
-    score = tonumber(window[2])
-  end
-  return window[window.at], score, window.size
-end
-
--- Moves the window on to the next group. `score`: the new score of the front group, if it has started a task.
-local function advance(q, name, score)
-  local window = state(q).windows[name]
-  if not window then return end
-
-  -- If the window has all groups, the served one follows them, and the rotation need not be read again.
-  local last = #window
-  if score and window.is_complete and tonumber(window[last]) <= score and not config.rules(q, name).group_rate then
-    window[last + 1] = window[window.at]
-    window[last + 2] = score
-  end
-  window.at = window.at + 2
-end
-
--- Returns the first group with a free permit, its lane, its first parked task (see `parked.member`), and its score.
--- Returns nil if there is no such group.
-function round_robin.peek(q, name)
-  local concurrency = config.rules(q, name).group_concurrency
+-- Returns from when the first group with a free permit may start a task; nil if there is no such group.
+function round_robin.next_start(q, name)
+  local key, limit = rotation_key(q, name), config.rules(q, name).group_concurrency
   while true do
-    local group, score, window_size = front(q, name)
+    local group, score = unpack(redis.call('ZRANGE', key, '0', '0', 'WITHSCORES'))
     if not group then return nil end
-
-    local lane = config.lane(name, group)
-    if not concurrency or permits.is_available(q, lane, concurrency) then
-      local member = parked.first_of_group(q, lane, math.floor(state(q).slots / window_size))
-      if member then return group, lane, member, score end
-    end
-    redis.call('ZREM', rotation_key(q, name), group)
-    advance(q, name)
+    if permits.available(q, config.lane(name, group), limit) > 0 then return math.floor(score) end
+    redis.call('ZREM', key, group)
   end
 end
 
--- Called when an entry of a group is parked. A new group joins the rotation at the time when that entry was added.
-function round_robin.join(q, lane, entry)
-  local joined = state(q).joined
-  -- An entry that this call has added may be later than `now`.
-  joined[lane] = joined[lane] or join_score(q, math.min(q.now, ready.time(entry)))
+-- Returns empty turns for the first `slots` groups, and for each name the number of its groups that were read.
+local function first_groups(q, allowances, slots)
+  local has_several = next(allowances, (next(allowances))) ~= nil
+  local round, counts = {}, {}
+  for name, allowance in pairs(allowances) do
+    local key, count = rotation_key(q, name), queue.integer(math.min(slots, allowance))
+    local groups = redis.call('ZRANGEBYSCORE', key, '-inf', until_now(q), 'LIMIT', '0', count)
+    local scores = has_several and groups[1] and redis.call('ZMSCORE', key, unpack(groups))
+    counts[name] = #groups
+    for i, group in ipairs(groups) do
+      round[#round + 1] = {
+        name = name, group = group, lane = config.lane(name, group), score = scores and tonumber(scores[i]),
+        members = false, growth = 0, permits = 0, has_started = false,
+      }
+    end
+  end
+  if has_several then table.sort(round, function(one, other) return one.score < other.score end) end
+  for i = #round, slots + 1, -1 do round[i] = nil end
+  return round, counts
 end
 
--- Moves the front group to the back, because its first parked task has started.
-function round_robin.rotate(q, name, lane)
-  local score = back_score(q, name)
-  state(q).served[lane] = score
-  advance(q, name, score)
+-- Takes up to `slots` tasks out of the lanes of the next groups, and returns the round. If there are more slots than groups, each
+-- group gets the same number. `allowances`: by task name, how many tasks may start.
+function round_robin.begin_round(q, allowances, slots)
+  local round, counts = first_groups(q, allowances, slots)
+  for _, turns in ipairs(by_name(round)) do
+    local name = turns[1].name
+    local rules = config.rules(q, name)
+    local share = math.floor(math.min(slots / #round, allowances[name] / counts[name]))
+    for _, turn in ipairs(turns) do
+      turn.permits = permits.available(q, turn.lane, rules.group_concurrency)
+      local count = math.min(share, turn.permits)
+      if count > 1 then count = math.min(count, math.max(1, rate.available(q, turn.lane, rules.group_rate))) end
+      turn.members = count > 0 and parked.pop(q, turn.lane, count) or {}
+      -- The stored size is wrong if another program has deleted the lane.
+      turn.growth = #turn.members < 2 * count and -math.huge or -count
+    end
+    resize(q, turns)
+  end
+  return round
 end
 
--- Returns a group to the rotation if it has left it and has parked tasks. Called when it releases a permit.
-function round_robin.rejoin(q, name, group)
-  if not redis.call('ZSCORE', sizes_key(q, name), group) then return end
-  redis.call('ZADD', rotation_key(q, name), 'NX', round_robin.score(q, name, group, q.now), group)
+-- Called for each task of a turn that starts.
+function round_robin.count_start(turn)
+  turn.has_started, turn.permits = true, turn.permits - 1
+end
+
+-- Moves the groups that have started a task to the back. The others keep their turn.
+function round_robin.end_round(q, round)
+  for _, turns in ipairs(by_name(round)) do
+    local served, blocked = {}, {}
+    for _, turn in ipairs(turns) do
+      local list = not turn.is_empty and (turn.permits == 0 and blocked or turn.has_started and served)
+      if list then list[#list + 1] = turn.group end
+    end
+    move_to_back(q, turns[1].name, served, 'XX')
+    if blocked[1] then redis.call('ZREM', rotation_key(q, turns[1].name), unpack(blocked)) end
+  end
+end
+
+-- Returns groups to the rotation if they have left it and have parked tasks. Called when they have released a permit.
+function round_robin.rejoin(q, name, groups)
+  local sizes = redis.call('ZMSCORE', sizes_key(q, name), unpack(groups))
+  local waiting = {}
+  for i, group in ipairs(groups) do
+    if sizes[i] then waiting[#waiting + 1] = group end
+  end
+  move_to_back(q, name, waiting, 'NX')
 end
 
 -- Computes the score of a group in the rotation again, because its TAT or its hold has changed.
 function round_robin.rescore(q, name, group)
-  redis.call('ZADD', rotation_key(q, name), 'XX', round_robin.score(q, name, group, q.now), group)
+  move_to_back(q, name, { group }, 'XX')
 end
 
 -- Computes the scores of all groups that wait for a time or a permit again, because their limits have changed or the clock was
 -- set back. The other groups keep their order.
 function round_robin.rescore_blocked(q, name)
   local key = rotation_key(q, name)
-  local without_permit = redis.call('ZDIFF', 2, sizes_key(q, name), key)
-  local later = redis.call('ZRANGE', key, q.now + 1, '+inf', 'BYSCORE')
-  for _, groups in ipairs({ without_permit, later }) do
-    for _, group in ipairs(groups) do
-      redis.call('ZADD', key, round_robin.score(q, name, group, join_score(q, q.now)), group)
+  local function move(groups, condition)
+    for first = 1, #groups, queue.BATCH do
+      move_to_back(q, name, { unpack(groups, first, math.min(#groups, first + queue.BATCH - 1)) }, condition)
     end
   end
+  local later = redis.call('ZRANGE', key, q.now + 1, '+inf', 'BYSCORE')
+  if redis.call('ZCARD', key) < round_robin.count(q, name) then move(redis.call('ZDIFF', 2, sizes_key(q, name), key), 'NX') end
+  move(later, 'XX')
 end
 
 -- Returns the stored number of groups with parked tasks.
@@ -3203,16 +3086,17 @@ end
 return round_robin
 end)()
 modules['limits/eligible'] = (function(...)
--- limits/eligible.lua: combines all limits to find the parked tasks that may start now.
+-- limits/eligible.lua: combines all limits to find the task names whose parked tasks may start now.
 --
---   eligible   sorted set: the task names with such a task, by its position. A claim examines only these names.
+--   eligible   set: these names. A claim examines no others.
 --
 -- A name whose next task waits only for a time is in `due` instead.
 --
--- A *candidate* is the parked task of a name that starts next: its `name`, `group`, `lane` and `member` (see parked.lua), its
--- `position` among the tasks of all names, and the time `not_before` which its group may not start it.
+-- State of a call:
 --
--- State of a call: `q.stale_names`, the set of names whose parked tasks, permits or times have changed since the last flush.
+--   q.eligible      the stored set, if the call has read it
+--   q.stale_names   the set of names whose parked tasks, permits or times have changed since the last flush
+--   q.released      by name: the groups that have released a permit since then
 
 local config = require('limits/config')
 local due = require('due')
@@ -3223,93 +3107,74 @@ local queue = require('queue')
 local rate = require('limits/rate')
 local round_robin = require('limits/round_robin')
 
--- The rank of the default priority, see `parked.member`.
-local DEFAULT_RANK = 5
-
 local eligible = {}
 
 local function key(q) return q.root .. 'eligible' end
-
-local function position(rank, time)
-  return rank * 1e13 + time
-end
-
-local function is_before(candidate, other)
-  if candidate.position ~= other.position then return candidate.position < other.position end
-  return parked.sequence(candidate.member) < parked.sequence(other.member)
-end
-
--- Returns the candidate of the group that is served next.
-local function grouped_candidate(q, name)
-  local group, lane, member, score = round_robin.peek(q, name)
-  if not group then return nil end
-  -- Against other task names, a group always has the default priority. Otherwise one group could delay all others with a
-  -- low-priority task at the front of the rotation. Its ready time is its score. Rounding puts a group that was served in
-  -- this ms (see SERVED in round_robin.lua) behind the tasks that became ready in the same ms.
-  local group_position = position(DEFAULT_RANK, math.floor(score + 0.5))
-  return { name = name, group = group, lane = lane, member = member, position = group_position, not_before = math.floor(score) }
-end
-
--- Returns the candidate of a name, with or without a group.
-local function candidate_of(q, name, rules)
-  local member = parked.first_of_name(q, name)
-  local grouped = rules.has_groups and grouped_candidate(q, name)
-  if not member then return grouped end
-
-  local own_position = position(parked.rank_and_time(member))
-  local ungrouped = { name = name, lane = name, member = member, position = own_position, not_before = 0 }
-  return grouped and grouped.not_before <= q.now and is_before(grouped, ungrouped) and grouped or ungrouped
-end
 
 -- Returns the time from which the rate and the hold of a task name permit a start.
 function eligible.name_start_time(q, name)
   return math.ceil(math.max(holds.name_until(q, name), rate.next_start(q, name, config.rules(q, name).rate)))
 end
 
--- Returns the candidate of a name if it may start now. Otherwise returns nil, and a time if it waits only for that.
-function eligible.candidate(q, name)
-  local all = config.read(q)
+local function free_permits(q, name)
   local rules = config.rules(q, name)
-  if all.backfill and all.groups then return nil end
-  if rules.concurrency and not permits.is_available(q, name, rules.concurrency) then return nil end
+  if rules.group_concurrency and config.read(q).backfill then return 0 end
+  return permits.available(q, name, rules.concurrency)
+end
 
-  local candidate = candidate_of(q, name, rules)
-  if not candidate then return nil end
+-- Returns how many tasks the limits of a name let start now.
+function eligible.allowance(q, name)
+  local count = free_permits(q, name)
+  if count == 0 or eligible.name_start_time(q, name) > q.now then return 0 end
+  return math.min(count, math.max(1, rate.available(q, name, config.rules(q, name).rate)))
+end
 
-  local time = candidate.not_before
-  if rules.rate or all.held then time = math.max(time, eligible.name_start_time(q, name)) end
-  if time > q.now then return nil, time end
-  return candidate
+-- Returns from when a parked task of a name may start; nil if there is none, or it needs a permit first.
+local function next_start(q, name)
+  if free_permits(q, name) == 0 then return nil end
+  local time = parked.count(q, name) > 0 and 0 or config.rules(q, name).has_groups and round_robin.next_start(q, name)
+  return time and math.max(time, eligible.name_start_time(q, name))
 end
 
 local function write_name(q, name)
-  local candidate, time = eligible.candidate(q, name)
-  if time then due.set(q, due.limit(name), time) end
-  if candidate then
-    redis.call('ZADD', key(q), candidate.position, name)
-  else
-    redis.call('ZREM', key(q), name)
-  end
+  local time = next_start(q, name)
+  local is_eligible = time and time <= q.now or nil
+  if time and not is_eligible then due.set(q, due.limit(name), time) end
+  if q.eligible and q.eligible[name] == is_eligible then return end
+  redis.call(is_eligible and 'SADD' or 'SREM', key(q), name)
+  if q.eligible then q.eligible[name] = is_eligible end
 end
 
--- Writes all buffered changes to parked tasks and groups, and examines the stale names again.
+-- Writes the buffered changes to parked tasks and groups.
+function eligible.flush_lanes(q)
+  round_robin.flush(q, q.stale_names)
+  if not q.released then return end
+  for name, groups in pairs(q.released) do round_robin.rejoin(q, name, groups) end
+  q.released = nil
+end
+
+-- Writes all buffered changes, and examines the stale names again.
 function eligible.flush(q)
-  local names = q.stale_names
-  if not names and not q.round_robin then return end -- The call has not used any lane.
-  q.stale_names = names and {}
-
-  round_robin.set_slots(q, 0)
-  round_robin.flush(q)
-  for name in pairs(names or {}) do write_name(q, name) end
+  if not q.stale_names then return end
+  eligible.flush_lanes(q)
+  for name in pairs(q.stale_names) do write_name(q, name) end
+  q.stale_names = nil
 end
 
--- Marks a name as stale. It is examined at the next flush, or at the end of the call.
-function eligible.invalidate(q, name)
-  if not q.stale_names then
-    q.stale_names = {}
-    queue.defer(q, function() eligible.flush(q) end)
-  end
+-- Makes sure that a flush follows, at the end of the call at the latest.
+function eligible.schedule_flush(q)
+  if q.stale_names then return end
+  q.stale_names = {}
+  queue.defer(q, eligible.flush)
+end
+
+-- Marks a name as stale. `group`: one of its groups that has released a permit, or nil.
+function eligible.invalidate(q, name, group)
+  eligible.schedule_flush(q)
   q.stale_names[name] = true
+  if not group then return end
+  q.released = q.released or {}
+  q.released[name] = queue.extend(q.released[name], { group })
 end
 
 -- Marks all names with limits as stale.
@@ -3317,37 +3182,30 @@ function eligible.invalidate_all(q)
   for name in pairs(config.names(q)) do eligible.invalidate(q, name) end
 end
 
--- Returns the stored names as a list.
+local function stored(q)
+  q.eligible = q.eligible or config.is_by_name(q) and queue.set_of(redis.call('SMEMBERS', key(q)))
+  return q.eligible or {}
+end
+
+-- Returns the set of names with a parked task that may start now.
 function eligible.names(q)
-  return redis.call('ZRANGE', key(q), 0, -1)
-end
-
--- Returns whether any parked task may start now.
-function eligible.any(q)
   eligible.flush(q)
-  return redis.call('EXISTS', key(q)) == 1
+  return stored(q)
 end
 
--- Returns the candidates that may start now, by name. `skipped`: a set of names to leave out. `slots`: how many tasks the
--- caller wants to start.
-function eligible.candidates(q, skipped, slots)
-  eligible.flush(q)
-  round_robin.set_slots(q, math.min(slots, queue.BATCH))
-
-  local candidates = {}
-  for _, name in ipairs(eligible.names(q)) do
-    if not skipped[name] then candidates[name] = eligible.candidate(q, name) end
+-- Returns whether there is such a name. `skipped`: a set of names that do not count, or nil.
+function eligible.any(q, skipped)
+  for name in pairs(eligible.names(q)) do
+    if not (skipped and skipped[name]) then return true end
   end
-  return candidates
+  return false
 end
 
--- Returns the one of these candidates that starts first, and its entry; nil if there is none.
-function eligible.first(candidates)
-  local first
-  for _, candidate in pairs(candidates) do
-    if not first or is_before(candidate, first) then first = candidate end
-  end
-  return first, first and parked.entry(first.member)
+-- Returns a set that includes these names, or nil if there are none. They are stale afterwards, because the caller starts tasks.
+function eligible.candidates(q)
+  for name in pairs(stored(q)) do eligible.invalidate(q, name) end
+  if q.stale_names then eligible.flush_lanes(q) end
+  return q.stale_names
 end
 
 return eligible
@@ -3356,7 +3214,7 @@ modules['limits'] = (function(...)
 -- limits.lua: keeps the limits of a queue up to date when a task is parked, starts or ends.
 --
 -- A *lane* is the tasks that share a limit: `<name>`, or `<name> <group>` for a task with a group. A ready task that may not
--- start is *parked* in its lane, so that it blocks no other task. In a queue with groups, a claim parks all ready tasks first.
+-- start is *parked* in its lane, so that it blocks no other task. A task with a group is parked as soon as it is ready.
 --
 -- Each file in limits/ owns its keys and its part of the call's state, and uses only the files above it in this list:
 --
@@ -3365,8 +3223,8 @@ modules['limits'] = (function(...)
 --   holds.lua         lanes that a rate-limited task has stopped for a while
 --   permits.lua       concurrency limits
 --   parked.lua        the parked tasks of each lane
---   round_robin.lua   which group of a task name is served next
---   eligible.lua      which parked tasks may start now
+--   round_robin.lua   which groups are served next
+--   eligible.lua      which names have parked tasks that may start now
 
 local config = require('limits/config')
 local due = require('due')
@@ -3378,30 +3236,34 @@ local queue = require('queue')
 local rate = require('limits/rate')
 local round_robin = require('limits/round_robin')
 
+-- How many parked tasks a call buffers, so that they fit into one command.
+local MAX_BUFFERED = 1024
+
 local limits = {}
 
 -- Parks a ready task. Its entry must not stay on the pending list.
-function limits.park(q, task)
-  local lane, group = config.lane_of(q, task)
-  parked.add(q, lane, task.entry)
-  if group then round_robin.join(q, lane, task.entry) end
-  eligible.invalidate(q, task.name)
-end
-
--- Removes a member from a lane of a task name. Returns false if it was not there.
-function limits.unpark(q, name, lane, member)
-  if not parked.remove(q, lane, member) then return false end
-  eligible.invalidate(q, name)
-  return true
+function limits.park(q, entry, name, group)
+  if group then
+    config.add_groups(q, name)
+    eligible.schedule_flush(q)
+  else
+    eligible.invalidate(q, name)
+  end
+  if parked.add(q, entry, name, group) == MAX_BUFFERED then eligible.flush_lanes(q) end
 end
 
 -- Unparks a task that is not ready any more, if it is parked.
 function limits.withdraw(q, task)
-  local group = task.options.group
-  local member = parked.member(task.entry)
-  if group and limits.unpark(q, task.name, config.lane(task.name, group), member) then return end
-  -- It is in the lane of its name if that had no groups when it was parked.
-  limits.unpark(q, task.name, task.name, member)
+  local lane, group = config.lane_of(task)
+  eligible.flush_lanes(q)
+  if not parked.remove(q, lane, task.entry) then return end
+  if group then round_robin.shrink(q, task.name, group) end
+  eligible.invalidate(q, task.name)
+end
+
+-- Returns whether the tasks with a name start without any check, and are not counted.
+function limits.is_free(q, name)
+  return not config.rules(q, name).counts_starts and holds.name_until(q, name) <= q.now
 end
 
 -- Returns whether the limits of its name let a task start that is not parked. It may already have a permit: if a consumer
@@ -3409,43 +3271,34 @@ end
 function limits.may_start(q, task)
   local concurrency = config.rules(q, task.name).concurrency
   if concurrency and permits.has(q, task) then return true end
-  return permits.is_available(q, task.name, concurrency) and eligible.name_start_time(q, task.name) <= q.now
+  return permits.available(q, task.name, concurrency) > 0 and eligible.name_start_time(q, task.name) <= q.now
 end
 
--- Counts a task that starts towards the limits of its name and its group. `candidate`: see eligible.lua; nil unless the task
--- was parked.
-function limits.start(q, task, candidate)
-  local name = task.name
-  local lane, group = config.lane_of(q, task)
-  local rules = config.rules(q, name)
-
-  if rules.rate then rate.count_starts(q, name, rules.rate, 1) end
+-- Counts a task that starts towards the limits of its name and its group.
+function limits.start(q, task)
+  local lane, group = config.lane_of(task)
+  local rules = config.rules(q, task.name)
+  if rules.rate then rate.count_starts(q, task.name, rules.rate, 1) end
   if group and rules.group_rate then rate.count_starts(q, lane, rules.group_rate, 1) end
   permits.acquire(q, task, lane, group)
-  round_robin.use_slot(q)
-
-  -- A new consumer group delivers parked tasks, too.
-  local member = candidate and candidate.member or (rules.rate or rules.concurrency) and parked.member(task.entry)
-  if member and limits.unpark(q, name, lane, member) and group then round_robin.rotate(q, name, lane) end
 end
 
 -- Releases the permits of an attempt that ends, and notifies a worker if that may let another task start.
 function limits.release(q, task)
-  local lane = task.record.permit or task.record.damaged and config.lane_of(q, task)
+  local lane = task.record.permit or task.record.damaged and config.lane_of(task)
   if not lane then return end
   if lane ~= '' then
     local name, group = config.parse_lane(lane)
     permits.release(q, task.entry, name, group)
-    if group then round_robin.rejoin(q, name, group) end
-    eligible.invalidate(q, name)
+    eligible.invalidate(q, name, group)
   end
   queue.notify(q)
 end
 
 -- Releases the permits of a task that is delivered again, because its consumer group was deleted.
 function limits.revoke(q, task)
-  local _, group = config.lane_of(q, task)
-  if permits.release(q, task.entry, task.name, group) then round_robin.rejoin(q, task.name, group) end
+  local _, group = config.lane_of(task)
+  if permits.release(q, task.entry, task.name, group) then eligible.invalidate(q, task.name, group) end
 end
 
 -- Returns whether a pause, a hold or a concurrency limit of zero stops a task that is already claimed.
@@ -3453,7 +3306,7 @@ function limits.is_stopped(q, task)
   local all = config.read(q)
   if all.paused or all.concurrency == 0 or config.concurrency_of(q, task.name) == 0 then return true end
   if holds.name_until(q, task.name) > q.now then return true end
-  local _, group = config.lane_of(q, task)
+  local _, group = config.lane_of(task)
   return group and holds.group_until(q, task.name, group) > q.now
 end
 
@@ -3461,24 +3314,24 @@ end
 -- never parked, so they bypass the round-robin.
 function limits.suspect_start_time(q, task)
   local rules = config.rules(q, task.name)
-  local lane, group = config.lane_of(q, task)
-  if not permits.is_available(q, task.name, rules.concurrency) then return nil end
-  if group and not permits.is_available(q, lane, rules.group_concurrency) then return nil end
+  local lane, group = config.lane_of(task)
+  if permits.available(q, task.name, rules.concurrency) == 0 then return nil end
+  if group and permits.available(q, lane, rules.group_concurrency) == 0 then return nil end
 
-  local by_group = group and math.ceil(round_robin.score(q, task.name, group, q.now)) or q.now
+  local by_group = group and round_robin.start_time(q, task.name, group) or q.now
   return math.max(eligible.name_start_time(q, task.name), by_group)
 end
 
 -- Called after a suspect has started. The next task of its group may have to wait longer.
 function limits.suspect_started(q, task)
-  local _, group = config.lane_of(q, task)
+  local _, group = config.lane_of(task)
   if group then round_robin.rescore(q, task.name, group) end
   eligible.invalidate(q, task.name)
 end
 
 -- Lets no task of the same lane start for `delay` ms.
 function limits.hold(q, task, delay)
-  local lane, group = config.lane_of(q, task)
+  local lane, group = config.lane_of(task)
   eligible.invalidate(q, task.name)
   if not group then return holds.hold_name(q, task.name, delay) end
 
@@ -3616,6 +3469,335 @@ function limit_changes.apply(q, changes)
 end
 
 return limit_changes
+end)()
+modules['backlog'] = (function(...)
+-- backlog.lua: adds tasks to the backlog, and moves them within it. A task is either in a stream (see ready.lua), or has a due
+-- time (see due.lua).
+
+local due = require('due')
+local flags = require('flags')
+local limits = require('limits')
+local queue = require('queue')
+local ready = require('ready')
+local tasks = require('tasks')
+
+local backlog = {}
+
+-- Adds an entry with the fewest fields that its options permit, see ready.lua.
+local function add_fields(q, add, priority, name, payload, options, text)
+  if options.ttl then return add(q, priority, name, payload, 'options', text) end
+  local head = tasks.head(name, text)
+  if not options.id and not options.merges then return add(q, priority, head, payload) end
+  return add(q, priority, head, payload, 'id', options.id or '', 'attempt', queue.digits(options.attempt or 1))
+end
+
+-- Adds an entry for a task, and returns its name. A task with a group goes straight to its lane. `text`: the options as JSON, if
+-- there are any. If the clock was set back, the name has a later time than now, and the options record the true one.
+function backlog.add_entry(q, priority, name, payload, options, text)
+  local group = ready.GROUPED[priority] and options.group
+  local add = group and ready.add_grouped or ready.add
+  local entry = add_fields(q, add, priority, name, payload, options, text)
+  if not options.ready and ready.is_ahead(q, priority, entry) then
+    redis.call('XDEL', ready.locate(q, entry))
+    options.ready = q.now
+    if not options.id then options.enqueued = q.now end
+    entry = add_fields(q, add, priority, name, payload, options, cjson.encode(options))
+  end
+  if group then limits.park(q, entry, name, group) end
+  return entry
+end
+
+-- Adds a task to the end of a stream. `time`: when the task had become ready, if it was released.
+function backlog.make_ready(q, task, priority, time)
+  local options = tasks.own_options(task) or {}
+  options.id = task.id
+  if time then options.ready = time end
+  if task.is_reclaimed then options.reclaimed = true end
+  if priority == ready.SUSPECTS then options.suspect = true end
+  if flags.has(task, flags.CHECKPOINT) then options.checkpoint = true end
+
+  local entry = backlog.add_entry(q, queue.integer(priority), task.name, task.payload, options, cjson.encode(options))
+  tasks.write_ready(q, task, entry)
+  if priority >= ready.RESUMED then queue.notify_resumptions(q) else queue.notify(q) end
+end
+
+-- Stores a task until it is due. A task that expires before it is due is checked when it expires.
+-- status: `delayed`, `retrying` or `waiting`. delay: the length of the wait in ms, or nil if the task waits for an instant.
+function backlog.delay(q, task, status, time, delay)
+  time = math.min(time, tasks.deadline(task) or time)
+  tasks.write_delayed(q, task, status, time, delay)
+  due.add_task(q, task.id, status, time)
+  if tasks.is_started_workflow(task) then due.set_timer(q, task, time) end
+end
+
+-- Takes a task that is not running out of the backlog.
+function backlog.withdraw(q, task)
+  if task.status ~= 'queued' then return due.remove_task(q, task) end
+  limits.withdraw(q, task)
+  ready.remove(q, task.entry)
+end
+
+-- Makes a task ready. The caller has removed its due time.
+function backlog.promote(q, task)
+  local is_retry = task.status == 'retrying'
+  if is_retry then task.attempt = task.attempt + 1 end
+  local is_workflow = tasks.is_started_workflow(task)
+  if is_workflow then redis.call('ZREM', q.root .. 'timers', task.id) end
+  if is_retry or is_workflow then task.from = task.record.from end
+  backlog.make_ready(q, task, tasks.priority(task))
+  queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
+end
+
+-- Calls `promote(task)` for due tasks, up to BATCH and a number of bytes. For `others` see `due.take`.
+function backlog.promote_due(q, promote, others)
+  -- All tasks are read first, because the expiry of a step changes the record of its workflow.
+  local found = {}
+  local bytes = 0
+  due.take(q, function(id)
+    local task = tasks.find_unfinished(q, id)
+    if task and task.record.status then
+      found[#found + 1] = task
+      bytes = bytes + #task.payload
+    else
+      queue.event(q, 'duplicate_absorbed', id, task and task.attempt or 1)
+    end
+    return bytes < ready.BYTES
+  end, others)
+
+  for _, task in ipairs(found) do
+    if task.status == 'waiting' then due.remove_task(q, task) end -- Such an expiry may have resumed it.
+    promote(task)
+  end
+  due.flush(q)
+end
+
+return backlog
+end)()
+modules['order'] = (function(...)
+-- order.lua: ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are
+-- `waiting` and have no entry, so no retry, release or reclaim can change the order.
+--
+--   order:<name> <group>   sorted set: the ids of the group's unfinished tasks, by position. A dead letter that holds the group
+--                          stays in it.
+--   order:<name>/<key>     the same for the tasks with a unique key that merges calls, see merging.lua
+--   held_groups            sorted set: these dead letters, by the time of their failure
+--   holders                hash, by id: the `name`, `group` and `aliases` of each, because its record expires
+--
+-- The `ordered` option is `release` or `hold`. A task is in the group of its name and of each of its aliases, so that the order
+-- holds while it is renamed. It starts when it is the first in all of them. A member of `due` ends the hold of a dead letter
+-- when its retention does.
+
+local backlog = require('backlog')
+local due = require('due')
+local keys = require('keys')
+local queue = require('queue')
+local tasks = require('tasks')
+
+-- How many lost tasks one call removes from the front of a group.
+local MAX_LOST = 8
+
+local order = {}
+
+local function key(q, name, options)
+  return q.root .. 'order:' .. name .. (options.merges and '/' .. options.unique_key or ' ' .. options.group)
+end
+
+local function keys_of(q, name, options)
+  local all = { key(q, name, options) }
+  if not options.aliases then return all end
+  for _, alias in ipairs(options.aliases) do all[#all + 1] = key(q, alias, options) end
+  return all
+end
+
+-- Returns whether a task with these options waits for earlier ones.
+function order.applies(options)
+  return options.ordered or options.merges
+end
+
+-- Returns the ids of the tasks with a unique key that merges calls, newest first.
+function order.members(q, name, options)
+  local longest = {}
+  for _, group_key in ipairs(keys_of(q, name, options)) do
+    local ids = redis.call('ZREVRANGE', group_key, '0', '-1')
+    if #ids > #longest then longest = ids end
+  end
+  return longest
+end
+
+local function first_of(group_key)
+  return redis.call('ZRANGE', group_key, '0', '0')[1]
+end
+
+-- Returns whether no other task precedes a task. `id`: nil for a task that is not stored yet.
+function order.is_first(q, id, name, options)
+  for _, group_key in ipairs(keys_of(q, name, options)) do
+    if (first_of(group_key) or id) ~= id then return false end
+  end
+  return true
+end
+
+-- Returns the end of a task's groups: their `keys`, the next `position`, and the `length` of the longest one, up to 2.
+function order.tail(q, name, options)
+  local tail = { keys = keys_of(q, name, options), position = 1, length = 0 }
+  for _, group_key in ipairs(tail.keys) do
+    local last = redis.call('ZRANGE', group_key, '-2', '-1', 'WITHSCORES')
+    if last[1] then tail.position, tail.length = math.max(tail.position, last[#last] + 1), math.max(tail.length, #last / 2) end
+  end
+  return tail
+end
+
+-- Adds a task at that end, unless it is in its groups.
+function order.join(tail, id)
+  for _, group_key in ipairs(tail.keys) do redis.call('ZADD', group_key, 'NX', queue.digits(tail.position), id) end
+end
+
+-- Stores a task until it is the first of its group, or until it expires.
+function order.wait(q, task)
+  backlog.delay(q, task, 'waiting', due.NEVER)
+end
+
+-- Makes a due task ready, unless it must wait for an earlier one. The caller has removed its due time.
+function order.promote(q, task)
+  local may_follow = task.options.merges and task.status == 'delayed' and not tasks.is_started_workflow(task)
+  if not may_follow or order.is_first(q, task.id, task.name, task.options) then return backlog.promote(q, task) end
+  order.wait(q, task)
+end
+
+-- Returns whether the record of a task names a group.
+local function is_member(q, task, group_key)
+  for _, own in ipairs(order.applies(task.options) and keys_of(q, task.name, task.options) or {}) do
+    if own == group_key then return true end
+  end
+  return false
+end
+
+-- Makes the first task of a group ready if it is waiting and no other precedes it. A task whose time to live has ended is left
+-- to the next promotion, so that one call does not expire a whole group. `name` and `options`: those of a task of the group.
+local function start_if_first(q, task, group_key, name, options)
+  if not task.record.due or math.min(task.record.due, tasks.deadline(task) or math.huge) <= q.now then return end
+  if not is_member(q, task, group_key) then
+    -- Its dead letter must hold or release this group.
+    tasks.set_damaged(task)
+    task.name, task.options = name, {
+      group = options.group, ordered = options.ordered, aliases = options.aliases,
+      merges = options.merges, unique_key = options.merges and options.unique_key,
+    }
+  elseif task.status ~= 'waiting' or tasks.is_started_workflow(task) then
+    return
+  elseif task.options.aliases and not order.is_first(q, task.id, task.name, task.options) then
+    return
+  end
+
+  due.remove_task(q, task)
+  backlog.promote(q, task)
+  q.has_new_tasks = true
+end
+
+local function hold(q, id, name, options)
+  local holder = { name = name, group = options.group, aliases = options.aliases }
+  redis.call('HSET', q.root .. 'holders', id, cjson.encode(holder))
+  redis.call('ZADD', q.root .. 'held_groups', q.now, id)
+  due.set(q, due.hold(id), q.now + tasks.DEAD_LETTER_RETENTION)
+end
+
+-- Returns whether a task waits only for tasks that have ended without leaving its groups.
+function order.is_behind_lost(q, task)
+  local has_lost = false
+  for _, group_key in ipairs(keys_of(q, task.name, task.options)) do
+    for _, id in ipairs(redis.call('ZRANGE', group_key, 0, MAX_LOST)) do
+      if id == task.id then break end
+      if tasks.find_unfinished(q, id) or redis.call('HEXISTS', q.root .. 'holders', id) == 1 then return false end
+      has_lost = true
+    end
+  end
+  return has_lost
+end
+
+-- Continues one group. Its first task may have ended without leaving it, because its record was damaged or its entry deleted.
+local function continue_group(q, group_key, name, options)
+  for _ = 1, MAX_LOST do
+    local first = first_of(group_key)
+    if not first then return end
+    local task = tasks.find_unfinished(q, first)
+    if task then return start_if_first(q, task, group_key, name, options) end
+    if redis.call('HEXISTS', q.root .. 'holders', first) == 1 then return end
+
+    local finished = options.ordered == 'hold' and tasks.find_finished(q, first)
+    if finished and finished.record.dead then return hold(q, first, name, options) end
+    redis.call('ZREM', group_key, first)
+  end
+end
+
+-- Starts the first task in each group of a task, if it may start.
+function order.continue(q, name, options)
+  for _, group_key in ipairs(keys_of(q, name, options)) do continue_group(q, group_key, name, options) end
+end
+
+-- Returns whether a new task must wait. If it is the first to do so, this checks that the task before it is not lost.
+function order.must_wait(q, tail, name, options)
+  if tail.length == 0 then return false end
+  if tail.length > 1 and not options.merges then return true end
+  order.continue(q, name, options)
+  return not order.is_first(q, nil, name, options)
+end
+
+local function leave(q, id, name, options)
+  local group_keys = keys_of(q, name, options)
+  for _, group_key in ipairs(group_keys) do redis.call('ZREM', group_key, id) end
+  for _, group_key in ipairs(group_keys) do continue_group(q, group_key, name, options) end
+end
+
+-- Ends the hold of a dead letter, which keeps its position. Returns its holder entry, or nil if it held no group.
+local function end_hold(q, id)
+  local text = redis.call('HGET', q.root .. 'holders', id)
+  if not text then return nil end
+  redis.call('HDEL', q.root .. 'holders', id)
+  redis.call('ZREM', q.root .. 'held_groups', id)
+  due.remove(q, due.hold(id))
+  return cjson.decode(text)
+end
+
+-- Called when a task finishes. `retention`: for how many ms its record is kept.
+function order.finish(q, task, status, retention)
+  local options = task.options
+  if options.merges then
+    local members = order.members(q, task.name, options)
+    keys.keep_latest(q, task, members[1] or task.id, retention)
+    local is_alone = members[1] == task.id and not members[2] and not options.aliases
+    if is_alone then return redis.call('DEL', key(q, task.name, options)) end
+  end
+  if status ~= 'dead_lettered' or options.ordered ~= 'hold' then return leave(q, task.id, task.name, options) end
+  hold(q, task.id, task.name, options)
+end
+
+-- Releases the group that a dead letter holds, if there is one.
+function order.release(q, id)
+  local holder = end_hold(q, id)
+  if holder then leave(q, id, holder.name, { group = holder.group, ordered = 'hold', aliases = holder.aliases }) end
+end
+
+-- Returns a requeued task to its group: to the front if it held the group, else to the end. Returns whether it may start.
+function order.rejoin(q, task)
+  end_hold(q, task.id)
+  order.join(order.tail(q, task.name, task.options), task.id)
+  return order.is_first(q, task.id, task.name, task.options)
+end
+
+-- Returns the number of held groups, and a list of the `count` that have been held longest. See `HeldGroup`.
+function order.held_groups(q, count)
+  local list = {}
+  local oldest = redis.call('ZRANGE', q.root .. 'held_groups', 0, count - 1, 'WITHSCORES')
+  for i = 1, #oldest, 2 do
+    local holder = cjson.decode(redis.call('HGET', q.root .. 'holders', oldest[i]))
+    local waiting = redis.call('ZCARD', key(q, holder.name, holder)) - 1
+    list[#list + 1] = {
+      dead_letter = oldest[i], since = tonumber(oldest[i + 1]), task = holder.name, group = holder.group, waiting = waiting,
+    }
+  end
+  return redis.call('ZCARD', q.root .. 'held_groups'), list
+end
+
+return order
 end)()
 modules['transfers'] = (function(...)
 -- transfers.lua: on a cluster, a call can use the keys of only one queue. If a workflow and its step are in two queues, a call
@@ -3807,7 +3989,7 @@ end
 function workflows.resume(q, task)
   task.record.suspended, task.record.due, task.record.delay = nil, q.now, 0
   workflows.update(q, task)
-  due.set(q, task.id, q.now)
+  due.move_task(q, task.id, task.record)
   due.set_timer(q, task, q.now)
 end
 
@@ -4002,23 +4184,30 @@ local failing = {}
 
 local function key(q) return q.root .. 'failing' end
 
-local function write_added(q)
-  local members = {}
-  for id in pairs(q.failing) do
-    members[#members + 1] = q.now_text
-    members[#members + 1] = id
+local function write(q)
+  local added, removed = {}, {}
+  for id, is_failing in pairs(q.failing) do
+    local list = is_failing and added or removed
+    if is_failing then list[#list + 1] = q.now_text end
+    list[#list + 1] = id
   end
-  queue.in_parts(members, function(...) redis.call('ZADD', key(q), 'LT', ...) end)
+  queue.in_parts(added, function(...) redis.call('ZADD', key(q), 'LT', ...) end)
+  queue.in_parts(removed, function(...) redis.call('ZREM', key(q), ...) end)
   q.failing = nil
 end
 
--- Called when an attempt has failed and another one follows. The tasks of one call are written together.
-function failing.add(q, task)
+-- The tasks of one call are written together.
+local function change(q, id, is_failing)
   if not q.failing then
     q.failing = {}
-    queue.defer(q, function() write_added(q) end)
+    queue.defer(q, write)
   end
-  q.failing[task.id] = true
+  q.failing[id] = is_failing
+end
+
+-- Called when an attempt has failed and another one follows.
+function failing.add(q, task)
+  change(q, task.id, true)
 end
 
 -- Gives the time of a task to its successor. `has_failed`: the task has failed just now.
@@ -4028,8 +4217,7 @@ function failing.pass_on(q, task, successor, has_failed)
 end
 
 function failing.remove(q, task)
-  if q.failing then q.failing[task.id] = nil end
-  if task.record.failures or task.record.damaged or task.options.merges then redis.call('ZREM', key(q), task.id) end
+  if task.record.failures or task.record.damaged or task.options.merges then change(q, task.id, false) end
 end
 
 -- Returns the earliest time, or nil.
@@ -4051,10 +4239,10 @@ modules['merging'] = (function(...)
 -- merging.lua: unique keys that merge calls. Their tasks have the `merges` option, and form an ordered group (see order.lua) of
 -- at most two: one that runs, and its *successor*. `TaskStore::enqueue` and `TaskStore::settle` state the rules.
 
+local backlog = require('backlog')
 local due = require('due')
 local failing = require('failing')
 local flags = require('flags')
-local limits = require('limits')
 local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
@@ -4101,29 +4289,18 @@ local function own_due_time(q, task)
   return task.record.due == tasks.deadline(task) and math.huge or math.max(q.now, task.record.due)
 end
 
--- Takes a task out of the backlog, so that the caller can add it in another place.
-function merging.withdraw(q, task)
-  if task.status == 'queued' then
-    limits.withdraw(q, task)
-    ready.remove(q, task.entry)
-  else
-    due.withdraw(q, task.id)
-    queue.count(q, task.status, -1)
-  end
-end
-
 -- Adds a withdrawn task with a new due time.
 local function reschedule(q, task, status, time, delay)
-  due.add(q, task, status, time, time == q.now and 0 or delay)
+  backlog.delay(q, task, status, time, time == q.now and 0 or delay)
   if status ~= task.status then queue.event(q, 'retry_scheduled', task.id, task.attempt) end
 end
 
--- Stores the changes of a task in `due` that keeps its status.
+-- Stores the changes of a task with a due time that keeps its status.
 local function rewrite(q, task)
   local record = task.record
   record.due = math.min(task.status == 'waiting' and due.NEVER or record.due, tasks.deadline(task) or math.huge)
   tasks.write(q, task.id, record, task.payload)
-  due.set(q, task.id, record.due)
+  due.move_task(q, task.id, record)
 end
 
 -- Gives a task the arguments and options of a call.
@@ -4158,7 +4335,7 @@ end
 -- Adds a withdrawn task to the suspects.
 local function make_suspect(q, task)
   task.is_reclaimed = true
-  tasks.make_ready(q, task, ready.SUSPECTS)
+  backlog.make_ready(q, task, ready.SUSPECTS)
 end
 
 -- Merges a call into a task. The call has a `payload`, `options`, a `priority` and a due `time`, and may have the `delay` until
@@ -4167,7 +4344,7 @@ function merging.merge(q, task, call)
   local time = merged_due_time(q, task, call)
   local changes_lane = task.options.group ~= call.options.group or call.priority > tasks.own_priority(task)
   local moves = time or task.status == 'queued' and changes_lane
-  if moves then merging.withdraw(q, task) end
+  if moves then backlog.withdraw(q, task) end
   restore_backoff(task)
   adopt(q, task, call)
 
@@ -4176,7 +4353,7 @@ function merging.merge(q, task, call)
   elseif moves and task.options.suspect then
     make_suspect(q, task)
   elseif moves then
-    tasks.make_ready(q, task, tasks.priority(task))
+    backlog.make_ready(q, task, tasks.priority(task))
   elseif task.status == 'queued' then
     tasks.update_merged(q, task)
   else
@@ -4195,17 +4372,17 @@ function merging.take_over(q, task, successor, outcome, delay, has_failed)
 
   if outcome ~= 'retry' and outcome ~= 'snooze' then delay = 0 end
   if outcome == 'lost' and task.options.crashes > 1 then
-    merging.withdraw(q, successor)
+    backlog.withdraw(q, successor)
     make_suspect(q, successor)
     queue.event(q, 'queued', successor.id, successor.attempt)
   elseif outcome == 'retry' then
-    merging.withdraw(q, successor)
+    backlog.withdraw(q, successor)
     successor.attempt = task.attempt
     allow_attempts(successor, task.attempt, tasks.max_attempts(successor.options))
     queue.count(q, 'retries', 1)
     reschedule(q, successor, 'retrying', q.now + delay, delay)
   elseif q.now + delay < own_due_time(q, successor) then
-    merging.withdraw(q, successor)
+    backlog.withdraw(q, successor)
     reschedule(q, successor, 'delayed', q.now + delay, delay)
   else
     rewrite(q, successor)
@@ -4217,6 +4394,7 @@ end)()
 modules['create'] = (function(...)
 -- create.lua: creates tasks, unless another task has one of their keys.
 
+local backlog = require('backlog')
 local due = require('due')
 local keys = require('keys')
 local merging = require('merging')
@@ -4253,14 +4431,14 @@ local function merge(q, priority, name, payload, options, how)
   return 'existing ' .. task.id
 end
 
--- Returns the reply if another task has a key of the new task; nil otherwise.
-local function conflict(q, priority, name, payload, options, how)
+-- Returns the reply if another task has a key of the new task. `tail`: see `order.tail`.
+local function conflict(q, priority, name, payload, options, how, tail)
   if options.idempotency_key then
     local task = keys.owner(q, name, options)
     if task and not task.ended then workflows.join(q, task, options) end
     if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id) end
   end
-  if options.merges then return merge(q, priority, name, payload, options, how) end
+  if options.merges then return tail.length > 0 and merge(q, priority, name, payload, options, how) end
   if options.unique_key then
     local holder, id = keys.holder(q, name, options)
     if holder then workflows.join(q, holder, options) end
@@ -4271,7 +4449,7 @@ end
 -- Returns a new task that is not ready yet.
 local function reserve(q, priority, name, payload, options)
   local id = ready.reserve(q, priority)
-  if ready.is_ahead(q, id) then options.enqueued = q.now end
+  if ready.is_ahead(q, priority, id) then options.enqueued = q.now end
   return { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
 end
 
@@ -4279,19 +4457,17 @@ end
 -- JSON. `how`: see operations/enqueue.lua. Returns the reply; for a new task the reply is its id, followed by `true` and its due
 -- time if it is not ready.
 function create.enqueue(q, priority, name, payload, options, text, how, full)
-  local is_simple = how == 'simple' or how == 'keyed'
-  how = is_simple and {} or tasks.decode(how)
+  priority, how = tostring(priority), how == 'simple' and {} or tasks.decode(how)
   if how.age then
     options.ttl_from = math.max(0, q.now - how.age)
     text = cjson.encode(options)
   end
-  local answer = conflict(q, priority, name, payload, options, how) or full
+  local tail = order.applies(options) and order.tail(q, name, options)
+  local answer = conflict(q, priority, name, payload, options, how, tail) or full
   if answer then return answer end
   local time = due_time(q, how)
-  local is_ordered = order.applies(options)
   local id
-  if is_ordered then order.continue(q, name, options) end
-  if is_ordered and not (time and options.merges) and not order.is_first(q, nil, name, options) then
+  if tail and order.must_wait(q, tail, name, options) and not (time and options.merges) then
     local task = reserve(q, priority, name, payload, options)
     id = task.id
     time = due.NEVER
@@ -4301,11 +4477,11 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     id = task.id
     -- The delay counts from the time in the id, which readers show as the time of the enqueue.
     time = due_time(q, how, options.enqueued or math.min(ready.time(id), q.now + 1))
-    due.add(q, task, 'delayed', time, how.delay)
+    backlog.delay(q, task, 'delayed', time, how.delay)
   else
-    id = tasks.add_entry(q, priority, name, payload, options, text ~= '' and text or nil, is_simple)
+    id = ready.first_id(backlog.add_entry(q, priority, name, payload, options, text))
   end
-  if is_ordered then order.join(q, id, name, options) end
+  if tail then order.join(tail, id) end
   if options.merges then keys.set_latest(q, id, name, options) end
   keys.take(q, id, name, options)
   queue.event(q, 'queued', id, 1)
@@ -4376,7 +4552,7 @@ end)()
 modules['attempt'] = (function(...)
 -- attempt.lua: ends attempts, and finishes tasks.
 
-local due = require('due')
+local backlog = require('backlog')
 local failing = require('failing')
 local finished = require('finished')
 local flags = require('flags')
@@ -4409,8 +4585,7 @@ function attempt.finish(q, task, status, result)
   queue.event(q, status, task.id, task.attempt)
   workflows.task_ended(q, task, status, result)
   failing.remove(q, task)
-  if task.options.merges then keys.keep_latest(q, task, order.members(q, task.name, task.options)[1] or task.id, retention) end
-  if order.applies(task.options) then order.finish(q, task, status) end
+  if order.applies(task.options) then order.finish(q, task, status, retention) end
 end
 
 local function last_failure(task)
@@ -4430,7 +4605,7 @@ local function revive(q, task, reason)
   workflows.leave(q, task, task.record.dropped, reason)
   task.record.cancel, task.record.dropped = nil, nil
   if tasks.is_started_workflow(task) then workflows.append(q, task.id, cjson.encode({ requeue = { restart = true } })) end
-  tasks.make_ready(q, task, tasks.priority(task))
+  backlog.make_ready(q, task, tasks.priority(task))
   queue.event(q, 'released', task.id, task.attempt)
   return 'queued'
 end
@@ -4461,7 +4636,7 @@ local function suspend(q, task, time, wakes, writes, waits_for)
   task.suspended = not is_awake and waits_for or nil
   task.attempt = 1 -- It has made progress, so the next failure is the first.
   failing.remove(q, task)
-  due.add(q, task, 'waiting', is_awake and q.now or time, is_awake and 0 or nil)
+  backlog.delay(q, task, 'waiting', is_awake and q.now or time, is_awake and 0 or nil)
   queue.event(q, 'retry_scheduled', task.id, task.attempt)
   return 'waiting'
 end
@@ -4490,7 +4665,7 @@ local function recover(q, task)
   task.attempt, task.is_reclaimed = task.attempt + 1, true
   local is_suspect = options.reclaimed or left == 1
   local priority = is_suspect and ready.SUSPECTS or is_workflow and tasks.priority(task) or ready.FRONT
-  tasks.make_ready(q, task, priority)
+  backlog.make_ready(q, task, priority)
   if priority == ready.FRONT then suspects.record_reclaim(q) end
   return 'queued'
 end
@@ -4501,16 +4676,16 @@ local function run_again(q, task, outcome, delay)
     local status = outcome == 'retry' and 'retrying' or 'delayed'
     if outcome == 'retry' then queue.count(q, 'retries', 1) end
     if outcome == 'retry' and task.record.interrupted then delay = 0 end
-    due.add(q, task, status, q.now + delay, delay)
+    backlog.delay(q, task, status, q.now + delay, delay)
     queue.event(q, 'retry_scheduled', task.id, task.attempt)
     return status
   end
 
   if outcome == 'rate_limited' then
-    tasks.make_ready(q, task, ready.FRONT)
+    backlog.make_ready(q, task, ready.FRONT)
   else
     task.is_reclaimed = task.options.suspect -- A released suspect has not been cleared.
-    tasks.make_ready(q, task, task.options.suspect and ready.SUSPECTS or tasks.priority(task), tasks.ready_since(task))
+    backlog.make_ready(q, task, task.options.suspect and ready.SUSPECTS or tasks.priority(task), tasks.ready_since(task))
   end
   queue.event(q, 'released', task.id, task.attempt)
   return 'queued'
@@ -4558,7 +4733,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
   local status = follow_up(q, task, not has_expired and successor, outcome, delay, kind ~= '')
   if has_expired then
     -- A call must not revive it while the earlier task waits, too.
-    merging.withdraw(q, successor)
+    backlog.withdraw(q, successor)
     attempt.expire(q, successor)
   end
   return status
@@ -4567,53 +4742,69 @@ end
 return attempt
 end)()
 modules['successes'] = (function(...)
--- successes.lua: the fast path for settling successful first attempts of simple tasks.
+-- successes.lua: the fast path for settling successful attempts.
 --
--- A task is *simple* if the store has nothing to decide about it until an attempt fails: see `Options::is_simple` in
--- task_format.rs. The worker already has its name, options and payload, so the worker encodes its record. This file checks the
--- lease and adds the time. It leaves the same state as `attempt.close`, which tests/standard/redis_store/fast_path.rs checks.
+-- The worker already has the name, options and payload of its task, so it encodes the record: see `SuccessOptions` in
+-- task_format.rs. This file checks the lease, and adds the time and earlier failures. It leaves the same state as
+-- `attempt.close`, which tests/standard/redis_store/fast_path.rs checks.
 --
--- The tasks of a *run* share `worker`, `priority`, `retention` (ms) and `has_keys` (idempotency keys). A run has three lists, in
--- the order of the stream: `ids`, `stream_ids`, and `records` (see tasks.lua) from the field after `ended`.
--- If the retention is zero, the records are not stored and have no payloads.
+-- The tasks of a *run* share `worker`, `priority` (their stream), `attempt`, `retention` (ms) and `has_keys` (a key or an order).
+-- A run has three lists, in the order of the stream: `ids`, `stream_ids`, and `records` (see tasks.lua) from the field after
+-- `ended`. If the retention is zero, the records are not stored and have no payloads.
 
+local failing = require('failing')
 local finished = require('finished')
 local keys = require('keys')
 local leases = require('leases')
 local limits = require('limits')
+local order = require('order')
+local parse = require('parse')
 local queue = require('queue')
 local tasks = require('tasks')
 
 local successes = {}
 
--- Releases the permits of a task and deletes the record that it had while it ran. Returns false, and changes nothing, if the task
--- has reports or a damaged record: these and workflows need the general path.
-local function close_record(q, id, text)
-  local task = { id = id, entry = id }
-  tasks.attach(task, text)
-  if task.record.flags or task.defect then return false end
+-- Applies the record that a task had while it ran. Returns false, and changes nothing, if the task has reports or a damaged
+-- record: these and workflows need the general path.
+local function close_record(q, run, at, text)
+  local entry = run.priority .. '-' .. run.stream_ids[at]
+  local _, has_only_entry = tasks.is_fresh(text, entry)
+  if has_only_entry then return true end
+  local record = parse.record(text)
+  if not record or record.flags or record.damaged then return false end
+
+  local task = { id = run.ids[at], entry = entry, record = record }
   limits.release(q, task)
-  tasks.delete_record(q, task)
+  if record.failures then
+    run.records[at] = '"failures":' .. cjson.encode(record.failures) .. ',' .. run.records[at]
+    failing.remove(q, task)
+  end
   return true
 end
 
--- Removes the tasks that need the general path from a run, and calls `fall_back(position, task)` for each.
+-- Removes the tasks that need the general path from a run, and deletes the records that the others had while they ran.
 local function remove_exceptions(q, run, stream, opening, fall_back)
   local not_held = leases.not_held(stream, run.stream_ids, run.worker)
   local running_records = tasks.records(q, run.ids)
   local removed = 0
+  local closed
   for position = 1, #running_records do
     local record = running_records[position]
     local at = position - removed
-    if not_held[position] or record and not close_record(q, run.ids[at], record) then
-      table.remove(run.stream_ids, at)
-      fall_back(position, tasks.decode_finished(table.remove(run.ids, at), opening .. table.remove(run.records, at)))
+    if not_held[position] or record and not close_record(q, run, at, record) then
+      local entry = run.priority .. '-' .. table.remove(run.stream_ids, at)
+      fall_back(position, entry, tasks.decode_finished(table.remove(run.ids, at), opening .. table.remove(run.records, at)))
       removed = removed + 1
+    elseif record then
+      closed = closed or {}
+      closed[#closed + 1] = run.ids[at]
     end
   end
+  if closed then tasks.delete_records(q, closed) end
 end
 
-local function store_records(q, run, opening)
+-- Returns pairs of id and complete record, and the total length of the records.
+local function complete_records(run, opening)
   local ids, records = run.ids, run.records
   local fields = {}
   local size = #ids * #opening
@@ -4621,30 +4812,37 @@ local function store_records(q, run, opening)
     fields[2 * i - 1], fields[2 * i] = ids[i], opening .. records[i]
     size = size + #records[i]
   end
-  tasks.store_finished(q, fields, run.retention)
-  if not run.has_keys then finished.add_simple(q, ids, run.retention, size) end
+  return fields, size
 end
 
-local function finish_keys(q, run, opening)
-  for i, id in ipairs(run.ids) do
-    local text = opening .. run.records[i]
-    local task = tasks.decode_finished(id, text)
-    finished.add(q, task, 'succeeded', run.retention, #text)
+local function finish_keys(q, run, fields)
+  for i = 1, #fields, 2 do
+    local task = tasks.decode_finished(fields[i], fields[i + 1])
+    finished.add(q, task, 'succeeded', run.retention, #fields[i + 1])
     keys.finish(q, task, 'succeeded', run.retention)
+    failing.remove(q, task)
+    if order.applies(task.options) then order.finish(q, task, 'succeeded', run.retention) end
   end
 end
 
--- Settles a run. Calls `fall_back(position, task)` for each task that needs the general path instead.
+local function add_events(q, run)
+  if run.attempt == 1 then return queue.add_events(q, 'succeeded', run.ids) end
+  for _, id in ipairs(run.ids) do queue.event(q, 'succeeded', id, run.attempt) end
+end
+
+-- Settles a run. Calls `fall_back(position, entry, task)` for each task that needs the general path instead.
 function successes.settle(q, run, fall_back)
   local stream = q.root .. 'p' .. run.priority
   local opening = '{"ended":' .. q.now_text .. ','
   remove_exceptions(q, run, stream, opening, fall_back)
   if not run.ids[1] then return end
 
-  if run.retention > 0 then store_records(q, run, opening) end
-  if run.has_keys then finish_keys(q, run, opening) end
+  local fields, size = complete_records(run, opening)
+  if run.retention > 0 and not run.has_keys then finished.add_simple(q, run.ids, run.retention, size) end
   queue.count(q, 'succeeded', #run.ids)
-  queue.add_events(q, 'succeeded', run.ids)
+  add_events(q, run)
+  if run.has_keys then finish_keys(q, run, fields) end
+  if run.retention > 0 then tasks.store_finished(q, fields, run.retention, run.has_first_entries) end
   queue.acknowledge(q, stream, run.stream_ids)
 end
 
@@ -4657,9 +4855,7 @@ modules['cancellation'] = (function(...)
 --               leases.
 
 local attempt = require('attempt')
-local due = require('due')
-local limits = require('limits')
-local queue = require('queue')
+local backlog = require('backlog')
 local ready = require('ready')
 local tasks = require('tasks')
 local workflows = require('workflows')
@@ -4677,18 +4873,6 @@ local function request_of_running(q, task, reason)
   return 'requested'
 end
 
-local function withdraw(q, task)
-  limits.withdraw(q, task)
-  ready.remove(q, task.entry)
-end
-
--- Removes a task that is not running from the backlog.
-local function leave_backlog(q, task)
-  if task.status == 'queued' then return withdraw(q, task) end
-  due.remove(q, task.id)
-  queue.count(q, task.status, -1)
-end
-
 local function cancel_entry(reason, force)
   return cjson.encode({ cancel = { reason = reason, force = force } })
 end
@@ -4698,7 +4882,7 @@ local function end_by_force(q, task, reason)
   task.record.cancel = task.record.cancel or reason
   workflows.append(q, task.id, cancel_entry(task.record.cancel, true), false)
   redis.call('ZREM', q.root .. 'timers', task.id)
-  leave_backlog(q, task)
+  backlog.withdraw(q, task)
   attempt.cancel(q, task, task.record.cancel)
   return 'done'
 end
@@ -4713,8 +4897,8 @@ local function request_of_workflow(q, task, reason, force)
   elseif task.status ~= 'queued' then
     workflows.resume(q, task)
   elseif is_first then
-    withdraw(q, task)
-    tasks.make_ready(q, task, ready.CANCELLED)
+    backlog.withdraw(q, task)
+    backlog.make_ready(q, task, ready.CANCELLED)
   end
 
   if not is_first and not force then return 'requested_before' end
@@ -4733,7 +4917,7 @@ function cancellation.apply(q, task, reason, force, is_purge)
   end
   if must_wait then return request_of_running(q, task, reason) end
 
-  leave_backlog(q, task)
+  backlog.withdraw(q, task)
   if is_purge then task.options.retention = 0 end
   attempt.cancel(q, task, reason)
   return 'done'
@@ -4741,24 +4925,74 @@ end
 
 return cancellation
 end)()
+modules['consumer_groups'] = (function(...)
+-- consumer_groups.lua: replaces consumer groups that another program has deleted. The tasks that were running must start again.
+-- In most streams they do, because a new consumer group reads all entries. Tasks with a group must return to their lanes.
+--
+-- While claims do that in batches, the `rebuilding` field of the configuration has by stream the id from which they continue.
+
+local config = require('limits/config')
+local limits = require('limits')
+local ready = require('ready')
+local tasks = require('tasks')
+
+local consumer_groups = {}
+
+-- Creates the consumer group of a stream.
+function consumer_groups.replace(q, priority)
+  redis.pcall('XGROUP', 'CREATE', q.root .. 'p' .. priority, ready.GROUP, '0', 'MKSTREAM')
+  if not ready.UNGROUPED[priority] then return end
+  local all = config.read(q)
+  all.rebuilding = all.rebuilding or {}
+  all.rebuilding[priority] = '-'
+  config.write(q)
+end
+
+-- Checks the streams of tasks with a group. No claim uses them while all groups are at their limits.
+function consumer_groups.check(q, priorities)
+  for priority in string.gmatch(priorities, '[23]%d') do
+    if not ready.group(q.root .. 'p' .. priority) then consumer_groups.replace(q, priority) end
+  end
+end
+
+-- Parks the next `count` tasks again, unless they are running.
+function consumer_groups.rebuild(q, count)
+  local all = config.read(q)
+  local priority, from = next(all.rebuilding)
+  local page = redis.call('XRANGE', q.root .. 'p' .. priority, from, '+', 'COUNT', count)
+  for _, found in ipairs(page) do
+    local task = tasks.open(priority .. '-' .. found[1], found[2])
+    if not ready.holder(q, task.entry) then
+      limits.park(q, task.entry, task.name, task.options.group)
+      limits.revoke(q, task)
+    end
+  end
+
+  all.rebuilding[priority] = page[count] and '(' .. page[count][1]
+  if not next(all.rebuilding) then all.rebuilding = nil end
+  config.write(q)
+end
+
+return consumer_groups
+end)()
 modules['delivery'] = (function(...)
--- delivery.lua: selects the tasks of a claim, and starts them. operations/claim.lua describes the argument `claim`.
+-- delivery.lua: starts the tasks that selection.lua has chosen. operations/claim.lua describes the argument `claim`.
 
 local attempt = require('attempt')
+local backlog = require('backlog')
 local config = require('limits/config')
+local consumer_groups = require('consumer_groups')
 local due = require('due')
-local eligible = require('limits/eligible')
 local flags = require('flags')
 local leases = require('leases')
 local limits = require('limits')
+local parked = require('limits/parked')
 local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
+local round_robin = require('limits/round_robin')
 local suspects = require('suspects')
 local tasks = require('tasks')
-
--- How many ready tasks a claim parks at most in a queue with groups.
-local MAX_READ_AHEAD = 1024
 
 local delivery = {}
 
@@ -4766,10 +5000,7 @@ local delivery = {}
 function delivery.set_quota(claim, count)
   claim.quota_left = count
   if count ~= 0 then return end
-  for name in pairs(claim.quota_names) do
-    claim.unknown[name] = true
-    if claim.candidates then claim.candidates[name] = nil end
-  end
+  for name in pairs(claim.quota_names) do claim.unknown[name] = true end
 end
 
 -- Adds a task to the reply. `head`: see ready.lua.
@@ -4785,7 +5016,8 @@ end
 
 -- Adds a task that was read from an entry to the reply. `has_changed`: its options differ from those of the entry.
 local function deliver_task(claim, task, fields, has_changed)
-  local head = has_changed and tasks.head(task.name, cjson.encode(task.options)) or tasks.head(fields[1], fields[4])
+  local head = has_changed and tasks.head(task.name, cjson.encode(task.options))
+    or tasks.head(fields[1], fields[3] ~= 'id' and fields[4])
   deliver(claim, task.entry, task.name, head, task.payload)
 end
 
@@ -4809,124 +5041,128 @@ local function drop_if_unusable(q, task)
   return true
 end
 
--- Parks a task that may not start, and takes it off the pending list. Returns false if it may start.
-local function park_if_blocked(q, claim, task, candidate)
-  local is_unknown = claim.unknown[task.name]
-  if candidate then
-    -- Its limits are checked already. But if it was parked before its name had groups, it moves to its group.
-    if config.lane_of(q, task) == candidate.lane then return false end
-  elseif not is_unknown and limits.may_start(q, task) then
-    return false
-  end
+-- Returns whether the worker knows a task name, and no limit concerns it.
+local function is_free(q, claim, name)
+  if claim.free[name] == nil then claim.free[name] = parse.is_name(name) and limits.is_free(q, name) end
+  return claim.free[name] and not claim.unknown[name]
+end
 
-  limits.park(q, task)
+-- Parks a task that may not start, and takes it off the pending list. Returns false if it may start.
+local function park_if_blocked(q, claim, task, was_parked)
+  local is_unknown = claim.unknown[task.name]
+  if not is_unknown and (was_parked or limits.may_start(q, task)) then return false end
+
+  limits.park(q, task.entry, task.name, task.options.group)
   local stream, id = ready.locate(q, task.entry)
   redis.call('XACK', stream, ready.GROUP, id)
   if is_unknown then config.set_has_parked(q, true) end -- Other workers may start it.
   return true
 end
 
--- Starts a task that the limits permit. `candidate`: see limits/eligible.lua; nil unless the task was parked.
-local function start_within_limits(q, claim, task, fields, candidate)
-  limits.start(q, task, candidate)
-  if claim.candidates and claim.candidates[task.name] then
-    claim.candidates[task.name] = eligible.candidate(q, task.name) -- This start may have reached a limit.
-  end
-  queue.event(q, 'started', task.id, task.attempt)
-  deliver_task(claim, task, fields, task.record.merged)
-end
-
--- Starts, drops or parks a task whose entry the claim has put on the pending list. Returns whether it started.
-local function try_start(q, claim, entry, fields, candidate)
-  if candidate and candidate.group and not fields[3] then
-    -- A simple task from the lane of its group. Its other options were checked when it was parked, and do not matter here.
-    local task = {
-      id = entry, entry = entry, attempt = 1, name = candidate.name, payload = fields[2], options = { group = candidate.group },
-      record = {},
-    }
-    start_within_limits(q, claim, task, fields, candidate)
-    return true
-  end
-
+-- Starts, drops or parks a task whose entry the claim has put on the pending list. Returns whether it started. `was_parked`: its
+-- limits are checked already.
+local function try_start(q, claim, entry, fields, was_parked)
   local task = tasks.open(entry, fields)
   if task.options.id or task.options.merges then tasks.attach(task, tasks.text(q, task.id)) end
-  if drop_if_unusable(q, task) or park_if_blocked(q, claim, task, candidate) then
+  local is_limited = not is_free(q, claim, task.name)
+  if drop_if_unusable(q, task) or is_limited and park_if_blocked(q, claim, task, was_parked) then
     claim.skips = claim.skips - 1
     return false
   end
-  start_within_limits(q, claim, task, fields, candidate)
+
+  if is_limited then limits.start(q, task) end
+  -- A new consumer group delivers parked tasks, too.
+  if is_limited and not was_parked then parked.remove(q, task.name, entry) end
+  queue.event(q, 'started', task.id, task.attempt)
+  deliver_task(claim, task, fields, task.record.merged)
   return true
 end
 
--- Starts the parked tasks that the limits permit, down to a priority.
-local function start_parked(q, claim, min_priority)
-  claim.candidates = claim.candidates or eligible.candidates(q, claim.unknown, claim.slots)
-  while claim.slots > 0 and claim.skips > 0 and claim.bytes > 0 do
-    local candidate, entry = eligible.first(claim.candidates)
-    if not candidate or min_priority > 0 and tonumber(string.match(entry, '^%d+')) < min_priority then return end
+-- The fast path: starts a task of a free name without decoding it. Returns false if the claim must decode it, see ready.lua.
+local function start_undecoded(q, claim, entry, first_id, name, fields)
+  local id, number = first_id, 1
+  if fields[3] then
+    number = fields[3] == 'id' and tonumber(fields[6] or '')
+    if not number then return false end
+    local is_first = fields[4] == ''
+    if not is_first then id = fields[4] end
+    local record = tasks.text(q, id)
+    if record and not tasks.is_fresh(record, entry) or not record and not is_first then return false end
+  end
+  queue.event(q, 'started', id, number)
+  deliver(claim, entry, name, fields[1], fields[2])
+  return true
+end
 
-    local stream, id = ready.locate(q, entry)
-    local claimed = redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, '0', id, 'FORCE')[1]
-    if not claimed then ready.remove(q, entry) end
-    if not claimed or not try_start(q, claim, entry, claimed[2], candidate) then
-      limits.unpark(q, candidate.name, candidate.lane, candidate.member)
-      claim.candidates[candidate.name] = eligible.candidate(q, candidate.name)
+-- Returns how many tasks the claim may read next.
+function delivery.capacity(claim)
+  return claim.bytes > 0 and math.max(0, math.min(claim.slots, claim.skips, claim.page_size)) or 0
+end
+
+-- Puts the entries of parked tasks on the pending list, with one command for each stream. Returns their names as a list, and
+-- their fields by name.
+local function claim_members(q, claim, members)
+  local entries, ids_by_stream, found = {}, {}, {}
+  for i = 1, #members do
+    local priority, id = parked.locate(members[i])
+    entries[i] = priority and priority .. '-' .. id or false
+    if priority then
+      local ids = ids_by_stream[priority] or {}
+      ids_by_stream[priority], ids[#ids + 1] = ids, id
     end
+  end
+
+  for priority, ids in pairs(ids_by_stream) do
+    ids[#ids + 1] = 'FORCE'
+    local command = { 'XCLAIM', q.root .. 'p' .. priority, ready.GROUP, claim.consumer, '0', unpack(ids) }
+    local page = redis.pcall(unpack(command))
+    if page.err then
+      consumer_groups.replace(q, priority)
+      page = redis.call(unpack(command))
+    end
+    for _, claimed in ipairs(page) do
+      if claimed then found[priority .. '-' .. claimed[1]] = claimed[2] end
+    end
+  end
+  return entries, found
+end
+
+-- Starts tasks that were taken out of their lanes. `lanes` has for each member a table with its task `name`, which is its turn if
+-- it has a group (see limits/round_robin.lua).
+function delivery.start_parked(q, claim, members, lanes)
+  local entries, found = claim_members(q, claim, members)
+  for i, entry in ipairs(entries) do
+    local fields, lane, slots = found[entry], lanes[i], claim.slots
+    if not fields then
+      claim.skips = claim.skips - 1
+      if entry then ready.remove(q, entry) end
+    elseif not (is_free(q, claim, lane.name) and start_undecoded(q, claim, entry, ready.first_id(entry), lane.name, fields)) then
+      try_start(q, claim, entry, fields, true)
+    end
+    if lane.group and claim.slots < slots then round_robin.count_start(lane) end
   end
 end
 
--- Reads entries that were never delivered, and puts them on the pending list unless `...` is `NOACK`. If the consumer group was
--- deleted, a new one starts with all entries.
-local function read_new(claim, stream, count, ...)
-  local command = { 'XREADGROUP', 'GROUP', ready.GROUP, claim.consumer, 'COUNT', queue.integer(count), ... }
-  queue.extend(command, { 'STREAMS', stream, '>' })
+-- Reads entries that were never delivered, and puts them on the pending list. If the consumer group was deleted, a new one
+-- starts with all entries.
+local function read_new(q, claim, priority, count)
+  local stream = q.root .. 'p' .. priority
+  local command = { 'XREADGROUP', 'GROUP', ready.GROUP, claim.consumer, 'COUNT', queue.integer(count), 'STREAMS', stream, '>' }
   local found = redis.pcall(unpack(command))
   if found and found.err then
-    claim.is_consumer_group_new = true
-    redis.pcall('XGROUP', 'CREATE', stream, ready.GROUP, '0', 'MKSTREAM')
+    consumer_groups.replace(q, priority)
     found = redis.call(unpack(command))
   end
   return found and found[1][2] or {}
-end
-
--- Returns the entry, name and options of a task. `decoded`: simple tasks by head, so that a head is decoded only once.
-local function open_for_parking(entry, fields, decoded)
-  if fields[3] then return tasks.open(entry, fields) end
-  local task = decoded[fields[1]] or tasks.open(entry, fields)
-  decoded[fields[1]] = task
-  return { entry = entry, name = task.name, options = task.options }
-end
-
--- Parks all new tasks, so that the round-robin knows every group. Returns false if there are more than one call may read.
-local function park_new(q, claim, priorities)
-  local count = MAX_READ_AHEAD
-  local bytes = ready.BYTES
-  local decoded = {}
-  for priority in string.gmatch(priorities, '%d+') do
-    local stream = q.root .. 'p' .. priority
-    repeat
-      if count <= 0 or bytes <= 0 then return false end
-      local wanted = math.min(count, claim.page_size)
-      local entries = read_new(claim, stream, wanted, 'NOACK')
-      for _, found in ipairs(entries) do
-        local task = open_for_parking(priority .. '-' .. found[1], found[2], decoded)
-        if claim.is_consumer_group_new then limits.revoke(q, task) end
-        limits.park(q, task)
-        bytes = bytes - #found[2][2]
-      end
-      count = count - #entries
-    until #entries < wanted
-  end
-  return true
 end
 
 -- Calls `start(entry, fields)` for the new entries of a stream. Returns false if the claim is full before it has read them all.
 local function each_new(q, claim, priority, start)
   local prefix = priority .. '-'
   repeat
-    local wanted = math.min(claim.slots, claim.skips, claim.page_size)
-    if wanted <= 0 or claim.bytes <= 0 then return false end
-    local entries = read_new(claim, q.root .. 'p' .. priority, wanted)
+    local wanted = delivery.capacity(claim)
+    if wanted == 0 then return false end
+    local entries = read_new(q, claim, priority, wanted)
     local entry
     for i = 1, #entries do
       entry = prefix .. entries[i][1]
@@ -4937,59 +5173,17 @@ local function each_new(q, claim, priority, start)
   return true
 end
 
--- Starts new tasks in the order of the streams. Returns false if the claim is full before it has read them all.
-local function start_new(q, claim, priorities)
-  local is_by_name = config.is_by_name(q)
-  local needs_no_permit = not is_by_name and not config.read(q).concurrency
-  local head, name -- Of the last simple task. The next one often has the same head.
-
-  local function start(entry, fields)
-    if not needs_no_permit or fields[3] then return try_start(q, claim, entry, fields) end
+-- Starts the new tasks of a stream. Returns false if the claim is full before it has read them all.
+function delivery.start_new(q, claim, priority)
+  local head, name, is_free_name -- Of the last task. The next one often has the same head.
+  return each_new(q, claim, priority, function(entry, fields)
     if fields[1] ~= head then
       head, name = fields[1], tasks.split_head(fields[1])
-      name = parse.is_name(name) and name
+      is_free_name = is_free(q, claim, name)
     end
-    if not name or claim.unknown[name] then return try_start(q, claim, entry, fields) end
-    queue.event(q, 'started', entry, 1)
-    deliver(claim, entry, name, head, fields[2])
-  end
-
-  for priority in string.gmatch(priorities, '%d+') do
-    -- Parked tasks are older than the new tasks of their priority.
-    if is_by_name then start_parked(q, claim, tonumber(priority)) end
-    if not each_new(q, claim, priority, start) then return false end
-  end
-  return true
-end
-
--- Starts ready tasks until the claim is full. Returns true if no task is left that could start.
-function delivery.start_ready(q, claim, priorities)
-  if config.read(q).groups then
-    if claim.slots == 0 or not park_new(q, claim, priorities) then return false end
-  elseif not start_new(q, claim, priorities) then
-    return false
-  end
-  if not config.is_by_name(q) then return true end
-
-  start_parked(q, claim, 0)
-  if eligible.any(q) then return false end
-  config.set_has_parked(q, nil)
-  return true
-end
-
--- Returns whether the worker could start another task now if it had a slot.
-function delivery.has_ready(q, claim, priorities)
-  if ready.has_unread(q, priorities, claim.last_read) then return true end
-  return config.is_by_name(q) and next(eligible.candidates(q, claim.unknown, 0)) ~= nil
-end
-
--- Returns whether a task could start if the quota were larger.
-function delivery.is_over_quota(q, claim)
-  if not config.is_by_name(q) then return false end
-  for _, name in ipairs(eligible.names(q)) do
-    if claim.quota_names[name] then return true end
-  end
-  return false
+    local has_started = is_free_name and not claim.unknown[name] and start_undecoded(q, claim, entry, entry, name, fields)
+    if not has_started then try_start(q, claim, entry, fields) end
+  end)
 end
 
 -- Starts the first suspect that the worker can run and the limits permit. If they all wait for a time, a worker claims again
@@ -5032,7 +5226,7 @@ function delivery.start_resumptions(q, claim, priorities)
     elseif claim.unknown[task.name] then
       claim.skips = claim.skips - 1
       ready.remove(q, entry)
-      tasks.make_ready(q, task, tasks.own_priority(task), tasks.ready_since(task))
+      backlog.make_ready(q, task, tasks.own_priority(task), tasks.ready_since(task))
     else
       queue.event(q, 'started', task.id, task.attempt)
       deliver_task(claim, task, fields)
@@ -5072,10 +5266,158 @@ end
 
 return delivery
 end)()
+modules['selection'] = (function(...)
+-- selection.lua: chooses the tasks of a claim, in the order that `TaskStore::claim` states. operations/claim.lua describes the
+-- argument `claim`.
+--
+--   turn   exists if the tasks without a group go first in the next claim
+
+local config = require('limits/config')
+local delivery = require('delivery')
+local eligible = require('limits/eligible')
+local parked = require('limits/parked')
+local ready = require('ready')
+local round_robin = require('limits/round_robin')
+
+-- The priority that all groups have against other tasks. With that of its first task, one group could delay the others.
+local GROUP_PRIORITY = '5'
+
+local selection = {}
+
+local function has_groups(q, name) return config.rules(q, name).has_groups end
+local function has_own_lane(q, name) return parked.count(q, name) > 0 end
+
+-- Returns by name how many parked tasks may start, for the names that pass a test. Returns nil if none may.
+local function allowances(q, claim, test)
+  local names = config.is_by_name(q) and delivery.capacity(claim) > 0 and eligible.candidates(q)
+  if not names then return nil end
+  local found
+  for name in pairs(names) do
+    local count = not claim.unknown[name] and test(q, name) and eligible.allowance(q, name) or 0
+    if count > 0 then
+      found = found or {}
+      found[name] = claim.quota_names[name] and math.min(count, claim.quota_left) or count
+    end
+  end
+  return found
+end
+
+-- Takes the first `count` parked tasks without a group out of their lanes, down to a priority. Returns their members and lanes.
+local function take_oldest(q, allowed, priority, count)
+  local members, lane_of, bound = {}, {}, parked.end_of(priority)
+  for name, allowance in pairs(allowed) do
+    local lane, is_first = { name = name }, not members[1]
+    for _, member in ipairs(parked.peek(q, name, bound, math.min(count, allowance))) do
+      members[#members + 1], lane_of[member] = member, lane
+    end
+    if not is_first then table.sort(members) end
+    for i = #members, count + 1, -1 do members[i] = nil end
+    bound = members[count] or bound
+  end
+
+  local lanes, taken = {}, {}
+  for i, member in ipairs(members) do
+    lanes[i] = lane_of[member]
+    taken[lanes[i].name] = (taken[lanes[i].name] or 0) + 1
+  end
+  for name, number in pairs(taken) do parked.pop(q, name, number) end
+  return members, lanes
+end
+
+-- Starts the tasks of a priority that have no group. Returns false if the claim is full before that is done.
+local function start_ungrouped(q, claim, priority)
+  -- Parked tasks are older than the new tasks of their priority.
+  repeat
+    local allowed = allowances(q, claim, has_own_lane)
+    if not allowed then break end
+    local members, lanes = take_oldest(q, allowed, priority, delivery.capacity(claim))
+    delivery.start_parked(q, claim, members, lanes)
+  until not members[1]
+  return delivery.start_new(q, claim, priority)
+end
+
+-- Returns the members that a round has taken, one of each group in turn, and the turn of each.
+local function interleave(round)
+  local members, turns = {}, {}
+  local at = 1
+  repeat
+    local before = #members
+    for _, turn in ipairs(round) do
+      if turn.members[at] then members[#members + 1], turns[#members + 1] = turn.members[at], turn end
+    end
+    at = at + 2
+  until #members == before
+  return members, turns
+end
+
+local function start_grouped(q, claim)
+  repeat
+    local allowed = allowances(q, claim, has_groups)
+    if not allowed then break end
+    local round = round_robin.begin_round(q, allowed, delivery.capacity(claim))
+    delivery.start_parked(q, claim, interleave(round))
+    round_robin.end_round(q, round)
+  until not round[1]
+end
+
+-- Starts tasks with and without a group. Those whose turn it is get half of the slots, and then what the others have left.
+local function take_turns(q, claim)
+  local first, second = start_grouped, start_ungrouped
+  if claim.is_ungrouped_turn then first, second = second, first end
+
+  local slots, reserved = claim.slots, math.floor(claim.slots / 2)
+  claim.slots = slots - reserved
+  first(q, claim, GROUP_PRIORITY)
+  local has_used_half = claim.slots == 0
+  claim.slots = claim.slots + reserved
+  if claim.slots < slots then
+    if claim.is_ungrouped_turn then redis.call('DEL', q.root .. 'turn') else redis.call('SET', q.root .. 'turn', '1') end
+  end
+
+  second(q, claim, GROUP_PRIORITY)
+  if has_used_half then first(q, claim, GROUP_PRIORITY) end
+end
+
+-- Starts ready tasks until the claim is full. Returns true if no task is left that could start.
+function selection.start_ready(q, claim, priorities)
+  local are_groups_left = config.read(q).groups and allowances(q, claim, has_groups)
+  for priority in string.gmatch(ready.without_grouped(priorities), '%d+') do
+    if are_groups_left and priority == GROUP_PRIORITY then
+      take_turns(q, claim)
+      are_groups_left = false
+    else
+      if are_groups_left and tonumber(priority) < tonumber(GROUP_PRIORITY) then start_grouped(q, claim) end
+      if not start_ungrouped(q, claim, priority) then return false end
+    end
+  end
+  if not config.is_by_name(q) then return true end
+
+  if are_groups_left then start_grouped(q, claim) end
+  if delivery.capacity(claim) == 0 or eligible.any(q) then return false end
+  config.set_has_parked(q, nil)
+  return true
+end
+
+-- Returns whether the worker could start another task now if it had a slot.
+function selection.has_ready(q, claim, priorities)
+  return config.is_by_name(q) and eligible.any(q, claim.unknown) or ready.has_unread(q, priorities, claim.last_read)
+end
+
+-- Returns whether a task could start if the quota were larger.
+function selection.is_over_quota(q, claim)
+  for name in pairs(eligible.names(q)) do
+    if claim.quota_names[name] then return true end
+  end
+  return false
+end
+
+return selection
+end)()
 modules['resumptions'] = (function(...)
 -- resumptions.lua: the claim of started workflows. They have their own streams (see ready.lua), due times (`timers` in due.lua)
 -- and notification (`resume` in queue.lua), so that they never wait behind other tasks. operations/claim.lua describes `claim`.
 
+local backlog = require('backlog')
 local config = require('limits/config')
 local delivery = require('delivery')
 local due = require('due')
@@ -5098,8 +5440,8 @@ local function promote(q, latest)
     elseif time > q.now then
       redis.call('ZADD', timers, time, id) -- The clock was set back.
     else
-      due.remove(q, id)
-      due.promote_task(q, task)
+      due.remove_task(q, task)
+      backlog.promote(q, task)
       bytes = bytes + #task.payload
       if bytes >= ready.BYTES then break end
     end
@@ -5192,15 +5534,15 @@ end
 -- Checks a batch of waiting tasks for stuck ones: their record is damaged, or the task that they wait for is gone. The next call
 -- continues after them. Tasks with a due time are left out, because they do not wait forever.
 local function check_some_waiting(q)
-  local count = redis.call('ZCOUNT', q.root .. 'due', due.NEVER, '+inf')
+  local count = redis.call('ZCOUNT', due.key(q, 'waiting'), due.NEVER, '+inf')
   if count == 0 then return end
 
   local checked = tonumber(redis.call('GET', q.root .. 'order_checked') or 0)
   if checked >= count then checked = 0 end
-  -- These tasks are the last members of `due`, so their ranks are negative.
+  -- These tasks are the last members of their set, so their ranks are negative.
   local first = checked - count
   local bytes = 0
-  for _, id in ipairs(redis.call('ZRANGE', q.root .. 'due', first, math.min(first + MAX_CHECKED - 1, -1))) do
+  for _, id in ipairs(redis.call('ZRANGE', due.key(q, 'waiting'), first, math.min(first + MAX_CHECKED - 1, -1))) do
     local task = tasks.find_unfinished(q, id)
     if task then
       if task.defect then due.hasten(q, id) end
@@ -5335,20 +5677,18 @@ end
 -- damaged one is empty, and the worker logs it.
 function schedules.claim(q, name, found)
   local schedule, text = schedules.read(q, name)
-  if not text or schedule and schedule.paused and not schedule.left then
-    redis.call('ZREM', q.root .. 'due', due.schedule(name))
-  elseif not schedule or schedule.origin == 'client' or q.now < schedule.declared_until then
+  if not text or schedule and schedule.paused and not schedule.left then return end
+  if not schedule or schedule.origin == 'client' or q.now < schedule.declared_until then
     found[#found + 1] = name
     found[#found + 1] = schedule and text or ''
     -- Hidden from other workers in the meantime.
-    redis.call('ZADD', q.root .. 'due', q.now + schedules.VISIBILITY_TIMEOUT, due.schedule(name))
+    due.set(q, due.schedule(name), q.now + schedules.VISIBILITY_TIMEOUT)
   elseif not schedule.left then
     schedule.left = true
     schedules.write(q, name, schedule)
-    redis.call('ZADD', q.root .. 'due', q.now + schedules.UNDECLARED_RETENTION, due.schedule(name))
+    due.set(q, due.schedule(name), q.now + schedules.UNDECLARED_RETENTION)
   else
     redis.call('HDEL', q.root .. 'schedules', name)
-    redis.call('ZREM', q.root .. 'due', due.schedule(name))
   end
 end
 
@@ -5361,7 +5701,7 @@ modules['clock_steps'] = (function(...)
 -- so it begins again now. This never shortens a wait, however often and in whichever direction the clock steps.
 --
 --   clock        see queue.lua. A claim that finds it in the future restarts the waits.
---   restarting   cursor in `due` while claims restart the delays of tasks, a batch at a time
+--   restarting   a status and a cursor in its set (see due.lua) while claims restart the delays of tasks, a batch at a time
 
 local due = require('due')
 local limits = require('limits')
@@ -5379,6 +5719,8 @@ local TIMERS = { 'sweep', 'expiry', 'cleanup', 'watch', 'alerted', 'exchanged', 
 
 -- How many members one ZSCAN reads. It is small, because each may have a large payload.
 local SCAN_COUNT = 16
+
+local NEXT_STATUS = { delayed = 'retrying', retrying = 'waiting' }
 
 -- Restarts the leases that began in the future. The server reports no idle time for them.
 local function restart_leases(q, priorities)
@@ -5406,10 +5748,10 @@ local function restart_schedule(q, name)
   -- A suspended schedule gets its next run when a worker declares it again.
   if schedule.left and schedule.next and schedule.next > q.now then schedule.next, schedule.since = nil, q.now end
   schedules.write(q, name, schedule)
-  if not schedule.left then redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, due.schedule(name)) end
+  if not schedule.left then due.hasten(q, due.schedule(name)) end
 end
 
--- Restarts the delay of a member of `due` if it is a task. Returns the size of its record.
+-- Restarts the delay of a task. Returns the size of its record.
 local function restart_delay(q, id)
   local text = tasks.text(q, id)
   if not text then return 0 end
@@ -5417,21 +5759,23 @@ local function restart_delay(q, id)
   if record and record.status and record.delay and record.due > q.now + record.delay then
     record.due = q.now + record.delay
     tasks.write(q, id, record, payload)
-    redis.call('ZADD', q.root .. 'due', record.due, id)
+    due.move_task(q, id, record)
   end
   return #text
 end
 
--- Restarts the delays of a batch of tasks. Returns the next cursor, which is `0` after the last batch.
-local function restart_delays(q, cursor)
+-- Restarts the delays of a batch of tasks. Returns the next position, or nil after the last batch.
+local function restart_delays(q, position)
+  local status, cursor = string.match(position, '^(%l+) (%d+)$')
   local bytes = 0
   for _ = 1, queue.BATCH / SCAN_COUNT do
-    local page = redis.call('ZSCAN', q.root .. 'due', cursor, 'COUNT', SCAN_COUNT)
+    if not status or bytes >= ready.BYTES then break end
+    local page = redis.call('ZSCAN', due.key(q, status), cursor, 'COUNT', SCAN_COUNT)
     cursor = page[1]
     for i = 1, #page[2], 2 do bytes = bytes + restart_delay(q, page[2][i]) end
-    if cursor == '0' or bytes >= ready.BYTES then break end
+    if cursor == '0' then status = NEXT_STATUS[status] end
   end
-  return cursor
+  return status and status .. ' ' .. cursor
 end
 
 -- Restarts waits if the clock was set back, or continues to do so. `cursor`: the value of `restarting`. Returns whether
@@ -5444,18 +5788,18 @@ function clock_steps.recover(q, priorities, cursor)
     restart_leases(q, priorities)
     limits.restart_waits(q)
     for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do restart_schedule(q, name) end
-    cursor = '0'
+    cursor = 'delayed 0'
   end
   queue.record_time(q)
   if not cursor then return false end
 
   cursor = restart_delays(q, cursor)
-  if cursor == '0' then
+  if not cursor then
     redis.call('DEL', q.root .. 'restarting')
   else
     redis.call('SET', q.root .. 'restarting', cursor)
   end
-  due.refresh(q)
+  due.flush(q)
   return true
 end
 
@@ -5495,6 +5839,7 @@ modules['dead'] = (function(...)
 --   dead   stream: an entry for each dead letter, with `id` and `summary` (see tasks.lua). The record of the task
 --          contains the id of the entry.
 
+local backlog = require('backlog')
 local finished = require('finished')
 local flags = require('flags')
 local keys = require('keys')
@@ -5578,7 +5923,7 @@ function dead.requeue(q, task, changes)
   if order.applies(options) and not order.rejoin(q, task) then
     order.wait(q, task)
   else
-    tasks.make_ready(q, task, tasks.priority(task))
+    backlog.make_ready(q, task, tasks.priority(task))
   end
   keys.take(q, task.id, task.name, options, owner and owner.id ~= task.id)
   queue.event(q, 'requeued', task.id, 1)
@@ -5875,8 +6220,8 @@ modules['operations/enqueue'] = (function(...)
 -- KEYS   1 root, `dtq:{queue}:`
 -- ARGV   1 bound of the event stream, 2 sender, 3 number of the call, then for each run of tasks that differ only in their
 --        payloads: priority, name, options (JSON, see tasks.lua; or empty), how they are enqueued, their number, their payloads.
---        How is `simple` for simple tasks (see successes.lua) without a delay, or `keyed` if they have an idempotency key.
---        Otherwise it is JSON or empty:
+--        How is `simple` for tasks without a delay, a key, an order or a time to live, followed by a space and their group if
+--        they have one. Otherwise it is JSON or empty:
 --          delay or at   ms, or the time at which it becomes ready
 --          age           ms of its time to live that it has spent in an outbox
 --          max_wait      if it is debounced: how long its task waits after it was enqueued, at most
@@ -5894,6 +6239,7 @@ modules['operations/enqueue'] = (function(...)
 
 local config = require('limits/config')
 local create = require('create')
+local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
@@ -5917,37 +6263,60 @@ local function store_each(q, call, run, ARGV)
   end
 end
 
--- The fast path: stores a run of simple tasks that have no keys, without decoding their options. Returns false if it has
--- stored none.
-local function store_simple(q, call, run, ARGV)
-  local count = run.last - run.first + 1
-  if run.how ~= 'simple' or count > call.left then return false end
-  local head = tasks.head(run.name, run.text)
-  local ids = { ready.add(q, run.priority, head, ARGV[run.first]) }
-  -- If the clock was set back, the options must record the time: see `tasks.add_entry`. One check for each stream is enough.
-  if call.checked_priority ~= run.priority and ready.is_ahead(q, ids[1]) then
-    redis.call('XDEL', ready.locate(q, ids[1]))
-    return false
-  end
-  if count > 1 then ready.add_simple(q, run.priority, head, ARGV, run.first + 1, run.last, ids) end
+-- Returns false, and deletes a new entry, if the clock was set back. The options must then record the time: see
+-- `backlog.add_entry`.
+local function check_time(q, run, entry)
+  if not ready.is_ahead(q, run.priority, entry) then return true end
+  redis.call('XDEL', ready.locate(q, entry))
+  return false
+end
 
-  call.left, call.depth, call.is_ready, call.checked_priority = call.left - count, call.depth + count, true, run.priority
-  queue.extend(call.lines, ids)
-  queue.add_events(q, 'queued', ids)
+local function add_ungrouped(q, call, run, ARGV, head)
+  local id = ready.add(q, run.priority, head, ARGV[run.first])
+  if not check_time(q, run, id) then return false end
+  call.lines[#call.lines + 1] = id
+  if run.last > run.first then ready.add_simple(q, run.priority, head, ARGV, run.first + 1, run.last, call.lines) end
+  return true
+end
+
+local function add_grouped(q, call, run, ARGV, head)
+  for i = run.first, run.last do
+    local entry, id = ready.add_grouped(q, run.priority, head, ARGV[i])
+    if i == run.first and not check_time(q, run, entry) then return false end
+    limits.park(q, entry, run.name, run.group)
+    call.lines[#call.lines + 1] = id
+  end
+  return true
+end
+
+-- The fast path: stores a run of simple tasks without decoding their options. Returns false if it has stored none.
+local function store_simple(q, call, run, ARGV)
+  local count, before = run.last - run.first + 1, #call.lines
+  local add = run.group and add_grouped or add_ungrouped
+  if run.how ~= 'simple' or count > call.left or not add(q, call, run, ARGV, tasks.head(run.name, run.text)) then return false end
+
+  call.left, call.depth, call.is_ready = call.left - count, call.depth + count, true
+  if count == 1 then
+    queue.event(q, 'queued', call.lines[before + 1], 1)
+  else
+    queue.add_events(q, 'queued', { unpack(call.lines, before + 1) })
+  end
   return true
 end
 
 -- Stores the tasks of the call. Returns the lines of the reply as one text, and whether a task is ready.
 local function store_all(q, ARGV, priorities)
-  local call = { left = math.huge, depth = 0, is_ready = false, checked_priority = false, lines = {} }
+  local call = { left = math.huge, depth = 0, is_ready = false, lines = {} }
   local limit = config.read(q).depth
   if limit then call.left, call.depth = free_depth(q, priorities or '', limit) end
 
-  local run = { priority = '', name = '', text = '', how = '', first = 0, last = 3 }
+  local run = { priority = '', name = '', text = '', how = '', group = false, first = 0, last = 3 }
   while ARGV[run.last + 1] do
     local at = run.last + 1
     run.priority, run.name, run.text, run.how = ARGV[at], ARGV[at + 1], ARGV[at + 2], ARGV[at + 3]
     run.first, run.last = at + 5, at + 4 + ARGV[at + 4]
+    run.group = run.how ~= 'simple' and string.match(run.how, '^simple (.*)$')
+    if run.group then run.how = 'simple' end
     if not store_simple(q, call, run, ARGV) then store_each(q, call, run, ARGV) end
   end
   return table.concat(call.lines, '\n'), call.is_ready
@@ -6066,9 +6435,11 @@ modules['operations/run_schedule'] = (function(...)
 -- Request  name, revision, from, next, latest, missed, count (of tasks), task, audit (if a person asked for the run)
 -- Reply    outcome: `done` with the ids of the tasks, `skipped` (the last task is unfinished), or `outdated`
 
+local backlog = require('backlog')
 local config = require('limits/config')
 local protocol = require('protocol')
 local queue = require('queue')
+local ready = require('ready')
 local schedules = require('schedules')
 local tasks = require('tasks')
 
@@ -6077,7 +6448,7 @@ local function enqueue(q, schedule, task, payload, count)
   local ids = {}
   local text = task.options ~= '' and task.options or nil
   for i = 1, count do
-    ids[i] = tasks.add_entry(q, task.priority, task.name, payload, tasks.decode(task.options), text)
+    ids[i] = ready.first_id(backlog.add_entry(q, tostring(task.priority), task.name, payload, tasks.decode(task.options), text))
     queue.event(q, 'queued', ids[i], 1)
   end
   schedule.last_task, schedule.runs = ids[count], schedule.runs + count
@@ -6222,8 +6593,10 @@ modules['operations/claim'] = (function(...)
 --             that a due time does not wake all of them. Expires when the worker is late.
 
 local attempt = require('attempt')
+local backlog = require('backlog')
 local clock_steps = require('clock_steps')
 local config = require('limits/config')
+local consumer_groups = require('consumer_groups')
 local delivery = require('delivery')
 local due = require('due')
 local eligible = require('limits/eligible')
@@ -6236,6 +6609,7 @@ local ready = require('ready')
 local reclaim = require('reclaim')
 local resumptions = require('resumptions')
 local schedules = require('schedules')
+local selection = require('selection')
 local suspects = require('suspects')
 local tasks = require('tasks')
 
@@ -6272,6 +6646,8 @@ local function new_claim(ARGV)
     page_size = 0, -- entries to read at once, see `read_state`
 
     streams = '', -- all streams of the queue, including those of resumptions
+    is_ungrouped_turn = false, -- see selection.lua
+    free = {}, -- by task name: whether no limit concerns it
     deliveries = {},
   }
   if ARGV[8] then
@@ -6292,24 +6668,25 @@ end
 -- Reads the state of the queue with one command.
 local function read_state(q, claim)
   local root = q.root
-  local config_text, next_due, priorities, backlog, sweep, expiry, cleanup, large, watch, clock, restarting = unpack(redis.call(
-    'MGET', root .. 'limits', root .. 'next', root .. 'priorities', root .. 'backlog', root .. 'sweep', root .. 'expiry',
-    root .. 'cleanup', root .. 'large', root .. 'watch', root .. 'clock', root .. 'restarting'))
+  local values = redis.call('MGET',
+    root .. 'limits', root .. 'next', root .. 'priorities', root .. 'clock', root .. 'turn', root .. 'large',
+    root .. 'backlog', root .. 'sweep', root .. 'expiry', root .. 'cleanup', root .. 'watch', root .. 'restarting')
+  local config_text, next_due, priorities, clock, turn, large,
+    has_backlog, sweep, expiry, cleanup, watch, restarting = unpack(values)
 
   config.load(q, config_text)
   q.clock = tonumber(clock or 0)
   claim.page_size = large and 1 or queue.BATCH
-  claim.streams = priorities or ''
+  claim.streams, claim.is_ungrouped_turn = priorities or '', turn
   return {
     has_limits = config_text and true, next_due = next_due and tonumber(next_due), priorities = (ready.split(claim.streams)),
-    sweep = tonumber(sweep or 0), backlog = backlog, cleanup = cleanup, large = large, watch = watch, restarting = restarting,
-    expiry = expiry and tonumber(expiry),
+    sweep = tonumber(sweep or 0), has_backlog = has_backlog, cleanup = cleanup, large = large, watch = watch,
+    restarting = restarting, expiry = expiry and tonumber(expiry),
   }
 end
 
 local function promote(q, task)
   if not tasks.is_expired(q, task) then return order.promote(q, task) end
-  queue.count(q, task.status, -1)
   attempt.expire(q, task)
 end
 
@@ -6318,11 +6695,13 @@ local function promote_and_reclaim(q, claim, state)
   local is_sweep = q.now <= claim.reclaims_until and (claim.forces_sweep or q.now >= state.sweep)
   if clock_steps.recover(q, claim.streams, state.restarting) then state = read_state(q, claim) end
   if state.has_limits then limits.backfill(q) end
+  if is_sweep then consumer_groups.check(q, state.priorities) end
+  if config.read(q).rebuilding then consumer_groups.rebuild(q, claim.page_size) end
 
   local is_due = state.next_due and state.next_due <= q.now
   if is_due then
     claim.schedules = {}
-    due.promote(q, function(task) promote(q, task) end, {
+    backlog.promote_due(q, function(task) promote(q, task) end, {
       schedule = function(name) schedules.claim(q, name, claim.schedules) end,
       limit = function(name) limits.name_due(q, name) end,
       hold = function(id) order.release(q, id) end,
@@ -6361,8 +6740,8 @@ local function start_tasks(q, claim, state)
     claim.has_suspect_for_others = claim.has_suspects and (has_started_suspect or (claim.lost or NONE)[1] ~= nil)
   end
 
-  local is_drained = delivery.start_ready(q, claim, priorities)
-  if not is_drained and delivery.has_ready(q, claim, priorities) then claim.has_more = true end
+  local is_drained = selection.start_ready(q, claim, priorities)
+  if not is_drained and selection.has_ready(q, claim, priorities) then claim.has_more = true end
 end
 
 -- Starts the tasks that the limits of the whole queue permit.
@@ -6373,12 +6752,12 @@ local function start_within_queue_limits(q, claim, state)
   rate.count_starts(q, rate.QUEUE, config.read(q).rate, slots - claim.slots)
 
   claim.is_at_limit = claim.is_limited and claim.slots == 0
-  if claim.is_at_limit and (claim.has_more or claim.has_suspects or config.is_by_name(q) and eligible.any(q)) then
+  if claim.is_at_limit and (claim.has_more or claim.has_suspects or eligible.any(q)) then
     -- The next start follows the end of a running task, which notifies a worker, or a due time.
     limits.await_queue_rate(q)
     claim.has_more = false
   end
-  if config.read(q).backfill then claim.has_more = true end -- It continues with each claim.
+  if config.read(q).backfill or config.read(q).rebuilding then claim.has_more = true end -- They continue with each claim.
 end
 
 -- Returns whether the worker waits for work after this claim.
@@ -6388,8 +6767,8 @@ end
 
 -- Tells the worker when to claim again for the next due time. One idle worker watches that time, and the others are late.
 local function watch_due_time(q, claim, state)
-  local next_due = due.first(q, state.next_due or math.huge)
-  if next_due == math.huge then
+  local next_due = due.first(q, state.next_due or due.NEVER)
+  if next_due == due.NEVER then
     if state.watch then redis.call('DEL', q.root .. 'watch') end
     return
   end
@@ -6417,9 +6796,9 @@ local function announce_backlog(q, claim, state)
   q.notified = claim.has_more or claim.has_suspect_for_others or false
   if claim.has_more then
     claim.status = 'more'
-    if not state.backlog then redis.call('SET', q.root .. 'backlog', '1') end
+    if not state.has_backlog then redis.call('SET', q.root .. 'backlog', '1') end
   else
-    if state.backlog then redis.call('DEL', q.root .. 'backlog') end
+    if state.has_backlog then redis.call('DEL', q.root .. 'backlog') end
     if state.large and not claim.is_at_limit then redis.call('DEL', q.root .. 'large') end
     -- The ready tasks wait for a limit, so the last notification is not needed.
     local is_by_name = config.is_by_name(q)
@@ -6429,7 +6808,7 @@ local function announce_backlog(q, claim, state)
       redis.call('ZADD', q.root .. 'others', 0, 'claim')
     end
   end
-  if claim.quota_left == 0 then claim.over_quota = delivery.is_over_quota(q, claim) end
+  if claim.quota_left == 0 then claim.over_quota = selection.is_over_quota(q, claim) end
 end
 
 -- Tells an idle worker to claim again when an overdue lease expires.
@@ -6489,8 +6868,9 @@ modules['operations/settle'] = (function(...)
 --        entry, task id, attempt number, when it began, worker, outcome (see attempt.lua), delay in ms or
 --        empty, kind of failure, `result` or empty, text: the failure, the reason, the result, or empty; `workflow` if one
 --        has failed, or empty
---        then for each run of successes (see successes.lua): worker, priority, retention, `keys` or empty, number of tasks,
---        their ids in the stream, their records
+--        then for each run of successes (see successes.lua): worker, stream, attempt number or empty for first entries,
+--        retention, `keys` or empty, number of tasks, their ids in the stream, their records, and unless these are first
+--        entries, their task ids
 -- Reply  for each attempt that did not end as wanted: its position in the call, from 1, and
 --        the status of its task, or `stale` if nothing changed. Then 0 and the name of each peer that has new
 --        transfers (see transfers.lua). Nil instead of an empty list, which is slower to send.
@@ -6523,7 +6903,7 @@ local LEADS_TO = {
 local function ended_before(q, settlement)
   local outcome = settlement.outcome
   local task = tasks.find(q, settlement.id)
-  if task and task.record.from == settlement.entry then
+  if task and task.record.from and ready.first_id(task.record.from) == ready.first_id(settlement.entry) then
     local added = LEADS_TO[outcome][task.status]
     if added and (outcome == 'suspend' or added == task.attempt - settlement.number) then return nil end
     if task.record.cancel and task.status == 'cancelled' and outcome ~= 'succeeded' then return 'cancelled' end
@@ -6591,7 +6971,7 @@ local function read_settlements(ARGV)
     if outcome == 'succeeded' and kind ~= 'result' then text = nil end
     settlements[position] = {
       position = position, entry = entry, id = id, number = tonumber(number), started = tonumber(started), worker = worker,
-      outcome = outcome, delay = tonumber(delay), kind = kind, text = text, is_workflow = workflow ~= '',
+      outcome = outcome, delay = tonumber(delay), kind = kind, text = text, is_workflow = workflow ~= '', is_held = false,
     }
     at = at + ARGS_PER_ATTEMPT
   end
@@ -6600,18 +6980,23 @@ end
 
 -- Returns the run of successes that starts at an argument, and the index of the next argument.
 local function read_run(ARGV, at)
-  local worker, priority, retention, keys, count = unpack(ARGV, at, at + 4)
-  count = tonumber(count)
-  local ids_at = at + 5
-  local records_at = ids_at + count
-  local ids = { unpack(ARGV, ids_at, records_at - 1) }
-  local prefix = priority .. '-'
-  for i = 1, count do ids[i] = prefix .. ids[i] end
+  local worker, priority, number, retention, has_keys, count = unpack(ARGV, at, at + 5)
+  count, at = tonumber(count), at + 6
   local run = {
-    worker = worker, priority = priority, retention = tonumber(retention), has_keys = keys == 'keys', ids = ids,
-    stream_ids = { unpack(ARGV, ids_at, records_at - 1) }, records = { unpack(ARGV, records_at, records_at + count - 1) },
+    worker = worker, priority = priority, attempt = tonumber(number) or 1, has_first_entries = number == '',
+    retention = tonumber(retention), has_keys = has_keys == 'keys',
+    stream_ids = { unpack(ARGV, at, at + count - 1) }, records = { unpack(ARGV, at + count, at + 2 * count - 1) }, ids = false,
   }
-  return run, records_at + count
+  at = at + 2 * count
+  if not run.has_first_entries then
+    run.ids = { unpack(ARGV, at, at + count - 1) }
+    return run, at + count
+  end
+
+  local ids, prefix = { unpack(run.stream_ids) }, (ready.UNGROUPED[priority] or priority) .. '-'
+  for i = 1, count do ids[i] = prefix .. ids[i] end
+  run.ids = ids
+  return run, at
 end
 
 return function(KEYS, ARGV)
@@ -6619,9 +7004,9 @@ return function(KEYS, ARGV)
   local settlements, at = read_settlements(ARGV)
 
   local preceding = #settlements
-  local function fall_back(position, task)
+  local function fall_back(position, entry, task)
     settlements[#settlements + 1] = {
-      position = preceding + position, entry = task.id, id = task.id, number = 1, started = task.record.started,
+      position = preceding + position, entry = entry, id = task.id, number = task.attempt, started = task.record.started,
       worker = task.record.worker, outcome = 'succeeded', text = task.result,
     }
   end
@@ -7193,7 +7578,7 @@ return protocol.operation(function(q, request)
       order.continue(q, task.name, task.options)
       return tasks.find_unfinished(q, task.id).status == 'waiting' and 'waiting' or 'done'
     end
-    due.withdraw(q, task.id)
+    due.remove_task(q, task)
     order.promote(q, task)
     return 'done'
   end
@@ -7554,17 +7939,10 @@ local function has_entries(q, priorities)
   return false
 end
 
-local function has_eligible(q, skipped)
-  for _, name in ipairs(config.is_by_name(q) and eligible.names(q) or {}) do
-    if not skipped[name] then return true end
-  end
-  return false
-end
-
 -- Returns when a ready task may start. A task that has not been parked yet counts, whatever the limits of its name are.
 local function next_start(q, priorities, skipped)
   local all = config.read(q)
-  if not ready.has_unread(q, priorities) and not has_eligible(q, skipped) then return due.NEVER end
+  if not ready.has_unread(q, priorities) and not eligible.any(q, skipped) then return due.NEVER end
   if all.concurrency and select(2, ready.count(q, priorities)) >= all.concurrency then return due.NEVER end
   return math.ceil(rate.next_start(q, rate.QUEUE, all.rate))
 end
@@ -7777,13 +8155,15 @@ local function list_stream(q, listing, priority, from)
 end
 
 local function list_streams(q, listing, cursor)
-  local priority, from = string.match(cursor, '^(%d+)%-(.+)$')
-  local first, last, step = ready.CANCELLED, 0, -1
-  if listing.is_newest then first, last, step = 0, ready.CANCELLED, 1 end
+  local resumes_in, from = string.match(cursor, '^(%d+)%-(.+)$')
   local existing = redis.call('GET', q.root .. 'priorities')
-  for p = tonumber(priority) or first, last, step do
-    local may_exist = not existing or string.find(' ' .. existing .. ' ', ' ' .. p .. ' ', 1, true)
-    if may_exist and not list_stream(q, listing, p, tostring(p) == priority and from or nil) then return false end
+  for i = 1, #ready.STREAMS do
+    local priority = ready.STREAMS[listing.is_newest and #ready.STREAMS + 1 - i or i]
+    if not resumes_in or resumes_in == priority then
+      local may_exist = not existing or string.find(' ' .. existing .. ' ', ' ' .. priority .. ' ', 1, true)
+      if may_exist and not list_stream(q, listing, priority, from) then return false end
+      resumes_in, from = nil, nil
+    end
   end
   return true
 end
@@ -7797,13 +8177,13 @@ local function precedes(member, other)
   return false
 end
 
--- Returns the number of members of `due` before a position. `after`: includes the member at the position.
-local function rank(q, time, member, after)
-  local low = redis.call('ZCOUNT', q.root .. 'due', '-inf', '(' .. time)
-  local high = redis.call('ZCOUNT', q.root .. 'due', '-inf', time)
+-- Returns the number of members of a sorted set before a position. `after`: includes the member at the position.
+local function rank(key, time, member, after)
+  local low = redis.call('ZCOUNT', key, '-inf', '(' .. time)
+  local high = redis.call('ZCOUNT', key, '-inf', time)
   while low < high do
     local middle = math.floor((low + high) / 2)
-    local found = redis.call('ZRANGE', q.root .. 'due', middle, middle)[1]
+    local found = redis.call('ZRANGE', key, middle, middle)[1]
     if precedes(found, member) or after and found == member then low = middle + 1 else high = middle end
   end
   return low
@@ -7811,14 +8191,15 @@ end
 
 local function list_due(q, listing, cursor)
   local time, member = string.match(cursor, '^(%S+) (.+)$')
-  local total, at, bytes = redis.call('ZCARD', q.root .. 'due'), 0, 0
+  local key = due.key(q, listing.status)
+  local total, at, bytes = redis.call('ZCARD', key), 0, 0
   if listing.is_newest then at = total - 1 end
-  if time then at = listing.is_newest and rank(q, time, member, false) - 1 or rank(q, time, member, true) end
+  if time then at = listing.is_newest and rank(key, time, member, false) - 1 or rank(key, time, member, true) end
   while at >= 0 and at < total do
     if listing.left == 0 or bytes > ready.BYTES then return false end
-    local found = redis.call('ZRANGE', q.root .. 'due', at, at, 'WITHSCORES')
+    local found = redis.call('ZRANGE', key, at, at, 'WITHSCORES')
     listing.left, listing.reached = listing.left - 1, found[2] .. ' ' .. found[1]
-    local task = not due.parse(found[1]) and tasks.find_unfinished(q, found[1])
+    local task = tasks.find_unfinished(q, found[1])
     if task then bytes = bytes + #task.payload end
     if task and task.status == listing.status then listing.add(task.id, tasks.summary(task)) end
     at = at + (listing.is_newest and -1 or 1)
@@ -7980,10 +8361,11 @@ end)
 end)()
 modules['operations/queue_status'] = (function(...)
 -- queue_status.lua: returns the counts and waiting times of a queue.
--- Reply    counts (queued, running, dead_letters, and the counters of ../queue.lua), oldest_ready, failing_since,
+-- Reply    counts (by status, dead_letters, and the counters of ../queue.lua), oldest_ready, failing_since,
 --          next_due (the time until then)
 
 local config = require('limits/config')
+local due = require('due')
 local failing = require('failing')
 local protocol = require('protocol')
 local queue = require('queue')
@@ -8003,7 +8385,7 @@ local function first_ready(q, priority)
   local group = ready.group(stream)
   if not group then return first_between(stream, '-', '+') end
   if redis.call('XLEN', stream) == group.pending then return nil end
-  if config.is_by_name(q) or tonumber(priority) == ready.SUSPECTS then
+  if config.is_by_name(q) or tonumber(priority) >= ready.SUSPECTS then
     -- Skipped tasks are in the gaps between the running ones.
     local low = '-'
     for _, running in ipairs(redis.call('XPENDING', stream, ready.GROUP, '-', '+', MAX_RUNNING)) do
@@ -8029,7 +8411,8 @@ end
 
 return protocol.operation(function(q)
   local priorities, next_due = unpack(redis.call('MGET', q.root .. 'priorities', q.root .. 'next'))
-  local counts = { dead_letters = redis.call('XLEN', q.root .. 'dead') }
+  local counts = due.count(q)
+  counts.dead_letters = redis.call('XLEN', q.root .. 'dead')
   counts.queued, counts.running = ready.count(q, priorities or '')
   for name, count in pairs(queue.read_hash(q.root .. 'counters')) do counts[name] = tonumber(count) end
   return {
@@ -8084,7 +8467,7 @@ return protocol.operation(function(q, request)
   reply.held_group_count, reply.held_groups = order.held_groups(q, request.groups)
 
   local names = config.names(q)
-  for _, name in ipairs(eligible.names(q)) do names[name] = true end
+  for name in pairs(eligible.names(q)) do names[name] = true end
   for name in pairs(names) do table.insert(reply.tasks, of_task(q, name, request.groups)) end
   return reply
 end)

@@ -6,14 +6,26 @@ use clap::ValueEnum;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Scenario {
-    /// Enqueue in batches, then drain with one worker
-    Drain,
-    /// The same, with two task names, results, and a permanent failure in every 50th task
+    /// Eight task names in one queue, with delays, keys, groups, results and failures. Each handler takes 5 ms
     Mixed,
-    /// The same as drain, with an idempotency key for each task
+    /// Plain tasks, alone in their queue
+    Drain,
+    /// Plain tasks, in a queue that also has tasks with groups and rates. The next scenarios use that queue, too
+    Shared,
+    /// An idempotency key for each task
     Keys,
-    /// The same as drain, in ten groups
+    /// A unique key for each task
+    Unique,
+    /// One large group
+    Tenant,
+    /// 10,000 groups
     Groups,
+    /// 1,000 ordered groups
+    Ordered,
+    /// Delayed tasks that are all due when the worker starts
+    Delayed,
+    /// Tasks that succeed in their third attempt
+    Failing,
     /// 200 tasks a second, one at a time, for an idle worker
     Single,
     /// One task in each of many queues, each after the previous one has run
@@ -23,10 +35,15 @@ pub(crate) enum Scenario {
 impl Scenario {
     pub(crate) fn default_tasks(self) -> usize {
         match self {
-            Self::Drain | Self::Mixed | Self::Keys | Self::Groups => 100_000,
             Self::Single => 2_000,
             Self::Queues => 200,
+            _ => 100_000,
         }
+    }
+
+    /// Returns true if the worker has all tasks of this program.
+    pub(crate) fn shares_queue(self) -> bool {
+        self.has_backlog() && self != Self::Drain
     }
 
     /// Returns true if all tasks are enqueued before the worker starts.

@@ -1,6 +1,7 @@
 //! A Redis server on a free local port.
 
 use std::net::{Ipv4Addr, TcpListener};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -13,13 +14,11 @@ const CLIENT_COMMANDS: [&str; 4] = ["fcall", "evalsha", "bzpopmin", "xread"];
 pub(crate) struct Server {
     pub(crate) port: u16,
     process: Child,
-    _folder: tempfile::TempDir,
 }
 
 /// What a server has used since it started.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Usage {
-    pub(crate) at: Instant,
     pub(crate) cpu_us: f64,
     pub(crate) calls: f64,
     /// With `SADD`, a dtq producer registers a new queue. Scripts call it, too.
@@ -29,19 +28,18 @@ pub(crate) struct Usage {
 }
 
 impl Server {
-    pub(crate) fn start(appendfsync: Option<&str>) -> anyhow::Result<Self> {
+    pub(crate) fn start(folder: &Path, appendfsync: Option<&str>) -> anyhow::Result<Self> {
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
-        let folder = tempfile::tempdir()?;
         let process = Command::new("redis-server")
             .args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""])
             .args(["--appendonly", if appendfsync.is_some() { "yes" } else { "no" }])
             .args(["--appendfsync", appendfsync.unwrap_or("no"), "--auto-aof-rewrite-percentage", "0"])
-            .current_dir(folder.path())
+            .current_dir(folder)
             .stdout(Stdio::null())
             .spawn()
             .context("redis-server could not be started; is it on the PATH?")?;
 
-        let server = Self { port, process, _folder: folder };
+        let server = Self { port, process };
         let began = Instant::now();
         while let Err(error) = server.usage() {
             anyhow::ensure!(began.elapsed() < Duration::from_secs(10), "the server does not reply: {error}");
@@ -58,7 +56,6 @@ impl Server {
             text.and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0)
         };
         Ok(Usage {
-            at: Instant::now(),
             cpu_us: (number("used_cpu_user:") + number("used_cpu_sys:")) * 1e6,
             calls: CLIENT_COMMANDS.iter().map(|name| number(&format!("cmdstat_{name}:calls="))).sum(),
             set_additions: number("cmdstat_sadd:calls="),

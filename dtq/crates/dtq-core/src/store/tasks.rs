@@ -59,6 +59,9 @@ pub trait TaskStore: Send + Sync {
 
     /// Claims ready tasks of one queue for a worker: highest priority first, then oldest first.
     ///
+    /// Tasks with a group have this order only within their group, and the groups are served round-robin. Together they take turns
+    /// with the other tasks of the default priority: while both kinds are ready, each gets half of the starts.
+    ///
     /// In a paused queue only step 2 applies, and [`ClaimReply::paused`] is true. Delayed tasks, schedules and lost tasks
     /// are processed after the queue is resumed.
     ///

@@ -61,7 +61,7 @@ pub struct NewTask {
     pub idempotency: Option<Idempotency>,
     /// The unique key.
     pub unique: Option<Unique>,
-    /// The group, if tasks with this name have groups. Groups are served round-robin.
+    /// The group, if the task has one. Groups are served round-robin.
     pub group: Option<String>,
     /// Set if the task starts only after all earlier ordered tasks with its name and group have finished. Until then,
     /// its status is [`Waiting`](super::Status::Waiting).

@@ -1,6 +1,6 @@
 -- attempt.lua: ends attempts, and finishes tasks.
 
-local due = require('due')
+local backlog = require('backlog')
 local failing = require('failing')
 local finished = require('finished')
 local flags = require('flags')
@@ -33,8 +33,7 @@ function attempt.finish(q, task, status, result)
   queue.event(q, status, task.id, task.attempt)
   workflows.task_ended(q, task, status, result)
   failing.remove(q, task)
-  if task.options.merges then keys.keep_latest(q, task, order.members(q, task.name, task.options)[1] or task.id, retention) end
-  if order.applies(task.options) then order.finish(q, task, status) end
+  if order.applies(task.options) then order.finish(q, task, status, retention) end
 end
 
 local function last_failure(task)
@@ -54,7 +53,7 @@ local function revive(q, task, reason)
   workflows.leave(q, task, task.record.dropped, reason)
   task.record.cancel, task.record.dropped = nil, nil
   if tasks.is_started_workflow(task) then workflows.append(q, task.id, cjson.encode({ requeue = { restart = true } })) end
-  tasks.make_ready(q, task, tasks.priority(task))
+  backlog.make_ready(q, task, tasks.priority(task))
   queue.event(q, 'released', task.id, task.attempt)
   return 'queued'
 end
@@ -85,7 +84,7 @@ local function suspend(q, task, time, wakes, writes, waits_for)
   task.suspended = not is_awake and waits_for or nil
   task.attempt = 1 -- It has made progress, so the next failure is the first.
   failing.remove(q, task)
-  due.add(q, task, 'waiting', is_awake and q.now or time, is_awake and 0 or nil)
+  backlog.delay(q, task, 'waiting', is_awake and q.now or time, is_awake and 0 or nil)
   queue.event(q, 'retry_scheduled', task.id, task.attempt)
   return 'waiting'
 end
@@ -114,7 +113,7 @@ local function recover(q, task)
   task.attempt, task.is_reclaimed = task.attempt + 1, true
   local is_suspect = options.reclaimed or left == 1
   local priority = is_suspect and ready.SUSPECTS or is_workflow and tasks.priority(task) or ready.FRONT
-  tasks.make_ready(q, task, priority)
+  backlog.make_ready(q, task, priority)
   if priority == ready.FRONT then suspects.record_reclaim(q) end
   return 'queued'
 end
@@ -125,16 +124,16 @@ local function run_again(q, task, outcome, delay)
     local status = outcome == 'retry' and 'retrying' or 'delayed'
     if outcome == 'retry' then queue.count(q, 'retries', 1) end
     if outcome == 'retry' and task.record.interrupted then delay = 0 end
-    due.add(q, task, status, q.now + delay, delay)
+    backlog.delay(q, task, status, q.now + delay, delay)
     queue.event(q, 'retry_scheduled', task.id, task.attempt)
     return status
   end
 
   if outcome == 'rate_limited' then
-    tasks.make_ready(q, task, ready.FRONT)
+    backlog.make_ready(q, task, ready.FRONT)
   else
     task.is_reclaimed = task.options.suspect -- A released suspect has not been cleared.
-    tasks.make_ready(q, task, task.options.suspect and ready.SUSPECTS or tasks.priority(task), tasks.ready_since(task))
+    backlog.make_ready(q, task, task.options.suspect and ready.SUSPECTS or tasks.priority(task), tasks.ready_since(task))
   end
   queue.event(q, 'released', task.id, task.attempt)
   return 'queued'
@@ -182,7 +181,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
   local status = follow_up(q, task, not has_expired and successor, outcome, delay, kind ~= '')
   if has_expired then
     -- A call must not revive it while the earlier task waits, too.
-    merging.withdraw(q, successor)
+    backlog.withdraw(q, successor)
     attempt.expire(q, successor)
   end
   return status

@@ -4,9 +4,7 @@
 --               leases.
 
 local attempt = require('attempt')
-local due = require('due')
-local limits = require('limits')
-local queue = require('queue')
+local backlog = require('backlog')
 local ready = require('ready')
 local tasks = require('tasks')
 local workflows = require('workflows')
@@ -24,18 +22,6 @@ local function request_of_running(q, task, reason)
   return 'requested'
 end
 
-local function withdraw(q, task)
-  limits.withdraw(q, task)
-  ready.remove(q, task.entry)
-end
-
--- Removes a task that is not running from the backlog.
-local function leave_backlog(q, task)
-  if task.status == 'queued' then return withdraw(q, task) end
-  due.remove(q, task.id)
-  queue.count(q, task.status, -1)
-end
-
 local function cancel_entry(reason, force)
   return cjson.encode({ cancel = { reason = reason, force = force } })
 end
@@ -45,7 +31,7 @@ local function end_by_force(q, task, reason)
   task.record.cancel = task.record.cancel or reason
   workflows.append(q, task.id, cancel_entry(task.record.cancel, true), false)
   redis.call('ZREM', q.root .. 'timers', task.id)
-  leave_backlog(q, task)
+  backlog.withdraw(q, task)
   attempt.cancel(q, task, task.record.cancel)
   return 'done'
 end
@@ -60,8 +46,8 @@ local function request_of_workflow(q, task, reason, force)
   elseif task.status ~= 'queued' then
     workflows.resume(q, task)
   elseif is_first then
-    withdraw(q, task)
-    tasks.make_ready(q, task, ready.CANCELLED)
+    backlog.withdraw(q, task)
+    backlog.make_ready(q, task, ready.CANCELLED)
   end
 
   if not is_first and not force then return 'requested_before' end
@@ -80,7 +66,7 @@ function cancellation.apply(q, task, reason, force, is_purge)
   end
   if must_wait then return request_of_running(q, task, reason) end
 
-  leave_backlog(q, task)
+  backlog.withdraw(q, task)
   if is_purge then task.options.retention = 0 end
   attempt.cancel(q, task, reason)
   return 'done'

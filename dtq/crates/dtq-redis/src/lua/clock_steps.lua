@@ -4,7 +4,7 @@
 -- so it begins again now. This never shortens a wait, however often and in whichever direction the clock steps.
 --
 --   clock        see queue.lua. A claim that finds it in the future restarts the waits.
---   restarting   cursor in `due` while claims restart the delays of tasks, a batch at a time
+--   restarting   a status and a cursor in its set (see due.lua) while claims restart the delays of tasks, a batch at a time
 
 local due = require('due')
 local limits = require('limits')
@@ -22,6 +22,8 @@ local TIMERS = { 'sweep', 'expiry', 'cleanup', 'watch', 'alerted', 'exchanged', 
 
 -- How many members one ZSCAN reads. It is small, because each may have a large payload.
 local SCAN_COUNT = 16
+
+local NEXT_STATUS = { delayed = 'retrying', retrying = 'waiting' }
 
 -- Restarts the leases that began in the future. The server reports no idle time for them.
 local function restart_leases(q, priorities)
@@ -49,10 +51,10 @@ local function restart_schedule(q, name)
   -- A suspended schedule gets its next run when a worker declares it again.
   if schedule.left and schedule.next and schedule.next > q.now then schedule.next, schedule.since = nil, q.now end
   schedules.write(q, name, schedule)
-  if not schedule.left then redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, due.schedule(name)) end
+  if not schedule.left then due.hasten(q, due.schedule(name)) end
 end
 
--- Restarts the delay of a member of `due` if it is a task. Returns the size of its record.
+-- Restarts the delay of a task. Returns the size of its record.
 local function restart_delay(q, id)
   local text = tasks.text(q, id)
   if not text then return 0 end
@@ -60,21 +62,23 @@ local function restart_delay(q, id)
   if record and record.status and record.delay and record.due > q.now + record.delay then
     record.due = q.now + record.delay
     tasks.write(q, id, record, payload)
-    redis.call('ZADD', q.root .. 'due', record.due, id)
+    due.move_task(q, id, record)
   end
   return #text
 end
 
--- Restarts the delays of a batch of tasks. Returns the next cursor, which is `0` after the last batch.
-local function restart_delays(q, cursor)
+-- Restarts the delays of a batch of tasks. Returns the next position, or nil after the last batch.
+local function restart_delays(q, position)
+  local status, cursor = string.match(position, '^(%l+) (%d+)$')
   local bytes = 0
   for _ = 1, queue.BATCH / SCAN_COUNT do
-    local page = redis.call('ZSCAN', q.root .. 'due', cursor, 'COUNT', SCAN_COUNT)
+    if not status or bytes >= ready.BYTES then break end
+    local page = redis.call('ZSCAN', due.key(q, status), cursor, 'COUNT', SCAN_COUNT)
     cursor = page[1]
     for i = 1, #page[2], 2 do bytes = bytes + restart_delay(q, page[2][i]) end
-    if cursor == '0' or bytes >= ready.BYTES then break end
+    if cursor == '0' then status = NEXT_STATUS[status] end
   end
-  return cursor
+  return status and status .. ' ' .. cursor
 end
 
 -- Restarts waits if the clock was set back, or continues to do so. `cursor`: the value of `restarting`. Returns whether
@@ -87,18 +91,18 @@ function clock_steps.recover(q, priorities, cursor)
     restart_leases(q, priorities)
     limits.restart_waits(q)
     for _, name in ipairs(redis.call('HKEYS', q.root .. 'schedules')) do restart_schedule(q, name) end
-    cursor = '0'
+    cursor = 'delayed 0'
   end
   queue.record_time(q)
   if not cursor then return false end
 
   cursor = restart_delays(q, cursor)
-  if cursor == '0' then
+  if not cursor then
     redis.call('DEL', q.root .. 'restarting')
   else
     redis.call('SET', q.root .. 'restarting', cursor)
   end
-  due.refresh(q)
+  due.flush(q)
   return true
 end
 

@@ -1,5 +1,6 @@
 -- create.lua: creates tasks, unless another task has one of their keys.
 
+local backlog = require('backlog')
 local due = require('due')
 local keys = require('keys')
 local merging = require('merging')
@@ -36,14 +37,14 @@ local function merge(q, priority, name, payload, options, how)
   return 'existing ' .. task.id
 end
 
--- Returns the reply if another task has a key of the new task; nil otherwise.
-local function conflict(q, priority, name, payload, options, how)
+-- Returns the reply if another task has a key of the new task. `tail`: see `order.tail`.
+local function conflict(q, priority, name, payload, options, how, tail)
   if options.idempotency_key then
     local task = keys.owner(q, name, options)
     if task and not task.ended then workflows.join(q, task, options) end
     if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id) end
   end
-  if options.merges then return merge(q, priority, name, payload, options, how) end
+  if options.merges then return not tail.is_empty and merge(q, priority, name, payload, options, how) end
   if options.unique_key then
     local holder, id = keys.holder(q, name, options)
     if holder then workflows.join(q, holder, options) end
@@ -54,7 +55,7 @@ end
 -- Returns a new task that is not ready yet.
 local function reserve(q, priority, name, payload, options)
   local id = ready.reserve(q, priority)
-  if ready.is_ahead(q, id) then options.enqueued = q.now end
+  if ready.is_ahead(q, priority, id) then options.enqueued = q.now end
   return { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
 end
 
@@ -62,19 +63,17 @@ end
 -- JSON. `how`: see operations/enqueue.lua. Returns the reply; for a new task the reply is its id, followed by `true` and its due
 -- time if it is not ready.
 function create.enqueue(q, priority, name, payload, options, text, how, full)
-  local is_simple = how == 'simple' or how == 'keyed'
-  how = is_simple and {} or tasks.decode(how)
+  priority, how = tostring(priority), how == 'simple' and {} or tasks.decode(how)
   if how.age then
     options.ttl_from = math.max(0, q.now - how.age)
     text = cjson.encode(options)
   end
-  local answer = conflict(q, priority, name, payload, options, how) or full
+  local tail = order.applies(options) and order.tail(q, name, options)
+  local answer = conflict(q, priority, name, payload, options, how, tail) or full
   if answer then return answer end
   local time = due_time(q, how)
-  local is_ordered = order.applies(options)
   local id
-  if is_ordered then order.continue(q, name, options) end
-  if is_ordered and not (time and options.merges) and not order.is_first(q, nil, name, options) then
+  if tail and order.must_wait(q, tail, name, options) and not (time and options.merges) then
     local task = reserve(q, priority, name, payload, options)
     id = task.id
     time = due.NEVER
@@ -84,11 +83,11 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     id = task.id
     -- The delay counts from the time in the id, which readers show as the time of the enqueue.
     time = due_time(q, how, options.enqueued or math.min(ready.time(id), q.now + 1))
-    due.add(q, task, 'delayed', time, how.delay)
+    backlog.delay(q, task, 'delayed', time, how.delay)
   else
-    id = tasks.add_entry(q, priority, name, payload, options, text ~= '' and text or nil, is_simple)
+    id = ready.first_id(backlog.add_entry(q, priority, name, payload, options, text))
   end
-  if is_ordered then order.join(q, id, name, options) end
+  if tail then order.join(tail, id) end
   if options.merges then keys.set_latest(q, id, name, options) end
   keys.take(q, id, name, options)
   queue.event(q, 'queued', id, 1)

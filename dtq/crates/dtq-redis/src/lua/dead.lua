@@ -3,6 +3,7 @@
 --   dead   stream: an entry for each dead letter, with `id` and `summary` (see tasks.lua). The record of the task
 --          contains the id of the entry.
 
+local backlog = require('backlog')
 local finished = require('finished')
 local flags = require('flags')
 local keys = require('keys')
@@ -86,7 +87,7 @@ function dead.requeue(q, task, changes)
   if order.applies(options) and not order.rejoin(q, task) then
     order.wait(q, task)
   else
-    tasks.make_ready(q, task, tasks.priority(task))
+    backlog.make_ready(q, task, tasks.priority(task))
   end
   keys.take(q, task.id, task.name, options, owner and owner.id ~= task.id)
   queue.event(q, 'requeued', task.id, 1)

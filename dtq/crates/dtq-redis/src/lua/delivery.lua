@@ -1,20 +1,20 @@
--- delivery.lua: selects the tasks of a claim, and starts them. operations/claim.lua describes the argument `claim`.
+-- delivery.lua: starts the tasks that selection.lua has chosen. operations/claim.lua describes the argument `claim`.
 
 local attempt = require('attempt')
+local backlog = require('backlog')
 local config = require('limits/config')
+local consumer_groups = require('consumer_groups')
 local due = require('due')
-local eligible = require('limits/eligible')
 local flags = require('flags')
 local leases = require('leases')
 local limits = require('limits')
+local parked = require('limits/parked')
 local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
+local round_robin = require('limits/round_robin')
 local suspects = require('suspects')
 local tasks = require('tasks')
-
--- How many ready tasks a claim parks at most in a queue with groups.
-local MAX_READ_AHEAD = 1024
 
 local delivery = {}
 
@@ -22,10 +22,7 @@ local delivery = {}
 function delivery.set_quota(claim, count)
   claim.quota_left = count
   if count ~= 0 then return end
-  for name in pairs(claim.quota_names) do
-    claim.unknown[name] = true
-    if claim.candidates then claim.candidates[name] = nil end
-  end
+  for name in pairs(claim.quota_names) do claim.unknown[name] = true end
 end
 
 -- Adds a task to the reply. `head`: see ready.lua.
@@ -41,7 +38,8 @@ end
 
 -- Adds a task that was read from an entry to the reply. `has_changed`: its options differ from those of the entry.
 local function deliver_task(claim, task, fields, has_changed)
-  local head = has_changed and tasks.head(task.name, cjson.encode(task.options)) or tasks.head(fields[1], fields[4])
+  local head = has_changed and tasks.head(task.name, cjson.encode(task.options))
+    or tasks.head(fields[1], fields[3] ~= 'id' and fields[4])
   deliver(claim, task.entry, task.name, head, task.payload)
 end
 
@@ -65,124 +63,128 @@ local function drop_if_unusable(q, task)
   return true
 end
 
--- Parks a task that may not start, and takes it off the pending list. Returns false if it may start.
-local function park_if_blocked(q, claim, task, candidate)
-  local is_unknown = claim.unknown[task.name]
-  if candidate then
-    -- Its limits are checked already. But if it was parked before its name had groups, it moves to its group.
-    if config.lane_of(q, task) == candidate.lane then return false end
-  elseif not is_unknown and limits.may_start(q, task) then
-    return false
-  end
+-- Returns whether the worker knows a task name, and no limit concerns it.
+local function is_free(q, claim, name)
+  if claim.free[name] == nil then claim.free[name] = parse.is_name(name) and limits.is_free(q, name) end
+  return claim.free[name] and not claim.unknown[name]
+end
 
-  limits.park(q, task)
+-- Parks a task that may not start, and takes it off the pending list. Returns false if it may start.
+local function park_if_blocked(q, claim, task, was_parked)
+  local is_unknown = claim.unknown[task.name]
+  if not is_unknown and (was_parked or limits.may_start(q, task)) then return false end
+
+  limits.park(q, task.entry, task.name, task.options.group)
   local stream, id = ready.locate(q, task.entry)
   redis.call('XACK', stream, ready.GROUP, id)
   if is_unknown then config.set_has_parked(q, true) end -- Other workers may start it.
   return true
 end
 
--- Starts a task that the limits permit. `candidate`: see limits/eligible.lua; nil unless the task was parked.
-local function start_within_limits(q, claim, task, fields, candidate)
-  limits.start(q, task, candidate)
-  if claim.candidates and claim.candidates[task.name] then
-    claim.candidates[task.name] = eligible.candidate(q, task.name) -- This start may have reached a limit.
-  end
-  queue.event(q, 'started', task.id, task.attempt)
-  deliver_task(claim, task, fields, task.record.merged)
-end
-
--- Starts, drops or parks a task whose entry the claim has put on the pending list. Returns whether it started.
-local function try_start(q, claim, entry, fields, candidate)
-  if candidate and candidate.group and not fields[3] then
-    -- A simple task from the lane of its group. Its other options were checked when it was parked, and do not matter here.
-    local task = {
-      id = entry, entry = entry, attempt = 1, name = candidate.name, payload = fields[2], options = { group = candidate.group },
-      record = {},
-    }
-    start_within_limits(q, claim, task, fields, candidate)
-    return true
-  end
-
+-- Starts, drops or parks a task whose entry the claim has put on the pending list. Returns whether it started. `was_parked`: its
+-- limits are checked already.
+local function try_start(q, claim, entry, fields, was_parked)
   local task = tasks.open(entry, fields)
   if task.options.id or task.options.merges then tasks.attach(task, tasks.text(q, task.id)) end
-  if drop_if_unusable(q, task) or park_if_blocked(q, claim, task, candidate) then
+  local is_limited = not is_free(q, claim, task.name)
+  if drop_if_unusable(q, task) or is_limited and park_if_blocked(q, claim, task, was_parked) then
     claim.skips = claim.skips - 1
     return false
   end
-  start_within_limits(q, claim, task, fields, candidate)
+
+  if is_limited then limits.start(q, task) end
+  -- A new consumer group delivers parked tasks, too.
+  if is_limited and not was_parked then parked.remove(q, task.name, entry) end
+  queue.event(q, 'started', task.id, task.attempt)
+  deliver_task(claim, task, fields, task.record.merged)
   return true
 end
 
--- Starts the parked tasks that the limits permit, down to a priority.
-local function start_parked(q, claim, min_priority)
-  claim.candidates = claim.candidates or eligible.candidates(q, claim.unknown, claim.slots)
-  while claim.slots > 0 and claim.skips > 0 and claim.bytes > 0 do
-    local candidate, entry = eligible.first(claim.candidates)
-    if not candidate or min_priority > 0 and tonumber(string.match(entry, '^%d+')) < min_priority then return end
+-- The fast path: starts a task of a free name without decoding it. Returns false if the claim must decode it, see ready.lua.
+local function start_undecoded(q, claim, entry, first_id, name, fields)
+  local id, number = first_id, 1
+  if fields[3] then
+    number = fields[3] == 'id' and tonumber(fields[6] or '')
+    if not number then return false end
+    local is_first = fields[4] == ''
+    if not is_first then id = fields[4] end
+    local record = tasks.text(q, id)
+    if record and not tasks.is_fresh(record, entry) or not record and not is_first then return false end
+  end
+  queue.event(q, 'started', id, number)
+  deliver(claim, entry, name, fields[1], fields[2])
+  return true
+end
 
-    local stream, id = ready.locate(q, entry)
-    local claimed = redis.call('XCLAIM', stream, ready.GROUP, claim.consumer, '0', id, 'FORCE')[1]
-    if not claimed then ready.remove(q, entry) end
-    if not claimed or not try_start(q, claim, entry, claimed[2], candidate) then
-      limits.unpark(q, candidate.name, candidate.lane, candidate.member)
-      claim.candidates[candidate.name] = eligible.candidate(q, candidate.name)
+-- Returns how many tasks the claim may read next.
+function delivery.capacity(claim)
+  return claim.bytes > 0 and math.max(0, math.min(claim.slots, claim.skips, claim.page_size)) or 0
+end
+
+-- Puts the entries of parked tasks on the pending list, with one command for each stream. Returns their names as a list, and
+-- their fields by name.
+local function claim_members(q, claim, members)
+  local entries, ids_by_stream, found = {}, {}, {}
+  for i = 1, #members do
+    local priority, id = parked.locate(members[i])
+    entries[i] = priority and priority .. '-' .. id or false
+    if priority then
+      local ids = ids_by_stream[priority] or {}
+      ids_by_stream[priority], ids[#ids + 1] = ids, id
     end
+  end
+
+  for priority, ids in pairs(ids_by_stream) do
+    ids[#ids + 1] = 'FORCE'
+    local command = { 'XCLAIM', q.root .. 'p' .. priority, ready.GROUP, claim.consumer, '0', unpack(ids) }
+    local page = redis.pcall(unpack(command))
+    if page.err then
+      consumer_groups.replace(q, priority)
+      page = redis.call(unpack(command))
+    end
+    for _, claimed in ipairs(page) do
+      if claimed then found[priority .. '-' .. claimed[1]] = claimed[2] end
+    end
+  end
+  return entries, found
+end
+
+-- Starts tasks that were taken out of their lanes. `lanes` has for each member a table with its task `name`, which is its turn if
+-- it has a group (see limits/round_robin.lua).
+function delivery.start_parked(q, claim, members, lanes)
+  local entries, found = claim_members(q, claim, members)
+  for i, entry in ipairs(entries) do
+    local fields, lane, slots = found[entry], lanes[i], claim.slots
+    if not fields then
+      claim.skips = claim.skips - 1
+      if entry then ready.remove(q, entry) end
+    elseif not (is_free(q, claim, lane.name) and start_undecoded(q, claim, entry, ready.first_id(entry), lane.name, fields)) then
+      try_start(q, claim, entry, fields, true)
+    end
+    if lane.group and claim.slots < slots then round_robin.count_start(lane) end
   end
 end
 
--- Reads entries that were never delivered, and puts them on the pending list unless `...` is `NOACK`. If the consumer group was
--- deleted, a new one starts with all entries.
-local function read_new(claim, stream, count, ...)
-  local command = { 'XREADGROUP', 'GROUP', ready.GROUP, claim.consumer, 'COUNT', queue.integer(count), ... }
-  queue.extend(command, { 'STREAMS', stream, '>' })
+-- Reads entries that were never delivered, and puts them on the pending list. If the consumer group was deleted, a new one
+-- starts with all entries.
+local function read_new(q, claim, priority, count)
+  local stream = q.root .. 'p' .. priority
+  local command = { 'XREADGROUP', 'GROUP', ready.GROUP, claim.consumer, 'COUNT', queue.integer(count), 'STREAMS', stream, '>' }
   local found = redis.pcall(unpack(command))
   if found and found.err then
-    claim.is_consumer_group_new = true
-    redis.pcall('XGROUP', 'CREATE', stream, ready.GROUP, '0', 'MKSTREAM')
+    consumer_groups.replace(q, priority)
     found = redis.call(unpack(command))
   end
   return found and found[1][2] or {}
-end
-
--- Returns the entry, name and options of a task. `decoded`: simple tasks by head, so that a head is decoded only once.
-local function open_for_parking(entry, fields, decoded)
-  if fields[3] then return tasks.open(entry, fields) end
-  local task = decoded[fields[1]] or tasks.open(entry, fields)
-  decoded[fields[1]] = task
-  return { entry = entry, name = task.name, options = task.options }
-end
-
--- Parks all new tasks, so that the round-robin knows every group. Returns false if there are more than one call may read.
-local function park_new(q, claim, priorities)
-  local count = MAX_READ_AHEAD
-  local bytes = ready.BYTES
-  local decoded = {}
-  for priority in string.gmatch(priorities, '%d+') do
-    local stream = q.root .. 'p' .. priority
-    repeat
-      if count <= 0 or bytes <= 0 then return false end
-      local wanted = math.min(count, claim.page_size)
-      local entries = read_new(claim, stream, wanted, 'NOACK')
-      for _, found in ipairs(entries) do
-        local task = open_for_parking(priority .. '-' .. found[1], found[2], decoded)
-        if claim.is_consumer_group_new then limits.revoke(q, task) end
-        limits.park(q, task)
-        bytes = bytes - #found[2][2]
-      end
-      count = count - #entries
-    until #entries < wanted
-  end
-  return true
 end
 
 -- Calls `start(entry, fields)` for the new entries of a stream. Returns false if the claim is full before it has read them all.
 local function each_new(q, claim, priority, start)
   local prefix = priority .. '-'
   repeat
-    local wanted = math.min(claim.slots, claim.skips, claim.page_size)
-    if wanted <= 0 or claim.bytes <= 0 then return false end
-    local entries = read_new(claim, q.root .. 'p' .. priority, wanted)
+    local wanted = delivery.capacity(claim)
+    if wanted == 0 then return false end
+    local entries = read_new(q, claim, priority, wanted)
     local entry
     for i = 1, #entries do
       entry = prefix .. entries[i][1]
@@ -193,59 +195,17 @@ local function each_new(q, claim, priority, start)
   return true
 end
 
--- Starts new tasks in the order of the streams. Returns false if the claim is full before it has read them all.
-local function start_new(q, claim, priorities)
-  local is_by_name = config.is_by_name(q)
-  local needs_no_permit = not is_by_name and not config.read(q).concurrency
-  local head, name -- Of the last simple task. The next one often has the same head.
-
-  local function start(entry, fields)
-    if not needs_no_permit or fields[3] then return try_start(q, claim, entry, fields) end
+-- Starts the new tasks of a stream. Returns false if the claim is full before it has read them all.
+function delivery.start_new(q, claim, priority)
+  local head, name, is_free_name -- Of the last task. The next one often has the same head.
+  return each_new(q, claim, priority, function(entry, fields)
     if fields[1] ~= head then
       head, name = fields[1], tasks.split_head(fields[1])
-      name = parse.is_name(name) and name
+      is_free_name = is_free(q, claim, name)
     end
-    if not name or claim.unknown[name] then return try_start(q, claim, entry, fields) end
-    queue.event(q, 'started', entry, 1)
-    deliver(claim, entry, name, head, fields[2])
-  end
-
-  for priority in string.gmatch(priorities, '%d+') do
-    -- Parked tasks are older than the new tasks of their priority.
-    if is_by_name then start_parked(q, claim, tonumber(priority)) end
-    if not each_new(q, claim, priority, start) then return false end
-  end
-  return true
-end
-
--- Starts ready tasks until the claim is full. Returns true if no task is left that could start.
-function delivery.start_ready(q, claim, priorities)
-  if config.read(q).groups then
-    if claim.slots == 0 or not park_new(q, claim, priorities) then return false end
-  elseif not start_new(q, claim, priorities) then
-    return false
-  end
-  if not config.is_by_name(q) then return true end
-
-  start_parked(q, claim, 0)
-  if eligible.any(q) then return false end
-  config.set_has_parked(q, nil)
-  return true
-end
-
--- Returns whether the worker could start another task now if it had a slot.
-function delivery.has_ready(q, claim, priorities)
-  if ready.has_unread(q, priorities, claim.last_read) then return true end
-  return config.is_by_name(q) and next(eligible.candidates(q, claim.unknown, 0)) ~= nil
-end
-
--- Returns whether a task could start if the quota were larger.
-function delivery.is_over_quota(q, claim)
-  if not config.is_by_name(q) then return false end
-  for _, name in ipairs(eligible.names(q)) do
-    if claim.quota_names[name] then return true end
-  end
-  return false
+    local has_started = is_free_name and not claim.unknown[name] and start_undecoded(q, claim, entry, entry, name, fields)
+    if not has_started then try_start(q, claim, entry, fields) end
+  end)
 end
 
 -- Starts the first suspect that the worker can run and the limits permit. If they all wait for a time, a worker claims again
@@ -288,7 +248,7 @@ function delivery.start_resumptions(q, claim, priorities)
     elseif claim.unknown[task.name] then
       claim.skips = claim.skips - 1
       ready.remove(q, entry)
-      tasks.make_ready(q, task, tasks.own_priority(task), tasks.ready_since(task))
+      backlog.make_ready(q, task, tasks.own_priority(task), tasks.ready_since(task))
     else
       queue.event(q, 'started', task.id, task.attempt)
       deliver_task(claim, task, fields)

@@ -1,16 +1,22 @@
--- due.lua: delayed, retrying and waiting tasks, and the times of schedules and rates.
+-- due.lua: the times at which a claim has work. backlog.lua stores the tasks that wait for them.
 --
---   due    sorted set, by time (ms): ids of tasks, and the members below
---   next   the first of these times. A claim reads only this string while nothing is due.
---   timers sorted set: the started workflows in `due` that have a time, for the claims of resumptions. The score is 0 if the
---          workflow is due and its cancellation was requested, because a pause does not stop it.
+--   due:<status>   sorted set, by time (ms): the ids of the delayed, retrying or waiting tasks
+--   due            the same for the times of schedules, limits and holds
+--   next           the first of all these times. A claim reads only this string while nothing is due.
+--   timers         sorted set: the started workflows in these sets that have a time, for the claims of resumptions. The score is
+--                  0 if the workflow is due and its cancellation was requested, because a pause does not stop it.
+--
+-- Changes are written at the end of the call. Until then, `q.due` has by set and member the new time, or false for a removal.
+-- `q.first_added` and `q.first_removed` are the earliest times that they add and remove.
 
 local queue = require('queue')
-local ready = require('ready')
-local tasks = require('tasks')
 
 -- NEVER: the due time of a workflow without a timer, as `Timestamp::NEVER`.
 local due = { NEVER = 99999999999999 }
+
+local OTHERS = 'due'
+local SETS = { OTHERS, 'due:delayed', 'due:retrying', 'due:waiting' }
+local OF_STATUS = { delayed = SETS[2], retrying = SETS[3], waiting = SETS[4] }
 
 -- The kinds of members that are not tasks, by their first character.
 local KINDS = { ['@'] = 'schedule', ['~'] = 'limit', ['!'] = 'hold' }
@@ -24,41 +30,102 @@ function due.limit(name) return '~' .. (name or '') end
 -- Returns the member for the end of a dead letter that holds a group, see order.lua.
 function due.hold(id) return '!' .. id end
 
--- Returns the kind and the name of a member; nil for a task.
-function due.parse(member)
-  local kind = KINDS[string.sub(member, 1, 1)]
-  return kind, kind and string.sub(member, 2)
+-- Returns the key of the tasks with a status.
+function due.key(q, status) return q.root .. OF_STATUS[status] end
+
+-- Returns the number of tasks by status.
+function due.count(q)
+  local counts = {}
+  for status, set in pairs(OF_STATUS) do counts[status] = redis.call('ZCARD', q.root .. set) end
+  return counts
 end
 
--- Updates `next`. Notifies an idle worker if it is earlier than before, because workers wait until the time that they
--- know. `q.is_watched`: a worker learns of it from the reply.
-function due.refresh(q)
-  local first = redis.call('ZRANGE', q.root .. 'due', 0, 0, 'WITHSCORES')[2]
-  local before = redis.call('GET', q.root .. 'next')
-  if first == before then return end
-  if not first then return redis.call('DEL', q.root .. 'next') end
-  redis.call('SET', q.root .. 'next', first)
-  if not q.is_watched and (not before or tonumber(first) < tonumber(before)) then queue.notify(q) end
-end
-
--- Sets the time of a task or schedule, at the end of the call.
-function due.set(q, member, time)
-  if not q.due then
-    q.due = {}
-    queue.record_time(q)
-    queue.defer(q, function()
-      queue.in_parts(q.due, function(...) redis.call('ZADD', q.root .. 'due', ...) end)
-      q.due = nil -- A later deferred function may set other times.
-      due.refresh(q)
-    end)
+-- Returns the stored status and time of a task, or nil.
+function due.find(q, id)
+  for status, set in pairs(OF_STATUS) do
+    local time = redis.call('ZSCORE', q.root .. set, id)
+    if time then return status, tonumber(time) end
   end
-  q.due[#q.due + 1] = time
-  q.due[#q.due + 1] = member
 end
 
--- Makes a task with a damaged record due now, if it is in `due`. The next claim makes it a dead letter.
-function due.hasten(q, id)
-  redis.call('ZADD', q.root .. 'due', 'XX', 'LT', q.now, id)
+-- Updates `next`, given the earliest times that were added and removed. Notifies an idle worker if it is earlier than before,
+-- because workers wait until the time that they know. `q.is_watched`: a worker learns of it from the reply.
+local function update_next(q, added, removed)
+  local before = tonumber(redis.call('GET', q.root .. 'next')) or due.NEVER
+  local first = math.min(before, added)
+  if removed <= before and removed < due.NEVER then
+    first = due.NEVER
+    for _, set in ipairs(SETS) do
+      first = math.min(first, redis.call('ZRANGE', q.root .. set, '0', '0', 'WITHSCORES')[2] or first)
+    end
+  end
+
+  if first == before then return end
+  if first == due.NEVER then return redis.call('DEL', q.root .. 'next') end
+  redis.call('SET', q.root .. 'next', queue.digits(first))
+  if not q.is_watched and first < before then queue.notify(q) end
+end
+
+-- Computes `next` from the sets.
+function due.refresh(q) update_next(q, due.NEVER, 0) end
+
+local function write_set(key, times)
+  local added, removed = {}, {}
+  local last_time, digits -- Many members have the same time.
+  for member, time in pairs(times) do
+    if time then
+      if time ~= last_time then last_time, digits = time, queue.digits(time) end
+      added[#added + 1] = digits
+      added[#added + 1] = member
+    else
+      removed[#removed + 1] = member
+    end
+  end
+  queue.in_parts(added, function(...) redis.call('ZADD', key, ...) end)
+  queue.in_parts(removed, function(...) redis.call('ZREM', key, ...) end)
+end
+
+-- Writes the changes of the call so far.
+function due.flush(q)
+  if not q.due then return end
+  for set, times in pairs(q.due) do write_set(q.root .. set, times) end
+  if math.min(q.first_added, q.first_removed) < due.NEVER then update_next(q, q.first_added, q.first_removed) end
+  q.due = nil
+end
+
+-- `before`: the former time of the member; NEVER if it had none, or 0 if it is not known.
+local function change(q, set, member, before, time)
+  if not q.due then
+    q.due, q.first_added, q.first_removed = {}, due.NEVER, due.NEVER
+    queue.defer(q, due.flush)
+  end
+  q.due[set] = q.due[set] or {}
+  q.due[set][member] = time
+  if before < q.first_removed then q.first_removed = before end
+  if time and time < q.first_added then
+    q.first_added = time
+    queue.record_time(q)
+  end
+end
+
+-- Sets the time of a schedule, a limit or a hold.
+function due.set(q, member, time) change(q, OTHERS, member, 0, time) end
+
+-- Removes that time.
+function due.remove(q, member) change(q, OTHERS, member, 0, false) end
+
+-- Adds a task that gets a status.
+function due.add_task(q, id, status, time) change(q, OF_STATUS[status], id, due.NEVER, time) end
+
+-- Gives a task the changed time of its record.
+function due.move_task(q, id, record) change(q, OF_STATUS[record.status], id, 0, record.due) end
+
+-- Removes a task whose status ends.
+function due.remove_task(q, task) change(q, OF_STATUS[task.status], task.id, task.record.due, false) end
+
+-- Makes a member of any set due now, if it has a time.
+function due.hasten(q, member)
+  for _, set in ipairs(SETS) do redis.call('ZADD', q.root .. set, 'XX', 'LT', q.now_text, member) end
   due.refresh(q)
 end
 
@@ -70,83 +137,56 @@ function due.set_timer(q, task, time)
   if is_due or redis.call('ZRANGE', q.root .. 'timers', 0, 0)[1] == task.id then queue.notify_resumptions(q) end
 end
 
--- Takes back the times that this call has set for a member.
-local function unset(q, member)
-  for i = #(q.due or {}), 2, -2 do
-    if q.due[i] == member then
-      table.remove(q.due, i)
-      table.remove(q.due, i - 1)
-    end
-  end
-end
-
--- Removes a task at once, so that the same call can add it again. The caller changes the counter of its status.
-function due.withdraw(q, id)
-  unset(q, id)
-  redis.call('ZREM', q.root .. 'due', id)
-  due.refresh(q)
-end
-
 -- Returns the first of a time and of those that this call sets.
-function due.first(q, time)
-  for i = 1, q.due and #q.due or 0, 2 do time = math.min(time, q.due[i]) end
-  return time
+function due.first(q, first)
+  if not q.due then return first end
+  for _, times in pairs(q.due) do
+    for _, time in pairs(times) do first = math.min(first, time or first) end
+  end
+  return first
 end
 
--- Removes tasks or schedules, at the end of the call.
-function due.remove(q, member)
-  queue.defer(q, function()
-    redis.call('ZREM', q.root .. 'due', member)
-    due.refresh(q)
-  end)
+local function read_due(q, set)
+  return redis.call('ZRANGEBYSCORE', q.root .. set, '-inf', q.now_text, 'LIMIT', '0', queue.integer(queue.BATCH))
 end
 
--- Stores a task until it is due. A task that expires before it is due is checked when it expires.
--- status: `delayed`, `retrying` or `waiting`. delay: the length of the wait in ms, or nil if the task waits for an instant.
-function due.add(q, task, status, time, delay)
-  time = math.min(time, tasks.deadline(task) or time)
-  tasks.write_delayed(q, task, status, time, delay)
-  due.set(q, task.id, time)
-  if tasks.is_started_workflow(task) then due.set_timer(q, task, time) end
-  queue.count(q, status, 1)
-end
-
--- Makes a task ready. The caller removes the task from `due`.
-function due.promote_task(q, task)
-  queue.count(q, task.status, -1)
-  local is_retry = task.status == 'retrying'
-  if is_retry then task.attempt = task.attempt + 1 end
-  local is_workflow = tasks.is_started_workflow(task)
-  if is_workflow then redis.call('ZREM', q.root .. 'timers', task.id) end
-  if is_retry or is_workflow then task.from = task.record.from end
-  tasks.make_ready(q, task, tasks.priority(task))
-  queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
-end
-
--- Removes due members, up to BATCH and a number of bytes. Calls `promote(task)` for tasks, and `others[kind](name)` for the rest.
-function due.promote(q, promote, others)
-  -- All tasks are read first, because the expiry of a step changes the record of its workflow.
-  local found = {}
-  local bytes = 0
-  for _, member in ipairs(redis.call('ZRANGEBYSCORE', q.root .. 'due', '-inf', q.now, 'LIMIT', 0, queue.BATCH)) do
-    local kind, name = due.parse(member)
-    local task = not name and tasks.find_unfinished(q, member)
-    if kind ~= 'schedule' then redis.call('ZREM', q.root .. 'due', member) end
-    if kind then others[kind](name) end
-    if task and task.record.due then
-      found[#found + 1] = task
-      bytes = bytes + #task.payload
-      if bytes >= ready.BYTES then break end
-    elseif not name then
-      queue.event(q, 'duplicate_absorbed', member, task and task.attempt or 1)
+-- Returns the ids of the first BATCH tasks that are due, and the set of each by id.
+local function due_tasks(q)
+  local ids, set_of, pages = {}, {}, {}
+  for i = 2, #SETS do
+    local page = read_due(q, SETS[i])
+    if page[1] then pages[#pages + 1] = page end
+    for _, id in ipairs(page) do
+      if not set_of[id] then ids[#ids + 1], set_of[id] = id, SETS[i] end
     end
   end
+  if not pages[2] then return ids, set_of end
 
-  for _, task in ipairs(found) do
-    if task.status == 'waiting' then unset(q, task.id) end -- Such an expiry may have resumed it.
-    promote(task)
+  local time_of = {}
+  for _, page in ipairs(pages) do
+    local times = redis.call('ZMSCORE', q.root .. set_of[page[1]], unpack(page))
+    -- The fraction keeps the order within one ms.
+    for i, id in ipairs(page) do time_of[id] = (times[i] or 0) + i / (queue.BATCH + 1) end
   end
-  due.refresh(q)
+  table.sort(ids, function(one, other) return time_of[one] < time_of[other] end)
+  return { unpack(ids, 1, math.min(#ids, queue.BATCH)) }, set_of
+end
+
+-- Removes a batch of due members. Calls `take_task(id)` for each task until it returns false, and `others[kind](name)` for the
+-- rest. The caller flushes the changes.
+function due.take(q, take_task, others)
+  for _, member in ipairs(read_due(q, OTHERS)) do
+    due.remove(q, member)
+    local kind = KINDS[string.sub(member, 1, 1)]
+    if kind then others[kind](string.sub(member, 2)) end
+  end
+
+  local ids, set_of = due_tasks(q)
+  for _, id in ipairs(ids) do
+    change(q, set_of[id], id, 0, false)
+    if not take_task(id) then break end
+  end
+  if not q.due then due.refresh(q) end -- Another program has removed the members.
 end
 
 return due

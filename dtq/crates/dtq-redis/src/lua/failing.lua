@@ -9,23 +9,30 @@ local failing = {}
 
 local function key(q) return q.root .. 'failing' end
 
-local function write_added(q)
-  local members = {}
-  for id in pairs(q.failing) do
-    members[#members + 1] = q.now_text
-    members[#members + 1] = id
+local function write(q)
+  local added, removed = {}, {}
+  for id, is_failing in pairs(q.failing) do
+    local list = is_failing and added or removed
+    if is_failing then list[#list + 1] = q.now_text end
+    list[#list + 1] = id
   end
-  queue.in_parts(members, function(...) redis.call('ZADD', key(q), 'LT', ...) end)
+  queue.in_parts(added, function(...) redis.call('ZADD', key(q), 'LT', ...) end)
+  queue.in_parts(removed, function(...) redis.call('ZREM', key(q), ...) end)
   q.failing = nil
 end
 
--- Called when an attempt has failed and another one follows. The tasks of one call are written together.
-function failing.add(q, task)
+-- The tasks of one call are written together.
+local function change(q, id, is_failing)
   if not q.failing then
     q.failing = {}
-    queue.defer(q, function() write_added(q) end)
+    queue.defer(q, write)
   end
-  q.failing[task.id] = true
+  q.failing[id] = is_failing
+end
+
+-- Called when an attempt has failed and another one follows.
+function failing.add(q, task)
+  change(q, task.id, true)
 end
 
 -- Gives the time of a task to its successor. `has_failed`: the task has failed just now.
@@ -35,8 +42,7 @@ function failing.pass_on(q, task, successor, has_failed)
 end
 
 function failing.remove(q, task)
-  if q.failing then q.failing[task.id] = nil end
-  if task.record.failures or task.record.damaged or task.options.merges then redis.call('ZREM', key(q), task.id) end
+  if task.record.failures or task.record.damaged or task.options.merges then change(q, task.id, false) end
 end
 
 -- Returns the earliest time, or nil.

@@ -76,7 +76,7 @@ function finished.add(q, task, status, retention, size)
   add(q, key_of(q, status, may_prune), q.now + retention, { task.id }, may_prune and bytes or 0)
 end
 
--- Like `add`, for first attempts without keys that succeeded and are kept. `size`: the total length of their records.
+-- Like `add`, for tasks without keys that succeeded and are kept. `size`: the total length of their records.
 function finished.add_simple(q, ids, retention, size)
   add(q, key_of(q, 'succeeded', true), q.now + retention, { unpack(ids) }, size + #ids * OVERHEAD)
 end

@@ -17,7 +17,7 @@ local tasks = require('tasks')
 local keys = {}
 
 local function names_of(name, options)
-  return { name, unpack(options.aliases or {}) }
+  return options.aliases and { name, unpack(options.aliases) } or { name }
 end
 
 local function idempotency(q, name, key) return q.root .. 'idempotency:' .. name .. '/' .. key end
@@ -116,7 +116,8 @@ local function expire_idempotency(q, task, retention)
   for _, name in ipairs(names_of(task.name, task.options)) do
     local key = idempotency(q, name, task.options.idempotency_key)
     if redis.call('GET', key) == task.id then
-      if retention == 0 then redis.call('DEL', key) else redis.call('PEXPIRE', key, task.options.key_retention) end
+      local expiry = queue.digits(task.options.key_retention)
+      if retention == 0 then redis.call('DEL', key) else redis.call('PEXPIRE', key, expiry) end
     end
   end
 end

@@ -1,7 +1,7 @@
 -- limits.lua: keeps the limits of a queue up to date when a task is parked, starts or ends.
 --
 -- A *lane* is the tasks that share a limit: `<name>`, or `<name> <group>` for a task with a group. A ready task that may not
--- start is *parked* in its lane, so that it blocks no other task. In a queue with groups, a claim parks all ready tasks first.
+-- start is *parked* in its lane, so that it blocks no other task. A task with a group is parked as soon as it is ready.
 --
 -- Each file in limits/ owns its keys and its part of the call's state, and uses only the files above it in this list:
 --
@@ -10,8 +10,8 @@
 --   holds.lua         lanes that a rate-limited task has stopped for a while
 --   permits.lua       concurrency limits
 --   parked.lua        the parked tasks of each lane
---   round_robin.lua   which group of a task name is served next
---   eligible.lua      which parked tasks may start now
+--   round_robin.lua   which groups are served next
+--   eligible.lua      which names have parked tasks that may start now
 
 local config = require('limits/config')
 local due = require('due')
@@ -23,30 +23,34 @@ local queue = require('queue')
 local rate = require('limits/rate')
 local round_robin = require('limits/round_robin')
 
+-- How many parked tasks a call buffers, so that they fit into one command.
+local MAX_BUFFERED = 1024
+
 local limits = {}
 
 -- Parks a ready task. Its entry must not stay on the pending list.
-function limits.park(q, task)
-  local lane, group = config.lane_of(q, task)
-  parked.add(q, lane, task.entry)
-  if group then round_robin.join(q, lane, task.entry) end
-  eligible.invalidate(q, task.name)
-end
-
--- Removes a member from a lane of a task name. Returns false if it was not there.
-function limits.unpark(q, name, lane, member)
-  if not parked.remove(q, lane, member) then return false end
-  eligible.invalidate(q, name)
-  return true
+function limits.park(q, entry, name, group)
+  if group then
+    config.add_groups(q, name)
+    eligible.schedule_flush(q)
+  else
+    eligible.invalidate(q, name)
+  end
+  if parked.add(q, entry, name, group) == MAX_BUFFERED then eligible.flush_lanes(q) end
 end
 
 -- Unparks a task that is not ready any more, if it is parked.
 function limits.withdraw(q, task)
-  local group = task.options.group
-  local member = parked.member(task.entry)
-  if group and limits.unpark(q, task.name, config.lane(task.name, group), member) then return end
-  -- It is in the lane of its name if that had no groups when it was parked.
-  limits.unpark(q, task.name, task.name, member)
+  local lane, group = config.lane_of(task)
+  eligible.flush_lanes(q)
+  if not parked.remove(q, lane, task.entry) then return end
+  if group then round_robin.shrink(q, task.name, group) end
+  eligible.invalidate(q, task.name)
+end
+
+-- Returns whether the tasks with a name start without any check, and are not counted.
+function limits.is_free(q, name)
+  return not config.rules(q, name).counts_starts and holds.name_until(q, name) <= q.now
 end
 
 -- Returns whether the limits of its name let a task start that is not parked. It may already have a permit: if a consumer
@@ -54,43 +58,34 @@ end
 function limits.may_start(q, task)
   local concurrency = config.rules(q, task.name).concurrency
   if concurrency and permits.has(q, task) then return true end
-  return permits.is_available(q, task.name, concurrency) and eligible.name_start_time(q, task.name) <= q.now
+  return permits.available(q, task.name, concurrency) > 0 and eligible.name_start_time(q, task.name) <= q.now
 end
 
--- Counts a task that starts towards the limits of its name and its group. `candidate`: see eligible.lua; nil unless the task
--- was parked.
-function limits.start(q, task, candidate)
-  local name = task.name
-  local lane, group = config.lane_of(q, task)
-  local rules = config.rules(q, name)
-
-  if rules.rate then rate.count_starts(q, name, rules.rate, 1) end
+-- Counts a task that starts towards the limits of its name and its group.
+function limits.start(q, task)
+  local lane, group = config.lane_of(task)
+  local rules = config.rules(q, task.name)
+  if rules.rate then rate.count_starts(q, task.name, rules.rate, 1) end
   if group and rules.group_rate then rate.count_starts(q, lane, rules.group_rate, 1) end
   permits.acquire(q, task, lane, group)
-  round_robin.use_slot(q)
-
-  -- A new consumer group delivers parked tasks, too.
-  local member = candidate and candidate.member or (rules.rate or rules.concurrency) and parked.member(task.entry)
-  if member and limits.unpark(q, name, lane, member) and group then round_robin.rotate(q, name, lane) end
 end
 
 -- Releases the permits of an attempt that ends, and notifies a worker if that may let another task start.
 function limits.release(q, task)
-  local lane = task.record.permit or task.record.damaged and config.lane_of(q, task)
+  local lane = task.record.permit or task.record.damaged and config.lane_of(task)
   if not lane then return end
   if lane ~= '' then
     local name, group = config.parse_lane(lane)
     permits.release(q, task.entry, name, group)
-    if group then round_robin.rejoin(q, name, group) end
-    eligible.invalidate(q, name)
+    eligible.invalidate(q, name, group)
   end
   queue.notify(q)
 end
 
 -- Releases the permits of a task that is delivered again, because its consumer group was deleted.
 function limits.revoke(q, task)
-  local _, group = config.lane_of(q, task)
-  if permits.release(q, task.entry, task.name, group) then round_robin.rejoin(q, task.name, group) end
+  local _, group = config.lane_of(task)
+  if permits.release(q, task.entry, task.name, group) then eligible.invalidate(q, task.name, group) end
 end
 
 -- Returns whether a pause, a hold or a concurrency limit of zero stops a task that is already claimed.
@@ -98,7 +93,7 @@ function limits.is_stopped(q, task)
   local all = config.read(q)
   if all.paused or all.concurrency == 0 or config.concurrency_of(q, task.name) == 0 then return true end
   if holds.name_until(q, task.name) > q.now then return true end
-  local _, group = config.lane_of(q, task)
+  local _, group = config.lane_of(task)
   return group and holds.group_until(q, task.name, group) > q.now
 end
 
@@ -106,24 +101,24 @@ end
 -- never parked, so they bypass the round-robin.
 function limits.suspect_start_time(q, task)
   local rules = config.rules(q, task.name)
-  local lane, group = config.lane_of(q, task)
-  if not permits.is_available(q, task.name, rules.concurrency) then return nil end
-  if group and not permits.is_available(q, lane, rules.group_concurrency) then return nil end
+  local lane, group = config.lane_of(task)
+  if permits.available(q, task.name, rules.concurrency) == 0 then return nil end
+  if group and permits.available(q, lane, rules.group_concurrency) == 0 then return nil end
 
-  local by_group = group and math.ceil(round_robin.score(q, task.name, group, q.now)) or q.now
+  local by_group = group and round_robin.start_time(q, task.name, group) or q.now
   return math.max(eligible.name_start_time(q, task.name), by_group)
 end
 
 -- Called after a suspect has started. The next task of its group may have to wait longer.
 function limits.suspect_started(q, task)
-  local _, group = config.lane_of(q, task)
+  local _, group = config.lane_of(task)
   if group then round_robin.rescore(q, task.name, group) end
   eligible.invalidate(q, task.name)
 end
 
 -- Lets no task of the same lane start for `delay` ms.
 function limits.hold(q, task, delay)
-  local lane, group = config.lane_of(q, task)
+  local lane, group = config.lane_of(task)
   eligible.invalidate(q, task.name)
   if not group then return holds.hold_name(q, task.name, delay) end
 

@@ -1,10 +1,10 @@
 -- merging.lua: unique keys that merge calls. Their tasks have the `merges` option, and form an ordered group (see order.lua) of
 -- at most two: one that runs, and its *successor*. `TaskStore::enqueue` and `TaskStore::settle` state the rules.
 
+local backlog = require('backlog')
 local due = require('due')
 local failing = require('failing')
 local flags = require('flags')
-local limits = require('limits')
 local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
@@ -51,29 +51,18 @@ local function own_due_time(q, task)
   return task.record.due == tasks.deadline(task) and math.huge or math.max(q.now, task.record.due)
 end
 
--- Takes a task out of the backlog, so that the caller can add it in another place.
-function merging.withdraw(q, task)
-  if task.status == 'queued' then
-    limits.withdraw(q, task)
-    ready.remove(q, task.entry)
-  else
-    due.withdraw(q, task.id)
-    queue.count(q, task.status, -1)
-  end
-end
-
 -- Adds a withdrawn task with a new due time.
 local function reschedule(q, task, status, time, delay)
-  due.add(q, task, status, time, time == q.now and 0 or delay)
+  backlog.delay(q, task, status, time, time == q.now and 0 or delay)
   if status ~= task.status then queue.event(q, 'retry_scheduled', task.id, task.attempt) end
 end
 
--- Stores the changes of a task in `due` that keeps its status.
+-- Stores the changes of a task with a due time that keeps its status.
 local function rewrite(q, task)
   local record = task.record
   record.due = math.min(task.status == 'waiting' and due.NEVER or record.due, tasks.deadline(task) or math.huge)
   tasks.write(q, task.id, record, task.payload)
-  due.set(q, task.id, record.due)
+  due.move_task(q, task.id, record)
 end
 
 -- Gives a task the arguments and options of a call.
@@ -108,7 +97,7 @@ end
 -- Adds a withdrawn task to the suspects.
 local function make_suspect(q, task)
   task.is_reclaimed = true
-  tasks.make_ready(q, task, ready.SUSPECTS)
+  backlog.make_ready(q, task, ready.SUSPECTS)
 end
 
 -- Merges a call into a task. The call has a `payload`, `options`, a `priority` and a due `time`, and may have the `delay` until
@@ -117,7 +106,7 @@ function merging.merge(q, task, call)
   local time = merged_due_time(q, task, call)
   local changes_lane = task.options.group ~= call.options.group or call.priority > tasks.own_priority(task)
   local moves = time or task.status == 'queued' and changes_lane
-  if moves then merging.withdraw(q, task) end
+  if moves then backlog.withdraw(q, task) end
   restore_backoff(task)
   adopt(q, task, call)
 
@@ -126,7 +115,7 @@ function merging.merge(q, task, call)
   elseif moves and task.options.suspect then
     make_suspect(q, task)
   elseif moves then
-    tasks.make_ready(q, task, tasks.priority(task))
+    backlog.make_ready(q, task, tasks.priority(task))
   elseif task.status == 'queued' then
     tasks.update_merged(q, task)
   else
@@ -145,17 +134,17 @@ function merging.take_over(q, task, successor, outcome, delay, has_failed)
 
   if outcome ~= 'retry' and outcome ~= 'snooze' then delay = 0 end
   if outcome == 'lost' and task.options.crashes > 1 then
-    merging.withdraw(q, successor)
+    backlog.withdraw(q, successor)
     make_suspect(q, successor)
     queue.event(q, 'queued', successor.id, successor.attempt)
   elseif outcome == 'retry' then
-    merging.withdraw(q, successor)
+    backlog.withdraw(q, successor)
     successor.attempt = task.attempt
     allow_attempts(successor, task.attempt, tasks.max_attempts(successor.options))
     queue.count(q, 'retries', 1)
     reschedule(q, successor, 'retrying', q.now + delay, delay)
   elseif q.now + delay < own_due_time(q, successor) then
-    merging.withdraw(q, successor)
+    backlog.withdraw(q, successor)
     reschedule(q, successor, 'delayed', q.now + delay, delay)
   else
     rewrite(q, successor)

@@ -11,7 +11,9 @@
 -- holds while it is renamed. It starts when it is the first in all of them. A member of `due` ends the hold of a dead letter
 -- when its retention does.
 
+local backlog = require('backlog')
 local due = require('due')
+local keys = require('keys')
 local queue = require('queue')
 local tasks = require('tasks')
 
@@ -25,9 +27,10 @@ local function key(q, name, options)
 end
 
 local function keys_of(q, name, options)
-  local keys = { key(q, name, options) }
-  for _, alias in ipairs(options.aliases or {}) do keys[#keys + 1] = key(q, alias, options) end
-  return keys
+  local all = { key(q, name, options) }
+  if not options.aliases then return all end
+  for _, alias in ipairs(options.aliases) do all[#all + 1] = key(q, alias, options) end
+  return all
 end
 
 -- Returns whether a task with these options waits for earlier ones.
@@ -57,29 +60,30 @@ function order.is_first(q, id, name, options)
   return true
 end
 
--- Adds a task to the end of its group, unless it is in it.
-function order.join(q, id, name, options)
-  for _, group_key in ipairs(keys_of(q, name, options)) do
+-- Returns the end of a task's groups: their `keys`, the next `position`, and whether they all are empty.
+function order.tail(q, name, options)
+  local tail = { keys = keys_of(q, name, options), position = 1, is_empty = true }
+  for _, group_key in ipairs(tail.keys) do
     local last = redis.call('ZRANGE', group_key, '-1', '-1', 'WITHSCORES')[2]
-    redis.call('ZADD', group_key, 'NX', (last or 0) + 1, id)
+    if last then tail.position, tail.is_empty = math.max(tail.position, last + 1), false end
   end
+  return tail
 end
 
--- Stores a task until it is the first of its group, or until it expires. `due` is written immediately here and in
--- `start_if_first`, because one call may do both.
+-- Adds a task at that end, unless it is in its groups.
+function order.join(tail, id)
+  for _, group_key in ipairs(tail.keys) do redis.call('ZADD', group_key, 'NX', queue.digits(tail.position), id) end
+end
+
+-- Stores a task until it is the first of its group, or until it expires.
 function order.wait(q, task)
-  local time = tasks.deadline(task) or due.NEVER
-  tasks.write_delayed(q, task, 'waiting', time)
-  redis.call('ZADD', q.root .. 'due', time, task.id)
-  due.refresh(q)
-  queue.count(q, 'waiting', 1)
+  backlog.delay(q, task, 'waiting', due.NEVER)
 end
 
--- Makes a due task ready, unless it must wait for an earlier one. The caller has removed it from `due`.
+-- Makes a due task ready, unless it must wait for an earlier one. The caller has removed its due time.
 function order.promote(q, task)
   local may_follow = task.options.merges and task.status == 'delayed' and not tasks.is_started_workflow(task)
-  if not may_follow or order.is_first(q, task.id, task.name, task.options) then return due.promote_task(q, task) end
-  queue.count(q, task.status, -1)
+  if not may_follow or order.is_first(q, task.id, task.name, task.options) then return backlog.promote(q, task) end
   order.wait(q, task)
 end
 
@@ -104,12 +108,12 @@ local function start_if_first(q, task, group_key, name, options)
     }
   elseif task.status ~= 'waiting' or tasks.is_started_workflow(task) then
     return
-  elseif not order.is_first(q, task.id, task.name, task.options) then
+  elseif task.options.aliases and not order.is_first(q, task.id, task.name, task.options) then
     return
   end
 
-  due.withdraw(q, task.id)
-  due.promote_task(q, task)
+  due.remove_task(q, task)
+  backlog.promote(q, task)
   q.has_new_tasks = true
 end
 
@@ -117,8 +121,7 @@ local function hold(q, id, name, options)
   local holder = { name = name, group = options.group, aliases = options.aliases }
   redis.call('HSET', q.root .. 'holders', id, cjson.encode(holder))
   redis.call('ZADD', q.root .. 'held_groups', q.now, id)
-  redis.call('ZADD', q.root .. 'due', q.now + tasks.DEAD_LETTER_RETENTION, due.hold(id))
-  due.refresh(q)
+  due.set(q, due.hold(id), q.now + tasks.DEAD_LETTER_RETENTION)
 end
 
 -- Returns whether a task waits only for tasks that have ended without leaving its groups.
@@ -154,9 +157,18 @@ function order.continue(q, name, options)
   for _, group_key in ipairs(keys_of(q, name, options)) do continue_group(q, group_key, name, options) end
 end
 
-local function leave(q, id, name, options)
-  for _, group_key in ipairs(keys_of(q, name, options)) do redis.call('ZREM', group_key, id) end
+-- Returns whether a new task must wait. Continues its groups if their first task is lost.
+function order.must_wait(q, tail, name, options)
+  if tail.is_empty then return false end
+  if options.ordered and not options.aliases and tasks.is_unfinished(q, first_of(tail.keys[1])) then return true end
   order.continue(q, name, options)
+  return not order.is_first(q, nil, name, options)
+end
+
+local function leave(q, id, name, options)
+  local group_keys = keys_of(q, name, options)
+  for _, group_key in ipairs(group_keys) do redis.call('ZREM', group_key, id) end
+  for _, group_key in ipairs(group_keys) do continue_group(q, group_key, name, options) end
 end
 
 -- Ends the hold of a dead letter, which keeps its position. Returns its holder entry, or nil if it held no group.
@@ -165,14 +177,19 @@ local function end_hold(q, id)
   if not text then return nil end
   redis.call('HDEL', q.root .. 'holders', id)
   redis.call('ZREM', q.root .. 'held_groups', id)
-  redis.call('ZREM', q.root .. 'due', due.hold(id))
-  due.refresh(q)
+  due.remove(q, due.hold(id))
   return cjson.decode(text)
 end
 
--- Called when a task finishes.
-function order.finish(q, task, status)
+-- Called when a task finishes. `retention`: for how many ms its record is kept.
+function order.finish(q, task, status, retention)
   local options = task.options
+  if options.merges then
+    local members = order.members(q, task.name, options)
+    keys.keep_latest(q, task, members[1] or task.id, retention)
+    local is_alone = members[1] == task.id and not members[2] and not options.aliases
+    if is_alone then return redis.call('DEL', key(q, task.name, options)) end
+  end
   if status ~= 'dead_lettered' or options.ordered ~= 'hold' then return leave(q, task.id, task.name, options) end
   hold(q, task.id, task.name, options)
 end
@@ -186,7 +203,7 @@ end
 -- Returns a requeued task to its group: to the front if it held the group, else to the end. Returns whether it may start.
 function order.rejoin(q, task)
   end_hold(q, task.id)
-  order.join(q, task.id, task.name, task.options)
+  order.join(order.tail(q, task.name, task.options), task.id)
   return order.is_first(q, task.id, task.name, task.options)
 end
 

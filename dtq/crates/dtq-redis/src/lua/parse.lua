@@ -15,7 +15,7 @@ local function is_flag(value) return type(value) == 'boolean' end
 -- cjson encodes up to 14 digits exactly.
 local function is_millis(value) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < 1e14 end
 
-local function is_count(value) return is_millis(value) and value < 2 ^ 32 end
+local function is_count(value) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < 2 ^ 32 end
 
 local function is_priority(value) return is_count(value) and value <= 9 end
 
@@ -23,20 +23,21 @@ local function is_period(value) return is_millis(value) and value > 0 end
 
 local function matches(value, pattern) return is_text(value) and string.find(value, pattern) ~= nil end
 
--- Returns whether a value ends with the id of a stream entry, whose numbers have 64 bits.
-local function has_stream_id(value, prefix)
-  if not is_text(value) then return false end
-  local time, number = string.match(value, prefix .. '(%d+)%-(%d+)$')
-  return time ~= nil and #time < 20 and #number < 20
+-- Returns whether a value matches a pattern for the id of a stream entry, whose numbers have 64 bits. The pattern captures the
+-- positions at which they begin.
+local function has_stream_id(value, pattern)
+  if type(value) ~= 'string' then return false end
+  local time, number = string.match(value, pattern)
+  return time ~= nil and number - time <= 20 and #value - number < 19
 end
 
-local function is_entry(value) return has_stream_id(value, '^%d%d?%-') end
+local function is_entry(value) return has_stream_id(value, '^%d%d?%-()%d+%-()%d+$') end
 
-local function is_id(value) return has_stream_id(value, '^%d%-%d%d') end
+local function is_id(value) return has_stream_id(value, '^%d%-()%d%d%d+%-()%d+$') end
 
 -- Returns whether a worker can decode a task name. Valid names are ASCII, and have no braces.
 function parse.is_name(name)
-  return is_text(name) and not string.find(name, '[{\128-\255]')
+  return type(name) == 'string' and string.find(name, '^[^{\128-\255]*$') ~= nil
 end
 
 local function is_requeued(list)
@@ -125,7 +126,7 @@ local RECORD = {
   cancel = is_text, interrupted = is_flag, suspended = is_text, worker = is_text, result = is_count, damaged = is_flag,
   permit = is_lane, failures = are_failures, dropped = is_step, payload_hash = is_text,
   flags = function(value) return matches(value, '^%l*$') end,
-  dead = function(value) return has_stream_id(value, '^') end,
+  dead = function(value) return has_stream_id(value, '^()%d+%-()%d+$') end,
 }
 
 -- Returns the object in the first line of a text if it conforms, and the text after that line.
@@ -134,13 +135,15 @@ local function decode(text, checks)
   if is_json and conforms(object, checks) then return object, rest end
 end
 
+local WITH_DUE_TIME = { delayed = true, retrying = true, waiting = true }
+
 -- Returns the record of an unfinished task, and its payload if it has one.
 function parse.record(text)
   local record, payload = decode(text, RECORD)
   if not record then return nil end
   local is_complete = record.entry or record.damaged
   if record.status then
-    is_complete = queue.WITH_DUE_TIME[record.status] and parse.is_name(record.name) and record.options and record.due and payload
+    is_complete = WITH_DUE_TIME[record.status] and parse.is_name(record.name) and record.options and record.due and payload
   end
   if is_complete then return record, payload end
 end

@@ -6,7 +6,7 @@
 --
 --   events     stream, an entry for each call: pairs of a kind of event and task ids. `/2` after an id is the
 --              attempt, if not 1.
---   counters   hash: numbers of tasks by status, of retries, of missed schedule runs, and of bytes (see finished.lua)
+--   counters   hash: numbers of finished tasks by status, of retries, of missed schedule runs, and of bytes (see finished.lua)
 --   wake       sorted set with at most one member: the notification for which idle workers wait. It wakes one of them.
 --              `others`, `backlog` and `watch` limit who is woken: see claim.lua.
 --   resume     like `wake`, for the claims of resumptions (see resumptions.lua)
@@ -16,14 +16,15 @@
 -- BATCH: how many tasks a call promotes, reclaims or skips at most. MAX_TTL: the longest time to live of a key in ms.
 local queue = { GROUP = 'workers', BATCH = 128, AUDIT_ENTRIES = 10000, MAX_TTL = 1e13 }
 
--- The statuses of the tasks in `due`. Each has a counter.
-queue.WITH_DUE_TIME = { delayed = true, retrying = true, waiting = true }
-
 -- Lua's `unpack` fails at about 8,000 values. Lists that are not bounded by BATCH go through `queue.in_parts`.
 local MAX_UNPACK = 4096
 
 -- How often the time is recorded, in ms. A shorter step of the clock may go unnoticed.
 local CLOCK_INTERVAL = 1000
+
+-- The texts of the integers up to MAX_SMALL that were formatted so far.
+local MAX_SMALL = 255
+local small_integers = {}
 
 -- Returns the time of the store in ms, as digits.
 function queue.read_time()
@@ -62,18 +63,25 @@ function queue.open(root, max_events)
     notified = false,
     has_resumptions = false,
     has_new_tasks = false, -- the end of a task has made another one ready, which a claim may not have seen
+    sequences = false, -- see ready.lua
+    checked_stream = false,
     config = false, -- see limits/config.lua
   }, clock)
 end
 
 -- Formats an integer below 2^31 as an argument of a command. The server is slow to format a number itself.
 function queue.integer(number)
-  return string.format('%d', number)
+  local text = small_integers[number] or string.format('%d', number)
+  if number >= 0 and number <= MAX_SMALL then small_integers[number] = text end
+  return text
 end
 
 -- Formats an integer of any size. Some servers would write a round one with an exponent.
 function queue.digits(number)
-  return string.format('%.0f', number)
+  -- `%d` is much faster than `%.0f`, but may have only 32 bits.
+  if number < 1e9 then return queue.integer(number) end
+  local low = number % 1e9
+  return string.format('%d%09d', (number - low) / 1e9, low)
 end
 
 -- Returns the items of a list, which may be nil, as a set.
@@ -127,7 +135,7 @@ end
 -- Adds an event of a task.
 function queue.event(q, kind, id, attempt)
   local events = q.events
-  if attempt ~= 1 then id = id .. '/' .. attempt end
+  if attempt ~= 1 then id = id .. '/' .. queue.digits(attempt) end
   if not events or events[#events - 1] ~= kind then return queue.add_events(q, kind, { id }) end
   local ids = events[#events]
   ids[#ids + 1] = id
@@ -139,7 +147,7 @@ function queue.count(q, name, by)
   q.counters[name] = (q.counters[name] or 0) + by
 end
 
--- Runs a function after the events are written.
+-- Calls a function with `q` after the events are written.
 function queue.defer(q, callback)
   q.deferred = queue.extend(q.deferred, { callback })
 end
@@ -184,22 +192,10 @@ local function write_events(q)
   queue.in_parts(events, function(...) redis.call('XADD', q.root .. 'events', 'MAXLEN', '~', q.max_events, '*', ...) end)
 end
 
--- Corrects a negative counter at the expense of the others. The status of a damaged record is only a guess, see tasks.lua.
-local function rebalance(key, negative)
-  for other in pairs(queue.WITH_DUE_TIME) do
-    local own, others = unpack(redis.call('HMGET', key, negative, other))
-    local moved = math.min(-own, tonumber(others) or 0)
-    if moved > 0 then redis.call('HSET', key, negative, own + moved, other, others - moved) end
-  end
-end
-
 local function write_counters(q)
-  local key = q.root .. 'counters'
-  local negative
   for name, by in pairs(q.counters) do
-    if by ~= 0 and redis.call('HINCRBY', key, name, queue.integer(by)) < 0 and queue.WITH_DUE_TIME[name] then negative = name end
+    if by ~= 0 then redis.call('HINCRBY', q.root .. 'counters', name, queue.integer(by)) end
   end
-  if negative then rebalance(key, negative) end
 end
 
 local function delete_ended(q)
@@ -218,7 +214,7 @@ function queue.close(q)
   if q.events then write_events(q) end
   if q.counters then write_counters(q) end
   if q.deferred then
-    for _, callback in ipairs(q.deferred) do callback() end
+    for _, callback in ipairs(q.deferred) do callback(q) end
   end
   local is_untaken = q.notified and redis.call('ZADD', q.root .. 'wake', '0', 'claim') == 0
   if q.has_resumptions then redis.call('ZADD', q.root .. 'resume', '0', 'claim') end

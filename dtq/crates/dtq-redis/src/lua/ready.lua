@@ -4,20 +4,37 @@
 --   p10          reclaimed tasks, which start before all others
 --   p11          reclaimed tasks that start one at a time, see suspects.lua
 --   p12, p13     workflows to resume; in p13 if their cancellation was requested. See resumptions.lua.
+--   p30 .. p20   like p10 .. p0, for tasks with a group. Claims never read these in order, but find their entries in the lanes
+--                (see limits.lua). Their ids are reserved in p10 .. p0, so that no two tasks get the same one.
 --   priorities   the streams that exist, in the order in which a claim reads them, such as `10 5`
 --   large        exists while a payload in these streams may be larger than LARGE bytes. Then entries are read one by
 --                one.
 --
--- An entry is named after its priority and its id in the stream, such as `5-1796025140123-7`. Its fields are the task
--- name with the payload, and `options` with a JSON object if there are options (see tasks.lua).
+-- An entry is named after its stream and its id in it, such as `5-1796025140123-7`. The *head* of a task is its name, and if it
+-- has options (see tasks.lua), a space and their JSON. The fields of an entry show how much a claim must read:
 --
--- A claim need not read the options of a simple task (see successes.lua), so its entry has only the first field. The name of that
--- field is the task's *head*: its name, and if it has options, a space and the JSON object.
+--   <head> <payload>                         nothing else
+--   <head> <payload> id <id> attempt <n>     whether its record has changed, as in a later entry. In a first entry, whose task
+--                                            can be merged with a call, the id is empty.
+--   <name> <payload> options <JSON>          its options too, because it may have expired
 
+local due = require('due')
 local queue = require('queue')
 
 -- BYTES: approximate size of the payloads in one call. The server runs no other command during a call.
 local ready = { GROUP = queue.GROUP, FRONT = 10, SUSPECTS = 11, RESUMED = 12, CANCELLED = 13, LARGE = 8192, BYTES = 524288 }
+
+-- GROUPED: by priority, its stream for tasks with a group. UNGROUPED: the reverse. STREAMS: all streams, the most urgent first.
+ready.GROUPED = {}
+ready.UNGROUPED = {}
+ready.STREAMS = {}
+for number = ready.CANCELLED, 0, -1 do
+  local priority, grouped = '' .. number, '' .. number + 20
+  ready.STREAMS[#ready.STREAMS + 1] = priority
+  if number <= ready.FRONT then
+    ready.GROUPED[priority], ready.UNGROUPED[grouped], ready.STREAMS[#ready.STREAMS + 1] = grouped, priority, grouped
+  end
+end
 
 -- How far an id may be ahead of the time at which the call began, in ms.
 local CLOCK_TOLERANCE = 1000
@@ -28,6 +45,11 @@ function ready.locate(q, entry)
   return q.root .. 'p' .. string.sub(entry, 1, priority_end), string.sub(entry, priority_end + 2)
 end
 
+-- Returns the id of the task whose first entry this is.
+function ready.first_id(entry)
+  return string.find(entry, '^2%d') and string.sub(entry, 2) or entry
+end
+
 -- Returns the time at which an entry was added.
 function ready.time(entry)
   return tonumber(string.match(entry, '^%d+%-(%d+)'))
@@ -35,14 +57,18 @@ end
 
 -- Returns whether the time in the name of a new entry is in the future. After the clock was set back, a stream keeps the time
 -- of its last id and only raises the sequence number. So the usual id, which ends in 0, needs no look at the clock.
-function ready.is_ahead(q, entry)
-  return string.sub(entry, -2) ~= '-0' and ready.time(entry) > q.now + CLOCK_TOLERANCE
+function ready.is_ahead(q, priority, entry)
+  -- The time of a stream cannot get ahead during a call.
+  if q.checked_stream == priority or string.sub(entry, -2) == '-0' then return false end
+  if ready.time(entry) > q.now + CLOCK_TOLERANCE then return true end
+  q.checked_stream = priority
+  return false
 end
 
--- Finds the streams that exist. A queue has at most 14.
+-- Finds the streams that exist.
 function ready.refresh(q)
   local found = {}
-  for priority = ready.CANCELLED, 0, -1 do
+  for _, priority in ipairs(ready.STREAMS) do
     if redis.call('EXISTS', q.root .. 'p' .. priority) == 1 then found[#found + 1] = priority end
   end
   local priorities = table.concat(found, ' ')
@@ -56,16 +82,68 @@ function ready.split(priorities)
   return others or priorities, resumptions or ''
 end
 
--- Adds an entry to the end of a stream, and returns its id in it. `...` are its fields.
-local function append(q, priority, ...)
+-- Returns a list of streams without those for tasks with a group.
+function ready.without_grouped(priorities)
+  return (string.gsub(priorities, ' ?[23]%d', ''))
+end
+
+-- Adds an entry to the end of a stream, and returns its id in it. `wanted`: that id, or `*`. `...` are its fields.
+local function append(q, priority, wanted, ...)
   local stream = q.root .. 'p' .. priority
-  local id = redis.call('XADD', stream, 'NOMKSTREAM', '*', ...)
+  local id = redis.pcall('XADD', stream, 'NOMKSTREAM', wanted, ...)
   if not id then
     redis.call('XGROUP', 'CREATE', stream, ready.GROUP, '0', 'MKSTREAM')
     ready.refresh(q)
-    id = redis.call('XADD', stream, '*', ...)
+    return redis.call('XADD', stream, wanted, ...)
   end
+  -- A reserved id can be too low if another program has changed a stream.
+  return type(id) == 'string' and id or redis.call('XADD', stream, '*', ...)
+end
+
+-- Uses up an id of a stream, and returns it.
+local function skip_id(q, priority, wanted)
+  local id = append(q, priority, wanted, '', '')
+  redis.call('XDEL', q.root .. 'p' .. priority, id)
   return id
+end
+
+local function write_reservations(q)
+  for priority, sequence in pairs(q.sequences) do
+    if sequence.unwritten then skip_id(q, priority, sequence.unwritten) end
+  end
+  q.sequences = false
+end
+
+local function next_id(sequence)
+  sequence.number = sequence.number + 1
+  return sequence.time .. '-' .. queue.integer(sequence.number)
+end
+
+-- Reserves an id of a stream. From then on the call numbers the entries of that stream itself, so that further reservations need
+-- no command. `q.sequences` has by priority the `time` and `number` of the last id, and that id if it is `unwritten`.
+local function reserve_id(q, priority)
+  if not q.sequences then
+    q.sequences = {}
+    queue.defer(q, write_reservations)
+  end
+  local sequence = q.sequences[priority]
+  if sequence then
+    sequence.unwritten = next_id(sequence)
+    return sequence.unwritten
+  end
+
+  local id = skip_id(q, priority, '*')
+  local time, number = string.match(id, '^(%d+)%-(%d+)$')
+  q.sequences[priority] = { time = time, number = tonumber(number), unwritten = false }
+  return id
+end
+
+-- Returns the id with which to add an entry to a stream.
+local function wanted_id(q, priority)
+  local sequence = q.sequences and q.sequences[priority]
+  if not sequence then return '*' end
+  sequence.unwritten = false
+  return next_id(sequence)
 end
 
 -- Notes that there may be a large payload.
@@ -73,11 +151,18 @@ function ready.record_size(q, payload)
   if #payload > ready.LARGE then redis.call('SET', q.root .. 'large', 1) end
 end
 
--- Adds a task, and returns the name of its entry. `options`: JSON, or nil.
-function ready.add(q, priority, name, payload, options)
+-- Adds an entry with these fields, and returns its name.
+function ready.add(q, priority, name, payload, ...)
   ready.record_size(q, payload)
-  if options then return priority .. '-' .. append(q, priority, name, payload, 'options', options) end
-  return priority .. '-' .. append(q, priority, name, payload)
+  return priority .. '-' .. append(q, priority, wanted_id(q, priority), name, payload, ...)
+end
+
+-- The same for a task with a group. Also returns the id of the task, if this is its first entry.
+function ready.add_grouped(q, priority, name, payload, ...)
+  ready.record_size(q, payload)
+  local grouped = ready.GROUPED[priority]
+  local id = append(q, grouped, reserve_id(q, priority), name, payload, ...)
+  return grouped .. '-' .. id, priority .. '-' .. id
 end
 
 -- Adds an entry with this head for each of `payloads[first]` to `payloads[last]`, and appends their names to a list. The stream
@@ -90,21 +175,20 @@ function ready.add_simple(q, priority, head, payloads, first, last, entries)
   for i = first, last do
     local payload = payloads[i]
     if #payload > ready.LARGE then ready.record_size(q, payload) end
-    entries[offset + i] = prefix .. call('XADD', stream, '*', head, payload)
+    entries[offset + i] = prefix .. call('XADD', stream, q.sequences and wanted_id(q, priority) or '*', head, payload)
   end
 end
 
 -- Returns the name of a new entry without adding it, as the id of a task that is not ready yet.
 function ready.reserve(q, priority)
-  local id = append(q, priority, '', '')
-  redis.call('XDEL', q.root .. 'p' .. priority, id)
-  return priority .. '-' .. id
+  return priority .. '-' .. reserve_id(q, priority)
 end
 
 -- Acknowledges and deletes an entry at the end of the call.
 function ready.remove(q, entry)
   local stream, id = ready.locate(q, entry)
-  queue.acknowledge(q, stream, { id })
+  local ids = q.ended and q.ended[stream]
+  if ids then ids[#ids + 1] = id else queue.acknowledge(q, stream, { id }) end
 end
 
 -- Returns the fields of an entry; nil if it is gone.
@@ -112,6 +196,14 @@ function ready.read(q, entry)
   local stream, id = ready.locate(q, entry)
   local found = redis.call('XRANGE', stream, id, id)[1]
   return found and found[2]
+end
+
+-- Returns the name and the fields of the first entry of a task; no fields if it is gone.
+function ready.read_first(q, id)
+  if not string.find(id, '^%d%-%d+%-%d+$') then return id end
+  local fields = ready.read(q, id)
+  if fields then return id, fields end
+  return '2' .. id, ready.read(q, '2' .. id)
 end
 
 -- Returns the fields of entries in the given order, and false for deleted ones. Consecutive entries are read with one
@@ -123,7 +215,7 @@ function ready.read_many(q, entries)
     local stream, first = ready.locate(q, entries[i])
     local prefix, number = string.match(entries[i], '^(.*%-)(%d+)$')
     local last = i
-    while entries[last + 1] == prefix .. number + last + 1 - i do last = last + 1 end
+    while entries[last + 1] == prefix .. queue.integer(number + last + 1 - i) do last = last + 1 end
     local page = redis.call('XRANGE', stream, first, select(2, ready.locate(q, entries[last])))
     local at = 1
     for j = i, last do
@@ -173,8 +265,7 @@ end
 -- Returns the number of tasks in the backlog, and the number of running ones.
 function ready.depth(q, priorities)
   local queued, running = ready.count(q, priorities)
-  local counters = redis.call('HMGET', q.root .. 'counters', 'delayed', 'retrying', 'waiting')
-  for i = 1, #counters do queued = queued + (tonumber(counters[i]) or 0) end
+  for _, count in pairs(due.count(q)) do queued = queued + count end
   return queued, running
 end
 
@@ -182,7 +273,7 @@ end
 function ready.has_unread(q, priorities, last_read)
   local read_stream, read_id
   if last_read then read_stream, read_id = ready.locate(q, last_read) end
-  for priority in string.gmatch(priorities, '%d+') do
+  for priority in string.gmatch(ready.without_grouped(priorities), '%d+') do
     local stream = q.root .. 'p' .. priority
     local last = stream == read_stream and read_id or (ready.group(stream) or {})['last-delivered-id']
     if redis.call('XRANGE', stream, last and '(' .. last or '-', '+', 'COUNT', '1')[1] then return true end

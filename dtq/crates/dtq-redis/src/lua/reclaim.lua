@@ -63,15 +63,15 @@ end
 -- Checks a batch of waiting tasks for stuck ones: their record is damaged, or the task that they wait for is gone. The next call
 -- continues after them. Tasks with a due time are left out, because they do not wait forever.
 local function check_some_waiting(q)
-  local count = redis.call('ZCOUNT', q.root .. 'due', due.NEVER, '+inf')
+  local count = redis.call('ZCOUNT', due.key(q, 'waiting'), due.NEVER, '+inf')
   if count == 0 then return end
 
   local checked = tonumber(redis.call('GET', q.root .. 'order_checked') or 0)
   if checked >= count then checked = 0 end
-  -- These tasks are the last members of `due`, so their ranks are negative.
+  -- These tasks are the last members of their set, so their ranks are negative.
   local first = checked - count
   local bytes = 0
-  for _, id in ipairs(redis.call('ZRANGE', q.root .. 'due', first, math.min(first + MAX_CHECKED - 1, -1))) do
+  for _, id in ipairs(redis.call('ZRANGE', due.key(q, 'waiting'), first, math.min(first + MAX_CHECKED - 1, -1))) do
     local task = tasks.find_unfinished(q, id)
     if task then
       if task.defect then due.hasten(q, id) end
@@ -90,6 +90,7 @@ end
 local function clean_up(q, priorities, consumer)
   trim_before(q.root .. 'dead', (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
   check_some_waiting(q)
+  due.refresh(q)
   failing.remove_lost(q)
   local _, has_more = finished.remove_expired(q)
   for priority in string.gmatch(priorities, '%d+') do

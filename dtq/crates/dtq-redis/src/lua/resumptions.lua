@@ -1,6 +1,7 @@
 -- resumptions.lua: the claim of started workflows. They have their own streams (see ready.lua), due times (`timers` in due.lua)
 -- and notification (`resume` in queue.lua), so that they never wait behind other tasks. operations/claim.lua describes `claim`.
 
+local backlog = require('backlog')
 local config = require('limits/config')
 local delivery = require('delivery')
 local due = require('due')
@@ -23,8 +24,8 @@ local function promote(q, latest)
     elseif time > q.now then
       redis.call('ZADD', timers, time, id) -- The clock was set back.
     else
-      due.remove(q, id)
-      due.promote_task(q, task)
+      due.remove_task(q, task)
+      backlog.promote(q, task)
       bytes = bytes + #task.payload
       if bytes >= ready.BYTES then break end
     end

@@ -76,20 +76,18 @@ end
 -- damaged one is empty, and the worker logs it.
 function schedules.claim(q, name, found)
   local schedule, text = schedules.read(q, name)
-  if not text or schedule and schedule.paused and not schedule.left then
-    redis.call('ZREM', q.root .. 'due', due.schedule(name))
-  elseif not schedule or schedule.origin == 'client' or q.now < schedule.declared_until then
+  if not text or schedule and schedule.paused and not schedule.left then return end
+  if not schedule or schedule.origin == 'client' or q.now < schedule.declared_until then
     found[#found + 1] = name
     found[#found + 1] = schedule and text or ''
     -- Hidden from other workers in the meantime.
-    redis.call('ZADD', q.root .. 'due', q.now + schedules.VISIBILITY_TIMEOUT, due.schedule(name))
+    due.set(q, due.schedule(name), q.now + schedules.VISIBILITY_TIMEOUT)
   elseif not schedule.left then
     schedule.left = true
     schedules.write(q, name, schedule)
-    redis.call('ZADD', q.root .. 'due', q.now + schedules.UNDECLARED_RETENTION, due.schedule(name))
+    due.set(q, due.schedule(name), q.now + schedules.UNDECLARED_RETENTION)
   else
     redis.call('HDEL', q.root .. 'schedules', name)
-    redis.call('ZREM', q.root .. 'due', due.schedule(name))
   end
 end
 

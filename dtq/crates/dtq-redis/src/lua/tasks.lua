@@ -1,7 +1,7 @@
 -- tasks.lua: the state of a task, and the format of its record. Only this file encodes records, except that workers
--- encode most of the record of a simple task that succeeded (see successes.lua).
+-- encode most of the record of a task that succeeded (see successes.lua).
 --
--- The id of a task is the name of its first entry (see ready.lua). A task without a record is in its first attempt,
+-- The id of a task comes from the name of its first entry (see ready.lua). A task without a record is in its first attempt,
 -- at that entry: running if the entry is pending, else queued. A record is a JSON object, then a line break and the
 -- payload, if it has one:
 --
@@ -54,6 +54,7 @@
 -- A task with a damaged record has a `defect`, like one with an invalid entry. It does not start again: the claim or the
 -- settlement that finds it makes it a dead letter.
 
+local due = require('due')
 local flags = require('flags')
 local parse = require('parse')
 local queue = require('queue')
@@ -135,6 +136,19 @@ function tasks.text(q, id)
   return redis.call('HGET', q.root .. 'tasks', id)
 end
 
+-- Returns how the record of a task begins from when it gets an entry until the record changes, so that a claim need not decode
+-- it. cjson writes no spaces.
+local function fresh_start(entry)
+  return '{ "entry":"' .. entry .. '"'
+end
+
+-- Returns whether the text of a record is unchanged since its task got this entry, and whether it has no other fields.
+function tasks.is_fresh(text, entry)
+  local start = fresh_start(entry)
+  local is_fresh = string.sub(text, 1, #start) == start and string.sub(text, -1) == '}'
+  return is_fresh, is_fresh and #text == #start + 1
+end
+
 -- Returns the record of an unfinished task from its text, and its payload if it has one. The record is empty without a text.
 local function decode_record(text)
   if not text then return {} end
@@ -184,7 +198,8 @@ local function attach_record(task, record, payload)
   if record.damaged then tasks.set_damaged(task) end
   if not task.options then return end
   if record.payload_hash then tasks.set_payload_hash(task, record.payload_hash) end
-  for _, name in ipairs(record.merged and MERGED or {}) do task.options[name] = record.merged[name] end
+  if not record.merged then return end
+  for _, name in ipairs(MERGED) do task.options[name] = record.merged[name] end
 end
 
 -- Adds the record to a task that was read from an entry, or of which only the id is known.
@@ -228,14 +243,14 @@ end
 
 -- Returns the task at an entry, without its record. `defect` is set if another program has written an invalid entry.
 function tasks.open(entry, fields)
-  local name, text = fields[1], fields[4]
+  local name, text = fields[1], fields[3] ~= 'id' and fields[4]
   if not text then name, text = tasks.split_head(name) end
   local options = not text and {} or parse.options(text)
   local defect = not options and 'invalid options: ' .. text
     or not parse.is_name(name) and 'invalid task name: it has a brace or is not ASCII'
   options = options or {}
   return {
-    id = options.id or entry, entry = entry, attempt = options.attempt or 1, name = name, payload = fields[2],
+    id = options.id or ready.first_id(entry), entry = entry, attempt = options.attempt or 1, name = name, payload = fields[2],
     options = options, record = {}, defect = defect,
   }
 end
@@ -247,13 +262,10 @@ function tasks.load(q, entry, fields)
   return task
 end
 
--- Returns a replacement for the damaged record of a task in `due`, or nil if the task is not there. The status is a guess.
-local function replace_delayed(q, id, text)
-  local time = redis.call('ZSCORE', q.root .. 'due', id)
-  if not time then return nil end
-  local status = string.match(text, '"status":"(%l+)"')
-  status = queue.WITH_DUE_TIME[status or ''] and status or 'delayed'
-  return { damaged = true, status = status, name = tasks.UNKNOWN_NAME, options = {}, due = tonumber(time) }
+-- Returns a replacement for the damaged record of a task with a due time, or nil if it has none.
+local function replace_delayed(q, id)
+  local status, time = due.find(q, id)
+  return status and { damaged = true, status = status, name = tasks.UNKNOWN_NAME, options = {}, due = time }
 end
 
 -- Returns an unfinished task; nil if the task is unknown or finished. A queued task whose record is damaged may have no
@@ -262,7 +274,7 @@ function tasks.find_unfinished(q, id)
   local text = tasks.text(q, id)
   local record, payload = decode_record(text)
   local is_misplaced = record.damaged and not record.status and not record.entry
-  local replacement = is_misplaced and replace_delayed(q, id, text)
+  local replacement = is_misplaced and replace_delayed(q, id)
   if replacement then record, payload = replacement, text end
   if record.status then
     return {
@@ -271,8 +283,8 @@ function tasks.find_unfinished(q, id)
     }
   end
 
-  local entry = record.entry or id
-  local fields = string.find(entry, '^%d+%-%d+%-%d+$') and ready.read(q, entry)
+  local entry, fields = record.entry, record.entry and ready.read(q, record.entry)
+  if not entry then entry, fields = ready.read_first(q, id) end
   local task = fields and tasks.open(entry, fields)
   if task and task.id == id then
     task.status = ready.holder(q, entry) and 'running' or 'queued'
@@ -283,6 +295,12 @@ function tasks.find_unfinished(q, id)
   end
   if text then attach_record(task, record, payload) end
   return task
+end
+
+-- Returns whether a task is unfinished, without decoding it in its first attempt.
+function tasks.is_unfinished(q, id)
+  local _, fields = ready.read_first(q, id)
+  return (fields or tasks.find_unfinished(q, id)) ~= nil
 end
 
 -- Returns whether an entry repeats a task that is elsewhere or has finished. If the record names a place where the task is not,
@@ -386,7 +404,7 @@ end
 local OF_ENTRY = { id = true, attempt = true, reclaimed = true, suspect = true, checkpoint = true, ready = true }
 
 -- Returns the options of a task without an entry; nil if all have their default values.
-local function own_options(task)
+function tasks.own_options(task)
   local own = task.attempt ~= 1 and { attempt = task.attempt } or nil
   for name, value in pairs(task.options) do
     if not OF_ENTRY[name] then
@@ -401,40 +419,22 @@ end
 function tasks.write_delayed(q, task, status, time, delay)
   local record = task.record
   tasks.write(q, task.id, {
-    status = status, name = task.name, options = own_options(task) or {}, due = time, delay = delay, since = q.now,
+    status = status, name = task.name, options = tasks.own_options(task) or {}, due = time, delay = delay, since = q.now,
     from = task.from, dropped = record.dropped,
     failures = record.failures, flags = record.flags, cancel = record.cancel, suspended = task.suspended,
   }, task.payload)
 end
 
--- Adds an entry for a task, and returns its name. `text`: the options as JSON, or nil. `is_simple`: see successes.lua. If the
--- clock was set back, the name has a later time than now, and the options record the true one.
-function tasks.add_entry(q, priority, name, payload, options, text, is_simple)
-  local entry = is_simple and ready.add(q, priority, tasks.head(name, text), payload)
-    or ready.add(q, priority, name, payload, text)
-  if options.ready or not ready.is_ahead(q, entry) then return entry end
-
-  redis.call('XDEL', ready.locate(q, entry))
-  options.ready = q.now
-  if not options.id then options.enqueued = q.now end
-  return ready.add(q, priority, name, payload, cjson.encode(options))
-end
-
--- Adds a task to the end of a stream, and returns the name of its entry. `time`: when the task had become ready, if it
--- was released.
-function tasks.make_ready(q, task, priority, time)
-  local options = own_options(task) or {}
-  local record = task.record
-  options.id, options.ready, options.reclaimed = task.id, time, task.is_reclaimed
-  options.suspect = priority == ready.SUSPECTS or nil
-  options.checkpoint = flags.has(task, flags.CHECKPOINT) or nil
-  local entry = tasks.add_entry(q, priority, task.name, task.payload, options, cjson.encode(options))
-  tasks.write(q, task.id, {
-    entry = entry, from = task.from, failures = record.failures, flags = record.flags, cancel = record.cancel,
-    dropped = record.dropped, damaged = record.damaged,
-  })
-  if priority >= ready.RESUMED then queue.notify_resumptions(q) else queue.notify(q) end
-  return entry
+-- Writes the record of a task that has a new entry.
+function tasks.write_ready(q, task, entry)
+  local old = task.record
+  local record = { from = task.from, failures = old.failures, flags = old.flags, cancel = old.cancel, dropped = old.dropped }
+  if old.damaged then
+    record.entry, record.damaged = entry, true
+    return tasks.write(q, task.id, record)
+  end
+  local rest = next(record) and ',' .. string.sub(cjson.encode(record), 2) or '}'
+  redis.call('HSET', q.root .. 'tasks', task.id, fresh_start(entry) .. rest)
 end
 
 -- Returns a task as JSON for task_format.rs, with these of its failures.
@@ -461,55 +461,60 @@ end
 -- no payloads.
 local function add_dead_letter(q, task)
   local summary = tasks.summary({
-    status = 'dead_lettered', name = task.name, options = own_options(task) or {}, payload = task.payload,
+    status = 'dead_lettered', name = task.name, options = tasks.own_options(task) or {}, payload = task.payload,
     record = { ended = q.now, failures = task.record.failures, flags = task.record.flags },
   })
   return redis.call('XADD', q.root .. 'dead', '*', 'id', task.id, 'summary', summary)
 end
 
--- Deletes the record of an unfinished task, if it has one.
-function tasks.delete_record(q, task)
-  if task.has_record then redis.call('HDEL', q.root .. 'tasks', task.id) end
+-- Deletes the records of unfinished tasks.
+function tasks.delete_records(q, ids)
+  redis.call('HDEL', q.root .. 'tasks', unpack(ids))
 end
 
--- Stores the encoded records of tasks that finish. `fields`: pairs of id and record, in the order of the ids. The call takes that
--- list over. `retention`: in ms, more than 0.
-function tasks.store_finished(q, fields, retention)
+-- Stores the encoded records of tasks that finish. `fields`: pairs of id and record. The call takes that list over.
+-- `retention`: in ms, more than 0. `is_sorted`: the ids are in order.
+function tasks.store_finished(q, fields, retention, is_sorted)
   if retention ~= tasks.RETENTION then
     local expiry = queue.digits(retention)
     for i = 1, #fields, 2 do redis.call('SET', q.root .. 'done:' .. fields[i], fields[i + 1], 'PX', expiry) end
     return
   end
 
-  local key = finished_key(q, fields[1])
-  if fields[3] and key ~= finished_key(q, fields[#fields - 1]) then
-    -- The tasks belong to several hashes. Halving finds the boundaries without computing the key of each task.
-    local middle = 2 * math.ceil(#fields / 4)
-    tasks.store_finished(q, { unpack(fields, 1, middle) }, retention)
-    return tasks.store_finished(q, { unpack(fields, middle + 1) }, retention)
+  local by_key = q.finished or {}
+  q.finished, q.finished_retention = by_key, retention
+  local key = is_sorted and finished_key(q, fields[1])
+  if key and (not fields[3] or key == finished_key(q, fields[#fields - 1])) then
+    by_key[key] = queue.extend(by_key[key], fields)
+    return
   end
-  q.finished, q.finished_retention = q.finished or {}, retention
-  q.finished[key] = queue.extend(q.finished[key], fields)
+  for i = 1, #fields, 2 do
+    key = finished_key(q, fields[i])
+    local list = by_key[key] or {}
+    by_key[key], list[#list + 1] = list, fields[i]
+    list[#list + 1] = fields[i + 1]
+  end
 end
 
 -- Writes the record of a task that finishes, and returns its retention in ms and its length.
 function tasks.write_finished(q, task, status, result)
   local retention = tasks.retention(task, status)
-  tasks.delete_record(q, task)
+  if task.has_record then tasks.delete_records(q, { task.id }) end
   if retention == 0 then return 0, 0 end
 
   local record = {
-    name = task.name, options = own_options(task), ended = q.now, failures = task.record.failures, flags = task.record.flags,
+    name = task.name, options = tasks.own_options(task), ended = q.now, failures = task.record.failures,
+    flags = task.record.flags,
   }
   if status == 'succeeded' then
     record.started, record.worker, record.result = task.started, task.worker, result and #result
-    record.from = task.from ~= task.id and task.from or nil
+    record.from = task.options.id and task.from
   else
     record.status, record.from, record.cancel = status, task.from, task.record.cancel
     record.dead = status == 'dead_lettered' and add_dead_letter(q, task) or nil
   end
   local text = cjson.encode(record) .. '\n' .. task.payload .. (result or '')
-  tasks.store_finished(q, { task.id, text }, retention)
+  tasks.store_finished(q, { task.id, text }, retention, true)
   return retention, #text
 end
 

@@ -55,7 +55,7 @@ end
 function workflows.resume(q, task)
   task.record.suspended, task.record.due, task.record.delay = nil, q.now, 0
   workflows.update(q, task)
-  due.set(q, task.id, q.now)
+  due.move_task(q, task.id, task.record)
   due.set_timer(q, task, q.now)
 end
 

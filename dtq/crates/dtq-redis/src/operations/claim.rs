@@ -154,17 +154,10 @@ fn delivery(claim: &Claim, now: Timestamp, entry: &str, head: Value, payload: Va
     let (name, text) = task_format::split_head(&head);
     let payload = reply::bytes(payload)?;
     let options = Options::read(text.as_bytes())?;
-    let id = task_format::task_id(&claim.queue, options.id.as_deref().unwrap_or(entry))?;
+    let task = options.id.as_deref().unwrap_or_else(|| task_format::first_id(entry));
+    let id = task_format::task_id(&claim.queue, task)?;
     let attempt = options.attempt();
-    let token = Token {
-        entry,
-        task: options.id.as_deref().unwrap_or(entry),
-        attempt,
-        started: now,
-        worker: claim.worker.as_str(),
-        options: if options.id.is_none() { text } else { "" },
-    }
-    .write();
+    let token = Token { entry, task, attempt, started: now, worker: claim.worker.as_str(), options: text }.write();
     head.truncate(name.len());
     Some(Delivery {
         task: head,

@@ -64,7 +64,7 @@ fn is_cursor(status: Status, cursor: &str) -> bool {
     match status {
         Status::Queued | Status::Running => numbers(cursor, 3),
         Status::DeadLettered => numbers(cursor, 2),
-        // A score and any member of `due`. Some servers write a score with an exponent.
+        // A score and a member of `due:<status>`. Some servers write a score with an exponent.
         _ if status.has_due_time() => cursor
             .split_once(' ')
             .is_some_and(|(time, member)| time.parse().is_ok_and(f64::is_finite) && !member.is_empty()),

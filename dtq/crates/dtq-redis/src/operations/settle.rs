@@ -7,7 +7,7 @@ use redis::{Cmd, Value};
 use super::calls::{self, Call, Item};
 use crate::lease_token::Token;
 use crate::library::LIBRARY;
-use crate::task_format::{self, SimpleOptions};
+use crate::task_format::{self, SuccessOptions};
 use crate::{RedisStore, reply};
 
 const OPERATION: &str = "settle";
@@ -42,6 +42,7 @@ struct Attempt<'a> {
     entry: [u64; 3],
     /// `None` if it needs the general path.
     run: Option<Run<'a>>,
+    options: Option<SuccessOptions<'a>>,
 }
 
 /// What the successes in one run of the fast path have in common, see `lua/successes.lua`.
@@ -49,19 +50,27 @@ struct Attempt<'a> {
 struct Run<'a> {
     worker: &'a str,
     priority: u64,
-    options: SimpleOptions,
+    /// `None` for first entries, whose names are the ids of their tasks.
+    attempt: Option<u32>,
+    retention: u64,
+    has_key_or_order: bool,
 }
 
 impl<'a> Attempt<'a> {
     fn new((index, settlement): (usize, &'a Settlement)) -> Option<Self> {
         let token = Token::of(&settlement.delivery.lease)?;
         let entry = numbers(token.entry);
-        let is_first_success =
-            matches!(settlement.transition, Transition::Succeeded { .. }) && token.entry == token.task;
+        let is_success = matches!(settlement.transition, Transition::Succeeded { .. });
         let is_small = settlement.delivery.payload.len() <= MAX_RESENT_PAYLOAD;
-        let options = if is_first_success && is_small { SimpleOptions::read(token.options) } else { None };
-        let run = options.map(|options| Run { worker: token.worker, priority: entry[0], options });
-        Some(Self { index, settlement, token, entry, run })
+        let options = if is_success && is_small { SuccessOptions::read(token.options) } else { None };
+        let run = options.as_ref().map(|&SuccessOptions { retention, has_key_or_order, .. }| Run {
+            worker: token.worker,
+            priority: entry[0],
+            attempt: (!token.is_first_entry()).then_some(token.attempt),
+            retention,
+            has_key_or_order,
+        });
+        Some(Self { index, settlement, token, entry, run, options })
     }
 
     fn result(&self) -> Option<&'a [u8]> {
@@ -115,16 +124,21 @@ fn numbers(entry: &str) -> [u64; 3] {
 
 /// Writes a run of successes.
 fn write_run(command: &mut Cmd, attempts: &[&Attempt<'_>]) {
-    let Some(Run { worker, priority, options }) = attempts.first().and_then(|attempt| attempt.run) else { return };
-    command.arg(worker).arg(priority).arg(options.retention);
-    command.arg(if options.has_key { "keys" } else { "" }).arg(attempts.len());
+    let Some(run) = attempts.first().and_then(|attempt| attempt.run) else { return };
+    command.arg(run.worker).arg(run.priority).arg(run.attempt.map(|number| number.to_string()).unwrap_or_default());
+    command.arg(run.retention).arg(if run.has_key_or_order { "keys" } else { "" }).arg(attempts.len());
     for attempt in attempts {
         command.arg(attempt.token.entry.split_once('-').map_or("", |(_, id)| id));
     }
     let mut buffer = Vec::new();
-    for attempt in attempts {
+    for (attempt, options) in attempts.iter().filter_map(|attempt| Some((attempt, attempt.options.as_ref()?))) {
         let delivery = &attempt.settlement.delivery;
         command.arg(task_format::success_record(&mut buffer, delivery, &attempt.token, options, attempt.result()));
+    }
+    if run.attempt.is_some() {
+        for attempt in attempts {
+            command.arg(attempt.token.task);
+        }
     }
 }
 

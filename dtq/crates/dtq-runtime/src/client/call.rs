@@ -223,8 +223,8 @@ macro_rules! option_methods {
 
         /// Overrides the group that the task's `group` option derives from the arguments.
         ///
-        /// For example, put a large import in its own group so that it does not delay the tenant's other tasks. This
-        /// has no effect on a task without the `group` option.
+        /// For example, put a large import in its own group so that it does not delay the tenant's other tasks. If
+        /// the task has no `group` option, its groups have no limits.
         pub fn group(mut self, group: impl Into<String>) -> Self {
             self.options.overrides.keys.group = Some(group.into());
             self

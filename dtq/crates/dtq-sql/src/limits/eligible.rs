@@ -1,10 +1,13 @@
 //! Combines all limits to find the tasks that may start now.
 
+use std::collections::HashSet;
+
 use dtq_core::types::{GroupLimits, Rate, Timestamp};
 use rusqlite::{Connection, Row};
 
-use super::parked::{self, Parked};
+use super::parked::{self, Candidate};
 use super::permits::Permits;
+use super::round_robin::Turn;
 use super::{lane, round_robin};
 use crate::engine::transaction::QueueTxn;
 use crate::errors::JobResult;
@@ -12,7 +15,6 @@ use crate::limit_format::{effective_limit, rate_at, read_groups};
 use crate::task_format::Body;
 
 /// The limits of one task name.
-#[derive(Default)]
 struct NameState {
     name: String,
     concurrency: Option<u32>,
@@ -22,10 +24,9 @@ struct NameState {
     held_until: Timestamp,
     /// The limits of each group; `None` if the name has no groups.
     groups: Option<GroupLimits>,
-    /// True if the claiming worker cannot run these tasks.
-    is_skipped: bool,
-    /// The parked task that starts next.
-    candidate: Option<Parked>,
+    /// Whether tasks without and with a group were parked when the limits were read.
+    has_parked: bool,
+    has_queued_groups: bool,
 }
 
 impl NameState {
@@ -37,8 +38,13 @@ impl NameState {
             tat: row.get(4)?,
             held_until: Timestamp::from_millis(row.get(5)?),
             groups: row.get::<_, Option<String>>(6)?.as_deref().and_then(read_groups),
-            ..Self::default()
+            has_parked: row.get(7)?,
+            has_queued_groups: row.get(8)?,
         })
+    }
+
+    fn group_concurrency(&self) -> Option<u32> {
+        self.groups?.concurrency
     }
 
     /// Returns from when the rate and the hold of the name permit a start.
@@ -47,76 +53,132 @@ impl NameState {
     }
 }
 
+/// Tells whether the claiming worker cannot run the tasks with a name.
+pub(crate) type IsSkipped<'a> = &'a dyn Fn(&str) -> bool;
+
 /// The task names of one queue that have limits or parked tasks, as one claim sees them.
+#[derive(Default)]
 pub(crate) struct TaskLimits {
     queue: i64,
     now: Timestamp,
     names: Vec<NameState>,
     permits: Permits,
+    /// The lanes of the groups that have reached their rate in this claim.
+    at_rate: HashSet<String>,
 }
 
 impl TaskLimits {
-    /// Reads the limits. `unknown` are the names that the worker does not know.
-    pub(crate) fn load(conn: &Connection, now: Timestamp, queue: i64, unknown: &[String]) -> JobResult<Self> {
-        let sql = "SELECT name, declared, setting, coalesce(rate, declared_rate), tat, held_until, groups
+    /// Reads the limits.
+    pub(crate) fn load(conn: &Connection, now: Timestamp, queue: i64) -> JobResult<Self> {
+        let sql = "SELECT name, declared, setting, coalesce(rate, declared_rate), tat, held_until, groups,
+                       EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name),
+                       EXISTS (SELECT 1 FROM round_robin WHERE queue = ?1 AND name = limits.name AND parked > 0)
                    FROM limits WHERE queue = ?1";
-        let names = conn.prepare_cached(sql)?.query_map([queue], NameState::read)?.collect::<rusqlite::Result<_>>()?;
-
-        let mut limits = Self { queue, now, names, permits: Permits::count(conn, queue)? };
-        for index in 0..limits.names.len() {
-            limits.names[index].candidate = limits.find_candidate(conn, &limits.names[index])?;
-        }
-        limits.skip_names(|name| unknown.iter().any(|unknown| unknown == name));
-        Ok(limits)
+        let names: Vec<_> =
+            conn.prepare_cached(sql)?.query_map([queue], NameState::read)?.collect::<rusqlite::Result<_>>()?;
+        let has_permits = names.iter().any(|state| state.concurrency.or(state.group_concurrency()).is_some());
+        let permits = if has_permits { Permits::count(conn, queue)? } else { Permits::default() };
+        Ok(Self { queue, now, names, permits, at_rate: HashSet::new() })
     }
 
     fn state(&self, name: &str) -> Option<&NameState> {
         self.names.iter().find(|state| state.name == name)
     }
 
-    /// Returns the parked task of a name that starts next, with or without a group.
-    fn find_candidate(&self, conn: &Connection, state: &NameState) -> JobResult<Option<Parked>> {
-        let ungrouped = parked::first(conn, self.queue, &state.name)?;
-        let Some(groups) = state.groups else { return Ok(ungrouped) };
-
-        let grouped = round_robin::peek(conn, self.queue, &state.name, groups.concurrency, &self.permits)?;
-        // A task without a group does not wait for the rate of the others.
-        let grouped = grouped.filter(|grouped| ungrouped.is_none() || grouped.not_before <= self.now);
-        Ok(ungrouped.into_iter().chain(grouped).min())
-    }
-
-    /// Returns when the next task of a name may start; `None` if it needs a permit first, or the worker cannot run it.
-    fn next_start_of(&self, state: &NameState) -> Option<Timestamp> {
-        if state.is_skipped || !self.permits.is_available(&state.name, state.concurrency) {
-            return None;
+    /// Returns how many of `wanted` tasks the limits of a name let start now.
+    fn allowance(&self, state: &NameState, wanted: usize) -> usize {
+        if state.start_time(self.now) > self.now {
+            return 0;
         }
-        let by_group = state.candidate.map(|candidate| candidate.not_before).unwrap_or_default();
-        Some(state.start_time(self.now).max(by_group))
+        let by_permits =
+            state.concurrency.map(|limit| u64::from(limit).saturating_sub(self.permits.in_use(&state.name)));
+        let by_rate = state.rate.map(|rate| rate.permitted(state.tat, self.now).max(1));
+        by_permits.into_iter().chain(by_rate).filter_map(|count| usize::try_from(count).ok()).fold(wanted, usize::min)
     }
 
-    fn is_eligible(&self, state: &NameState) -> bool {
-        self.next_start_of(state).is_some_and(|time| time <= self.now)
+    /// Returns true if a candidate may start after those that have started since it was read.
+    pub(crate) fn may_start(&self, task: &Body) -> bool {
+        let Some(state) = self.state(&task.name) else { return true };
+        let lane = task.group.as_deref().map(|group| lane(&task.name, group));
+        self.allowance(state, 1) > 0
+            && lane.is_none_or(|lane| {
+                self.permits.is_available(&lane, state.group_concurrency()) && !self.at_rate.contains(&lane)
+            })
     }
 
-    /// Returns true if a task with this name may start now.
-    pub(crate) fn may_start(&self, name: &str) -> bool {
-        self.state(name).is_none_or(|state| self.is_eligible(state))
+    /// Returns for each name up to `count` parked tasks without a group that may start now, up to a place.
+    pub(crate) fn first_parked(
+        &self,
+        conn: &Connection,
+        last: i64,
+        count: usize,
+        is_skipped: IsSkipped<'_>,
+    ) -> JobResult<Vec<Candidate>> {
+        let mut tasks = Vec::new();
+        for state in self.names.iter().filter(|state| state.has_parked && !is_skipped(&state.name)) {
+            tasks.extend(parked::first(conn, self.queue, &state.name, last, self.allowance(state, count))?);
+        }
+        Ok(tasks)
     }
 
-    /// Returns the first parked task that may start now.
-    pub(crate) fn first_eligible(&self) -> Option<Parked> {
-        self.names.iter().filter(|state| self.is_eligible(state)).filter_map(|state| state.candidate).min()
+    pub(crate) fn has_queued_groups(&self) -> bool {
+        self.names.iter().any(|state| state.has_queued_groups)
     }
 
-    /// Returns the name under which the task in a row is the next parked one to start.
-    pub(crate) fn name_of_candidate(&self, row: i64) -> Option<&str> {
-        let has_it = |state: &&NameState| state.candidate.is_some_and(|candidate| candidate.row == row);
-        self.names.iter().find(has_it).map(|state| state.name.as_str())
+    fn first_turns(&self, conn: &Connection, state: &NameState, count: usize) -> JobResult<Vec<Turn>> {
+        let has_permit = |lane: &str| self.permits.is_available(lane, state.group_concurrency());
+        round_robin::first_turns(conn, self.queue, &state.name, count, &has_permit)
+    }
+
+    /// Returns up to `slots` tasks of the next groups, one of each group in turn. If there are more slots than groups, each group
+    /// gets the same number.
+    pub(crate) fn next_round(
+        &self,
+        conn: &Connection,
+        slots: usize,
+        is_skipped: IsSkipped<'_>,
+    ) -> JobResult<Vec<Candidate>> {
+        let mut names = Vec::new();
+        for state in self.names.iter().filter(|state| state.has_queued_groups && !is_skipped(&state.name)) {
+            let mut turns = self.first_turns(conn, state, self.allowance(state, slots))?;
+            turns.retain(|turn| turn.not_before == Timestamp::default());
+            names.push((state, turns));
+        }
+        let mut served: Vec<_> = names.iter().flat_map(|(_, turns)| turns).map(|turn| turn.sequence).collect();
+        served.sort_unstable();
+        served.truncate(slots);
+        let Some(&last) = served.last() else { return Ok(Vec::new()) };
+
+        let mut round = Vec::new();
+        for (state, mut turns) in names {
+            turns.retain(|turn| turn.sequence <= last);
+            let most = state.group_concurrency().and_then(|limit| usize::try_from(limit).ok()).unwrap_or(slots);
+            let share = self.allowance(state, most.min(slots / served.len()));
+            for (turn, tasks) in turns.iter().zip(round_robin::tasks_of(conn, self.queue, &state.name, &turns, share)?)
+            {
+                round.extend(tasks.into_iter().enumerate().map(|(position, task)| ((position, turn.sequence), task)));
+            }
+        }
+        round.sort_by_key(|(order, _)| *order);
+        Ok(round.into_iter().map(|(_, task)| task).collect())
     }
 
     /// Returns the earliest time at which a parked task may start, among those that wait only for a time.
-    pub(crate) fn next_start(&self) -> Option<Timestamp> {
-        self.names.iter().filter(|state| state.candidate.is_some()).filter_map(|state| self.next_start_of(state)).min()
+    pub(crate) fn next_start(&self, conn: &Connection, is_skipped: IsSkipped<'_>) -> JobResult<Option<Timestamp>> {
+        let mut times = Vec::new();
+        for state in self
+            .names
+            .iter()
+            .filter(|state| !is_skipped(&state.name) && self.permits.is_available(&state.name, state.concurrency))
+        {
+            let by_name = state.start_time(self.now);
+            if state.has_parked && parked::any(conn, self.queue, &state.name)? {
+                times.push(by_name);
+            } else if state.has_queued_groups {
+                times.extend(self.first_turns(conn, state, 1)?.first().map(|turn| by_name.max(turn.not_before)));
+            }
+        }
+        Ok(times.into_iter().min())
     }
 
     /// Returns when a suspect may start by the limits of its name and its group; `None` if it needs a permit first. Suspects
@@ -139,7 +201,7 @@ impl TaskLimits {
     pub(crate) fn are_unused(&self) -> bool {
         self.names.iter().all(|state| {
             let is_limited = state.concurrency.is_some() || state.rate.is_some() || state.groups.is_some();
-            !is_limited && state.held_until <= self.now && state.candidate.is_none()
+            !is_limited && state.held_until <= self.now && !state.has_parked
         })
     }
 
@@ -150,33 +212,10 @@ impl TaskLimits {
         if let Some(rate) = state.rate {
             state.tat = txn.count_name_start(name, rate, state.tat)?;
         }
-        if let Some((groups, group)) = state.groups.zip(group) {
-            txn.rotate(name, group, groups.rate)?;
-        }
-        Ok(())
-    }
-
-    /// Adds a name that the worker cannot run, unless it is known already.
-    pub(crate) fn add_skipped(&mut self, name: &str) {
-        if self.state(name).is_none() {
-            self.names.push(NameState { name: name.to_owned(), is_skipped: true, ..NameState::default() });
-        }
-    }
-
-    /// Skips the names that the worker cannot run. Returns true if any of their tasks is parked.
-    pub(crate) fn skip_names(&mut self, is_skipped: impl Fn(&str) -> bool) -> bool {
-        let mut has_parked = false;
-        for state in self.names.iter_mut().filter(|state| is_skipped(&state.name)) {
-            state.is_skipped = true;
-            has_parked |= state.candidate.is_some();
-        }
-        has_parked
-    }
-
-    /// Finds the candidate of a name again, after one of its tasks was parked, started or expired.
-    pub(crate) fn refresh(&mut self, conn: &Connection, name: &str) -> JobResult<()> {
-        if let Some(index) = self.names.iter().position(|state| state.name == name) {
-            self.names[index].candidate = self.find_candidate(conn, &self.names[index])?;
+        if let Some((groups, group)) = state.groups.zip(group)
+            && !txn.rotate(name, group, groups.rate)?
+        {
+            self.at_rate.insert(lane(name, group));
         }
         Ok(())
     }

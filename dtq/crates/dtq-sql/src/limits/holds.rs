@@ -22,9 +22,8 @@ impl QueueTxn<'_> {
         let read = |row: &rusqlite::Row<'_>| Ok((text_at(row, 0)?, optional_text_at(row, 1)?, row.get(2)?));
         let (name, group, groups): (String, Option<String>, Option<String>) =
             self.prepare(sql)?.query_row([head.seq], read)?;
-        let (Some(group), Some(GroupLimits { rate, .. })) = (group, groups.as_deref().and_then(read_groups)) else {
-            return self.hold_name(&name, delay);
-        };
+        let Some(group) = group else { return self.hold_name(&name, delay) };
+        let rate = groups.as_deref().and_then(read_groups).and_then(|limits| limits.rate);
 
         let until = self.now.plus(delay);
         // After that time, its tasks start at the even rate.

@@ -1,12 +1,12 @@
 //! The limits of a queue, of its task names and of their groups. The files match those in `redis/lua/limits/`.
 //!
 //! A *lane* is the tasks that share a limit: `<name>`, or `<name> <group>` for a task with a group. A ready task that may not
-//! start is *parked* in its lane, so that it blocks no other task. In a queue with groups, a claim parks all ready tasks first.
+//! start is *parked* in its lane, so that it blocks no other task. A task with a group is parked as soon as it is ready.
 
 mod config;
 pub(super) mod eligible;
 mod holds;
-mod parked;
+pub(super) mod parked;
 pub(super) mod permits;
 mod rate;
 mod round_robin;

@@ -1,49 +1,77 @@
-//! Serves the groups of a task name round-robin, so that one group's backlog cannot starve the others.
+//! Serves groups round-robin, so that one group's backlog cannot starve the others.
 //!
 //! The table `round_robin` is the rotation, in the order of `next_start` and `sequence`. The first group with a free permit
 //! is served next. A group that has started a task gets a new `sequence`, which moves it to the back.
 
-use dtq_core::types::{Priority, Rate, Timestamp};
+use dtq_core::types::{GroupLimits, Rate, Timestamp};
 use rusqlite::{Connection, OptionalExtension, params};
 
 use super::lane;
-use super::parked::{self, Parked};
-use super::permits::Permits;
+use super::parked::Candidate;
 use crate::engine::transaction::QueueTxn;
 use crate::errors::JobResult;
 use crate::limit_format::read_groups;
-use crate::task_format::place;
+use crate::task_format::{HEAD_AND_BODY, head_and_body, sql_limit};
 
 const OF_GROUP: &str = "queue = ?1 AND name = ?2 AND grp = ?3";
 
-/// Returns the first parked task of the first group with a free permit. `concurrency` is the limit of each group.
-pub(super) fn peek(
+/// A group in the rotation.
+pub(super) struct Turn {
+    group: String,
+    pub(super) sequence: i64,
+    /// From when its rate and its hold let it start a task.
+    pub(super) not_before: Timestamp,
+}
+
+/// Returns the first groups of a name whose lanes have a free permit.
+pub(super) fn first_turns(
     conn: &Connection,
     queue: i64,
     name: &str,
-    concurrency: Option<u32>,
-    permits: &Permits,
-) -> JobResult<Option<Parked>> {
-    let sql = "SELECT grp, next_start, sequence FROM round_robin WHERE queue = ?1 AND name = ?2 AND parked > 0
+    count: usize,
+    has_permit: &dyn Fn(&str) -> bool,
+) -> JobResult<Vec<Turn>> {
+    let sql = "SELECT grp, sequence, next_start FROM round_robin WHERE queue = ?1 AND name = ?2 AND parked > 0
                ORDER BY next_start, sequence";
     let mut select = conn.prepare_cached(sql)?;
     let mut rows = select.query(params![queue, name])?;
 
-    while let Some(row) = rows.next()? {
-        let lane = lane(name, &row.get::<_, String>(0)?);
+    let mut turns = Vec::new();
+    while turns.len() < count
+        && let Some(row) = rows.next()?
+    {
+        let group: String = row.get(0)?;
         // This skips few groups: each group at its limit has a running task.
-        if !permits.is_available(&lane, concurrency) {
-            continue;
+        if has_permit(&lane(name, &group)) {
+            turns.push(Turn { group, sequence: row.get(1)?, not_before: Timestamp::from_millis(row.get(2)?) });
         }
-        let Some(first) = parked::first(conn, queue, &lane)? else { continue };
-        return Ok(Some(Parked {
-            // With the priority of its first task, one group could delay the others.
-            place: place(Priority::default(), row.get(2)?),
-            not_before: Timestamp::from_millis(row.get(1)?),
-            row: first.row,
-        }));
     }
-    Ok(None)
+    Ok(turns)
+}
+
+/// Returns the first `share` tasks for each of some consecutive turns of a name, with one query.
+pub(super) fn tasks_of(
+    conn: &Connection,
+    queue: i64,
+    name: &str,
+    turns: &[Turn],
+    share: usize,
+) -> JobResult<Vec<Vec<Candidate>>> {
+    let Some((first, last)) = turns.first().zip(turns.last()) else { return Ok(Vec::new()) };
+    let sql = concat!("SELECT ", head_and_body!(), ", turn FROM (SELECT sequence AS turn, name || ' ' || grp AS own FROM round_robin
+                      WHERE queue = ?1 AND name = ?2 AND parked > 0 AND next_start = 0 AND sequence BETWEEN ?3 AND ?4)
+         CROSS JOIN tasks WHERE seq IN (SELECT task FROM parked WHERE queue = ?1 AND lane = own ORDER BY place LIMIT ?5)");
+    let mut select = conn.prepare_cached(sql)?;
+    let mut rows = select.query(params![queue, name, first.sequence, last.sequence, sql_limit(share)])?;
+
+    let mut lanes: Vec<Vec<Candidate>> = turns.iter().map(|_| Vec::new()).collect();
+    while let Some(row) = rows.next()? {
+        if let Ok(at) = turns.binary_search_by_key(&row.get(HEAD_AND_BODY)?, |turn| turn.sequence) {
+            lanes[at].push(Candidate::read_parked(row, name, Some(&turns[at].group))?);
+        }
+    }
+    lanes.iter_mut().for_each(|lane| lane.sort_by_key(|task| task.head.key));
+    Ok(lanes)
 }
 
 /// Returns from when the rate and the hold of a group permit a start.
@@ -54,18 +82,12 @@ pub(super) fn next_start(conn: &Connection, queue: i64, name: &str, group: &str)
 }
 
 impl QueueTxn<'_> {
-    /// Lets groups start tasks again when their waiting time is over, and deletes idle ones. Returns false if no task of the
-    /// queue has groups.
-    pub(crate) fn update_rotation(&self) -> JobResult<bool> {
-        let sql = "SELECT 1 FROM limits WHERE queue = ?1 AND groups IS NOT NULL";
-        if !self.queue.by_name || !self.prepare(sql)?.exists([self.queue.id])? {
-            return Ok(false);
-        }
+    /// Lets groups start tasks again when their waiting time is over, and deletes idle ones.
+    pub(crate) fn update_rotation(&self) -> JobResult<()> {
         let now = self.now.as_millis();
         let sql = "UPDATE round_robin SET next_start = 0 WHERE queue = ?1 AND next_start > 0 AND next_start <= ?2";
         self.prepare(sql)?.execute([self.queue.id, now])?;
-        self.delete_idle_groups()?;
-        Ok(true)
+        self.delete_idle_groups()
     }
 
     /// Deletes the groups without parked tasks whose earlier starts no longer count.
@@ -98,13 +120,14 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    /// Moves a group that has started a task to the back, and counts the start towards its `rate`.
-    pub(crate) fn rotate(&mut self, name: &str, group: &str, rate: Option<Rate>) -> JobResult<()> {
+    /// Moves a group that has started a task to the back, and counts the start towards its `rate`. Returns true if that permits
+    /// another start now.
+    pub(crate) fn rotate(&mut self, name: &str, group: &str, rate: Option<Rate>) -> JobResult<bool> {
         let sequence = self.queue.next_sequence();
         let Some(rate) = rate else {
             let sql = format!("UPDATE round_robin SET sequence = ?4 WHERE {OF_GROUP}");
             self.prepare(&sql)?.execute(params![self.queue.id, name, group, sequence])?;
-            return Ok(());
+            return Ok(true);
         };
         let sql = format!("SELECT tat FROM round_robin WHERE {OF_GROUP}");
         let tat = self.prepare(&sql)?.query_row(params![self.queue.id, name, group], |row| row.get(0)).optional()?;
@@ -115,7 +138,25 @@ impl QueueTxn<'_> {
                    ON CONFLICT (queue, name, grp)
                    DO UPDATE SET sequence = excluded.sequence, tat = excluded.tat, next_start = excluded.next_start";
         self.prepare(sql)?.execute(params![self.queue.id, name, group, sequence, tat, next.as_millis()])?;
-        Ok(())
+        Ok(next <= self.now)
+    }
+
+    /// Called when a task of a group is parked. A group without other tasks joins at the back.
+    pub(super) fn join_group(&mut self, name: &str, group: &str) -> JobResult<()> {
+        let sql = format!("UPDATE round_robin SET parked = parked + 1 WHERE {OF_GROUP} AND parked > 0");
+        if self.prepare(&sql)?.execute(params![self.queue.id, name, group])? > 0 {
+            return Ok(());
+        }
+        let sequence = self.queue.next_sequence();
+        let sql = "INSERT INTO round_robin (queue, name, grp, parked, sequence) VALUES (?1, ?2, ?3, 1, ?4)
+                   ON CONFLICT (queue, name, grp) DO UPDATE SET parked = 1, sequence = excluded.sequence";
+        self.prepare(sql)?.execute(params![self.queue.id, name, group, sequence])?;
+
+        // A task may be enqueued before any worker has declared that its name has groups.
+        let sql = "INSERT INTO limits (queue, name, groups) VALUES (?1, ?2, ?3)
+                   ON CONFLICT (queue, name) DO UPDATE SET groups = excluded.groups WHERE groups IS NULL";
+        self.prepare(sql)?.execute(params![self.queue.id, name, GroupLimits::default().write()])?;
+        self.set_by_name(true)
     }
 
     /// Called when a parked task of a group starts, or is not ready any more.

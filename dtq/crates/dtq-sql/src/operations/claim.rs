@@ -8,7 +8,7 @@ use rusqlite::params;
 
 use super::deliveries::Deliveries;
 use super::transitions::TaskEnd;
-use super::{clock_steps, reclaim, redelivery, resumptions, schedule_runs, suspects};
+use super::{clock_steps, reclaim, redelivery, resumptions, schedule_runs, selection, suspects};
 use crate::engine::notifications::first_due;
 use crate::engine::transaction::{QueueTxn, Txn};
 use crate::errors::JobResult;
@@ -74,11 +74,7 @@ fn start_tasks(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResul
     let is_capped = claimed.limit_to(txn.queue.free_permits().into_iter().chain(txn.available_by_rate()).min());
 
     let has_suspects = suspects::run(txn, claimed)?;
-    if txn.queue.by_name || !claimed.claim.unknown.is_empty() {
-        claimed.take_within_limits(txn)?;
-    } else {
-        claimed.take_ready(txn)?;
-    }
+    selection::run(txn, claimed)?;
     txn.count_queue_starts(claimed.deliveries.len() - redelivered)?;
 
     if is_capped && claimed.free_slots() == 0 {

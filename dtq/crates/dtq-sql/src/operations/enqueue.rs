@@ -9,7 +9,7 @@ use rusqlite::{Row, params};
 use super::task_keys::Kind;
 use crate::engine::transaction::{QueueTxn, Txn};
 use crate::errors::JobResult;
-use crate::task_format::{Head, LocalId, NewRow, metadata_at, millis, optional_text_at, place};
+use crate::task_format::{Head, LocalId, NewRow, PARKED, metadata_at, millis, optional_text_at, place};
 
 /// Stores tasks of any number of queues.
 pub(crate) fn run(txn: &mut Txn<'_>, tasks: &[NewTask]) -> JobResult<Vec<EnqueueOutcome>> {
@@ -99,13 +99,16 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
     } else if let Some(due) = due {
         (Status::Delayed, due.as_millis())
     } else {
-        (Status::Queued, place(task.priority, sequence))
+        (Status::Queued, place(task.priority, sequence) | if task.group.is_some() { PARKED } else { 0 })
     };
 
     let wait = due.and(delay(task.delay()));
     let seq = NewRow { task, queue: txn.queue.id, status, key, sequence, now: txn.now, wait }.insert(txn.conn)?;
 
     let id = LocalId { seq, priority: task.priority, enqueued_at: txn.now };
+    if status == Status::Queued && task.group.is_some() {
+        txn.enter_lane(seq, key & !PARKED, &task.task, task.group.as_deref())?;
+    }
     if task.has_keys() {
         txn.assign_keys(id, task)?;
     }

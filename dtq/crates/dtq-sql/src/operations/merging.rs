@@ -20,9 +20,13 @@ impl QueueTxn<'_> {
     pub(super) fn merge(&mut self, call: &NewTask) -> JobResult<Option<LocalId>> {
         let Some(mut head) = self.last_in_order(call)?.filter(is_changeable) else { return Ok(None) };
         let due = self.merged_due_time(&head, call);
-        let changes_lane = call.priority > head.priority || has_other_group(self, &head, call)?;
+        let changes_group = has_other_group(self, &head, call)?;
+        let changes_lane = changes_group || call.priority > head.priority;
         let kept_due = self.full_due_time(&head)?;
         self.adopt_options(&mut head, call)?;
+        if changes_group {
+            self.change_group(&mut head, call.group.as_deref())?;
+        }
         match (due, head.status) {
             (Some(due), _) => self.reschedule(&head, Status::Delayed, due, delay(call.delay()))?,
             (None, Status::Queued) if changes_lane && !head.flags.is_suspect() => {
@@ -37,13 +41,23 @@ impl QueueTxn<'_> {
             (None, _) => self.set_due(&head, kept_due)?,
         }
 
-        // The group changes last, because a parked task is found by its group.
-        let sql = "UPDATE tasks SET payload = ?2, grp = ?3, meta = ?4 WHERE seq = ?1";
-        self.prepare(sql)?.execute(params![head.seq, &call.payload[..], call.group, stored_metadata(call)])?;
+        let sql = "UPDATE tasks SET payload = ?2, meta = ?3 WHERE seq = ?1";
+        self.prepare(sql)?.execute(params![head.seq, &call.payload[..], stored_metadata(call)])?;
         self.drop_checkpoint(&head)?;
         self.assign_merged_key(head.id(), call)?;
         self.set_latest_call(head.id(), call)?;
         Ok(Some(head.id()))
+    }
+
+    /// Gives a task another group. If it is ready, it leaves its lane, and the caller gives it a new place.
+    fn change_group(&mut self, head: &mut Head, group: Option<&str>) -> JobResult<()> {
+        self.unpark(head)?;
+        let grouped = if group.is_some() { TaskFlags::GROUPED } else { 0 };
+        head.key = head.place();
+        head.flags.0 = head.flags.0 & !TaskFlags::GROUPED | grouped;
+        let sql = "UPDATE tasks SET grp = ?2, flags = flags & ~?3 | ?4 WHERE seq = ?1";
+        self.prepare(sql)?.execute(params![head.seq, group, TaskFlags::GROUPED, grouped])?;
+        Ok(())
     }
 
     /// Returns the task that supersedes a running one if its attempt does not succeed. If the time to live of that task has

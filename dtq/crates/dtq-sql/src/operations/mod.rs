@@ -32,6 +32,7 @@ mod resumptions;
 mod schedule_changes;
 mod schedule_runs;
 mod schedules;
+mod selection;
 mod series;
 mod sessions;
 mod settle;

@@ -78,13 +78,7 @@ pub(super) fn declare(
     let mut changed = of_queue.map_or(Ok(false), |limits| queue_txn.declare_queue_limits(&limits))?;
     for (name, DeclaredLimits { concurrency, rate, groups }) in tasks {
         let groups_changed = match groups {
-            Some(groups) => {
-                let is_new = queue_txn.set_limit(name, "groups", &groups.write())?;
-                if is_new {
-                    queue_txn.move_to_groups(name)?;
-                }
-                is_new
-            }
+            Some(groups) => queue_txn.set_limit(name, "groups", &groups.write())?,
             None => queue_txn.end_group_limits(name)?,
         };
         if groups_changed {
@@ -158,7 +152,7 @@ fn tasks(view: &View<'_>, queue: i64) -> JobResult<Vec<TaskLimit>> {
         let groups = row.get::<_, Option<String>>(7)?.as_deref().and_then(read_groups);
         let (queued_groups, busiest_groups) =
             if groups.is_some() { queued_groups(view, queue, &task)? } else { Default::default() };
-        // In a queue with groups, all names have a row.
+        // A name keeps its row for a while after a worker has skipped it.
         let is_limited = limited || set.is_some() || declared_rate.is_some() || set_rate.is_some() || groups.is_some();
         if !is_limited && held_until.is_none() && held_back == 0 {
             continue;

@@ -52,7 +52,7 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
         return Ok(true);
     }
 
-    let mut limits = TaskLimits::load(txn.conn, txn.now, txn.queue.id, &claimed.claim.unknown)?;
+    let mut limits = TaskLimits::load(txn.conn, txn.now, txn.queue.id)?;
     let Some((head, body)) = first_permitted(txn, &limits, claimed)? else { return Ok(true) };
     if let Some(end) = TaskEnd::of_damaged(&head, &body) {
         txn.finish(&head, &end)?;

@@ -168,8 +168,9 @@ impl QueueState {
         if !self.by_name {
             return Ok(None);
         }
-        let limits = TaskLimits::load(view.conn, view.now, self.id, unknown)?;
-        Ok(limits.next_start().map(|time| time.max(self.starts_at).as_millis()))
+        let limits = TaskLimits::load(view.conn, view.now, self.id)?;
+        let next_start = limits.next_start(view.conn, &|name| unknown.iter().any(|other| other == name))?;
+        Ok(next_start.map(|time| time.max(self.starts_at).as_millis()))
     }
 }
 

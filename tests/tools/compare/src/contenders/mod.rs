@@ -1,5 +1,6 @@
 //! The process of a contender: it enqueues the tasks of a scenario and runs them.
 
+mod mixed;
 mod with_apalis;
 mod with_dtq;
 
@@ -10,6 +11,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::Options;
 use crate::scenario::Scenario;
 
 /// The number of tasks that a producer passes to the library at once.
@@ -18,7 +20,7 @@ const BATCH: usize = 1024;
 const INTERVAL: Duration = Duration::from_millis(5);
 /// How long a new worker gets to become idle.
 const WARM_UP: Duration = Duration::from_secs(1);
-const TIME_LIMIT: Duration = Duration::from_secs(120);
+const TIME_LIMIT: Duration = Duration::from_secs(900);
 
 /// The number of handlers that have run.
 static RUNS: AtomicUsize = AtomicUsize::new(0);
@@ -43,14 +45,18 @@ trait Contender {
 
 #[tokio::main]
 pub(crate) async fn run(
+    options: &Options,
     library: Library,
     url: &str,
     scenario: Scenario,
     tasks: usize,
-    concurrency: Option<usize>,
 ) -> anyhow::Result<()> {
+    let concurrency = options.concurrency.map(usize::from);
     match library {
-        Library::Dtq => play(with_dtq::Dtq::connect(url, scenario, tasks, concurrency).await?, scenario, tasks).await,
+        Library::Dtq => {
+            let dtq = with_dtq::Dtq::connect(url, scenario, tasks, concurrency).await?;
+            if options.latencies { dtq.measure_first_starts(tasks).await } else { play(dtq, scenario, tasks).await }
+        }
         Library::Apalis => play(with_apalis::Apalis::connect(url, concurrency).await?, scenario, tasks).await,
     }
 }

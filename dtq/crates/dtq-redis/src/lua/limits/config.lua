@@ -11,6 +11,7 @@
 --                                        burst]`, with 0 for no limit
 --              held                      see holds.lua
 --              backfill                  see permits.lua
+--              rebuilding                see ../consumer_groups.lua
 --              has_parked                tasks may be parked although their name has no limit: it had one, or a worker
 --                                        did not know them
 --              epoch                     when the string was created, as digits. It shows that the server was emptied.
@@ -93,9 +94,21 @@ function config.rules(q, name)
     group_concurrency = concurrency > 0 and concurrency,
     group_rate = starts > 0 and { starts, seconds, burst },
   }
+  -- Whether a start is counted: towards these limits, or towards the concurrency limit of the queue.
+  rules.counts_starts = rules.concurrency or rules.rate or rules.group_concurrency or rules.group_rate or all.concurrency
   q.rules = q.rules or {}
   q.rules[name] = rules
   return rules
+end
+
+-- Gives a task name groups without limits, unless it has groups. A task may be enqueued before any worker has declared them.
+function config.add_groups(q, name)
+  local rules = config.rules(q, name)
+  if rules.has_groups then return end
+  local all = config.read(q)
+  all.groups = all.groups or {}
+  all.groups[name], rules.has_groups = { 0, 0, 0, 0 }, true
+  config.write(q)
 end
 
 -- Returns the lane of a group.
@@ -103,9 +116,9 @@ function config.lane(name, group)
   return name .. ' ' .. group
 end
 
--- Returns the lane of a task, and its group. The group is nil unless the task's name has groups.
-function config.lane_of(q, task)
-  local group = config.rules(q, task.name).has_groups and task.options.group
+-- Returns the lane of a task, and its group if it has one.
+function config.lane_of(task)
+  local group = task.options.group
   return group and config.lane(task.name, group) or task.name, group
 end
 

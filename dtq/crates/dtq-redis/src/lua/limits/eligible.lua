@@ -1,13 +1,14 @@
--- limits/eligible.lua: combines all limits to find the parked tasks that may start now.
+-- limits/eligible.lua: combines all limits to find the task names whose parked tasks may start now.
 --
---   eligible   sorted set: the task names with such a task, by its position. A claim examines only these names.
+--   eligible   set: these names. A claim examines no others.
 --
 -- A name whose next task waits only for a time is in `due` instead.
 --
--- A *candidate* is the parked task of a name that starts next: its `name`, `group`, `lane` and `member` (see parked.lua), its
--- `position` among the tasks of all names, and the time `not_before` which its group may not start it.
+-- State of a call:
 --
--- State of a call: `q.stale_names`, the set of names whose parked tasks, permits or times have changed since the last flush.
+--   q.eligible      the stored set, if the call has read it
+--   q.stale_names   the set of names whose parked tasks, permits or times have changed since the last flush
+--   q.released      by name: the groups that have released a permit since then
 
 local config = require('limits/config')
 local due = require('due')
@@ -18,93 +19,74 @@ local queue = require('queue')
 local rate = require('limits/rate')
 local round_robin = require('limits/round_robin')
 
--- The rank of the default priority, see `parked.member`.
-local DEFAULT_RANK = 5
-
 local eligible = {}
 
 local function key(q) return q.root .. 'eligible' end
-
-local function position(rank, time)
-  return rank * 1e13 + time
-end
-
-local function is_before(candidate, other)
-  if candidate.position ~= other.position then return candidate.position < other.position end
-  return parked.sequence(candidate.member) < parked.sequence(other.member)
-end
-
--- Returns the candidate of the group that is served next.
-local function grouped_candidate(q, name)
-  local group, lane, member, score = round_robin.peek(q, name)
-  if not group then return nil end
-  -- Against other task names, a group always has the default priority. Otherwise one group could delay all others with a
-  -- low-priority task at the front of the rotation. Its ready time is its score. Rounding puts a group that was served in
-  -- this ms (see SERVED in round_robin.lua) behind the tasks that became ready in the same ms.
-  local group_position = position(DEFAULT_RANK, math.floor(score + 0.5))
-  return { name = name, group = group, lane = lane, member = member, position = group_position, not_before = math.floor(score) }
-end
-
--- Returns the candidate of a name, with or without a group.
-local function candidate_of(q, name, rules)
-  local member = parked.first_of_name(q, name)
-  local grouped = rules.has_groups and grouped_candidate(q, name)
-  if not member then return grouped end
-
-  local own_position = position(parked.rank_and_time(member))
-  local ungrouped = { name = name, lane = name, member = member, position = own_position, not_before = 0 }
-  return grouped and grouped.not_before <= q.now and is_before(grouped, ungrouped) and grouped or ungrouped
-end
 
 -- Returns the time from which the rate and the hold of a task name permit a start.
 function eligible.name_start_time(q, name)
   return math.ceil(math.max(holds.name_until(q, name), rate.next_start(q, name, config.rules(q, name).rate)))
 end
 
--- Returns the candidate of a name if it may start now. Otherwise returns nil, and a time if it waits only for that.
-function eligible.candidate(q, name)
-  local all = config.read(q)
+local function free_permits(q, name)
   local rules = config.rules(q, name)
-  if all.backfill and all.groups then return nil end
-  if rules.concurrency and not permits.is_available(q, name, rules.concurrency) then return nil end
+  if rules.group_concurrency and config.read(q).backfill then return 0 end
+  return permits.available(q, name, rules.concurrency)
+end
 
-  local candidate = candidate_of(q, name, rules)
-  if not candidate then return nil end
+-- Returns how many tasks the limits of a name let start now.
+function eligible.allowance(q, name)
+  local count = free_permits(q, name)
+  if count == 0 or eligible.name_start_time(q, name) > q.now then return 0 end
+  return math.min(count, math.max(1, rate.available(q, name, config.rules(q, name).rate)))
+end
 
-  local time = candidate.not_before
-  if rules.rate or all.held then time = math.max(time, eligible.name_start_time(q, name)) end
-  if time > q.now then return nil, time end
-  return candidate
+-- Returns from when a parked task of a name may start; nil if there is none, or it needs a permit first.
+local function next_start(q, name)
+  if free_permits(q, name) == 0 then return nil end
+  local time = parked.count(q, name) > 0 and 0 or config.rules(q, name).has_groups and round_robin.next_start(q, name)
+  return time and math.max(time, eligible.name_start_time(q, name))
 end
 
 local function write_name(q, name)
-  local candidate, time = eligible.candidate(q, name)
-  if time then due.set(q, due.limit(name), time) end
-  if candidate then
-    redis.call('ZADD', key(q), candidate.position, name)
-  else
-    redis.call('ZREM', key(q), name)
-  end
+  local time = next_start(q, name)
+  local is_eligible = time and time <= q.now or nil
+  if time and not is_eligible then due.set(q, due.limit(name), time) end
+  if q.eligible and q.eligible[name] == is_eligible then return end
+  redis.call(is_eligible and 'SADD' or 'SREM', key(q), name)
+  if q.eligible then q.eligible[name] = is_eligible end
 end
 
--- Writes all buffered changes to parked tasks and groups, and examines the stale names again.
+-- Writes the buffered changes to parked tasks and groups.
+function eligible.flush_lanes(q)
+  round_robin.flush(q, q.stale_names)
+  if not q.released then return end
+  for name, groups in pairs(q.released) do round_robin.rejoin(q, name, groups) end
+  q.released = nil
+end
+
+-- Writes all buffered changes, and examines the stale names again.
 function eligible.flush(q)
-  local names = q.stale_names
-  if not names and not q.round_robin then return end -- The call has not used any lane.
-  q.stale_names = names and {}
-
-  round_robin.set_slots(q, 0)
-  round_robin.flush(q)
-  for name in pairs(names or {}) do write_name(q, name) end
+  if not q.stale_names then return end
+  eligible.flush_lanes(q)
+  for name in pairs(q.stale_names) do write_name(q, name) end
+  q.stale_names = nil
 end
 
--- Marks a name as stale. It is examined at the next flush, or at the end of the call.
-function eligible.invalidate(q, name)
-  if not q.stale_names then
-    q.stale_names = {}
-    queue.defer(q, function() eligible.flush(q) end)
-  end
+-- Makes sure that a flush follows, at the end of the call at the latest.
+function eligible.schedule_flush(q)
+  if q.stale_names then return end
+  q.stale_names = {}
+  queue.defer(q, eligible.flush)
+end
+
+-- Marks a name as stale. `group`: one of its groups that has released a permit, or nil.
+function eligible.invalidate(q, name, group)
+  eligible.schedule_flush(q)
   q.stale_names[name] = true
+  if not group then return end
+  q.released = q.released or {}
+  q.released[name] = queue.extend(q.released[name], { group })
 end
 
 -- Marks all names with limits as stale.
@@ -112,37 +94,30 @@ function eligible.invalidate_all(q)
   for name in pairs(config.names(q)) do eligible.invalidate(q, name) end
 end
 
--- Returns the stored names as a list.
+local function stored(q)
+  q.eligible = q.eligible or config.is_by_name(q) and queue.set_of(redis.call('SMEMBERS', key(q)))
+  return q.eligible or {}
+end
+
+-- Returns the set of names with a parked task that may start now.
 function eligible.names(q)
-  return redis.call('ZRANGE', key(q), 0, -1)
-end
-
--- Returns whether any parked task may start now.
-function eligible.any(q)
   eligible.flush(q)
-  return redis.call('EXISTS', key(q)) == 1
+  return stored(q)
 end
 
--- Returns the candidates that may start now, by name. `skipped`: a set of names to leave out. `slots`: how many tasks the
--- caller wants to start.
-function eligible.candidates(q, skipped, slots)
-  eligible.flush(q)
-  round_robin.set_slots(q, math.min(slots, queue.BATCH))
-
-  local candidates = {}
-  for _, name in ipairs(eligible.names(q)) do
-    if not skipped[name] then candidates[name] = eligible.candidate(q, name) end
+-- Returns whether there is such a name. `skipped`: a set of names that do not count, or nil.
+function eligible.any(q, skipped)
+  for name in pairs(eligible.names(q)) do
+    if not (skipped and skipped[name]) then return true end
   end
-  return candidates
+  return false
 end
 
--- Returns the one of these candidates that starts first, and its entry; nil if there is none.
-function eligible.first(candidates)
-  local first
-  for _, candidate in pairs(candidates) do
-    if not first or is_before(candidate, first) then first = candidate end
-  end
-  return first, first and parked.entry(first.member)
+-- Returns a set that includes these names, or nil if there are none. They are stale afterwards, because the caller starts tasks.
+function eligible.candidates(q)
+  for name in pairs(stored(q)) do eligible.invalidate(q, name) end
+  if q.stale_names then eligible.flush_lanes(q) end
+  return q.stale_names
 end
 
 return eligible

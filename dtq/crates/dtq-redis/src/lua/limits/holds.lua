@@ -26,8 +26,9 @@ function holds.group_until(q, name, group)
   return tonumber(redis.call('ZSCORE', groups_key(q, name), group) or 0)
 end
 
--- Returns `group_until` for each group of a list.
+-- Returns `group_until` for each group of a list, or an empty list if no group is held.
 function holds.groups_until(q, name, groups)
+  if redis.call('EXISTS', groups_key(q, name)) == 0 then return {} end
   local ends = redis.call('ZMSCORE', groups_key(q, name), unpack(groups))
   for i = 1, #groups do ends[i] = tonumber(ends[i] or 0) end
   return ends

@@ -6,7 +6,7 @@
 -- the queue has a limit. The queue needs no set, because its running tasks are the pending entries of its streams.
 --
 -- Tasks that are already running when a limit is added get their permits in batches. Meanwhile the `backfill` field of the
--- configuration is the priority and the entry at which the next batch begins, and no limited task starts.
+-- configuration is the stream and the entry at which the next batch begins, and no limited task starts.
 --
 -- A call keeps no state.
 
@@ -14,6 +14,9 @@ local config = require('limits/config')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
+
+-- The position of the suspects in `ready.STREAMS`. No limit applies to the streams before them.
+local FIRST_STREAM = 3
 
 local permits = {}
 
@@ -24,9 +27,10 @@ function permits.count(q, lane)
   return redis.call('SCARD', key(q, lane))
 end
 
--- Returns whether a lane has a free permit. `limit`: its concurrency limit, or nil.
-function permits.is_available(q, lane, limit)
-  return not limit or not config.read(q).backfill and permits.count(q, lane) < limit
+-- Returns the number of free permits of a lane. `limit`: its concurrency limit, or nil.
+function permits.available(q, lane, limit)
+  if not limit then return math.huge end
+  return config.read(q).backfill and 0 or math.max(0, limit - permits.count(q, lane))
 end
 
 -- Returns whether a task has a permit of its name.
@@ -61,13 +65,14 @@ end
 
 -- Starts a backfill at the first stream. The caller writes the configuration.
 function permits.begin_backfill(q)
-  config.read(q).backfill = ready.SUSPECTS .. ' -'
+  config.read(q).backfill = FIRST_STREAM .. ' -'
 end
 
 -- Gives permits to BATCH running tasks from a position. Returns the next position, or nil after the last task.
-local function backfill_from(q, first_priority, from)
+local function backfill_from(q, first_stream, from)
   local budget = queue.BATCH
-  for priority = first_priority, 0, -1 do
+  for position = first_stream, #ready.STREAMS do
+    local priority = ready.STREAMS[position]
     while true do
       local page = redis.pcall('XPENDING', q.root .. 'p' .. priority, ready.GROUP, from, '+', budget)
       if page.err or not page[1] then break end
@@ -76,13 +81,13 @@ local function backfill_from(q, first_priority, from)
         local fields = ready.read(q, entry)
         if fields then
           local task = tasks.load(q, entry, fields)
-          permits.acquire(q, task, config.lane_of(q, task))
+          permits.acquire(q, task, config.lane_of(task))
         end
       end
 
       from = '(' .. page[#page][1]
       budget = budget - #page
-      if budget <= 0 then return priority .. ' ' .. from end
+      if budget <= 0 then return position .. ' ' .. from end
     end
     from = '-'
   end
@@ -92,8 +97,8 @@ end
 -- Continues the backfill with one batch. Returns whether it is complete.
 function permits.backfill(q)
   local all = config.read(q)
-  local priority, from = string.match(all.backfill, '^(%d+) (.+)$')
-  all.backfill = backfill_from(q, tonumber(priority), from)
+  local position, from = string.match(all.backfill, '^(%d+) (.+)$')
+  all.backfill = backfill_from(q, tonumber(position), from)
   config.write(q)
   return not all.backfill
 end

@@ -34,8 +34,10 @@
 --             that a due time does not wake all of them. Expires when the worker is late.
 
 local attempt = require('attempt')
+local backlog = require('backlog')
 local clock_steps = require('clock_steps')
 local config = require('limits/config')
+local consumer_groups = require('consumer_groups')
 local delivery = require('delivery')
 local due = require('due')
 local eligible = require('limits/eligible')
@@ -48,6 +50,7 @@ local ready = require('ready')
 local reclaim = require('reclaim')
 local resumptions = require('resumptions')
 local schedules = require('schedules')
+local selection = require('selection')
 local suspects = require('suspects')
 local tasks = require('tasks')
 
@@ -84,6 +87,8 @@ local function new_claim(ARGV)
     page_size = 0, -- entries to read at once, see `read_state`
 
     streams = '', -- all streams of the queue, including those of resumptions
+    is_ungrouped_turn = false, -- see selection.lua
+    free = {}, -- by task name: whether no limit concerns it
     deliveries = {},
   }
   if ARGV[8] then
@@ -104,24 +109,25 @@ end
 -- Reads the state of the queue with one command.
 local function read_state(q, claim)
   local root = q.root
-  local config_text, next_due, priorities, backlog, sweep, expiry, cleanup, large, watch, clock, restarting = unpack(redis.call(
-    'MGET', root .. 'limits', root .. 'next', root .. 'priorities', root .. 'backlog', root .. 'sweep', root .. 'expiry',
-    root .. 'cleanup', root .. 'large', root .. 'watch', root .. 'clock', root .. 'restarting'))
+  local values = redis.call('MGET',
+    root .. 'limits', root .. 'next', root .. 'priorities', root .. 'clock', root .. 'turn', root .. 'large',
+    root .. 'backlog', root .. 'sweep', root .. 'expiry', root .. 'cleanup', root .. 'watch', root .. 'restarting')
+  local config_text, next_due, priorities, clock, turn, large,
+    has_backlog, sweep, expiry, cleanup, watch, restarting = unpack(values)
 
   config.load(q, config_text)
   q.clock = tonumber(clock or 0)
   claim.page_size = large and 1 or queue.BATCH
-  claim.streams = priorities or ''
+  claim.streams, claim.is_ungrouped_turn = priorities or '', turn
   return {
     has_limits = config_text and true, next_due = next_due and tonumber(next_due), priorities = (ready.split(claim.streams)),
-    sweep = tonumber(sweep or 0), backlog = backlog, cleanup = cleanup, large = large, watch = watch, restarting = restarting,
-    expiry = expiry and tonumber(expiry),
+    sweep = tonumber(sweep or 0), has_backlog = has_backlog, cleanup = cleanup, large = large, watch = watch,
+    restarting = restarting, expiry = expiry and tonumber(expiry),
   }
 end
 
 local function promote(q, task)
   if not tasks.is_expired(q, task) then return order.promote(q, task) end
-  queue.count(q, task.status, -1)
   attempt.expire(q, task)
 end
 
@@ -130,11 +136,13 @@ local function promote_and_reclaim(q, claim, state)
   local is_sweep = q.now <= claim.reclaims_until and (claim.forces_sweep or q.now >= state.sweep)
   if clock_steps.recover(q, claim.streams, state.restarting) then state = read_state(q, claim) end
   if state.has_limits then limits.backfill(q) end
+  if is_sweep then consumer_groups.check(q, state.priorities) end
+  if config.read(q).rebuilding then consumer_groups.rebuild(q, claim.page_size) end
 
   local is_due = state.next_due and state.next_due <= q.now
   if is_due then
     claim.schedules = {}
-    due.promote(q, function(task) promote(q, task) end, {
+    backlog.promote_due(q, function(task) promote(q, task) end, {
       schedule = function(name) schedules.claim(q, name, claim.schedules) end,
       limit = function(name) limits.name_due(q, name) end,
       hold = function(id) order.release(q, id) end,
@@ -173,8 +181,8 @@ local function start_tasks(q, claim, state)
     claim.has_suspect_for_others = claim.has_suspects and (has_started_suspect or (claim.lost or NONE)[1] ~= nil)
   end
 
-  local is_drained = delivery.start_ready(q, claim, priorities)
-  if not is_drained and delivery.has_ready(q, claim, priorities) then claim.has_more = true end
+  local is_drained = selection.start_ready(q, claim, priorities)
+  if not is_drained and selection.has_ready(q, claim, priorities) then claim.has_more = true end
 end
 
 -- Starts the tasks that the limits of the whole queue permit.
@@ -185,12 +193,12 @@ local function start_within_queue_limits(q, claim, state)
   rate.count_starts(q, rate.QUEUE, config.read(q).rate, slots - claim.slots)
 
   claim.is_at_limit = claim.is_limited and claim.slots == 0
-  if claim.is_at_limit and (claim.has_more or claim.has_suspects or config.is_by_name(q) and eligible.any(q)) then
+  if claim.is_at_limit and (claim.has_more or claim.has_suspects or eligible.any(q)) then
     -- The next start follows the end of a running task, which notifies a worker, or a due time.
     limits.await_queue_rate(q)
     claim.has_more = false
   end
-  if config.read(q).backfill then claim.has_more = true end -- It continues with each claim.
+  if config.read(q).backfill or config.read(q).rebuilding then claim.has_more = true end -- They continue with each claim.
 end
 
 -- Returns whether the worker waits for work after this claim.
@@ -200,8 +208,8 @@ end
 
 -- Tells the worker when to claim again for the next due time. One idle worker watches that time, and the others are late.
 local function watch_due_time(q, claim, state)
-  local next_due = due.first(q, state.next_due or math.huge)
-  if next_due == math.huge then
+  local next_due = due.first(q, state.next_due or due.NEVER)
+  if next_due == due.NEVER then
     if state.watch then redis.call('DEL', q.root .. 'watch') end
     return
   end
@@ -229,9 +237,9 @@ local function announce_backlog(q, claim, state)
   q.notified = claim.has_more or claim.has_suspect_for_others or false
   if claim.has_more then
     claim.status = 'more'
-    if not state.backlog then redis.call('SET', q.root .. 'backlog', '1') end
+    if not state.has_backlog then redis.call('SET', q.root .. 'backlog', '1') end
   else
-    if state.backlog then redis.call('DEL', q.root .. 'backlog') end
+    if state.has_backlog then redis.call('DEL', q.root .. 'backlog') end
     if state.large and not claim.is_at_limit then redis.call('DEL', q.root .. 'large') end
     -- The ready tasks wait for a limit, so the last notification is not needed.
     local is_by_name = config.is_by_name(q)
@@ -241,7 +249,7 @@ local function announce_backlog(q, claim, state)
       redis.call('ZADD', q.root .. 'others', 0, 'claim')
     end
   end
-  if claim.quota_left == 0 then claim.over_quota = delivery.is_over_quota(q, claim) end
+  if claim.quota_left == 0 then claim.over_quota = selection.is_over_quota(q, claim) end
 end
 
 -- Tells an idle worker to claim again when an overdue lease expires.

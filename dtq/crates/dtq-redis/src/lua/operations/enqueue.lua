@@ -2,8 +2,8 @@
 -- KEYS   1 root, `dtq:{queue}:`
 -- ARGV   1 bound of the event stream, 2 sender, 3 number of the call, then for each run of tasks that differ only in their
 --        payloads: priority, name, options (JSON, see tasks.lua; or empty), how they are enqueued, their number, their payloads.
---        How is `simple` for simple tasks (see successes.lua) without a delay, or `keyed` if they have an idempotency key.
---        Otherwise it is JSON or empty:
+--        How is `simple` for tasks without a delay, a key, an order or a time to live, followed by a space and their group if
+--        they have one. Otherwise it is JSON or empty:
 --          delay or at   ms, or the time at which it becomes ready
 --          age           ms of its time to live that it has spent in an outbox
 --          max_wait      if it is debounced: how long its task waits after it was enqueued, at most
@@ -21,6 +21,7 @@
 
 local config = require('limits/config')
 local create = require('create')
+local limits = require('limits')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
@@ -44,37 +45,60 @@ local function store_each(q, call, run, ARGV)
   end
 end
 
--- The fast path: stores a run of simple tasks that have no keys, without decoding their options. Returns false if it has
--- stored none.
-local function store_simple(q, call, run, ARGV)
-  local count = run.last - run.first + 1
-  if run.how ~= 'simple' or count > call.left then return false end
-  local head = tasks.head(run.name, run.text)
-  local ids = { ready.add(q, run.priority, head, ARGV[run.first]) }
-  -- If the clock was set back, the options must record the time: see `tasks.add_entry`. One check for each stream is enough.
-  if call.checked_priority ~= run.priority and ready.is_ahead(q, ids[1]) then
-    redis.call('XDEL', ready.locate(q, ids[1]))
-    return false
-  end
-  if count > 1 then ready.add_simple(q, run.priority, head, ARGV, run.first + 1, run.last, ids) end
+-- Returns false, and deletes a new entry, if the clock was set back. The options must then record the time: see
+-- `backlog.add_entry`.
+local function check_time(q, run, entry)
+  if not ready.is_ahead(q, run.priority, entry) then return true end
+  redis.call('XDEL', ready.locate(q, entry))
+  return false
+end
 
-  call.left, call.depth, call.is_ready, call.checked_priority = call.left - count, call.depth + count, true, run.priority
-  queue.extend(call.lines, ids)
-  queue.add_events(q, 'queued', ids)
+local function add_ungrouped(q, call, run, ARGV, head)
+  local id = ready.add(q, run.priority, head, ARGV[run.first])
+  if not check_time(q, run, id) then return false end
+  call.lines[#call.lines + 1] = id
+  if run.last > run.first then ready.add_simple(q, run.priority, head, ARGV, run.first + 1, run.last, call.lines) end
+  return true
+end
+
+local function add_grouped(q, call, run, ARGV, head)
+  for i = run.first, run.last do
+    local entry, id = ready.add_grouped(q, run.priority, head, ARGV[i])
+    if i == run.first and not check_time(q, run, entry) then return false end
+    limits.park(q, entry, run.name, run.group)
+    call.lines[#call.lines + 1] = id
+  end
+  return true
+end
+
+-- The fast path: stores a run of simple tasks without decoding their options. Returns false if it has stored none.
+local function store_simple(q, call, run, ARGV)
+  local count, before = run.last - run.first + 1, #call.lines
+  local add = run.group and add_grouped or add_ungrouped
+  if run.how ~= 'simple' or count > call.left or not add(q, call, run, ARGV, tasks.head(run.name, run.text)) then return false end
+
+  call.left, call.depth, call.is_ready = call.left - count, call.depth + count, true
+  if count == 1 then
+    queue.event(q, 'queued', call.lines[before + 1], 1)
+  else
+    queue.add_events(q, 'queued', { unpack(call.lines, before + 1) })
+  end
   return true
 end
 
 -- Stores the tasks of the call. Returns the lines of the reply as one text, and whether a task is ready.
 local function store_all(q, ARGV, priorities)
-  local call = { left = math.huge, depth = 0, is_ready = false, checked_priority = false, lines = {} }
+  local call = { left = math.huge, depth = 0, is_ready = false, lines = {} }
   local limit = config.read(q).depth
   if limit then call.left, call.depth = free_depth(q, priorities or '', limit) end
 
-  local run = { priority = '', name = '', text = '', how = '', first = 0, last = 3 }
+  local run = { priority = '', name = '', text = '', how = '', group = false, first = 0, last = 3 }
   while ARGV[run.last + 1] do
     local at = run.last + 1
     run.priority, run.name, run.text, run.how = ARGV[at], ARGV[at + 1], ARGV[at + 2], ARGV[at + 3]
     run.first, run.last = at + 5, at + 4 + ARGV[at + 4]
+    run.group = run.how ~= 'simple' and string.match(run.how, '^simple (.*)$')
+    if run.group then run.how = 'simple' end
     if not store_simple(q, call, run, ARGV) then store_each(q, call, run, ARGV) end
   end
   return table.concat(call.lines, '\n'), call.is_ready

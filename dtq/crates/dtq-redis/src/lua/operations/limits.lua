@@ -41,7 +41,7 @@ return protocol.operation(function(q, request)
   reply.held_group_count, reply.held_groups = order.held_groups(q, request.groups)
 
   local names = config.names(q)
-  for _, name in ipairs(eligible.names(q)) do names[name] = true end
+  for name in pairs(eligible.names(q)) do names[name] = true end
   for name in pairs(names) do table.insert(reply.tasks, of_task(q, name, request.groups)) end
   return reply
 end)

@@ -74,13 +74,15 @@ local function list_stream(q, listing, priority, from)
 end
 
 local function list_streams(q, listing, cursor)
-  local priority, from = string.match(cursor, '^(%d+)%-(.+)$')
-  local first, last, step = ready.CANCELLED, 0, -1
-  if listing.is_newest then first, last, step = 0, ready.CANCELLED, 1 end
+  local resumes_in, from = string.match(cursor, '^(%d+)%-(.+)$')
   local existing = redis.call('GET', q.root .. 'priorities')
-  for p = tonumber(priority) or first, last, step do
-    local may_exist = not existing or string.find(' ' .. existing .. ' ', ' ' .. p .. ' ', 1, true)
-    if may_exist and not list_stream(q, listing, p, tostring(p) == priority and from or nil) then return false end
+  for i = 1, #ready.STREAMS do
+    local priority = ready.STREAMS[listing.is_newest and #ready.STREAMS + 1 - i or i]
+    if not resumes_in or resumes_in == priority then
+      local may_exist = not existing or string.find(' ' .. existing .. ' ', ' ' .. priority .. ' ', 1, true)
+      if may_exist and not list_stream(q, listing, priority, from) then return false end
+      resumes_in, from = nil, nil
+    end
   end
   return true
 end
@@ -94,13 +96,13 @@ local function precedes(member, other)
   return false
 end
 
--- Returns the number of members of `due` before a position. `after`: includes the member at the position.
-local function rank(q, time, member, after)
-  local low = redis.call('ZCOUNT', q.root .. 'due', '-inf', '(' .. time)
-  local high = redis.call('ZCOUNT', q.root .. 'due', '-inf', time)
+-- Returns the number of members of a sorted set before a position. `after`: includes the member at the position.
+local function rank(key, time, member, after)
+  local low = redis.call('ZCOUNT', key, '-inf', '(' .. time)
+  local high = redis.call('ZCOUNT', key, '-inf', time)
   while low < high do
     local middle = math.floor((low + high) / 2)
-    local found = redis.call('ZRANGE', q.root .. 'due', middle, middle)[1]
+    local found = redis.call('ZRANGE', key, middle, middle)[1]
     if precedes(found, member) or after and found == member then low = middle + 1 else high = middle end
   end
   return low
@@ -108,14 +110,15 @@ end
 
 local function list_due(q, listing, cursor)
   local time, member = string.match(cursor, '^(%S+) (.+)$')
-  local total, at, bytes = redis.call('ZCARD', q.root .. 'due'), 0, 0
+  local key = due.key(q, listing.status)
+  local total, at, bytes = redis.call('ZCARD', key), 0, 0
   if listing.is_newest then at = total - 1 end
-  if time then at = listing.is_newest and rank(q, time, member, false) - 1 or rank(q, time, member, true) end
+  if time then at = listing.is_newest and rank(key, time, member, false) - 1 or rank(key, time, member, true) end
   while at >= 0 and at < total do
     if listing.left == 0 or bytes > ready.BYTES then return false end
-    local found = redis.call('ZRANGE', q.root .. 'due', at, at, 'WITHSCORES')
+    local found = redis.call('ZRANGE', key, at, at, 'WITHSCORES')
     listing.left, listing.reached = listing.left - 1, found[2] .. ' ' .. found[1]
-    local task = not due.parse(found[1]) and tasks.find_unfinished(q, found[1])
+    local task = tasks.find_unfinished(q, found[1])
     if task then bytes = bytes + #task.payload end
     if task and task.status == listing.status then listing.add(task.id, tasks.summary(task)) end
     at = at + (listing.is_newest and -1 or 1)

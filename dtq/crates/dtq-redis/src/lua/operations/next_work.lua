@@ -17,17 +17,10 @@ local function has_entries(q, priorities)
   return false
 end
 
-local function has_eligible(q, skipped)
-  for _, name in ipairs(config.is_by_name(q) and eligible.names(q) or {}) do
-    if not skipped[name] then return true end
-  end
-  return false
-end
-
 -- Returns when a ready task may start. A task that has not been parked yet counts, whatever the limits of its name are.
 local function next_start(q, priorities, skipped)
   local all = config.read(q)
-  if not ready.has_unread(q, priorities) and not has_eligible(q, skipped) then return due.NEVER end
+  if not ready.has_unread(q, priorities) and not eligible.any(q, skipped) then return due.NEVER end
   if all.concurrency and select(2, ready.count(q, priorities)) >= all.concurrency then return due.NEVER end
   return math.ceil(rate.next_start(q, rate.QUEUE, all.rate))
 end

@@ -1,8 +1,9 @@
 -- queue_status.lua: returns the counts and waiting times of a queue.
--- Reply    counts (queued, running, dead_letters, and the counters of ../queue.lua), oldest_ready, failing_since,
+-- Reply    counts (by status, dead_letters, and the counters of ../queue.lua), oldest_ready, failing_since,
 --          next_due (the time until then)
 
 local config = require('limits/config')
+local due = require('due')
 local failing = require('failing')
 local protocol = require('protocol')
 local queue = require('queue')
@@ -22,7 +23,7 @@ local function first_ready(q, priority)
   local group = ready.group(stream)
   if not group then return first_between(stream, '-', '+') end
   if redis.call('XLEN', stream) == group.pending then return nil end
-  if config.is_by_name(q) or tonumber(priority) == ready.SUSPECTS then
+  if config.is_by_name(q) or tonumber(priority) >= ready.SUSPECTS then
     -- Skipped tasks are in the gaps between the running ones.
     local low = '-'
     for _, running in ipairs(redis.call('XPENDING', stream, ready.GROUP, '-', '+', MAX_RUNNING)) do
@@ -48,7 +49,8 @@ end
 
 return protocol.operation(function(q)
   local priorities, next_due = unpack(redis.call('MGET', q.root .. 'priorities', q.root .. 'next'))
-  local counts = { dead_letters = redis.call('XLEN', q.root .. 'dead') }
+  local counts = due.count(q)
+  counts.dead_letters = redis.call('XLEN', q.root .. 'dead')
   counts.queued, counts.running = ready.count(q, priorities or '')
   for name, count in pairs(queue.read_hash(q.root .. 'counters')) do counts[name] = tonumber(count) end
   return {

@@ -28,7 +28,7 @@ return protocol.operation(function(q, request)
       order.continue(q, task.name, task.options)
       return tasks.find_unfinished(q, task.id).status == 'waiting' and 'waiting' or 'done'
     end
-    due.withdraw(q, task.id)
+    due.remove_task(q, task)
     order.promote(q, task)
     return 'done'
   end

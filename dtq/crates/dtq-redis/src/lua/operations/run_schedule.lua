@@ -2,9 +2,11 @@
 -- Request  name, revision, from, next, latest, missed, count (of tasks), task, audit (if a person asked for the run)
 -- Reply    outcome: `done` with the ids of the tasks, `skipped` (the last task is unfinished), or `outdated`
 
+local backlog = require('backlog')
 local config = require('limits/config')
 local protocol = require('protocol')
 local queue = require('queue')
+local ready = require('ready')
 local schedules = require('schedules')
 local tasks = require('tasks')
 
@@ -13,7 +15,7 @@ local function enqueue(q, schedule, task, payload, count)
   local ids = {}
   local text = task.options ~= '' and task.options or nil
   for i = 1, count do
-    ids[i] = tasks.add_entry(q, task.priority, task.name, payload, tasks.decode(task.options), text)
+    ids[i] = ready.first_id(backlog.add_entry(q, tostring(task.priority), task.name, payload, tasks.decode(task.options), text))
     queue.event(q, 'queued', ids[i], 1)
   end
   schedule.last_task, schedule.runs = ids[count], schedule.runs + count

@@ -5,8 +5,9 @@
 --        entry, task id, attempt number, when it began, worker, outcome (see attempt.lua), delay in ms or
 --        empty, kind of failure, `result` or empty, text: the failure, the reason, the result, or empty; `workflow` if one
 --        has failed, or empty
---        then for each run of successes (see successes.lua): worker, priority, retention, `keys` or empty, number of tasks,
---        their ids in the stream, their records
+--        then for each run of successes (see successes.lua): worker, stream, attempt number or empty for first entries,
+--        retention, `keys` or empty, number of tasks, their ids in the stream, their records, and unless these are first
+--        entries, their task ids
 -- Reply  for each attempt that did not end as wanted: its position in the call, from 1, and
 --        the status of its task, or `stale` if nothing changed. Then 0 and the name of each peer that has new
 --        transfers (see transfers.lua). Nil instead of an empty list, which is slower to send.
@@ -39,7 +40,7 @@ local LEADS_TO = {
 local function ended_before(q, settlement)
   local outcome = settlement.outcome
   local task = tasks.find(q, settlement.id)
-  if task and task.record.from == settlement.entry then
+  if task and task.record.from and ready.first_id(task.record.from) == ready.first_id(settlement.entry) then
     local added = LEADS_TO[outcome][task.status]
     if added and (outcome == 'suspend' or added == task.attempt - settlement.number) then return nil end
     if task.record.cancel and task.status == 'cancelled' and outcome ~= 'succeeded' then return 'cancelled' end
@@ -107,7 +108,7 @@ local function read_settlements(ARGV)
     if outcome == 'succeeded' and kind ~= 'result' then text = nil end
     settlements[position] = {
       position = position, entry = entry, id = id, number = tonumber(number), started = tonumber(started), worker = worker,
-      outcome = outcome, delay = tonumber(delay), kind = kind, text = text, is_workflow = workflow ~= '',
+      outcome = outcome, delay = tonumber(delay), kind = kind, text = text, is_workflow = workflow ~= '', is_held = false,
     }
     at = at + ARGS_PER_ATTEMPT
   end
@@ -116,18 +117,23 @@ end
 
 -- Returns the run of successes that starts at an argument, and the index of the next argument.
 local function read_run(ARGV, at)
-  local worker, priority, retention, keys, count = unpack(ARGV, at, at + 4)
-  count = tonumber(count)
-  local ids_at = at + 5
-  local records_at = ids_at + count
-  local ids = { unpack(ARGV, ids_at, records_at - 1) }
-  local prefix = priority .. '-'
-  for i = 1, count do ids[i] = prefix .. ids[i] end
+  local worker, priority, number, retention, has_keys, count = unpack(ARGV, at, at + 5)
+  count, at = tonumber(count), at + 6
   local run = {
-    worker = worker, priority = priority, retention = tonumber(retention), has_keys = keys == 'keys', ids = ids,
-    stream_ids = { unpack(ARGV, ids_at, records_at - 1) }, records = { unpack(ARGV, records_at, records_at + count - 1) },
+    worker = worker, priority = priority, attempt = tonumber(number) or 1, has_first_entries = number == '',
+    retention = tonumber(retention), has_keys = has_keys == 'keys',
+    stream_ids = { unpack(ARGV, at, at + count - 1) }, records = { unpack(ARGV, at + count, at + 2 * count - 1) }, ids = false,
   }
-  return run, records_at + count
+  at = at + 2 * count
+  if not run.has_first_entries then
+    run.ids = { unpack(ARGV, at, at + count - 1) }
+    return run, at + count
+  end
+
+  local ids, prefix = { unpack(run.stream_ids) }, (ready.UNGROUPED[priority] or priority) .. '-'
+  for i = 1, count do ids[i] = prefix .. ids[i] end
+  run.ids = ids
+  return run, at
 end
 
 return function(KEYS, ARGV)
@@ -135,9 +141,9 @@ return function(KEYS, ARGV)
   local settlements, at = read_settlements(ARGV)
 
   local preceding = #settlements
-  local function fall_back(position, task)
+  local function fall_back(position, entry, task)
     settlements[#settlements + 1] = {
-      position = preceding + position, entry = task.id, id = task.id, number = 1, started = task.record.started,
+      position = preceding + position, entry = entry, id = task.id, number = task.attempt, started = task.record.started,
       worker = task.record.worker, outcome = 'succeeded', text = task.result,
     }
   end

@@ -1,0 +1,101 @@
+-- backlog.lua: adds tasks to the backlog, and moves them within it. A task is either in a stream (see ready.lua), or has a due
+-- time (see due.lua).
+
+local due = require('due')
+local flags = require('flags')
+local limits = require('limits')
+local queue = require('queue')
+local ready = require('ready')
+local tasks = require('tasks')
+
+local backlog = {}
+
+-- Adds an entry with the fewest fields that its options permit, see ready.lua.
+local function add_fields(q, add, priority, name, payload, options, text)
+  if options.ttl then return add(q, priority, name, payload, 'options', text) end
+  local head = tasks.head(name, text)
+  if not options.id and not options.merges then return add(q, priority, head, payload) end
+  return add(q, priority, head, payload, 'id', options.id or '', 'attempt', queue.digits(options.attempt or 1))
+end
+
+-- Adds an entry for a task, and returns its name. A task with a group goes straight to its lane. `text`: the options as JSON, if
+-- there are any. If the clock was set back, the name has a later time than now, and the options record the true one.
+function backlog.add_entry(q, priority, name, payload, options, text)
+  local group = ready.GROUPED[priority] and options.group
+  local add = group and ready.add_grouped or ready.add
+  local entry = add_fields(q, add, priority, name, payload, options, text)
+  if not options.ready and ready.is_ahead(q, priority, entry) then
+    redis.call('XDEL', ready.locate(q, entry))
+    options.ready = q.now
+    if not options.id then options.enqueued = q.now end
+    entry = add_fields(q, add, priority, name, payload, options, cjson.encode(options))
+  end
+  if group then limits.park(q, entry, name, group) end
+  return entry
+end
+
+-- Adds a task to the end of a stream. `time`: when the task had become ready, if it was released.
+function backlog.make_ready(q, task, priority, time)
+  local options = tasks.own_options(task) or {}
+  options.id = task.id
+  if time then options.ready = time end
+  if task.is_reclaimed then options.reclaimed = true end
+  if priority == ready.SUSPECTS then options.suspect = true end
+  if flags.has(task, flags.CHECKPOINT) then options.checkpoint = true end
+
+  local entry = backlog.add_entry(q, queue.integer(priority), task.name, task.payload, options, cjson.encode(options))
+  tasks.write_ready(q, task, entry)
+  if priority >= ready.RESUMED then queue.notify_resumptions(q) else queue.notify(q) end
+end
+
+-- Stores a task until it is due. A task that expires before it is due is checked when it expires.
+-- status: `delayed`, `retrying` or `waiting`. delay: the length of the wait in ms, or nil if the task waits for an instant.
+function backlog.delay(q, task, status, time, delay)
+  time = math.min(time, tasks.deadline(task) or time)
+  tasks.write_delayed(q, task, status, time, delay)
+  due.add_task(q, task.id, status, time)
+  if tasks.is_started_workflow(task) then due.set_timer(q, task, time) end
+end
+
+-- Takes a task that is not running out of the backlog.
+function backlog.withdraw(q, task)
+  if task.status ~= 'queued' then return due.remove_task(q, task) end
+  limits.withdraw(q, task)
+  ready.remove(q, task.entry)
+end
+
+-- Makes a task ready. The caller has removed its due time.
+function backlog.promote(q, task)
+  local is_retry = task.status == 'retrying'
+  if is_retry then task.attempt = task.attempt + 1 end
+  local is_workflow = tasks.is_started_workflow(task)
+  if is_workflow then redis.call('ZREM', q.root .. 'timers', task.id) end
+  if is_retry or is_workflow then task.from = task.record.from end
+  backlog.make_ready(q, task, tasks.priority(task))
+  queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
+end
+
+-- Calls `promote(task)` for due tasks, up to BATCH and a number of bytes. For `others` see `due.take`.
+function backlog.promote_due(q, promote, others)
+  -- All tasks are read first, because the expiry of a step changes the record of its workflow.
+  local found = {}
+  local bytes = 0
+  due.take(q, function(id)
+    local task = tasks.find_unfinished(q, id)
+    if task and task.record.status then
+      found[#found + 1] = task
+      bytes = bytes + #task.payload
+    else
+      queue.event(q, 'duplicate_absorbed', id, task and task.attempt or 1)
+    end
+    return bytes < ready.BYTES
+  end, others)
+
+  for _, task in ipairs(found) do
+    if task.status == 'waiting' then due.remove_task(q, task) end -- Such an expiry may have resumed it.
+    promote(task)
+  end
+  due.flush(q)
+end
+
+return backlog

@@ -1,0 +1,155 @@
+//! Chooses the tasks of a claim, in the order that `TaskStore::claim` states. It reads a window of candidates at a time, so the
+//! number of queries does not grow with the number of tasks.
+
+use dtq_core::store::BATCH;
+use dtq_core::types::{Priority, Status};
+use rusqlite::params;
+
+use super::deliveries::{Deliveries, first_by_status};
+use super::transitions::TaskEnd;
+use crate::engine::transaction::QueueTxn;
+use crate::errors::JobResult;
+use crate::limits::eligible::TaskLimits;
+use crate::limits::parked::Candidate;
+use crate::task_format::{PARKED, SEQUENCE_MASK, place};
+
+/// Starts ready tasks until the claim is full. Parks or ends up to [`BATCH`] tasks on the way.
+pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> {
+    if txn.queue.by_name {
+        txn.update_rotation()?;
+    }
+    let mut selection = Selection { limits: limits_of(txn)?, claimed, skips_left: BATCH };
+    if selection.limits.has_queued_groups() {
+        // All groups have the default priority against other tasks. With that of its first task, one group could delay the others.
+        selection.start_ungrouped(txn, place(Priority::default(), 0) - 1)?;
+        selection.take_turns(txn)?;
+    }
+    let is_drained = selection.start_ungrouped(txn, PARKED - 1)?;
+    selection.claimed.more |= !is_drained;
+    selection.report_parked(txn)
+}
+
+fn limits_of(txn: &QueueTxn<'_>) -> JobResult<TaskLimits> {
+    if txn.queue.by_name { TaskLimits::load(txn.conn, txn.now, txn.queue.id) } else { Ok(TaskLimits::default()) }
+}
+
+struct Selection<'a, 'b> {
+    claimed: &'a mut Deliveries<'b>,
+    limits: TaskLimits,
+    /// How many more tasks the claim may park or end.
+    skips_left: usize,
+}
+
+impl Selection<'_, '_> {
+    /// Starts tasks with and without a group. Those whose turn it is get half of the slots, and then what the others have left.
+    fn take_turns(&mut self, txn: &mut QueueTxn<'_>) -> JobResult<()> {
+        let sql = "SELECT groups_first FROM queues WHERE id = ?1";
+        let groups_first: bool = txn.prepare(sql)?.query_row([txn.queue.id], |row| row.get(0))?;
+
+        let slots = self.claimed.free_slots();
+        self.claimed.max -= slots / 2;
+        self.take_turn(txn, groups_first)?;
+        self.claimed.max += slots / 2;
+        if self.claimed.free_slots() < slots {
+            txn.prepare("UPDATE queues SET groups_first = ?2 WHERE id = ?1")?
+                .execute(params![txn.queue.id, !groups_first])?;
+        }
+
+        self.take_turn(txn, !groups_first)?;
+        self.take_turn(txn, groups_first)
+    }
+
+    fn take_turn(&mut self, txn: &mut QueueTxn<'_>, is_grouped: bool) -> JobResult<()> {
+        if !is_grouped {
+            return self.start_ungrouped(txn, place(Priority::default(), SEQUENCE_MASK)).map(drop);
+        }
+        while self.claimed.free_slots() > 0 {
+            let round =
+                self.limits.next_round(txn.conn, self.claimed.free_slots(), &|name| self.claimed.skips(name))?;
+            if round.is_empty() || !self.start_each(txn, round)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the tasks without a group up to a place. Returns false if the claim is full before that is done.
+    fn start_ungrouped(&mut self, txn: &mut QueueTxn<'_>, last: i64) -> JobResult<bool> {
+        loop {
+            // One more than fits, to find out whether more tasks are ready. After skipping some, more are likely to follow.
+            let wanted = self.claimed.free_slots() + 1 + self.skips_left.min(BATCH - self.skips_left);
+            let mut window = self.limits.first_parked(txn.conn, last, wanted, &|name| self.claimed.skips(name))?;
+            let unparked = first_by_status(txn, Status::Queued, last, wanted)?;
+            window.extend(unparked.into_iter().map(|(head, body)| Candidate { head, body }));
+            window.sort_by_key(|task| task.head.place());
+            window.truncate(wanted);
+
+            let (is_last, skips_before) = (window.len() < wanted, self.skips_left);
+            if !self.start_each(txn, window)? {
+                return Ok(false);
+            }
+            if is_last && self.skips_left == skips_before {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Starts, ends or parks the tasks of a window. Returns false if the claim is full before that is done.
+    fn start_each(&mut self, txn: &mut QueueTxn<'_>, window: Vec<Candidate>) -> JobResult<bool> {
+        let mut has_ended = false;
+        for task in window {
+            let Candidate { head, body } = &task;
+            let end = TaskEnd::before_start(head, body, txn.now);
+            let is_skipped = self.claimed.skips(&body.name);
+            let may_start = !is_skipped && self.limits.may_start(body);
+
+            match end {
+                _ if self.skips_left == 0 => return Ok(false),
+                Some(end) => {
+                    self.skips_left -= 1;
+                    txn.finish(head, &end)?;
+                    has_ended = true;
+                }
+                // The window is outdated: the ended task has not used its turn, and may have made another task ready.
+                None if has_ended => break,
+                None if !may_start && head.is_parked() => {}
+                None if self.claimed.free_slots() == 0 => return Ok(false),
+                None if may_start => self.start(txn, task)?,
+                None => {
+                    self.skips_left -= 1;
+                    txn.park(&task)?;
+                    if is_skipped {
+                        txn.add_name(&body.name)?;
+                    }
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    fn start(&mut self, txn: &mut QueueTxn<'_>, task: Candidate) -> JobResult<()> {
+        if task.head.is_parked() {
+            txn.leave_lane(&task)?;
+        }
+        self.limits.count_start(txn, &task.body.name, task.body.group.as_deref())?;
+        self.claimed.grant(txn, &task.head, task.body)
+    }
+
+    /// Tells the worker when the tasks that are still parked may start.
+    fn report_parked(self, txn: &mut QueueTxn<'_>) -> JobResult<()> {
+        let Self { claimed, limits, skips_left } = self;
+        let limits = if skips_left < BATCH { limits_of(txn)? } else { limits };
+        claimed.over_quota = limits.next_start(txn.conn, &|name| !claimed.exceeds_quota(name))?.is_some();
+        match limits.next_start(txn.conn, &|name| claimed.skips(name))? {
+            Some(time) if time <= txn.now => claimed.more = true,
+            Some(time) if !claimed.more => {
+                claimed.record_next_start(Some(time));
+                // Waiting calls learn of the time.
+                txn.queue.wakes.all();
+            }
+            None if txn.queue.by_name && limits.are_unused() => txn.end_limits()?,
+            _ => {}
+        }
+        Ok(())
+    }
+}
