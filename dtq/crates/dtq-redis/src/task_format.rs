@@ -479,20 +479,25 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
     EnqueueOptions { delay, at, age, max_wait, previous, first_after_requeue, step_kind, transfer: false }
 }
 
-/// `[attempt, start, end, kind, message, worker]`
-#[derive(Deserialize)]
-struct StoredFailure(u32, i64, i64, String, String, #[serde(default)] Option<String>);
-
-impl From<StoredFailure> for Attempt {
-    fn from(StoredFailure(number, started, ended, kind, message, worker): StoredFailure) -> Self {
-        Self {
-            number,
-            started_at: Timestamp::from_millis(started),
-            ended_at: Timestamp::from_millis(ended),
-            worker: worker.map(WorkerId::named),
-            failure: Failure::new(ErrorKind::from_name(&kind), message),
-            _non_exhaustive: NonExhaustive,
-        }
+/// Parses a failure, see `tasks.add_failure` in `lua/tasks.lua`. If it is damaged, all of it is the message.
+fn failed_attempt(text: &str) -> Attempt {
+    let parse = || {
+        let mut words = text.splitn(6, ' ');
+        let mut next = || words.next();
+        let (number, started, ended) = (next()?.parse().ok()?, next()?.parse().ok()?, next()?.parse().ok()?);
+        let (kind, worker_len) = (ErrorKind::from_name(next()?), next()?.parse().ok()?);
+        let (worker, message) = next()?.split_at_checked(worker_len)?;
+        Some((number, started, ended, kind, worker, message))
+    };
+    let (number, started, ended, kind, worker, message) =
+        parse().unwrap_or((0, 0, 0, ErrorKind::Undecodable, "", text));
+    Attempt {
+        number,
+        started_at: Timestamp::from_millis(started),
+        ended_at: Timestamp::from_millis(ended),
+        worker: (!worker.is_empty()).then(|| WorkerId::named(worker)),
+        failure: Failure::new(kind, message),
+        _non_exhaustive: NonExhaustive,
     }
 }
 
@@ -512,7 +517,7 @@ struct Description {
     cancel: Option<String>,
     discarded: Option<i64>,
     suspended: Option<String>,
-    failures: Vec<StoredFailure>,
+    failures: Vec<String>,
     is_started_workflow: bool,
     wants_dead_letter: bool,
     has_waiters: bool,
@@ -557,7 +562,7 @@ impl Description {
             started_at: instant(self.started).filter(|_| self.worker.is_some()),
             worker: self.worker.map(WorkerId::named),
             finished_at: instant(self.ended),
-            attempts: self.failures.into_iter().map(Attempt::from).collect(),
+            attempts: self.failures.iter().map(|text| failed_attempt(text)).collect(),
             cancel_requested: !status.is_terminal() && self.cancel.is_some(),
             requeued: options.requeued(),
             idempotency_key: options.idempotency_key,

@@ -41,9 +41,10 @@ local MAX_UNPACK = 4096
 -- How often the time is recorded, in ms. A shorter step of the clock may go unnoticed.
 local CLOCK_INTERVAL = 1000
 
--- The texts of the integers up to MAX_SMALL that were formatted so far.
+-- The texts of the integers up to MAX_SMALL that were formatted so far, and of the last large one. A batch repeats them.
 local MAX_SMALL = 255
 local small_integers = {}
+local last_large, last_digits
 
 -- Returns the time of the store in ms, as digits.
 function queue.read_time()
@@ -97,10 +98,13 @@ end
 
 -- Formats an integer of any size. Some servers would write a round one with an exponent.
 function queue.digits(number)
-  -- `%d` is much faster than `%.0f`, but may have only 32 bits.
-  if number < 1e9 then return queue.integer(number) end
-  local low = number % 1e9
-  return string.format('%d%09d', (number - low) / 1e9, low)
+  if number < 1e9 then return small_integers[number] or queue.integer(number) end
+  if number ~= last_large then
+    -- `%d` is much faster than `%.0f`, but may have only 32 bits.
+    local low = number % 1e9
+    last_large, last_digits = number, string.format('%d%09d', (number - low) / 1e9, low)
+  end
+  return last_digits
 end
 
 -- Returns the items of a list, which may be nil, as a set.
@@ -327,18 +331,18 @@ local queue = require('queue')
 
 local parse = {}
 
-local function is_text(value) return type(value) == 'string' end
+-- The check of a field is a function, the name of its type, or the bound of an integer. The last two need no call.
+local TEXT, FLAG = 'string', 'boolean'
+local MILLIS = 1e14 -- cjson encodes up to 14 digits exactly.
+local COUNT = 2 ^ 32
+local PRIORITY = 10
+local BOUNDS = { [MILLIS] = true, [COUNT] = true, [PRIORITY] = true }
 
-local function is_flag(value) return type(value) == 'boolean' end
+local function is_text(value) return type(value) == TEXT end
 
--- cjson encodes up to 14 digits exactly.
-local function is_millis(value) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < 1e14 end
+local function is_below(value, bound) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < bound end
 
-local function is_count(value) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < 2 ^ 32 end
-
-local function is_priority(value) return is_count(value) and value <= 9 end
-
-local function is_period(value) return is_millis(value) and value > 0 end
+local function is_period(value) return is_below(value, MILLIS) and value > 0 end
 
 local function matches(value, pattern) return is_text(value) and string.find(value, pattern) ~= nil end
 
@@ -360,18 +364,19 @@ function parse.is_name(name)
 end
 
 local function is_requeued(list)
-  return type(list) == 'table' and #list == 3 and is_count(list[1]) and is_count(list[2]) and is_millis(list[3])
+  return type(list) == 'table' and #list == 3 and is_below(list[1], COUNT) and is_below(list[2], COUNT)
+    and is_below(list[3], MILLIS)
 end
 
 local function is_step(list)
-  return type(list) == 'table' and matches(list[1], '^[%w_.-]+$') and is_id(list[2]) and is_count(list[3])
-    and (#list == 3 or #list == 4 and is_count(list[4]))
+  return type(list) == 'table' and matches(list[1], '^[%w_.-]+$') and is_id(list[2]) and is_below(list[3], COUNT)
+    and (#list == 3 or #list == 4 and is_below(list[4], COUNT))
 end
 
 local function is_texts(list)
   if type(list) ~= 'table' or not list[1] then return false end
-  for _, value in ipairs(list) do
-    if not is_text(value) then return false end
+  for i = 1, #list do
+    if type(list[i]) ~= TEXT then return false end
   end
   return true
 end
@@ -390,25 +395,32 @@ local are_options
 
 local function is_handler(handler)
   return type(handler) == 'table' and parse.is_name(handler.name) and is_text(handler.argument)
-    and is_priority(handler.priority) and (handler.options == nil or are_options(handler.options))
+    and is_below(handler.priority, PRIORITY) and (handler.options == nil or are_options(handler.options))
 end
 
 local OPTIONS = {
-  id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
-  max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
-  max_crashes = is_count, crashes = is_count, priority = is_priority,
-  workflow = is_flag, enqueued = is_millis, ttl_from = is_millis, requeued = is_requeued,
-  group = is_text, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
-  idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
-  unique_key = is_text, merges = is_flag, unique_period = is_period, payload_hash = is_text,
+  id = is_id, attempt = COUNT, reclaimed = FLAG, suspect = FLAG, checkpoint = FLAG, ready = MILLIS,
+  max_attempts = COUNT, timeout = MILLIS, retention = MILLIS, dead_letter = FLAG, ttl = MILLIS,
+  max_crashes = COUNT, crashes = COUNT, priority = PRIORITY,
+  workflow = FLAG, enqueued = MILLIS, ttl_from = MILLIS, requeued = is_requeued,
+  group = TEXT, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
+  idempotency_key = TEXT, key_retention = MILLIS, aliases = is_texts,
+  unique_key = TEXT, merges = FLAG, unique_period = is_period, payload_hash = TEXT,
 }
 
 -- Returns whether a value is an object whose fields pass their checks.
 local function conforms(object, checks)
+  local type = type -- Globals are slow.
   if type(object) ~= 'table' then return false end
-  for name, value in pairs(object) do
-    local check = checks[name]
-    if check and not check(value) or not check and not matches(name, '^[%w_]+$') then return false end
+  for name, value in next, object do
+    local check, kind = checks[name], type(value)
+    if BOUNDS[check] then
+      if kind ~= 'number' or value % 1 ~= 0 or value < 0 or value >= check then return false end
+    elseif check == TEXT or check == FLAG then
+      if kind ~= check then return false end
+    elseif check and not check(value) or not check and not matches(name, '^[%w_]+$') then
+      return false
+    end
   end
   return true
 end
@@ -424,26 +436,16 @@ function parse.options(text)
   return is_json and are_options(options) and options or nil
 end
 
-local function are_failures(list)
-  if type(list) ~= 'table' or not list[1] then return false end
-  for _, one in ipairs(list) do
-    local is_valid = type(one) == 'table' and #one <= 6 and is_count(one[1]) and is_millis(one[2]) and is_millis(one[3])
-      and is_text(one[4]) and is_text(one[5]) and (one[6] == nil or is_text(one[6]))
-    if not is_valid then return false end
-  end
-  return true
-end
-
 -- A lane is UTF-8. A damaged one would keep its permit forever.
 local function is_lane(value)
   return is_text(value) and not string.find((string.gsub(value, '[\194-\244][\128-\191]+', '')), '[\128-\255]')
 end
 
 local RECORD = {
-  status = is_text, name = is_text, options = are_options, entry = is_entry, from = is_entry, merged = are_options,
-  since = is_millis, due = is_millis, delay = is_millis, started = is_millis, ended = is_millis, discarded = is_millis,
-  cancel = is_text, interrupted = is_flag, suspended = is_text, worker = is_text, result = is_count, damaged = is_flag,
-  permit = is_lane, failures = are_failures, dropped = is_step, payload_hash = is_text,
+  status = TEXT, name = TEXT, options = are_options, entry = is_entry, from = is_entry, merged = are_options,
+  since = MILLIS, due = MILLIS, delay = MILLIS, started = MILLIS, ended = MILLIS, discarded = MILLIS,
+  cancel = TEXT, interrupted = FLAG, suspended = TEXT, worker = TEXT, result = COUNT, damaged = FLAG,
+  permit = is_lane, failures = is_texts, dropped = is_step, payload_hash = TEXT,
   flags = function(value) return matches(value, '^%l*$') end,
   dead = function(value) return has_stream_id(value, '^()%d+%-()%d+$') end,
 }
@@ -479,8 +481,8 @@ function parse.finished(text)
 end
 
 local SCHEDULE = {
-  revision = is_millis, since = is_millis, next = is_millis, last = is_millis, runs = is_millis, skipped = is_millis,
-  declared_until = is_millis, paused = is_flag, skips_overlaps = is_flag, left = is_flag, last_task = is_id,
+  revision = MILLIS, since = MILLIS, next = MILLIS, last = MILLIS, runs = MILLIS, skipped = MILLIS,
+  declared_until = MILLIS, paused = FLAG, skips_overlaps = FLAG, left = FLAG, last_task = is_id,
 }
 
 -- Returns the state of a schedule, and its definition.
@@ -504,7 +506,7 @@ modules['due'] = (function(...)
 --                  0 if the workflow is due and its cancellation was requested, because a pause does not stop it.
 --
 -- Changes are written at the end of the call. Until then, `q.due` has by set and member the new time, or false for a removal.
--- `q.first_changed` is the earliest time that they add or remove.
+-- `q.first_added` and `q.first_removed` are the earliest times that they add and remove.
 
 local queue = require('queue')
 
@@ -545,14 +547,16 @@ function due.find(q, id)
   end
 end
 
--- Updates `next`, unless it is before `changed`. Notifies an idle worker if it is earlier than before, because workers wait until
--- the time that they know. `q.is_watched`: a worker learns of it from the reply.
-local function refresh(q, changed)
+-- Updates `next`, given the earliest times that were added and removed. Notifies an idle worker if it is earlier than before,
+-- because workers wait until the time that they know. `q.is_watched`: a worker learns of it from the reply.
+local function update_next(q, added, removed)
   local before = tonumber(redis.call('GET', q.root .. 'next')) or due.NEVER
-  if before < changed then return end
-  local first = due.NEVER
-  for _, set in ipairs(SETS) do
-    first = math.min(first, redis.call('ZRANGE', q.root .. set, '0', '0', 'WITHSCORES')[2] or first)
+  local first = math.min(before, added)
+  if removed <= before and removed < due.NEVER then
+    first = due.NEVER
+    for _, set in ipairs(SETS) do
+      first = math.min(first, redis.call('ZRANGE', q.root .. set, '0', '0', 'WITHSCORES')[2] or first)
+    end
   end
 
   if first == before then return end
@@ -560,6 +564,9 @@ local function refresh(q, changed)
   redis.call('SET', q.root .. 'next', queue.digits(first))
   if not q.is_watched and first < before then queue.notify(q) end
 end
+
+-- Computes `next` from the sets.
+function due.refresh(q) update_next(q, due.NEVER, 0) end
 
 local function write_set(key, times)
   local added, removed = {}, {}
@@ -579,20 +586,23 @@ end
 function due.flush(q)
   if not q.due then return end
   for set, times in pairs(q.due) do write_set(q.root .. set, times) end
-  if q.first_changed < due.NEVER then refresh(q, q.first_changed) end
+  if math.min(q.first_added, q.first_removed) < due.NEVER then update_next(q, q.first_added, q.first_removed) end
   q.due = nil
 end
 
 -- `before`: the former time of the member; NEVER if it had none, or 0 if it is not known.
 local function change(q, set, member, before, time)
   if not q.due then
-    q.due, q.first_changed = {}, due.NEVER
+    q.due, q.first_added, q.first_removed = {}, due.NEVER, due.NEVER
     queue.defer(q, due.flush)
   end
-  if time then queue.record_time(q) end
   q.due[set] = q.due[set] or {}
   q.due[set][member] = time
-  q.first_changed = math.min(q.first_changed, before, time or before)
+  if before < q.first_removed then q.first_removed = before end
+  if time and time < q.first_added then
+    q.first_added = time
+    queue.record_time(q)
+  end
 end
 
 -- Sets the time of a schedule, a limit or a hold.
@@ -613,7 +623,7 @@ function due.remove_task(q, task) change(q, OF_STATUS[task.status], task.id, tas
 -- Makes a member of any set due now, if it has a time.
 function due.hasten(q, member)
   for _, set in ipairs(SETS) do redis.call('ZADD', q.root .. set, 'XX', 'LT', q.now_text, member) end
-  refresh(q, 0)
+  due.refresh(q)
 end
 
 -- Sets the time of a started workflow in `timers`. Notifies a worker if the workflow is due or has the first time.
@@ -673,7 +683,7 @@ function due.take(q, take_task, others)
     change(q, set_of[id], id, 0, false)
     if not take_task(id) then break end
   end
-  if not q.due then refresh(q, 0) end -- Another program has removed the members.
+  if not q.due then due.refresh(q) end -- Another program has removed the members.
 end
 
 return due
@@ -706,7 +716,9 @@ local queue = require('queue')
 local ready = { GROUP = queue.GROUP, FRONT = 10, SUSPECTS = 11, RESUMED = 12, CANCELLED = 13, LARGE = 8192, BYTES = 524288 }
 
 -- GROUPED: by priority, its stream for tasks with a group. UNGROUPED: the reverse. STREAMS: all streams, the most urgent first.
-ready.GROUPED, ready.UNGROUPED, ready.STREAMS = {}, {}, {}
+ready.GROUPED = {}
+ready.UNGROUPED = {}
+ready.STREAMS = {}
 for number = ready.CANCELLED, 0, -1 do
   local priority, grouped = '' .. number, '' .. number + 20
   ready.STREAMS[#ready.STREAMS + 1] = priority
@@ -1101,7 +1113,7 @@ modules['tasks'] = (function(...)
 --                   started, worker   of the attempt that succeeded
 --                   dead, discarded   place among the dead letters, and the time at which that was given up
 --
--- All records may have: `failures`, a list of `[attempt, start, end, kind, message, worker]`; `flags`, see flags.lua;
+-- All records may have: `failures`, a list of texts, see `tasks.add_failure`; `flags`, see flags.lua;
 -- `from`, the entry of the attempt whose settlement led here, which is left out after a first attempt that succeeded. Times
 -- are in ms.
 --
@@ -1325,6 +1337,7 @@ function tasks.open(entry, fields)
   return {
     id = options.id or ready.first_id(entry), entry = entry, attempt = options.attempt or 1, name = name, payload = fields[2],
     options = options, record = {}, defect = defect,
+    has_record = false, -- With a ninth field, the table has room for those that are added later.
   }
 end
 
@@ -1370,6 +1383,12 @@ function tasks.find_unfinished(q, id)
   return task
 end
 
+-- Returns whether a task is unfinished, without decoding it in its first attempt.
+function tasks.is_unfinished(q, id)
+  local _, fields = ready.read_first(q, id)
+  return (fields or tasks.find_unfinished(q, id)) ~= nil
+end
+
 -- Returns whether an entry repeats a task that is elsewhere or has finished. If the record names a place where the task is not,
 -- this marks it as damaged instead.
 function tasks.check_duplicate(q, task)
@@ -1405,8 +1424,8 @@ local function finished_task(id, record, body)
   local payload_size = #body - (record.result or 0)
   return {
     id = id, status = record.status, attempt = options.attempt or 1, name = record.name, options = options,
-    payload = string.sub(body, 1, payload_size), result = record.result and string.sub(body, payload_size + 1),
-    record = record, ended = record.ended,
+    payload = record.result and string.sub(body, 1, payload_size) or body,
+    result = record.result and string.sub(body, payload_size + 1), record = record, ended = record.ended,
   }
 end
 
@@ -1460,11 +1479,22 @@ function tasks.find(q, id)
 end
 
 -- Adds a failure to the record of a task. If an attempt failed, `task.started` and `task.worker` describe it.
+--
+-- A failure is the text `<attempt> <start> <end> <kind> <length of worker> <worker><message>`. Each later attempt decodes and
+-- encodes it several times, which takes much longer for numbers.
 function tasks.add_failure(q, task, kind, message)
-  local failures = task.record.failures or {}
-  failures[#failures + 1] = { task.attempt, task.started or q.now, q.now, kind, message, task.worker }
+  local failures, worker = task.record.failures or {}, task.worker or ''
+  failures[#failures + 1] = queue.digits(task.attempt) .. ' ' .. queue.digits(task.started or q.now) .. ' ' .. q.now_text .. ' '
+    .. kind .. ' ' .. queue.integer(#worker) .. ' ' .. worker .. message
   if #failures > tasks.FAILURES then table.remove(failures, 1) end
   task.record.failures = failures
+end
+
+-- Returns the kind and the message of the latest failure of a task, or nil.
+function tasks.last_failure(task)
+  local failures = task.record.failures
+  local kind, length, rest = string.match(failures and failures[#failures] or '', '^%d+ %d+ %d+ (%S+) (%d+) (.*)$')
+  return kind, kind and string.sub(rest, length + 1)
 end
 
 -- Options that belong to one entry of a task, and to no later one.
@@ -3636,12 +3666,12 @@ function order.is_first(q, id, name, options)
   return true
 end
 
--- Returns the end of a task's groups: their `keys`, the next `position`, and the `length` of the longest one, up to 2.
+-- Returns the end of a task's groups: their `keys`, the next `position`, and whether they all are empty.
 function order.tail(q, name, options)
-  local tail = { keys = keys_of(q, name, options), position = 1, length = 0 }
+  local tail = { keys = keys_of(q, name, options), position = 1, is_empty = true }
   for _, group_key in ipairs(tail.keys) do
-    local last = redis.call('ZRANGE', group_key, '-2', '-1', 'WITHSCORES')
-    if last[1] then tail.position, tail.length = math.max(tail.position, last[#last] + 1), math.max(tail.length, #last / 2) end
+    local last = redis.call('ZRANGE', group_key, '-1', '-1', 'WITHSCORES')[2]
+    if last then tail.position, tail.is_empty = math.max(tail.position, last + 1), false end
   end
   return tail
 end
@@ -3733,10 +3763,10 @@ function order.continue(q, name, options)
   for _, group_key in ipairs(keys_of(q, name, options)) do continue_group(q, group_key, name, options) end
 end
 
--- Returns whether a new task must wait. If it is the first to do so, this checks that the task before it is not lost.
+-- Returns whether a new task must wait. Continues its groups if their first task is lost.
 function order.must_wait(q, tail, name, options)
-  if tail.length == 0 then return false end
-  if tail.length > 1 and not options.merges then return true end
+  if tail.is_empty then return false end
+  if options.ordered and not options.aliases and tasks.is_unfinished(q, first_of(tail.keys[1])) then return true end
   order.continue(q, name, options)
   return not order.is_first(q, nil, name, options)
 end
@@ -4069,8 +4099,8 @@ end
 -- Returns the value of a step entry for a task that has ended.
 function workflows.value_of(task, status, result)
   if status == 'succeeded' then return result or 'null' end
-  local failures = task.record.failures
-  return cjson.encode(failures and failures[#failures][5] or '')
+  local _, message = tasks.last_failure(task)
+  return cjson.encode(message or '')
 end
 
 -- Ends a step with an entry, unless it has ended before.
@@ -4438,7 +4468,7 @@ local function conflict(q, priority, name, payload, options, how, tail)
     if task and not task.ended then workflows.join(q, task, options) end
     if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id) end
   end
-  if options.merges then return tail.length > 0 and merge(q, priority, name, payload, options, how) end
+  if options.merges then return not tail.is_empty and merge(q, priority, name, payload, options, how) end
   if options.unique_key then
     local holder, id = keys.holder(q, name, options)
     if holder then workflows.join(q, holder, options) end
@@ -4588,16 +4618,12 @@ function attempt.finish(q, task, status, result)
   if order.applies(task.options) then order.finish(q, task, status, retention) end
 end
 
-local function last_failure(task)
-  return task.record.failures and task.record.failures[#task.record.failures]
-end
-
 -- Finishes a task whose time to live has ended.
 function attempt.expire(q, task)
   attempt.finish(q, task, 'expired')
   if not task.options.on_failure then return end
-  local last = last_failure(task)
-  on_failure(q, task, 'expired', 'its time to live ended' .. (last and '; last error: ' .. last[5] or ''))
+  local _, last = tasks.last_failure(task)
+  on_failure(q, task, 'expired', 'its time to live ended' .. (last and '; last error: ' .. last or ''))
 end
 
 -- Runs a dropped task again instead of ending it as cancelled. A workflow starts from the beginning.
@@ -4625,7 +4651,7 @@ function attempt.fail(q, task)
   local is_kept = task.options.dead_letter ~= false or is_compensation or flags.has(task, flags.WANTS_DEAD_LETTER)
   local status = is_kept and 'dead_lettered' or 'failed'
   attempt.finish(q, task, status)
-  if task.options.on_failure then on_failure(q, task, unpack(last_failure(task), 4, 5)) end
+  if task.options.on_failure then on_failure(q, task, tasks.last_failure(task)) end
   return status
 end
 
@@ -5561,6 +5587,7 @@ end
 local function clean_up(q, priorities, consumer)
   trim_before(q.root .. 'dead', (q.now - tasks.DEAD_LETTER_RETENTION) .. '-0')
   check_some_waiting(q)
+  due.refresh(q)
   failing.remove_lost(q)
   local _, has_more = finished.remove_expired(q)
   for priority in string.gmatch(priorities, '%d+') do

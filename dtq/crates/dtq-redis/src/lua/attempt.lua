@@ -36,16 +36,12 @@ function attempt.finish(q, task, status, result)
   if order.applies(task.options) then order.finish(q, task, status, retention) end
 end
 
-local function last_failure(task)
-  return task.record.failures and task.record.failures[#task.record.failures]
-end
-
 -- Finishes a task whose time to live has ended.
 function attempt.expire(q, task)
   attempt.finish(q, task, 'expired')
   if not task.options.on_failure then return end
-  local last = last_failure(task)
-  on_failure(q, task, 'expired', 'its time to live ended' .. (last and '; last error: ' .. last[5] or ''))
+  local _, last = tasks.last_failure(task)
+  on_failure(q, task, 'expired', 'its time to live ended' .. (last and '; last error: ' .. last or ''))
 end
 
 -- Runs a dropped task again instead of ending it as cancelled. A workflow starts from the beginning.
@@ -73,7 +69,7 @@ function attempt.fail(q, task)
   local is_kept = task.options.dead_letter ~= false or is_compensation or flags.has(task, flags.WANTS_DEAD_LETTER)
   local status = is_kept and 'dead_lettered' or 'failed'
   attempt.finish(q, task, status)
-  if task.options.on_failure then on_failure(q, task, unpack(last_failure(task), 4, 5)) end
+  if task.options.on_failure then on_failure(q, task, tasks.last_failure(task)) end
   return status
 end
 

@@ -71,11 +71,9 @@ function due.refresh(q) update_next(q, due.NEVER, 0) end
 
 local function write_set(key, times)
   local added, removed = {}, {}
-  local last_time, digits -- Many members have the same time.
   for member, time in pairs(times) do
     if time then
-      if time ~= last_time then last_time, digits = time, queue.digits(time) end
-      added[#added + 1] = digits
+      added[#added + 1] = queue.digits(time)
       added[#added + 1] = member
     else
       removed[#removed + 1] = member

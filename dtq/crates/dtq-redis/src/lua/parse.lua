@@ -8,18 +8,18 @@ local queue = require('queue')
 
 local parse = {}
 
-local function is_text(value) return type(value) == 'string' end
+-- The check of a field is a function, the name of its type, or the bound of an integer. The last two need no call.
+local TEXT, FLAG = 'string', 'boolean'
+local MILLIS = 1e14 -- cjson encodes up to 14 digits exactly.
+local COUNT = 2 ^ 32
+local PRIORITY = 10
+local BOUNDS = { [MILLIS] = true, [COUNT] = true, [PRIORITY] = true }
 
-local function is_flag(value) return type(value) == 'boolean' end
+local function is_text(value) return type(value) == TEXT end
 
--- cjson encodes up to 14 digits exactly.
-local function is_millis(value) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < 1e14 end
+local function is_below(value, bound) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < bound end
 
-local function is_count(value) return type(value) == 'number' and value % 1 == 0 and value >= 0 and value < 2 ^ 32 end
-
-local function is_priority(value) return is_count(value) and value <= 9 end
-
-local function is_period(value) return is_millis(value) and value > 0 end
+local function is_period(value) return is_below(value, MILLIS) and value > 0 end
 
 local function matches(value, pattern) return is_text(value) and string.find(value, pattern) ~= nil end
 
@@ -41,18 +41,19 @@ function parse.is_name(name)
 end
 
 local function is_requeued(list)
-  return type(list) == 'table' and #list == 3 and is_count(list[1]) and is_count(list[2]) and is_millis(list[3])
+  return type(list) == 'table' and #list == 3 and is_below(list[1], COUNT) and is_below(list[2], COUNT)
+    and is_below(list[3], MILLIS)
 end
 
 local function is_step(list)
-  return type(list) == 'table' and matches(list[1], '^[%w_.-]+$') and is_id(list[2]) and is_count(list[3])
-    and (#list == 3 or #list == 4 and is_count(list[4]))
+  return type(list) == 'table' and matches(list[1], '^[%w_.-]+$') and is_id(list[2]) and is_below(list[3], COUNT)
+    and (#list == 3 or #list == 4 and is_below(list[4], COUNT))
 end
 
 local function is_texts(list)
   if type(list) ~= 'table' or not list[1] then return false end
-  for _, value in ipairs(list) do
-    if not is_text(value) then return false end
+  for i = 1, #list do
+    if type(list[i]) ~= TEXT then return false end
   end
   return true
 end
@@ -71,25 +72,32 @@ local are_options
 
 local function is_handler(handler)
   return type(handler) == 'table' and parse.is_name(handler.name) and is_text(handler.argument)
-    and is_priority(handler.priority) and (handler.options == nil or are_options(handler.options))
+    and is_below(handler.priority, PRIORITY) and (handler.options == nil or are_options(handler.options))
 end
 
 local OPTIONS = {
-  id = is_id, attempt = is_count, reclaimed = is_flag, suspect = is_flag, checkpoint = is_flag, ready = is_millis,
-  max_attempts = is_count, timeout = is_millis, retention = is_millis, dead_letter = is_flag, ttl = is_millis,
-  max_crashes = is_count, crashes = is_count, priority = is_priority,
-  workflow = is_flag, enqueued = is_millis, ttl_from = is_millis, requeued = is_requeued,
-  group = is_text, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
-  idempotency_key = is_text, key_retention = is_millis, aliases = is_texts,
-  unique_key = is_text, merges = is_flag, unique_period = is_period, payload_hash = is_text,
+  id = is_id, attempt = COUNT, reclaimed = FLAG, suspect = FLAG, checkpoint = FLAG, ready = MILLIS,
+  max_attempts = COUNT, timeout = MILLIS, retention = MILLIS, dead_letter = FLAG, ttl = MILLIS,
+  max_crashes = COUNT, crashes = COUNT, priority = PRIORITY,
+  workflow = FLAG, enqueued = MILLIS, ttl_from = MILLIS, requeued = is_requeued,
+  group = TEXT, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
+  idempotency_key = TEXT, key_retention = MILLIS, aliases = is_texts,
+  unique_key = TEXT, merges = FLAG, unique_period = is_period, payload_hash = TEXT,
 }
 
 -- Returns whether a value is an object whose fields pass their checks.
 local function conforms(object, checks)
+  local type = type -- Globals are slow.
   if type(object) ~= 'table' then return false end
-  for name, value in pairs(object) do
-    local check = checks[name]
-    if check and not check(value) or not check and not matches(name, '^[%w_]+$') then return false end
+  for name, value in next, object do
+    local check, kind = checks[name], type(value)
+    if BOUNDS[check] then
+      if kind ~= 'number' or value % 1 ~= 0 or value < 0 or value >= check then return false end
+    elseif check == TEXT or check == FLAG then
+      if kind ~= check then return false end
+    elseif check and not check(value) or not check and not matches(name, '^[%w_]+$') then
+      return false
+    end
   end
   return true
 end
@@ -105,26 +113,16 @@ function parse.options(text)
   return is_json and are_options(options) and options or nil
 end
 
-local function are_failures(list)
-  if type(list) ~= 'table' or not list[1] then return false end
-  for _, one in ipairs(list) do
-    local is_valid = type(one) == 'table' and #one <= 6 and is_count(one[1]) and is_millis(one[2]) and is_millis(one[3])
-      and is_text(one[4]) and is_text(one[5]) and (one[6] == nil or is_text(one[6]))
-    if not is_valid then return false end
-  end
-  return true
-end
-
 -- A lane is UTF-8. A damaged one would keep its permit forever.
 local function is_lane(value)
   return is_text(value) and not string.find((string.gsub(value, '[\194-\244][\128-\191]+', '')), '[\128-\255]')
 end
 
 local RECORD = {
-  status = is_text, name = is_text, options = are_options, entry = is_entry, from = is_entry, merged = are_options,
-  since = is_millis, due = is_millis, delay = is_millis, started = is_millis, ended = is_millis, discarded = is_millis,
-  cancel = is_text, interrupted = is_flag, suspended = is_text, worker = is_text, result = is_count, damaged = is_flag,
-  permit = is_lane, failures = are_failures, dropped = is_step, payload_hash = is_text,
+  status = TEXT, name = TEXT, options = are_options, entry = is_entry, from = is_entry, merged = are_options,
+  since = MILLIS, due = MILLIS, delay = MILLIS, started = MILLIS, ended = MILLIS, discarded = MILLIS,
+  cancel = TEXT, interrupted = FLAG, suspended = TEXT, worker = TEXT, result = COUNT, damaged = FLAG,
+  permit = is_lane, failures = is_texts, dropped = is_step, payload_hash = TEXT,
   flags = function(value) return matches(value, '^%l*$') end,
   dead = function(value) return has_stream_id(value, '^()%d+%-()%d+$') end,
 }
@@ -160,8 +158,8 @@ function parse.finished(text)
 end
 
 local SCHEDULE = {
-  revision = is_millis, since = is_millis, next = is_millis, last = is_millis, runs = is_millis, skipped = is_millis,
-  declared_until = is_millis, paused = is_flag, skips_overlaps = is_flag, left = is_flag, last_task = is_id,
+  revision = MILLIS, since = MILLIS, next = MILLIS, last = MILLIS, runs = MILLIS, skipped = MILLIS,
+  declared_until = MILLIS, paused = FLAG, skips_overlaps = FLAG, left = FLAG, last_task = is_id,
 }
 
 -- Returns the state of a schedule, and its definition.

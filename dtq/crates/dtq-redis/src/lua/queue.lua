@@ -22,9 +22,10 @@ local MAX_UNPACK = 4096
 -- How often the time is recorded, in ms. A shorter step of the clock may go unnoticed.
 local CLOCK_INTERVAL = 1000
 
--- The texts of the integers up to MAX_SMALL that were formatted so far.
+-- The texts of the integers up to MAX_SMALL that were formatted so far, and of the last large one. A batch repeats them.
 local MAX_SMALL = 255
 local small_integers = {}
+local last_large, last_digits
 
 -- Returns the time of the store in ms, as digits.
 function queue.read_time()
@@ -78,10 +79,13 @@ end
 
 -- Formats an integer of any size. Some servers would write a round one with an exponent.
 function queue.digits(number)
-  -- `%d` is much faster than `%.0f`, but may have only 32 bits.
-  if number < 1e9 then return queue.integer(number) end
-  local low = number % 1e9
-  return string.format('%d%09d', (number - low) / 1e9, low)
+  if number < 1e9 then return small_integers[number] or queue.integer(number) end
+  if number ~= last_large then
+    -- `%d` is much faster than `%.0f`, but may have only 32 bits.
+    local low = number % 1e9
+    last_large, last_digits = number, string.format('%d%09d', (number - low) / 1e9, low)
+  end
+  return last_digits
 end
 
 -- Returns the items of a list, which may be nil, as a set.

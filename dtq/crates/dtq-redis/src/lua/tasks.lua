@@ -28,7 +28,7 @@
 --                   started, worker   of the attempt that succeeded
 --                   dead, discarded   place among the dead letters, and the time at which that was given up
 --
--- All records may have: `failures`, a list of `[attempt, start, end, kind, message, worker]`; `flags`, see flags.lua;
+-- All records may have: `failures`, a list of texts, see `tasks.add_failure`; `flags`, see flags.lua;
 -- `from`, the entry of the attempt whose settlement led here, which is left out after a first attempt that succeeded. Times
 -- are in ms.
 --
@@ -252,6 +252,7 @@ function tasks.open(entry, fields)
   return {
     id = options.id or ready.first_id(entry), entry = entry, attempt = options.attempt or 1, name = name, payload = fields[2],
     options = options, record = {}, defect = defect,
+    has_record = false, -- With a ninth field, the table has room for those that are added later.
   }
 end
 
@@ -338,8 +339,8 @@ local function finished_task(id, record, body)
   local payload_size = #body - (record.result or 0)
   return {
     id = id, status = record.status, attempt = options.attempt or 1, name = record.name, options = options,
-    payload = string.sub(body, 1, payload_size), result = record.result and string.sub(body, payload_size + 1),
-    record = record, ended = record.ended,
+    payload = record.result and string.sub(body, 1, payload_size) or body,
+    result = record.result and string.sub(body, payload_size + 1), record = record, ended = record.ended,
   }
 end
 
@@ -393,11 +394,22 @@ function tasks.find(q, id)
 end
 
 -- Adds a failure to the record of a task. If an attempt failed, `task.started` and `task.worker` describe it.
+--
+-- A failure is the text `<attempt> <start> <end> <kind> <length of worker> <worker><message>`. Each later attempt decodes and
+-- encodes it several times, which takes much longer for numbers.
 function tasks.add_failure(q, task, kind, message)
-  local failures = task.record.failures or {}
-  failures[#failures + 1] = { task.attempt, task.started or q.now, q.now, kind, message, task.worker }
+  local failures, worker = task.record.failures or {}, task.worker or ''
+  failures[#failures + 1] = queue.digits(task.attempt) .. ' ' .. queue.digits(task.started or q.now) .. ' ' .. q.now_text .. ' '
+    .. kind .. ' ' .. queue.integer(#worker) .. ' ' .. worker .. message
   if #failures > tasks.FAILURES then table.remove(failures, 1) end
   task.record.failures = failures
+end
+
+-- Returns the kind and the message of the latest failure of a task, or nil.
+function tasks.last_failure(task)
+  local failures = task.record.failures
+  local kind, length, rest = string.match(failures and failures[#failures] or '', '^%d+ %d+ %d+ (%S+) (%d+) (.*)$')
+  return kind, kind and string.sub(rest, length + 1)
 end
 
 -- Options that belong to one entry of a task, and to no later one.

@@ -135,8 +135,8 @@ end
 -- Returns the value of a step entry for a task that has ended.
 function workflows.value_of(task, status, result)
   if status == 'succeeded' then return result or 'null' end
-  local failures = task.record.failures
-  return cjson.encode(failures and failures[#failures][5] or '')
+  local _, message = tasks.last_failure(task)
+  return cjson.encode(message or '')
 end
 
 -- Ends a step with an entry, unless it has ended before.

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use dtq_core::types::GroupLimits;
 use rusqlite::params;
 
 use crate::engine::transaction::QueueTxn;
