@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use dtq::store::{Claim, DeclaredLimits, Transition};
+use dtq::store::{Claim, DeclaredLimits, ListOrder, TaskQuery, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{Delivery, ErrorKind, Failure, Status, TaskId};
@@ -489,6 +489,42 @@ async fn tasks_of_every_kind_in_one_call_have_their_own_ids(w: &World) {
     assert_eq!(ids.iter().collect::<HashSet<_>>().len(), 100);
 }
 
+async fn groups_start_while_a_backlog_of_limited_tasks_is_parked(w: &World) {
+    w.declare_limit("b", Some(1)).await;
+    w.enqueue_many(1_500, || task("b")).await;
+    for _ in 0..4 {
+        let id = w.enqueue(task("a").group("A")).await;
+        assert!(w.claim(4).await.iter().any(|delivery| delivery.lease.task_id == id));
+    }
+}
+
+async fn the_groups_of_all_names_get_the_same_share(w: &World) {
+    let mut groups = HashMap::new();
+    for (name, group) in [("a", "A"), ("b", "B"), ("a", "C"), ("b", "D"), ("a", "E")] {
+        groups
+            .extend(w.enqueue_many(12, || task(name).group(group)).await.into_iter().map(|id| (id, group.to_owned())));
+    }
+    let mut order = String::new();
+    for slots in [7, 3, 7, 7, 2, 13, 7, 4] {
+        order += &groups_of(&w.claim(slots).await, &groups);
+    }
+    assert_eq!(order, "ABCDE".repeat(10));
+}
+
+async fn tasks_with_and_without_a_group_are_listed_in_one_order(w: &World) {
+    let mut ids = Vec::new();
+    for is_grouped in [true, false, false, false, true, true, false, true] {
+        ids.push(w.enqueue(if is_grouped { task("a").group("A") } else { task("b") }).await);
+    }
+    for order in [ListOrder::OldestFirst, ListOrder::NewestFirst] {
+        for page_size in [1, 3, 50] {
+            let listed = w.list(TaskQuery { order, ..TaskQuery::new(queue(DEFAULT), Status::Queued, page_size) }).await;
+            assert_eq!(Vec::from_iter(listed.into_iter().map(|task| task.id)), ids);
+        }
+        ids.reverse();
+    }
+}
+
 on_both_stores! {
     only_limited_tasks_are_listed,
     a_new_group_starts_although_many_are_at_their_limit,
@@ -519,4 +555,7 @@ on_both_stores! {
     groups_start_before_lower_priorities,
     an_expired_task_does_not_use_the_turn_of_its_group,
     tasks_of_every_kind_in_one_call_have_their_own_ids,
+    groups_start_while_a_backlog_of_limited_tasks_is_parked,
+    the_groups_of_all_names_get_the_same_share,
+    tasks_with_and_without_a_group_are_listed_in_one_order,
 }

@@ -53,6 +53,28 @@ async fn calls_until_stopped(flow: &Flow, with_key: bool) {
     stopped.await;
 }
 
+#[dtq::task(queue = "a", group = "{account}", ordered)]
+async fn posts_elsewhere(account: u32) {
+    let _ = account;
+}
+
+/// Drops the first of two ordered steps, and then calls two more tasks.
+#[dtq::task(queue = "b")]
+async fn drops_an_ordered_step(flow: &Flow) -> Result<(), TaskError> {
+    let first = flow.run(posts_elsewhere::enqueue(1));
+    let second = flow.run(posts_elsewhere::enqueue(1));
+    dtq::select! {
+        _ = first => {}
+        () = flow.sleep(Duration::ZERO) => {}
+    }
+    let (third, fourth) = (flow.run(posts_elsewhere::enqueue(2)), flow.run(counts_elsewhere::enqueue(1)));
+    flow.signal(STOP).await;
+    second.await?;
+    third.await?;
+    fourth.await?;
+    Ok(())
+}
+
 async fn has_one_ready(client: &Client, queue: &str) {
     stats_reach(client, queue, |stats| stats.queued == 1).await;
 }
@@ -409,5 +431,22 @@ async fn the_end_of_a_step_that_cannot_be_stored_is_repeated_after_a_repair() {
 
     w.server_of("b").command::<()>(&["RENAME", "dtq:{b}:saved", &history]);
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), "step");
+    worker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_exchange_enqueues_and_cancels_ordered_steps() {
+    let cluster = Cluster::start(2).unwrap();
+    let client = Client::with_store(store(&cluster.url()));
+    // The transfers pile up while the slot moves.
+    let moving = cluster.begin_move("{a}", 0).unwrap();
+    let worker = worker(store(&cluster.url()), &Probe::default(), config(&["b"])).await;
+    let handle = drops_an_ordered_step::enqueue().on(&client).await.unwrap();
+    let waits = || async { handle.record().await.unwrap()?.waits_for.filter(|what| what.contains("stop")) };
+    eventually("the workflow has called its steps", waits).await;
+    moving.finish().unwrap();
+
+    let stats = stats_reach(&client, "a", |stats| (stats.cancelled, stats.queued) == (1, 3)).await;
+    assert_eq!(stats.waiting, 0);
     worker.stop().await;
 }

@@ -237,7 +237,8 @@ impl Driver<'_> {
                 _ => continue,
             }
             self.run.ledger().note(format!("followed doctor: {message} -> {remedy}"));
-            has_followed = true;
+            // Failing tasks need time, too.
+            has_followed |= !says("continue by themselves");
         }
         Ok(has_followed)
     }

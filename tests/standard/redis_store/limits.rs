@@ -105,3 +105,20 @@ async fn raw_keys_what_an_operator_removed_takes_no_place() {
     assert!(next[0].lease.task_id.to_string().ends_with(&entries[3].0));
     assert_eq!(w.limits().await.tasks[0].throttled, 0);
 }
+
+#[tokio::test]
+async fn large_tasks_that_stayed_parked_are_claimed_a_few_at_a_time() {
+    let w = World::redis().await;
+    w.enqueue_many(20, || task("a").group("A").payload("7".repeat(200_000))).await;
+    assert!(w.drain(Claim { unknown: vec!["a".into()], ..claim_request(20) }).await.is_empty());
+    assert_eq!(w.claim(20).await.len(), 3);
+}
+
+#[tokio::test]
+async fn raw_keys_tasks_return_to_a_lane_that_was_deleted() {
+    let w = World::redis().await;
+    w.enqueue_many(200, || task("a").group("A")).await;
+    assert_eq!(w.server().command::<u64>(&["DEL", "dtq:{default}:parked:a A"]), 1);
+    assert!(w.claim(10).await.is_empty());
+    assert_eq!(w.drain(Claim { sweep: true, ..claim_request(100) }).await.len(), 200);
+}

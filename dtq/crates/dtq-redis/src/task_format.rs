@@ -1,6 +1,7 @@
 //! The stored format of tasks, described in `lua/tasks.lua`. Only this file parses records and ids.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use dtq_core::types::{
     OnDeadLetter, Policy, Priority, QueueName, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary, Timestamp,
     Unique, UniqueMode, WorkerId, WorkflowStep,
 };
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -365,10 +367,14 @@ pub(crate) struct SuccessOptions<'a> {
 impl<'a> SuccessOptions<'a> {
     /// Parses the options of a delivery. Returns `None` if they need the general path.
     pub(crate) fn read(text: &'a str) -> Option<Self> {
-        // The store may reorder the fields and escape slashes. Any other difference is an option that this version would lose.
-        let length = |text: &str| text.len() - text.matches('\\').count();
-        let options = Options::read(text.as_bytes())
-            .filter(|options| options.has_plain_success() && length(&options.write()) == length(text))?;
+        let options = Options::read(text.as_bytes()).filter(Options::has_plain_success)?;
+        // A field that does not survive a round trip is unknown to this version. Most texts are as a client wrote them.
+        let written = options.write();
+        let fields =
+            |text: &str| serde_json::from_str::<BTreeMap<&str, IgnoredAny>>(text).ok().map(|fields| fields.len());
+        if written != text && fields(&written) != fields(text) {
+            return None;
+        }
         Some(Self {
             retention: options.retention.unwrap_or(RETENTION),
             has_key_or_order: options.has_key_or_order(),

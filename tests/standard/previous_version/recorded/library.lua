@@ -75,6 +75,7 @@ function queue.open(root, max_events)
   return setmetatable({
     root = root,
     max_events = max_events,
+    write_lanes = false, -- a function that runs first: if a later write fails, every entry is in its lane
     finished = false, -- records of finished tasks: fields by key
     events = false, -- kind, list of ids, kind, list of ids, ..
     counters = false,
@@ -233,6 +234,7 @@ end
 -- Writes everything that the call collected. Returns true if the call notifies a worker, but no worker has taken the
 -- previous notification yet.
 function queue.close(q)
+  if q.write_lanes then q.write_lanes(q) end
   if q.finished then write_finished(q) end
   if q.events then write_events(q) end
   if q.counters then write_counters(q) end
@@ -243,6 +245,12 @@ function queue.close(q)
   if q.has_resumptions then redis.call('ZADD', q.root .. 'resume', '0', 'claim') end
   if q.ended then delete_ended(q) end
   return is_untaken
+end
+
+-- Like `close`, for a call that continues.
+function queue.flush(q)
+  queue.close(q)
+  q.finished, q.events, q.counters, q.deferred, q.ended, q.others = false, false, false, false, false, nil
 end
 
 return queue
@@ -695,11 +703,11 @@ modules['ready'] = (function(...)
 --   p10          reclaimed tasks, which start before all others
 --   p11          reclaimed tasks that start one at a time, see suspects.lua
 --   p12, p13     workflows to resume; in p13 if their cancellation was requested. See resumptions.lua.
---   p30 .. p20   like p10 .. p0, for tasks with a group. Claims never read these in order, but find their entries in the lanes
---                (see limits.lua). Their ids are reserved in p10 .. p0, so that no two tasks get the same one.
+--   p30 .. p20   the tasks with a group, by their priority within it. Claims find their entries in the lanes (see
+--                limits.lua). Their ids are reserved in p10 .. p0, so that no two tasks get the same one.
 --   priorities   the streams that exist, in the order in which a claim reads them, such as `10 5`
---   large        exists while a payload in these streams may be larger than LARGE bytes. Then entries are read one by
---                one.
+--   large        the size of the largest payload since these streams were empty, if that is above LARGE bytes. It limits how
+--                many entries are read at once.
 --
 -- An entry is named after its stream and its id in it, such as `5-1796025140123-7`. The *head* of a task is its name, and if it
 -- has options (see tasks.lua), a space and their JSON. The fields of an entry show how much a claim must read:
@@ -839,7 +847,9 @@ end
 
 -- Notes that there may be a large payload.
 function ready.record_size(q, payload)
-  if #payload > ready.LARGE then redis.call('SET', q.root .. 'large', 1) end
+  if #payload <= ready.LARGE then return end
+  local key = q.root .. 'large'
+  if #payload > (tonumber(redis.call('GET', key)) or 0) then redis.call('SET', key, queue.integer(#payload)) end
 end
 
 -- Adds an entry with these fields, and returns its name.
@@ -1113,6 +1123,7 @@ modules['tasks'] = (function(...)
 --                   started, worker   of the attempt that succeeded
 --                   dead, discarded   place among the dead letters, and the time at which that was given up
 --
+-- A record begins with `{ "entry"`, with that space, until it first changes after its task got that entry: see `tasks.is_fresh`.
 -- All records may have: `failures`, a list of texts, see `tasks.add_failure`; `flags`, see flags.lua;
 -- `from`, the entry of the attempt whose settlement led here, which is left out after a first attempt that succeeded. Times
 -- are in ms.
@@ -2892,6 +2903,7 @@ modules['limits/round_robin'] = (function(...)
 --
 --   groups:<name>        sorted set: the groups with parked tasks, by the number of these tasks
 --   round_robin:<name>   sorted set: the rotation. It has the same groups, by the time from which their next task may start.
+--   fraction             the time and the fraction of the latest score, for another call in the same ms
 --
 -- The group with the lowest score is served next, whatever its task name is. A group that joins or has started a task moves to
 -- the back: its score becomes the current time, or a later one if its rate or a hold requires that. The fraction of a score
@@ -2929,23 +2941,34 @@ function round_robin.start_time(q, name, group, held_until)
   return limit and math.max(held_until, math.ceil(rate.next_start(q, config.lane(name, group), limit))) or held_until
 end
 
+-- Reserves `count` fractions behind those of all groups, and returns the one before them.
+local function reserve_fractions(q, count)
+  if not q.fraction then
+    local time, fraction = string.match(redis.call('GET', q.root .. 'fraction') or '', '^(%d+) (%d+)$')
+    q.fraction = time == q.now_text and tonumber(fraction) or 0
+  end
+  local before = q.fraction
+  q.fraction = before + count * STEP
+  redis.call('SET', q.root .. 'fraction', q.now_text .. ' ' .. queue.integer(q.fraction), 'PX', '1000')
+  return before
+end
+
 -- Moves a list of groups to the back. `condition`: `NX` if they join the rotation, or `XX` if they must be in it.
-local function move_to_back(q, name, groups, condition)
+-- `fractions`: one for each group, if the caller has reserved them.
+local function move_to_back(q, name, groups, condition, fractions)
   if not groups[1] then return end
-  local key, now = rotation_key(q, name), q.now
-  local last = redis.call('ZREVRANGEBYSCORE', key, until_now(q), q.now_text, 'WITHSCORES', 'LIMIT', '0', '1')[2]
-  local fraction = math.max(q.fraction or 0, math.ceil(((last or now) - now) * 10000))
+  local before = not fractions and reserve_fractions(q, #groups)
   local held_until = holds.groups_until(q, name, groups)
+  local may_wait = held_until[1] or config.rules(q, name).group_rate
 
   local scores = {}
   for i, group in ipairs(groups) do
-    local time = round_robin.start_time(q, name, group, held_until[i] or 0)
-    if fraction < MAX_FRACTION then fraction = fraction + STEP end
-    scores[2 * i - 1] = string.format('%s.%04d', time > now and queue.digits(time) or q.now_text, fraction)
+    local time = may_wait and round_robin.start_time(q, name, group, held_until[i] or 0) or 0
+    local fraction = math.min(MAX_FRACTION, before and before + i * STEP or fractions[i])
+    scores[2 * i - 1] = string.format('%s.%04d', time > q.now and queue.digits(time) or q.now_text, fraction)
     scores[2 * i] = group
   end
-  q.fraction = fraction
-  redis.call('ZADD', key, condition, unpack(scores))
+  redis.call('ZADD', rotation_key(q, name), condition, unpack(scores))
 end
 
 -- Returns the items of a list that have a group, in one list for each task name.
@@ -3026,7 +3049,7 @@ local function first_groups(q, allowances, slots)
     for i, group in ipairs(groups) do
       round[#round + 1] = {
         name = name, group = group, lane = config.lane(name, group), score = scores and tonumber(scores[i]),
-        members = false, growth = 0, permits = 0, has_started = false,
+        members = false, growth = 0, permits = 0, has_started = false, is_empty = false, fraction = 0,
       }
     end
   end
@@ -3063,13 +3086,20 @@ end
 
 -- Moves the groups that have started a task to the back. The others keep their turn.
 function round_robin.end_round(q, round)
+  if not round[1] then return end
+  local before = reserve_fractions(q, #round)
+  for i, turn in ipairs(round) do turn.fraction = before + i * STEP end
+
   for _, turns in ipairs(by_name(round)) do
-    local served, blocked = {}, {}
+    local served, fractions, blocked = {}, {}, {}
     for _, turn in ipairs(turns) do
-      local list = not turn.is_empty and (turn.permits == 0 and blocked or turn.has_started and served)
-      if list then list[#list + 1] = turn.group end
+      if turn.permits == 0 then
+        blocked[#blocked + 1] = turn.group
+      elseif turn.has_started and not turn.is_empty then
+        served[#served + 1], fractions[#fractions + 1] = turn.group, turn.fraction
+      end
     end
-    move_to_back(q, turns[1].name, served, 'XX')
+    move_to_back(q, turns[1].name, served, 'XX', fractions)
     if blocked[1] then redis.call('ZREM', rotation_key(q, turns[1].name), unpack(blocked)) end
   end
 end
@@ -3194,8 +3224,7 @@ end
 -- Makes sure that a flush follows, at the end of the call at the latest.
 function eligible.schedule_flush(q)
   if q.stale_names then return end
-  q.stale_names = {}
-  queue.defer(q, eligible.flush)
+  q.stale_names, q.write_lanes = {}, eligible.flush
 end
 
 -- Marks a name as stale. `group`: one of its groups that has released a permit, or nil.
@@ -4051,17 +4080,18 @@ function workflows.has_unreadable_signals(q, task)
   return redis.call('ZSCORE', q.root .. 'unreadable', task.id) ~= false
 end
 
--- Returns the state of a queue, which is written at the end of the call.
+-- Returns the state of a queue, which is written at the end of the call. A queue has only one, because it buffers writes.
 function workflows.queue(q, name)
   local root = string.gsub(q.root, '{.*}', '{' .. name .. '}')
-  if root == q.root then return q end
-  q.others = q.others or {}
-  if not q.others[root] then
+  local first = q.opened_by or q
+  if root == first.root then return first end
+  first.others = first.others or {}
+  if not first.others[root] then
     local other = queue.open(root, q.max_events)
-    q.others[root] = other
-    queue.defer(q, function() queue.close(other) end)
+    first.others[root], other.opened_by = other, first
+    queue.defer(first, function() queue.close(other) end)
   end
-  return q.others[root]
+  return first.others[root]
 end
 
 -- Returns the key and the field of a link.
@@ -4775,6 +4805,7 @@ modules['successes'] = (function(...)
 -- `attempt.close`, which tests/standard/redis_store/fast_path.rs checks.
 --
 -- The tasks of a *run* share `worker`, `priority` (their stream), `attempt`, `retention` (ms) and `has_keys` (a key or an order).
+-- It `has_first_entries` if their names give the ids.
 -- A run has three lists, in the order of the stream: `ids`, `stream_ids`, and `records` (see tasks.lua) from the field after
 -- `ended`. If the retention is zero, the records are not stored and have no payloads.
 
@@ -4954,30 +4985,49 @@ end)()
 modules['consumer_groups'] = (function(...)
 -- consumer_groups.lua: replaces consumer groups that another program has deleted. The tasks that were running must start again.
 -- In most streams they do, because a new consumer group reads all entries. Tasks with a group must return to their lanes.
+-- So they must if another program has deleted those.
 --
 -- While claims do that in batches, the `rebuilding` field of the configuration has by stream the id from which they continue.
 
 local config = require('limits/config')
 local limits = require('limits')
 local ready = require('ready')
+local round_robin = require('limits/round_robin')
 local tasks = require('tasks')
 
 local consumer_groups = {}
 
--- Creates the consumer group of a stream.
-function consumer_groups.replace(q, priority)
-  redis.pcall('XGROUP', 'CREATE', q.root .. 'p' .. priority, ready.GROUP, '0', 'MKSTREAM')
-  if not ready.UNGROUPED[priority] then return end
+local function begin_rebuild(q, priority)
   local all = config.read(q)
   all.rebuilding = all.rebuilding or {}
   all.rebuilding[priority] = '-'
   config.write(q)
 end
 
--- Checks the streams of tasks with a group. No claim uses them while all groups are at their limits.
+-- Creates the consumer group of a stream.
+function consumer_groups.replace(q, priority)
+  redis.pcall('XGROUP', 'CREATE', q.root .. 'p' .. priority, ready.GROUP, '0', 'MKSTREAM')
+  if ready.UNGROUPED[priority] then begin_rebuild(q, priority) end
+end
+
+local function has_queued_groups(q)
+  for name in pairs(config.read(q).groups or {}) do
+    if round_robin.count(q, name) > 0 then return true end
+  end
+  return false
+end
+
+-- Checks the streams of tasks with a group. No claim uses them while all groups are at their limits, or have lost their lanes.
 function consumer_groups.check(q, priorities)
   for priority in string.gmatch(priorities, '[23]%d') do
-    if not ready.group(q.root .. 'p' .. priority) then consumer_groups.replace(q, priority) end
+    local stream = q.root .. 'p' .. priority
+    local length = redis.call('XLEN', stream)
+    local group = length > 0 and ready.group(stream)
+    if length > 0 and not group then
+      consumer_groups.replace(q, priority)
+    elseif group and length > group.pending and not config.read(q).rebuilding and not has_queued_groups(q) then
+      begin_rebuild(q, priority)
+    end
   end
 end
 
@@ -5120,9 +5170,14 @@ local function start_undecoded(q, claim, entry, first_id, name, fields)
   return true
 end
 
+-- Returns how many entries surely fit into the rest of the reply, but at least one.
+function delivery.page_size(claim)
+  return claim.largest and math.max(1, math.floor(claim.bytes / claim.largest)) or queue.BATCH
+end
+
 -- Returns how many tasks the claim may read next.
 function delivery.capacity(claim)
-  return claim.bytes > 0 and math.max(0, math.min(claim.slots, claim.skips, claim.page_size)) or 0
+  return claim.bytes > 0 and math.max(0, math.min(claim.slots, claim.skips, delivery.page_size(claim))) or 0
 end
 
 -- Puts the entries of parked tasks on the pending list, with one command for each stream. Returns their names as a list, and
@@ -5302,6 +5357,7 @@ local config = require('limits/config')
 local delivery = require('delivery')
 local eligible = require('limits/eligible')
 local parked = require('limits/parked')
+local queue = require('queue')
 local ready = require('ready')
 local round_robin = require('limits/round_robin')
 
@@ -5369,7 +5425,7 @@ local function interleave(round)
   repeat
     local before = #members
     for _, turn in ipairs(round) do
-      if turn.members[at] then members[#members + 1], turns[#members + 1] = turn.members[at], turn end
+      if turn.members[at] then members[#members + 1], turns[#turns + 1] = turn.members[at], turn end
     end
     at = at + 2
   until #members == before
@@ -5387,6 +5443,7 @@ local function start_grouped(q, claim)
 end
 
 -- Starts tasks with and without a group. Those whose turn it is get half of the slots, and then what the others have left.
+-- Returns false if the first side has more tasks to skip.
 local function take_turns(q, claim)
   local first, second = start_grouped, start_ungrouped
   if claim.is_ungrouped_turn then first, second = second, first end
@@ -5394,14 +5451,16 @@ local function take_turns(q, claim)
   local slots, reserved = claim.slots, math.floor(claim.slots / 2)
   claim.slots = slots - reserved
   first(q, claim, GROUP_PRIORITY)
-  local has_used_half = claim.slots == 0
-  claim.slots = claim.slots + reserved
+  local has_used_half, is_finished = claim.slots == 0, claim.skips > 0
+  -- Many tasks to park or to drop on one side must not delay the other.
+  claim.slots, claim.skips = claim.slots + reserved, queue.BATCH
   if claim.slots < slots then
     if claim.is_ungrouped_turn then redis.call('DEL', q.root .. 'turn') else redis.call('SET', q.root .. 'turn', '1') end
   end
 
   second(q, claim, GROUP_PRIORITY)
   if has_used_half then first(q, claim, GROUP_PRIORITY) end
+  return is_finished
 end
 
 -- Starts ready tasks until the claim is full. Returns true if no task is left that could start.
@@ -5409,7 +5468,7 @@ function selection.start_ready(q, claim, priorities)
   local are_groups_left = config.read(q).groups and allowances(q, claim, has_groups)
   for priority in string.gmatch(ready.without_grouped(priorities), '%d+') do
     if are_groups_left and priority == GROUP_PRIORITY then
-      take_turns(q, claim)
+      if not take_turns(q, claim) then return false end
       are_groups_left = false
     else
       if are_groups_left and tonumber(priority) < tonumber(GROUP_PRIORITY) then start_grouped(q, claim) end
@@ -5576,6 +5635,8 @@ local function check_some_waiting(q)
       if tasks.is_started_workflow(task) then workflows.end_lost_steps(q, id) end
       bytes = bytes + #task.payload
     end
+    -- A member that is left over counts as a task until a claim removes it.
+    if not task or not task.record.status then due.hasten(q, id) end
     checked = checked + 1
     if bytes >= ready.BYTES then break end
   end
@@ -6670,7 +6731,7 @@ local function new_claim(ARGV)
     slots = tonumber(ARGV[4]),
     skips = queue.BATCH, -- tasks to park or drop
     bytes = ready.BYTES,
-    page_size = 0, -- entries to read at once, see `read_state`
+    largest = false, -- the size of the largest payload, if it is large
 
     streams = '', -- all streams of the queue, including those of resumptions
     is_ungrouped_turn = false, -- see selection.lua
@@ -6703,7 +6764,7 @@ local function read_state(q, claim)
 
   config.load(q, config_text)
   q.clock = tonumber(clock or 0)
-  claim.page_size = large and 1 or queue.BATCH
+  claim.largest = tonumber(large) or false
   claim.streams, claim.is_ungrouped_turn = priorities or '', turn
   return {
     has_limits = config_text and true, next_due = next_due and tonumber(next_due), priorities = (ready.split(claim.streams)),
@@ -6723,7 +6784,7 @@ local function promote_and_reclaim(q, claim, state)
   if clock_steps.recover(q, claim.streams, state.restarting) then state = read_state(q, claim) end
   if state.has_limits then limits.backfill(q) end
   if is_sweep then consumer_groups.check(q, state.priorities) end
-  if config.read(q).rebuilding then consumer_groups.rebuild(q, claim.page_size) end
+  if config.read(q).rebuilding then consumer_groups.rebuild(q, delivery.page_size(claim)) end
 
   local is_due = state.next_due and state.next_due <= q.now
   if is_due then
@@ -6826,9 +6887,10 @@ local function announce_backlog(q, claim, state)
     if not state.has_backlog then redis.call('SET', q.root .. 'backlog', '1') end
   else
     if state.has_backlog then redis.call('DEL', q.root .. 'backlog') end
-    if state.large and not claim.is_at_limit then redis.call('DEL', q.root .. 'large') end
-    -- The ready tasks wait for a limit, so the last notification is not needed.
     local is_by_name = config.is_by_name(q)
+    local is_empty = state.large and not claim.is_at_limit and (not is_by_name or ready.count(q, claim.streams) == 0)
+    if is_empty then redis.call('DEL', q.root .. 'large') end
+    -- The ready tasks wait for a limit, so the last notification is not needed.
     if claim.is_limited or is_by_name then redis.call('DEL', q.root .. 'wake') end
     if is_by_name and not claim.is_at_limit and eligible.any(q) then
       claim.status = 'others'
@@ -7388,11 +7450,10 @@ function apply.ended(q, peer, _, entry, step, task_or_transfer)
   if link_of(q, peer, step, task_or_transfer) then workflows.end_step(q, step, entry) end
 end
 
--- The task must have finished before a later transfer looks for the holder of its key, so nothing is deferred.
+-- The task must have finished before a later transfer looks for the holder of its key.
 local function cancel_now(q, cancel, ...)
-  local now = queue.open(q.root, q.max_events)
-  cancel(now, ...)
-  queue.close(now)
+  cancel(q, ...)
+  queue.flush(q)
 end
 
 function apply.cancel(q, _, _, _, step, id, cancel)
@@ -8161,36 +8222,60 @@ local function each_running(stream, low, high, is_newest, visit)
   return #running < count
 end
 
--- Lists ready or running tasks of one stream.
-local function list_stream(q, listing, priority, from)
-  local stream = q.root .. 'p' .. priority
+-- Returns a page of the ready or running entries of a stream after an id. It `is_complete` if there are no others.
+local function read_stream(q, listing, priority, from)
   local low, high = '-', '+'
   if from and listing.is_newest then high = '(' .. from elseif from then low = '(' .. from end
   local each = listing.status == 'running' and each_running or each_entry
-  return each(stream, low, high, listing.is_newest, function(id, fields)
-    if listing.left == 0 then return nil end
-    local entry = priority .. '-' .. id
-    listing.left, listing.reached = listing.left - 1, entry
-    if not fields then return 0 end -- The entry was deleted by hand.
-    if listing.status == 'running' or not ready.holder(q, entry) then
-      local task = tasks.load(q, entry, fields)
+  local entries = {}
+  local is_complete = each(q.root .. 'p' .. priority, low, high, listing.is_newest, function(id, fields)
+    if #entries > listing.left then return nil end
+    local time, number = string.match(id, '^(%d+)%-(%d+)$')
+    entries[#entries + 1] = { name = priority .. '-' .. id, fields = fields, time = tonumber(time), number = tonumber(number) }
+    return fields and #fields[2] or 0
+  end)
+  return { entries = entries, at = 1, is_complete = is_complete }
+end
+
+-- Removes and returns the next entry of two pages. Returns nil at their end, or if one of them must be continued first.
+local function next_entry(listing, page, other_page)
+  local one, other = page.entries[page.at], other_page.entries[other_page.at]
+  if not one and not page.is_complete or not other and not other_page.is_complete then return nil end
+  local is_older = one and other and (one.time < other.time or one.time == other.time and one.number < other.number)
+  if not one or other and is_older == (listing.is_newest or false) then one, page = other, other_page end
+  page.at = page.at + 1
+  return one
+end
+
+-- Lists the ready or running tasks of a priority. Those with and without a group share one sequence of ids.
+local function list_priority(q, listing, priority, from, exists)
+  local function read(stream)
+    return stream and exists(stream) and read_stream(q, listing, stream, from) or { entries = {}, at = 1, is_complete = true }
+  end
+  local ungrouped, grouped = read(priority), read(ready.GROUPED[priority])
+  while true do
+    local entry = next_entry(listing, ungrouped, grouped)
+    if not entry then return ungrouped.is_complete and grouped.is_complete end
+    if listing.left == 0 then return false end
+    listing.left, listing.reached = listing.left - 1, entry.name
+    -- An entry without fields was deleted by hand.
+    if entry.fields and (listing.status == 'running' or not ready.holder(q, entry.name)) then
+      local task = tasks.load(q, entry.name, entry.fields)
       task.status = listing.status
       listing.add(task.id, tasks.summary(task))
     end
-    return #fields[2]
-  end)
+  end
 end
 
 local function list_streams(q, listing, cursor)
-  local resumes_in, from = string.match(cursor, '^(%d+)%-(.+)$')
+  local stream, from = string.match(cursor, '^(%d+)%-(.+)$')
+  local first, last, step = ready.CANCELLED, 0, -1
+  if listing.is_newest then first, last, step = 0, ready.CANCELLED, 1 end
   local existing = redis.call('GET', q.root .. 'priorities')
-  for i = 1, #ready.STREAMS do
-    local priority = ready.STREAMS[listing.is_newest and #ready.STREAMS + 1 - i or i]
-    if not resumes_in or resumes_in == priority then
-      local may_exist = not existing or string.find(' ' .. existing .. ' ', ' ' .. priority .. ' ', 1, true)
-      if may_exist and not list_stream(q, listing, priority, from) then return false end
-      resumes_in, from = nil, nil
-    end
+  local function exists(name) return not existing or string.find(' ' .. existing .. ' ', ' ' .. name .. ' ', 1, true) end
+  for priority = math.min(ready.UNGROUPED[stream] or stream or first, ready.CANCELLED), last, step do
+    if not list_priority(q, listing, queue.integer(priority), from, exists) then return false end
+    from = nil
   end
   return true
 end
@@ -8399,7 +8484,7 @@ local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
 
--- How many running tasks of a stream are examined. Skipped tasks behind more of them are not found.
+-- How many running tasks of a stream are examined. Behind more of them, the result is approximate.
 local MAX_RUNNING = 512
 
 local function first_between(stream, low, high)
@@ -8420,7 +8505,7 @@ local function first_ready(q, priority)
       if skipped then return skipped end
       low = '(' .. running[1]
     end
-    if group.pending <= MAX_RUNNING then return first_between(stream, low, '+') end
+    if group.pending <= MAX_RUNNING or ready.UNGROUPED[priority] then return first_between(stream, low, '+') end
   end
   return first_between(stream, '(' .. group['last-delivered-id'], '+')
 end

@@ -34,7 +34,7 @@ pub trait AdminStore: Send + Sync {
 
     /// Lists the tasks that have one queue and status. The order, which can be reversed, is:
     ///
-    /// - queued: the order in which they will be claimed
+    /// - queued: highest priority first, then oldest first
     /// - running: enqueued or claimed first, depending on the store
     /// - delayed, retrying, waiting: due first
     /// - dead letters, without the discarded ones: failed first

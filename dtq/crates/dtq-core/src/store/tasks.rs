@@ -93,7 +93,7 @@ pub trait TaskStore: Send + Sync {
     ///    skipped task stays `queued`, does not block other tasks, and keeps its place in the order.
     ///
     ///    A task counts towards the limits from its claim to the end of its attempt. A reclaimed task counts once. The
-    ///    number of skipped and dropped tasks is bounded by [`BATCH`], too.
+    ///    number of skipped and dropped tasks is bounded, too: by [`BATCH`] with a group, and as many without.
     /// 5. Removes duplicate entries, whose task is finished, unknown or queued under another entry. They are never
     ///    delivered. Event: `DuplicateAbsorbed`.
     ///

@@ -1,29 +1,48 @@
 -- consumer_groups.lua: replaces consumer groups that another program has deleted. The tasks that were running must start again.
 -- In most streams they do, because a new consumer group reads all entries. Tasks with a group must return to their lanes.
+-- So they must if another program has deleted those.
 --
 -- While claims do that in batches, the `rebuilding` field of the configuration has by stream the id from which they continue.
 
 local config = require('limits/config')
 local limits = require('limits')
 local ready = require('ready')
+local round_robin = require('limits/round_robin')
 local tasks = require('tasks')
 
 local consumer_groups = {}
 
--- Creates the consumer group of a stream.
-function consumer_groups.replace(q, priority)
-  redis.pcall('XGROUP', 'CREATE', q.root .. 'p' .. priority, ready.GROUP, '0', 'MKSTREAM')
-  if not ready.UNGROUPED[priority] then return end
+local function begin_rebuild(q, priority)
   local all = config.read(q)
   all.rebuilding = all.rebuilding or {}
   all.rebuilding[priority] = '-'
   config.write(q)
 end
 
--- Checks the streams of tasks with a group. No claim uses them while all groups are at their limits.
+-- Creates the consumer group of a stream.
+function consumer_groups.replace(q, priority)
+  redis.pcall('XGROUP', 'CREATE', q.root .. 'p' .. priority, ready.GROUP, '0', 'MKSTREAM')
+  if ready.UNGROUPED[priority] then begin_rebuild(q, priority) end
+end
+
+local function has_queued_groups(q)
+  for name in pairs(config.read(q).groups or {}) do
+    if round_robin.count(q, name) > 0 then return true end
+  end
+  return false
+end
+
+-- Checks the streams of tasks with a group. No claim uses them while all groups are at their limits, or have lost their lanes.
 function consumer_groups.check(q, priorities)
   for priority in string.gmatch(priorities, '[23]%d') do
-    if not ready.group(q.root .. 'p' .. priority) then consumer_groups.replace(q, priority) end
+    local stream = q.root .. 'p' .. priority
+    local length = redis.call('XLEN', stream)
+    local group = length > 0 and ready.group(stream)
+    if length > 0 and not group then
+      consumer_groups.replace(q, priority)
+    elseif group and length > group.pending and not config.read(q).rebuilding and not has_queued_groups(q) then
+      begin_rebuild(q, priority)
+    end
   end
 end
 

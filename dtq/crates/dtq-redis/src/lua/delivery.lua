@@ -116,9 +116,14 @@ local function start_undecoded(q, claim, entry, first_id, name, fields)
   return true
 end
 
+-- Returns how many entries surely fit into the rest of the reply, but at least one.
+function delivery.page_size(claim)
+  return claim.largest and math.max(1, math.floor(claim.bytes / claim.largest)) or queue.BATCH
+end
+
 -- Returns how many tasks the claim may read next.
 function delivery.capacity(claim)
-  return claim.bytes > 0 and math.max(0, math.min(claim.slots, claim.skips, claim.page_size)) or 0
+  return claim.bytes > 0 and math.max(0, math.min(claim.slots, claim.skips, delivery.page_size(claim))) or 0
 end
 
 -- Puts the entries of parked tasks on the pending list, with one command for each stream. Returns their names as a list, and

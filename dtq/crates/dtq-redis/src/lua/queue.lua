@@ -56,6 +56,7 @@ function queue.open(root, max_events)
   return setmetatable({
     root = root,
     max_events = max_events,
+    write_lanes = false, -- a function that runs first: if a later write fails, every entry is in its lane
     finished = false, -- records of finished tasks: fields by key
     events = false, -- kind, list of ids, kind, list of ids, ..
     counters = false,
@@ -214,6 +215,7 @@ end
 -- Writes everything that the call collected. Returns true if the call notifies a worker, but no worker has taken the
 -- previous notification yet.
 function queue.close(q)
+  if q.write_lanes then q.write_lanes(q) end
   if q.finished then write_finished(q) end
   if q.events then write_events(q) end
   if q.counters then write_counters(q) end
@@ -224,6 +226,12 @@ function queue.close(q)
   if q.has_resumptions then redis.call('ZADD', q.root .. 'resume', '0', 'claim') end
   if q.ended then delete_ended(q) end
   return is_untaken
+end
+
+-- Like `close`, for a call that continues.
+function queue.flush(q)
+  queue.close(q)
+  q.finished, q.events, q.counters, q.deferred, q.ended, q.others = false, false, false, false, false, nil
 end
 
 return queue

@@ -4,11 +4,11 @@
 --   p10          reclaimed tasks, which start before all others
 --   p11          reclaimed tasks that start one at a time, see suspects.lua
 --   p12, p13     workflows to resume; in p13 if their cancellation was requested. See resumptions.lua.
---   p30 .. p20   like p10 .. p0, for tasks with a group. Claims never read these in order, but find their entries in the lanes
---                (see limits.lua). Their ids are reserved in p10 .. p0, so that no two tasks get the same one.
+--   p30 .. p20   the tasks with a group, by their priority within it. Claims find their entries in the lanes (see
+--                limits.lua). Their ids are reserved in p10 .. p0, so that no two tasks get the same one.
 --   priorities   the streams that exist, in the order in which a claim reads them, such as `10 5`
---   large        exists while a payload in these streams may be larger than LARGE bytes. Then entries are read one by
---                one.
+--   large        the size of the largest payload since these streams were empty, if that is above LARGE bytes. It limits how
+--                many entries are read at once.
 --
 -- An entry is named after its stream and its id in it, such as `5-1796025140123-7`. The *head* of a task is its name, and if it
 -- has options (see tasks.lua), a space and their JSON. The fields of an entry show how much a claim must read:
@@ -148,7 +148,9 @@ end
 
 -- Notes that there may be a large payload.
 function ready.record_size(q, payload)
-  if #payload > ready.LARGE then redis.call('SET', q.root .. 'large', 1) end
+  if #payload <= ready.LARGE then return end
+  local key = q.root .. 'large'
+  if #payload > (tonumber(redis.call('GET', key)) or 0) then redis.call('SET', key, queue.integer(#payload)) end
 end
 
 -- Adds an entry with these fields, and returns its name.

@@ -79,6 +79,8 @@ local function check_some_waiting(q)
       if tasks.is_started_workflow(task) then workflows.end_lost_steps(q, id) end
       bytes = bytes + #task.payload
     end
+    -- A member that is left over counts as a task until a claim removes it.
+    if not task or not task.record.status then due.hasten(q, id) end
     checked = checked + 1
     if bytes >= ready.BYTES then break end
   end

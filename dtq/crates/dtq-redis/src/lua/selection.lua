@@ -7,6 +7,7 @@ local config = require('limits/config')
 local delivery = require('delivery')
 local eligible = require('limits/eligible')
 local parked = require('limits/parked')
+local queue = require('queue')
 local ready = require('ready')
 local round_robin = require('limits/round_robin')
 
@@ -74,7 +75,7 @@ local function interleave(round)
   repeat
     local before = #members
     for _, turn in ipairs(round) do
-      if turn.members[at] then members[#members + 1], turns[#members + 1] = turn.members[at], turn end
+      if turn.members[at] then members[#members + 1], turns[#turns + 1] = turn.members[at], turn end
     end
     at = at + 2
   until #members == before
@@ -92,6 +93,7 @@ local function start_grouped(q, claim)
 end
 
 -- Starts tasks with and without a group. Those whose turn it is get half of the slots, and then what the others have left.
+-- Returns false if the first side has more tasks to skip.
 local function take_turns(q, claim)
   local first, second = start_grouped, start_ungrouped
   if claim.is_ungrouped_turn then first, second = second, first end
@@ -99,14 +101,16 @@ local function take_turns(q, claim)
   local slots, reserved = claim.slots, math.floor(claim.slots / 2)
   claim.slots = slots - reserved
   first(q, claim, GROUP_PRIORITY)
-  local has_used_half = claim.slots == 0
-  claim.slots = claim.slots + reserved
+  local has_used_half, is_finished = claim.slots == 0, claim.skips > 0
+  -- Many tasks to park or to drop on one side must not delay the other.
+  claim.slots, claim.skips = claim.slots + reserved, queue.BATCH
   if claim.slots < slots then
     if claim.is_ungrouped_turn then redis.call('DEL', q.root .. 'turn') else redis.call('SET', q.root .. 'turn', '1') end
   end
 
   second(q, claim, GROUP_PRIORITY)
   if has_used_half then first(q, claim, GROUP_PRIORITY) end
+  return is_finished
 end
 
 -- Starts ready tasks until the claim is full. Returns true if no task is left that could start.
@@ -114,7 +118,7 @@ function selection.start_ready(q, claim, priorities)
   local are_groups_left = config.read(q).groups and allowances(q, claim, has_groups)
   for priority in string.gmatch(ready.without_grouped(priorities), '%d+') do
     if are_groups_left and priority == GROUP_PRIORITY then
-      take_turns(q, claim)
+      if not take_turns(q, claim) then return false end
       are_groups_left = false
     else
       if are_groups_left and tonumber(priority) < tonumber(GROUP_PRIORITY) then start_grouped(q, claim) end

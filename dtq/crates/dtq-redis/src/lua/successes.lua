@@ -5,6 +5,7 @@
 -- `attempt.close`, which tests/standard/redis_store/fast_path.rs checks.
 --
 -- The tasks of a *run* share `worker`, `priority` (their stream), `attempt`, `retention` (ms) and `has_keys` (a key or an order).
+-- It `has_first_entries` if their names give the ids.
 -- A run has three lists, in the order of the stream: `ids`, `stream_ids`, and `records` (see tasks.lua) from the field after
 -- `ended`. If the retention is zero, the records are not stored and have no payloads.
 

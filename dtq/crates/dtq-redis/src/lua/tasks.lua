@@ -28,6 +28,7 @@
 --                   started, worker   of the attempt that succeeded
 --                   dead, discarded   place among the dead letters, and the time at which that was given up
 --
+-- A record begins with `{ "entry"`, with that space, until it first changes after its task got that entry: see `tasks.is_fresh`.
 -- All records may have: `failures`, a list of texts, see `tasks.add_failure`; `flags`, see flags.lua;
 -- `from`, the entry of the attempt whose settlement led here, which is left out after a first attempt that succeeded. Times
 -- are in ms.

@@ -87,17 +87,18 @@ function workflows.has_unreadable_signals(q, task)
   return redis.call('ZSCORE', q.root .. 'unreadable', task.id) ~= false
 end
 
--- Returns the state of a queue, which is written at the end of the call.
+-- Returns the state of a queue, which is written at the end of the call. A queue has only one, because it buffers writes.
 function workflows.queue(q, name)
   local root = string.gsub(q.root, '{.*}', '{' .. name .. '}')
-  if root == q.root then return q end
-  q.others = q.others or {}
-  if not q.others[root] then
+  local first = q.opened_by or q
+  if root == first.root then return first end
+  first.others = first.others or {}
+  if not first.others[root] then
     local other = queue.open(root, q.max_events)
-    q.others[root] = other
-    queue.defer(q, function() queue.close(other) end)
+    first.others[root], other.opened_by = other, first
+    queue.defer(first, function() queue.close(other) end)
   end
-  return q.others[root]
+  return first.others[root]
 end
 
 -- Returns the key and the field of a link.

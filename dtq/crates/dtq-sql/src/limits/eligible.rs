@@ -106,7 +106,7 @@ impl TaskLimits {
             })
     }
 
-    /// Returns for each name up to `count` parked tasks without a group that may start now, up to a place.
+    /// Returns the first `count` parked tasks without a group that may start now, up to a place.
     pub(crate) fn first_parked(
         &self,
         conn: &Connection,
@@ -116,7 +116,10 @@ impl TaskLimits {
     ) -> JobResult<Vec<Candidate>> {
         let mut tasks = Vec::new();
         for state in self.names.iter().filter(|state| state.has_parked && !is_skipped(&state.name)) {
+            let last = tasks.get(count - 1).map_or(last, |task: &Candidate| task.head.place());
             tasks.extend(parked::first(conn, self.queue, &state.name, last, self.allowance(state, count))?);
+            tasks.sort_by_key(|task| task.head.place());
+            tasks.truncate(count);
         }
         Ok(tasks)
     }

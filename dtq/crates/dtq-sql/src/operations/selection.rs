@@ -1,5 +1,4 @@
-//! Chooses the tasks of a claim, in the order that `TaskStore::claim` states. It reads a window of candidates at a time, so the
-//! number of queries does not grow with the number of tasks.
+//! Chooses the tasks of a claim, in the order that `TaskStore::claim` states. It reads a window of candidates at a time.
 
 use dtq_core::store::BATCH;
 use dtq_core::types::{Priority, Status};
@@ -13,7 +12,7 @@ use crate::limits::eligible::TaskLimits;
 use crate::limits::parked::Candidate;
 use crate::task_format::{PARKED, SEQUENCE_MASK, place};
 
-/// Starts ready tasks until the claim is full. Parks or ends up to [`BATCH`] tasks on the way.
+/// Starts ready tasks until the claim is full. Parks or ends a bounded number of tasks on the way.
 pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> {
     if txn.queue.by_name {
         txn.update_rotation()?;
@@ -22,7 +21,9 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
     if selection.limits.has_queued_groups() {
         // All groups have the default priority against other tasks. With that of its first task, one group could delay the others.
         selection.start_ungrouped(txn, place(Priority::default(), 0) - 1)?;
-        selection.take_turns(txn)?;
+        if selection.skips_left > 0 {
+            selection.take_turns(txn)?;
+        }
     }
     let is_drained = selection.start_ungrouped(txn, PARKED - 1)?;
     selection.claimed.more |= !is_drained;
@@ -55,7 +56,10 @@ impl Selection<'_, '_> {
                 .execute(params![txn.queue.id, !groups_first])?;
         }
 
+        // Many tasks to park or to end on one side must not delay the other.
+        let skips_left = std::mem::replace(&mut self.skips_left, BATCH);
         self.take_turn(txn, !groups_first)?;
+        self.skips_left = self.skips_left.min(skips_left);
         self.take_turn(txn, groups_first)
     }
 
@@ -96,7 +100,7 @@ impl Selection<'_, '_> {
 
     /// Starts, ends or parks the tasks of a window. Returns false if the claim is full before that is done.
     fn start_each(&mut self, txn: &mut QueueTxn<'_>, window: Vec<Candidate>) -> JobResult<bool> {
-        let mut has_ended = false;
+        let mut is_outdated = false;
         for task in window {
             let Candidate { head, body } = &task;
             let end = TaskEnd::before_start(head, body, txn.now);
@@ -108,10 +112,10 @@ impl Selection<'_, '_> {
                 Some(end) => {
                     self.skips_left -= 1;
                     txn.finish(head, &end)?;
-                    has_ended = true;
+                    is_outdated |= head.flags.has_group() || head.flags.is_ordered();
                 }
-                // The window is outdated: the ended task has not used its turn, and may have made another task ready.
-                None if has_ended => break,
+                // An ended task has not used the turn of its group, or has made the next task in its order ready.
+                None if is_outdated => break,
                 None if !may_start && head.is_parked() => {}
                 None if self.claimed.free_slots() == 0 => return Ok(false),
                 None if may_start => self.start(txn, task)?,
@@ -140,6 +144,10 @@ impl Selection<'_, '_> {
         let Self { claimed, limits, skips_left } = self;
         let limits = if skips_left < BATCH { limits_of(txn)? } else { limits };
         claimed.over_quota = limits.next_start(txn.conn, &|name| !claimed.exceeds_quota(name))?.is_some();
+        if limits.next_start(txn.conn, &|name| !claimed.skips(name))?.is_some() {
+            // This worker may have received the notification for a task that only others can run.
+            txn.queue.wakes.all();
+        }
         match limits.next_start(txn.conn, &|name| claimed.skips(name))? {
             Some(time) if time <= txn.now => claimed.more = true,
             Some(time) if !claimed.more => {

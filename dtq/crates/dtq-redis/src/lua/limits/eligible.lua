@@ -76,8 +76,7 @@ end
 -- Makes sure that a flush follows, at the end of the call at the latest.
 function eligible.schedule_flush(q)
   if q.stale_names then return end
-  q.stale_names = {}
-  queue.defer(q, eligible.flush)
+  q.stale_names, q.write_lanes = {}, eligible.flush
 end
 
 -- Marks a name as stale. `group`: one of its groups that has released a permit, or nil.

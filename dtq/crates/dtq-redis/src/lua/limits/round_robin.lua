@@ -2,6 +2,7 @@
 --
 --   groups:<name>        sorted set: the groups with parked tasks, by the number of these tasks
 --   round_robin:<name>   sorted set: the rotation. It has the same groups, by the time from which their next task may start.
+--   fraction             the time and the fraction of the latest score, for another call in the same ms
 --
 -- The group with the lowest score is served next, whatever its task name is. A group that joins or has started a task moves to
 -- the back: its score becomes the current time, or a later one if its rate or a hold requires that. The fraction of a score
@@ -39,23 +40,34 @@ function round_robin.start_time(q, name, group, held_until)
   return limit and math.max(held_until, math.ceil(rate.next_start(q, config.lane(name, group), limit))) or held_until
 end
 
+-- Reserves `count` fractions behind those of all groups, and returns the one before them.
+local function reserve_fractions(q, count)
+  if not q.fraction then
+    local time, fraction = string.match(redis.call('GET', q.root .. 'fraction') or '', '^(%d+) (%d+)$')
+    q.fraction = time == q.now_text and tonumber(fraction) or 0
+  end
+  local before = q.fraction
+  q.fraction = before + count * STEP
+  redis.call('SET', q.root .. 'fraction', q.now_text .. ' ' .. queue.integer(q.fraction), 'PX', '1000')
+  return before
+end
+
 -- Moves a list of groups to the back. `condition`: `NX` if they join the rotation, or `XX` if they must be in it.
-local function move_to_back(q, name, groups, condition)
+-- `fractions`: one for each group, if the caller has reserved them.
+local function move_to_back(q, name, groups, condition, fractions)
   if not groups[1] then return end
-  local key, now = rotation_key(q, name), q.now
-  local last = redis.call('ZREVRANGEBYSCORE', key, until_now(q), q.now_text, 'WITHSCORES', 'LIMIT', '0', '1')[2]
-  local fraction = math.max(q.fraction or 0, math.ceil(((last or now) - now) * 10000))
+  local before = not fractions and reserve_fractions(q, #groups)
   local held_until = holds.groups_until(q, name, groups)
+  local may_wait = held_until[1] or config.rules(q, name).group_rate
 
   local scores = {}
   for i, group in ipairs(groups) do
-    local time = round_robin.start_time(q, name, group, held_until[i] or 0)
-    if fraction < MAX_FRACTION then fraction = fraction + STEP end
-    scores[2 * i - 1] = string.format('%s.%04d', time > now and queue.digits(time) or q.now_text, fraction)
+    local time = may_wait and round_robin.start_time(q, name, group, held_until[i] or 0) or 0
+    local fraction = math.min(MAX_FRACTION, before and before + i * STEP or fractions[i])
+    scores[2 * i - 1] = string.format('%s.%04d', time > q.now and queue.digits(time) or q.now_text, fraction)
     scores[2 * i] = group
   end
-  q.fraction = fraction
-  redis.call('ZADD', key, condition, unpack(scores))
+  redis.call('ZADD', rotation_key(q, name), condition, unpack(scores))
 end
 
 -- Returns the items of a list that have a group, in one list for each task name.
@@ -136,7 +148,7 @@ local function first_groups(q, allowances, slots)
     for i, group in ipairs(groups) do
       round[#round + 1] = {
         name = name, group = group, lane = config.lane(name, group), score = scores and tonumber(scores[i]),
-        members = false, growth = 0, permits = 0, has_started = false,
+        members = false, growth = 0, permits = 0, has_started = false, is_empty = false, fraction = 0,
       }
     end
   end
@@ -173,13 +185,20 @@ end
 
 -- Moves the groups that have started a task to the back. The others keep their turn.
 function round_robin.end_round(q, round)
+  if not round[1] then return end
+  local before = reserve_fractions(q, #round)
+  for i, turn in ipairs(round) do turn.fraction = before + i * STEP end
+
   for _, turns in ipairs(by_name(round)) do
-    local served, blocked = {}, {}
+    local served, fractions, blocked = {}, {}, {}
     for _, turn in ipairs(turns) do
-      local list = not turn.is_empty and (turn.permits == 0 and blocked or turn.has_started and served)
-      if list then list[#list + 1] = turn.group end
+      if turn.permits == 0 then
+        blocked[#blocked + 1] = turn.group
+      elseif turn.has_started and not turn.is_empty then
+        served[#served + 1], fractions[#fractions + 1] = turn.group, turn.fraction
+      end
     end
-    move_to_back(q, turns[1].name, served, 'XX')
+    move_to_back(q, turns[1].name, served, 'XX', fractions)
     if blocked[1] then redis.call('ZREM', rotation_key(q, turns[1].name), unpack(blocked)) end
   end
 end

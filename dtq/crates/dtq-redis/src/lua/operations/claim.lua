@@ -84,7 +84,7 @@ local function new_claim(ARGV)
     slots = tonumber(ARGV[4]),
     skips = queue.BATCH, -- tasks to park or drop
     bytes = ready.BYTES,
-    page_size = 0, -- entries to read at once, see `read_state`
+    largest = false, -- the size of the largest payload, if it is large
 
     streams = '', -- all streams of the queue, including those of resumptions
     is_ungrouped_turn = false, -- see selection.lua
@@ -117,7 +117,7 @@ local function read_state(q, claim)
 
   config.load(q, config_text)
   q.clock = tonumber(clock or 0)
-  claim.page_size = large and 1 or queue.BATCH
+  claim.largest = tonumber(large) or false
   claim.streams, claim.is_ungrouped_turn = priorities or '', turn
   return {
     has_limits = config_text and true, next_due = next_due and tonumber(next_due), priorities = (ready.split(claim.streams)),
@@ -137,7 +137,7 @@ local function promote_and_reclaim(q, claim, state)
   if clock_steps.recover(q, claim.streams, state.restarting) then state = read_state(q, claim) end
   if state.has_limits then limits.backfill(q) end
   if is_sweep then consumer_groups.check(q, state.priorities) end
-  if config.read(q).rebuilding then consumer_groups.rebuild(q, claim.page_size) end
+  if config.read(q).rebuilding then consumer_groups.rebuild(q, delivery.page_size(claim)) end
 
   local is_due = state.next_due and state.next_due <= q.now
   if is_due then
@@ -240,9 +240,10 @@ local function announce_backlog(q, claim, state)
     if not state.has_backlog then redis.call('SET', q.root .. 'backlog', '1') end
   else
     if state.has_backlog then redis.call('DEL', q.root .. 'backlog') end
-    if state.large and not claim.is_at_limit then redis.call('DEL', q.root .. 'large') end
-    -- The ready tasks wait for a limit, so the last notification is not needed.
     local is_by_name = config.is_by_name(q)
+    local is_empty = state.large and not claim.is_at_limit and (not is_by_name or ready.count(q, claim.streams) == 0)
+    if is_empty then redis.call('DEL', q.root .. 'large') end
+    -- The ready tasks wait for a limit, so the last notification is not needed.
     if claim.is_limited or is_by_name then redis.call('DEL', q.root .. 'wake') end
     if is_by_name and not claim.is_at_limit and eligible.any(q) then
       claim.status = 'others'

@@ -54,11 +54,10 @@ function apply.ended(q, peer, _, entry, step, task_or_transfer)
   if link_of(q, peer, step, task_or_transfer) then workflows.end_step(q, step, entry) end
 end
 
--- The task must have finished before a later transfer looks for the holder of its key, so nothing is deferred.
+-- The task must have finished before a later transfer looks for the holder of its key.
 local function cancel_now(q, cancel, ...)
-  local now = queue.open(q.root, q.max_events)
-  cancel(now, ...)
-  queue.close(now)
+  cancel(q, ...)
+  queue.flush(q)
 end
 
 function apply.cancel(q, _, _, _, step, id, cancel)

@@ -53,36 +53,60 @@ local function each_running(stream, low, high, is_newest, visit)
   return #running < count
 end
 
--- Lists ready or running tasks of one stream.
-local function list_stream(q, listing, priority, from)
-  local stream = q.root .. 'p' .. priority
+-- Returns a page of the ready or running entries of a stream after an id. It `is_complete` if there are no others.
+local function read_stream(q, listing, priority, from)
   local low, high = '-', '+'
   if from and listing.is_newest then high = '(' .. from elseif from then low = '(' .. from end
   local each = listing.status == 'running' and each_running or each_entry
-  return each(stream, low, high, listing.is_newest, function(id, fields)
-    if listing.left == 0 then return nil end
-    local entry = priority .. '-' .. id
-    listing.left, listing.reached = listing.left - 1, entry
-    if not fields then return 0 end -- The entry was deleted by hand.
-    if listing.status == 'running' or not ready.holder(q, entry) then
-      local task = tasks.load(q, entry, fields)
+  local entries = {}
+  local is_complete = each(q.root .. 'p' .. priority, low, high, listing.is_newest, function(id, fields)
+    if #entries > listing.left then return nil end
+    local time, number = string.match(id, '^(%d+)%-(%d+)$')
+    entries[#entries + 1] = { name = priority .. '-' .. id, fields = fields, time = tonumber(time), number = tonumber(number) }
+    return fields and #fields[2] or 0
+  end)
+  return { entries = entries, at = 1, is_complete = is_complete }
+end
+
+-- Removes and returns the next entry of two pages. Returns nil at their end, or if one of them must be continued first.
+local function next_entry(listing, page, other_page)
+  local one, other = page.entries[page.at], other_page.entries[other_page.at]
+  if not one and not page.is_complete or not other and not other_page.is_complete then return nil end
+  local is_older = one and other and (one.time < other.time or one.time == other.time and one.number < other.number)
+  if not one or other and is_older == (listing.is_newest or false) then one, page = other, other_page end
+  page.at = page.at + 1
+  return one
+end
+
+-- Lists the ready or running tasks of a priority. Those with and without a group share one sequence of ids.
+local function list_priority(q, listing, priority, from, exists)
+  local function read(stream)
+    return stream and exists(stream) and read_stream(q, listing, stream, from) or { entries = {}, at = 1, is_complete = true }
+  end
+  local ungrouped, grouped = read(priority), read(ready.GROUPED[priority])
+  while true do
+    local entry = next_entry(listing, ungrouped, grouped)
+    if not entry then return ungrouped.is_complete and grouped.is_complete end
+    if listing.left == 0 then return false end
+    listing.left, listing.reached = listing.left - 1, entry.name
+    -- An entry without fields was deleted by hand.
+    if entry.fields and (listing.status == 'running' or not ready.holder(q, entry.name)) then
+      local task = tasks.load(q, entry.name, entry.fields)
       task.status = listing.status
       listing.add(task.id, tasks.summary(task))
     end
-    return #fields[2]
-  end)
+  end
 end
 
 local function list_streams(q, listing, cursor)
-  local resumes_in, from = string.match(cursor, '^(%d+)%-(.+)$')
+  local stream, from = string.match(cursor, '^(%d+)%-(.+)$')
+  local first, last, step = ready.CANCELLED, 0, -1
+  if listing.is_newest then first, last, step = 0, ready.CANCELLED, 1 end
   local existing = redis.call('GET', q.root .. 'priorities')
-  for i = 1, #ready.STREAMS do
-    local priority = ready.STREAMS[listing.is_newest and #ready.STREAMS + 1 - i or i]
-    if not resumes_in or resumes_in == priority then
-      local may_exist = not existing or string.find(' ' .. existing .. ' ', ' ' .. priority .. ' ', 1, true)
-      if may_exist and not list_stream(q, listing, priority, from) then return false end
-      resumes_in, from = nil, nil
-    end
+  local function exists(name) return not existing or string.find(' ' .. existing .. ' ', ' ' .. name .. ' ', 1, true) end
+  for priority = math.min(ready.UNGROUPED[stream] or stream or first, ready.CANCELLED), last, step do
+    if not list_priority(q, listing, queue.integer(priority), from, exists) then return false end
+    from = nil
   end
   return true
 end

@@ -10,7 +10,7 @@ local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
 
--- How many running tasks of a stream are examined. Skipped tasks behind more of them are not found.
+-- How many running tasks of a stream are examined. Behind more of them, the result is approximate.
 local MAX_RUNNING = 512
 
 local function first_between(stream, low, high)
@@ -31,7 +31,7 @@ local function first_ready(q, priority)
       if skipped then return skipped end
       low = '(' .. running[1]
     end
-    if group.pending <= MAX_RUNNING then return first_between(stream, low, '+') end
+    if group.pending <= MAX_RUNNING or ready.UNGROUPED[priority] then return first_between(stream, low, '+') end
   end
   return first_between(stream, '(' .. group['last-delivered-id'], '+')
 end
