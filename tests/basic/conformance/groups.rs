@@ -525,6 +525,33 @@ async fn tasks_with_and_without_a_group_are_listed_in_one_order(w: &World) {
     }
 }
 
+async fn a_reclaimed_task_does_not_wait_for_the_turn_of_its_group(w: &World) {
+    declare(w, Some(1), None).await;
+    let lost = w.running(task("a").group("A")).await.lease.task_id;
+    w.enqueue(task("a").group("B")).await;
+    w.enqueue(task("a").group("A")).await;
+    w.enqueue(task("b").priority(9)).await;
+    w.advance(LEASE * 2);
+    assert_eq!(w.sweep(1).await[0].lease.task_id, lost);
+    assert_eq!(w.claim(10).await.len(), 2, "it has the permit of its group");
+}
+
+async fn an_expired_backlog_does_not_stop_other_groups(w: &World) {
+    w.enqueue_many(1_000, || task("a").group("A").ttl(MINUTE)).await;
+    let live = w.enqueue(task("a").group("B")).await;
+    w.advance(2 * MINUTE);
+    let started = [w.claim(1).await, w.claim(1).await].concat();
+    assert_eq!(started[0].lease.task_id, live);
+}
+
+async fn a_retry_does_not_wait_for_the_delayed_backlog_of_another_group(w: &World) {
+    let failed = w.running(task("a").group("B")).await;
+    w.enqueue_many(1_000, || task("a").group("A").delay(MINUTE)).await;
+    w.retry(&failed, 2 * MINUTE).await;
+    w.advance(3 * MINUTE);
+    assert_eq!(w.claim(2).await[1].lease.task_id, failed.lease.task_id);
+}
+
 on_both_stores! {
     only_limited_tasks_are_listed,
     a_new_group_starts_although_many_are_at_their_limit,
@@ -558,4 +585,7 @@ on_both_stores! {
     groups_start_while_a_backlog_of_limited_tasks_is_parked,
     the_groups_of_all_names_get_the_same_share,
     tasks_with_and_without_a_group_are_listed_in_one_order,
+    a_reclaimed_task_does_not_wait_for_the_turn_of_its_group,
+    an_expired_backlog_does_not_stop_other_groups,
+    a_retry_does_not_wait_for_the_delayed_backlog_of_another_group,
 }

@@ -100,8 +100,8 @@ async fn limits_are_shown_and_changed(w: &World) {
         depth:    1 of 100
         running:  0 of 5
 
-        task    running  limit  declared  override   rate  queued
-        charge        0      2                   2  100/m       0
+        task    running  limit  declared  override   rate  throttled
+        charge        0      2                   2  100/m          0
         ",
     );
     assert_eq!(fixture.stdout(&[&["queue", "limits", "high"], &changes[..]].concat()), shown);

@@ -109,7 +109,7 @@ async fn raw_keys_what_an_operator_removed_takes_no_place() {
 #[tokio::test]
 async fn large_tasks_that_stayed_parked_are_claimed_a_few_at_a_time() {
     let w = World::redis().await;
-    w.enqueue_many(20, || task("a").group("A").payload("7".repeat(200_000))).await;
+    w.enqueue_new(vec![task("a").group("A").payload("7".repeat(200_000)).build(); 20]).await;
     assert!(w.drain(Claim { unknown: vec!["a".into()], ..claim_request(20) }).await.is_empty());
     assert_eq!(w.claim(20).await.len(), 3);
 }

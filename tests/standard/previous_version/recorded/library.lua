@@ -655,7 +655,7 @@ local function read_due(q, set)
   return redis.call('ZRANGEBYSCORE', q.root .. set, '-inf', q.now_text, 'LIMIT', '0', queue.integer(queue.BATCH))
 end
 
--- Returns the ids of the first BATCH tasks that are due, and the set of each by id.
+-- Returns the ids of up to BATCH due tasks of each status, earliest first, and the set of each by id.
 local function due_tasks(q)
   local ids, set_of, pages = {}, {}, {}
   for i = 2, #SETS do
@@ -674,7 +674,7 @@ local function due_tasks(q)
     for i, id in ipairs(page) do time_of[id] = (times[i] or 0) + i / (queue.BATCH + 1) end
   end
   table.sort(ids, function(one, other) return time_of[one] < time_of[other] end)
-  return { unpack(ids, 1, math.min(#ids, queue.BATCH)) }, set_of
+  return ids, set_of
 end
 
 -- Removes a batch of due members. Calls `take_task(id)` for each task until it returns false, and `others[kind](name)` for the
@@ -700,7 +700,7 @@ modules['ready'] = (function(...)
 -- ready.lua: the streams of ready and running tasks.
 --
 --   p9 .. p0     a stream for each priority, with one consumer group. Its pending list is the set of running tasks.
---   p10          reclaimed tasks, which start before all others
+--   p10          reclaimed tasks, with or without a group, and rate-limited ones. They start before all others.
 --   p11          reclaimed tasks that start one at a time, see suspects.lua
 --   p12, p13     workflows to resume; in p13 if their cancellation was requested. See resumptions.lua.
 --   p30 .. p20   the tasks with a group, by their priority within it. Claims find their entries in the lanes (see
@@ -2004,7 +2004,6 @@ local tasks = require('tasks')
 
 local CURSOR_RETENTION = 60000
 local PRECEDENCE = 60000
-local RECLAIMED = ready.FRONT .. ' ' .. ready.GROUPED['' .. ready.FRONT]
 local STREAM_PATTERN = '^' .. ready.SUSPECTS .. ' ?'
 
 local suspects = {}
@@ -2030,7 +2029,7 @@ end
 -- Returns whether other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
 -- They count only for a while, because a limit may keep them waiting for long.
 function suspects.others_start_first(q)
-  return redis.call('EXISTS', q.root .. 'reclaimed') == 1 and ready.count(q, RECLAIMED) > 0
+  return redis.call('EXISTS', q.root .. 'reclaimed') == 1 and ready.count(q, tostring(ready.FRONT)) > 0
 end
 
 -- Assigns the first waiting suspect for which `may_start` is true to a consumer. Returns its task and the fields of its
@@ -2820,10 +2819,11 @@ local config = require('limits/config')
 local queue = require('queue')
 local ready = require('ready')
 
--- The rank of each stream: 00 for the highest priority.
+-- The rank of each priority's streams. Reclaimed and rate-limited tasks have FIRST_RANK.
+local FIRST_RANK = '10'
 local RANKS = {}
-for priority = 0, ready.FRONT do
-  local rank = (priority > 0 and '0' or '') .. ready.FRONT - priority
+for priority = 0, 9 do
+  local rank = '' .. 20 - priority
   RANKS['' .. priority], RANKS[ready.GROUPED['' .. priority]] = rank, rank
 end
 
@@ -2838,7 +2838,7 @@ local function key(q, lane) return q.root .. 'parked:' .. lane end
 -- Returns the member for an entry: its rank, its time and its sequence number, a space, and its stream.
 local function member_of(entry)
   local priority, time, number = string.match(entry, '^(%d+)%-(%d+)%-(%d+)$')
-  return (RANKS[priority] or '00') .. LENGTHS[#time] .. time .. '-' .. LENGTHS[#number] .. number .. ' ' .. priority
+  return (RANKS[priority] or FIRST_RANK) .. LENGTHS[#time] .. time .. '-' .. LENGTHS[#number] .. number .. ' ' .. priority
 end
 
 -- Returns the stream of a member, and its id in it.
@@ -2849,7 +2849,7 @@ end
 
 -- Returns a text that sorts after the members with a priority, and before those with a lower one.
 function parked.end_of(priority)
-  return RANKS[priority] .. '9'
+  return (RANKS[priority] or FIRST_RANK) .. '9'
 end
 
 -- Returns the stored number of parked tasks.
@@ -3084,8 +3084,9 @@ function round_robin.count_start(turn)
   turn.has_started, turn.permits = true, turn.permits - 1
 end
 
--- Moves the groups that have started a task to the back. The others keep their turn.
-function round_robin.end_round(q, round)
+-- Moves the groups that have started a task to the back. The others, whose tasks had expired, keep their turn unless
+-- `moves_all` is true.
+function round_robin.end_round(q, round, moves_all)
   if not round[1] then return end
   local before = reserve_fractions(q, #round)
   for i, turn in ipairs(round) do turn.fraction = before + i * STEP end
@@ -3095,7 +3096,7 @@ function round_robin.end_round(q, round)
     for _, turn in ipairs(turns) do
       if turn.permits == 0 then
         blocked[#blocked + 1] = turn.group
-      elseif turn.has_started and not turn.is_empty then
+      elseif (turn.has_started or moves_all) and not turn.is_empty then
         served[#served + 1], fractions[#fractions + 1] = turn.group, turn.fraction
       end
     end
@@ -3273,7 +3274,8 @@ modules['limits'] = (function(...)
 -- limits.lua: keeps the limits of a queue up to date when a task is parked, starts or ends.
 --
 -- A *lane* is the tasks that share a limit: `<name>`, or `<name> <group>` for a task with a group. A ready task that may not
--- start is *parked* in its lane, so that it blocks no other task. A task with a group is parked as soon as it is ready.
+-- start is *parked* in its lane, so that it blocks no other task. A task with a group is parked as soon as it is ready,
+-- unless it was reclaimed.
 --
 -- Each file in limits/ owns its keys and its part of the call's state, and uses only the files above it in this list:
 --
@@ -3325,9 +3327,13 @@ function limits.is_free(q, name)
   return not config.rules(q, name).counts_starts and holds.name_until(q, name) <= q.now
 end
 
--- Returns whether the limits of its name let a task start that is not parked. It may already have a permit: if a consumer
+-- Returns whether its limits let a task start that is not parked. It may already have a permit: if a consumer
 -- group was deleted, the new one delivers running tasks again.
 function limits.may_start(q, task)
+  if task.options.group then
+    limits.revoke(q, task)
+    return (limits.start_time(q, task) or math.huge) <= q.now
+  end
   local concurrency = config.rules(q, task.name).concurrency
   if concurrency and permits.has(q, task) then return true end
   return permits.available(q, task.name, concurrency) > 0 and eligible.name_start_time(q, task.name) <= q.now
@@ -3369,9 +3375,9 @@ function limits.is_stopped(q, task)
   return group and holds.group_until(q, task.name, group) > q.now
 end
 
--- Returns when a suspect may start by the limits of its name and its group; nil if it needs a permit first. Suspects are
--- never parked, so they bypass the round-robin.
-function limits.suspect_start_time(q, task)
+-- Returns when a task that is not parked may start by the limits of its name and its group; nil if it needs a permit first.
+-- Reclaimed tasks and suspects bypass the round-robin.
+function limits.start_time(q, task)
   local rules = config.rules(q, task.name)
   local lane, group = config.lane_of(task)
   if permits.available(q, task.name, rules.concurrency) == 0 then return nil end
@@ -3381,10 +3387,10 @@ function limits.suspect_start_time(q, task)
   return math.max(eligible.name_start_time(q, task.name), by_group)
 end
 
--- Called after a suspect has started. The next task of its group may have to wait longer.
-function limits.suspect_started(q, task)
-  local _, group = config.lane_of(task)
-  if group then round_robin.rescore(q, task.name, group) end
+-- Called after a task has started that was not taken from its lane. The next task of its group may have to wait longer.
+function limits.started_out_of_turn(q, task)
+  limits.withdraw(q, task) -- A new consumer group delivers parked tasks, too.
+  if task.options.group then round_robin.rescore(q, task.name, task.options.group) end
   eligible.invalidate(q, task.name)
 end
 
@@ -3553,7 +3559,7 @@ end
 -- Adds an entry for a task, and returns its name. A task with a group goes straight to its lane. `text`: the options as JSON, if
 -- there are any. If the clock was set back, the name has a later time than now, and the options record the true one.
 function backlog.add_entry(q, priority, name, payload, options, text)
-  local group = ready.GROUPED[priority] and options.group
+  local group = ready.GROUPED[priority] and not options.reclaimed and options.group
   local add = group and ready.add_grouped or ready.add
   local entry = add_fields(q, add, priority, name, payload, options, text)
   if not options.ready and ready.is_ahead(q, priority, entry) then
@@ -3607,7 +3613,7 @@ function backlog.promote(q, task)
   queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
 end
 
--- Calls `promote(task)` for due tasks, up to BATCH and a number of bytes. For `others` see `due.take`.
+-- Calls `promote(task)` for due tasks, up to a batch and a number of bytes. For `others` see `due.take`.
 function backlog.promote_due(q, promote, others)
   -- All tasks are read first, because the expiry of a step changes the record of its workflow.
   local found = {}
@@ -5070,6 +5076,8 @@ local round_robin = require('limits/round_robin')
 local suspects = require('suspects')
 local tasks = require('tasks')
 
+local FRONT = '' .. ready.FRONT
+
 local delivery = {}
 
 -- Sets what is left of the quota of a claim. When it is used up, the claim skips its names like unknown ones.
@@ -5140,15 +5148,14 @@ end
 local function try_start(q, claim, entry, fields, was_parked)
   local task = tasks.open(entry, fields)
   if task.options.id or task.options.merges then tasks.attach(task, tasks.text(q, task.id)) end
-  local is_limited = not is_free(q, claim, task.name)
+  local is_limited = not is_free(q, claim, task.name) or task.options.group and not was_parked
   if drop_if_unusable(q, task) or is_limited and park_if_blocked(q, claim, task, was_parked) then
     claim.skips = claim.skips - 1
     return false
   end
 
   if is_limited then limits.start(q, task) end
-  -- A new consumer group delivers parked tasks, too.
-  if is_limited and not was_parked then parked.remove(q, task.name, entry) end
+  if is_limited and not was_parked then limits.started_out_of_turn(q, task) end
   queue.event(q, 'started', task.id, task.attempt)
   deliver_task(claim, task, fields, task.record.merged)
   return true
@@ -5260,7 +5267,7 @@ function delivery.start_new(q, claim, priority)
   return each_new(q, claim, priority, function(entry, fields)
     if fields[1] ~= head then
       head, name = fields[1], tasks.split_head(fields[1])
-      is_free_name = is_free(q, claim, name)
+      is_free_name = priority ~= FRONT and is_free(q, claim, name) -- The group of a task there may be held.
     end
     local has_started = is_free_name and not claim.unknown[name] and start_undecoded(q, claim, entry, entry, name, fields)
     if not has_started then try_start(q, claim, entry, fields) end
@@ -5275,13 +5282,13 @@ local function start_first_suspect(q, claim, has_overdue_leases)
   local task, fields = suspects.take(q, claim.consumer, function(suspect)
     -- That lease may belong to the task which crashed the same worker.
     if expiring_since <= tasks.ready_since(suspect) then return false end
-    local time = not claim.unknown[suspect.name] and limits.suspect_start_time(q, suspect) or math.huge
+    local time = not claim.unknown[suspect.name] and limits.start_time(q, suspect) or math.huge
     earliest = math.min(earliest, time)
     return time <= q.now
   end)
 
   if task then
-    if try_start(q, claim, task.entry, fields) then limits.suspect_started(q, task) end
+    try_start(q, claim, task.entry, fields)
   elseif earliest < math.huge then
     due.set(q, due.limit(), earliest)
   end
@@ -5438,7 +5445,7 @@ local function start_grouped(q, claim)
     if not allowed then break end
     local round = round_robin.begin_round(q, allowed, delivery.capacity(claim))
     delivery.start_parked(q, claim, interleave(round))
-    round_robin.end_round(q, round)
+    round_robin.end_round(q, round, claim.skips <= 0)
   until not round[1]
 end
 

@@ -44,7 +44,8 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
         // Redis does not know which customer joined first within one millisecond.
         for (waiting, other) in customers.iter_mut().filter(|(_, other)| other.waits() && other.since < *at) {
             match kind {
-                Started if !is_suspect => {
+                // A reclaimed task does not wait for its turn.
+                Started if *lost == 0 => {
                     ensure!(
                         other.passed_by.insert(customer),
                         "customer {customer} had two turns before {waiting}: {task}"

@@ -60,13 +60,14 @@ pub trait TaskStore: Send + Sync {
     /// Claims ready tasks of one queue for a worker: highest priority first, then oldest first.
     ///
     /// Tasks with a group have this order only within their group, and the groups are served round-robin. Together they take turns
-    /// with the other tasks of the default priority: while both kinds are ready, each gets half of the starts.
+    /// with the other tasks of the default priority: while both kinds are ready, each gets half of the starts. A reclaimed
+    /// task does not wait for a turn.
     ///
     /// In a paused queue only step 2 applies, and [`ClaimReply::paused`] is true. Delayed tasks, schedules and lost tasks
     /// are processed after the queue is resumed.
     ///
     /// One transition performs these steps in order:
-    /// 1. Promotes due `delayed`, `retrying` and `waiting` tasks to `queued` (at most [`BATCH`]). A promoted retry's attempt
+    /// 1. Promotes due `delayed`, `retrying` and `waiting` tasks to `queued` (at most [`BATCH`] of each). A promoted retry's attempt
     ///    increases by one. Event: `Retried` for a retry, `Queued` for a delayed task.
     /// 2. If `Claim::holding` is set, redelivers tasks of this queue that the worker owns but does not list there. They
     ///    keep their attempt and get a new lease (at most [`BATCH`]). No event, because no attempt began.

@@ -21,7 +21,7 @@ end
 -- Adds an entry for a task, and returns its name. A task with a group goes straight to its lane. `text`: the options as JSON, if
 -- there are any. If the clock was set back, the name has a later time than now, and the options record the true one.
 function backlog.add_entry(q, priority, name, payload, options, text)
-  local group = ready.GROUPED[priority] and options.group
+  local group = ready.GROUPED[priority] and not options.reclaimed and options.group
   local add = group and ready.add_grouped or ready.add
   local entry = add_fields(q, add, priority, name, payload, options, text)
   if not options.ready and ready.is_ahead(q, priority, entry) then
@@ -75,7 +75,7 @@ function backlog.promote(q, task)
   queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
 end
 
--- Calls `promote(task)` for due tasks, up to BATCH and a number of bytes. For `others` see `due.take`.
+-- Calls `promote(task)` for due tasks, up to a batch and a number of bytes. For `others` see `due.take`.
 function backlog.promote_due(q, promote, others)
   -- All tasks are read first, because the expiry of a step changes the record of its workflow.
   local found = {}

@@ -16,6 +16,8 @@ local round_robin = require('limits/round_robin')
 local suspects = require('suspects')
 local tasks = require('tasks')
 
+local FRONT = '' .. ready.FRONT
+
 local delivery = {}
 
 -- Sets what is left of the quota of a claim. When it is used up, the claim skips its names like unknown ones.
@@ -86,15 +88,14 @@ end
 local function try_start(q, claim, entry, fields, was_parked)
   local task = tasks.open(entry, fields)
   if task.options.id or task.options.merges then tasks.attach(task, tasks.text(q, task.id)) end
-  local is_limited = not is_free(q, claim, task.name)
+  local is_limited = not is_free(q, claim, task.name) or task.options.group and not was_parked
   if drop_if_unusable(q, task) or is_limited and park_if_blocked(q, claim, task, was_parked) then
     claim.skips = claim.skips - 1
     return false
   end
 
   if is_limited then limits.start(q, task) end
-  -- A new consumer group delivers parked tasks, too.
-  if is_limited and not was_parked then parked.remove(q, task.name, entry) end
+  if is_limited and not was_parked then limits.started_out_of_turn(q, task) end
   queue.event(q, 'started', task.id, task.attempt)
   deliver_task(claim, task, fields, task.record.merged)
   return true
@@ -206,7 +207,7 @@ function delivery.start_new(q, claim, priority)
   return each_new(q, claim, priority, function(entry, fields)
     if fields[1] ~= head then
       head, name = fields[1], tasks.split_head(fields[1])
-      is_free_name = is_free(q, claim, name)
+      is_free_name = priority ~= FRONT and is_free(q, claim, name) -- The group of a task there may be held.
     end
     local has_started = is_free_name and not claim.unknown[name] and start_undecoded(q, claim, entry, entry, name, fields)
     if not has_started then try_start(q, claim, entry, fields) end
@@ -221,13 +222,13 @@ local function start_first_suspect(q, claim, has_overdue_leases)
   local task, fields = suspects.take(q, claim.consumer, function(suspect)
     -- That lease may belong to the task which crashed the same worker.
     if expiring_since <= tasks.ready_since(suspect) then return false end
-    local time = not claim.unknown[suspect.name] and limits.suspect_start_time(q, suspect) or math.huge
+    local time = not claim.unknown[suspect.name] and limits.start_time(q, suspect) or math.huge
     earliest = math.min(earliest, time)
     return time <= q.now
   end)
 
   if task then
-    if try_start(q, claim, task.entry, fields) then limits.suspect_started(q, task) end
+    try_start(q, claim, task.entry, fields)
   elseif earliest < math.huge then
     due.set(q, due.limit(), earliest)
   end

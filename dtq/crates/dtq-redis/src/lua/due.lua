@@ -148,7 +148,7 @@ local function read_due(q, set)
   return redis.call('ZRANGEBYSCORE', q.root .. set, '-inf', q.now_text, 'LIMIT', '0', queue.integer(queue.BATCH))
 end
 
--- Returns the ids of the first BATCH tasks that are due, and the set of each by id.
+-- Returns the ids of up to BATCH due tasks of each status, earliest first, and the set of each by id.
 local function due_tasks(q)
   local ids, set_of, pages = {}, {}, {}
   for i = 2, #SETS do
@@ -167,7 +167,7 @@ local function due_tasks(q)
     for i, id in ipairs(page) do time_of[id] = (times[i] or 0) + i / (queue.BATCH + 1) end
   end
   table.sort(ids, function(one, other) return time_of[one] < time_of[other] end)
-  return { unpack(ids, 1, math.min(#ids, queue.BATCH)) }, set_of
+  return ids, set_of
 end
 
 -- Removes a batch of due members. Calls `take_task(id)` for each task until it returns false, and `others[kind](name)` for the

@@ -1,7 +1,8 @@
 -- limits.lua: keeps the limits of a queue up to date when a task is parked, starts or ends.
 --
 -- A *lane* is the tasks that share a limit: `<name>`, or `<name> <group>` for a task with a group. A ready task that may not
--- start is *parked* in its lane, so that it blocks no other task. A task with a group is parked as soon as it is ready.
+-- start is *parked* in its lane, so that it blocks no other task. A task with a group is parked as soon as it is ready,
+-- unless it was reclaimed.
 --
 -- Each file in limits/ owns its keys and its part of the call's state, and uses only the files above it in this list:
 --
@@ -53,9 +54,13 @@ function limits.is_free(q, name)
   return not config.rules(q, name).counts_starts and holds.name_until(q, name) <= q.now
 end
 
--- Returns whether the limits of its name let a task start that is not parked. It may already have a permit: if a consumer
+-- Returns whether its limits let a task start that is not parked. It may already have a permit: if a consumer
 -- group was deleted, the new one delivers running tasks again.
 function limits.may_start(q, task)
+  if task.options.group then
+    limits.revoke(q, task)
+    return (limits.start_time(q, task) or math.huge) <= q.now
+  end
   local concurrency = config.rules(q, task.name).concurrency
   if concurrency and permits.has(q, task) then return true end
   return permits.available(q, task.name, concurrency) > 0 and eligible.name_start_time(q, task.name) <= q.now
@@ -97,9 +102,9 @@ function limits.is_stopped(q, task)
   return group and holds.group_until(q, task.name, group) > q.now
 end
 
--- Returns when a suspect may start by the limits of its name and its group; nil if it needs a permit first. Suspects are
--- never parked, so they bypass the round-robin.
-function limits.suspect_start_time(q, task)
+-- Returns when a task that is not parked may start by the limits of its name and its group; nil if it needs a permit first.
+-- Reclaimed tasks and suspects bypass the round-robin.
+function limits.start_time(q, task)
   local rules = config.rules(q, task.name)
   local lane, group = config.lane_of(task)
   if permits.available(q, task.name, rules.concurrency) == 0 then return nil end
@@ -109,10 +114,10 @@ function limits.suspect_start_time(q, task)
   return math.max(eligible.name_start_time(q, task.name), by_group)
 end
 
--- Called after a suspect has started. The next task of its group may have to wait longer.
-function limits.suspect_started(q, task)
-  local _, group = config.lane_of(task)
-  if group then round_robin.rescore(q, task.name, group) end
+-- Called after a task has started that was not taken from its lane. The next task of its group may have to wait longer.
+function limits.started_out_of_turn(q, task)
+  limits.withdraw(q, task) -- A new consumer group delivers parked tasks, too.
+  if task.options.group then round_robin.rescore(q, task.name, task.options.group) end
   eligible.invalidate(q, task.name)
 end
 

@@ -1,7 +1,7 @@
 -- ready.lua: the streams of ready and running tasks.
 --
 --   p9 .. p0     a stream for each priority, with one consumer group. Its pending list is the set of running tasks.
---   p10          reclaimed tasks, which start before all others
+--   p10          reclaimed tasks, with or without a group, and rate-limited ones. They start before all others.
 --   p11          reclaimed tasks that start one at a time, see suspects.lua
 --   p12, p13     workflows to resume; in p13 if their cancellation was requested. See resumptions.lua.
 --   p30 .. p20   the tasks with a group, by their priority within it. Claims find their entries in the lanes (see

@@ -88,7 +88,7 @@ local function start_grouped(q, claim)
     if not allowed then break end
     local round = round_robin.begin_round(q, allowed, delivery.capacity(claim))
     delivery.start_parked(q, claim, interleave(round))
-    round_robin.end_round(q, round)
+    round_robin.end_round(q, round, claim.skips <= 0)
   until not round[1]
 end
 

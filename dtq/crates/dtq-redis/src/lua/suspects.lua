@@ -13,7 +13,6 @@ local tasks = require('tasks')
 
 local CURSOR_RETENTION = 60000
 local PRECEDENCE = 60000
-local RECLAIMED = ready.FRONT .. ' ' .. ready.GROUPED['' .. ready.FRONT]
 local STREAM_PATTERN = '^' .. ready.SUSPECTS .. ' ?'
 
 local suspects = {}
@@ -39,7 +38,7 @@ end
 -- Returns whether other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
 -- They count only for a while, because a limit may keep them waiting for long.
 function suspects.others_start_first(q)
-  return redis.call('EXISTS', q.root .. 'reclaimed') == 1 and ready.count(q, RECLAIMED) > 0
+  return redis.call('EXISTS', q.root .. 'reclaimed') == 1 and ready.count(q, tostring(ready.FRONT)) > 0
 end
 
 -- Assigns the first waiting suspect for which `may_start` is true to a consumer. Returns its task and the fields of its

@@ -97,13 +97,16 @@ impl TaskLimits {
     }
 
     /// Returns true if a candidate may start after those that have started since it was read.
-    pub(crate) fn may_start(&self, task: &Body) -> bool {
-        let Some(state) = self.state(&task.name) else { return true };
-        let lane = task.group.as_deref().map(|group| lane(&task.name, group));
-        self.allowance(state, 1) > 0
+    pub(crate) fn may_start(&self, conn: &Connection, Candidate { head, body }: &Candidate) -> JobResult<bool> {
+        if !head.is_parked() {
+            return Ok(self.start_time(conn, body)?.is_some_and(|time| time <= self.now));
+        }
+        let Some(state) = self.state(&body.name) else { return Ok(true) };
+        let lane = body.group.as_deref().map(|group| lane(&body.name, group));
+        Ok(self.allowance(state, 1) > 0
             && lane.is_none_or(|lane| {
                 self.permits.is_available(&lane, state.group_concurrency()) && !self.at_rate.contains(&lane)
-            })
+            }))
     }
 
     /// Returns the first `count` parked tasks without a group that may start now, up to a place.
@@ -184,9 +187,9 @@ impl TaskLimits {
         Ok(times.into_iter().min())
     }
 
-    /// Returns when a suspect may start by the limits of its name and its group; `None` if it needs a permit first. Suspects
-    /// are in no lane, so they bypass the round-robin.
-    pub(crate) fn suspect_start_time(&self, conn: &Connection, task: &Body) -> JobResult<Option<Timestamp>> {
+    /// Returns when a task that is in no lane may start by the limits of its name and its group; `None` if it needs a permit
+    /// first. Reclaimed tasks and suspects bypass the round-robin.
+    pub(crate) fn start_time(&self, conn: &Connection, task: &Body) -> JobResult<Option<Timestamp>> {
         let Some(state) = self.state(&task.name) else { return Ok(Some(self.now)) };
         if !self.permits.is_available(&task.name, state.concurrency) {
             return Ok(None);

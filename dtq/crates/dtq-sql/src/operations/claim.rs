@@ -118,20 +118,21 @@ pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()>
     Ok(())
 }
 
+/// Returns a batch of each status, so that a retry does not wait for a backlog of delayed tasks.
 fn due(txn: &QueueTxn<'_>) -> JobResult<Vec<Head>> {
-    // The index returns each part in order, so the merge stops at the limit.
-    let sql = concat!(
-        "SELECT ",
-        head!(),
-        " FROM tasks WHERE queue = ?1 AND status = ?2 AND key <= ?5 UNION ALL SELECT ",
-        head!(),
-        " FROM tasks WHERE queue = ?1 AND status = ?3 AND key <= ?5 UNION ALL SELECT ",
-        head!(),
-        " FROM tasks WHERE queue = ?1 AND status = ?4 AND key <= ?5 ORDER BY key LIMIT ?6"
-    );
-    let [delayed, retrying, waiting] = Status::WITH_DUE_TIME.map(status_code);
-    let params = params![txn.queue.id, delayed, retrying, waiting, txn.now.as_millis(), sql_limit(BATCH)];
-    Ok(txn.prepare(sql)?.query_map(params, Head::read)?.collect::<rusqlite::Result<_>>()?)
+    let sql =
+        concat!("SELECT ", head!(), " FROM tasks WHERE queue = ?1 AND status = ?2 AND key <= ?3 ORDER BY key LIMIT ?4");
+    let mut select = txn.prepare(sql)?;
+    let mut due = Vec::new();
+    for status in Status::WITH_DUE_TIME.map(status_code) {
+        for head in
+            select.query_map(params![txn.queue.id, status, txn.now.as_millis(), sql_limit(BATCH)], Head::read)?
+        {
+            due.push(head?);
+        }
+    }
+    due.sort_by_key(|head| head.key);
+    Ok(due)
 }
 
 /// Returns the time until the next task, or the next run of a schedule, is due, or a task may start by

@@ -57,7 +57,9 @@ fn end_attempt(txn: &mut QueueTxn<'_>, head: &Head, failure: Failure) -> JobResu
     if head.flags.is_started_workflow() {
         txn.make_ready(head, attempt, OPEN, txn.now)?;
     } else {
-        txn.make_ready_first(head, attempt, OPEN)?;
+        // It has had its turn, so it does not return to the lane of its group.
+        let flags = TaskFlags(head.flags.0 & !TaskFlags::GROUPED);
+        txn.make_ready_first(&Head { flags, ..head.clone() }, attempt, OPEN)?;
     }
     txn.set_flags(head.seq, TaskFlags::RECLAIMED)?;
     Ok(Status::Queued)

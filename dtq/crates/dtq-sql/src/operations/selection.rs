@@ -100,22 +100,22 @@ impl Selection<'_, '_> {
 
     /// Starts, ends or parks the tasks of a window. Returns false if the claim is full before that is done.
     fn start_each(&mut self, txn: &mut QueueTxn<'_>, window: Vec<Candidate>) -> JobResult<bool> {
-        let mut is_outdated = false;
         for task in window {
             let Candidate { head, body } = &task;
             let end = TaskEnd::before_start(head, body, txn.now);
             let is_skipped = self.claimed.skips(&body.name);
-            let may_start = !is_skipped && self.limits.may_start(body);
+            let may_start = !is_skipped && self.limits.may_start(txn.conn, &task)?;
 
             match end {
                 _ if self.skips_left == 0 => return Ok(false),
                 Some(end) => {
                     self.skips_left -= 1;
                     txn.finish(head, &end)?;
-                    is_outdated |= head.flags.has_group() || head.flags.is_ordered();
+                    // An ended task does not use the turn of its group, unless so many have ended that others would wait.
+                    if let Some(group) = body.group.as_deref().filter(|_| self.skips_left == 0) {
+                        txn.rotate(&body.name, group, None)?;
+                    }
                 }
-                // An ended task has not used the turn of its group, or has made the next task in its order ready.
-                None if is_outdated => break,
                 None if !may_start && head.is_parked() => {}
                 None if self.claimed.free_slots() == 0 => return Ok(false),
                 None if may_start => self.start(txn, task)?,

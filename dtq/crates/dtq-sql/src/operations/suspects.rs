@@ -117,7 +117,7 @@ fn first_permitted(
         if claimed.claim.unknown.contains(&body.name) || claimed.exceeds_quota(&body.name) {
             continue;
         }
-        match limits.suspect_start_time(txn.conn, &body)? {
+        match limits.start_time(txn.conn, &body)? {
             Some(time) if time <= txn.now => {
                 let head = Head::read(row)?;
                 if !awaits_overdue_lease(txn, &head, claimed.claim.lease)? {

@@ -11,10 +11,11 @@ local config = require('limits/config')
 local queue = require('queue')
 local ready = require('ready')
 
--- The rank of each stream: 00 for the highest priority.
+-- The rank of each priority's streams. Reclaimed and rate-limited tasks have FIRST_RANK.
+local FIRST_RANK = '10'
 local RANKS = {}
-for priority = 0, ready.FRONT do
-  local rank = (priority > 0 and '0' or '') .. ready.FRONT - priority
+for priority = 0, 9 do
+  local rank = '' .. 20 - priority
   RANKS['' .. priority], RANKS[ready.GROUPED['' .. priority]] = rank, rank
 end
 
@@ -29,7 +30,7 @@ local function key(q, lane) return q.root .. 'parked:' .. lane end
 -- Returns the member for an entry: its rank, its time and its sequence number, a space, and its stream.
 local function member_of(entry)
   local priority, time, number = string.match(entry, '^(%d+)%-(%d+)%-(%d+)$')
-  return (RANKS[priority] or '00') .. LENGTHS[#time] .. time .. '-' .. LENGTHS[#number] .. number .. ' ' .. priority
+  return (RANKS[priority] or FIRST_RANK) .. LENGTHS[#time] .. time .. '-' .. LENGTHS[#number] .. number .. ' ' .. priority
 end
 
 -- Returns the stream of a member, and its id in it.
@@ -40,7 +41,7 @@ end
 
 -- Returns a text that sorts after the members with a priority, and before those with a lower one.
 function parked.end_of(priority)
-  return RANKS[priority] .. '9'
+  return (RANKS[priority] or FIRST_RANK) .. '9'
 end
 
 -- Returns the stored number of parked tasks.

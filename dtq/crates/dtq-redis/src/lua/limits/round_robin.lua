@@ -183,8 +183,9 @@ function round_robin.count_start(turn)
   turn.has_started, turn.permits = true, turn.permits - 1
 end
 
--- Moves the groups that have started a task to the back. The others keep their turn.
-function round_robin.end_round(q, round)
+-- Moves the groups that have started a task to the back. The others, whose tasks had expired, keep their turn unless
+-- `moves_all` is true.
+function round_robin.end_round(q, round, moves_all)
   if not round[1] then return end
   local before = reserve_fractions(q, #round)
   for i, turn in ipairs(round) do turn.fraction = before + i * STEP end
@@ -194,7 +195,7 @@ function round_robin.end_round(q, round)
     for _, turn in ipairs(turns) do
       if turn.permits == 0 then
         blocked[#blocked + 1] = turn.group
-      elseif turn.has_started and not turn.is_empty then
+      elseif (turn.has_started or moves_all) and not turn.is_empty then
         served[#served + 1], fractions[#fractions + 1] = turn.group, turn.fraction
       end
     end

@@ -140,7 +140,7 @@ fn show_task_limits(session: &mut Session, queue: &QueueName, limits: &QueueLimi
         number_column("declared"),
         number_column("override"),
         number_column("rate"),
-        number_column("queued"),
+        number_column("throttled"),
     ];
     let mut table = Table::new(&headings);
     for task in &limits.tasks {
@@ -152,7 +152,8 @@ fn show_task_limits(session: &mut Session, queue: &QueueName, limits: &QueueLimi
             task.declared_concurrency.map(|bound| bound.to_string()).unwrap_or_default().into(),
             task.concurrency_override.map(|bound| bound.to_string()).unwrap_or_default().into(),
             task.rate().bound().map(|rate| rate.to_string()).unwrap_or_default().into(),
-            task.throttled.into(),
+            // Tasks with a group are listed below.
+            if task.groups.is_some() && task.throttled == 0 { "".into() } else { task.throttled.into() },
         ]);
     }
     session.out.write("\n")?;
