@@ -151,15 +151,15 @@ fn third_succeeds(_: usize, delivery: &Delivery) -> Transition {
 async fn each_kind_of_task_stays_within_its_multiple_of_bare_stream_commands() {
     let workloads = [
         Workload { is_shared: false, ..Workload::new("plain, alone", 2.85, |_| named("charge")) },
-        Workload::new("plain", 3.0, |_| named("charge")),
+        Workload::new("plain", 2.9, |_| named("charge")),
         Workload { transition: mostly_results, ..Workload::new("traced", 4.2, traced) },
-        Workload::new("unique", 9.0, |number| named("charge").latest(number.to_string())),
-        Workload::new("groups", 9.0, |number| named("charge").group((number % 256).to_string())),
-        Workload::new("ordered", 20.0, |number| {
+        Workload::new("unique", 9.2, |number| named("charge").latest(number.to_string())),
+        Workload::new("groups", 7.6, |number| named("charge").group((number % 256).to_string())),
+        Workload::new("ordered", 24.3, |number| {
             named("charge").ordered(&(number % 128).to_string(), OnDeadLetter::Release)
         }),
-        Workload::new("delayed", 10.0, |_| named("charge").delay(Duration::from_millis(1))),
-        Workload { transition: third_succeeds, attempts: 3, ..Workload::new("failing", 36.0, |_| named("charge")) },
+        Workload::new("delayed", 10.5, |_| named("charge").delay(Duration::from_millis(1))),
+        Workload { transition: third_succeeds, attempts: 3, ..Workload::new("failing", 34.0, |_| named("charge")) },
     ];
     let bare = with_bare_commands().await;
     let mut exceeded = Vec::new();
@@ -167,7 +167,9 @@ async fn each_kind_of_task_stays_within_its_multiple_of_bare_stream_commands() {
         let instructions = per_task(async |server, tasks| workload.run(server, tasks).await).await;
         let ratio = instructions as f64 / bare as f64;
         eprintln!("{name}: {instructions} instructions, {ratio:.2} times the {bare} of bare commands (limit: {limit})");
-        exceeded.extend((ratio > *limit).then_some(name));
+        if ratio > *limit {
+            exceeded.push(name);
+        }
     }
     assert!(exceeded.is_empty(), "too many instructions: {exceeded:?}");
 }

@@ -58,21 +58,16 @@ async fn posts_elsewhere(account: u32) {
     let _ = account;
 }
 
-/// Drops the first of two ordered steps, and then calls two more tasks.
+/// At the signal, calls a second ordered step and then drops the first.
 #[dtq::task(queue = "b")]
 async fn drops_an_ordered_step(flow: &Flow) -> Result<(), TaskError> {
     let first = flow.run(posts_elsewhere::enqueue(1));
-    let second = flow.run(posts_elsewhere::enqueue(1));
-    dtq::select! {
-        _ = first => {}
-        () = flow.sleep(Duration::ZERO) => {}
-    }
-    let (third, fourth) = (flow.run(posts_elsewhere::enqueue(2)), flow.run(counts_elsewhere::enqueue(1)));
     flow.signal(STOP).await;
-    second.await?;
-    third.await?;
-    fourth.await?;
-    Ok(())
+    let second = flow.run(posts_elsewhere::enqueue(1));
+    flow.sleep(Duration::from_millis(50)).await;
+    drop(first);
+    flow.signal(Signal::<()>::new("never")).await;
+    Ok(second.await?)
 }
 
 async fn has_one_ready(client: &Client, queue: &str) {
@@ -438,15 +433,18 @@ async fn the_end_of_a_step_that_cannot_be_stored_is_repeated_after_a_repair() {
 async fn one_exchange_enqueues_and_cancels_ordered_steps() {
     let cluster = Cluster::start(2).unwrap();
     let client = Client::with_store(store(&cluster.url()));
-    // The transfers pile up while the slot moves.
-    let moving = cluster.begin_move("{a}", 0).unwrap();
     let worker = worker(store(&cluster.url()), &Probe::default(), config(&["b"])).await;
     let handle = drops_an_ordered_step::enqueue().on(&client).await.unwrap();
-    let waits = || async { handle.record().await.unwrap()?.waits_for.filter(|what| what.contains("stop")) };
-    eventually("the workflow has called its steps", waits).await;
+    has_one_ready(&client, "a").await;
+
+    // The transfers pile up while the slot moves.
+    let moving = cluster.begin_move("{a}", 0).unwrap();
+    client.signal(handle.id(), STOP, &()).await.unwrap();
+    let waits = || async { handle.record().await.unwrap()?.waits_for.filter(|what| what.contains("never")) };
+    eventually("the workflow has dropped its step", waits).await;
     moving.finish().unwrap();
 
-    let stats = stats_reach(&client, "a", |stats| (stats.cancelled, stats.queued) == (1, 3)).await;
-    assert_eq!(stats.waiting, 0);
+    let stats = stats_reach(&client, "a", |stats| stats.cancelled == 1).await;
+    assert_eq!((stats.queued, stats.waiting), (1, 0));
     worker.stop().await;
 }

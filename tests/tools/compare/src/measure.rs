@@ -44,7 +44,7 @@ impl Figure {
             Self::QueuedBytes => "memory per queued task, bytes",
             Self::FinishedBytes => "memory per finished task, bytes",
             Self::Command(name) => return format!("`{name}`, ms"),
-            Self::FirstStart => "first start, ms",
+            Self::FirstStart => "first success, ms",
             Self::SmallTenant => "first start of a small tenant, ms",
         };
         label.to_owned()
