@@ -439,7 +439,7 @@ async fn one_exchange_enqueues_and_cancels_ordered_steps() {
 
     // The transfers pile up while the slot moves.
     let moving = cluster.begin_move("{a}", 0).unwrap();
-    client.signal(handle.id(), STOP, &()).await.unwrap();
+    handle.signal(STOP, ()).await.unwrap();
     let waits = || async { handle.record().await.unwrap()?.waits_for.filter(|what| what.contains("never")) };
     eventually("the workflow has dropped its step", waits).await;
     moving.finish().unwrap();

@@ -628,6 +628,9 @@ function due.move_task(q, id, record) change(q, OF_STATUS[record.status], id, 0,
 -- Removes a task whose status ends.
 function due.remove_task(q, task) change(q, OF_STATUS[task.status], task.id, task.record.due, false) end
 
+-- Removes a waiting task that has no due time.
+function due.remove_waiting(q, id) change(q, OF_STATUS.waiting, id, due.NEVER, false) end
+
 -- Makes a member of any set due now, if it has a time.
 function due.hasten(q, member)
   for _, set in ipairs(SETS) do redis.call('ZADD', q.root .. set, 'XX', 'LT', q.now_text, member) end
@@ -642,13 +645,13 @@ function due.set_timer(q, task, time)
   if is_due or redis.call('ZRANGE', q.root .. 'timers', 0, 0)[1] == task.id then queue.notify_resumptions(q) end
 end
 
--- Returns the first of a time and of those that this call sets.
-function due.first(q, first)
-  if not q.due then return first end
-  for _, times in pairs(q.due) do
-    for _, time in pairs(times) do first = math.min(first, time or first) end
-  end
-  return first
+-- Returns the first time after the changes of this call, for a worker that learns of it from the reply. `stored`: the value of
+-- `next` that the call has read.
+function due.watch(q, stored)
+  if not q.due then return stored or due.NEVER end
+  q.is_watched = true
+  due.flush(q)
+  return tonumber(redis.call('GET', q.root .. 'next')) or due.NEVER
 end
 
 local function read_due(q, set)
@@ -5642,8 +5645,8 @@ local function check_some_waiting(q)
       if tasks.is_started_workflow(task) then workflows.end_lost_steps(q, id) end
       bytes = bytes + #task.payload
     end
-    -- A member that is left over counts as a task until a claim removes it.
-    if not task or not task.record.status then due.hasten(q, id) end
+    -- A member that is left over would count as a task.
+    if not task or not task.record.status then due.remove_waiting(q, id) end
     checked = checked + 1
     if bytes >= ready.BYTES then break end
   end
@@ -6862,13 +6865,12 @@ end
 
 -- Tells the worker when to claim again for the next due time. One idle worker watches that time, and the others are late.
 local function watch_due_time(q, claim, state)
-  local next_due = due.first(q, state.next_due or due.NEVER)
+  local next_due = due.watch(q, state.next_due)
   if next_due == due.NEVER then
     if state.watch then redis.call('DEL', q.root .. 'watch') end
     return
   end
 
-  q.is_watched = true
   claim.next_due = math.max(0, next_due - q.now)
   local watched_time, watcher = string.match(state.watch or '', '^(%d+) (.*)$')
   local is_watched = watched_time and tonumber(watched_time) <= next_due

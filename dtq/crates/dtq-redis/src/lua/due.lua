@@ -121,6 +121,9 @@ function due.move_task(q, id, record) change(q, OF_STATUS[record.status], id, 0,
 -- Removes a task whose status ends.
 function due.remove_task(q, task) change(q, OF_STATUS[task.status], task.id, task.record.due, false) end
 
+-- Removes a waiting task that has no due time.
+function due.remove_waiting(q, id) change(q, OF_STATUS.waiting, id, due.NEVER, false) end
+
 -- Makes a member of any set due now, if it has a time.
 function due.hasten(q, member)
   for _, set in ipairs(SETS) do redis.call('ZADD', q.root .. set, 'XX', 'LT', q.now_text, member) end
@@ -135,13 +138,13 @@ function due.set_timer(q, task, time)
   if is_due or redis.call('ZRANGE', q.root .. 'timers', 0, 0)[1] == task.id then queue.notify_resumptions(q) end
 end
 
--- Returns the first of a time and of those that this call sets.
-function due.first(q, first)
-  if not q.due then return first end
-  for _, times in pairs(q.due) do
-    for _, time in pairs(times) do first = math.min(first, time or first) end
-  end
-  return first
+-- Returns the first time after the changes of this call, for a worker that learns of it from the reply. `stored`: the value of
+-- `next` that the call has read.
+function due.watch(q, stored)
+  if not q.due then return stored or due.NEVER end
+  q.is_watched = true
+  due.flush(q)
+  return tonumber(redis.call('GET', q.root .. 'next')) or due.NEVER
 end
 
 local function read_due(q, set)

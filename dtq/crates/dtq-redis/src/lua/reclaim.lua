@@ -79,8 +79,8 @@ local function check_some_waiting(q)
       if tasks.is_started_workflow(task) then workflows.end_lost_steps(q, id) end
       bytes = bytes + #task.payload
     end
-    -- A member that is left over counts as a task until a claim removes it.
-    if not task or not task.record.status then due.hasten(q, id) end
+    -- A member that is left over would count as a task.
+    if not task or not task.record.status then due.remove_waiting(q, id) end
     checked = checked + 1
     if bytes >= ready.BYTES then break end
   end

@@ -53,7 +53,7 @@ impl NameState {
     }
 }
 
-/// Tells whether the claiming worker cannot run the tasks with a name.
+/// Returns true if the claiming worker cannot run the tasks with a name.
 pub(crate) type IsSkipped<'a> = &'a dyn Fn(&str) -> bool;
 
 /// The task names of one queue that have limits or parked tasks, as one claim sees them.

@@ -208,13 +208,12 @@ end
 
 -- Tells the worker when to claim again for the next due time. One idle worker watches that time, and the others are late.
 local function watch_due_time(q, claim, state)
-  local next_due = due.first(q, state.next_due or due.NEVER)
+  local next_due = due.watch(q, state.next_due)
   if next_due == due.NEVER then
     if state.watch then redis.call('DEL', q.root .. 'watch') end
     return
   end
 
-  q.is_watched = true
   claim.next_due = math.max(0, next_due - q.now)
   local watched_time, watcher = string.match(state.watch or '', '^(%d+) (.*)$')
   local is_watched = watched_time and tonumber(watched_time) <= next_due
