@@ -115,6 +115,7 @@ fn when(text: &str) -> Result<TimeBound, String> {
     if let Ok(ago) = duration(text) {
         return Ok(TimeBound::Ago(ago));
     }
+    // The offset defaults to UTC, and the time of day to midnight.
     let at = ["", "Z", " 00:00Z"]
         .into_iter()
         .find_map(|rest| instant(&format!("{text}{rest}")))

@@ -370,6 +370,13 @@ pub struct QueueLimits {
     pub _non_exhaustive: NonExhaustive,
 }
 
+impl QueueLimits {
+    /// Returns the sum of [`TaskLimit::throttled`] over all task names.
+    pub fn throttled(&self) -> u64 {
+        self.tasks.iter().map(|task| task.throttled).sum()
+    }
+}
+
 /// The limits of a whole queue in the code of its workers; `None` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct DeclaredQueueLimits {

@@ -30,7 +30,7 @@ pub(crate) fn desired_slots(
 }
 
 fn for_ready_tasks(ready: u64, limits: &QueueLimits, minutes: &[SeriesPoint]) -> u64 {
-    let ready = ready.saturating_sub(limits.tasks.iter().map(|task| task.throttled).sum()) as f64;
+    let ready = ready.saturating_sub(limits.throttled()) as f64;
     let permitted = limits.rate.map_or(ready, |rate| {
         let [starts, seconds, _] = rate.parts().map(f64::from);
         starts / seconds * TARGET_SECONDS

@@ -204,10 +204,7 @@ fn hanging(worker: &WorkerInfo) -> Option<CheckResult> {
 
 /// Reports the workers whose queued tasks may be waiting for a thread.
 fn busy_threads(workers: &[WorkerInfo], queues: &[QueueState]) -> Option<CheckResult> {
-    let has_work = |queue: &&QueueState| {
-        let throttled: u64 = queue.limits.tasks.iter().map(|task| task.throttled).sum();
-        queue.limits.paused.is_none() && queue.stats.queued > throttled
-    };
+    let has_work = |queue: &&QueueState| queue.limits.paused.is_none() && queue.stats.queued > queue.limits.throttled();
     let is_affected = |worker: &&WorkerInfo| {
         worker.lacks_threads() && queues.iter().filter(has_work).any(|queue| worker.queues.contains(&queue.name))
     };

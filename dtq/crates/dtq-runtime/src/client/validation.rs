@@ -145,8 +145,8 @@ impl ClientLimits {
     }
 }
 
-/// Rejects a task that would not run when its call asks for it. Only the store's clock can tell whether it expires before an
-/// instant, so that case is merely logged.
+/// Rejects a `delay` that is not shorter than the `ttl`, and an `at` for a call that can be merged. An `at` beyond the `ttl` only
+/// logs a warning, because that comparison uses the client's clock.
 pub(crate) fn check_timing(task: &NewTask) -> Result<(), EnqueueError> {
     const RULE: &str =
         "the task would expire before it is due: shorten the delay, or raise the `ttl`, which counts from the enqueue";

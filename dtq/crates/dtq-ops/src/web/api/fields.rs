@@ -203,6 +203,6 @@ pub(super) fn invalid(name: &str, error: impl Display) -> HttpError {
     HttpError::invalid(format!("{name}: {error}")).at(name)
 }
 
-pub(super) fn missing(name: &str) -> HttpError {
+fn missing(name: &str) -> HttpError {
     invalid(name, "this field is required")
 }

@@ -1,5 +1,6 @@
 //! Runs one attempt of a task and decides the next status of the task.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Settlement, StoreError, Transition};
-use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease, Metadata};
+use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease, Metadata, TaskId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -293,10 +294,9 @@ impl Executor {
                     id,
                     delivery.metadata.clone(),
                 );
-                Box::pin(self.wait_if_exclusive(delivery, &registration.def, &returned)).await;
-                for member in others {
-                    Box::pin(self.wait_if_exclusive(&member.delivery, &registration.def, &returned)).await;
-                }
+                let mut ids = vec![&lease.task_id];
+                ids.extend(others.iter().map(|member| &member.delivery.lease.task_id));
+                Box::pin(self.wait_if_exclusive(&ids, &registration.def, &returned)).await;
             }
             None => drop(slot),
         }
@@ -305,12 +305,15 @@ impl Executor {
         ended
     }
 
-    /// Waits for a hanging function whose task must run alone, because its settlement would let the next task start.
-    async fn wait_if_exclusive(&self, delivery: &Delivery, def: &TaskDef, returned: &CancellationToken) {
+    /// Waits for a hanging function if any of its tasks must run alone, because a settlement would let the next task start.
+    async fn wait_if_exclusive(&self, ids: &[&TaskId], def: &TaskDef, returned: &CancellationToken) {
         let is_exclusive = async {
+            if def.is_exclusive() {
+                return true;
+            }
             let mut outage = self.worker.outage("read the limits of a task");
-            def.is_exclusive() || outage.until_answered(|| self.is_exclusive_in_store(delivery, def)).await.unwrap_or_else(|error| {
-                tracing::warn!(id = %delivery.lease.task_id, %error, "limits unknown: the task runs until its function returns");
+            outage.until_answered(|| self.is_exclusive_in_store(ids, def)).await.unwrap_or_else(|error| {
+                tracing::warn!(id = %ids[0], %error, "limits unknown: the task runs until its function returns");
                 true
             })
         };
@@ -322,13 +325,24 @@ impl Executor {
         }
     }
 
-    /// Returns true if the task's call, or a limit in its queue, makes it run alone.
-    async fn is_exclusive_in_store(&self, delivery: &Delivery, def: &TaskDef) -> Result<bool, StoreError> {
-        let (store, id) = (self.worker.store(), &delivery.lease.task_id);
-        let limits = store.limits(id.queue()).await?;
-        Ok(limits.concurrency == Some(1)
-            || limits.tasks.iter().any(|limit| def.has_name(&limit.task) && limit.concurrency().bound() == Some(1))
-            || store.get(id).await?.is_some_and(|record| record.unique_key.is_some()))
+    /// Returns true if any of the tasks has a concurrency limit of 1 or a unique key.
+    async fn is_exclusive_in_store(&self, ids: &[&TaskId], def: &TaskDef) -> Result<bool, StoreError> {
+        let store = self.worker.store();
+        let queues: BTreeSet<_> = ids.iter().map(|id| id.queue()).collect();
+        for queue in queues {
+            let limits = store.limits(queue).await?;
+            if limits.concurrency == Some(1)
+                || limits.tasks.iter().any(|limit| def.has_name(&limit.task) && limit.concurrency().bound() == Some(1))
+            {
+                return Ok(true);
+            }
+        }
+        for id in ids {
+            if store.get(id).await?.is_some_and(|record| record.unique_key.is_some()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Reads the checkpoint of an earlier attempt. An attempt without it would start from the beginning and overwrite
