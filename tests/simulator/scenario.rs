@@ -462,7 +462,7 @@ impl Scenario {
         let is_safe = |change: &Change| match change {
             Change::Rename { with_alias, .. } => *with_alias,
             Change::Add(_) | Change::Remove(_) | Change::AddArgument(_) => false,
-            // A recorded call may have a delay, which an ordered task refuses.
+            // A recorded call that is not enqueued yet may have a delay, which an ordered task refuses.
             Change::NewOptions(_, options) => {
                 !options.iter().any(|option| matches!(option, TaskOption::Ordered { .. }))
             }

@@ -340,7 +340,33 @@ async fn a_blocked_workflow_is_not_cancelled_while_it_may_have_to_compensate(w: 
     worker.stop().await;
 }
 
+version!(PlainStep, |flow| {
+    note(flow, "once").await;
+    flow.signal(GO).await;
+});
+version!(MergingStep, |flow| {
+    flow.run(step_note::enqueue("once".into()).unique("key")).await.unwrap();
+    flow.signal(GO).await;
+});
+
+async fn new_options_are_checked_only_for_steps_that_are_not_enqueued_yet(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<PlainStep>(&fixture).await;
+    let old = Call::new(PlainStep).on(&fixture.client).await.unwrap();
+    waits_for(&old, "signal go").await;
+    worker.stop().await;
+
+    let worker = deploy::<MergingStep>(&fixture).await;
+    old.signal(GO, ()).await.unwrap();
+    assert_eq!(fixture.runs_out(&old).await.status, Status::Succeeded);
+    let new = Call::new(MergingStep).on(&fixture.client).await.unwrap();
+    assert_eq!(fixture.runs_out(&new).await.status, Status::DeadLettered);
+    assert_eq!(fixture.probe.notes(), ["once"]);
+    worker.stop().await;
+}
+
 on_all_stores! {
+    new_options_are_checked_only_for_steps_that_are_not_enqueued_yet,
     a_requeue_that_meets_another_version_is_blocked_until_the_right_one_starts,
     an_old_worker_does_not_add_what_a_patch_has_removed,
     a_signal_that_an_old_worker_cannot_decode_is_kept_for_the_new_one,

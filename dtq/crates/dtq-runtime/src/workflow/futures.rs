@@ -20,6 +20,7 @@ use super::Flow;
 use super::commands::{Command, Matching};
 use super::determinism::Trace;
 use super::errors::{StepError, Stop};
+use crate::client::ClientLimits;
 use crate::secret::decoding;
 use crate::task::definition::TaskDef;
 
@@ -45,6 +46,28 @@ impl Issued {
     #[track_caller]
     pub(super) fn with_tasks(command: Command, def: &TaskDef, tasks: Vec<NewTask>) -> Self {
         Self { tasks, calls_workflow: def.workflow || def.is_declaration, ..Self::new(command) }
+    }
+
+    /// Returns the tasks to enqueue, or the reason why the call is invalid.
+    pub(super) fn into_tasks(mut self) -> Result<Vec<NewTask>, String> {
+        let limits = ClientLimits::default();
+        for task in &mut self.tasks {
+            limits.check_storable(task).map_err(|error| error.to_string())?;
+            if !self.command.is_step() {
+                continue;
+            }
+            if task.merge_key().is_some() {
+                return Err(format!(
+                    "`{}` cannot be a step, because its unique key merges calls, and its result \
+                     could belong to a call with different arguments: enqueue it with `flow.enqueue(..)`, or use \
+                     `UniqueMode::UntilFinished`",
+                    task.task
+                ));
+            }
+            // The workflow gets the error instead.
+            task.policy.dead_letter = false;
+        }
+        Ok(self.tasks)
     }
 
     pub(super) fn has_future(&self) -> bool {

@@ -276,7 +276,9 @@ impl Flow {
                 "`continue_as_new` takes a call of `{}`, not of `{}`: use `flow.enqueue(..)` to start another task",
                 self.task, task.task
             )),
-            Delay::None => Ok(task.payload),
+            Delay::None => {
+                ClientLimits::default().check(&task).map(|()| task.payload).map_err(|error| error.to_string())
+            }
             _ => Err("`continue_as_new` cannot be delayed: call `flow.sleep(..)` before it".to_owned()),
         });
         let flow = self.clone();
@@ -326,28 +328,15 @@ impl Flow {
     /// `parts`: the number of tasks, for a step with many.
     #[track_caller]
     fn step<T>(&self, def: &TaskDef, calls: &impl Calls, parts: Option<u32>, read: Read<T>) -> FlowFuture<T> {
-        let mut tasks = self.tasks(calls);
-        if tasks.iter().any(|task| task.merge_key().is_some()) {
-            self.shared().stop(Stop::Failed(format!(
-                "`{}` cannot be a step, because its unique key merges calls, and its result \
-                 could belong to a call with different arguments: enqueue it with `flow.enqueue(..)`, or use \
-                 `UniqueMode::UntilFinished`",
-                def.name
-            )));
-        }
-
-        // The workflow gets the error instead.
-        tasks.iter_mut().for_each(|task| task.policy.dead_letter = false);
+        let tasks = self.tasks(calls);
         let command = Command::Step(Invocation::new(def, &tasks, parts));
         self.wait(Issued::with_tasks(command, def, tasks), read)
     }
 
-    /// Returns the tasks of a call. An invalid call stops the execution.
+    /// Returns the tasks of a call. Arguments that cannot be encoded stop the execution.
     fn tasks(&self, calls: &impl Calls) -> Vec<NewTask> {
         let mut tasks = Vec::new();
-        let limits = ClientLimits::default();
-        let added = calls.add_to(&mut tasks, limits.max_payload);
-        if let Err(error) = added.and_then(|()| tasks.iter().try_for_each(|task| limits.check_storable(task))) {
+        if let Err(error) = calls.add_to(&mut tasks, ClientLimits::default().max_payload) {
             self.shared().stop(Stop::Failed(error.to_string()));
         }
         tasks

@@ -298,7 +298,7 @@ impl Execution {
         for issued in issued {
             let recorded = Recorded::new(self.journal.next_number, &issued, self.journal.now)?;
             self.journal.add_command(&recorded);
-            self.open(issued, recorded.clone());
+            self.open(issued, recorded.clone()).map_err(Stop::Failed)?;
             commands.push(recorded);
         }
 
@@ -307,18 +307,23 @@ impl Execution {
         Ok(())
     }
 
-    fn open(&mut self, issued: Issued, recorded: Recorded) {
+    /// Fails if the command has invalid tasks. Tasks that are already enqueued are not checked, because their options may have
+    /// changed since then.
+    fn open(&mut self, issued: Issued, recorded: Recorded) -> Result<(), String> {
         let number = recorded.number;
         let is_step = recorded.command.is_step();
+        let is_workflow = issued.calls_workflow;
         if issued.has_future() {
             self.mailbox.add(issued.id, recorded);
         }
-        let pending = Pending { tasks: issued.tasks, is_step, is_workflow: issued.calls_workflow };
         match self.journal.tasks.get(&number) {
-            Some(tasks) if !tasks.are_enqueued() => drop(self.pending.insert(number, pending)),
+            Some(tasks) if !tasks.are_enqueued() => {
+                self.pending.insert(number, Pending { tasks: issued.into_tasks()?, is_step, is_workflow });
+            }
             _ if !is_step => drop(self.journal.tasks.remove(&number)),
             _ => {}
         }
+        Ok(())
     }
 
     /// Takes note of the futures that the function has awaited and dropped. Returns the commands of the dropped ones.

@@ -49,7 +49,7 @@ impl Execution {
                 self.observe();
             } else {
                 self.function.flow.shared().trace.difference_accepted();
-                self.record(None, differences.extra)?;
+                self.record(None, differences.extra).map_err(|stop| Stop::Blocked(stop.into_message()))?;
             }
         }
         Ok(())
@@ -130,7 +130,7 @@ impl Execution {
             } else {
                 recorded.clone()
             };
-            self.open(issued, recorded);
+            self.open(issued, recorded).map_err(Stop::Blocked)?;
         }
         differences.extra = issued.into_iter().flatten().collect();
         Ok(differences)
