@@ -92,6 +92,9 @@ async fn a_backlog_behind_busy_threads_is_explained() {
     w.enqueue(task("resize")).await;
     assert_eq!([advises(2, 2).await, advises(64, 3).await, advises(64, 2).await], [false, false, true]);
     assert!(fixture.stdout(&["status"]).contains("2 of 64, 2 of 2 threads"));
+    let server = Program::start(Program::command(&["serve", "--listen", "127.0.0.1:0"]).env("DTQ_URL", &fixture.url));
+    let page = dtq_tests::http::get(&server.http_address().await, "/workers", &[]).await.text;
+    assert!(page.contains("all threads busy"), "{page}");
     fixture.client.queue("default").pause("").await.unwrap();
     assert!(!advises(64, 2).await);
 }

@@ -197,7 +197,8 @@ fn hanging(worker: &WorkerInfo) -> Option<CheckResult> {
     let WorkerInfo { id, hanging, concurrency, .. } = worker;
     (1..*concurrency).contains(hanging).then(|| {
         let are = if *hanging == 1 { "is" } else { "are" };
-        let by = "task functions that kept running after their attempt ended; the worker's log names them";
+        let by = "task functions that kept running after their attempt ended; the worker's log names them; \
+                  tasks that share a unique key or a concurrency limit of 1 with them are waiting, too";
         CheckResult::note("workers", format!("{hanging} of {concurrency} slots of worker {id} {are} blocked by {by}"))
     })
 }
