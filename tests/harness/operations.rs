@@ -202,9 +202,14 @@ impl World {
 
     /// Requeues a task that did not succeed.
     pub async fn requeue(&self, id: &TaskId) {
+        assert_eq!(self.try_requeue(id).await, ActionOutcome::Done);
+    }
+
+    /// Like [`Self::requeue`], but the store may refuse.
+    pub async fn try_requeue(&self, id: &TaskId) -> ActionOutcome {
         let action =
             TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false };
-        assert_eq!(self.act_on(id, action).await, ActionOutcome::Done);
+        self.act_on(id, action).await
     }
 
     /// All tasks that a query returns, read in pages.

@@ -328,3 +328,22 @@ fn an_unguarded_change_inserts_an_ordered_call() {
         ],
     });
 }
+
+#[test]
+fn a_row_that_expired_in_the_outbox_keeps_its_unique_key() {
+    check(&Scenario {
+        seed: 587790,
+        functions: vec![Function { id: 0, options: vec![Unique(Latest), Ttl(5)], kind: Plain }],
+        changes: vec![],
+        script: vec![
+            Start(0, V1, vec![]),
+            Enqueue(Call(0, vec![Key(2)])),
+            Enqueue(Call(0, vec![])),
+            Commit(vec![Call(0, vec![])]),
+            Pause(90),
+            Wait(1200),
+            Enqueue(Call(0, vec![])),
+            Operate(One(Requeue, Fitting(2))),
+        ],
+    });
+}

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dtq::store::{
-    EnqueueOutcome, Heartbeat, HistoryCursor, MAX_UNREAD_SIGNALS, Member, OutboxRow, RECEIPT_RETENTION,
-    RELEASED_RECEIPT_RETENTION, Refusal, RelayOutcome, RowAction, SignalOutcome, WorkflowRef,
+    ActionOutcome, EnqueueOutcome, Heartbeat, HistoryCursor, MAX_UNREAD_SIGNALS, Member, OutboxRow, RECEIPT_RETENTION,
+    RELEASED_RECEIPT_RETENTION, Refusal, RelayOutcome, RowAction, SignalOutcome, Transition, WorkflowRef,
 };
 use dtq::types::limits::LimitChanges;
 use dtq::types::outbox::RelayInfo;
@@ -18,6 +18,12 @@ const STORED: RelayOutcome = RelayOutcome::Signal(SignalOutcome::Stored);
 
 fn task_row(token: &str, task: TaskBuilder) -> OutboxRow {
     OutboxRow { token: token.into(), order_key: None, action: RowAction::Enqueue(Box::new(task.build())) }
+}
+
+/// Returns a row of this age, whose task may live for a day.
+fn aged(token: &str, task: TaskBuilder, age: Duration) -> OutboxRow {
+    let task = with!(task.ttl(DAY).build(), age = age);
+    OutboxRow { token: token.into(), order_key: None, action: RowAction::Enqueue(Box::new(task)) }
 }
 
 fn signal_row(token: &str, workflow: WorkflowRef) -> OutboxRow {
@@ -180,10 +186,6 @@ async fn a_signal_beyond_the_limit_has_no_receipt(w: &World) {
 }
 
 async fn the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue(w: &World) {
-    let aged = |token: &str, task: TaskBuilder, age| {
-        let task = with!(task.ttl(DAY).build(), age = age);
-        OutboxRow { token: token.into(), order_key: None, action: RowAction::Enqueue(Box::new(task)) }
-    };
     let replaces = || task("a").latest("u");
     let merged = w.enqueue(replaces()).await;
     let nearly = DAY - MINUTE;
@@ -199,6 +201,46 @@ async fn the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue(
     }
     w.advance(DAY - MINUTE);
     assert_eq!(w.claim(9).await.len(), 3);
+}
+
+async fn an_expired_row_needs_its_unique_key_only_when_it_is_requeued(w: &World) {
+    let debounce = UniqueMode::Debounce { wait: MINUTE, max_wait: MINUTE };
+    for mode in [UniqueMode::Latest, debounce, UniqueMode::UntilFinished, UniqueMode::Period(2 * MINUTE)] {
+        let key = format!("{mode:?}");
+        let call = || task("a").group("g").unique_as(&key, mode);
+        let holder = w.enqueue(call()).await;
+        let expired = created(&relay(w, &aged(&key, call(), DAY)).await);
+        assert_eq!(w.status(&expired).await, Status::Expired);
+        assert_eq!(w.try_requeue(&expired).await, ActionOutcome::KeyConflict(holder.clone()), "{key}");
+
+        w.advance(3 * MINUTE);
+        run_only_task(w, &holder).await;
+        w.requeue(&expired).await;
+        let absorbed = relay(w, &task_row(&format!("later {key}"), call())).await;
+        assert!(
+            matches!(absorbed, RelayOutcome::Enqueue(EnqueueOutcome::Existing { id, .. }) if id == expired),
+            "{key}"
+        );
+        w.advance(MINUTE);
+        run_only_task(w, &expired).await;
+    }
+}
+
+async fn run_only_task(w: &World, id: &TaskId) {
+    let claimed = w.claim(9).await;
+    assert_eq!(Vec::from_iter(claimed.iter().map(|delivery| &delivery.lease.task_id)), [id]);
+    w.settle(&claimed[0], Transition::Succeeded { result: None }).await;
+}
+
+async fn an_expired_row_is_superseded_by_a_later_one(w: &World) {
+    let row = |token, key: &str| aged(token, task("a").latest("u").key(key), DAY);
+    let outcomes = relay_all(w, vec![row("1", "first"), row("2", "last"), row("3", "first")]).await;
+    let (first, last) = (created(&outcomes[0]), created(&outcomes[1]));
+    assert!(matches!(&outcomes[2], RelayOutcome::Enqueue(EnqueueOutcome::Existing { id, .. }) if *id == first));
+
+    assert_eq!(w.try_requeue(&first).await, ActionOutcome::Superseded { by: last.clone(), discarded: false });
+    w.requeue(&last).await;
+    run_only_task(w, &last).await;
 }
 
 async fn the_depth_limit_does_not_apply(w: &World) {
@@ -288,6 +330,8 @@ on_all_stores! {
     a_signal_to_an_ended_workflow_does_not_reach_it_after_a_requeue,
     a_signal_beyond_the_limit_has_no_receipt,
     the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue,
+    an_expired_row_needs_its_unique_key_only_when_it_is_requeued,
+    an_expired_row_is_superseded_by_a_later_one,
     the_depth_limit_does_not_apply,
     large_rows_keep_their_order,
     a_receipt_expires_soon_after_its_release_and_otherwise_late,

@@ -190,6 +190,9 @@ async fn an_invalid_request_stores_nothing(w: &World) {
     ] {
         api.refuses(POST, with(number(1), field, value), pointer, words).await;
     }
+    let tomorrow = w.store().now().await.unwrap().plus(Duration::from_secs(24 * 3600));
+    let expires_first = with(with(number(1), "at", tomorrow.to_string()), "ttl", "1h");
+    assert!(api.expect(422, POST, expires_first).await.to_string().contains("a longer `ttl`"));
     let late = json!({ "tasks": [number(1), with(number(1), "at", "5000-01-01T00:00:00Z")] });
     api.refuses("POST /tasks/batch", late, "/tasks/1/at", "366d").await;
     for twice in [

@@ -2282,8 +2282,8 @@ function keys.holder(q, name, options)
   end
 end
 
--- `...`: further arguments of SET.
-local function take_idempotency(q, id, name, options, ...)
+-- Assigns the idempotency key of these options to a task. `...`: further arguments of SET.
+function keys.take_idempotency(q, id, name, options, ...)
   if not options.idempotency_key then return end
   for _, one in ipairs(names_of(name, options)) do
     redis.call('SET', idempotency(q, one, options.idempotency_key), id, ...)
@@ -2315,7 +2315,7 @@ end
 
 -- Assigns the keys of these options to a task. `is_known`: another task has the idempotency key, and keeps it.
 function keys.take(q, id, name, options, is_known)
-  if not is_known then take_idempotency(q, id, name, options) end
+  if not is_known then keys.take_idempotency(q, id, name, options) end
   if not options.unique_key then return end
   local expiry = options.unique_period and { 'PX', options.unique_period } or {}
   for _, one in ipairs(names_of(name, options)) do
@@ -2326,7 +2326,7 @@ end
 
 -- Assigns the idempotency key of a call to the task into which the call was merged.
 function keys.merge(q, id, name, options)
-  take_idempotency(q, id, name, options, 'PX', options.key_retention)
+  keys.take_idempotency(q, id, name, options, 'PX', options.key_retention)
 end
 
 local function release_unique(q, task)
@@ -4512,13 +4512,16 @@ local function merge(q, priority, name, payload, options, how)
   return 'existing ' .. task.id
 end
 
--- Returns the reply if another task has a key of the new task. `tail`: see `order.tail`.
+-- Returns the reply if another task has the idempotency key of the new task.
+local function duplicate(q, name, payload, options)
+  local task = options.idempotency_key and keys.owner(q, name, options)
+  if not task then return nil end
+  if not task.ended then workflows.join(q, task, options) end
+  return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id)
+end
+
+-- Returns the reply if another task has its unique key. `tail`: see `order.tail`.
 local function conflict(q, priority, name, payload, options, how, tail)
-  if options.idempotency_key then
-    local task = keys.owner(q, name, options)
-    if task and not task.ended then workflows.join(q, task, options) end
-    if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id) end
-  end
   if options.merges then return not tail.is_empty and merge(q, priority, name, payload, options, how) end
   if options.unique_key then
     local holder, id = keys.holder(q, name, options)
@@ -4544,7 +4547,7 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     text = cjson.encode(options)
   end
   local tail = order.applies(options) and order.tail(q, name, options)
-  local answer = conflict(q, priority, name, payload, options, how, tail) or full
+  local answer = duplicate(q, name, payload, options) or conflict(q, priority, name, payload, options, how, tail) or full
   if answer then return answer end
   local time = due_time(q, how)
   local id
@@ -4567,6 +4570,17 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
   keys.take(q, id, name, options)
   queue.event(q, 'queued', id, 1)
   return id, true, time
+end
+
+-- Like `enqueue` for a task that expires on arrival, and so does not take its unique key. Returns the reply, and the task if it
+-- is new. The caller must finish that task.
+function create.expired(q, priority, name, payload, options)
+  local answer = duplicate(q, name, payload, options)
+  if answer then return answer end
+  local task = reserve(q, tostring(priority), name, payload, options)
+  keys.take_idempotency(q, task.id, name, options)
+  queue.event(q, 'queued', task.id, 1)
+  return task.id, task
 end
 
 return create
@@ -6461,6 +6475,7 @@ modules['operations/relay'] = (function(...)
 -- relay.lua: applies the rows of an outbox that have no receipt.
 -- Request  retention (of a receipt), refused (order keys), rows: each with its token, its order_key, and a task, a signal or
 --          neither. A signal has its entry (attached), its age, and its workflow: an id, or names and a key.
+--          `expires` is set if the task expires on arrival.
 -- Reply    is_new_queue, rows: each with its receipt_age, or with the outcome of its task (see enqueue.lua) or its signal
 --
 --   receipts          sorted set: the tokens of rows, by the time at which they were applied. It has no time to live, because a
@@ -6468,6 +6483,7 @@ modules['operations/relay'] = (function(...)
 --   released:<token>  string: the same time, after the receipt was released
 --   relayed           string: the time of the latest call
 
+local attempt = require('attempt')
 local create = require('create')
 local keys = require('keys')
 local protocol = require('protocol')
@@ -6483,10 +6499,21 @@ local function find_workflow(q, workflow)
   end
 end
 
+-- Stores a task that expires on arrival, and returns its outcome.
+local function add_expired(q, call, payload)
+  local line, task = create.expired(q, call.priority, call.name, payload, tasks.decode(call.options))
+  if not task then return line end
+  attempt.expire(q, task)
+  if task.options.merges then keys.set_latest(q, task.id, task.name, task.options) end
+  return line
+end
+
 -- Applies a row. Returns its reply, and whether it is accepted.
 local function apply(q, row, attachments)
   local task, signal = row.task, row.signal
-  if task then
+  if row.expires then
+    return { task = add_expired(q, task, attachments[task.payload]) }, true
+  elseif task then
     local line, is_new, due_time =
       create.enqueue(q, task.priority, task.name, attachments[task.payload], tasks.decode(task.options), task.options, task.how)
     if is_new and not due_time then queue.notify(q) end

@@ -27,6 +27,9 @@ pub trait OutboxStore: Send + Sync {
     /// outcome [is a refusal](RelayOutcome::is_refusal). After a refusal, the later rows with the same
     /// [order key](OutboxRow::order_key) are treated like [`RowAction::Unknown`].
     ///
+    /// A task with a unique key expires in this transition if its time to live has ended in the outbox. It neither takes the key nor
+    /// changes the task that holds it. It still counts as the key's latest call, and it needs the key if it is requeued.
+    ///
     /// After an error, the first rows may have been applied.
     async fn relay(&self, queue: &QueueName, rows: Vec<OutboxRow>) -> Result<Vec<RelayOutcome>>;
 

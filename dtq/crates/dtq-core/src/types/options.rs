@@ -115,6 +115,19 @@ impl NewTask {
         self.unique.as_ref().filter(|unique| unique.mode.merges_calls()).map(|unique| unique.key.as_str())
     }
 
+    /// Returns true if the task has a unique key, and its time to live has ended in an outbox. See
+    /// [`OutboxStore::relay`](crate::store::OutboxStore::relay).
+    #[doc(hidden)]
+    pub fn expires_on_arrival(&self) -> bool {
+        self.unique.is_some() && !self.age.is_zero() && self.policy.ttl.is_some_and(|ttl| ttl <= self.age)
+    }
+
+    /// Returns true if the task waits for an instant beyond its time to live, when it is enqueued at `now`.
+    #[doc(hidden)]
+    pub fn expires_before_start(&self, now: Timestamp) -> bool {
+        matches!((self.delay, self.policy.ttl), (Delay::At(at), Some(ttl)) if at >= now.plus(ttl))
+    }
+
     /// Returns true if the store needs the task's aliases.
     #[doc(hidden)]
     pub fn uses_aliases(&self) -> bool {

@@ -37,13 +37,16 @@ local function merge(q, priority, name, payload, options, how)
   return 'existing ' .. task.id
 end
 
--- Returns the reply if another task has a key of the new task. `tail`: see `order.tail`.
+-- Returns the reply if another task has the idempotency key of the new task.
+local function duplicate(q, name, payload, options)
+  local task = options.idempotency_key and keys.owner(q, name, options)
+  if not task then return nil end
+  if not task.ended then workflows.join(q, task, options) end
+  return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id)
+end
+
+-- Returns the reply if another task has its unique key. `tail`: see `order.tail`.
 local function conflict(q, priority, name, payload, options, how, tail)
-  if options.idempotency_key then
-    local task = keys.owner(q, name, options)
-    if task and not task.ended then workflows.join(q, task, options) end
-    if task then return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id) end
-  end
   if options.merges then return not tail.is_empty and merge(q, priority, name, payload, options, how) end
   if options.unique_key then
     local holder, id = keys.holder(q, name, options)
@@ -69,7 +72,7 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     text = cjson.encode(options)
   end
   local tail = order.applies(options) and order.tail(q, name, options)
-  local answer = conflict(q, priority, name, payload, options, how, tail) or full
+  local answer = duplicate(q, name, payload, options) or conflict(q, priority, name, payload, options, how, tail) or full
   if answer then return answer end
   local time = due_time(q, how)
   local id
@@ -92,6 +95,17 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
   keys.take(q, id, name, options)
   queue.event(q, 'queued', id, 1)
   return id, true, time
+end
+
+-- Like `enqueue` for a task that expires on arrival, and so does not take its unique key. Returns the reply, and the task if it
+-- is new. The caller must finish that task.
+function create.expired(q, priority, name, payload, options)
+  local answer = duplicate(q, name, payload, options)
+  if answer then return answer end
+  local task = reserve(q, tostring(priority), name, payload, options)
+  keys.take_idempotency(q, task.id, name, options)
+  queue.event(q, 'queued', task.id, 1)
+  return task.id, task
 end
 
 return create

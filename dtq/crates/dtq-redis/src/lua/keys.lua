@@ -58,8 +58,8 @@ function keys.holder(q, name, options)
   end
 end
 
--- `...`: further arguments of SET.
-local function take_idempotency(q, id, name, options, ...)
+-- Assigns the idempotency key of these options to a task. `...`: further arguments of SET.
+function keys.take_idempotency(q, id, name, options, ...)
   if not options.idempotency_key then return end
   for _, one in ipairs(names_of(name, options)) do
     redis.call('SET', idempotency(q, one, options.idempotency_key), id, ...)
@@ -91,7 +91,7 @@ end
 
 -- Assigns the keys of these options to a task. `is_known`: another task has the idempotency key, and keeps it.
 function keys.take(q, id, name, options, is_known)
-  if not is_known then take_idempotency(q, id, name, options) end
+  if not is_known then keys.take_idempotency(q, id, name, options) end
   if not options.unique_key then return end
   local expiry = options.unique_period and { 'PX', options.unique_period } or {}
   for _, one in ipairs(names_of(name, options)) do
@@ -102,7 +102,7 @@ end
 
 -- Assigns the idempotency key of a call to the task into which the call was merged.
 function keys.merge(q, id, name, options)
-  take_idempotency(q, id, name, options, 'PX', options.key_retention)
+  keys.take_idempotency(q, id, name, options, 'PX', options.key_retention)
 end
 
 local function release_unique(q, task)

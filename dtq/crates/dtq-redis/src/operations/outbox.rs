@@ -58,6 +58,7 @@ fn attach_row(request: &mut Request, OutboxRow { token, action, order_key }: &Ou
         RowAction::Enqueue(task) => {
             let (options, how) = task_format::enqueue_arguments(task);
             row["task"] = request.attach_task(task, &options, &how);
+            row["expires"] = task.expires_on_arrival().into();
         }
         RowAction::Signal { workflow, name, value, age } => {
             let workflow = match workflow {

@@ -159,7 +159,7 @@ pub(crate) fn check_timing(task: &NewTask) -> Result<(), EnqueueError> {
                         that enqueues this one, or use `delay` if the exact time does not matter";
             return Err(EnqueueError::Invalid { task: task.task.clone(), option: "at", rule });
         }
-        (Delay::At(at), Some(ttl)) if at >= Clock::System.now().plus(ttl) => {
+        (Delay::At(at), Some(ttl)) if task.expires_before_start(Clock::System.now()) => {
             tracing::warn!(task = task.task, %at, ?ttl, "{RULE}");
         }
         _ => {}

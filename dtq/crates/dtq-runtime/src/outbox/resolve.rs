@@ -108,10 +108,6 @@ impl<'a> Resolver<'a> {
         if self.registry.get(&task.task).is_none_or(|function| function.def.workflow) {
             expiry::record_delay(&mut task);
         }
-        if task.policy.ttl.is_some_and(|ttl| ttl <= age) {
-            // The task will only expire. It must neither absorb later calls, nor pass its end on to the holder of its key.
-            task.unique = None;
-        }
         Ok(RowAction::Enqueue(Box::new(task)))
     }
 

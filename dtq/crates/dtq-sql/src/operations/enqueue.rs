@@ -68,7 +68,7 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
         }));
     }
 
-    let Some(unique) = &task.unique else { return Ok(None) };
+    let Some(unique) = task.unique.as_ref().filter(|_| !task.expires_on_arrival()) else { return Ok(None) };
     if unique.mode.merges_calls() {
         return Ok(txn
             .merge(task)?

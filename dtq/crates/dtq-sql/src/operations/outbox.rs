@@ -4,15 +4,16 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use dtq_core::store::{
-    OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction, SignalOutcome, SignalRequest,
-    WorkflowRef,
+    EnqueueOutcome, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction, SignalOutcome,
+    SignalRequest, WorkflowRef,
 };
-use dtq_core::types::{NewTask, QueueName, TaskId, Timestamp};
+use dtq_core::types::{NewTask, QueueName, Status, TaskId, Timestamp};
 
 use super::task_keys::Kind;
+use super::transitions::TaskEnd;
 use super::{enqueue, workflows};
 use crate::engine::connection::Connection;
-use crate::engine::transaction::Txn;
+use crate::engine::transaction::{QueueTxn, Txn};
 use crate::engine::values::params;
 use crate::errors::JobResult;
 
@@ -42,9 +43,7 @@ fn relay_row(txn: &mut Txn<'_>, queue: &QueueName, token: &str, action: &RowActi
     }
 
     let outcome = match action {
-        RowAction::Enqueue(task) => {
-            RelayOutcome::Enqueue(enqueue::within_depth(&mut txn.queue_or_create(queue)?, task, None)?)
-        }
+        RowAction::Enqueue(task) => RelayOutcome::Enqueue(relay_task(&mut txn.queue_or_create(queue)?, task)?),
         RowAction::Signal { workflow, name, value, age } => RelayOutcome::Signal(match find(txn, queue, workflow)? {
             Some(id) => workflows::signal(txn, &id, name, value, *age)?,
             None => SignalOutcome::NotFound,
@@ -53,6 +52,17 @@ fn relay_row(txn: &mut Txn<'_>, queue: &QueueName, token: &str, action: &RowActi
     };
     if !outcome.is_refusal() {
         add_receipt(txn, queue, token, RECEIPT_RETENTION)?;
+    }
+    Ok(outcome)
+}
+
+fn relay_task(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcome> {
+    let outcome = enqueue::within_depth(txn, task, None)?;
+    if task.expires_on_arrival()
+        && let EnqueueOutcome::New(id) = &outcome
+        && let Some(head) = txn.find_task(id)?
+    {
+        txn.finish(&head, &TaskEnd::by_store(&head, Status::Expired, None))?;
     }
     Ok(outcome)
 }

@@ -136,15 +136,20 @@ impl QueueTxn<'_> {
 
     fn take(&self, id: LocalId, task: &NewTask, kind: Kind, key: &str, times: (i64, i64, i64)) -> JobResult<()> {
         let sql = "INSERT INTO keys (key, queue, kind, held, task, priority, enqueued_at, until, time_ms, expires_at)
-                   VALUES (?3, ?1, ?2, 1, ?4, ?5, ?6, ?7, ?8, ?9)";
+                   VALUES (?3, ?1, ?2, ?10, ?4, ?5, ?6, ?7, ?8, ?9)";
         let (until, time, expires_at) = times;
         // SQL adds the current time to it, and must not overflow.
         let time = time.min(Timestamp::NEVER.as_millis());
         let priority = id.priority.level();
         let enqueued_at = id.enqueued_at.as_millis();
+        // A task that expires on arrival only remembers its unique key, for a requeue.
+        let held = matches!(kind, Kind::Idempotency) || !task.expires_on_arrival();
         for key in scoped_keys(task, key) {
-            self.free_key(kind, &key)?;
-            let row = params![self.queue.id, kind as i64, key, id.seq, priority, enqueued_at, until, time, expires_at];
+            if held {
+                self.free_key(kind, &key)?;
+            }
+            let row =
+                params![self.queue.id, kind as i64, key, id.seq, priority, enqueued_at, until, time, expires_at, held];
             self.conn.execute(sql, row)?;
         }
         Ok(())

@@ -55,9 +55,7 @@ impl Enqueue {
     /// Enqueues the task and prints its id.
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         let task = self.call.task(session, &self.options.0, Definition::resolve).await?;
-        if let (Delay::At(at), Some(ttl)) = (task.delay, task.policy.ttl)
-            && at >= session.now().await?.plus(ttl)
-        {
+        if matches!(task.delay, Delay::At(_)) && task.expires_before_start(session.now().await?) {
             return Err(self
                 .call
                 .refused("it would expire before it is due: choose an earlier --at, or a longer --ttl".to_owned()));

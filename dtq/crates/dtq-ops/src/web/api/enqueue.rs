@@ -130,7 +130,7 @@ pub(super) async fn one(
     let reply = async {
         let now = if has_start_time(&call) { Some(site.client.store().now().await?) } else { None };
         check_start(&site, &call, now)?;
-        let submission = submission(&site, &access, &site.definition(&call.task).await?, call, &token)?;
+        let submission = submission(&site, &access, &site.definition(&call.task).await?, call, &token, now)?;
         let result = submit(&site.client, &[submission]).await?.pop();
         let task = result.ok_or_else(|| HttpError::unavailable("the store returned no reply for the task"))??;
         let status = if task.created { StatusCode::ACCEPTED } else { StatusCode::OK };
@@ -230,7 +230,8 @@ async fn check_batch(
     let definitions: HashMap<_, _> = names.iter().zip(found).collect();
 
     let submissions = calls.into_iter().enumerate().map(|(index, call)| {
-        submission(site, access, &definitions[&call.task], call, &format!("{token}/{index}")).map_err(at_task(index))
+        submission(site, access, &definitions[&call.task], call, &format!("{token}/{index}"), now)
+            .map_err(at_task(index))
     });
     submissions.collect()
 }
@@ -299,6 +300,7 @@ fn submission(
     definition: &Definition,
     call: NamedCall,
     token: &str,
+    now: Option<Timestamp>,
 ) -> Result<Submission, HttpError> {
     if access.is_restricted_to_groups() && definition.signature.is_none() {
         let detail = "this API key is restricted to certain groups, but this server cannot build the group from the arguments: \
@@ -318,6 +320,9 @@ fn submission(
             None => "this API key is restricted to certain groups, but the task has no group".to_owned(),
         };
         return Err(HttpError::forbidden(detail).at("group"));
+    }
+    if now.is_some_and(|now| task.expires_before_start(now)) {
+        return Err(invalid("at", "the task would expire before it is due: choose an earlier time, or a longer `ttl`"));
     }
     Ok(Submission::new(&site.client, definition, task, token, access.namespace().as_ref())?)
 }

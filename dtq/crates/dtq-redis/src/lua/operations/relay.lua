@@ -1,6 +1,7 @@
 -- relay.lua: applies the rows of an outbox that have no receipt.
 -- Request  retention (of a receipt), refused (order keys), rows: each with its token, its order_key, and a task, a signal or
 --          neither. A signal has its entry (attached), its age, and its workflow: an id, or names and a key.
+--          `expires` is set if the task expires on arrival.
 -- Reply    is_new_queue, rows: each with its receipt_age, or with the outcome of its task (see enqueue.lua) or its signal
 --
 --   receipts          sorted set: the tokens of rows, by the time at which they were applied. It has no time to live, because a
@@ -8,6 +9,7 @@
 --   released:<token>  string: the same time, after the receipt was released
 --   relayed           string: the time of the latest call
 
+local attempt = require('attempt')
 local create = require('create')
 local keys = require('keys')
 local protocol = require('protocol')
@@ -23,10 +25,21 @@ local function find_workflow(q, workflow)
   end
 end
 
+-- Stores a task that expires on arrival, and returns its outcome.
+local function add_expired(q, call, payload)
+  local line, task = create.expired(q, call.priority, call.name, payload, tasks.decode(call.options))
+  if not task then return line end
+  attempt.expire(q, task)
+  if task.options.merges then keys.set_latest(q, task.id, task.name, task.options) end
+  return line
+end
+
 -- Applies a row. Returns its reply, and whether it is accepted.
 local function apply(q, row, attachments)
   local task, signal = row.task, row.signal
-  if task then
+  if row.expires then
+    return { task = add_expired(q, task, attachments[task.payload]) }, true
+  elseif task then
     local line, is_new, due_time =
       create.enqueue(q, task.priority, task.name, attachments[task.payload], tasks.decode(task.options), task.options, task.how)
     if is_new and not due_time then queue.notify(q) end
