@@ -27,10 +27,21 @@ cargo test-standard --locked --no-run
 cargo build-programs --locked
 
 step "tests"
-# The checks that all stores share take several minutes on Postgres, so the `postgres` part of the extended tier runs them there.
-failures_last cargo test-standard --locked --no-fail-fast -- --skip ::postgres::
+# The checks that all stores share take several minutes on Postgres, so the extended tier runs them there.
+on_postgres=(--skip ::postgres:: --skip postgres_follows_the_model)
+simulator=$(cargo test-standard --locked --quiet --test simulator -- --list | sed -n 's/\(.*\): test$/--skip=\1/p')
+failures_last cargo test-standard --locked --no-fail-fast -- "${on_postgres[@]}" $simulator
 
-step "doc tests"
-cargo test-standard --locked --doc
+# Scenarios in real time mostly wait, so the doc tests are compiled meanwhile.
+step "the simulator and doc tests"
+log=$(mktemp)
+trap 'rm "$log"' EXIT
+cargo test-standard --locked --doc >"$log" 2>&1 &
+doc_tests=$!
+status=0
+cargo test-standard --locked --test simulator || status=$?
+wait "$doc_tests" || fail "$(cat "$log")"
+grep '^test result' "$log"
+[ "$status" -eq 0 ] || fail "the simulator failed"
 
 step "the standard tier passed"

@@ -55,6 +55,8 @@ fn trybuild(cases: &str) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
     command.args(["refused", "--exact"]).args(env::args().filter(|argument| argument.starts_with("trybuild=")));
     command.env(CASES, cases).env("CARGO_ENCODED_RUSTFLAGS", FLAGS.join("\x1f"));
+    // Its project does not inherit the profiles of the workspace.
+    command.env("CARGO_PROFILE_DEV_DEBUG", "false");
     command
 }
 
