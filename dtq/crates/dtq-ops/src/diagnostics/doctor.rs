@@ -198,7 +198,7 @@ fn hanging(worker: &WorkerInfo) -> Option<CheckResult> {
     (1..*concurrency).contains(hanging).then(|| {
         let are = if *hanging == 1 { "is" } else { "are" };
         let by = "task functions that kept running after their attempt ended; the worker's log names them; \
-                  tasks that share a unique key or a concurrency limit of 1 with them are waiting, too";
+                  any task that shares a unique key or a concurrency limit of 1 with them must wait";
         CheckResult::note("workers", format!("{hanging} of {concurrency} slots of worker {id} {are} blocked by {by}"))
     })
 }

@@ -45,7 +45,7 @@ local function duplicate(q, name, payload, options)
   return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id)
 end
 
--- Returns the reply if another task has its unique key. `tail`: see `order.tail`.
+-- Returns the reply if another task has the unique key of the new task. `tail`: see `order.tail`.
 local function conflict(q, priority, name, payload, options, how, tail)
   if options.merges then return not tail.is_empty and merge(q, priority, name, payload, options, how) end
   if options.unique_key then

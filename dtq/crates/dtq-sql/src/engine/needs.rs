@@ -49,7 +49,7 @@ pub(crate) struct Needs {
     pub(crate) locks: BTreeSet<Lock>,
     /// The rows of the tasks that it reads.
     pub(crate) tasks: Vec<i64>,
-    /// How many tasks it creates at most.
+    /// How many tasks it expects to create, not counting failure handlers.
     pub(crate) new_tasks: usize,
     /// True if its reply promises nothing unless it has written, like that of a claim which finds no task.
     pub(crate) is_poll: bool,
