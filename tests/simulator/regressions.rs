@@ -347,3 +347,24 @@ fn a_row_that_expired_in_the_outbox_keeps_its_unique_key() {
         ],
     });
 }
+
+#[test]
+fn an_operator_cancels_a_step_that_its_workflow_has_dropped() {
+    check(&Scenario {
+        seed: 603081,
+        functions: vec![
+            Function { id: 0, options: vec![InQueue(High)], kind: Workflow(vec![Step(Call(1, vec![Does(Hang(35))]))]) },
+            Function { id: 1, options: vec![IdempotencyKey { keep: 3600 }], kind: Async(vec![]) },
+        ],
+        changes: vec![],
+        script: vec![
+            Start(0, V1, vec![]),
+            Enqueue(Call(0, vec![])),
+            Wait(1200),
+            Operate(Bulk(Cancel, OfQueue(High))),
+            Wait(30),
+            Enqueue(Call(0, vec![])),
+            Operate(One(Cancel, Fitting(1))),
+        ],
+    });
+}

@@ -136,6 +136,7 @@ impl Driver<'_> {
                     let now = self.run.ledger().note(String::new());
                     self.run.ledger().task(&id).forced = Some(now);
                 }
+                self.note_repeated_cancellations(|task| task.id == id);
                 return Ok(Answer::of(is_applied(self.client.force_cancel(&id, REASON).await?)));
             }
             Operation::Restart(target) => {
@@ -201,7 +202,10 @@ impl Driver<'_> {
         let Some(id) = self.select_for(verb, target) else { return Ok(Answer::default()) };
         let announced = self.dry_run(verb.command(), &id.to_string()).await?;
         let answer = match verb {
-            Verb::Cancel => Answer::of(is_applied(self.client.cancel(&id, REASON).await?)),
+            Verb::Cancel => {
+                self.note_repeated_cancellations(|task| task.id == id);
+                Answer::of(is_applied(self.client.cancel(&id, REASON).await?))
+            }
             Verb::RunNow => Answer::of(self.client.run_now(&id, REASON).await?.is_applied()),
             Verb::Requeue => self.requeue(Some(id), &[]).await?,
             Verb::DropSignals => Answer::of(self.client.drop_unreadable_signals(&id, REASON).await?.is_applied()),
@@ -244,7 +248,11 @@ impl Driver<'_> {
 
         let announced = self.dry_run(verb.command(), &flags).await?;
         let report = match verb {
-            Verb::Cancel => tasks.cancel(REASON).await,
+            Verb::Cancel => {
+                let selected = self.client.tasks_matching(tasks.filter().clone()).list(self.listing.len()).await?;
+                self.note_repeated_cancellations(|task| selected.iter().any(|other| other.id == task.id));
+                tasks.cancel(REASON).await
+            }
             Verb::RunNow => tasks.run_now(REASON).await,
             Verb::Requeue | Verb::DropSignals => {
                 let arguments: Vec<_> = [verb.command(), "--yes"].into_iter().chain(flags.split_whitespace()).collect();
@@ -254,6 +262,13 @@ impl Driver<'_> {
             Verb::Purge => tasks.purge(REASON).await,
         };
         bulk_answer(report, announced)
+    }
+
+    /// Notes that the operator cancels tasks whose cancellation was already requested. The listing does not show that.
+    fn note_repeated_cancellations(&self, is_selected: impl Fn(&TaskSummary) -> bool) {
+        for task in self.listing.iter().filter(|task| task.cancel_requested && !task.status.is_terminal()) {
+            self.run.ledger().task(&task.id).is_cancelled_on_purpose |= is_selected(task);
+        }
     }
 
     async fn purge_queue(&self, name: &str) -> Checked<Answer> {
