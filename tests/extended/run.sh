@@ -103,7 +103,9 @@ tools() {
     cargo test --locked --quiet --workspace --features standard,web --bin bench
     step "browser, OpenAPI, deployment files and programs in other languages"
     cargo build-programs --locked
-    run_tests extended --skip=packaging:: --skip=instructions:: --skip=exhaustive:: --skip=topologies:: --skip=outbox::
+    # Each browser has several processes, so fewer tests run at once.
+    RUST_TEST_THREADS=5 run_tests extended \
+        --skip=packaging:: --skip=instructions:: --skip=exhaustive:: --skip=topologies:: --skip=outbox::
 }
 
 costs() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dtq::types::Status;
 use dtq::{Client, NewSchedule, Recurrence};
-use dtq_tests::{ProgramFixture, TIMEOUT, World, http, on_all_stores, stdout_of, task, temp_dir};
+use dtq_tests::{ProgramFixture, TIMEOUT, World, eventually, http, on_all_stores, stdout_of, task, temp_dir};
 use serde_json::{Value, json};
 
 use crate::installed::tool;
@@ -36,8 +36,16 @@ fn prometheus_accepts_the_configuration_the_alerts_and_the_queries_of_the_dashbo
     promtool(&["check", "rules", "rules.yml"], &[("rules.yml", &rules)]);
 }
 
+/// Returns the metrics. On a busy machine, the store may miss the time limit of a scrape.
+async fn scrape(address: &str, path: &str) -> String {
+    eventually("the store replies in time", || async {
+        Some(http::get(address, path, &[]).await.text).filter(|metrics| !metrics.contains("dtq_store_up 0"))
+    })
+    .await
+}
+
 async fn assert_accepted(address: &str, path: &str, sample: &str) {
-    let metrics = http::get(address, path, &[]).await.text;
+    let metrics = scrape(address, path).await;
     assert!(metrics.contains(sample), "{metrics}");
     promtool(&["check", "metrics"], &[("input", &metrics)]);
 }
@@ -66,7 +74,7 @@ async fn a_long_failure_fires_its_alert(w: &World) {
     let hour = Duration::from_secs(3600);
     w.retry(&w.running(task("a")).await, 2 * hour).await;
     w.advance(hour);
-    let metrics = http::get(&http::serve(w.client()).await, "/metrics/fleet", &[]).await.text;
+    let metrics = scrape(&http::serve(w.client()).await, "/metrics/fleet").await;
     let sample = metrics.lines().find(|line| line.starts_with("dtq_queue_oldest_failing_seconds")).unwrap();
     let (series, seconds) = sample.rsplit_once(' ').unwrap();
 

@@ -20,7 +20,8 @@ use crate::web::extract::SiteState;
 const TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(in crate::web) async fn get(State(site): SiteState) -> Response {
-    let read = tokio::time::timeout(TIMEOUT, read(&site)).await.ok();
+    let read = tokio::time::timeout(TIMEOUT, read(&site)).await;
+    let read = read.inspect_err(|_| tracing::warn!(timeout = ?TIMEOUT, "metrics could not be read in time")).ok();
     let read = read.and_then(|read| read.inspect_err(|error| tracing::warn!(%error, "metrics could not be read")).ok());
     let is_up = read.is_some();
     let mut metrics = read.unwrap_or_default();
