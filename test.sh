@@ -20,7 +20,8 @@ step "format"
 cargo fmt --all --check
 
 step "lints"
-cargo clippy --locked --workspace --exclude dtq-tools --features standard,web --all-targets -- -D warnings
+# `pass` covers the code that the macros generate. The extended tier also lints the other tests and the examples.
+cargo clippy --locked --workspace --exclude dtq-tools --features standard,web --lib --bins --test pass -- -D warnings
 
 step "build"
 cargo test-standard --locked --no-run
