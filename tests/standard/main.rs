@@ -18,5 +18,5 @@ mod program;
 mod redis_store;
 mod runtimes;
 mod sample_workflows;
-mod settlement;
+mod subscribers;
 mod web;

@@ -14,7 +14,7 @@ use dtq_tests::{
     queue, task,
 };
 
-use super::skipped::unique;
+use crate::limits::parked::unique;
 
 const MINUTE: Duration = Duration::from_secs(60);
 

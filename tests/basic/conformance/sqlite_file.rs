@@ -303,7 +303,7 @@ async fn the_documented_backup_ends_while_tasks_are_enqueued_and_can_be_used() {
     let dir = temp_dir();
     let file = w.file();
     let copy = dir.path().join("backup.db");
-    let page = include_str!("../../docs/operations/sqlite.md");
+    let page = include_str!("../../../docs/operations/sqlite.md");
     let statement = page.split('"').find(|part| part.starts_with("VACUUM INTO")).unwrap();
     let statement = statement.replace("backup.db", copy.to_str().unwrap());
 

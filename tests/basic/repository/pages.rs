@@ -55,7 +55,7 @@ fn every_example_that_declares_a_driver_is_a_program_of_its_own() {
 
 #[test]
 fn every_page_with_rust_code_is_a_doc_test() {
-    let compiled = include_str!("../harness/pages.rs");
+    let compiled = include_str!("../../harness/pages.rs");
     for (path, text) in pages() {
         let name = path.strip_prefix(workspace_dir()).unwrap().display();
         let listed = compiled.contains(&format!("\"{name}\""));
@@ -84,7 +84,7 @@ fn every_rust_block_is_complete_and_compiled() {
 
 #[test]
 fn every_page_of_the_book_is_in_its_table_of_contents() {
-    let summary = include_str!("../../docs/SUMMARY.md");
+    let summary = include_str!("../../../docs/SUMMARY.md");
     for (path, text) in files("docs", usize::MAX, "md") {
         let name = path.strip_prefix(workspace_dir().join("docs")).unwrap().to_str().unwrap();
         let title = text.lines().next().unwrap().trim_start_matches("# ");

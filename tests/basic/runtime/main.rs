@@ -1,15 +1,15 @@
-//! The basic tier: the store contract, clients, workers and workflows. `cargo test` runs these checks on SQLite, and the
-//! higher tiers run them on Redis too.
+//! Clients, tasks and workers. The modules follow the folders of `dtq-runtime`; `values` and `simulation` cut across them.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod admin;
 mod client;
-mod conformance;
-mod layering;
+mod context;
+mod handler;
 mod outbox;
-mod pages;
-mod recurrence;
+mod registry;
+#[cfg(feature = "standard")]
+mod secrets;
 mod simulation;
-mod sqlite_file;
+mod task;
 mod values;
 mod worker;
-mod workflows;

@@ -1,16 +1,16 @@
 //! Workflows on all stores, with workers in this process.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-mod cancellation;
-mod confirmations;
+mod cancel;
 mod deployments;
-mod keys;
-mod order;
-mod owners;
-mod requeues;
+mod determinism;
+mod requeue;
 mod resumptions;
 mod retention;
+mod shared_steps;
 mod signals;
 mod steps;
+mod task_keys;
 
 use std::time::Duration;
 

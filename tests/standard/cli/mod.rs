@@ -2,20 +2,20 @@
 
 mod audit;
 mod cancel;
-mod dlq;
+mod dead_letters;
 mod doctor;
+mod enqueue;
+mod escaping;
 mod events;
 mod get;
 mod help;
 mod list;
-mod nasty;
 mod numbers;
 mod queue_actions;
 mod queues;
 mod schedules;
 mod signal;
 mod status;
-mod unchecked;
 mod workflows;
 
 use dtq_tests::{ProcessOutput, Program, ProgramFixture, TIMEOUT, World, dtq_command, json_lines, on_all_stores, run};

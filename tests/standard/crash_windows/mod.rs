@@ -4,12 +4,12 @@
 mod claim;
 mod enqueue;
 mod handler;
-mod log_cut;
 mod lost_replies;
 mod observer;
 mod observer_of_rows;
 mod scene;
 mod settle;
+mod truncated_log;
 mod workflow;
 
 macro_rules! rows {

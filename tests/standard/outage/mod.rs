@@ -6,17 +6,17 @@ mod credentials;
 mod diagnosis;
 mod dropped_connection;
 mod longer_than_leases;
+mod lost_data;
 mod producers;
 mod proxy;
 mod readiness;
-mod refusals;
-mod server;
+mod rejected_commands;
+mod restarts;
+mod results;
 mod sqlite;
 mod sqlite_locked;
 mod sqlite_shared;
-mod state_lost;
-mod unsent;
-mod waiters;
+mod uncertain_enqueues;
 
 use std::time::{Duration, Instant};
 

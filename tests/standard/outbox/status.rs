@@ -130,7 +130,7 @@ on_all_stores! {
     an_unreachable_database_is_reported_and_loses_nothing,
 }
 
-/// `tests/basic/outbox.rs` shows that a relay sends such a report.
+/// `tests/basic/runtime/outbox.rs` shows that a relay sends such a report.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn doctor_shows_slow_reads_and_old_rows() {
     let w = World::redis().await;

@@ -1,23 +1,23 @@
 //! Whole programs: processes that tests start, signal and kill.
 
-mod by_hand;
-mod crash;
+mod crashes;
 mod enqueue;
-mod fencing;
 mod groups;
+mod leases;
+mod logging;
 mod metrics;
-mod observed;
 mod own_main;
-mod poison;
+mod registration;
 mod rolling_deployment;
-mod schedule_runs;
+mod schedules;
 mod secrets;
 mod settings;
-mod signals;
+mod shutdown;
+mod startup;
+mod suspects;
 #[cfg(target_os = "linux")]
 mod systemd;
 mod web;
-mod words;
 
 /// The shortest time after which a dead worker's tasks run again.
 pub(crate) const SHORT: [&str; 2] = ["--lease", "1500ms"];

@@ -8,7 +8,7 @@ use dtq::types::Status;
 use dtq::types::event::EventKind;
 use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, failure, task};
 
-use super::keys::{copy_entry, entries};
+use super::key_lifetimes::{copy_entry, entries};
 
 const STREAM: &str = "dtq:{default}:p5";
 const DUE: &str = "dtq:{default}:due:retrying";

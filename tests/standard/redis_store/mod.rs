@@ -1,22 +1,22 @@
 //! The keys of the Redis store, and its behaviour when the server misbehaves. These tests use raw keys.
 
-mod by_hand;
+mod actions;
+mod command_counts;
 mod connections;
-mod counts;
+mod due_times;
 mod duplicates;
 mod fast_path;
 mod foreign_writes;
-mod gather;
 mod idle_workers;
-mod keys;
+mod key_lifetimes;
 mod large_payloads;
 mod limits;
 mod listing;
 mod lost_history;
 mod notifications;
-mod order;
 mod server_failures;
 mod settings;
+mod shared_round_trips;
 mod task_keys;
 mod tls;
-mod watch;
+mod write_order;

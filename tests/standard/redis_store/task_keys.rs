@@ -6,7 +6,7 @@ use dtq::store::Transition;
 use dtq::types::{Idempotency, Status, UniqueMode};
 use dtq_tests::{LEASE, TaskBuilder, World, failure, task};
 
-use super::order::written;
+use super::write_order::written;
 
 const IDEMPOTENCY: &str = "dtq:{default}:idempotency:a/k";
 const UNIQUE: &str = "dtq:{default}:unique:a/u";

@@ -6,7 +6,7 @@ use dtq::store::{ClaimKind, Settlement, Transition};
 use dtq::types::Status;
 use dtq_tests::{LEASE, Monitor, TaskBuilder, World, failure, task};
 
-use super::keys::{copy_entry, retried};
+use super::key_lifetimes::{copy_entry, retried};
 
 /// What a command writes for the end of a task; `None` for data of the whole queue: counters, notifications, reads.
 fn step(line: &str) -> Option<&'static str> {

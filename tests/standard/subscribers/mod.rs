@@ -4,19 +4,19 @@
 
 mod channels;
 mod claiming;
+mod crashes;
 mod dead_letters;
-mod delayed;
+mod delayed_retries;
 mod fixture;
-mod kills;
 mod limits;
 mod list;
 mod order;
 mod outage;
-mod poison;
 mod publish;
-mod recovery;
+mod reclaim;
 mod reliable_list;
-mod start;
+mod startup;
 mod stream;
+mod suspects;
 
 pub(crate) use fixture::{GROUP, KEY, SubscriberFixture};

@@ -7,7 +7,7 @@ use dtq::types::Status;
 use dtq::types::limits::LimitChanges;
 use dtq_tests::{Reply, World, on_all_stores, task};
 
-use super::batches::{AT, RETENTIONS, ROW, assert_run_out, ids, neighbours, records, succeed_all};
+use super::neighbours::{AT, RETENTIONS, ROW, assert_run_out, ids, neighbours, records, succeed_all};
 
 async fn a_purge_takes_those_that_wait(w: &World) {
     for retention in RETENTIONS {

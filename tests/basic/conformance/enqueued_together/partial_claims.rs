@@ -7,7 +7,7 @@ use dtq::types::event::EventKind;
 use dtq::types::{Delay, Delivery, NewTask, Priority, Status, Unique, UniqueMode};
 use dtq_tests::{DEFAULT, RETENTION, World, claim_request, failure, on_all_stores, queue, task, worker};
 
-use super::batches::{RETENTIONS, ROW, ids, records, succeed_all};
+use super::neighbours::{RETENTIONS, ROW, ids, records, succeed_all};
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// Two full batches and the beginning of a third one.

@@ -73,7 +73,7 @@ async fn all_that_were_skipped_are_cancelled_by_a_filter(w: &World) {
 }
 
 /// A task `a` with a unique key.
-pub(super) fn unique() -> TaskBuilder {
+pub(crate) fn unique() -> TaskBuilder {
     task("a").latest("k")
 }
 

@@ -1,4 +1,4 @@
-//! The definitions and limits in the manifests of workers. `declarations.rs` covers their schedules.
+//! The definitions and limits in the manifests of workers. `schedules/declared.rs` covers their schedules.
 
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
 //! Typed calls and their handles.
 
-mod arguments;
 mod calls;
-mod keys;
-mod payload;
-mod requeue;
-mod send;
+mod defaults;
+mod metadata;
+pub(crate) mod results;
+mod send_futures;
+mod task_keys;
+mod validation;

@@ -16,7 +16,7 @@ async fn answers_late(#[state] probe: &Probe, n: u64) -> u64 {
 }
 
 #[dtq::task]
-pub(super) async fn answers_at_once() {}
+pub(crate) async fn answers_at_once() {}
 
 /// Ends in each way in which an attempt can end.
 #[dtq::task(max_attempts = 1)]

@@ -240,7 +240,7 @@ mod redis_only {
         let fixture = WorkerFixture::new(&w);
         let worker = fixture.worker().await;
         let mut monitor = Monitor::start(w.server());
-        crate::worker::waiting::answers_at_once::enqueue()
+        crate::client::results::answers_at_once::enqueue()
             .on(&fixture.client)
             .await
             .unwrap()

@@ -82,7 +82,7 @@ async fn a_worker_does_not_start_with_missing_state_or_two_tasks_of_one_name(w: 
     app.register::<Twin>();
     let text = start(app).unwrap_err().to_string();
     assert!(text.contains(r#"two tasks are named "takes_a_number""#), "{text}");
-    assert!(text.matches("refuse.rs:").count() == 2, "{text}");
+    assert!(text.matches("registration.rs:").count() == 2, "{text}");
     let mut app = fixture.app();
     app.register::<takes_a_number>();
     assert!(start(app).is_ok(), "the same task twice is one");

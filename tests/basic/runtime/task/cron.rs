@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::Recurrence;
 
-#[path = "../../dtq-macros/src/cron.rs"]
+#[path = "../../../../dtq-macros/src/cron.rs"]
 mod cron;
 
 /// Parts of cron fields: valid ones, invalid ones, and some that are valid only in certain fields.

@@ -1,6 +1,6 @@
 //! A requeue ships no refunded order unless the operator has confirmed that.
 
-use super::*;
+use crate::*;
 use dtq::store::ActionOutcome;
 
 #[dtq::task]

@@ -1,6 +1,6 @@
 //! What a requeue of a workflow repeats.
 
-use super::*;
+use crate::*;
 use dtq::store::ActionOutcome;
 
 #[dtq::task]

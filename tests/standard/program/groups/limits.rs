@@ -10,7 +10,7 @@ use dtq_tests::World;
 
 use super::tasks::{Act, in_turn, many_documents, one_per_tenant, step_of_tenant};
 use super::*;
-use crate::program::fencing::stop_outside_of_a_write;
+use crate::program::leases::stop_outside_of_a_write;
 
 async fn a_limit_of_one_is_one_with_eight_workers(w: &World) {
     const TASKS: usize = 130;

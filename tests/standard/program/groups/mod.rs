@@ -2,10 +2,10 @@
 
 mod batches;
 mod limits;
-mod rates;
+mod rate;
+mod round_robin;
 #[path = "../../../programs/e2e_groups/tasks.rs"]
 mod tasks;
-mod turns;
 
 use std::time::Duration;
 

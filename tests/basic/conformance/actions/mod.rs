@@ -1,0 +1,4 @@
+//! Operator actions and their audit log. `cancel`, `requeue` and `dead_letters` have the other actions.
+
+mod audit;
+mod run_now;

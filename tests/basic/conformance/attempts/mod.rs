@@ -1,0 +1,5 @@
+//! What the store records during an attempt.
+
+mod details;
+mod once;
+mod progress;

@@ -1,0 +1,6 @@
+//! Cancelling tasks.
+
+mod bulk;
+mod by_id;
+mod races;
+mod requests;

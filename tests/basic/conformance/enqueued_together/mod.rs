@@ -1,0 +1,5 @@
+//! Tasks that were enqueued in one call are still independent.
+
+mod limits;
+mod neighbours;
+mod partial_claims;

@@ -1,0 +1,10 @@
+//! Concurrency limits, rate limits and depth limits.
+
+mod changes;
+mod declared_queues;
+mod depth;
+pub(crate) mod parked;
+mod queue_concurrency;
+mod rate;
+mod task_concurrency;
+mod under_load;

@@ -1,0 +1,5 @@
+//! Operations on a whole queue.
+
+mod pause;
+mod purge;
+mod stats;

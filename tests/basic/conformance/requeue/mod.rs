@@ -1,0 +1,4 @@
+//! Running finished tasks again.
+
+mod by_id;
+mod kept_data;

@@ -1,0 +1,5 @@
+//! Recurring tasks.
+
+mod changes;
+mod declared;
+mod runs;

@@ -1,0 +1,4 @@
+//! What workers store about themselves.
+
+mod heartbeats;
+mod manifest;

@@ -1,0 +1,4 @@
+//! Operator actions through a client.
+
+mod bulk;
+mod requeue;

@@ -1,0 +1,5 @@
+//! Running task functions.
+
+mod functions;
+mod panics;
+mod threads;

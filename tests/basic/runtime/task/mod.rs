@@ -1,0 +1,7 @@
+//! Task definitions and their options.
+
+mod cron;
+mod declarations;
+mod on_failure;
+mod permanent_errors;
+mod task_keys;

@@ -1,0 +1,10 @@
+//! Which tasks a worker claims, and when.
+
+mod delay;
+mod late_starts;
+mod limits;
+mod many_queues;
+mod order;
+mod ordered_groups;
+mod races;
+mod schedules;

@@ -1,0 +1,6 @@
+//! What a worker reports about itself, and how it survives faults.
+
+mod counts;
+mod log_panics;
+mod outage;
+mod readiness;

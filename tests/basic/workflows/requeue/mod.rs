@@ -1,0 +1,4 @@
+//! Requeuing workflows.
+
+mod confirmations;
+mod repeated_steps;
