@@ -5,7 +5,6 @@ mod actions;
 mod attempts;
 mod cancel;
 mod claim;
-mod combinations;
 mod dead_letters;
 mod enqueue;
 mod enqueued_together;

@@ -12,7 +12,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// The approximate size of the record of a [`large`] task.
 const SIZE: u64 = 10_000;
 
-fn large() -> TaskBuilder {
+pub(crate) fn large() -> TaskBuilder {
     task("a").payload(format!("{:?}", "x".repeat(SIZE as usize)))
 }
 
@@ -23,7 +23,7 @@ async fn succeeded(w: &World, task: TaskBuilder) -> TaskId {
     delivery.lease.task_id
 }
 
-async fn prune(w: &World, keep: u64) -> PruneReport {
+pub(crate) async fn prune(w: &World, keep: u64) -> PruneReport {
     Client::with_store(w.store()).acting_as("ann").queue("default").prune(keep, "it is full").await.unwrap()
 }
 
@@ -71,13 +71,6 @@ async fn records_of_all_statuses_share_one_order(w: &World) {
     assert_eq!(are_kept(w, [&oldest, &older, &newest]).await, [false, true, true]);
     assert_eq!(prune(w, 3 * SIZE / 2).await.tasks, 1);
     assert_eq!(are_kept(w, [&older, &newest]).await, [false, true]);
-}
-
-async fn a_cancelled_task_without_its_payload_is_not_requeued(w: &World) {
-    let id = w.create_as(Status::Cancelled, large().key("k")).await.id;
-    assert_eq!(prune(w, 0).await.tasks, 1);
-    assert_eq!(w.enqueue_again(large().key("k")).await, existing(&id));
-    assert_eq!(w.client().requeue([id]).send("").await.unwrap(), [ActionOutcome::Pruned]);
 }
 
 async fn a_task_with_a_key_loses_only_its_payload_and_still_deduplicates(w: &World) {
@@ -166,7 +159,6 @@ on_all_stores! {
     records_go_in_the_order_in_which_their_retention_ends,
     dead_letters_and_unfinished_tasks_stay,
     records_of_all_statuses_share_one_order,
-    a_cancelled_task_without_its_payload_is_not_requeued,
     a_task_with_a_key_loses_only_its_payload_and_still_deduplicates,
     a_task_that_succeeded_and_failed_after_a_requeue_stays_a_dead_letter,
     expired_records_do_not_count,

@@ -51,7 +51,7 @@ async fn flow_order(flow: &Flow) -> Result<(), TaskError> {
 }
 
 /// Starts an order, and waits until it is charged.
-async fn charged_order(fixture: &WorkerFixture<'_>) -> Handle<()> {
+pub(crate) async fn charged_order(fixture: &WorkerFixture<'_>) -> Handle<()> {
     let handle = flow_order::enqueue().on(&fixture.client).await.unwrap();
     fixture.probe.open(1);
     waits_for(&handle, "step_note").await;
@@ -91,21 +91,6 @@ async fn a_step_that_succeeds_after_the_cancellation_is_compensated(w: &World) {
         (1, 0),
         "the shipment was never enqueued"
     );
-    worker.stop().await;
-}
-
-async fn a_failed_compensation_is_a_dead_letter_that_a_requeue_completes(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let handle = charged_order(&fixture).await;
-    handle.cancel("").await.unwrap();
-    assert_eq!(dead_letter(&fixture, &handle).await, "step `step_gated` failed: not yet");
-
-    fixture.probe.note("opened");
-    handle.signal(GO, ()).await.unwrap();
-    requeue(&fixture).await;
-    fixture.reaches(&handle, Status::Cancelled).await;
-    assert_eq!(["refund", "gated 1", "ship"].map(|note| fixture.probe.count(note)), [1, 2, 0]);
     worker.stop().await;
 }
 
@@ -243,25 +228,6 @@ async fn a_cancellation_hides_no_failure_and_a_dead_letter_can_still_compensate(
 }
 
 #[dtq::task]
-async fn flow_detached_refund(flow: &Flow) {
-    dtq::select! {
-        () = flow.signal(GO) => {}
-        () = flow.cancelled() => flow.enqueue(step_note::enqueue("refund".into())),
-    }
-}
-
-async fn a_detached_compensation_must_be_confirmed(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let handle = flow_detached_refund::enqueue().on(&fixture.client).await.unwrap();
-    waits_for(&handle, "signal go").await;
-    handle.cancel("").await.unwrap();
-    fixture.reaches(&handle, Status::Cancelled).await;
-    assert_eq!(unconfirmed(requeue_of(&fixture, &handle)).await, ["ran:step_note"]);
-    worker.stop().await;
-}
-
-#[dtq::task]
 async fn flow_fees(flow: &Flow, round: u32, compensates: bool) -> Result<(), TaskError> {
     let work = async {
         flow.enqueue(step_note::enqueue(format!("fee {round}")));
@@ -386,11 +352,9 @@ on_all_stores! {
     giving_up_on_a_dead_letter_compensates_the_whole_tree,
     a_failed_compensation_of_an_abandoned_child_is_a_dead_letter,
     a_cancellation_hides_no_failure_and_a_dead_letter_can_still_compensate,
-    a_detached_compensation_must_be_confirmed,
     a_cancellation_reaches_running_steps_at_any_depth,
     a_cancelled_workflow_compensates_and_cannot_be_continued,
     a_step_that_succeeds_after_the_cancellation_is_compensated,
-    a_failed_compensation_is_a_dead_letter_that_a_requeue_completes,
     a_forced_cancellation_skips_or_ends_the_compensation,
     a_cancellation_overtakes_a_backlog_and_a_pause,
     no_step_outlives_its_workflow_whatever_ends_it,

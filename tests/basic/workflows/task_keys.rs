@@ -67,7 +67,7 @@ async fn the_keys_of_different_tasks_do_not_meet(w: &World) {
 }
 
 #[dtq::task]
-async fn flow_pay_all(flow: &Flow, orders: Vec<u32>) -> Result<Vec<u32>, TaskError> {
+pub(crate) async fn flow_pay_all(flow: &Flow, orders: Vec<u32>) -> Result<Vec<u32>, TaskError> {
     Ok(flow.run_many(step_pay::enqueue_many(orders)).await.into_iter().collect::<Result<_, _>>()?)
 }
 
@@ -77,28 +77,6 @@ async fn equal_keys_in_one_step_share_the_result(w: &World) {
     let handle = flow_pay_all::enqueue(vec![1, 2, 1]).on(&fixture.client).await.unwrap();
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), [1, 2, 1]);
     assert_eq!(fixture.probe.count("pays"), 2);
-    worker.stop().await;
-}
-
-async fn a_requeue_and_a_restart_repeat_a_failed_step_that_holds_its_key(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let handle = flow_pay_all::enqueue(vec![13, 2, 13]).on(&fixture.client).await.unwrap();
-    dead_letter(&fixture, &handle).await;
-    assert_eq!(outcome(requeue_of(&fixture, &handle).confirm(["shared:step_pay"])).await, ActionOutcome::Done);
-    dead_letter(&fixture, &handle).await;
-    assert_eq!(fixture.probe.count("pays"), 3);
-
-    fixture
-        .client
-        .requeue([handle.id().clone()])
-        .restart()
-        .confirm(["skip:step_pay", "shared:step_pay"])
-        .send("")
-        .await
-        .unwrap();
-    dead_letter(&fixture, &handle).await;
-    assert_eq!(fixture.probe.count("pays"), 4, "the task that has succeeded keeps its key");
     worker.stop().await;
 }
 
@@ -168,7 +146,6 @@ on_all_stores! {
     a_step_does_not_revive_a_cancelled_task,
     the_keys_of_different_tasks_do_not_meet,
     equal_keys_in_one_step_share_the_result,
-    a_requeue_and_a_restart_repeat_a_failed_step_that_holds_its_key,
     a_step_never_gets_the_result_for_other_arguments,
     a_step_with_the_key_of_an_ancestor_fails_instead_of_hanging,
 }

@@ -1,14 +1,14 @@
-//! `requeue`, `run-now`, and `dlq` with all its commands.
+//! `dlq`: listing dead letters and acting on them.
 
 use dtq::store::Transition;
 use dtq::types::{ErrorKind, Failure, Status, TaskId};
-use dtq_tests::{DEFAULT, run, task};
+use dtq_tests::{ProgramFixture, World, task};
 
-use super::same_in_a_users_program;
 use super::*;
+use super::{same_in_a_users_program, tidy};
 
 /// A dead letter with this message.
-async fn dead(w: &World, name: &str, queue: &str, message: &str) -> TaskId {
+pub(super) async fn dead(w: &World, name: &str, queue: &str, message: &str) -> TaskId {
     let delivery = w.running(task(name).queue(queue)).await;
     let failure = Failure::new(ErrorKind::Error, message);
     w.settle_to(&delivery, Transition::Failed { failure }, Status::DeadLettered).await;
@@ -51,36 +51,6 @@ async fn dead_letters_are_listed_grouped_and_shown(w: &World) {
         fixture.dtq(&["dlq", "list", "--limit", "2"]).err,
         "showing only the first 2; raise --limit to see more\n"
     );
-}
-
-async fn some_run_again_by_id(w: &World) {
-    let fixture = ProgramFixture::new(w);
-    let letter = dead(w, "quick", "default", "no way").await;
-    let done = w.create_as(Status::Succeeded, task("quick").queue("done")).await.id;
-    let ids = [letter.to_string(), done.to_string()];
-    let ended = fixture.dtq(&["requeue", &ids[0], &ids[1], "--arguments", r#"{"n":17}"#]);
-    assert_eq!((ended.code, ended.out), (Some(1), format!("{letter}: requeued\n")), "{}", ended.err);
-    assert!(ended.err.contains(&format!("{done}: nothing changed: its status is succeeded")), "{}", ended.err);
-    assert!(
-        ended.err.contains("dtq does not define the task \"quick\", so its arguments were not checked"),
-        "{}",
-        ended.err
-    );
-    let record = w.record(&letter).await;
-    assert_eq!((record.status, record.payload.as_ref()), (Status::Queued, &br#"{"n":17}"#[..]));
-    let answer = fixture.json(&["requeue", &ids[1], "--include-succeeded"]).remove(0);
-    assert_eq!((&answer["id"], &answer["outcome"]), (&ids[1].as_str().into(), &"done".into()));
-    assert_eq!(w.status(&done).await, Status::Queued);
-}
-
-async fn new_arguments_are_held_against_the_task(w: &World) {
-    let fixture = ProgramFixture::new(w);
-    let letter = dead(w, "quick", "default", "no way").await;
-    let arguments = ["requeue", &letter.to_string(), "--arguments", r#"{"m":17}"#];
-    let ended = run(Program::command(&arguments).env("DTQ_URL", &fixture.url));
-    assert_eq!(ended.code, Some(2), "{ended:?}");
-    assert!(ended.err.contains("task \"quick\"") && ended.err.contains("`m`"), "{ended:?}");
-    assert_eq!(w.status(&letter).await, Status::DeadLettered);
 }
 
 async fn all_that_fit_are_requeued_discarded_and_removed(w: &World) {
@@ -130,21 +100,6 @@ async fn single_ones_are_dealt_with_by_id(w: &World) {
     assert_eq!(ended.code, Some(2), "all of everything is never meant: {ended:?}");
 }
 
-async fn a_requeue_names_the_tasks_whose_key_is_held(w: &World) {
-    let fixture = ProgramFixture::new(w);
-    let program = |arguments: &[&str]| run(Program::command(arguments).env("DTQ_URL", &fixture.url));
-    let letter = w.create_as(Status::DeadLettered, task("quick").unique("k")).await.id;
-    let other = w.create_as(Status::DeadLettered, task("quick").unique("other")).await.id;
-    let holder = w.enqueue(task("quick").unique("k")).await.to_string();
-    let ended = program(&["requeue", &letter.to_string()]);
-    assert_eq!(ended.code, Some(1), "{ended:?}");
-    assert!(ended.err.contains(&holder), "{ended:?}");
-    let ended = program(&["dlq", "requeue", "--queue", DEFAULT, "--yes"]);
-    assert_eq!((ended.code, ended.out.as_str()), (Some(1), "1 requeued, 1 skipped (unique key in use)\n"), "{ended:?}");
-    assert!(ended.err.contains(&format!("{letter}: ")) && ended.err.contains(&holder), "{ended:?}");
-    assert_eq!((w.status(&letter).await, w.status(&other).await), (Status::DeadLettered, Status::Queued));
-}
-
 async fn a_task_that_an_action_does_not_apply_to_gets_a_remedy(w: &World) {
     let fixture = ProgramFixture::new(w);
     for (command, status, remedy) in [
@@ -166,19 +121,23 @@ async fn a_task_that_an_action_does_not_apply_to_gets_a_remedy(w: &World) {
     }
 }
 
-async fn a_task_is_run_now_by_its_key(w: &World) {
-    let id = w.create_as(Status::Retrying, task("charge").key("order-17")).await.id;
-    assert_eq!(ProgramFixture::new(w).stdout(&["run-now", "--key", "order-17"]), format!("{id}: queued\n"));
-    assert_eq!(w.status(&id).await, Status::Queued);
+async fn dead_letters_are_counted_as_they_are_now(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    w.create_as(Status::DeadLettered, task("a")).await;
+    let purged = w.create_as(Status::DeadLettered, task("a")).await.id.to_string();
+    fixture.stdout(&["dlq", "purge", &purged, "--yes"]);
+    for arguments in [&["status"][..], &["queue", "list"]] {
+        let shown = fixture.stdout(arguments);
+        let row = shown.lines().find(|line| line.starts_with("default")).unwrap();
+        assert!(row.ends_with(" 1"), "{arguments:?}: {shown}");
+    }
+    assert!(tidy(&fixture.stdout(&["queue", "stats"])).contains("dead_lettered: 2 in total, 1 now"));
 }
 
 on_all_stores! {
     dead_letters_are_listed_grouped_and_shown,
-    some_run_again_by_id,
-    new_arguments_are_held_against_the_task,
     all_that_fit_are_requeued_discarded_and_removed,
     single_ones_are_dealt_with_by_id,
-    a_requeue_names_the_tasks_whose_key_is_held,
     a_task_that_an_action_does_not_apply_to_gets_a_remedy,
-    a_task_is_run_now_by_its_key,
+    dead_letters_are_counted_as_they_are_now,
 }

@@ -1,10 +1,10 @@
 //! `get`: a task's whole record.
 
 use dtq::types::Status;
-use dtq_tests::{task, unknown_id};
+use dtq_tests::{ProgramFixture, World, task, unknown_id};
 
-use super::same_in_a_users_program;
 use super::*;
+use super::{same_in_a_users_program, tidy};
 
 async fn a_succeeded_task_is_shown_with_its_result(w: &World) {
     let fixture = ProgramFixture::new(w);
@@ -159,7 +159,37 @@ async fn what_a_running_task_reports_is_shown(w: &World) {
     assert_eq!((&record["checkpoint"]["row"], &record["log"][1]["text"]), (&4.into(), &"half \u{1b}[2J".into()));
 }
 
-on_all_stores!(
+async fn a_task_that_never_started_has_no_attempt(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let id = w.enqueue(task("a")).await.to_string();
+    for _ in ["queued", "cancelled"] {
+        let shown = tidy(&fixture.stdout(&["get", &id]));
+        assert!(shown.contains("\nattempts: 0 of 30\n"), "{shown}");
+        assert!(!fixture.stdout(&["list"]).contains("1 of 30"));
+        assert!(!fixture.stdout(&["events", "--task-id", &id]).contains("attempt"));
+        fixture.stdout(&["cancel", &id, "--yes"]);
+    }
+    let shown = tidy(&fixture.stdout(&["get", &id]));
+    assert!(shown.contains("\ncancelled: AT (SPAN ago), while waiting\n") && !shown.contains("error"), "{shown}");
+    fixture.stdout(&["requeue", &id]);
+    let shown = tidy(&fixture.stdout(&["get", &id]));
+    assert!(shown.contains("\nrequeued: once, AT (SPAN ago)\n"), "{shown}");
+}
+
+async fn a_cancelled_attempt_is_not_shown_as_a_failure(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let id = fixture.enqueue::<u32>("slow").await.id().to_string();
+    let _worker = fixture.worker(&[]).await;
+    fixture.reported("started 1").await;
+    fixture.stdout(&["cancel", &id, "--yes", "--reason", "ordered twice"]);
+    let shown = tidy(&fixture.dtq(&["get", &id, "--wait", "20s"]).out);
+    assert!(
+        shown.contains("\ncancelled: attempt 1 ended AT (SPAN ago) after SPAN\n  reason: ordered twice\n"),
+        "{shown}"
+    );
+}
+
+on_all_stores! {
     what_a_running_task_reports_is_shown,
     a_succeeded_task_is_shown_with_its_result,
     a_task_is_shown_with_its_keys,
@@ -168,4 +198,6 @@ on_all_stores!(
     programs_get_a_record_to_the_digit,
     what_is_not_known_is_said_and_the_rest_is_shown,
     a_task_may_be_waited_for,
-);
+    a_task_that_never_started_has_no_attempt,
+    a_cancelled_attempt_is_not_shown_as_a_failure,
+}

@@ -1,7 +1,7 @@
 //! `list`: tasks by status, queue, name and time.
 
 use dtq::types::Status;
-use dtq_tests::task;
+use dtq_tests::{ProgramFixture, World, task};
 
 use super::same_in_a_users_program;
 use super::*;
@@ -68,4 +68,19 @@ async fn a_long_list_is_cut_and_that_is_said(w: &World) {
     assert_eq!((ended.code, ended.out.as_str(), ended.err.as_str()), (Some(0), "", "no matching tasks\n"));
 }
 
-on_all_stores!(tasks_are_listed_with_where_they_are, they_are_narrowed_down, a_long_list_is_cut_and_that_is_said);
+async fn a_success_shows_no_error_of_an_earlier_attempt(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let handle = fixture.enqueue_with::<u32>("fails_twice", 3).await;
+    fixture.release();
+    let _worker = fixture.worker(&[]).await;
+    assert_eq!(handle.result(dtq_tests::TIMEOUT).await.unwrap(), 3);
+    let shown = fixture.stdout(&["list"]);
+    assert!(shown.contains("3 of 3") && shown.trim_end().ends_with(" ago"), "{shown}");
+}
+
+on_all_stores! {
+    tasks_are_listed_with_where_they_are,
+    they_are_narrowed_down,
+    a_long_list_is_cut_and_that_is_said,
+    a_success_shows_no_error_of_an_earlier_attempt,
+}

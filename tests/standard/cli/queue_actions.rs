@@ -163,23 +163,11 @@ async fn prune_deletes_the_records_of_succeeded_tasks_after_a_confirmation(w: &W
     assert!(w.get(&id).await.is_none());
 }
 
-async fn a_requeue_announces_and_discards_superseded_dead_letters(w: &World) {
-    let fixture = ProgramFixture::new(w);
-    w.fail(&w.running(task("sync").latest("k")).await).await;
-    w.enqueue(task("sync").latest("k")).await;
-    let requeue = |flag| fixture.dtq(&["requeue", "--queue", "default", "--status", "dead_lettered", flag]).out;
-    assert_eq!(requeue("--dry-run"), "0 would be requeued, 1 discarded (superseded by a later call)\n");
-    assert_eq!(w.stats().await.dead_letters, 1);
-    assert!(requeue("--yes").contains("1 discarded"));
-    assert_eq!(w.stats().await.dead_letters, 0);
-}
-
-on_all_stores!(
-    a_requeue_announces_and_discards_superseded_dead_letters,
+on_all_stores! {
     a_task_whose_calls_are_refused_is_shown,
     queues_are_paused_and_continue,
     a_queue_that_was_never_used_is_doubted,
     a_queue_is_purged_after_a_question,
     limits_are_shown_and_changed,
     prune_deletes_the_records_of_succeeded_tasks_after_a_confirmation,
-);
+}

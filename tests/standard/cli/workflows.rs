@@ -4,7 +4,7 @@ use dtq::prelude::*;
 use dtq_tests::task;
 
 use super::*;
-use crate::sample_workflows::{block, order_with_unreadable_signal, refunded_order, run_until, started_order};
+use crate::sample_workflows::{block, order_with_unreadable_signal, run_until, started_order};
 
 async fn get_prints_the_history_and_list_prints_keys(w: &World) {
     let fixture = ProgramFixture::new(w);
@@ -124,21 +124,6 @@ async fn the_remedy_for_blocked_workflows_is_a_valid_command(w: &World) {
     assert_eq!(fixture.stdout(&arguments), "1 queued\n");
 }
 
-async fn a_refused_requeue_names_the_option_that_confirms_it(w: &World) {
-    let fixture = ProgramFixture::new(w);
-    let id = refunded_order(w).await.to_string();
-    refunded_order(w).await;
-    let edited = fixture.dtq(&["requeue", &id, r#"--arguments={"new":1}"#]);
-    assert!(edited.code == Some(1) && edited.err.contains("only a program with the workflow's function"), "{edited:?}");
-
-    for command in [&["requeue", &id, "--yes"][..], &["dlq", "requeue", "--queue", "default", "--yes"]] {
-        let refused = fixture.dtq(command);
-        assert!(refused.code == Some(1) && refused.err.contains("add `--confirm ran:sample_refund`"), "{refused:?}");
-        assert!(fixture.stdout(&[command, &["--confirm", "ran:sample_refund"]].concat()).contains("requeued"));
-    }
-    assert_eq!(w.dead_letters().await, []);
-}
-
 async fn doctor_reports_an_unreadable_signal_until_it_is_dropped(w: &World) {
     let fixture = ProgramFixture::new(w);
     let id = order_with_unreadable_signal(w).await;
@@ -154,8 +139,7 @@ async fn doctor_reports_an_unreadable_signal_until_it_is_dropped(w: &World) {
     assert!(fixture.stdout(&["audit"]).contains("drop_signals"));
 }
 
-on_all_stores!(
-    a_refused_requeue_names_the_option_that_confirms_it,
+on_all_stores! {
     doctor_reports_an_unreadable_signal_until_it_is_dropped,
     get_prints_the_history_and_list_prints_keys,
     an_exported_history_is_replayed_in_a_test,
@@ -163,4 +147,4 @@ on_all_stores!(
     a_dead_letter_accepts_a_signal,
     a_signal_of_the_wrong_type_is_shown_as_skipped,
     the_remedy_for_blocked_workflows_is_a_valid_command,
-);
+}

@@ -97,7 +97,7 @@ rows! {
             the_reply_to_a_settle_is_lost_and_the_worker_lives_on;
     }
     servers_of_their_own {
-        log_cut:
+        truncated_log:
             within_the_settle_of_a_success_a_cut_log_holds_all_or_nothing,
             within_the_settle_of_a_retry_a_cut_log_holds_all_or_nothing,
             within_the_settle_of_a_dead_letter_a_cut_log_holds_all_or_nothing;

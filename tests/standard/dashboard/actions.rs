@@ -28,23 +28,6 @@ async fn a_queue_is_paused_limited_and_purged(w: &World) {
     open(w, "/activity").await.shows("purged 1,001 tasks in default");
 }
 
-async fn a_row_of_failures_requeues_only_what_it_showed(w: &World) {
-    fail_many(w, 3, || task("charge"), "order 17: timed out").await;
-    fail_many(w, 2, || task("charge"), "order 17: timed out twice").await;
-    fail_many(w, 1, || task("refund"), "order 18: timed out").await;
-    let page = open(w, "/failures").await;
-    assert_eq!(page.headline(), "6 dead letters in the last hour. 66% are in default and have the same error.");
-    w.advance(MINUTE);
-    fail_many(w, 4, || task("charge"), "order 19: timed out").await;
-    let future = w.now().plus(HOUR).as_millis().to_string();
-    page.shows("A requeue discards those that a later call");
-    page.press("Requeue 3", &[("as_of", &future)]).await.shows("the store's current time");
-    assert_eq!(page.press("Requeue 3", &[]).await.headline(), "3 requeued.");
-    assert_eq!(page.press("Requeue 3", &[]).await.headline(), "0 requeued.");
-    assert_eq!(page.press("Discard 2", &[]).await.headline(), "2 discarded.");
-    assert_eq!((w.stats().await.queued, w.stats().await.dead_letters), (3, 5));
-}
-
 async fn a_filter_selects_the_same_tasks_for_the_list_and_for_its_buttons(w: &World) {
     for queue in ["a", "b", "c"] {
         for customer in ["ada", "bob"] {
@@ -61,22 +44,6 @@ async fn a_filter_selects_the_same_tasks_for_the_list_and_for_its_buttons(w: &Wo
     assert_eq!(w.stats_of("c").await.dead_letters, 4);
     assert!(open(w, "/api/v1/audit").await.html.contains("ada"));
     assert!(!get(&site(w, Role::Read), "/api/v1/audit").await.html.contains("ada"));
-}
-
-async fn a_task_is_requeued_with_every_digit_of_another_payload(w: &World) {
-    let id = w.create_as(Status::DeadLettered, task("a")).await.id;
-    let page = open(w, &format!("/task?id={id}")).await;
-    let payload = r#"{"n":9007199254740993,"x":1e-320}"#;
-    assert_eq!(page.press("Requeue with this payload", &[("payload", "{")]).await.status, 422);
-    let ready = page.press("Requeue with this payload", &[("payload", payload), ("reason", "corrected")]).await;
-    ready
-        .shows("a is queued.")
-        .shows("9007199254740993,")
-        .shows("1e-320")
-        .shows("ann requeued 1 task in default: “corrected”");
-    assert_eq!(w.record(&id).await.payload, payload);
-    page.press("Requeue", &[]).await.shows("nothing changed: its status is queued");
-    ready.press("Cancel task", &[("reason", "ordered twice")]).await.shows("a was cancelled at").shows("ordered twice");
 }
 
 async fn a_task_that_disappears_between_two_clicks_gives_a_sentence(w: &World) {
@@ -126,13 +93,11 @@ async fn tasks_that_became_ready_later_are_cancelled_only_if_the_page_included_t
     assert_eq!(waiting.press("Purge default", &[]).await.headline(), "3 purged.");
 }
 
-on_all_stores!(
+on_all_stores! {
     tasks_that_became_ready_later_are_cancelled_only_if_the_page_included_them,
     a_queue_is_paused_limited_and_purged,
-    a_row_of_failures_requeues_only_what_it_showed,
     a_filter_selects_the_same_tasks_for_the_list_and_for_its_buttons,
-    a_task_is_requeued_with_every_digit_of_another_payload,
     a_task_that_disappears_between_two_clicks_gives_a_sentence,
     a_schedule_is_run_paused_and_changed,
     neither_a_reader_nor_another_site_can_send_a_form,
-);
+}

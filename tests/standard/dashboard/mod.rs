@@ -4,6 +4,7 @@ mod actions;
 mod large_store;
 mod pages;
 mod problems;
+mod requeue;
 mod workflows;
 
 use std::time::Duration;

@@ -7,9 +7,7 @@ use futures_util::future::join_all;
 
 use super::problems::problems;
 use super::*;
-use crate::sample_workflows::{
-    APPROVED, block, order_with_unreadable_signal, refunded_order, run_until, sample_charge, started_order,
-};
+use crate::sample_workflows::{APPROVED, block, order_with_unreadable_signal, run_until, sample_charge, started_order};
 
 /// Runs steps at the same time, of which one fails.
 #[dtq::task]
@@ -28,7 +26,7 @@ async fn dashboard_renew(flow: &Flow, order: u32) -> Result<String, TaskError> {
     flow.run(dashboard_bill::enqueue(order)).await.map_err(|_| "not renewed".into())
 }
 
-fn path(id: &TaskId) -> String {
+pub(super) fn path(id: &TaskId) -> String {
     format!("/task?id={id}")
 }
 
@@ -96,7 +94,7 @@ async fn a_long_history_is_folded_around_its_failure(w: &World) {
     assert_eq!(rows(&open(w, &format!("{}&from=900&to=0", path(import.id()))).await), folded);
 }
 
-const CONFIRM: &str = "Requeue despite the checked effects";
+pub(super) const CONFIRM: &str = "Requeue despite the checked effects";
 
 async fn a_dead_letter_gets_a_signal_and_is_restarted(w: &World) {
     let order = started_order(w, 100).await;
@@ -110,14 +108,6 @@ async fn a_dead_letter_gets_a_signal_and_is_restarted(w: &World) {
     question.press(CONFIRM, &[("effect", "ran:sample_charge")]).await.shows("sample_order is queued.");
     let export = serde_json::to_string(&w.client().export_history(order.id()).await.unwrap()).unwrap();
     assert!(export.contains(r#""restart":true"#), "{export}");
-}
-
-async fn a_requeue_asks_to_confirm_each_effect(w: &World) {
-    let id = refunded_order(w).await;
-    let question = open(w, &path(&id)).await.press("Requeue", &[]).await;
-    question.press(CONFIRM, &[]).await.shows("sample_refund has already run");
-    assert_eq!(w.status(&id).await, Status::DeadLettered);
-    question.press(CONFIRM, &[("effect", "ran:sample_refund")]).await.shows("sample_saga is queued.");
 }
 
 async fn the_overview_leads_to_an_unreadable_signal(w: &World) {
@@ -202,16 +192,15 @@ async fn a_failing_step_is_explained_in_a_busy_queue(w: &World) {
     assert_eq!(page.press("Requeue 6 workflows", &[]).await.headline(), "6 requeued.");
 }
 
-on_all_stores!(
+on_all_stores! {
     the_page_shows_steps_timers_and_signals,
     readers_see_no_result_no_signal_value_and_no_key,
     a_long_history_is_folded_around_its_failure,
     a_dead_letter_gets_a_signal_and_is_restarted,
-    a_requeue_asks_to_confirm_each_effect,
     the_overview_leads_to_an_unreadable_signal,
     a_cancellation_is_requested_and_then_forced,
     a_workflow_is_reported_if_it_stays_blocked,
     a_step_that_no_worker_knows_is_reported,
     failed_steps_show_their_error_and_lead_to_their_workflows,
     a_failing_step_is_explained_in_a_busy_queue,
-);
+}

@@ -62,3 +62,14 @@ async fn text_from_a_task_cannot_forge_log_lines_or_fields() {
         assert!(log.contains(r#""a=\"x error=\\\"forged\\\"\" kind=forged""#), "{log}");
     }
 }
+
+#[tokio::test]
+async fn a_log_in_a_file_has_no_colours_and_may_be_json() {
+    let program = Program::start(&mut Program::command(&[]));
+    program.logs("worker started", 1).await;
+    assert!(!program.log().contains('\u{1b}'), "{}", program.log());
+    let program = Program::start(&mut Program::command(&["--log-format", "json"]));
+    program.logs("worker started", 1).await;
+    let line: serde_json::Value = serde_json::from_str(&program.lines("worker started")[0]).unwrap();
+    assert_eq!(line["fields"]["message"], "worker started");
+}

@@ -2,36 +2,26 @@
 
 use std::time::Duration;
 
-use dtq::store::{ActionOutcome, RequeueFrom, Settlement, TaskAction, TaskQuery, Transition};
-use dtq::types::{Status, TaskId};
-use dtq_tests::{DEFAULT, Monitor, World, claim_request, failure, queue, task};
+use dtq::store::{ActionOutcome, RequeueFrom, Settlement, TaskAction, Transition};
+use dtq::types::TaskId;
+use dtq_tests::{DEFAULT, Monitor, World, claim_request, failure, task};
 
 fn requeue() -> TaskAction {
     TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false }
 }
 
-async fn dead(w: &World) -> TaskId {
+pub(super) async fn dead(w: &World) -> TaskId {
     let held = w.running(task("a")).await;
     w.fail(&held).await;
     held.lease.task_id
 }
 
-fn of_task(w: &World, id: &TaskId) -> Vec<String> {
+pub(super) fn of_task(w: &World, id: &TaskId) -> Vec<String> {
     w.server().keys().into_iter().filter(|key| key.ends_with(&id.to_string().replace("default:", ""))).collect()
 }
 
-fn listed(w: &World) -> usize {
+pub(super) fn listed(w: &World) -> usize {
     w.server().command(&["XLEN", "dtq:{default}:dead"])
-}
-
-#[tokio::test]
-async fn raw_keys_a_requeued_task_has_no_time_to_live_and_no_letter() {
-    let w = World::redis().await;
-    let id = dead(&w).await;
-    w.requeue(&id).await;
-    assert_eq!(of_task(&w, &id), [""; 0], "its record is among those of unfinished tasks");
-    assert_eq!(w.server().command::<i64>(&["PTTL", "dtq:{default}:tasks"]), -1);
-    assert_eq!(listed(&w), 0);
 }
 
 #[tokio::test]
@@ -65,60 +55,13 @@ async fn raw_keys_a_full_server_lets_dead_letters_be_dealt_with() {
 }
 
 /// The keys that these commands used while `act` ran.
-async fn touched(w: &World, names: &[&str], act: impl AsyncFnOnce()) -> Vec<String> {
+pub(super) async fn touched(w: &World, names: &[&str], act: impl AsyncFnOnce()) -> Vec<String> {
     let mut monitor = Monitor::start(w.server());
     act().await;
     let words = |line: &String| line.split('"').skip(1).step_by(2).map(str::to_owned).collect::<Vec<_>>();
     let seen: Vec<_> = monitor.seen(w.server()).iter().map(words).collect();
     let wanted = seen.into_iter().filter(|words| names.contains(&words[0].to_uppercase().as_str()));
     wanted.map(|words| format!("{} {}", words[0].to_uppercase(), words[1])).collect()
-}
-
-#[tokio::test]
-async fn raw_keys_write_order_of_a_requeue() {
-    let w = World::redis().await;
-    let id = dead(&w).await;
-    let names = ["HSET", "XADD", "XDEL", "XACK"];
-    let steps = touched(&w, &names, async || w.requeue(&id).await).await;
-    let expected = [
-        "XDEL dtq:{default}:dead",
-        "XADD dtq:{default}:p5",
-        "HSET dtq:{default}:tasks",
-        "XADD dtq:{default}:audit",
-        "XADD dtq:{default}:events",
-    ];
-    assert_eq!(steps, expected);
-}
-
-#[tokio::test]
-async fn raw_keys_a_listing_writes_nothing() {
-    let w = World::redis().await;
-    // Backwards, so that no earlier task affects a later one.
-    for status in Status::ALL.into_iter().rev() {
-        w.create_as(status, task("a").queue("all").priority(3)).await;
-    }
-    let writes =
-        ["SET", "XADD", "XDEL", "DEL", "XACK", "ZADD", "ZREM", "HSET", "EXPIRE", "PERSIST", "APPEND", "XCLAIM"];
-    let steps = touched(&w, &writes, async || {
-        let tasks = dtq::Client::with_store(w.store()).queue("all").tasks();
-        for tasks in [tasks.clone(), tasks.newest_first()] {
-            assert_eq!(dtq_tests::all_pages(&tasks, 2).await.len(), Status::ALL.len());
-        }
-    })
-    .await;
-    assert_eq!(steps, [""; 0]);
-}
-
-#[tokio::test]
-async fn raw_keys_a_listing_of_finished_tasks_sees_no_other_queues_and_no_other_prefix() {
-    let w = World::redis().await;
-    for name in ["a", "a.b", "a-", "A"] {
-        let held = w.running(task("x").queue(name)).await;
-        w.succeed(&held).await;
-    }
-    let _: String = w.server().command(&["SET", "other:{a}:done:5-1796025140123-7", "of another program"]);
-    let query = TaskQuery::new(queue("a"), Status::Succeeded, 10);
-    assert_eq!(w.list(query).await.len(), 1);
 }
 
 #[tokio::test]

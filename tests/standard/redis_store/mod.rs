@@ -14,6 +14,7 @@ mod limits;
 mod listing;
 mod lost_history;
 mod notifications;
+mod requeue;
 mod server_failures;
 mod settings;
 mod shared_round_trips;

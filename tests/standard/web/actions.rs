@@ -26,21 +26,6 @@ async fn a_task_is_cancelled_in_the_name_of_the_visitor(w: &World) {
     }
 }
 
-async fn a_task_is_requeued_with_a_checked_payload(w: &World) {
-    let api = Api::new(w).await;
-    let delivery = w.running(task("web_number")).await;
-    let requeue = format!("POST /tasks/{}/requeue", delivery.lease.task_id);
-    assert_eq!(api.expect(409, &requeue, json!({})).await["task_status"], "running");
-    w.fail(&delivery).await;
-    api.refuses(&requeue, json!({ "payload": { "number": -1 } }), "/payload/number", "u64").await;
-    api.expect(200, &requeue, json!({ "payload": { "number": 5 } })).await;
-    let delivery = w.claim_one().await;
-    assert_eq!(delivery.payload, r#"{"number":5}"#);
-    w.succeed(&delivery).await;
-    api.expect(409, &requeue, json!({})).await;
-    api.expect(200, &requeue, json!({ "include_succeeded": true })).await;
-}
-
 async fn a_signal_reaches_its_workflow_with_every_digit(w: &World) {
     let api = Api::new(w).await;
     let worker = WorkerFixture::new(w).worker().await;
@@ -113,10 +98,9 @@ async fn a_schedule_is_added_changed_run_and_removed(w: &World) {
     assert_eq!(api.get("/audit").await["items"][0]["reason"], "over");
 }
 
-on_all_stores!(
+on_all_stores! {
     a_task_is_cancelled_in_the_name_of_the_visitor,
-    a_task_is_requeued_with_a_checked_payload,
     a_signal_reaches_its_workflow_with_every_digit,
     a_queue_is_paused_and_limited,
     a_schedule_is_added_changed_run_and_removed,
-);
+}

@@ -2,46 +2,9 @@
 
 use std::time::Duration;
 
-use dtq::store::{Settlement, Transition};
-use dtq_tests::{claim_request, failure};
-
 use super::*;
 
 const HOUR: Duration = Duration::from_secs(3600);
-
-/// Makes dead letters of all ready tasks. Returns their ids.
-async fn fail_all(w: &World, message: &str) -> Vec<TaskId> {
-    let deliveries = w.drain(claim_request(128)).await;
-    let ids = deliveries.iter().map(|delivery| delivery.lease.task_id.clone()).collect();
-    let failed = |delivery| Settlement { delivery, transition: Transition::Failed { failure: failure(message) } };
-    w.store().settle(deliveries.into_iter().map(failed).collect()).await.unwrap();
-    ids
-}
-
-async fn tasks_that_fail_again_are_requeued_once_although_replies_are_lost(w: &World) {
-    let api = Api::new(w).await;
-    let mut ids = w.enqueue_many(1300, || task("x")).await;
-    fail_all(w, "down").await;
-    let mut request =
-        json!({ "filter": { "queue": "default" }, "time_limit": "0s", "as_of": api.get("/dead-letters").await["now"] });
-    w.advance(HOUR);
-    let mut requeued = Vec::new();
-    let mut parts = 0;
-    while parts == 0 || !request["after"].is_null() {
-        let mut cut =
-            http::begin(&api.address, "POST /dtq/api/v1/dead-letters/requeue", &OPERATOR, &request.to_string()).await;
-        http::read_until(&mut cut, "200 OK").await;
-        drop(cut);
-        requeued.extend(fail_all(w, "down").await);
-        request["after"] = api.expect(200, "POST /dead-letters/requeue", request.clone()).await["next"].take();
-        requeued.extend(fail_all(w, "down").await);
-        parts += 1;
-        assert!(requeued.len() <= ids.len());
-    }
-    ids.sort();
-    requeued.sort();
-    assert!(parts > 2 && requeued == ids, "{} tasks in {parts} parts", requeued.len());
-}
 
 async fn dead_letters_are_matched_as_of_an_instant(w: &World) {
     let api = Api::new(w).await;
@@ -80,20 +43,6 @@ async fn tasks_are_matched_as_of_an_instant(w: &World) {
     }
     assert_eq!((w.stats().await.queued, w.status(&later).await), (1, Status::Queued));
     assert!(!w.record(&running).await.cancel_requested);
-}
-
-async fn a_group_is_requeued_by_its_pattern(w: &World) {
-    let api = Api::new(w).await;
-    for message in ["late by 3 s again", "late by 3 s", "late by 17 s"] {
-        w.enqueue(task("x")).await;
-        fail_all(w, message).await;
-        w.advance(HOUR);
-    }
-    let group = &api.get("/dead-letters/groups").await["items"][0];
-    assert_eq!(json!([group["error_pattern"], group["count"]]), json!(["late by # s", 2]));
-    let request = json!({ "filter": { "queue": "default", "error_pattern": group["error_pattern"] } });
-    assert_eq!(api.expect(200, "POST /dead-letters/requeue", request).await["done"], 2);
-    assert_eq!(api.get("/audit").await["items"][0]["target"], "status:dead_lettered error_pattern:\"late by # s\"");
 }
 
 async fn a_doubtful_request_changes_nothing(w: &World) {
@@ -176,14 +125,12 @@ async fn a_cancellation_finds_a_task_that_moves_to_a_status_that_it_has_read(w: 
     assert_eq!(w.stats().await.retries, 1);
 }
 
-on_all_stores!(
-    tasks_that_fail_again_are_requeued_once_although_replies_are_lost,
+on_all_stores! {
     dead_letters_are_matched_as_of_an_instant,
     tasks_are_matched_as_of_an_instant,
-    a_group_is_requeued_by_its_pattern,
     a_doubtful_request_changes_nothing,
     a_task_that_fails_again_is_run_now_only_once,
     the_first_page_of_dead_letters_skips_queues_without_any,
     a_cancellation_leaves_out_tasks_that_got_the_status_later,
     a_cancellation_finds_a_task_that_moves_to_a_status_that_it_has_read,
-);
+}

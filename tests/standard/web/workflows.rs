@@ -1,7 +1,7 @@
 //! The history, the signals and the actions of workflows.
 
 use super::*;
-use crate::sample_workflows::{order_with_unreadable_signal, refunded_order, run_until, started_order};
+use crate::sample_workflows::{order_with_unreadable_signal, run_until, started_order};
 
 async fn the_record_has_the_history_and_a_step_has_its_parent(w: &World) {
     let api = Api::new(w).await;
@@ -91,22 +91,6 @@ async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
     assert_ne!(first_step().await, before);
 }
 
-async fn a_refused_requeue_lists_the_effects_to_confirm(w: &World) {
-    let api = Api::new(w).await;
-    let one = format!("POST /tasks/{}/requeue", refunded_order(w).await);
-    refunded_order(w).await;
-    let effects = json!([{ "kind": "ran", "task": "sample_refund", "confirmation": "ran:sample_refund" }]);
-    assert_eq!(api.expect(409, &one, json!({})).await["effects"], effects);
-    api.expect(200, &one, json!({ "confirm": ["ran:sample_refund"] })).await;
-
-    let all = async |confirm: &[&str]| {
-        api.expect(200, "POST /dead-letters/requeue", json!({ "filter": { "queue": ["default"] }, "confirm": confirm }))
-            .await
-    };
-    assert_eq!(all(&[]).await["refused_workflows"][0]["effects"], effects);
-    assert_eq!(all(&["ran:sample_refund"]).await["done"], 1);
-}
-
 async fn unreadable_signals_can_be_dropped(w: &World) {
     let api = Api::new(w).await;
     let id = order_with_unreadable_signal(w).await;
@@ -116,12 +100,11 @@ async fn unreadable_signals_can_be_dropped(w: &World) {
     assert_eq!(api.expect(409, &request, json!({})).await["outcome"], "no_unreadable_signals");
 }
 
-on_all_stores!(
-    a_refused_requeue_lists_the_effects_to_confirm,
+on_all_stores! {
     unreadable_signals_can_be_dropped,
     no_spelling_of_a_stored_secret_is_accepted,
     the_record_has_the_history_and_a_step_has_its_parent,
     only_operators_get_keys_and_the_values_in_a_history,
     each_refused_signal_has_its_status,
     a_workflow_is_cancelled_by_force_and_restarted,
-);
+}

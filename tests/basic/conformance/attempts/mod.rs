@@ -2,4 +2,4 @@
 
 mod details;
 mod once;
-mod progress;
+pub(crate) mod progress;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq::store::{Report, RequeueFrom, TaskAction, Transition};
+use dtq::store::{Report, Transition};
 use dtq::types::{Delivery, Fraction, Lease, LogLine, Policy, Status};
 use dtq_tests::{LEASE, RETENTION, World, failure, on_all_stores, task, unknown_id};
 
@@ -29,7 +29,7 @@ async fn send_reports(w: &World, reports: Vec<Report>) -> Vec<bool> {
     w.store().report(reports).await.unwrap()
 }
 
-fn texts(log: &[LogLine]) -> Vec<(u32, &str)> {
+pub(crate) fn texts(log: &[LogLine]) -> Vec<(u32, &str)> {
     log.iter().map(|line| (line.attempt, line.text.as_str())).collect()
 }
 
@@ -225,33 +225,7 @@ async fn reports_are_deleted_with_the_record(w: &World) {
     }
 }
 
-async fn a_requeue_keeps_the_checkpoint_only_to_finish_the_same_work(w: &World) {
-    let new_payload = Some(Bytes::from_static(b"{}"));
-    for (queue, has_succeeded, payload, restart, resumes) in [
-        ("same", false, None, false, true),
-        ("edited", false, new_payload, false, false),
-        ("restarted", false, None, true, false),
-        ("succeeded", true, None, false, false),
-    ] {
-        let held = w.running(task("a").queue(queue)).await;
-        let id = &held.lease.task_id;
-        w.report_everything(&held).await;
-        if has_succeeded {
-            w.succeed(&held).await;
-        } else {
-            w.fail(&held).await;
-        }
-
-        w.act_on(id, TaskAction::Requeue { from: RequeueFrom::Finished, payload, restart, cancel: false }).await;
-        assert_eq!(w.claim_one_of(queue).await.resumes, resumes, "{queue}");
-        let record = w.record(id).await;
-        assert_eq!(record.checkpoint.is_some(), resumes, "{queue}");
-        assert_eq!(texts(&record.log), [(1, "a line")], "{queue}");
-    }
-}
-
 on_all_stores! {
-    a_requeue_keeps_the_checkpoint_only_to_finish_the_same_work,
     what_a_running_task_reports_is_in_its_record,
     a_later_word_takes_the_place_of_an_earlier_one,
     any_text_survives,

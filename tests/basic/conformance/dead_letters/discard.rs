@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-async fn dead(w: &World) -> TaskId {
+pub(crate) async fn dead(w: &World) -> TaskId {
     let held = w.running(task("a")).await;
     w.fail(&held).await;
     held.lease.task_id
@@ -42,19 +42,6 @@ async fn a_discarded_letter_is_discarded_once(w: &World) {
         assert_eq!(w.act_on(&id, action).await, ActionOutcome::Discarded);
     }
     assert_eq!(w.snapshot(&id).await, before);
-}
-
-async fn a_discarded_letter_can_be_requeued_by_id(w: &World) {
-    let id = dead(w).await;
-    w.act_on(&id, TaskAction::Discard).await;
-    w.requeue(&id).await;
-    assert_eq!(w.record(&id).await.discarded_at, None);
-    let again = w.claim_one().await;
-    w.fail(&again).await;
-    assert_eq!(w.dead_letters().await.len(), 1);
-    assert_eq!(w.record(&id).await.discarded_at, None);
-    assert_eq!(w.act_on(&id, TaskAction::Discard).await, ActionOutcome::Done);
-    assert_eq!(w.dead_letters().await, []);
 }
 
 async fn a_discarded_letter_goes_when_it_would_have_gone(w: &World) {
@@ -140,7 +127,6 @@ async fn of_concurrent_actions_one_wins_and_the_others_report_the_new_status(w: 
 on_all_stores! {
     a_discarded_letter_leaves_the_list_and_keeps_its_record,
     a_discarded_letter_is_discarded_once,
-    a_discarded_letter_can_be_requeued_by_id,
     a_discarded_letter_goes_when_it_would_have_gone,
     a_purged_letter_leaves_nothing,
     only_dead_letters_can_be_discarded_or_purged,

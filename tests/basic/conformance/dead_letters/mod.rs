@@ -1,5 +1,5 @@
 //! Tasks that failed permanently and are kept.
 
-mod discard;
+pub(crate) mod discard;
 mod listing;
 mod records;

@@ -1,5 +1,5 @@
 //! Tasks that share a group key.
 
 mod model;
-mod ordered_groups;
+pub(crate) mod ordered_groups;
 mod round_robin;

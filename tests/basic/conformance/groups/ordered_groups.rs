@@ -16,18 +16,18 @@ fn hook(on_dead_letter: OnDeadLetter) -> TaskBuilder {
     task("hook").ordered("7", on_dead_letter)
 }
 
-async fn enqueue<const N: usize>(w: &World, on_dead_letter: OnDeadLetter) -> [TaskId; N] {
+pub(crate) async fn enqueue<const N: usize>(w: &World, on_dead_letter: OnDeadLetter) -> [TaskId; N] {
     w.enqueue_many(N, || hook(on_dead_letter)).await.try_into().unwrap()
 }
 
 /// Claims all tasks that may start, which must be exactly this one.
-async fn only(w: &World, id: &TaskId) -> Delivery {
+pub(crate) async fn only(w: &World, id: &TaskId) -> Delivery {
     let mut deliveries = w.drain(Claim { sweep: true, accepts_suspect: true, ..claim_request(10) }).await;
     assert_eq!(deliveries.iter().map(|delivery| &delivery.lease.task_id).collect::<Vec<_>>(), [id]);
     deliveries.remove(0)
 }
 
-async fn assert_none_starts(w: &World) {
+pub(crate) async fn assert_none_starts(w: &World) {
     assert!(w.drain(claim_request(10)).await.is_empty());
 }
 
@@ -129,36 +129,6 @@ async fn a_waiting_task_cannot_be_run_now(w: &World) {
     assert_eq!(w.act_on(&second, TaskAction::RunNow).await, ActionOutcome::InvalidStatus(Status::Waiting));
 }
 
-async fn a_requeued_task_that_released_its_group_goes_to_the_end(w: &World) {
-    let [first, second, third] = enqueue(w, Release).await;
-    w.fail(&only(w, &first).await).await;
-    w.requeue(&first).await;
-    assert_eq!(w.status(&first).await, Status::Waiting);
-    for id in [&second, &third] {
-        w.succeed(&only(w, id).await).await;
-    }
-    let again = only(w, &first).await;
-    assert_eq!((again.lease.attempt, w.record(&first).await.attempts.len()), (1, 1));
-}
-
-async fn a_dead_letter_holds_its_group_and_is_requeued_at_the_front(w: &World) {
-    let [first, second] = enqueue(w, Hold).await;
-    w.fail(&only(w, &first).await).await;
-    let [third] = enqueue(w, Hold).await;
-    assert_none_starts(w).await;
-
-    let limits = w.limits().await;
-    let [held] = &limits.held_groups[..] else { panic!("{limits:?}") };
-    assert_eq!((&*held.task, &*held.group, &held.dead_letter, held.waiting), ("hook", "7", &first, 2));
-    assert_eq!((limits.held_group_count, Some(held.since)), (1, w.record(&first).await.finished_at));
-
-    w.requeue(&first).await;
-    assert_eq!(w.limits().await.held_group_count, 0);
-    for id in [&first, &second, &third] {
-        w.succeed(&only(w, id).await).await;
-    }
-}
-
 async fn a_discard_or_a_purge_releases_a_held_group(w: &World) {
     let [first, second, third] = enqueue(w, Hold).await;
     for (id, action) in [(&first, TaskAction::Discard), (&second, TaskAction::Purge)] {
@@ -240,8 +210,6 @@ on_all_stores! {
     one_action_can_cancel_a_whole_group,
     tasks_expire_at_any_position,
     a_waiting_task_cannot_be_run_now,
-    a_requeued_task_that_released_its_group_goes_to_the_end,
-    a_dead_letter_holds_its_group_and_is_requeued_at_the_front,
     a_discard_or_a_purge_releases_a_held_group,
     a_hold_ends_with_the_retention_of_its_dead_letter,
     the_order_holds_while_a_task_is_renamed,

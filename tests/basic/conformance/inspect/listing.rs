@@ -308,14 +308,6 @@ async fn an_invalid_page_position_does_not_panic(w: &World) {
     }
 }
 
-async fn a_requeued_task_is_ready_since_the_requeue(w: &World) {
-    let id = w.create_as(Status::DeadLettered, task("a")).await.id;
-    w.advance(HOUR);
-    w.requeue(&id).await;
-    let listed = w.tasks().list(1).await.unwrap().remove(0);
-    w.assert_passed(listed.status_since.unwrap().since(listed.enqueued_at), HOUR);
-}
-
 async fn text_is_found_in_the_start_of_the_payload_and_in_the_error(w: &World) {
     let failed = w.running(task("a").payload(&b"\xff\n"[..])).await;
     w.settle(&failed, Transition::Retry { delay: HOUR, failure: failure("no order 17") }).await;
@@ -389,7 +381,6 @@ on_all_stores! {
     running_tasks_are_listed_once_while_their_leases_are_renewed,
     one_call_looks_at_a_bounded_number,
     an_invalid_page_position_does_not_panic,
-    a_requeued_task_is_ready_since_the_requeue,
     text_is_found_in_the_start_of_the_payload_and_in_the_error,
     running_tasks_are_listed_without_examining_ready_ones,
     a_page_continues_past_queues_and_tasks_that_do_not_match,

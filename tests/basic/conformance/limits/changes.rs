@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dtq::store::{DeclaredLimits, Transition};
+use dtq::store::{AuditQuery, DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
-use dtq::types::{ErrorKind, Failure, Status};
-use dtq_tests::{World, claim_request, on_all_stores, task};
+use dtq::types::{AuditAction, ErrorKind, Failure, Status};
+use dtq_tests::{DEFAULT, World, claim_request, on_all_stores, queue, task};
 
 const HOURLY: Rate = Rate::per_hour(1);
 const BACKLOG: usize = 10;
@@ -144,10 +144,39 @@ async fn a_hold_outlasts_the_removal_of_a_rate(w: &World) {
     }
 }
 
+async fn changes_are_in_the_audit_log_and_no_changes_are_not(w: &World) {
+    let changes = LimitChanges::new().depth(1000).concurrency(10).task_concurrency("charge", 2);
+    w.set_limits(changes.clone()).await;
+    w.set_limits(changes).await;
+    w.declare_limit("charge", Some(5)).await;
+    w.set_limits(LimitChanges::new().no_depth().task_concurrency_as_declared("charge")).await;
+    let entries = w.store().audit(AuditQuery { queue: queue(DEFAULT), before: None, limit: 9 }).await.unwrap();
+    let actions: Vec<_> = entries.iter().map(|entry| (entry.action, entry.target.as_str())).collect();
+    assert_eq!(
+        actions,
+        [
+            (AuditAction::SetLimits, "depth=none charge=declared"),
+            (AuditAction::SetLimits, "depth=1000 concurrency=10 charge=2"),
+        ]
+    );
+    let limits = w.limits().await;
+    assert_eq!((limits.max_depth, limits.concurrency, limits.tasks[0].declared_concurrency), (None, Some(10), Some(5)));
+    assert_eq!(limits.tasks[0].concurrency_override, None);
+}
+
+async fn a_queue_that_is_not_there_yet_can_be_limited(w: &World) {
+    w.set_limits(LimitChanges::new().concurrency(1)).await;
+    assert_eq!(w.store().queues().await.unwrap(), [queue(DEFAULT)]);
+    w.enqueue_many(2, || task("a")).await;
+    assert_eq!(w.claim(2).await.len(), 1);
+}
+
 on_all_stores! {
     a_changed_rate_applies_at_once,
     a_changed_concurrency_limit_applies_at_once,
     earlier_starts_count_when_a_rate_is_removed_and_set_again,
     removing_the_groups_releases_their_backlog,
     a_hold_outlasts_the_removal_of_a_rate,
+    changes_are_in_the_audit_log_and_no_changes_are_not,
+    a_queue_that_is_not_there_yet_can_be_limited,
 }

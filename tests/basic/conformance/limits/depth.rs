@@ -6,8 +6,15 @@ use dtq::store::{EnqueueOutcome, QueueFull, Refusal};
 use dtq::types::Status;
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
-use dtq_tests::{DEFAULT, LEASE, Reply, TaskBuilder, World, claim_request, existing, on_all_stores, promptly, task};
+use dtq_tests::{
+    DEFAULT, LEASE, NIGHTLY, Reply, TaskBuilder, World, claim_request, due_run, every, existing, in_progress,
+    on_all_stores, promptly, queue, task,
+};
 use tokio::task::JoinSet;
+
+use super::parked::unique;
+
+const MINUTE: Duration = Duration::from_secs(60);
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -118,6 +125,75 @@ async fn other_queues_take_what_comes(w: &World) {
     assert_eq!(w.status(answers[1].id()).await, Status::Queued);
 }
 
+async fn a_full_queue_answers_a_known_key(w: &World) {
+    let keyed = |key: &str| task("a").key(key);
+    w.set_limits(LimitChanges::new().depth(2)).await;
+    let done = w.running(keyed("done")).await;
+    w.succeed(&done).await;
+    let waiting = w.enqueue(keyed("waiting")).await;
+    let holder = w.enqueue(unique()).await;
+    let answers = w
+        .enqueue_all(
+            [keyed("done"), keyed("waiting"), unique().payload("\"new\""), keyed("new"), task("a")]
+                .map(TaskBuilder::build)
+                .to_vec(),
+        )
+        .await;
+    assert_eq!(answers[0], existing(&done.lease.task_id));
+    assert_eq!(answers[1], in_progress(&waiting));
+    assert_eq!(answers[2], existing(&holder));
+    for answer in &answers[3..] {
+        assert!(
+            matches!(answer, EnqueueOutcome::Refused(Refusal::Full(QueueFull { depth: 2, limit: 2, .. }))),
+            "{answer:?}"
+        );
+    }
+    assert_eq!(w.stats().await.unfinished(), 2);
+    assert_eq!(w.find_by_key("new").await, None, "what was refused holds no key");
+    w.cancel(&waiting).await;
+    let new = w.enqueue(keyed("new")).await;
+    assert_eq!(w.find_by_key("new").await, Some(new));
+}
+
+async fn tasks_with_keys_and_without_share_the_room(w: &World) {
+    w.set_limits(LimitChanges::new().depth(3)).await;
+    let batch =
+        [task("a").key("one"), task("a"), task("a").key("two").delay(MINUTE), task("a").key("three"), task("a")];
+    let answers = w.enqueue_all(batch.map(TaskBuilder::build).to_vec()).await;
+    let created: Vec<_> = answers.iter().map(Reply::is_new).collect();
+    assert_eq!(created, [true, true, true, false, false]);
+    for answer in &answers[3..] {
+        assert!(
+            matches!(answer, EnqueueOutcome::Refused(Refusal::Full(QueueFull { depth: 3, limit: 3, .. }))),
+            "{answer:?}"
+        );
+    }
+    for answer in &answers[..3] {
+        assert_eq!(w.events_of(answer.id()).await, [EventKind::Queued]);
+    }
+    assert_eq!(w.events(&[queue(DEFAULT)]).await.len(), 3);
+    assert_eq!(w.limits().await.depth, 3);
+}
+
+async fn schedules_and_what_they_fire_have_no_depth_limit(w: &World) {
+    w.set_limits(LimitChanges::new().depth(1)).await;
+    let id = w.planned(every(60, NIGHTLY), MINUTE).await;
+    assert_eq!(w.limits().await.depth, 0, "a schedule is no task");
+    let first = w.enqueue(task("a")).await;
+    assert!(!w.enqueue_again(task("a")).await.is_new());
+    w.advance(MINUTE);
+    let tick = w.claim_with(claim_request(0)).await.due_schedules.remove(0);
+    w.ran(due_run(&tick, 2, MINUTE)).await;
+    assert_eq!((w.limits().await.depth, w.schedule(&id).await.expect("it stands").enqueued), (3, 2));
+    let held = w.claim(10).await;
+    assert_eq!((held.len(), &held[0].lease.task_id), (3, &first));
+    // Nor does a requeued task.
+    w.enqueue(task("a")).await;
+    w.fail(&held[0]).await;
+    w.requeue(&first).await;
+    assert_eq!(w.limits().await.depth, 2);
+}
+
 on_all_stores! {
     what_is_ready_or_scheduled_counts_and_what_runs_does_not,
     a_batch_is_accepted_in_order_as_far_as_it_fits,
@@ -126,4 +202,7 @@ on_all_stores! {
     a_limit_is_lifted,
     many_producers_at_once_do_not_pass_it,
     other_queues_take_what_comes,
+    a_full_queue_answers_a_known_key,
+    tasks_with_keys_and_without_share_the_room,
+    schedules_and_what_they_fire_have_no_depth_limit,
 }

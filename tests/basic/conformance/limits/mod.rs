@@ -3,7 +3,7 @@
 mod changes;
 mod declared_queues;
 mod depth;
-pub(crate) mod parked;
+mod parked;
 mod queue_concurrency;
 mod rate;
 mod task_concurrency;

@@ -73,7 +73,7 @@ async fn all_that_were_skipped_are_cancelled_by_a_filter(w: &World) {
 }
 
 /// A task `a` with a unique key.
-pub(crate) fn unique() -> TaskBuilder {
+pub(super) fn unique() -> TaskBuilder {
     task("a").latest("k")
 }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use dtq::store::{AuditQuery, Claim, Settlement, Store, Transition};
+use dtq::store::{Claim, Settlement, Store, Transition};
 use dtq::types::limits::LimitChanges;
-use dtq::types::{AuditAction, Delivery, Status};
+use dtq::types::{Delivery, Status};
 use dtq_tests::{DEFAULT, LEASE, World, claim_request, drains, failure, on_all_stores, promptly, queue, task, worker};
 use fastrand::Rng;
 use tokio::task::JoinSet;
@@ -224,36 +224,7 @@ async fn a_long_random_life_passes_none_and_loses_no_slot(w: &World) {
     assert!(limits.tasks.iter().all(|task| (task.running, task.throttled) == (0, 0)), "seed {seed}: {limits:?}");
 }
 
-async fn changes_are_in_the_audit_log_and_no_changes_are_not(w: &World) {
-    let changes = LimitChanges::new().depth(1000).concurrency(10).task_concurrency("charge", 2);
-    w.set_limits(changes.clone()).await;
-    w.set_limits(changes).await;
-    w.declare_limit("charge", Some(5)).await;
-    w.set_limits(LimitChanges::new().no_depth().task_concurrency_as_declared("charge")).await;
-    let entries = w.store().audit(AuditQuery { queue: queue(DEFAULT), before: None, limit: 9 }).await.unwrap();
-    let actions: Vec<_> = entries.iter().map(|entry| (entry.action, entry.target.as_str())).collect();
-    assert_eq!(
-        actions,
-        [
-            (AuditAction::SetLimits, "depth=none charge=declared"),
-            (AuditAction::SetLimits, "depth=1000 concurrency=10 charge=2"),
-        ]
-    );
-    let limits = w.limits().await;
-    assert_eq!((limits.max_depth, limits.concurrency, limits.tasks[0].declared_concurrency), (None, Some(10), Some(5)));
-    assert_eq!(limits.tasks[0].concurrency_override, None);
-}
-
-async fn a_queue_that_is_not_there_yet_can_be_limited(w: &World) {
-    w.set_limits(LimitChanges::new().concurrency(1)).await;
-    assert_eq!(w.store().queues().await.unwrap(), [queue(DEFAULT)]);
-    w.enqueue_many(2, || task("a")).await;
-    assert_eq!(w.claim(2).await.len(), 1);
-}
-
 on_all_stores! {
     many_workers_at_once_never_pass_them,
     a_long_random_life_passes_none_and_loses_no_slot,
-    changes_are_in_the_audit_log_and_no_changes_are_not,
-    a_queue_that_is_not_there_yet_can_be_limited,
 }

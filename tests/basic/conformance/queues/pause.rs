@@ -2,10 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use dtq::store::{Claim, ClaimKind, RenewOutcome, Transition, WaitRequest};
+use dtq::store::{
+    Claim, ClaimKind, RenewOutcome, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleRun, Transition, WaitRequest,
+};
 use dtq::types::event::EventKind;
-use dtq::types::{AuditAction, Status};
-use dtq_tests::{DEFAULT, LEASE, World, claim_request, failure, on_all_stores, promptly, queue, task};
+use dtq::types::{Actor, AuditAction, Status};
+use dtq_tests::{
+    DEFAULT, LEASE, NIGHTLY, World, claim_request, due_run, every, failure, on_all_stores, promptly, queue, task,
+};
+
+const MINUTE: Duration = Duration::from_secs(60);
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -171,6 +177,33 @@ async fn a_pause_writes_no_task_events(w: &World) {
     w.settle_to(&held, Transition::Failed { failure: failure("x") }, Status::DeadLettered).await;
 }
 
+async fn a_paused_queue_starts_no_runs(w: &World) {
+    let id = w.planned(every(60, NIGHTLY), MINUTE).await;
+    w.pause(DEFAULT).await;
+    w.advance(MINUTE * 2);
+    assert!(w.nothing_is_due().await);
+    w.resume(DEFAULT).await;
+    // A run that was computed before a pause does not start during the pause.
+    let tick = w.due_schedule().await;
+    w.pause(DEFAULT).await;
+    assert_eq!(w.run_schedule(due_run(&tick, 1, MINUTE)).await, RunOutcome::Stale);
+    assert_eq!((w.stats().await.queued, w.schedule(&id).await.expect("it stands").enqueued), (0, 0));
+    // A run requested by hand creates a task, which waits for the resume.
+    let now = w.schedule(&id).await.expect("it stands");
+    let asked = ScheduleRun {
+        requested_by: Some(Actor::new("ann", "at once")),
+        next: now.next_run_at,
+        ..due_run(&tick, 1, MINUTE)
+    };
+    w.ran(asked).await;
+    assert!(w.claim(10).await.is_empty());
+    w.advance(SCHEDULE_VISIBILITY_TIMEOUT);
+    w.resume(DEFAULT).await;
+    let claimed = w.claim_with(claim_request(10)).await;
+    assert_eq!((claimed.deliveries.len(), claimed.due_schedules.len()), (1, 1), "the run is late, and not lost");
+    w.ran(due_run(&claimed.due_schedules[0], 1, MINUTE)).await;
+}
+
 on_all_stores! {
     a_paused_queue_delivers_nothing_and_reports_the_pause,
     enqueuing_continues_and_order_is_kept,
@@ -184,4 +217,5 @@ on_all_stores! {
     a_queue_that_is_not_there_yet_can_be_paused,
     other_queues_continue,
     a_pause_writes_no_task_events,
+    a_paused_queue_starts_no_runs,
 }

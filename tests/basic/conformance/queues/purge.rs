@@ -4,11 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dtq::store::RenewOutcome;
+use dtq::store::{CancellationQuery, RenewOutcome, ScheduleAction, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
 use dtq::types::{AuditAction, ErrorKind, QueueStats, Status, TaskId};
-use dtq_tests::{DEFAULT, RETENTION, World, applied, claim_request, on_all_stores, promptly, task, with};
+use dtq_tests::{
+    DEFAULT, NIGHTLY, RETENTION, World, applied, claim_request, due_run, every, existing, on_all_stores, promptly,
+    queue, task, with,
+};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -130,6 +133,43 @@ async fn a_purge_deletes_the_records_and_frees_the_keys(w: &World) {
     assert_eq!((audit.action, audit.actor.reason.as_str()), (AuditAction::PurgeBacklog, "a mistake"));
 }
 
+async fn a_purge_leaves_schedules_alone(w: &World) {
+    let ids = [w.planned(every(60, NIGHTLY), MINUTE).await, w.planned(every(60, "default:other"), MINUTE * 3).await];
+    w.enqueue_many(300, || task("a").delay(MINUTE * 2)).await;
+    assert_eq!(w.cancel_backlog().await, 300);
+    for id in &ids {
+        let schedule = w.schedule(id).await.expect("it stands");
+        assert_eq!((schedule.enqueued, schedule.paused), (0, false));
+    }
+    w.advance(MINUTE);
+    let tick = w.due_schedule().await;
+    w.ran(due_run(&tick, 1, MINUTE * 60)).await;
+    assert_eq!(w.ready().await.len(), 1);
+    w.schedule_action(&ids[1], ScheduleAction::Pause).await;
+}
+
+async fn a_purge_frees_keys_and_stops_what_runs(w: &World) {
+    let both = || task("a").key("i").unique("u");
+    let delayed = w.enqueue(both().delay(MINUTE)).await;
+    assert_eq!(w.cancel_backlog().await, 1);
+    let again = w.enqueue_again(both()).await;
+    assert_eq!(again, existing(&delayed), "an idempotency key is remembered for its time");
+    let fresh = || task("a").latest("u");
+    let ready = w.enqueue(fresh()).await;
+    w.enqueue_again(fresh().payload("\"new\"")).await;
+    assert_eq!(w.cancel_backlog().await, 1);
+    assert_eq!((w.status(&ready).await, w.record(&ready).await.payload), (Status::Cancelled, "\"new\"".into()));
+    let running = w.running(fresh().payload("\"old\"")).await;
+    w.tasks().cancel("not needed").await.expect("cancel");
+    let cancellations = CancellationQuery { queues: vec![queue(DEFAULT)], after: None, wait: Duration::ZERO };
+    let reply = w.store().cancellations(cancellations).await.expect("cancellations");
+    assert!(reply.tasks.contains(&running.lease.task_id), "its worker learns of it at once: {reply:?}");
+    let next = w.enqueue(fresh()).await;
+    assert_eq!(w.status(&next).await, Status::Waiting);
+    w.settle_to(&running, Transition::Release, Status::Cancelled).await;
+    assert_eq!(w.status(&next).await, Status::Queued);
+}
+
 on_all_stores! {
     a_purge_deletes_the_records_and_frees_the_keys,
     waiting_tasks_are_cancelled_and_running_ones_continue,
@@ -138,6 +178,8 @@ on_all_stores! {
     a_skipped_task_is_purged_too,
     a_paused_queue_can_be_purged,
     nothing_kept_leaves_nothing,
+    a_purge_leaves_schedules_alone,
+    a_purge_frees_keys_and_stops_what_runs,
 }
 
 async fn a_command_that_waits_for_a_purged_task_shows_it_as_cancelled(w: &World) {

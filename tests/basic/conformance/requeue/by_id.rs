@@ -6,7 +6,10 @@ use bytes::Bytes;
 use dtq::store::{ActionOutcome, ClaimKind, RequeueFrom, SettleOutcome, Target, TaskAction, Transition, WaitRequest};
 use dtq::types::event::EventKind;
 use dtq::types::{Priority, Status};
-use dtq_tests::{DEFAULT, World, failure, on_all_stores, promptly, queue, task, unknown_id, with};
+use dtq_tests::{DEFAULT, World, existing, failure, on_all_stores, promptly, queue, task, unknown_id, with};
+
+use crate::dead_letters::discard::dead;
+use crate::pruning::{large, prune};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -223,6 +226,26 @@ async fn twice_in_one_step_is_once(w: &World) {
     assert_eq!(w.claim(9).await.len(), 1);
 }
 
+async fn a_discarded_letter_can_be_requeued_by_id(w: &World) {
+    let id = dead(w).await;
+    w.act_on(&id, TaskAction::Discard).await;
+    w.requeue(&id).await;
+    assert_eq!(w.record(&id).await.discarded_at, None);
+    let again = w.claim_one().await;
+    w.fail(&again).await;
+    assert_eq!(w.dead_letters().await.len(), 1);
+    assert_eq!(w.record(&id).await.discarded_at, None);
+    assert_eq!(w.act_on(&id, TaskAction::Discard).await, ActionOutcome::Done);
+    assert_eq!(w.dead_letters().await, []);
+}
+
+async fn a_cancelled_task_without_its_payload_is_not_requeued(w: &World) {
+    let id = w.create_as(Status::Cancelled, large().key("k")).await.id;
+    assert_eq!(prune(w, 0).await.tasks, 1);
+    assert_eq!(w.enqueue_again(large().key("k")).await, existing(&id));
+    assert_eq!(w.client().requeue([id]).send("").await.unwrap(), [ActionOutcome::Pruned]);
+}
+
 on_all_stores! {
     any_finished_task_can_be,
     it_runs_as_any_other_then,
@@ -237,4 +260,6 @@ on_all_stores! {
     an_old_result_is_forgotten,
     a_task_that_finished_again_since_it_was_seen_is_left_alone,
     twice_in_one_step_is_once,
+    a_discarded_letter_can_be_requeued_by_id,
+    a_cancelled_task_without_its_payload_is_not_requeued,
 }

@@ -2,9 +2,14 @@
 
 use std::time::Duration;
 
-use dtq::store::Transition;
+use bytes::Bytes;
+use dtq::store::{RequeueFrom, TaskAction, Transition};
 use dtq::types::{Attempt, Delivery, ErrorKind, RequeueInfo, Status, TaskId};
 use dtq_tests::{LEASE, World, failure, on_all_stores, task};
+
+use crate::attempts::progress::texts;
+
+const HOUR: Duration = Duration::from_secs(3600);
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -184,6 +189,39 @@ async fn no_record_is_left_of_one_whose_retention_is_zero(w: &World) {
     assert_eq!(w.get(&first.lease.task_id).await, None);
 }
 
+async fn a_requeue_keeps_the_checkpoint_only_to_finish_the_same_work(w: &World) {
+    let new_payload = Some(Bytes::from_static(b"{}"));
+    for (queue, has_succeeded, payload, restart, resumes) in [
+        ("same", false, None, false, true),
+        ("edited", false, new_payload, false, false),
+        ("restarted", false, None, true, false),
+        ("succeeded", true, None, false, false),
+    ] {
+        let held = w.running(task("a").queue(queue)).await;
+        let id = &held.lease.task_id;
+        w.report_everything(&held).await;
+        if has_succeeded {
+            w.succeed(&held).await;
+        } else {
+            w.fail(&held).await;
+        }
+
+        w.act_on(id, TaskAction::Requeue { from: RequeueFrom::Finished, payload, restart, cancel: false }).await;
+        assert_eq!(w.claim_one_of(queue).await.resumes, resumes, "{queue}");
+        let record = w.record(id).await;
+        assert_eq!(record.checkpoint.is_some(), resumes, "{queue}");
+        assert_eq!(texts(&record.log), [(1, "a line")], "{queue}");
+    }
+}
+
+async fn a_requeued_task_is_ready_since_the_requeue(w: &World) {
+    let id = w.create_as(Status::DeadLettered, task("a")).await.id;
+    w.advance(HOUR);
+    w.requeue(&id).await;
+    let listed = w.tasks().list(1).await.unwrap().remove(0);
+    w.assert_passed(listed.status_since.unwrap().since(listed.enqueued_at), HOUR);
+}
+
 on_all_stores! {
     all_attempts_are_there_again_and_the_old_ones_stay_noted,
     a_lost_worker_counts_in_the_new_life,
@@ -194,4 +232,6 @@ on_all_stores! {
     a_requeued_task_has_no_end_of_its_earlier_run,
     the_history_is_bounded_over_all_lives_and_the_count_is_not,
     no_record_is_left_of_one_whose_retention_is_zero,
+    a_requeue_keeps_the_checkpoint_only_to_finish_the_same_work,
+    a_requeued_task_is_ready_since_the_requeue,
 }

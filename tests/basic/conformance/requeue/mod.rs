@@ -2,3 +2,5 @@
 
 mod by_id;
 mod kept_data;
+mod ordered_groups;
+mod task_keys;

@@ -13,7 +13,7 @@ fn debounced() -> TaskBuilder {
     task("a").unique_as("u", UniqueMode::Debounce { wait: 10 * MINUTE, max_wait: 60 * MINUTE })
 }
 
-fn replacing() -> TaskBuilder {
+pub(crate) fn replacing() -> TaskBuilder {
     task("a").latest("u")
 }
 
@@ -89,18 +89,6 @@ async fn new_arguments_bring_their_group(w: &World) {
     assert_eq!(w.stats().await.queued, 1);
 }
 
-async fn a_requeued_task_has_the_time_to_live_of_the_call_and_no_more(w: &World) {
-    let id = w.enqueue(replacing().ttl(20 * MINUTE)).await;
-    w.advance(15 * MINUTE);
-    assert_eq!(w.enqueue_again(replacing().ttl(20 * MINUTE)).await, existing(&id));
-    w.fail(&w.claim_one().await).await;
-
-    w.advance(60 * MINUTE);
-    w.requeue(&id).await;
-    let requeued = w.claim_one().await;
-    w.assert_left(requeued.expires_at.map(|end| end.since(requeued.claimed_at)), 20 * MINUTE);
-}
-
 on_all_stores! {
     a_merged_call_that_is_repeated_creates_no_second_task,
     each_debounced_call_restarts_the_time_to_live,
@@ -108,5 +96,4 @@ on_all_stores! {
     a_shorter_time_to_live_applies_too,
     a_task_that_would_have_expired_gets_the_due_time_of_the_call,
     new_arguments_bring_their_group,
-    a_requeued_task_has_the_time_to_live_of_the_call_and_no_more,
 }

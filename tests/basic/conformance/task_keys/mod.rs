@@ -2,9 +2,9 @@
 
 mod debounce;
 mod idempotency;
-mod merging;
+pub(crate) mod merging;
 mod races;
-mod scope;
-mod successors;
+pub(crate) mod scope;
+pub(crate) mod successors;
 mod unique;
 mod unique_conflicts;

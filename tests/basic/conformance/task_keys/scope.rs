@@ -3,11 +3,11 @@
 use dtq::store::EnqueueOutcome;
 use dtq_tests::{DEFAULT, Reply, TaskBuilder, World, existing, in_progress, on_all_stores, queue, task};
 
-fn old() -> TaskBuilder {
+pub(crate) fn old() -> TaskBuilder {
     task("old")
 }
 
-fn renamed() -> TaskBuilder {
+pub(crate) fn renamed() -> TaskBuilder {
     task("new").alias("old")
 }
 
@@ -43,18 +43,8 @@ async fn both_versions_of_a_renamed_task_share_unique_keys(w: &World) {
     }
 }
 
-async fn a_requeued_task_takes_its_keys_under_all_names(w: &World) {
-    let running = w.running(renamed().key("k").unique("u")).await;
-    let id = &running.lease.task_id;
-    w.fail(&running).await;
-    w.requeue(id).await;
-    assert_eq!(w.enqueue_again(old().key("k")).await, in_progress(id));
-    assert_eq!(w.enqueue_again(old().unique("u")).await, existing(id));
-}
-
 on_all_stores! {
     each_name_has_its_own_idempotency_keys,
     both_versions_of_a_renamed_task_share_idempotency_keys,
     both_versions_of_a_renamed_task_share_unique_keys,
-    a_requeued_task_takes_its_keys_under_all_names,
 }

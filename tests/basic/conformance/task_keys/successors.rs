@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use dtq::store::{ActionOutcome, RequeueFrom, SettleOutcome, TaskAction, TaskQuery, Transition};
+use dtq::store::{SettleOutcome, TaskQuery, Transition};
 use dtq::types::{Delivery, Record, Status, TaskId, UniqueMode};
 use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, failure, on_all_stores, queue, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn call(version: u32) -> TaskBuilder {
+pub(crate) fn call(version: u32) -> TaskBuilder {
     task("sync").latest("k").payload(version.to_string())
 }
 
 /// Claims the only task that may start.
-async fn runs(w: &World, id: &TaskId, version: u32) -> Delivery {
+pub(crate) async fn runs(w: &World, id: &TaskId, version: u32) -> Delivery {
     let [running] = w.claim(10).await.try_into().unwrap();
     assert_eq!((&running.lease.task_id, &running.payload[..]), (id, version.to_string().as_bytes()));
     running
@@ -190,53 +190,9 @@ async fn a_renamed_task_follows_its_old_name(w: &World) {
     runs(w, &new, 3).await;
 }
 
-async fn of_many_dead_letters_the_latest_is_requeued(w: &World) {
-    for version in 1..=84 {
-        w.fail(&w.running(call(version)).await).await;
-    }
-    let latest = w.dead_letters().await.pop().unwrap().id;
-    let report = w.tasks().status(Status::DeadLettered).requeue("repaired").await.unwrap();
-    assert_eq!((report.done, report.superseded, report.discarded), (1, 83, 83));
-    runs(w, &latest, 84).await;
-    assert_eq!(w.stats().await.dead_letters, 0);
-}
-
-async fn a_dead_letter_stays_superseded_when_the_later_task_is_gone(w: &World) {
-    let old = w.running(call(1)).await;
-    w.fail(&old).await;
-    let new = w.running(call(2).retention(Duration::ZERO)).await;
-    w.succeed(&new).await;
-    w.advance(20 * 24 * 60 * MINUTE);
-    assert!(w.sweep(1).await.is_empty());
-    let requeue = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false, cancel: false };
-    let outcome = w.act_on(&old.lease.task_id, requeue).await;
-    assert_eq!(outcome, ActionOutcome::Superseded { by: new.lease.task_id, discarded: true });
-}
-
-async fn a_requeue_with_new_arguments_does_not_discard_a_superseded_dead_letter(w: &World) {
-    let old = w.running(call(1)).await;
-    w.fail(&old).await;
-    let by = w.enqueue(call(2)).await;
-    let payload = Some("{}".into());
-    let requeue = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload, restart: false, cancel: false };
-    assert_eq!(w.act_on(&old.lease.task_id, requeue).await, ActionOutcome::Superseded { by, discarded: false });
-    assert_eq!(w.stats().await.dead_letters, 1);
-}
-
 async fn a_task_that_skips_calls_is_never_changed(w: &World) {
     w.enqueue(task("sync").unique("k")).await;
     assert!(w.enqueue_again(call(1)).await.is_new());
-}
-
-async fn a_cancelled_successor_is_requeued_once_the_earlier_task_has_ended(w: &World) {
-    let first = w.running(call(1)).await;
-    let second = w.enqueue(call(2)).await;
-    w.cancel(&second).await;
-    let requeue = TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false };
-    assert_eq!(w.act_on(&second, requeue).await, ActionOutcome::KeyConflict(first.lease.task_id.clone()));
-    w.succeed(&first).await;
-    w.requeue(&second).await;
-    runs(w, &second, 2).await;
 }
 
 async fn a_listing_shows_the_unique_key_of_a_task_with_both_keys(w: &World) {
@@ -260,10 +216,6 @@ on_all_stores! {
     a_call_discards_the_checkpoint_of_the_old_arguments,
     a_cancelled_successor_supersedes_nothing,
     a_renamed_task_follows_its_old_name,
-    of_many_dead_letters_the_latest_is_requeued,
-    a_dead_letter_stays_superseded_when_the_later_task_is_gone,
-    a_requeue_with_new_arguments_does_not_discard_a_superseded_dead_letter,
     a_task_that_skips_calls_is_never_changed,
-    a_cancelled_successor_is_requeued_once_the_earlier_task_has_ended,
     a_listing_shows_the_unique_key_of_a_task_with_both_keys,
 }

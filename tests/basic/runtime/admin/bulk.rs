@@ -6,9 +6,9 @@ use dtq::admin::{BulkError, BulkReport, RequeueError};
 use dtq::store::{ActionOutcome, AuditQuery, BATCH, RequeueFrom, Settlement, TaskAction, Transition};
 use dtq::types::{AuditAction, AuditEntry, ErrorKind, Failure, Status, TaskId};
 use dtq::{Client, ClientLimits};
-use dtq_tests::{DEFAULT, World, applied, claim_request, on_all_stores, queue, task, unknown_id};
+use dtq_tests::{DEFAULT, World, applied, on_all_stores, queue, task, unknown_id};
 
-fn client(w: &World) -> Client {
+pub(super) fn client(w: &World) -> Client {
     Client::with_store(w.store()).acting_as("ann")
 }
 
@@ -17,7 +17,7 @@ async fn log(w: &World) -> Vec<AuditEntry> {
 }
 
 /// Makes dead letters of one task, with this message and a number.
-async fn die(w: &World, count: usize, name: &str, words: &str) -> Vec<TaskId> {
+pub(super) async fn die(w: &World, count: usize, name: &str, words: &str) -> Vec<TaskId> {
     let ids = w.enqueue_many(count, || task(name)).await;
     let mut number = 0;
     while number < count {
@@ -31,23 +31,6 @@ async fn die(w: &World, count: usize, name: &str, words: &str) -> Vec<TaskId> {
         w.store().settle(settlements).await.expect("settle");
     }
     ids
-}
-
-async fn all_that_match_are_requeued(w: &World) {
-    let wanted = die(w, 300, "charge", "timed out after").await;
-    die(w, 50, "charge", "refused").await;
-    die(w, 50, "send", "timed out after").await;
-    let letters = client(w).queue(DEFAULT).dead_letters().task("charge").error_contains("timed out");
-    let report = letters.requeue("deployed the fix").await.expect("requeue");
-    assert_eq!(applied(&report), (300, 0));
-    assert_eq!((w.dead_letters().await.len(), w.stats().await.queued), (100, 300));
-    let again = w.drain(claim_request(BATCH)).await;
-    let mut got: Vec<_> = again.into_iter().map(|held| held.lease.task_id).collect();
-    let mut wanted = wanted;
-    got.sort();
-    wanted.sort();
-    assert_eq!(got, wanted);
-    assert_eq!(letters.requeue("once more").await.expect("requeue"), BulkReport::default());
 }
 
 async fn an_action_is_audited_by_its_filter_and_what_it_reached(w: &World) {
@@ -96,32 +79,6 @@ async fn ten_thousand_are_purged_in_bounded_steps(w: &World) {
     assert!(steps.len() >= 10_000_usize.div_ceil(BATCH), "{} steps", steps.len());
 }
 
-async fn what_dies_again_meanwhile_is_left_for_the_next_time(w: &World) {
-    die(w, 600, "t", "x").await;
-    let client = client(w);
-    let letters = client.queue(DEFAULT).dead_letters();
-    // A worker that fails every task at once, as long as there are any.
-    let busy = w.store();
-    let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
-    let stopped = stop.clone();
-    let worker = tokio::spawn(async move {
-        while !stopped.load(std::sync::atomic::Ordering::Relaxed) {
-            let held = busy.claim(claim_request(BATCH)).await.expect("claim").deliveries;
-            let fail = |delivery| Settlement {
-                delivery,
-                transition: Transition::Failed { failure: dtq_tests::failure("again") },
-            };
-            busy.settle(held.into_iter().map(fail).collect()).await.expect("settle");
-            tokio::task::yield_now().await;
-        }
-    });
-    w.advance(Duration::from_secs(1));
-    let report = dtq_tests::promptly("it ends", letters.requeue("round")).await.expect("requeue");
-    stop.store(true, std::sync::atomic::Ordering::Relaxed);
-    worker.await.expect("it stops");
-    assert!(report.done >= 600 && report.skipped == 0, "{report:?}");
-}
-
 async fn ids_of_several_queues_are_answered_in_order(w: &World) {
     let mut ids = Vec::new();
     for n in 0..300 {
@@ -153,20 +110,6 @@ async fn arguments_that_are_not_json_are_refused_before_anything_is_done(w: &Wor
     let exact = "{\"n\": 18446744073709551616.0e1, \"s\": \"\\u0000\u{2028}\"}";
     client.requeue([ids[1].clone()]).arguments(exact).send("edited").await.expect("it is JSON");
     assert_eq!(w.record(&ids[1]).await.payload, exact);
-}
-
-async fn a_succeeded_task_runs_again_only_when_that_is_insisted_on(w: &World) {
-    let id = w.create_with_status(Status::Succeeded).await.id;
-    let client = client(w);
-    assert_eq!(
-        client.requeue([id.clone()]).send("why").await.expect("requeue"),
-        [ActionOutcome::InvalidStatus(Status::Succeeded)]
-    );
-    assert_eq!(
-        client.requeue([id.clone()]).include_succeeded().send("yes").await.expect("requeue"),
-        [ActionOutcome::Done]
-    );
-    assert_eq!(w.status(&id).await, Status::Queued);
 }
 
 async fn letters_are_grouped_by_what_they_share(w: &World) {
@@ -249,12 +192,6 @@ async fn an_action_on_finished_tasks_needs_their_status(w: &World) {
     assert_eq!((w.status(&dead).await, w.status(&cancelled).await), (Status::DeadLettered, Status::Queued));
 }
 
-async fn requeued_dead_letters_keep_their_order(w: &World) {
-    let ids = die(w, 600, "a", "x").await;
-    client(w).queue(DEFAULT).dead_letters().requeue("").await.unwrap();
-    assert!(w.drain(claim_request(BATCH)).await.iter().map(|delivery| &delivery.lease.task_id).eq(&ids));
-}
-
 async fn an_invalid_queue_name_selects_nothing(w: &World) {
     let id = w.enqueue(task("a")).await;
     for tasks in [client(w).queue("a b").tasks(), client(w).tasks().queue("a b")] {
@@ -263,28 +200,15 @@ async fn an_invalid_queue_name_selects_nothing(w: &World) {
     assert_eq!(w.status(&id).await, Status::Queued);
 }
 
-async fn many_cancelled_tasks_are_requeued(w: &World) {
-    w.enqueue_many(1500, || task("a").retention(Duration::from_secs(7200))).await;
-    assert_eq!(w.cancel_backlog().await, 1500);
-    let cancelled = w.tasks().status(Status::Cancelled);
-    assert_eq!(cancelled.count().await.unwrap(), 1500);
-    assert_eq!(cancelled.requeue("").await.unwrap().done, 1500);
-}
-
 on_all_stores! {
-    all_that_match_are_requeued,
     an_action_is_audited_by_its_filter_and_what_it_reached,
     an_action_on_one_task_is_audited_by_its_id,
     ten_thousand_are_purged_in_bounded_steps,
-    what_dies_again_meanwhile_is_left_for_the_next_time,
     ids_of_several_queues_are_answered_in_order,
     arguments_that_are_not_json_are_refused_before_anything_is_done,
-    a_succeeded_task_runs_again_only_when_that_is_insisted_on,
     letters_are_grouped_by_what_they_share,
     groups_take_a_bounded_place,
     a_step_returns_an_outcome_for_each_kind_of_target,
     an_action_on_finished_tasks_needs_their_status,
-    requeued_dead_letters_keep_their_order,
     an_invalid_queue_name_selects_nothing,
-    many_cancelled_tasks_are_requeued,
 }

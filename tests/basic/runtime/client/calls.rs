@@ -104,4 +104,18 @@ mod redis_only {
         let sent: Vec<_> = of_pairs.map(|(_, call)| [count(call, 1), count(call, 2)]).collect();
         assert!(sent.len() >= 10 && sent.iter().all(|&tasks| tasks == [1, 1]), "{sent:?}");
     }
+
+    #[test]
+    fn one_client_serves_one_runtime_after_another() {
+        let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let first = runtime();
+        let second = runtime();
+        let w = first.block_on(World::redis());
+        let client = Client::connect(&w.server().url()).unwrap();
+        let stats = || async { client.queue("default").stats().await };
+        first.block_on(stats()).unwrap();
+        second.block_on(stats()).expect("while the first one stands still");
+        drop(first);
+        second.block_on(stats()).expect("after the first one is gone");
+    }
 }

@@ -5,5 +5,5 @@ mod defaults;
 mod metadata;
 pub(crate) mod results;
 mod send_futures;
-mod task_keys;
+pub(crate) mod task_keys;
 mod validation;

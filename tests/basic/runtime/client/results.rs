@@ -213,6 +213,7 @@ mod redis_only {
     use dtq_tests::{commands_sent, eventually, lasting};
 
     use super::*;
+    use crate::handler::functions::gives_seven;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_thousand_waiting_clients_share_one_connection_and_do_not_poll() {
@@ -245,5 +246,16 @@ mod redis_only {
             assert_eq!(promptly("a waiter wakes", waiter).await.unwrap().unwrap(), n as u64);
         }
         worker.stop().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_server_that_does_not_reply_does_not_hold_a_waiter_past_its_timeout() {
+        let w = World::redis().await;
+        let fixture = WorkerFixture::new(&w);
+        let handle = gives_seven::enqueue().on(&fixture.client).await.unwrap();
+        w.server().pause();
+        // The store's own time limit is longer than that of `promptly`.
+        let error = promptly("the wait", handle.result(Duration::from_millis(300))).await.unwrap_err();
+        assert!(matches!(error, ResultError::Timeout { .. }), "{error}");
     }
 }

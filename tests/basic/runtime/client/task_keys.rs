@@ -8,7 +8,7 @@ use dtq::{Call, EnqueueError, Idempotency, ResultError, TaskError};
 use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, claim_request, on_all_stores, task};
 
 #[dtq::task(idempotency_key = "order-{order}", retention = "1m")]
-async fn pays_once(#[state] probe: &Probe, order: u64, cents: u64) -> u64 {
+pub(crate) async fn pays_once(#[state] probe: &Probe, order: u64, cents: u64) -> u64 {
     probe.note(order.to_string());
     cents
 }
@@ -116,24 +116,6 @@ async fn a_key_from_before_a_rename_is_found(w: &World) {
     assert_eq!(refunds_once::by_key("order-17").on(&fixture.client).await.unwrap().unwrap().id(), &old);
     let error = refunds_once::enqueue(17, String::new()).on(&fixture.client).await.unwrap_err();
     assert!(matches!(&error, EnqueueError::InProgress { id, .. } if *id == old), "{error:?}");
-}
-
-async fn a_requeue_cannot_change_the_arguments_of_a_key(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let payment = pays_once::enqueue(1, 500).on(&fixture.client).await.unwrap();
-    payment.cancel("a mistake").await.unwrap();
-    let requeue = |json: &'static str| fixture.client.requeue([payment.id().clone()]).arguments(json).send("corrected");
-
-    let error = requeue(r#"{"order": 2, "cents": 500}"#).await.unwrap_err().to_string();
-    assert!(error.contains("`order`") && error.contains("enqueue a new task"), "{error}");
-    assert_eq!(w.status(payment.id()).await, Status::Cancelled);
-    assert_eq!(requeue(r#"{"order": 1, "cents": 600}"#).await.unwrap(), [ActionOutcome::Done]);
-
-    // A repair that leaves the key as it is.
-    let undecodable = w.enqueue(task("pays_once").key("order-3").payload(r#"{"order": "3", "cents": 1}"#)).await;
-    w.cancel(&undecodable).await;
-    let repair = fixture.client.requeue([undecodable]).arguments(r#"{"order": 3, "cents": 1}"#);
-    assert_eq!(repair.send("corrected").await.unwrap(), [ActionOutcome::Done]);
 }
 
 async fn a_call_that_is_sent_again_names_its_first_task(w: &World) {
@@ -257,7 +239,6 @@ on_all_stores! {
     tasks_are_found_and_cancelled_by_their_keys,
     two_tasks_with_the_same_key_text_both_run,
     a_key_from_before_a_rename_is_found,
-    a_requeue_cannot_change_the_arguments_of_a_key,
     a_call_that_is_sent_again_names_its_first_task,
     many_calls_are_answered_one_by_one,
     the_newest_arguments_run,

@@ -1,12 +1,16 @@
-//! Arguments that do not fit are rejected before they are stored.
+//! Calls with invalid arguments or options are rejected before they are stored.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
-use dtq::types::Status;
-use dtq::{Client, EnqueueError};
+use dtq::prelude::*;
+use dtq::types::{QueueName, Status};
+use dtq::{Client, ClientLimits, EnqueueError};
 use dtq_tests::{TIMEOUT, WorkerFixture, World, on_all_stores, task};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
+
+use crate::registry::registration::takes_a_number;
 
 #[dtq::task]
 async fn reads_tree(tree: Value) -> bool {
@@ -78,7 +82,49 @@ async fn an_invalid_call_of_many_is_named_by_its_index(w: &World) {
     assert_eq!(w.stats().await.unfinished(), 0);
 }
 
+async fn a_call_that_breaks_a_rule_is_not_sent(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let call = || takes_a_number::enqueue(1).on(&fixture.client);
+    let refused = [
+        (call().queue("a queue").await, "queue"),
+        (call().queue("").await, "queue"),
+        (call().priority(10).await, "priority is invalid: priorities range from 0 (lowest) to 9 (highest)"),
+        (call().max_attempts(0).await, "max_attempts is invalid: it must be at least 1"),
+        (call().timeout(Duration::ZERO).await, "timeout is invalid: it must be longer than zero"),
+        (call().delay(Duration::from_secs(367 * 24 * 3600)).await, "a delay of 367d is longer than the limit of 366d"),
+        (call().delay(Duration::from_secs(60)).ttl(Duration::from_secs(60)).await, "would expire before it is due"),
+        (call().delay(Duration::MAX).await, "longer than the limit"),
+    ];
+    for (answer, words) in refused {
+        let text = answer.unwrap_err().to_string();
+        assert!(text.contains(words), "{text:?} should contain {words:?}");
+    }
+    assert_eq!(w.stats().await.unfinished(), 0);
+    assert_eq!(w.store().queues().await.unwrap(), Vec::<QueueName>::new());
+}
+
+async fn a_client_may_have_limits_of_its_own(w: &World) {
+    let limits = ClientLimits::default().max_payload(7).max_delay(Duration::from_secs(1));
+    let client = Client::with_store(w.store()).with_limits(limits);
+    takes_a_number::enqueue(7).on(&client).await.unwrap();
+    let error = takes_a_number::enqueue(77).on(&client).await.unwrap_err();
+    assert!(matches!(error, EnqueueError::PayloadTooLarge { limit: 7, .. }), "{error:?}");
+    let error = takes_a_number::enqueue(7).delay(Duration::from_secs(2)).on(&client).await.unwrap_err();
+    assert!(matches!(error, EnqueueError::DelayTooLong { .. }), "{error:?}");
+}
+
+async fn a_batch_with_one_bad_call_is_not_sent_at_all(w: &World) {
+    let client = Client::with_store(w.store()).with_limits(ClientLimits::default().max_payload(7));
+    let error = takes_a_number::enqueue_many([1, 2, 200]).on(&client).await.unwrap_err();
+    assert!(matches!(error, EnqueueError::InvalidCall { index: 2, .. }), "{error:?}");
+    assert_eq!(w.stats().await.queued, 0);
+    assert!(w.store().queues().await.unwrap().is_empty());
+}
+
 on_all_stores! {
     arguments_that_are_nested_too_deeply_are_refused,
     an_invalid_call_of_many_is_named_by_its_index,
+    a_call_that_breaks_a_rule_is_not_sent,
+    a_client_may_have_limits_of_its_own,
+    a_batch_with_one_bad_call_is_not_sent_at_all,
 }

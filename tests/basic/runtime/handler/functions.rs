@@ -1,4 +1,4 @@
-//! Tasks that succeed: arguments and results.
+//! Async and plain functions: their arguments, their results and the tasks that they enqueue.
 
 use std::time::Duration;
 
@@ -132,6 +132,44 @@ async fn calls_with_a_key_that_are_sent_again_make_no_second_task(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task]
+pub(crate) async fn gives_seven() -> u32 {
+    7
+}
+
+/// A plain function that enqueues from its own thread.
+#[dtq::task]
+fn plain_parent() -> Result<String, TaskError> {
+    let handle = tokio::runtime::Handle::current().block_on(async { gives_seven::enqueue().await })?;
+    Ok(handle.id().to_string())
+}
+
+#[dtq::task]
+async fn gives_a_bulky_text(bytes: usize) -> String {
+    "x".repeat(bytes)
+}
+
+async fn what_a_plain_function_enqueues_goes_to_its_workers_store(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let id = plain_parent::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    let child = fixture.client.handle::<u32>(id.parse().unwrap());
+    assert_eq!(child.result(TIMEOUT).await.unwrap(), 7);
+    worker.stop().await;
+}
+
+async fn a_result_that_is_too_large_fails_its_task_and_no_other(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let mut config = WorkerFixture::config();
+    config = config.max_result(1000);
+    let worker = fixture.worker_with(config).await;
+    let large = gives_a_bulky_text::enqueue(2000).on(&fixture.client).await.unwrap();
+    let error = large.result(TIMEOUT).await.unwrap_err().to_string();
+    assert!(error.contains("2002 bytes") && error.contains("max_result"), "{error}");
+    gives_seven::enqueue().on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    worker.stop().await;
+}
+
 on_all_stores! {
     async_and_plain_functions_run_and_their_results_come_back_typed,
     state_and_context_arrive,
@@ -141,4 +179,6 @@ on_all_stores! {
     a_handler_enqueues_through_its_workers_client,
     many_calls_are_enqueued_at_once_and_answered_in_order,
     calls_with_a_key_that_are_sent_again_make_no_second_task,
+    what_a_plain_function_enqueues_goes_to_its_workers_store,
+    a_result_that_is_too_large_fails_its_task_and_no_other,
 }

@@ -1,5 +1,5 @@
 //! Running task functions.
 
-mod functions;
+pub(crate) mod functions;
 mod panics;
 mod threads;

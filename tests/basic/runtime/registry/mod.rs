@@ -2,4 +2,4 @@
 
 mod payload_check;
 mod redaction;
-mod registration;
+pub(crate) mod registration;

@@ -1,15 +1,15 @@
-//! Errors: tasks that cannot run, calls that cannot be sent, workers that cannot start.
+//! Matching stored tasks to functions: names, aliases, arguments and state.
 
 use std::time::Duration;
 
 use dtq::__private::{AttemptOutcome, Fields, Payload, Read, Written};
 use dtq::prelude::*;
-use dtq::types::{ErrorKind, QueueName, Status};
-use dtq::{ClientLimits, EnqueueError, TaskDef, Worker, WorkerConfig, WorkerError};
-use dtq_tests::{WorkerFixture, World, failures, on_all_stores, queue, task};
+use dtq::types::{ErrorKind, Status};
+use dtq::{TaskDef, Worker, WorkerConfig, WorkerError};
+use dtq_tests::{TIMEOUT, WorkerFixture, World, failures, on_all_stores, task};
 
 #[dtq::task]
-async fn takes_a_number(n: u8) -> u8 {
+pub(crate) async fn takes_a_number(n: u8) -> u8 {
     n
 }
 
@@ -88,66 +88,25 @@ async fn a_worker_does_not_start_with_missing_state_or_two_tasks_of_one_name(w: 
     assert!(start(app).is_ok(), "the same task twice is one");
 }
 
-async fn a_worker_does_not_start_with_settings_that_cannot_work(w: &World) {
+#[dtq::task(aliases = ["renamed.once", "renamed:twice"])]
+async fn renamed_task(n: u8) -> u8 {
+    n
+}
+
+async fn a_task_stored_under_an_old_name_is_run_by_the_new_one(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let start = |config| Worker::new(fixture.client.clone(), fixture.app(), config);
-    for (config, words) in [
-        (WorkerConfig::new().concurrency(0), "concurrency is 0"),
-        (WorkerConfig::new().lease(Duration::from_millis(99)), "between 100ms and 1day"),
-        (WorkerConfig::new().weighted_queues([(queue("a"), 0)]), "weight 0"),
-    ] {
-        let text = start(config).unwrap_err().to_string();
-        assert!(text.contains(words), "{text}");
+    let worker = fixture.worker().await;
+    for (n, name) in [(1, "renamed.once"), (2, "renamed:twice"), (3, "renamed_task")] {
+        let payload = format!(r#"{{"n":{n}}}"#);
+        let handle = fixture.client.handle::<u8>(w.enqueue(task(name).payload(payload)).await);
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), n, "{name}");
     }
-    let worker = start(WorkerConfig::new()).unwrap();
-    assert!(worker.registry().queues().contains(&queue("default")), "without queues it reads those that tasks name");
-}
-
-async fn a_call_that_breaks_a_rule_is_not_sent(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let call = || takes_a_number::enqueue(1).on(&fixture.client);
-    let refused = [
-        (call().queue("a queue").await, "queue"),
-        (call().queue("").await, "queue"),
-        (call().priority(10).await, "priority is invalid: priorities range from 0 (lowest) to 9 (highest)"),
-        (call().max_attempts(0).await, "max_attempts is invalid: it must be at least 1"),
-        (call().timeout(Duration::ZERO).await, "timeout is invalid: it must be longer than zero"),
-        (call().delay(Duration::from_secs(367 * 24 * 3600)).await, "a delay of 367d is longer than the limit of 366d"),
-        (call().delay(Duration::from_secs(60)).ttl(Duration::from_secs(60)).await, "would expire before it is due"),
-        (call().delay(Duration::MAX).await, "longer than the limit"),
-    ];
-    for (answer, words) in refused {
-        let text = answer.unwrap_err().to_string();
-        assert!(text.contains(words), "{text:?} should contain {words:?}");
-    }
-    assert_eq!(w.stats().await.unfinished(), 0);
-    assert_eq!(w.store().queues().await.unwrap(), Vec::<QueueName>::new());
-}
-
-async fn a_client_may_have_limits_of_its_own(w: &World) {
-    let limits = ClientLimits::default().max_payload(7).max_delay(Duration::from_secs(1));
-    let client = Client::with_store(w.store()).with_limits(limits);
-    takes_a_number::enqueue(7).on(&client).await.unwrap();
-    let error = takes_a_number::enqueue(77).on(&client).await.unwrap_err();
-    assert!(matches!(error, EnqueueError::PayloadTooLarge { limit: 7, .. }), "{error:?}");
-    let error = takes_a_number::enqueue(7).delay(Duration::from_secs(2)).on(&client).await.unwrap_err();
-    assert!(matches!(error, EnqueueError::DelayTooLong { .. }), "{error:?}");
-}
-
-async fn a_batch_with_one_bad_call_is_not_sent_at_all(w: &World) {
-    let client = Client::with_store(w.store()).with_limits(ClientLimits::default().max_payload(7));
-    let error = takes_a_number::enqueue_many([1, 2, 200]).on(&client).await.unwrap_err();
-    assert!(matches!(error, EnqueueError::InvalidCall { index: 2, .. }), "{error:?}");
-    assert_eq!(w.stats().await.queued, 0);
-    assert!(w.store().queues().await.unwrap().is_empty());
+    worker.stop().await;
 }
 
 on_all_stores! {
     arguments_that_do_not_decode_are_a_permanent_failure,
     an_unregistered_task_is_a_permanent_failure,
     a_worker_does_not_start_with_missing_state_or_two_tasks_of_one_name,
-    a_worker_does_not_start_with_settings_that_cannot_work,
-    a_call_that_breaks_a_rule_is_not_sent,
-    a_client_may_have_limits_of_its_own,
-    a_batch_with_one_bad_call_is_not_sent_at_all,
+    a_task_stored_under_an_old_name_is_run_by_the_new_one,
 }

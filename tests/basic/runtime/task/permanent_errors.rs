@@ -1,10 +1,10 @@
-//! Permanent errors, `permanent_if` and `aliases`.
+//! Permanent errors and `permanent_if`.
 
 use std::fmt;
 
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Status};
-use dtq_tests::{TIMEOUT, WorkerFixture, World, failures, on_all_stores, task};
+use dtq_tests::{WorkerFixture, World, failures, on_all_stores, task};
 
 /// Why a payment failed.
 #[derive(Debug)]
@@ -62,11 +62,6 @@ fn imports_through_wrappers(row: String) -> anyhow::Result<u8> {
     anyhow::Context::context(parse_row(&row), "row 7")
 }
 
-#[dtq::task(aliases = ["renamed.once", "renamed:twice"])]
-async fn renamed_task(n: u8) -> u8 {
-    n
-}
-
 async fn an_error_of_which_the_rule_says_so_fails_at_once(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
@@ -99,20 +94,8 @@ async fn any_other_error_is_retried(w: &World) {
     worker.stop().await;
 }
 
-async fn a_task_stored_under_an_old_name_is_run_by_the_new_one(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    for (n, name) in [(1, "renamed.once"), (2, "renamed:twice"), (3, "renamed_task")] {
-        let payload = format!(r#"{{"n":{n}}}"#);
-        let handle = fixture.client.handle::<u8>(w.enqueue(task(name).payload(payload)).await);
-        assert_eq!(handle.result(TIMEOUT).await.unwrap(), n, "{name}");
-    }
-    worker.stop().await;
-}
-
 on_all_stores! {
     an_error_of_which_the_rule_says_so_fails_at_once,
     a_mark_is_found_inside_other_errors,
     any_other_error_is_retried,
-    a_task_stored_under_an_old_name_is_run_by_the_new_one,
 }

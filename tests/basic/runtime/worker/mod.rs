@@ -6,5 +6,4 @@ mod health;
 mod leases;
 mod lifecycle;
 mod pruning;
-mod regressions;
 mod shutdown;

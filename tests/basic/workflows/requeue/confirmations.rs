@@ -1,7 +1,8 @@
 //! A requeue ships no refunded order unless the operator has confirmed that.
 
-use crate::*;
 use dtq::store::ActionOutcome;
+
+use crate::*;
 
 #[dtq::task]
 async fn step_refund(#[state] probe: &Probe) {
@@ -261,6 +262,25 @@ async fn giving_up_never_creates_a_new_dead_letter(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task]
+async fn flow_detached_refund(flow: &Flow) {
+    dtq::select! {
+        () = flow.signal(GO) => {}
+        () = flow.cancelled() => flow.enqueue(step_note::enqueue("refund".into())),
+    }
+}
+
+async fn a_detached_compensation_must_be_confirmed(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_detached_refund::enqueue().on(&fixture.client).await.unwrap();
+    waits_for(&handle, "signal go").await;
+    handle.cancel("").await.unwrap();
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle)).await, ["ran:step_note"]);
+    worker.stop().await;
+}
+
 on_all_stores! {
     giving_up_never_creates_a_new_dead_letter,
     a_step_that_another_workflow_has_shared_must_be_confirmed,
@@ -272,4 +292,5 @@ on_all_stores! {
     a_confirmation_applies_to_one_requeue,
     on_failure_tasks_are_in_the_history_and_must_be_confirmed,
     a_requeue_that_cannot_help_is_refused_and_a_lost_history_is_not_taken_for_harmless,
+    a_detached_compensation_must_be_confirmed,
 }

@@ -1,12 +1,14 @@
-//! Times in the far future, and missed runs of a schedule.
+//! Delayed tasks and their due times.
 
 use std::time::Duration;
 
-use dtq::Recurrence;
-use dtq::types::schedule::MissedRunPolicy;
+use dtq::Client;
 use dtq::types::{Status, Timestamp};
-use dtq::{Client, NewSchedule};
-use dtq_tests::{WorkerFixture, World, eventually, on_all_stores, task};
+use dtq_tests::{TIMEOUT, WorkerFixture, World, on_all_stores, task};
+
+use super::order::says;
+
+const MINUTE: Duration = Duration::from_secs(60);
 
 #[dtq::task]
 async fn runs_late() {}
@@ -24,29 +26,6 @@ async fn a_time_after_the_year_2286_is_kept(w: &World) {
     assert!(error.to_string().contains("5138"), "{error}");
 }
 
-async fn missed_runs_are_counted(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    for (missed, enqueued) in [(MissedRunPolicy::Skip, 0), (MissedRunPolicy::Once, 1), (MissedRunPolicy::All, 6)] {
-        let recurrence = Recurrence::every(Duration::from_secs(600)).unwrap();
-        let schedule =
-            NewSchedule::from_task(missed.as_str(), recurrence, task("runs_late").payload("{}").build()).unwrap();
-        let id = fixture.client.schedules().add(schedule.missed(missed)).await.unwrap();
-        let schedule = async || fixture.client.schedules().get(&id).await.unwrap().unwrap().schedule;
-        let worker = fixture.worker().await;
-        let next = eventually("the next run is known", || async { schedule().await.next_run_at }).await;
-        worker.stop().await;
-        // Six runs are missed.
-        w.advance(next.since(w.now()) + Duration::from_secs(55 * 60));
-        let worker = fixture.worker().await;
-        let over = || async { schedule().await.next_run_at.filter(|next| *next > w.now()) };
-        eventually("the missed runs are handled", over).await;
-        worker.stop().await;
-        let schedule = schedule().await;
-        assert_eq!((schedule.enqueued, schedule.skipped), (enqueued, 6 - enqueued), "{missed:?}");
-        fixture.client.schedules().remove(&id).await.unwrap();
-    }
-}
-
 #[dtq::task]
 async fn is_due_soon() {}
 
@@ -61,11 +40,31 @@ async fn a_worker_that_died_while_it_waited_for_a_due_time_delays_no_task(w: &Wo
     late.result(Duration::from_secs(1)).await.unwrap();
 }
 
+async fn a_delayed_task_runs_when_it_is_due(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let late = says::enqueue("late".into()).delay(10 * MINUTE).on(&fixture.client).await.unwrap();
+    let soon = says::enqueue("soon".into()).on(&fixture.client).await.unwrap();
+    let enqueued_at = w.record(soon.id()).await.enqueued_at;
+    let at = says::enqueue("at".into()).at(enqueued_at.plus(5 * MINUTE)).on(&fixture.client).await.unwrap();
+    let past = says::enqueue("past".into()).at(enqueued_at).on(&fixture.client).await.unwrap();
+    soon.result(TIMEOUT).await.unwrap();
+    past.result(TIMEOUT).await.unwrap();
+    assert_eq!(late.status().await.unwrap(), Some(Status::Delayed));
+    w.advance(5 * MINUTE);
+    at.result(TIMEOUT).await.unwrap();
+    assert_eq!(late.status().await.unwrap(), Some(Status::Delayed));
+    w.advance(5 * MINUTE);
+    late.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.notes().last().unwrap(), "late");
+    worker.stop().await;
+}
+
 dtq_tests::on_simulated_time! {
     a_worker_that_died_while_it_waited_for_a_due_time_delays_no_task,
 }
 
 on_all_stores! {
     a_time_after_the_year_2286_is_kept,
-    missed_runs_are_counted,
+    a_delayed_task_runs_when_it_is_due,
 }

@@ -1,5 +1,6 @@
 //! Which tasks a worker claims, and when.
 
+mod damaged_data;
 mod delay;
 mod late_starts;
 mod limits;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use dtq::types::Status;
 use dtq::{Worker, WorkerConfig};
 use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_all_stores, queue};
 
@@ -14,7 +13,7 @@ async fn holds_a_slot(#[state] probe: &Probe) {
 }
 
 #[dtq::task]
-async fn says(#[state] probe: &Probe, text: String) {
+pub(super) async fn says(#[state] probe: &Probe, text: String) {
     probe.note(text);
 }
 
@@ -95,26 +94,6 @@ async fn the_higher_priority_comes_first_and_the_older_one_within_it(w: &World) 
     worker.stop().await;
 }
 
-async fn a_delayed_task_runs_when_it_is_due(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let late = says::enqueue("late".into()).delay(10 * MINUTE).on(&fixture.client).await.unwrap();
-    let soon = says::enqueue("soon".into()).on(&fixture.client).await.unwrap();
-    let enqueued_at = w.record(soon.id()).await.enqueued_at;
-    let at = says::enqueue("at".into()).at(enqueued_at.plus(5 * MINUTE)).on(&fixture.client).await.unwrap();
-    let past = says::enqueue("past".into()).at(enqueued_at).on(&fixture.client).await.unwrap();
-    soon.result(TIMEOUT).await.unwrap();
-    past.result(TIMEOUT).await.unwrap();
-    assert_eq!(late.status().await.unwrap(), Some(Status::Delayed));
-    w.advance(5 * MINUTE);
-    at.result(TIMEOUT).await.unwrap();
-    assert_eq!(late.status().await.unwrap(), Some(Status::Delayed));
-    w.advance(5 * MINUTE);
-    late.result(TIMEOUT).await.unwrap();
-    assert_eq!(fixture.probe.notes().last().unwrap(), "late");
-    worker.stop().await;
-}
-
 async fn an_idle_worker_wakes_for_a_new_task_without_polling(w: &World) {
     let fixture = WorkerFixture::new(w);
     let mut config = WorkerFixture::config();
@@ -133,6 +112,5 @@ on_all_stores! {
     weighted_queues_share_and_none_starves,
     no_queue_starves_by_default,
     the_higher_priority_comes_first_and_the_older_one_within_it,
-    a_delayed_task_runs_when_it_is_due,
     an_idle_worker_wakes_for_a_new_task_without_polling,
 }

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use dtq::Recurrence;
 use dtq::types::Status;
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy, Schedule, ScheduleId};
-use dtq::{NewSchedule, ScheduleError, ScheduleInfo};
-use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_all_stores};
+use dtq::{NewSchedule, Recurrence, ScheduleError, ScheduleInfo};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, eventually, on_all_stores, task};
 use futures_util::future::join_all;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -233,6 +232,29 @@ async fn a_cron_run_is_not_repeated_after_the_clock_was_set_back(w: &World) {
     assert_eq!((after.next_run_at, after.enqueued), (before.next_run_at, 1));
 }
 
+async fn missed_runs_are_counted(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    for (missed, enqueued) in [(MissedRunPolicy::Skip, 0), (MissedRunPolicy::Once, 1), (MissedRunPolicy::All, 6)] {
+        let recurrence = Recurrence::every(Duration::from_secs(600)).unwrap();
+        let schedule =
+            NewSchedule::from_task(missed.as_str(), recurrence, task("runs_late").payload("{}").build()).unwrap();
+        let id = fixture.client.schedules().add(schedule.missed(missed)).await.unwrap();
+        let schedule = async || fixture.client.schedules().get(&id).await.unwrap().unwrap().schedule;
+        let worker = fixture.worker().await;
+        let next = eventually("the next run is known", || async { schedule().await.next_run_at }).await;
+        worker.stop().await;
+        // Six runs are missed.
+        w.advance(next.since(w.now()) + Duration::from_secs(55 * 60));
+        let worker = fixture.worker().await;
+        let over = || async { schedule().await.next_run_at.filter(|next| *next > w.now()) };
+        eventually("the missed runs are handled", over).await;
+        worker.stop().await;
+        let schedule = schedule().await;
+        assert_eq!((schedule.enqueued, schedule.skipped), (enqueued, 6 - enqueued), "{missed:?}");
+        fixture.client.schedules().remove(&id).await.unwrap();
+    }
+}
+
 on_all_stores! {
     an_interval_continues_after_the_clock_was_ahead,
     a_cron_run_is_not_repeated_after_the_clock_was_set_back,
@@ -245,4 +267,5 @@ on_all_stores! {
     an_operator_steers_a_schedule,
     what_could_not_be_enqueued_is_no_schedule,
     a_schedule_that_is_added_while_all_slots_are_busy_creates_its_tasks,
+    missed_runs_are_counted,
 }

@@ -1,0 +1,42 @@
+//! The position of a requeued task in its ordered group.
+
+use dtq::types::OnDeadLetter::{Hold, Release};
+use dtq::types::Status;
+use dtq_tests::{World, on_all_stores};
+
+use crate::groups::ordered_groups::{assert_none_starts, enqueue, only};
+
+async fn a_requeued_task_that_released_its_group_goes_to_the_end(w: &World) {
+    let [first, second, third] = enqueue(w, Release).await;
+    w.fail(&only(w, &first).await).await;
+    w.requeue(&first).await;
+    assert_eq!(w.status(&first).await, Status::Waiting);
+    for id in [&second, &third] {
+        w.succeed(&only(w, id).await).await;
+    }
+    let again = only(w, &first).await;
+    assert_eq!((again.lease.attempt, w.record(&first).await.attempts.len()), (1, 1));
+}
+
+async fn a_dead_letter_holds_its_group_and_is_requeued_at_the_front(w: &World) {
+    let [first, second] = enqueue(w, Hold).await;
+    w.fail(&only(w, &first).await).await;
+    let [third] = enqueue(w, Hold).await;
+    assert_none_starts(w).await;
+
+    let limits = w.limits().await;
+    let [held] = &limits.held_groups[..] else { panic!("{limits:?}") };
+    assert_eq!((&*held.task, &*held.group, &held.dead_letter, held.waiting), ("hook", "7", &first, 2));
+    assert_eq!((limits.held_group_count, Some(held.since)), (1, w.record(&first).await.finished_at));
+
+    w.requeue(&first).await;
+    assert_eq!(w.limits().await.held_group_count, 0);
+    for id in [&first, &second, &third] {
+        w.succeed(&only(w, id).await).await;
+    }
+}
+
+on_all_stores! {
+    a_requeued_task_that_released_its_group_goes_to_the_end,
+    a_dead_letter_holds_its_group_and_is_requeued_at_the_front,
+}

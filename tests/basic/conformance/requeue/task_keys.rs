@@ -1,0 +1,87 @@
+//! Requeuing tasks that have idempotency keys or unique keys.
+
+use std::time::Duration;
+
+use dtq::store::{ActionOutcome, RequeueFrom, TaskAction};
+use dtq::types::Status;
+use dtq_tests::{Reply, World, existing, in_progress, on_all_stores};
+
+use crate::task_keys::merging::replacing;
+use crate::task_keys::scope::{old, renamed};
+use crate::task_keys::successors::{call, runs};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+async fn a_requeued_task_takes_its_keys_under_all_names(w: &World) {
+    let running = w.running(renamed().key("k").unique("u")).await;
+    let id = &running.lease.task_id;
+    w.fail(&running).await;
+    w.requeue(id).await;
+    assert_eq!(w.enqueue_again(old().key("k")).await, in_progress(id));
+    assert_eq!(w.enqueue_again(old().unique("u")).await, existing(id));
+}
+
+async fn a_requeued_task_has_the_time_to_live_of_the_call_and_no_more(w: &World) {
+    let id = w.enqueue(replacing().ttl(20 * MINUTE)).await;
+    w.advance(15 * MINUTE);
+    assert_eq!(w.enqueue_again(replacing().ttl(20 * MINUTE)).await, existing(&id));
+    w.fail(&w.claim_one().await).await;
+
+    w.advance(60 * MINUTE);
+    w.requeue(&id).await;
+    let requeued = w.claim_one().await;
+    w.assert_left(requeued.expires_at.map(|end| end.since(requeued.claimed_at)), 20 * MINUTE);
+}
+
+async fn of_many_dead_letters_the_latest_is_requeued(w: &World) {
+    for version in 1..=84 {
+        w.fail(&w.running(call(version)).await).await;
+    }
+    let latest = w.dead_letters().await.pop().unwrap().id;
+    let report = w.tasks().status(Status::DeadLettered).requeue("repaired").await.unwrap();
+    assert_eq!((report.done, report.superseded, report.discarded), (1, 83, 83));
+    runs(w, &latest, 84).await;
+    assert_eq!(w.stats().await.dead_letters, 0);
+}
+
+async fn a_dead_letter_stays_superseded_when_the_later_task_is_gone(w: &World) {
+    let old = w.running(call(1)).await;
+    w.fail(&old).await;
+    let new = w.running(call(2).retention(Duration::ZERO)).await;
+    w.succeed(&new).await;
+    w.advance(20 * 24 * 60 * MINUTE);
+    assert!(w.sweep(1).await.is_empty());
+    let requeue = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false, cancel: false };
+    let outcome = w.act_on(&old.lease.task_id, requeue).await;
+    assert_eq!(outcome, ActionOutcome::Superseded { by: new.lease.task_id, discarded: true });
+}
+
+async fn a_requeue_with_new_arguments_does_not_discard_a_superseded_dead_letter(w: &World) {
+    let old = w.running(call(1)).await;
+    w.fail(&old).await;
+    let by = w.enqueue(call(2)).await;
+    let payload = Some("{}".into());
+    let requeue = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload, restart: false, cancel: false };
+    assert_eq!(w.act_on(&old.lease.task_id, requeue).await, ActionOutcome::Superseded { by, discarded: false });
+    assert_eq!(w.stats().await.dead_letters, 1);
+}
+
+async fn a_cancelled_successor_is_requeued_once_the_earlier_task_has_ended(w: &World) {
+    let first = w.running(call(1)).await;
+    let second = w.enqueue(call(2)).await;
+    w.cancel(&second).await;
+    let requeue = TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false };
+    assert_eq!(w.act_on(&second, requeue).await, ActionOutcome::KeyConflict(first.lease.task_id.clone()));
+    w.succeed(&first).await;
+    w.requeue(&second).await;
+    runs(w, &second, 2).await;
+}
+
+on_all_stores! {
+    a_requeued_task_takes_its_keys_under_all_names,
+    a_requeued_task_has_the_time_to_live_of_the_call_and_no_more,
+    of_many_dead_letters_the_latest_is_requeued,
+    a_dead_letter_stays_superseded_when_the_later_task_is_gone,
+    a_requeue_with_new_arguments_does_not_discard_a_superseded_dead_letter,
+    a_cancelled_successor_is_requeued_once_the_earlier_task_has_ended,
+}

@@ -1,0 +1,56 @@
+//! The buttons that requeue tasks and workflows.
+
+use dtq::prelude::*;
+use dtq::types::Status;
+use dtq_tests::task;
+
+use super::workflows::{CONFIRM, path};
+use super::*;
+use crate::sample_workflows::refunded_order;
+
+async fn a_row_of_failures_requeues_only_what_it_showed(w: &World) {
+    fail_many(w, 3, || task("charge"), "order 17: timed out").await;
+    fail_many(w, 2, || task("charge"), "order 17: timed out twice").await;
+    fail_many(w, 1, || task("refund"), "order 18: timed out").await;
+    let page = open(w, "/failures").await;
+    assert_eq!(page.headline(), "6 dead letters in the last hour. 66% are in default and have the same error.");
+    w.advance(MINUTE);
+    fail_many(w, 4, || task("charge"), "order 19: timed out").await;
+    let future = w.now().plus(HOUR).as_millis().to_string();
+    page.shows("A requeue discards those that a later call");
+    page.press("Requeue 3", &[("as_of", &future)]).await.shows("the store's current time");
+    assert_eq!(page.press("Requeue 3", &[]).await.headline(), "3 requeued.");
+    assert_eq!(page.press("Requeue 3", &[]).await.headline(), "0 requeued.");
+    assert_eq!(page.press("Discard 2", &[]).await.headline(), "2 discarded.");
+    assert_eq!((w.stats().await.queued, w.stats().await.dead_letters), (3, 5));
+}
+
+async fn a_task_is_requeued_with_every_digit_of_another_payload(w: &World) {
+    let id = w.create_as(Status::DeadLettered, task("a")).await.id;
+    let page = open(w, &format!("/task?id={id}")).await;
+    let payload = r#"{"n":9007199254740993,"x":1e-320}"#;
+    assert_eq!(page.press("Requeue with this payload", &[("payload", "{")]).await.status, 422);
+    let ready = page.press("Requeue with this payload", &[("payload", payload), ("reason", "corrected")]).await;
+    ready
+        .shows("a is queued.")
+        .shows("9007199254740993,")
+        .shows("1e-320")
+        .shows("ann requeued 1 task in default: “corrected”");
+    assert_eq!(w.record(&id).await.payload, payload);
+    page.press("Requeue", &[]).await.shows("nothing changed: its status is queued");
+    ready.press("Cancel task", &[("reason", "ordered twice")]).await.shows("a was cancelled at").shows("ordered twice");
+}
+
+async fn a_requeue_asks_to_confirm_each_effect(w: &World) {
+    let id = refunded_order(w).await;
+    let question = open(w, &path(&id)).await.press("Requeue", &[]).await;
+    question.press(CONFIRM, &[]).await.shows("sample_refund has already run");
+    assert_eq!(w.status(&id).await, Status::DeadLettered);
+    question.press(CONFIRM, &[("effect", "ran:sample_refund")]).await.shows("sample_saga is queued.");
+}
+
+on_all_stores! {
+    a_row_of_failures_requeues_only_what_it_showed,
+    a_task_is_requeued_with_every_digit_of_another_payload,
+    a_requeue_asks_to_confirm_each_effect,
+}
