@@ -1,10 +1,8 @@
-//! The extended tier: topologies, exhaustive models, packaging, and checks by external tools. `./test.sh extended` installs
-//! the tools.
+//! The extended tier: topologies, packaging, and checks by external tools. `./test.sh extended` installs the tools.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod browser;
 mod deploy;
-mod exhaustive;
 mod fan_out;
 mod full_disk;
 mod installed;

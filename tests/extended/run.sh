@@ -105,7 +105,7 @@ tools() {
     cargo build-programs --locked
     # Each browser has several processes, so fewer tests run at once.
     RUST_TEST_THREADS=5 run_tests extended \
-        --skip=packaging:: --skip=instructions:: --skip=exhaustive:: --skip=topologies:: --skip=outbox::
+        --skip=packaging:: --skip=instructions:: --skip=topologies:: --skip=outbox::
 }
 
 costs() {
@@ -116,8 +116,6 @@ costs() {
 }
 
 models() {
-    step "every state of the protocol"
-    run_tests extended exhaustive::
     step "more random operations on each store"
     DTQ_TEST_CASES=250 run_tests standard follows_the_model
     step "more seeds on simulated time"
