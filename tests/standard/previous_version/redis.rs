@@ -1,13 +1,14 @@
 //! On Redis, the versions take turns. Each must read what it reads when it runs all steps itself.
 
 use std::collections::HashMap;
-use std::fs;
 
 use dtq_tests::{Monitor, World};
 use serde_json::{Deserializer, Value};
 
-use super::recorded;
 use super::scenario::{STEPS, compare, time_of};
+use super::{recording, save};
+
+const FILES: [&str; 2] = ["library.lua", "commands.txt"];
 
 /// Hashes keep the order of their fields, so that replies can be compared.
 async fn world() -> World {
@@ -22,8 +23,7 @@ enum Read {
 }
 
 /// Runs the scenario on an empty store. The previous version runs the chosen steps.
-async fn play(w: &World, is_previous: impl Fn(usize) -> bool) -> Vec<Read> {
-    let commands = fs::read_to_string(recorded("commands.txt")).unwrap();
+async fn play(w: &World, commands: &str, is_previous: impl Fn(usize) -> bool) -> Vec<Read> {
     let mut recorded_steps = commands.split("\n\n").map(str::lines);
     let mut connection = redis::Client::open(w.server().url()).unwrap().get_connection().unwrap();
     let mut read = Vec::new();
@@ -80,17 +80,17 @@ fn check(found: &Read, alone: &Read) -> Result<(), String> {
 }
 
 /// Lets the versions take turns, and returns the differences.
-async fn differences(library: &str) -> Vec<String> {
+async fn differences(library: &str, commands: &str) -> Vec<String> {
     let mut w = world().await;
     w.server().command::<()>(&["FUNCTION", "LOAD", library]);
-    let previous = play(&w, |_| true).await;
-    let current = play(&w, |_| false).await;
+    let previous = play(&w, commands, |_| true).await;
+    let current = play(&w, commands, |_| false).await;
     let mut differences = Vec::new();
     // One bit of a step's number chooses its version. So any two steps run on different versions, in both orders.
     for (bit, value) in (0..=STEPS.len().ilog2()).flat_map(|bit| [(bit, 0), (bit, 1)]) {
         let is_previous = |step: usize| (step >> bit) & 1 == value;
         w = w.reopened().await;
-        for (step, found) in play(&w, is_previous).await.iter().enumerate() {
+        for (step, found) in play(&w, commands, is_previous).await.iter().enumerate() {
             let (version, alone) = if is_previous(step) { ("previous", &previous) } else { ("current", &current) };
             if let Err(difference) = check(found, &alone[step]) {
                 differences.push(format!("{version} version, step {}: {difference}", STEPS[step].0));
@@ -102,22 +102,22 @@ async fn differences(library: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn both_versions_share_a_store() {
-    let differences = differences(&fs::read_to_string(recorded("library.lua")).unwrap()).await;
+    let [library, commands] = recording(FILES, record_this_version).await;
+    let differences = differences(&library, &commands).await;
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 #[tokio::test]
 async fn a_renamed_key_would_be_found_in_both_directions() {
-    let library = fs::read_to_string(recorded("library.lua")).unwrap().replace("'log:'", "'lines:'");
-    let differences = differences(&library).await;
+    let [library, commands] = recording(FILES, record_this_version).await;
+    let differences = differences(&library.replace("'log:'", "'lines:'"), &commands).await;
     for version in ["previous", "current"] {
         assert!(differences.iter().any(|text| text.starts_with(version)), "{differences:?}");
     }
 }
 
-#[tokio::test]
-#[ignore = "records this version, at a release"]
-async fn record() {
+/// Returns the Lua library, and the commands that each step sends.
+async fn record_this_version() -> [String; 2] {
     let w = world().await;
     // The first call connects, and loads the library.
     w.stats().await;
@@ -136,7 +136,11 @@ async fn record() {
         steps.push(sent.fold(format!("{name}\n"), |text, (_, line)| text + &line + "\n"));
     }
     // With its own name, the recorded library is never mistaken for the current one.
-    for (file, text) in [("library.lua", code), ("commands.txt", steps.join("\n"))] {
-        fs::write(recorded(file), text.replace(&name, "dtq_previous")).unwrap();
-    }
+    [code, steps.join("\n")].map(|text| text.replace(&name, "dtq_previous"))
+}
+
+#[tokio::test]
+#[ignore = "records this version, at a release"]
+async fn record() {
+    save(FILES, record_this_version().await);
 }

@@ -1,13 +1,14 @@
 //! On SQLite, the recording is the file after the first half of the scenario, as SQL.
 
-use std::fs;
 use std::ops::Range;
 
 use dtq_tests::{World, temp_dir};
 use rusqlite::Connection;
 
-use super::recorded;
 use super::scenario::{HALF, STEPS, compare, time_of};
+use super::{recording, save};
+
+const FILES: [&str; 1] = ["file.sql"];
 
 /// Runs steps, and returns what they have read.
 async fn play(w: &World, steps: Range<usize>) -> String {
@@ -46,7 +47,7 @@ fn dump(w: &World) -> String {
 #[tokio::test]
 async fn this_version_continues_with_the_file_of_the_previous_one() {
     let dir = temp_dir();
-    let previous = fs::read_to_string(recorded("file.sql")).unwrap();
+    let [previous] = recording(FILES, record_this_version).await;
     Connection::open(dir.path().join("dtq.db")).unwrap().execute_batch(&previous).unwrap();
     let upgraded = World::sqlite_in(dir).await;
     let own = after_first_half().await.reopened().await;
@@ -66,14 +67,18 @@ async fn postgres_continues_with_an_imported_file() {
 #[tokio::test]
 async fn the_file_differs_only_if_its_version_does() {
     let current = dump(&after_first_half().await);
-    let previous = fs::read_to_string(recorded("file.sql")).unwrap();
+    let [previous] = recording(FILES, record_this_version).await;
     if current.lines().next() == previous.lines().next() {
         compare(&current, &previous).expect("another format needs another VERSION in schema.rs");
     }
 }
 
+async fn record_this_version() -> [String; 1] {
+    [dump(&after_first_half().await)]
+}
+
 #[tokio::test]
 #[ignore = "records this version, at a release"]
 async fn record() {
-    fs::write(recorded("file.sql"), dump(&after_first_half().await)).unwrap();
+    save(FILES, record_this_version().await);
 }
