@@ -6,18 +6,21 @@ source tests/common.sh
 
 PARTS=(lints docs features packaging tools costs models fuzz simulator swarm topologies postgres postgres-outbox
     postgres-servers pgbouncer servers oldest-rust oldest-dependencies windows)
+# The programs of the basic tier that run on each store.
+BASIC=conformance,runtime,workflows
 installed="$PWD/target/test-tools"
 valkey="$installed/valkey-9.1/bin/valkey-server"
 
-# Runs the tests of one test program that match the filters. A filter that matches nothing is an error.
-run_tests() { # run_tests PROGRAM [FILTER | --OPTION]...
-    local names filter
-    names=$(cargo test-standard --locked --quiet --test "$1" -- --list)
+# Runs the tests of these test programs that match the filters. A filter that matches nothing is an error.
+run_tests() { # run_tests PROGRAM[,PROGRAM]... [FILTER | --OPTION]...
+    local names filter programs
+    read -ra programs <<<"--test ${1//,/ --test }"
+    names=$(cargo test-standard --locked --quiet "${programs[@]}" -- --list)
     for filter in "${@:2}"; do
         filter=${filter#--skip=}
         [[ $filter == --* ]] || grep -qF -- "$filter" <<<"$names" || fail "no test of $1 matches $filter: update $0"
     done
-    failures_last cargo test-standard --locked --quiet --test "$1" -- "${@:2}"
+    failures_last cargo test-standard --locked --quiet "${programs[@]}" -- "${@:2}"
 }
 
 # Lints dtq with only these features.
@@ -35,7 +38,8 @@ smoke() {
         cluster::a_client_finds_the_successor \
         replicas::a_failover_loses_only_tasks
     step "a sample of the shared checks on Postgres"
-    run_tests basic conformance::{cancel,claim,events,listing,receipts,schedules,task_limit,wait,workers}::postgres::
+    run_tests conformance {cancel::by_id,claim::{ready_tasks,wait},inspect::{events,listing},outbox}::postgres:: \
+        {schedules::changes,limits::task_concurrency,workers::heartbeats}::postgres::
     step "a swarm run on SQLite and on Redis"
     tests/extended/swarm.sh smoke
 }
@@ -119,7 +123,7 @@ models() {
     step "more random operations on each store"
     DTQ_TEST_CASES=250 run_tests standard follows_the_model
     step "more seeds on simulated time"
-    DTQ_TEST_CASES=20 run_tests basic ::simulated::
+    DTQ_TEST_CASES=20 run_tests "$BASIC" ::simulated::
 }
 
 fuzz() {
@@ -129,7 +133,7 @@ fuzz() {
     step "more hostile HTTP bodies"
     DTQ_TEST_CASES=30 run_tests standard web::fuzz
     step "more random values on each store"
-    DTQ_TEST_CASES=1000 run_tests basic ::random_values_
+    DTQ_TEST_CASES=1000 run_tests runtime ::random_values_
 }
 
 simulator() {
@@ -154,12 +158,14 @@ topologies() {
     run_tests extended topologies::
     # Sentinel changes only how connections are made. These tests use each kind of connection.
     step "clients and workers over Sentinel, with TLS and without functions"
-    DTQ_TEST_TOPOLOGY=sentinel run_tests basic \
-        client::calls::redis:: conformance::{cancel_requests,describe,events,listing,wait}::redis:: \
-        worker::{cancel,progress,run,schedules,stop,waiting}::redis:: workflows::{signals,steps}::redis::
+    DTQ_TEST_TOPOLOGY=sentinel run_tests conformance \
+        {cancel::requests,claim::wait,inspect::{events,listing,store_info}}::redis::
+    DTQ_TEST_TOPOLOGY=sentinel run_tests runtime {client::{calls,results},context::progress,handler::functions}::redis:: \
+        worker::{attempt::cancel,claim::schedules,shutdown}::redis::
+    DTQ_TEST_TOPOLOGY=sentinel run_tests workflows {signals,steps}::redis:: --skip={repeated,shared}_steps::
     # Any operation can touch a key in the wrong slot. This run also covers the Lua of Valkey.
     step "the basic tier on a Valkey cluster"
-    DTQ_TEST_TOPOLOGY=cluster DTQ_TEST_SERVER="$valkey" run_tests basic ::redis::
+    DTQ_TEST_TOPOLOGY=cluster DTQ_TEST_SERVER="$valkey" run_tests "$BASIC" ::redis::
 }
 
 # Each check has several server processes, so fewer run at once.
@@ -167,7 +173,7 @@ postgres() (
     export RUST_TEST_THREADS=5
     cargo build-programs --locked
     step "the shared checks on the Postgres store"
-    run_tests basic ::postgres::
+    run_tests "$BASIC" ::postgres::
     run_tests standard ::postgres::
 )
 
@@ -178,7 +184,13 @@ postgres-outbox() {
     run_tests extended outbox::
 }
 
-POSTGRES_CONTRACT=(::postgres:: --skip=worker:: --skip=workflows::)
+# The modules of `runtime` that test the store through a client.
+CLIENT_MODULES=(admin::{bulk,requeue} client::{calls,validation} task::task_keys)
+
+postgres_contract() {
+    run_tests conformance ::postgres::
+    run_tests runtime "${CLIENT_MODULES[@]/%/::postgres::}" values::{equality,round_trips}::postgres::
+}
 
 # The programs of these servers must be readable for the user `nobody` if the tests run as root.
 postgres-servers() (
@@ -187,7 +199,7 @@ postgres-servers() (
     cargo build-programs --locked
     for version in 14 18; do
         step "Postgres $version"
-        DTQ_TEST_POSTGRES="$installed/postgres-$version/bin" run_tests basic "${POSTGRES_CONTRACT[@]}"
+        DTQ_TEST_POSTGRES="$installed/postgres-$version/bin" postgres_contract
         DTQ_TEST_POSTGRES="$installed/postgres-$version/bin" run_tests standard postgres_
     done
 )
@@ -196,7 +208,7 @@ pgbouncer() (
     export RUST_TEST_THREADS=5 PATH="$PATH:/usr/sbin" DTQ_TEST_TOPOLOGY=pgbouncer
     cargo build-programs --locked
     step "PgBouncer in transaction mode"
-    run_tests basic "${POSTGRES_CONTRACT[@]}"
+    postgres_contract
     run_tests standard postgres_store::{import,locks,transactions}:: postgres_follows
 )
 
@@ -210,16 +222,18 @@ on_server() ( # on_server PROGRAM TEST_PROGRAM FILTER...
 # store contract, so the tests of workers and programs are not repeated.
 servers() {
     local oldest="$installed/redis-6.2/bin/redis-server" newest="$installed/redis-8.6/bin/redis-server"
-    local lua=(client:: conformance:: workflows:: --skip=::sqlite:: --skip=::postgres:: --skip=::simulated::)
-    local commands=(settlement:: redis_store::settings:: cli::doctor::redis cli::status::redis)
+    local only_redis=(--skip=::sqlite:: --skip=::postgres:: --skip=::simulated::)
+    local commands=(subscribers:: redis_store::settings:: cli::doctor::redis cli::status::redis)
     cargo build-programs --locked
 
     # The `redis_only` modules count function calls, and sharded channels need Redis 7.
-    on_server "$oldest" basic "${lua[@]}" --skip=::redis_only::
+    on_server "$oldest" conformance,workflows "${only_redis[@]}" --skip=sqlite_file:: --skip=::redis_only::
+    on_server "$oldest" runtime "${CLIENT_MODULES[@]}" "${only_redis[@]}" --skip=::redis_only::
     on_server "$oldest" standard "${commands[@]}" --skip=::sharded_
-    on_server "$valkey" basic ::redis_only::
+    on_server "$valkey" "$BASIC" ::redis_only::
     on_server "$valkey" standard "${commands[@]}"
-    on_server "$newest" basic "${lua[@]}" ::redis_only::
+    on_server "$newest" conformance,workflows "${only_redis[@]}" --skip=sqlite_file::
+    on_server "$newest" runtime "${CLIENT_MODULES[@]}" ::redis_only:: "${only_redis[@]}"
     on_server "$newest" standard "${commands[@]}" redis_store:: outage:: previous_version:: follows_the_model --skip=sqlite --skip=postgres
 }
 
