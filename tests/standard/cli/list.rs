@@ -73,7 +73,7 @@ async fn a_success_shows_no_error_of_an_earlier_attempt(w: &World) {
     let handle = fixture.enqueue_with::<u32>("fails_twice", 3).await;
     fixture.release();
     let _worker = fixture.worker(&[]).await;
-    assert_eq!(handle.result(dtq_tests::TIMEOUT).await.unwrap(), 3);
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 3);
     let shown = fixture.stdout(&["list"]);
     assert!(shown.contains("3 of 3") && shown.trim_end().ends_with(" ago"), "{shown}");
 }

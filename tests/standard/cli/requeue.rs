@@ -1,6 +1,5 @@
 //! `requeue` and `dlq requeue`.
 
-use dtq::prelude::*;
 use dtq::types::Status;
 use dtq_tests::{DEFAULT, run, task};
 

@@ -1,8 +1,7 @@
 //! The buttons that requeue tasks and workflows.
 
-use dtq::prelude::*;
 use dtq::types::Status;
-use dtq_tests::task;
+use dtq_tests::{on_all_stores, task};
 
 use super::workflows::{CONFIRM, path};
 use super::*;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::store::{ActionOutcome, RequeueFrom, TaskAction};
 use dtq::types::Status;
-use dtq_tests::{Reply, World, existing, in_progress, on_all_stores};
+use dtq_tests::{World, existing, in_progress, on_all_stores};
 
 use crate::task_keys::merging::replacing;
 use crate::task_keys::scope::{old, renamed};

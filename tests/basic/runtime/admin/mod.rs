@@ -1,4 +1,5 @@
 //! Operator actions through a client.
 
 mod bulk;
+mod purge;
 mod requeue;

@@ -40,7 +40,7 @@ async fn a_requeue_is_refused_while_another_task_holds_the_key(w: &World) {
 async fn a_key_that_is_held_for_a_period_counts_after_its_task_too(w: &World) {
     let client = Client::with_store(w.store());
     let letter = dead(w, "k").await;
-    let hour = std::time::Duration::from_secs(3600);
+    let hour = Duration::from_secs(3600);
     let holder = w.running(task("quick").unique_as("k", UniqueMode::Period(hour))).await;
     w.succeed(&holder).await;
     let refusal = client.requeue([letter.clone()]).send("again").await.unwrap()[0].to_string();
@@ -64,7 +64,7 @@ async fn many_are_requeued_but_for_those_whose_key_is_held(w: &World) {
 }
 
 async fn a_requeued_task_leaves_its_idempotency_key_to_a_newer_task(w: &World) {
-    let day = std::time::Duration::from_secs(24 * 3600);
+    let day = Duration::from_secs(24 * 3600);
     let letter = w.running(task("quick").key("k")).await;
     w.fail(&letter).await;
     w.advance(day * 2);

@@ -80,6 +80,7 @@ on_all_stores! {
 
 #[cfg(feature = "standard")]
 mod redis_only {
+    use dtq::Client;
     use dtq_tests::Monitor;
 
     use super::*;

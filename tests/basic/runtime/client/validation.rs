@@ -3,7 +3,6 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use dtq::prelude::*;
 use dtq::types::{QueueName, Status};
 use dtq::{Client, ClientLimits, EnqueueError};
 use dtq_tests::{TIMEOUT, WorkerFixture, World, on_all_stores, task};

@@ -4,7 +4,7 @@ use std::fmt;
 
 use dtq::prelude::*;
 use dtq::types::{ErrorKind, Status};
-use dtq_tests::{WorkerFixture, World, failures, on_all_stores, task};
+use dtq_tests::{WorkerFixture, World, failures, on_all_stores};
 
 /// Why a payment failed.
 #[derive(Debug)]

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use dtq::prelude::*;
 use dtq::types::event::EventKind;
 use dtq::types::worker::WorkerId;
 use dtq::{Worker, WorkerConfig};
