@@ -1,6 +1,6 @@
 //! Task definitions and their options.
 
-mod cron;
+mod cron_syntax;
 mod declarations;
 mod on_failure;
 mod permanent_errors;
