@@ -41,7 +41,7 @@ async fn assert_all_succeed(fixture: &ProgramFixture, ids: Vec<dtq::types::TaskI
 async fn a_killed_server() {
     // With this delay, a commit that nothing has waited for is lost.
     let (mut server, _) = own_server(&["wal_writer_delay=10s", "wal_writer_flush_after=1GB"]);
-    let fixture = ProgramFixture::at(url_of(&server, "dtq"));
+    let fixture = ProgramFixture::at(url_of(&server, "jobs"));
     let worker = fixture.worker(&[]).await;
     let accepted = produce_during(&fixture, || server.stop().unwrap()).await;
     worker.logs("cannot be reached", 1).await;
@@ -59,9 +59,9 @@ async fn a_promoted_synchronous_replica() {
         admin.run("SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'").pop()
     })
     .await;
-    assert_has(Client::connect(&url_of(&replica, "dtq")).unwrap().check().await.unwrap_err(), "needs the primary");
+    assert_has(Client::connect(&url_of(&replica, "jobs")).unwrap().check().await.unwrap_err(), "needs the primary");
     let fixture = ProgramFixture::at(format!(
-        "postgres://dtq@127.0.0.1:{},127.0.0.1:{}/postgres",
+        "postgres://jobs@127.0.0.1:{},127.0.0.1:{}/postgres",
         replica.port(),
         primary.port()
     ));
@@ -70,7 +70,7 @@ async fn a_promoted_synchronous_replica() {
     replica.stop().unwrap();
     let unconfirmed = fixture.client.store().enqueue(vec![task("a").queue("other").build()]).await.unwrap_err();
     assert!(unconfirmed.may_be_applied(), "{unconfirmed}");
-    let waiting = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = 'dtq'";
+    let waiting = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = 'jobs'";
     eventually("its server process ends", async || admin.run(waiting).is_empty().then_some(())).await;
     replica.start_again().unwrap();
 
@@ -83,15 +83,15 @@ async fn a_promoted_synchronous_replica() {
 #[tokio::test]
 async fn exhausted_connections() {
     let (server, admin) = own_server(&[]);
-    let limited = ProgramFixture::at(url_of(&server, "dtq"));
+    let limited = ProgramFixture::at(url_of(&server, "jobs"));
     let worker = limited.worker(&[]).await;
-    admin.run("ALTER USER dtq CONNECTION LIMIT 0");
-    admin.run("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'dtq'");
+    admin.run("ALTER USER jobs CONNECTION LIMIT 0");
+    admin.run("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'jobs'");
     let handle = ProgramFixture::at(server.url()).quick(7).await;
     worker.logs("raise the server's connection limit", 1).await;
 
     // A worker makes do with fewer connections than it would like.
-    admin.run("ALTER USER dtq CONNECTION LIMIT 1");
+    admin.run("ALTER USER jobs CONNECTION LIMIT 1");
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 7);
 }
 

@@ -29,7 +29,7 @@ async fn freeze_in_claim(url: &str) -> Program {
 #[tokio::test]
 async fn a_worker_that_is_frozen_with_a_lock_loses_it() {
     let (server, _) = own_server(&[]);
-    let fixture = ProgramFixture::at(url_of(&server, "dtq"));
+    let fixture = ProgramFixture::at(url_of(&server, "jobs"));
     let first = fixture.quick(1).await;
     let _frozen = freeze_in_claim(&fixture.url).await;
 
@@ -43,7 +43,7 @@ async fn a_worker_that_is_frozen_with_a_lock_loses_it() {
 async fn a_waiting_process_ends_a_stalled_holder_and_doctor_names_it() {
     let (server, admin) = own_server(&[]);
     admin.run("CREATE USER operator IN ROLE pg_read_all_data");
-    let fixture = ProgramFixture::at(url_of(&server, "dtq"));
+    let fixture = ProgramFixture::at(url_of(&server, "jobs"));
     fixture.quick(1).await;
     let _frozen = freeze_in_claim(&format!("{}?stall_timeout=1h&application_name=frozen", fixture.url)).await;
 
@@ -105,7 +105,7 @@ async fn a_call_is_repeated_only_if_it_was_not_committed() {
 #[tokio::test]
 async fn workflows_that_cross_queues_in_both_directions_do_not_deadlock() {
     let (server, _) = own_server(&["deadlock_timeout=10ms"]);
-    let fixture = ProgramFixture::at(url_of(&server, "dtq"));
+    let fixture = ProgramFixture::at(url_of(&server, "jobs"));
     let _workers = join_all(
         [["--queues", "a"], ["--queues", "b"], ["--queues", "b,a"]].iter().map(|queues| fixture.worker(queues)),
     )

@@ -8,6 +8,7 @@ mod locks;
 mod plans;
 mod round_trips;
 mod set_up;
+mod shared_database;
 mod tls;
 mod transactions;
 
@@ -27,11 +28,11 @@ const KINDS: [(&str, Kind); 6] = [
     ("workflow", |_| task("a").workflow()),
 ];
 
-/// Starts a server of its own, with the user `dtq`, who may create a schema. Returns it with a superuser's session.
+/// Starts a server of its own, with the user `jobs`, who may create a schema. Returns it with a superuser's session.
 fn own_server(settings: &[&str]) -> (PostgresServer, SqlSession) {
     let server = PostgresServer::start_with(settings).unwrap();
     let admin = SqlSession::open(&server.url());
-    admin.run("CREATE USER dtq; GRANT CREATE ON DATABASE postgres TO dtq");
+    admin.run("CREATE USER jobs; GRANT CREATE ON DATABASE postgres TO jobs");
     (server, admin)
 }
 

@@ -10,7 +10,7 @@ const TASKS: usize = 4 * BATCH;
 #[tokio::test]
 async fn the_rows_read_for_a_task_do_not_grow_with_the_backlog() {
     let (server, admin) = own_server(&["autovacuum=off"]);
-    let client = dtq::Client::connect(&url_of(&server, "dtq")).unwrap();
+    let client = dtq::Client::connect(&url_of(&server, "jobs")).unwrap();
     client.check().await.unwrap();
     // This is what a vacuum records for a table whose rows were all deleted.
     admin.run("UPDATE pg_class SET reltuples = 0, relpages = 2 WHERE relnamespace = 'dtq'::regnamespace");

@@ -13,7 +13,7 @@ async fn problem(url: &str) -> dtq::StoreError {
 #[tokio::test]
 async fn each_application_creates_its_own_schema() {
     let (server, admin) = own_server(&[]);
-    let url = |schema| format!("{}?schema={schema}", url_of(&server, "dtq"));
+    let url = |schema| format!("{}?schema={schema}", url_of(&server, "jobs"));
     let [shop, blog] = ["order", "blog"].map(|schema| ProgramFixture::at(url(schema)));
     assert_has(shop.dtq(&["status"]).err, "there is no store at");
 
@@ -27,14 +27,14 @@ async fn each_application_creates_its_own_schema() {
     Client::connect(&url("blog")).unwrap().check().await.expect("a newer version has made a compatible change");
     admin.run("UPDATE blog.schema_version SET oldest = newest");
     assert_has(problem(&url("blog")).await, "schema version");
-    assert_has(problem(&format!("{}x", url_of(&server, "dtq"))).await, "create that database");
+    assert_has(problem(&format!("{}x", url_of(&server, "jobs"))).await, "create that database");
 }
 
 #[tokio::test]
 async fn a_user_without_the_right_gets_the_tables_from_a_migration() {
     let (server, admin) = own_server(&[]);
     admin.run("CREATE USER shop");
-    let [owner, shop] = ["dtq", "shop"].map(|user| ProgramFixture::at(url_of(&server, user)));
+    let [owner, shop] = ["jobs", "shop"].map(|user| ProgramFixture::at(url_of(&server, user)));
     assert_has(problem(&shop.url).await, "migrate --grant USER");
     assert_has(owner.stdout(&["migrate"]), "were created");
     assert_has(problem(&shop.url).await, "--grant USER");

@@ -1,7 +1,7 @@
 //! Each `sslmode`, passwords and client certificates.
 
 use dtq::Client;
-use dtq_tests::certificate;
+use dtq_tests::{certificate, dtq_command, run};
 
 use super::{assert_has, own_server, url_of};
 
@@ -13,10 +13,13 @@ async fn each_mode_checks_what_it_promises() {
         let url = format!("{}?{}", url.replace("USER", user), parameters.replace('~', &certificate("")));
         Client::connect(&url)?.check().await
     };
-    assert_has(connect("dtq", "sslmode=require").await.unwrap_err(), "enable ssl on the server");
+    assert_has(connect("jobs", "sslmode=require").await.unwrap_err(), "enable ssl on the server");
+    let mut migrate = dtq_command(&["migrate", "--url", &url_of(&server, "jobs")]);
+    migrate.env("PGPASSWORD", "hunter2").env("PGSSLMODE", "verify-full").env("PGSSLROOTCERT", certificate("ca.pem"));
+    assert_has(run(&mut migrate).err, "enable ssl on the server");
 
-    admin.run("ALTER USER dtq PASSWORD 'hunter2'; CREATE USER client IN ROLE dtq");
-    server.write_file("pg_hba.conf", b"hostssl all client all cert\nhostssl all dtq all scram-sha-256\n").unwrap();
+    admin.run("ALTER USER jobs PASSWORD 'hunter2'; CREATE USER client IN ROLE jobs");
+    server.write_file("pg_hba.conf", b"hostssl all client all cert\nhostssl all jobs all scram-sha-256\n").unwrap();
     server.write_file("postgresql.auto.conf", b"ssl = on\nssl_ca_file = 'ca.crt'\n").unwrap();
     let mut restart_as = |name: &str| {
         for (file, source) in
@@ -29,14 +32,14 @@ async fn each_mode_checks_what_it_promises() {
 
     restart_as("elsewhere");
     for parameters in ["", "sslmode=require&channel_binding=require", "sslmode=verify-ca&sslrootcert=~ca.pem"] {
-        connect("dtq:hunter2", parameters).await.unwrap();
+        connect("jobs:hunter2", parameters).await.unwrap();
     }
     for (user, parameters, remedy) in [
-        ("dtq:hunter2", "sslmode=disable", "pg_hba.conf"),
-        ("dtq:hunter2", "sslmode=verify-full&sslrootcert=~ca.pem", "use a host name"),
-        ("dtq:hunter2", "sslmode=require&sslrootcert=~other-ca.pem", "the server's CA"),
-        ("dtq:hunter2", "sslmode=verify-ca", "add sslrootcert"),
-        ("dtq:hunter3", "", "check the user and the password"),
+        ("jobs:hunter2", "sslmode=disable", "pg_hba.conf"),
+        ("jobs:hunter2", "sslmode=verify-full&sslrootcert=~ca.pem", "use a host name"),
+        ("jobs:hunter2", "sslmode=require&sslrootcert=~other-ca.pem", "the server's CA"),
+        ("jobs:hunter2", "sslmode=verify-ca", "add sslrootcert"),
+        ("jobs:hunter3", "", "check the user and the password"),
         ("client", "", "client certificate"),
     ] {
         let error = connect(user, parameters).await.unwrap_err();
@@ -44,6 +47,9 @@ async fn each_mode_checks_what_it_promises() {
         assert_has(error, remedy);
     }
 
+    assert_has(run(&mut migrate).err, "use a host name");
+
     restart_as("server");
+    assert_has(run(&mut migrate).out, "up to date");
     connect("client", "sslmode=verify-full&sslrootcert=~ca.pem&sslcert=~client.pem&sslkey=~client.key").await.unwrap();
 }

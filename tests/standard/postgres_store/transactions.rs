@@ -58,7 +58,7 @@ async fn a_commit_enqueues_and_an_open_transaction_blocks_nothing() {
 async fn the_first_call_creates_the_tables_and_another_database_gets_a_remedy() {
     let (server, admin) = own_server(&[]);
     admin.run("CREATE DATABASE postgres2");
-    let fixture = ProgramFixture::at(url_of(&server, "dtq"));
+    let fixture = ProgramFixture::at(url_of(&server, "jobs"));
     let [own, other] = ["", "2"].map(|suffix| connect_pool(&format!("{}{suffix}", fixture.url)));
     let call = || declared_quick::enqueue(1).on(&fixture.client);
     call().in_transaction(&mut own.begin().await.unwrap()).await.unwrap();
@@ -75,16 +75,14 @@ async fn programs_that_disagree_about_the_outbox_are_noticed() {
     let (server, admin) = own_server(&[]);
     let [built_in, separate] =
         [false, true].map(|flag| dtq::Client::connect(&format!("{}?separate_outbox={flag}", server.url())).unwrap());
-    separate.store().identity("own").await.unwrap();
-    admin.run(dtq::outbox::Dialect::Postgres.schema());
-    admin.run("INSERT INTO dtq_outbox_owner VALUES (1, 'other', '')");
+    separate.store().identity("own", dtq::outbox::Dialect::Sqlite).await.unwrap();
     built_in.check().await.unwrap();
-    admin.run("UPDATE dtq_outbox_owner SET store = 'own'");
-    assert_has(built_in.check().await.unwrap_err(), "already has the outbox public.dtq_outbox");
+    separate.store().identity("own", dtq::outbox::Dialect::Postgres).await.unwrap();
+    assert_has(built_in.check().await.unwrap_err(), "already has its own outbox");
 
-    admin.run("INSERT INTO dtq.dtq_outbox (queue, task, payload, created_at) VALUES ('a', 'b', '{}', now() - interval '1 hour')");
+    admin.run("INSERT INTO jobs.dtq_outbox (queue, task, payload, created_at) VALUES ('a', 'b', '{}', now() - interval '1 hour')");
     assert_has(&separate.check().await.unwrap()[0], "a program lacks separate_outbox=true");
-    admin.run("DROP TABLE dtq_outbox_owner");
+    admin.run("UPDATE dtq.identity SET has_postgres_outbox = 0");
     assert_has(&built_in.check().await.unwrap()[0], "once a worker runs");
 }
 

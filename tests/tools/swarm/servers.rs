@@ -63,7 +63,8 @@ impl Servers {
                     !server.log().contains("cannot be preloaded"),
                     "the user nobody must be able to read the target folder, which has the clock"
                 );
-                SqlSession::open(&server.url()).try_run("CREATE USER dtq; GRANT CREATE ON DATABASE postgres TO dtq")?;
+                SqlSession::open(&server.url())
+                    .try_run("CREATE USER jobs; GRANT CREATE ON DATABASE postgres TO jobs")?;
                 Self::Postgres(server)
             }
             Store::Redis => {
@@ -104,7 +105,7 @@ impl Servers {
     /// Returns the URL of that server, with its own port or that of a proxy.
     pub(crate) fn url_at(&self, port: u16) -> String {
         if let Self::Postgres(_) = self {
-            format!("postgres://dtq@127.0.0.1:{port}/postgres")
+            format!("postgres://jobs@127.0.0.1:{port}/postgres")
         } else {
             format!("redis://127.0.0.1:{port}")
         }
@@ -297,9 +298,9 @@ impl Servers {
 
 /// Changes the store's user on Postgres for a while, and ends its connections so that the change applies.
 fn restrict_user(admin: &SqlSession, change: &str, undo: &str, time: Duration) -> anyhow::Result<()> {
-    admin.try_run(&format!("ALTER USER dtq {change}"))?;
-    admin.try_run("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'dtq'")?;
+    admin.try_run(&format!("ALTER USER jobs {change}"))?;
+    admin.try_run("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'jobs'")?;
     sleep(time);
-    admin.try_run(&format!("ALTER USER dtq {undo}"))?;
+    admin.try_run(&format!("ALTER USER jobs {undo}"))?;
     Ok(())
 }

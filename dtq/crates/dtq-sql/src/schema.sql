@@ -272,7 +272,10 @@ CREATE TABLE receipts (
 CREATE INDEX receipts_by_expiry ON receipts (queue, expires_at);
 
 -- At most one row: the id by which outboxes know this store.
-CREATE TABLE identity (id TEXT NOT NULL PRIMARY KEY) STRICT;
+CREATE TABLE identity (
+    id                  TEXT    NOT NULL PRIMARY KEY,
+    has_postgres_outbox INTEGER NOT NULL DEFAULT 0 -- 1 once a worker has relayed the application's own outbox on Postgres
+) STRICT;
 
 -- The latest report of each relay.
 CREATE TABLE relays (

@@ -25,7 +25,8 @@ const PASSWORD_IN_OPTIONS: &str =
 
 const PASSWORD_IN_PATH: &str = "its URL has a '/' before an '@': write %2F for a '/' in a password";
 
-const OPTION_IN_NAME: &str = "its URL has a '&' or '=' in the name of the primary: write '?' before the first option";
+const WRONG_SEPARATOR: &str = "its URL has a wrong separator: write '?' before the first option and '&' before each further \
+     one; within a value, write %26 for '&', %3B for ';' and %3D for '='";
 
 const NO_NAME: &str = "its URL does not name the primary: write redis+sentinel://host,host/NAME, with the name that \
                        follows `sentinel monitor` in the sentinels' configuration";
@@ -62,6 +63,7 @@ impl Url {
     /// Parses a URL, and reads the certificates that it names.
     pub(crate) fn read(url: &str) -> Result<Self> {
         let (form, single) = Form::split(url).map_err(unread)?;
+        let has_wrong_separator = has_wrong_separator(url);
         // The parser's error may quote the URL, so it is not passed on.
         let mut url = redis::parse_redis_url(&single)
             .filter(|url| !url.host_str().is_some_and(|host| host.contains(',')))
@@ -71,6 +73,9 @@ impl Url {
         }
         if url.query().is_some_and(|query| query.contains('@')) {
             return Err(unread(PASSWORD_IN_OPTIONS));
+        }
+        if has_wrong_separator {
+            return Err(unread(WRONG_SEPARATOR));
         }
 
         let encrypted = matches!(url.scheme(), "rediss" | "valkeys");
@@ -116,6 +121,19 @@ impl Url {
     }
 }
 
+/// Returns true if an option, which may be a password, has become a part of the address or of another option. Errors show those.
+fn has_wrong_separator(url: &str) -> bool {
+    let (address, query) = url.split_once('?').unwrap_or((url, ""));
+    let without_login = address.rsplit('@').next().unwrap_or_default();
+    let options = query.split('&').filter_map(|option| option.split_once('='));
+    let values = options.filter(|(name, _)| !is_password(name)).map(|(_, value)| value);
+    values.chain([without_login]).any(|part| part.contains(['&', ';', '=']))
+}
+
+fn is_password(option: &str) -> bool {
+    option.contains("pass") && !option.ends_with("_file")
+}
+
 fn sentinel_login(
     user: Option<&str>,
     password: Option<&str>,
@@ -151,7 +169,6 @@ impl Form {
         let (form, rest) = match (form, next_part(rest.strip_prefix('/').unwrap_or(rest))) {
             ("cluster", _) => (Self::Cluster { hosts: hosts(6379)? }, rest),
             (_, ("", _)) => return Err(NO_NAME),
-            (_, (name, _)) if name.contains(['&', '=']) => return Err(OPTION_IN_NAME),
             (_, (name, rest)) => (Self::Sentinel { hosts: hosts(26379)?, name: name.to_owned() }, rest),
         };
         Ok((form, format!("{scheme}://{login}host.invalid{rest}")))
@@ -209,8 +226,7 @@ fn check_names(options: &[(String, String)], known: &[&str]) -> Result<(), Strin
     let is_separator = |letter: char| !letter.is_alphanumeric() && !matches!(letter, '_' | '-');
     let name = options[at].0.split(is_separator).next().unwrap_or_default();
     let known = known.join(", ");
-    let follows_password =
-        options[..at].last().is_some_and(|(name, _)| name.contains("pass") && !name.ends_with("_file"));
+    let follows_password = options[..at].iter().any(|(name, _)| is_password(name));
     Err(if name != options[at].0 && !follows_password {
         format!("its URL has no '=' after {name:?}; known options are {known}")
     } else if TLS_OPTIONS.contains(&name) {
@@ -286,6 +302,11 @@ mod tests {
             ("redis+sentinel://me:12/hunter2@a/main", "%2F"),
             ("redis+sentinel://a/main&sentinel_password=hunter2", "'?' before"),
             ("redis+sentinel://a/main?sentinel_password:hunter2", "no '='"),
+            ("redis+sentinel://a/main?sentinel_password=a&&replicas=1&hunter2", "%26"),
+            ("redis+cluster://a,b;password=hunter2", "'?' before"),
+            ("redis://a&password=hunter2", "'?' before"),
+            ("rediss://a?ca=a.pem;password=hunter2", "'&' before"),
+            ("unix:///a.sock&pass=hunter2", "'?' before"),
             ("redis+cluster://a,,b", "redis+cluster://"),
             ("redis+cluster://a/1", "only database 0"),
             ("redis+cluster://a?sentinel_password=hunter2", "unknown option \"sentinel_password\""),

@@ -79,7 +79,7 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
     let local_owner = owner.as_ref().filter(|owner| owner.location == location && is_local(store));
     let former_id = own_id.or(local_owner.map(|owner| owner.store.as_str()));
     let proposed = former_id.map_or_else(|| unique_id().simple().to_string(), str::to_owned);
-    let id = match timeout(TIMEOUT, store.identity(&proposed)).await {
+    let id = match timeout(TIMEOUT, store.identity(&proposed, outbox.dialect())).await {
         Ok(Ok(id)) => id,
         // On a cluster, the other nodes may still accept rows.
         _ if former_id.is_some() => proposed,

@@ -50,6 +50,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use dtq_core::store::outbox_sql::Dialect;
 use dtq_core::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BATCH, BeginOnceRequest, BuiltInOutbox,
     CancelStepsRequest, CancellationQuery, Cancellations, Claim, ClaimReply, DEFAULT_RETENTION_SIZE, Declaration,
@@ -64,6 +65,7 @@ use dtq_core::store::{
 use dtq_core::types::{
     AuditEntry, Delivery, EventPage, Lease, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp,
 };
+#[cfg(all(feature = "postgres", feature = "sqlite"))]
 pub(crate) use outbox::identity;
 
 use crate::SqlStore;
@@ -278,9 +280,12 @@ impl OutboxStore for SqlStore {
         Arc::clone(&self.engine).built_in_outbox()
     }
 
-    async fn identity(&self, proposed: &str) -> Result<String> {
+    async fn identity(&self, proposed: &str, dialect: Dialect) -> Result<String> {
         let proposed = proposed.to_owned();
-        self.write("identity", Needs::lock(Lock::Registry), move |txn| identity(txn.conn, &proposed)).await
+        self.write("identity", Needs::lock(Lock::Registry), move |txn| {
+            outbox::identity_for_outbox(txn.conn, &proposed, dialect)
+        })
+        .await
     }
 }
 

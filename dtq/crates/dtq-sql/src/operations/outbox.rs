@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use dtq_core::store::outbox_sql::Dialect;
 use dtq_core::store::{
     EnqueueOutcome, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction, SignalOutcome,
     SignalRequest, WorkflowRef,
@@ -121,6 +122,15 @@ pub(super) fn release_receipts(txn: &mut Txn<'_>, tokens: &[String]) -> JobResul
 
 /// Returns the id of the store, which is `proposed` if it had none.
 pub(crate) fn identity(conn: &Connection, proposed: &str) -> JobResult<String> {
-    conn.execute("INSERT INTO identity SELECT ?1 WHERE NOT EXISTS (SELECT 1 FROM identity)", [proposed])?;
+    conn.execute("INSERT INTO identity (id) SELECT ?1 WHERE NOT EXISTS (SELECT 1 FROM identity)", [proposed])?;
     conn.query_one("SELECT id FROM identity", (), |row| row.get(0))
+}
+
+/// Like [`identity`], and records an outbox that conflicts with the built-in one. SQLite records it too, for a later import.
+pub(super) fn identity_for_outbox(conn: &Connection, proposed: &str, outbox: Dialect) -> JobResult<String> {
+    let id = identity(conn, proposed)?;
+    if outbox == Dialect::Postgres {
+        conn.execute("UPDATE identity SET has_postgres_outbox = 1 WHERE has_postgres_outbox = 0", ())?;
+    }
+    Ok(id)
 }

@@ -5,9 +5,9 @@ use std::path::Path;
 use dtq_core::store::{ImportOutcome, ImportProgress, Result, ServerSchema};
 use tokio_postgres::error::SqlState;
 
-use super::schema;
 use super::url::Target;
 use super::wire::Wire;
+use super::{schema, shadowing};
 use crate::errors::{JobError, JobResult};
 use crate::schema::VERSION;
 
@@ -21,6 +21,8 @@ impl ServerSchema for Target {
         format!(
             "-- The tables of dtq, in schema version {VERSION}.
 
+{}
+
 DO $$ BEGIN
 
 -- A worker or a producer may have created them on first use.
@@ -29,6 +31,7 @@ IF to_regnamespace('{schema}') IS NULL THEN CREATE SCHEMA {schema}; END IF;
 {}
 END $$;
 {}",
+            shadowing::guard(&self.options.schema),
             schema::tables(&schema),
             grants(&schema, users)
         )
@@ -63,6 +66,8 @@ impl Target {
 fn migrate(wire: &Wire, target: &Target, users: &[String]) -> JobResult<bool> {
     let is_new = schema::ensure(wire, target)?;
     if !users.is_empty() {
+        // A search path includes a schema only once its user has rights there.
+        shadowing::check(wire, &target.options.schema)?;
         // Anyone else's GRANT would only give a warning.
         let needs_owner = format!("COMMENT ON TABLE {} IS NULL;", target.qualify("schema_version"));
         wire.run_script(&(needs_owner + &grants(&target.quoted_schema(), users))).map_err(|fault| match fault {

@@ -2,8 +2,8 @@
 
 use dtq_core::store::{StoreInfo, StoreWarning};
 
-use super::stalls;
 use super::url::Target;
+use super::{shadowing, stalls};
 use crate::engine::connection::Connection;
 use crate::engine::transaction::View;
 use crate::engine::values::params;
@@ -28,6 +28,7 @@ pub(super) fn warnings(conn: &Connection, target: &Target) -> JobResult<Vec<Stor
     let checks = || {
         [
             durability(conn),
+            conn.query_all(&shadowing::query(&target.options.schema), (), |row| row.get(0)),
             unrelayed_rows(conn, target),
             connections(conn, target),
             old_snapshots(conn),
@@ -131,21 +132,15 @@ fn blockers(conn: &Connection, target: &Target) -> JobResult<Vec<String>> {
 
 /// Returns an error if the store uses its built-in outbox although it owns one of the application, as after an import. That one's
 /// rows would never be relayed, and `first_time` would forget its keys.
+///
+/// Only the store's own record decides. Reading a relation in another schema could run its owner's code with the rights of dtq's user.
 fn ensure_one_outbox(conn: &Connection, target: &Target) -> JobResult<()> {
-    if target.options.separate_outbox {
-        return Ok(());
-    }
-    let sql = "SELECT CAST(CAST(relnamespace AS regnamespace) AS text) FROM pg_class WHERE relname = 'dtq_outbox_owner'
-               AND has_schema_privilege(relnamespace, 'USAGE') AND has_table_privilege(oid, 'SELECT')";
-    for schema in conn.query_all(sql, (), |row| row.get::<String>(0))? {
-        if conn
-            .exists(&format!("SELECT 1 FROM {schema}.dtq_outbox_owner WHERE store IN (SELECT id FROM identity)"), ())?
-        {
-            return Err(JobError::Unusable(format!(
-                "the application already has the outbox {schema}.dtq_outbox; keep `app.outbox` and add separate_outbox=true to the \
-                 URL of every program, or follow \"Switching to the built-in outbox\" in the book"
-            )));
-        }
+    if !target.options.separate_outbox && conn.exists("SELECT 1 FROM identity WHERE has_postgres_outbox = 1", ())? {
+        return Err(JobError::Unusable(
+            "the application already has its own outbox for this store; keep `app.outbox` and add separate_outbox=true to the URL \
+             of every program, or follow \"Switching to the built-in outbox\" in the book"
+                .into(),
+        ));
     }
     Ok(())
 }

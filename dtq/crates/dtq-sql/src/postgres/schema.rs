@@ -3,9 +3,9 @@
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 
-use super::outbox;
 use super::url::Target;
 use super::wire::Wire;
+use super::{outbox, shadowing};
 use crate::errors::{JobError, JobResult};
 use crate::schema::{TABLES, VERSION};
 
@@ -75,9 +75,10 @@ pub(super) fn ensure(wire: &Wire, target: &Target) -> JobResult<bool> {
     if exists(wire, target)? {
         return Ok(false);
     }
+    shadowing::check(wire, &target.options.schema)?;
     wire.run_script(&format!(
         "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '10s';
-         SELECT pg_advisory_xact_lock({})",
+         SET LOCAL search_path = pg_catalog; SELECT pg_advisory_xact_lock({})",
         target.lock_key("schema")
     ))?;
     let schema = target.quoted_schema();

@@ -12,12 +12,12 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use super::url::Parameters;
+use super::parameters::Parameters;
 
 pub(super) type Connector = tokio_postgres_rustls::MakeRustlsConnect;
 
 /// Takes the TLS parameters of a URL, and reads their files. The error describes the problem and its remedy.
-pub(super) fn configure(parameters: &mut Parameters<'_>) -> Result<(SslMode, Connector), String> {
+pub(super) fn configure(parameters: &mut Parameters) -> Result<(SslMode, Connector), String> {
     let root = parameters.take("sslrootcert");
     let file = root.as_deref().filter(|root| *root != "system");
     let default = if root.is_some() { "verify-full" } else { "prefer" };
@@ -54,7 +54,7 @@ pub(super) fn configure(parameters: &mut Parameters<'_>) -> Result<(SslMode, Con
 pub(super) fn remedy(error: &tokio_postgres::Error) -> Option<&'static str> {
     let cause = error.source()?;
     if cause.to_string().contains("server does not support TLS") {
-        return Some("enable ssl on the server, or change sslmode in the URL");
+        return Some("enable ssl on the server, or change sslmode in the URL or in PGSSLMODE");
     }
     match cause.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref()? {
         Error::InvalidCertificate(

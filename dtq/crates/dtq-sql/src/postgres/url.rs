@@ -1,17 +1,16 @@
-//! Parses a URL in the format of libpq, with dtq's options as further parameters.
+//! Turns the parameters of a URL into the settings of the driver and the options of dtq.
 
-use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::hash::Hasher;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use percent_encoding::percent_decode_str;
 use tokio_postgres::Config;
-use tokio_postgres::config::{Host, TargetSessionAttrs};
+use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 
 use super::errors::Fault;
 use super::options::PostgresOptions;
+use super::parameters::{Environment, Parameters};
 use super::tls;
 use crate::engine::needs::Lock;
 
@@ -20,6 +19,8 @@ const MAX_NAME: usize = 63;
 
 /// The longest name of a schema. The name of its channel has a prefix.
 const MAX_SCHEMA: usize = MAX_NAME - "dtq.".len();
+
+const DEFAULT_PORT: u16 = 5432;
 
 /// The database of a store.
 pub(super) struct Target {
@@ -31,14 +32,7 @@ pub(super) struct Target {
     pub(super) options: PostgresOptions,
 }
 
-/// The parameters of a URL that are not used yet, with their encoded values.
-pub(super) struct Parameters<'a>(BTreeMap<&'a str, &'a str>);
-
-impl Parameters<'_> {
-    pub(super) fn take(&mut self, name: &str) -> Option<String> {
-        self.0.remove(name).map(|value| percent_decode_str(value).decode_utf8_lossy().into_owned())
-    }
-
+impl Parameters {
     fn take_parsed<T: std::str::FromStr>(&mut self, name: &str, default: T, expected: &str) -> Result<T, String> {
         self.take(name).map_or(Ok(default), |text| text.parse().map_err(|_| format!("{name} must be {expected}")))
     }
@@ -47,7 +41,12 @@ impl Parameters<'_> {
     fn take_duration(&mut self, name: &str, default: Duration) -> Result<Duration, String> {
         let parse =
             |text: String| text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(&text)).ok();
-        let duration = self.take(name).map_or(Some(default), parse).filter(|duration| !duration.is_zero());
+        let duration = self.take(name).map_or(Some(default), parse);
+        // libpq then waits forever, but dtq must be able to try the next host.
+        if name == "connect_timeout" && duration == Some(Duration::ZERO) && !default.is_zero() {
+            return Ok(default);
+        }
+        let duration = duration.filter(|duration| !duration.is_zero());
         duration.ok_or_else(|| format!("{name} must be a duration above zero, such as 500ms or 5s"))
     }
 
@@ -85,38 +84,21 @@ fn check_schema(name: &str) -> Result<(), String> {
 impl Target {
     /// The error describes the problem and its remedy. It does not contain the URL, which may have a password.
     pub(super) fn new(url: &str, options: PostgresOptions) -> Result<Self, String> {
-        let is_postgres = |scheme: &str| ["postgres", "postgresql"].contains(&&*scheme.to_ascii_lowercase());
-        let (_, rest) = url
-            .split_once("://")
-            .filter(|(scheme, _)| is_postgres(scheme))
-            .ok_or("a Postgres URL has the form postgres://USER:PASSWORD@HOST:PORT/DATABASE")?;
-        let (authority, rest) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let (user, hosts) = authority.split_at(authority.find('@').map_or(0, |at| at + 1));
-        if hosts.contains('@') || rest.contains('@') {
-            return Err(
-                "percent-encode the characters @, / and ? in its user, password and parameters: %40, %2F and %3F"
-                    .into(),
-            );
-        }
+        Self::in_environment(url, options, &|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()))
+    }
 
-        let (database, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let mut parameters =
-            Parameters(query.split_terminator('&').map(|pair| pair.split_once('=').unwrap_or((pair, ""))).collect());
-        let options = parameters.take_options(options)?;
-        let (ssl_mode, tls) = tls::configure(&mut parameters)?;
-        let query: Vec<_> = parameters.0.iter().map(|(name, value)| format!("{name}={value}")).collect();
-
-        let config = |host| {
-            let mut config = parse(&format!("postgres://{user}{host}{database}?{}", query.join("&")))?;
-            config.ssl_mode(ssl_mode);
-            Ok::<_, String>(config)
-        };
-        Ok(Self {
-            hosts: hosts.split(',').map(config).collect::<Result<_, _>>()?,
-            primary: AtomicUsize::new(0),
-            tls,
-            options,
+    fn in_environment(url: &str, options: PostgresOptions, environment: Environment<'_>) -> Result<Self, String> {
+        let mut parameters = Parameters::read(url, environment)?;
+        Self::from_parameters(&mut parameters, options).map_err(|problem| match &parameters.variables[..] {
+            [] => problem,
+            variables => format!("{problem} (the environment adds {})", variables.join(", ")),
         })
+    }
+
+    fn from_parameters(parameters: &mut Parameters, options: PostgresOptions) -> Result<Self, String> {
+        let options = parameters.take_options(options)?;
+        let (ssl_mode, tls) = tls::configure(parameters)?;
+        Ok(Self { hosts: host_configs(parameters, ssl_mode)?, primary: AtomicUsize::new(0), tls, options })
     }
 
     /// Calls `connect` until a host accepts, beginning with the last one that did. The driver could do this too, but it would wait
@@ -136,7 +118,7 @@ impl Target {
     /// Returns the URL without the user, the password and all parameters but the schema.
     pub(super) fn address(&self) -> String {
         let host = |config: &Config| {
-            let port = config.get_ports().last().unwrap_or(&5432);
+            let port = config.get_ports().last().unwrap_or(&DEFAULT_PORT);
             match config.get_hosts().first() {
                 Some(Host::Tcp(name)) if name.contains(':') => format!("[{name}]:{port}"),
                 Some(Host::Tcp(name)) => format!("{name}:{port}"),
@@ -175,17 +157,48 @@ impl Target {
     }
 }
 
-/// Parses a URL with one host, and fills in the defaults.
-fn parse(url: &str) -> Result<Config, String> {
-    let mut config: Config = url.parse().map_err(|error: tokio_postgres::Error| {
-        format!("{}: correct the URL", error.source().map_or_else(|| error.to_string(), ToString::to_string))
-    })?;
-    if config.get_hosts().is_empty() {
+/// Returns the driver's settings for each host.
+fn host_configs(parameters: &mut Parameters, ssl_mode: SslMode) -> Result<Vec<Config>, String> {
+    let [names, addresses, ports] = ["host", "hostaddr", "port"].map(|name| parameters.take_list(name));
+    let names = if names.is_empty() { &addresses } else { &names };
+    if names.is_empty() || names.iter().any(String::is_empty) {
         return Err("it names no host: use postgres://USER@HOST/DATABASE, or ?host=FOLDER for a Unix socket".into());
     }
-    if config.get_password().is_none()
-        && let Ok(password) = std::env::var("PGPASSWORD")
-    {
+    if ports.len() > 1 && ports.len() != names.len() {
+        return Err("give one port for all hosts, or one for each".into());
+    }
+    if !addresses.is_empty() && addresses.len() != names.len() {
+        return Err("give one hostaddr for each host".into());
+    }
+
+    let common = common_config(parameters)?;
+    let mut configs = Vec::new();
+    for (index, name) in names.iter().enumerate() {
+        let port = match ports.get(index).or(ports.first()).map(String::as_str) {
+            None | Some("") => DEFAULT_PORT,
+            Some(port) => port.parse().map_err(|_| "the port must be a number up to 65535")?,
+        };
+        let mut config = common.clone();
+        config.host(name).port(port).ssl_mode(ssl_mode);
+        if let Some(address) = addresses.get(index) {
+            config.hostaddr(address.parse().map_err(|_| "hostaddr must be an IP address")?);
+        } else if cfg!(unix) && name.starts_with('/') {
+            // Postgres has no TLS on Unix sockets, so libpq ignores sslmode there.
+            config.ssl_mode(SslMode::Disable);
+        }
+        configs.push(config);
+    }
+    Ok(configs)
+}
+
+/// Returns the driver's settings that all hosts share.
+fn common_config(parameters: &mut Parameters) -> Result<Config, String> {
+    // The driver's parser would require it to be UTF-8.
+    let password = parameters.take_bytes("password");
+    let mut config: Config = parameters.to_url().parse().map_err(|error: tokio_postgres::Error| {
+        format!("{}: correct the URL", error.source().map_or_else(|| error.to_string(), ToString::to_string))
+    })?;
+    if let Some(password) = password {
         config.password(password);
     }
     // If the server had to change the name, the connection would look like one through a pooler.
@@ -201,7 +214,67 @@ mod tests {
     use super::*;
 
     fn target(url: &str) -> Result<Target, String> {
-        Target::new(url, PostgresOptions::default())
+        target_with(url, "")
+    }
+
+    /// `variables` has the form `A=1 B=2`.
+    fn target_with(url: &str, variables: &str) -> Result<Target, String> {
+        let environment = |name: &str| {
+            variables.split(' ').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('=')).map(str::to_owned)
+        };
+        Target::in_environment(url, PostgresOptions::default(), &environment)
+    }
+
+    #[test]
+    fn the_environment_supplies_what_the_url_leaves_out() {
+        let variables =
+            "PGHOST=a,b PGPORT=6 PGDATABASE=shop PGUSER=ada PGPASSWORD=%41&b PGSSLMODE=require PGCONNECT_TIMEOUT=0";
+        let target = target_with("postgres://", variables).unwrap();
+        assert_eq!(target.address(), "postgres://a:6,b:6/shop?schema=dtq");
+        let host = &target.hosts[1];
+        assert_eq!((host.get_user(), host.get_password()), (Some("ada"), Some(&b"%41&b"[..])));
+        assert_eq!(host.get_ssl_mode(), SslMode::Require);
+
+        let target = target_with("postgres://bob:own@c/blog?sslmode=disable", variables).unwrap();
+        assert_eq!(target.address(), "postgres://c:6/blog?schema=dtq");
+        let host = &target.hosts[0];
+        assert_eq!((host.get_user(), host.get_password()), (Some("bob"), Some(&b"own"[..])));
+        assert_eq!(host.get_ssl_mode(), SslMode::Disable);
+    }
+
+    #[test]
+    #[cfg(unix)]
+    fn only_a_unix_socket_is_exempt_from_tls() {
+        let mode = |url| target_with(url, "PGSSLMODE=require").unwrap().hosts[0].get_ssl_mode();
+        assert_eq!(mode("postgres:///d?host=/run"), SslMode::Disable);
+        assert_eq!(mode("postgres:///d?host=/run&hostaddr=10.0.0.1"), SslMode::Require);
+    }
+
+    #[test]
+    fn a_security_variable_is_applied_or_rejected() {
+        for variable in
+            ["PGSSLMODE=verify", "PGCHANNELBINDING=yes", "PGSSLCRL=a.pem", "PGGSSENCMODE=require", "PGSERVICE=a"]
+        {
+            let error = target_with("postgres://h/d", variable).err().unwrap();
+            assert!(error.contains(variable.split('=').next().unwrap()), "{error}");
+        }
+        target_with("postgres://h/d", "PGGSSENCMODE=disable PGSSLCRL=").unwrap();
+    }
+
+    #[test]
+    fn a_password_after_a_wrong_separator_is_not_shown() {
+        let mut urls = vec!["u;password=hunter2@h".to_owned(), "h/d?password:hunter2=".to_owned()];
+        for before in ["h", "h:1", "h/d", "h/d?user=u", "h/d?sslrootcert=ca.pem", "h/d?options=-cjit=off"] {
+            urls.extend([";", " ", ",", "#", "%26"].map(|separator| format!("{before}{separator}password=hunter2")));
+        }
+        urls.extend(["h&", "h/d&", "h/d?user=u?"].map(|before| format!("{before}pwd=hunter2")));
+        urls.extend(
+            ["hunter2", "hunter2=", "&hunter2", "port=1&hunter2=1"].map(|tail| format!("h/d?password=a&{tail}")),
+        );
+        for url in urls {
+            let error = target(&format!("postgres://{url}")).err().expect(&url);
+            assert!(error.contains("%26") && !error.contains("hunter2"), "{url}: {error}");
+        }
     }
 
     #[test]
@@ -229,6 +302,8 @@ mod tests {
             ("@h/d?pool_size=1", "at least 2"),
             ("@h/d?stall_timeout=0", "above zero"),
             ("@h/d?sslmode=yes", "verify-full"),
+            ("@h/d?sslmode=", "is empty"),
+            ("/d", "the port must be"),
             ("@/d", "names no host"),
             ("@hunter2@h/d", "percent-encode"),
             ("?hunter2@h/d", "percent-encode"),

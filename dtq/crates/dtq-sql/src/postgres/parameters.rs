@@ -1,0 +1,208 @@
+//! Collects the connection parameters from a URL and from the environment, as libpq does: see "Connection URIs" and
+//! "Environment Variables" in the PostgreSQL manual.
+//!
+//! A wrong separator moves the password into another part of the URL, which errors and logs would show. Such a URL is rejected
+//! here, and is not quoted.
+
+use std::collections::BTreeMap;
+
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+
+/// Returns the value of an environment variable.
+pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// The parameters that get their default from a variable.
+const VARIABLES: [(&str, &str); 15] = [
+    ("host", "PGHOST"),
+    ("hostaddr", "PGHOSTADDR"),
+    ("port", "PGPORT"),
+    ("dbname", "PGDATABASE"),
+    ("user", "PGUSER"),
+    ("password", "PGPASSWORD"),
+    ("options", "PGOPTIONS"),
+    ("application_name", "PGAPPNAME"),
+    ("connect_timeout", "PGCONNECT_TIMEOUT"),
+    ("channel_binding", "PGCHANNELBINDING"),
+    ("sslmode", "PGSSLMODE"),
+    ("sslnegotiation", "PGSSLNEGOTIATION"),
+    ("sslrootcert", "PGSSLROOTCERT"),
+    ("sslcert", "PGSSLCERT"),
+    ("sslkey", "PGSSLKEY"),
+];
+
+/// The parameters that only a URL sets.
+const URL_ONLY: [&str; 14] = [
+    // These belong to the driver.
+    "keepalives",
+    "keepalives_idle",
+    "keepalives_interval",
+    "keepalives_retries",
+    "load_balance_hosts",
+    "target_session_attrs",
+    "tcp_user_timeout",
+    // These belong to `PostgresOptions`.
+    "event_log_size",
+    "poll_interval",
+    "pool_size",
+    "response_timeout",
+    "schema",
+    "separate_outbox",
+    "stall_timeout",
+];
+
+/// The variables that can demand a protection which dtq lacks, each with its harmless values.
+const UNSUPPORTED: [(&str, &[&str]); 9] = [
+    ("PGGSSENCMODE", &["disable", "prefer"]),
+    ("PGREQUIREAUTH", &[]),
+    ("PGREQUIREPEER", &[]),
+    ("PGREQUIRESSL", &["0"]),
+    ("PGSERVICE", &[]),
+    ("PGSSLCERTMODE", &["allow"]),
+    ("PGSSLCRL", &[]),
+    ("PGSSLCRLDIR", &[]),
+    ("PGSSLMINPROTOCOLVERSION", &["TLSv1", "TLSv1.1", "TLSv1.2"]),
+];
+
+const FORM: &str = "a Postgres URL has the form postgres://USER:PASSWORD@HOST:PORT/DATABASE?NAME=VALUE&NAME=VALUE";
+
+const WRONG_SEPARATOR: &str = "a separator is wrong: write ? before the first parameter, & before each further one, and = before \
+                               each value; within a value, write %26 for &, %3B for ; and %3D for =";
+
+/// The parameters that are not used yet, with their decoded values.
+#[derive(Default)]
+pub(super) struct Parameters {
+    values: BTreeMap<&'static str, Vec<u8>>,
+    /// The environment variables that have supplied a value.
+    pub(super) variables: Vec<&'static str>,
+}
+
+impl Parameters {
+    /// The query takes precedence over the rest of the URL, and the URL over the environment.
+    pub(super) fn read(url: &str, environment: Environment<'_>) -> Result<Self, String> {
+        let (scheme, rest) = url.split_once("://").ok_or(FORM)?;
+        if !matches!(&*scheme.to_ascii_lowercase(), "postgres" | "postgresql") {
+            return Err(FORM.into());
+        }
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let (login, hosts) = authority.split_once('@').unwrap_or(("", authority));
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        if [hosts, database, query].iter().any(|part| part.contains('@')) {
+            return Err(
+                "percent-encode the characters @, / and ? in its user, password and parameters: %40, %2F and %3F"
+                    .into(),
+            );
+        }
+
+        let mut parameters = Self::default();
+        parameters.set("user", user)?;
+        parameters.set("password", password)?;
+        parameters.set("dbname", database)?;
+        parameters.read_hosts(hosts)?;
+        parameters.read_query(query)?;
+        parameters.read_environment(environment)?;
+        Ok(parameters)
+    }
+
+    /// Turns `a:1,[::1]` into the lists `host=a,::1` and `port=1,`.
+    fn read_hosts(&mut self, hosts: &str) -> Result<(), String> {
+        let (mut names, mut ports) = (Vec::new(), Vec::new());
+        for host in hosts.split(',') {
+            let (name, port) = match host.strip_prefix('[') {
+                Some(ipv6) => ipv6.split_once(']').ok_or(FORM)?,
+                None => host.split_at(host.find(':').unwrap_or(host.len())),
+            };
+            names.push(name);
+            ports.push(port.strip_prefix(':').unwrap_or(port));
+        }
+        self.set("host", &names.join(","))?;
+        self.set("port", &ports.join(","))
+    }
+
+    fn read_query(&mut self, query: &str) -> Result<(), String> {
+        let mut follows_password = false;
+        for pair in query.split_terminator('&') {
+            let (name, value) = pair.split_once('=').ok_or(WRONG_SEPARATOR)?;
+            let mut known = VARIABLES.into_iter().map(|(name, _)| name).chain(URL_ONLY);
+            let Some(name) = known.find(|known| *known == name) else {
+                return Err(unknown_parameter(name, follows_password));
+            };
+            // Otherwise `sslmode=$UNSET` would silently turn the protection off.
+            if value.is_empty() && name != "password" {
+                return Err(format!("{name} is empty: give it a value, or remove it"));
+            }
+            self.set(name, value)?;
+            follows_password |= name == "password";
+        }
+        Ok(())
+    }
+
+    fn read_environment(&mut self, environment: Environment<'_>) -> Result<(), String> {
+        let value_of = |variable| environment(variable).filter(|value| !value.is_empty());
+        for (variable, harmless) in UNSUPPORTED {
+            if value_of(variable).is_some_and(|value| !harmless.contains(&value.as_str())) {
+                return Err(format!(
+                    "{variable} is set, and dtq cannot apply it; put the connection settings in the URL, with \
+                     sslmode=verify-full to authenticate the server, and unset {variable} for this program"
+                ));
+            }
+        }
+        for (name, variable) in VARIABLES {
+            if !self.values.contains_key(name)
+                && let Some(value) = value_of(variable)
+            {
+                self.values.insert(name, value.into_bytes());
+                self.variables.push(variable);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets a parameter to a part of the URL, unless that part is empty.
+    fn set(&mut self, name: &'static str, encoded: &str) -> Result<(), String> {
+        let value: Vec<u8> = percent_decode_str(encoded).collect();
+        if name != "password" {
+            // The server's options have the form `-c name=value`.
+            let separators: &[char] = if name == "options" { &[';', '?'] } else { &[';', '?', '&', '='] };
+            if encoded.contains(separators) || String::from_utf8_lossy(&value).to_lowercase().contains("password=") {
+                return Err(WRONG_SEPARATOR.into());
+            }
+        }
+        if !value.is_empty() {
+            self.values.insert(name, value);
+        }
+        Ok(())
+    }
+
+    pub(super) fn take_bytes(&mut self, name: &str) -> Option<Vec<u8>> {
+        self.values.remove(name)
+    }
+
+    pub(super) fn take(&mut self, name: &str) -> Option<String> {
+        self.take_bytes(name).map(|value| String::from_utf8_lossy(&value).into_owned())
+    }
+
+    /// Takes a parameter whose values are separated by commas.
+    pub(super) fn take_list(&mut self, name: &str) -> Vec<String> {
+        self.take(name).map(|list| list.split(',').map(str::to_owned).collect()).unwrap_or_default()
+    }
+
+    /// Returns a URL with the remaining parameters, for the driver to parse.
+    pub(super) fn to_url(&self) -> String {
+        let pairs =
+            self.values.iter().map(|(name, value)| format!("{name}={}", percent_encode(value, NON_ALPHANUMERIC)));
+        format!("postgres://?{}", pairs.collect::<Vec<_>>().join("&"))
+    }
+}
+
+/// Describes an unknown parameter. Its name is left out if it may contain a part of the password.
+fn unknown_parameter(name: &str, follows_password: bool) -> String {
+    let is_word = name.chars().all(|char| char.is_ascii_alphanumeric() || matches!(char, '_' | '-'));
+    if follows_password {
+        "a parameter after the password is unknown: check its name, or write %26 for & in the password".into()
+    } else if is_word {
+        format!("unknown option `{name}`: correct the URL")
+    } else {
+        WRONG_SEPARATOR.into()
+    }
+}
