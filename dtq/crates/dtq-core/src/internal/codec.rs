@@ -20,16 +20,27 @@ thread_local! {
 /// Runs a function that decodes JSON from the store. Secrets are decrypted only there. Otherwise a request with a stolen
 /// ciphertext could make the application decrypt it.
 pub fn decoding_stored<R>(decode: impl FnOnce() -> R) -> R {
-    struct Restore(bool);
-
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            IS_DECODING_STORED.set(self.0);
-        }
-    }
-
-    let _restore = Restore(IS_DECODING_STORED.replace(true));
+    let _stored = DecodingStored::enter();
     decode()
+}
+
+/// Has the effect of [`decoding_stored`] on this thread until it is dropped.
+#[derive(Debug)]
+pub struct DecodingStored {
+    was_active: bool,
+}
+
+impl DecodingStored {
+    /// Creates the guard.
+    pub fn enter() -> Self {
+        Self { was_active: IS_DECODING_STORED.replace(true) }
+    }
+}
+
+impl Drop for DecodingStored {
+    fn drop(&mut self) {
+        IS_DECODING_STORED.set(self.was_active);
+    }
 }
 
 /// Returns true inside [`decoding_stored`].

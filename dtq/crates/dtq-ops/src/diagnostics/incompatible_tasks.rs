@@ -195,7 +195,7 @@ impl Checker<'_> {
             });
         };
         if !function.def.arguments.is_empty()
-            && let Err(error) = self.client.with_secrets(|| (function.keys)(payload))
+            && let Err(error) = self.client.with_secrets(|| function.signature().keys(payload))
         {
             return Some(handler::undecodable_message(&without_values(&error)));
         }

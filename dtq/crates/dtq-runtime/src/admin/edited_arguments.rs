@@ -50,7 +50,7 @@ pub(super) fn merge_secrets(
     let payload = if kept.is_empty() { edited.clone() } else { encode(&others.into_iter().chain(secret).collect()) };
     match &definition.signature {
         // Arguments that do not decode may have a secret after the error.
-        Some(signature) if stored_secrets::any(stored) => client.with_secrets(|| (signature.reencode)(&payload)),
+        Some(signature) if stored_secrets::any(stored) => client.with_secrets(|| signature.reencode(&payload)),
         Some(signature) => signature.protect_secrets(client, payload),
         None => definition.reject_plain_secrets(&changed).map(|()| payload),
     }

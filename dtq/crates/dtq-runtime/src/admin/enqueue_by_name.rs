@@ -78,7 +78,7 @@ impl Definition {
         let payload = self.protect_secrets(client, payload.into());
         let payload = payload.map_err(|detail| EnqueueError::Unencodable { task: name.clone(), detail })?;
         let built = match &self.signature {
-            Some(own) => client.with_secrets(|| (own.keys)(&payload)).map_err(PayloadError::Undecodable)?,
+            Some(own) => client.with_secrets(|| own.keys(&payload)).map_err(PayloadError::Undecodable)?,
             None => Keys::default(),
         };
         let task = NewTask { payload, aliases: self.other_names(&name), ..overrides.resolve(self.defaults(&name))? };

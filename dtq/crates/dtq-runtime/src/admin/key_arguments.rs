@@ -38,7 +38,7 @@ impl Definition {
 
 /// Returns whether the idempotency key, the unique key and the group of a task certainly stay valid.
 fn still_valid(signature: Option<&Signature>, task: &Record, payload: &[u8]) -> [bool; 3] {
-    let keys_of = |payload| signature.and_then(|signature| (signature.keys)(payload).ok()).unwrap_or_default();
+    let keys_of = |payload| signature.and_then(|signature| signature.keys(payload).ok()).unwrap_or_default();
     let Keys { idempotency, unique, group } = keys_of(payload);
     [
         task.idempotency_key.is_none() || task.idempotency_key == idempotency.map(|new| new.key),

@@ -13,14 +13,15 @@ use tokio::time::Instant;
 
 use super::overrides::Overrides;
 use super::payloads::Payloads;
-use super::request::{Request, enqueue, handles, only_handle};
+use super::request::{Reply, Request, enqueue, handles, into_handle, into_handles};
 use super::{Client, Encoder, EnqueueError, Handle, current};
 use crate::context::Context;
 use crate::task::arguments::Fields;
 use crate::task::definition::{Task, TaskDef};
+use crate::task::erased::{ArgumentList, Arguments};
 use crate::task::keys::Keys;
 
-/// Everything about a call except its arguments.
+/// Everything about a call except its arguments. The work of a call is done here, so that all tasks share its code.
 #[derive(Debug, Clone)]
 struct Options {
     def: &'static TaskDef,
@@ -30,32 +31,41 @@ struct Options {
     deadline: Option<Instant>,
 }
 
+/// The arguments of a [`Call`] or a [`CallMany`].
+#[derive(Clone, Copy)]
+enum OneOrMany<'a> {
+    One(&'a dyn Arguments),
+    Many(&'a dyn ArgumentList),
+}
+
 impl Options {
     fn of(def: &'static TaskDef) -> Self {
         Self { def, overrides: Overrides::default(), client: None, deadline: None }
     }
 
     /// Returns the task to enqueue. `limit` is the maximum size of the arguments in bytes.
-    fn new_task<T: Task>(&self, args: &T, limit: usize) -> Result<NewTask, EnqueueError> {
+    fn new_task(&self, args: &dyn Arguments, limit: usize) -> Result<NewTask, EnqueueError> {
         let template = self.template()?;
-        let payload = args.append_payload(Vec::with_capacity(Fields::CAPACITY), limit);
+        let payload = args.append_to(Vec::with_capacity(Fields::CAPACITY), limit);
         let payload = payload.map_err(|error| unencodable(self.def, &error, limit))?.into();
-        Ok(self.with_keys(NewTask { payload, ..template }, Keys::of(args)))
+        Ok(self.with_keys(NewTask { payload, ..template }, args.keys()))
     }
 
     /// Returns the tasks of many calls. They share the options, and their arguments share buffers.
-    fn new_tasks<T: Task>(&self, calls: &[T], limit: usize) -> Result<Vec<NewTask>, EnqueueError> {
-        if calls.is_empty() {
+    fn new_tasks(&self, calls: &dyn ArgumentList, limit: usize) -> Result<Vec<NewTask>, EnqueueError> {
+        let count = calls.count();
+        if count == 0 {
             return Ok(Vec::new());
         }
 
         let template = self.template()?;
-        let mut tasks = Vec::with_capacity(calls.len());
+        let mut tasks = Vec::with_capacity(count);
         let mut payloads = Payloads::default();
-        for (index, args) in calls.iter().enumerate() {
+        for index in 0..count {
+            let args = calls.at(index);
             let added = payloads.add(args, limit);
-            added.map_err(|error| unencodable(self.def, &error, limit).of_many(index, calls.len()))?;
-            tasks.push(self.with_keys(template.clone(), Keys::of(args)));
+            added.map_err(|error| unencodable(self.def, &error, limit).of_many(index, count))?;
+            tasks.push(self.with_keys(template.clone(), args.keys()));
             if payloads.is_buffer_full() {
                 payloads.assign_to(&mut tasks);
             }
@@ -85,11 +95,31 @@ impl Options {
         task
     }
 
+    fn tasks_of(&self, calls: OneOrMany<'_>, limit: usize) -> Result<Vec<NewTask>, EnqueueError> {
+        match calls {
+            OneOrMany::One(args) => Ok(vec![self.new_task(args, limit)?]),
+            OneOrMany::Many(calls) => self.new_tasks(calls, limit),
+        }
+    }
+
+    fn enqueue(&self, calls: OneOrMany<'_>) -> Request {
+        enqueue(self.client().and_then(|client| {
+            let tasks = client.with_secrets(|| self.tasks_of(calls, client.limits().max_payload))?;
+            Ok((tasks, client))
+        }))
+    }
+
+    /// Polls the request in flight, or else starts one.
+    fn poll(&self, calls: OneOrMany<'_>, in_flight: &mut Option<Request>, cx: &mut task::Context<'_>) -> Poll<Reply> {
+        let request = in_flight.take().unwrap_or_else(|| self.enqueue(calls));
+        poll_or_keep(request, in_flight, cx)
+    }
+
     /// Returns the complete and checked tasks of calls. Opens no store.
-    fn for_outbox<T: Task>(&self, calls: &[T]) -> Result<Vec<NewTask>, EnqueueError> {
+    fn for_outbox(&self, calls: OneOrMany<'_>) -> Result<Vec<NewTask>, EnqueueError> {
         let encoder = Encoder::of(self.client.as_ref());
         let encoder = encoder.map_err(|detail| EnqueueError::Unencodable { task: self.def.name.to_owned(), detail })?;
-        let mut tasks = encoder.with_secrets(|| self.new_tasks(calls, encoder.limits.max_payload))?;
+        let mut tasks = encoder.with_secrets(|| self.tasks_of(calls, encoder.limits.max_payload))?;
         encoder.prepare(&mut tasks)?;
         if let Some(flag) = &encoder.needs_relay {
             flag.store(true, Ordering::Relaxed);
@@ -331,7 +361,7 @@ impl<T: Task> Call<T> {
 
     /// Returns the complete and checked task, as a list of one. Opens no store.
     pub(crate) fn for_outbox(&self) -> Result<Vec<NewTask>, EnqueueError> {
-        self.options.for_outbox(std::slice::from_ref(&self.args))
+        self.options.for_outbox(OneOrMany::One(&self.args))
     }
 
     pub(crate) fn named_client(&self) -> Option<&Client> {
@@ -342,15 +372,6 @@ impl<T: Task> Call<T> {
     pub fn args(&self) -> &T {
         &self.args
     }
-
-    fn enqueue(&self) -> Request {
-        let call = || {
-            let client = self.options.client()?;
-            let task = client.with_secrets(|| self.new_task(client.limits().max_payload))?;
-            Ok((vec![task], client))
-        };
-        enqueue(call())
-    }
 }
 
 // The arguments are never pinned.
@@ -359,10 +380,9 @@ impl<T: Task> Unpin for Call<T> {}
 impl<T: Task> Future for Call<T> {
     type Output = Result<Handle<T::Output>, EnqueueError>;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Self::Output> {
-        let request = self.request.take().unwrap_or_else(|| self.enqueue());
-        poll_or_keep(request, &mut self.request, cx)
-            .map(|results| results.and_then(|results| only_handle(&mut results.into_iter())))
+    fn poll(self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Self::Output> {
+        let Self { args, options, request } = self.get_mut();
+        options.poll(OneOrMany::One(args), request, cx).map(into_handle)
     }
 }
 
@@ -405,7 +425,13 @@ pub struct CallMany<T: Task> {
 impl<T: Task> CallMany<T> {
     /// Creates one call for each item; `make` returns its arguments.
     pub fn new<I: IntoIterator>(items: I, make: impl Fn(I::Item) -> T) -> Self {
-        Self { calls: items.into_iter().map(make).collect(), options: Options::of(const { &T::DEF }), request: None }
+        // `map` and `collect` would instantiate dozens of functions for each task.
+        let items = items.into_iter();
+        let mut calls = Vec::with_capacity(items.size_hint().0);
+        for item in items {
+            calls.push(make(item));
+        }
+        Self { calls, options: Options::of(const { &T::DEF }), request: None }
     }
 
     option_methods!();
@@ -417,7 +443,8 @@ impl<T: Task> CallMany<T> {
     /// ([`EnqueueError::Store`]). An inner error ([`EnqueueError::InProgress`] or
     /// [`EnqueueError::QueueFull`]) concerns one call and does not affect the others.
     pub async fn enqueue_each(self) -> Result<Vec<Result<Handle<T::Output>, EnqueueError>>, EnqueueError> {
-        Ok(handles(self.enqueue().await?).collect())
+        let request = self.options.enqueue(OneOrMany::Many(&self.calls));
+        Ok(handles(request.await?).collect())
     }
 
     pub(super) fn new_tasks(&self, max_payload: usize) -> Result<Vec<NewTask>, EnqueueError> {
@@ -426,7 +453,7 @@ impl<T: Task> CallMany<T> {
 
     /// Returns the complete and checked tasks. Opens no store.
     pub(crate) fn for_outbox(&self) -> Result<Vec<NewTask>, EnqueueError> {
-        self.options.for_outbox(&self.calls)
+        self.options.for_outbox(OneOrMany::Many(&self.calls))
     }
 
     pub(crate) fn named_client(&self) -> Option<&Client> {
@@ -436,15 +463,6 @@ impl<T: Task> CallMany<T> {
     pub(crate) fn len(&self) -> usize {
         self.calls.len()
     }
-
-    fn enqueue(&self) -> Request {
-        let calls = || {
-            let client = self.options.client()?;
-            let tasks = client.with_secrets(|| self.new_tasks(client.limits().max_payload))?;
-            Ok((tasks, client))
-        };
-        enqueue(calls())
-    }
 }
 
 impl<T: Task> Unpin for CallMany<T> {}
@@ -452,10 +470,9 @@ impl<T: Task> Unpin for CallMany<T> {}
 impl<T: Task> Future for CallMany<T> {
     type Output = Result<Vec<Handle<T::Output>>, EnqueueError>;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Self::Output> {
-        let request = self.request.take().unwrap_or_else(|| self.enqueue());
-        poll_or_keep(request, &mut self.request, cx)
-            .map(|results| results.and_then(|results| handles(results).collect()))
+    fn poll(self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Self::Output> {
+        let Self { calls, options, request } = self.get_mut();
+        options.poll(OneOrMany::Many(calls), request, cx).map(into_handles)
     }
 }
 

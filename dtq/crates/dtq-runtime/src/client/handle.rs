@@ -8,9 +8,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use dtq_core::internal::codec;
 use dtq_core::store::{ActionOutcome, StoreError};
 use dtq_core::types::{Progress, Record, Status, TaskId};
+use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -151,21 +153,47 @@ impl<T: DeserializeOwned> Handle<T> {
     /// This method is cancel safe. Dropping the future does not affect the task, and you can wait again for as long as
     /// the result is retained.
     pub async fn result(&self, timeout: Duration) -> Result<T, ResultError> {
-        let deadline = Instant::now().checked_add(timeout);
-        let mut id = self.id.clone();
+        match wait_for_success(&self.client, self.id.clone(), timeout).await? {
+            Success::Recorded { id, result } => {
+                let decoded = self.client.with_secrets(|| codec::decode_result(result.as_ref()));
+                decoded.map_err(|detail| ResultError::Undecodable { id, detail })
+            }
+            Success::NotKept { id } => codec::decode_result(None).map_err(|_| ResultError::ResultExpired { id }),
+        }
+    }
+}
+
+/// A task that has succeeded.
+enum Success {
+    Recorded {
+        id: TaskId,
+        result: Option<Bytes>,
+    },
+    /// With a retention of zero, only the event shows how the task ended.
+    NotKept {
+        id: TaskId,
+    },
+}
+
+/// Waits for a task or its last successor. The future is boxed, so that its code is not compiled in the user's crate.
+fn wait_for_success(client: &Client, mut id: TaskId, timeout: Duration) -> BoxFuture<'_, Result<Success, ResultError>> {
+    let deadline = Instant::now().checked_add(timeout);
+    Box::pin(async move {
         loop {
-            match Self::new(self.client.clone(), id, false).result_or_successor(timeout, deadline).await? {
-                ControlFlow::Break(result) => return Ok(result),
+            match Handle::new(client.clone(), id, false).success_or_successor(timeout, deadline).await? {
+                ControlFlow::Break(success) => return Ok(success),
                 ControlFlow::Continue(successor) => id = successor,
             }
         }
-    }
+    })
+}
 
-    async fn result_or_successor(
+impl Handle<()> {
+    async fn success_or_successor(
         &self,
         timeout: Duration,
         deadline: Option<Instant>,
-    ) -> Result<ControlFlow<T, TaskId>, ResultError> {
+    ) -> Result<ControlFlow<Success, TaskId>, ResultError> {
         // Subscribes before the first read of the record, so that no end is missed in between.
         let mut waiter = self.client.inner.watch.subscribe(&self.id);
         let mut missed = false;
@@ -181,7 +209,7 @@ impl<T: DeserializeOwned> Handle<T> {
                 Some(Ok(Some(record))) if record.status.is_terminal() => {
                     return match record.superseded_by() {
                         Some(successor) => Ok(ControlFlow::Continue(successor)),
-                        None => self.result_of(record).map(ControlFlow::Break),
+                        None => self.success_of(record).map(ControlFlow::Break),
                     };
                 }
                 // With a retention of zero the record is deleted when the task ends. The event of the end may still be
@@ -189,7 +217,7 @@ impl<T: DeserializeOwned> Handle<T> {
                 Some(Ok(None)) if seen.is_none() && !is_past_deadline && !std::mem::replace(&mut missed, true) => {
                     waiter.changed_soon(deadline).await;
                 }
-                Some(Ok(None)) => return self.result_without_record(seen).map(ControlFlow::Break),
+                Some(Ok(None)) => return self.success_without_record(seen).map(ControlFlow::Break),
                 // A transient error may pass before the deadline.
                 Some(Err(error)) if is_past_deadline || !error.is_transient() => return Err(error.into()),
                 None => return Err(ResultError::Timeout { id: self.id.clone(), after: timeout, status }),
@@ -210,25 +238,21 @@ impl<T: DeserializeOwned> Handle<T> {
         }
     }
 
-    fn result_of(&self, record: Record) -> Result<T, ResultError> {
-        let id = || self.id.clone();
-        if record.status != Status::Succeeded {
-            let failure = record.last_failure().cloned();
-            return Err(ResultError::NotSucceeded { id: id(), status: record.status, failure });
+    fn success_of(&self, record: Record) -> Result<Success, ResultError> {
+        let id = self.id.clone();
+        match record.status {
+            Status::Succeeded => Ok(Success::Recorded { id, result: record.result }),
+            status => Err(ResultError::NotSucceeded { id, status, failure: record.last_failure().cloned() }),
         }
-        let decoded = self.client.with_secrets(|| codec::decode_result(record.result.as_ref()));
-        decoded.map_err(|detail| ResultError::Undecodable { id: id(), detail })
     }
 
-    /// Returns the result of a task whose record is gone. With a retention of zero only the event shows how it ended.
-    fn result_without_record(&self, seen: Option<Status>) -> Result<T, ResultError> {
-        let not_kept = || ResultError::NotFound { id: self.id.clone() };
+    /// `seen` is the status in the task's last event.
+    fn success_without_record(&self, seen: Option<Status>) -> Result<Success, ResultError> {
+        let id = self.id.clone();
         match seen {
-            Some(Status::Succeeded) => {
-                codec::decode_result(None).map_err(|_| ResultError::ResultExpired { id: self.id.clone() })
-            }
-            Some(status) => Err(ResultError::NotSucceeded { id: self.id.clone(), status, failure: None }),
-            None => Err(not_kept()),
+            Some(Status::Succeeded) => Ok(Success::NotKept { id }),
+            Some(status) => Err(ResultError::NotSucceeded { id, status, failure: None }),
+            None => Err(ResultError::NotFound { id }),
         }
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dtq_core::types::NewTask;
 
-use crate::task::definition::Task;
+use crate::task::erased::Arguments;
 
 /// The size at which a buffer is full. Buffers are small because one payload in use keeps its whole buffer in memory.
 const BUFFER_SIZE: usize = 16 * 1024;
@@ -20,11 +20,11 @@ pub(super) struct Payloads {
 
 impl Payloads {
     /// Encodes the arguments of the next task; `limit` is their maximum size in bytes.
-    pub(super) fn add<T: Task>(&mut self, args: &T, limit: usize) -> Result<(), serde_json::Error> {
+    pub(super) fn add(&mut self, args: &dyn Arguments, limit: usize) -> Result<(), serde_json::Error> {
         if self.buffer.is_empty() {
             self.buffer.reserve_exact(self.expected);
         }
-        self.buffer = args.append_payload(std::mem::take(&mut self.buffer), limit)?;
+        self.buffer = args.append_to(std::mem::take(&mut self.buffer), limit)?;
         self.ends.push(self.buffer.len());
         Ok(())
     }

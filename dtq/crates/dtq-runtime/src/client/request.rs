@@ -14,8 +14,11 @@ use super::{Client, EnqueueError, Handle};
 /// The handle or the error of each task.
 type Results = Vec<Result<Handle<Value>, EnqueueError>>;
 
+/// The result of a request. Its error concerns all tasks.
+pub(super) type Reply = Result<Results, EnqueueError>;
+
 /// The request of a call in flight.
-pub(super) type Request = Pin<Box<dyn Future<Output = Result<Results, EnqueueError>> + Send>>;
+pub(super) type Request = Pin<Box<dyn Future<Output = Reply> + Send>>;
 
 thread_local! {
     /// The callback of this thread's [`CallGuard`].
@@ -53,6 +56,14 @@ pub(super) fn enqueue(call: Result<(Vec<NewTask>, Client), EnqueueError>) -> Req
         let (tasks, client) = call?;
         client.enqueue_raw(tasks).await
     })
+}
+
+pub(super) fn into_handle<T>(reply: Reply) -> Result<Handle<T>, EnqueueError> {
+    only_handle(&mut reply?.into_iter())
+}
+
+pub(super) fn into_handles<T>(reply: Reply) -> Result<Vec<Handle<T>>, EnqueueError> {
+    handles(reply?).collect()
 }
 
 /// Takes the handle of the next task.

@@ -85,8 +85,9 @@ impl NewSchedule {
     /// Returns [`ScheduleError::Name`] if the name is invalid. Returns [`ScheduleError::Enqueue`] if the call cannot be
     /// encoded, is `ordered`, or has a delay, a key or a secret.
     pub fn new<T: Task>(name: &str, recurrence: Recurrence, call: &Call<T>) -> Result<Self, ScheduleError> {
+        let encode: &dyn Fn() -> _ = &|| call.new_task(usize::MAX);
         // No key is needed, because a task with a secret is rejected.
-        let task = KEY_RING.sync_scope(KeyRing::empty(), || call.new_task(usize::MAX))?;
+        let task = KEY_RING.sync_scope(KeyRing::empty(), encode)?;
         Self::from_task(name, recurrence, task)
     }
 

@@ -2,32 +2,24 @@
 
 use bytes::Bytes;
 use dtq_core::types::{ErrorKind, Failure};
-use futures_util::FutureExt;
 
 use super::{ExecutionCall, HandlerFuture};
 use crate::task::definition::Task;
 use crate::task::implementation::Implementation;
-use crate::task::outcome::{AttemptOutcome, not_ready};
+use crate::task::outcome::AttemptOutcome;
 
 /// Runs an attempt of each task in the call.
 pub(crate) fn run<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
     let ExecutionCall { ctx, payload, others, thread } = call;
-    Box::pin(async move {
-        if T::DEFINITION.blocking {
-            let function = move || {
-                let (undecodable, calls) = decode::<T::Task>(payload, others);
-                let returned = T::batch(ctx, calls).now_or_never().unwrap_or_else(not_ready);
-                assign(undecodable, returned)
-            };
-            return thread.run(function).await;
-        }
+    let handler = Box::pin(async move {
         // The arguments are moved into the function before the first await.
         let (undecodable, running) = {
             let (undecodable, calls) = decode::<T::Task>(payload, others);
             (undecodable, T::batch(ctx, calls))
         };
         assign(undecodable, running.await)
-    })
+    });
+    if T::DEFINITION.blocking { thread.run(handler) } else { handler }
 }
 
 /// Decodes the arguments of each task. Returns how a task ends whose arguments do not fit the function.

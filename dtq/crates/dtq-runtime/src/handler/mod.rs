@@ -9,15 +9,16 @@ use std::future::Future;
 use std::pin::Pin;
 
 use bytes::Bytes;
+use dtq_core::internal::decode_errors::without_values;
 use dtq_core::types::{ErrorKind, Failure};
-use futures_util::FutureExt;
 use threads::Thread;
 
 use crate::context::Context;
 use crate::secret::decoding::Observer;
 use crate::task::definition::Task;
+use crate::task::erased;
 use crate::task::implementation::Implementation;
-use crate::task::outcome::{AttemptOutcome, not_ready};
+use crate::task::outcome::AttemptOutcome;
 
 /// One attempt to run.
 #[derive(Debug)]
@@ -40,7 +41,7 @@ pub(crate) fn run<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
     call_async::<T>(call.ctx, call.payload)
 }
 
-/// Decodes the arguments and calls an async function.
+/// Returns a future that decodes the arguments and calls the function.
 pub(crate) fn call_async<T: Implementation>(ctx: Context, payload: Bytes) -> HandlerFuture {
     Box::pin(async move {
         // The arguments are moved into the handler before the first await. Otherwise this future would also require
@@ -55,35 +56,31 @@ pub(crate) fn call_async<T: Implementation>(ctx: Context, payload: Bytes) -> Han
 
 /// Runs an attempt of a plain function, on a thread of its own.
 pub(crate) fn run_blocking<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
-    let ExecutionCall { ctx, payload, thread, .. } = call;
-    Box::pin(thread.run(move || {
-        match decode(&payload) {
-            // Polls once without a runtime: a plain function may start its own runtime, which is not possible inside
-            // `block_on`.
-            Ok(args) => T::handler(ctx, args).now_or_never().unwrap_or_else(not_ready),
-            Err(outcome) => outcome,
-        }
-    }))
+    call.thread.run(call_async::<T>(call.ctx, call.payload))
 }
 
 /// Decodes the arguments of a task. The error is how the attempt ends.
 fn decode<T: Task>(payload: &[u8]) -> Result<T, AttemptOutcome> {
     let observer = Observer::start();
-    let decoded = T::from_payload(payload);
-    check_secrets(observer)?;
-    decoded.map_err(|error| undecodable(&error))
-}
-
-fn check_secrets(observer: Observer) -> Result<(), AttemptOutcome> {
-    match observer.finish().error.map(Failure::from) {
-        Some(failure) if failure.kind == ErrorKind::MissingKey => Err(AttemptOutcome::Retry { after: None, failure }),
-        Some(failure) => Err(AttemptOutcome::Failed(failure)),
-        None => Ok(()),
+    match (erased::decode(payload), secret_failure(observer)) {
+        (_, Some(outcome)) => Err(outcome),
+        (Err(error), None) => Err(undecodable(&error)),
+        (Ok(args), None) => Ok(args),
     }
 }
 
-fn undecodable(error: &str) -> AttemptOutcome {
-    AttemptOutcome::Failed(Failure::new(ErrorKind::Undecodable, undecodable_message(error)))
+/// Returns how the attempt ends if a secret could not be decrypted.
+fn secret_failure(observer: Observer) -> Option<AttemptOutcome> {
+    let failure = Failure::from(observer.finish().error?);
+    Some(match failure.kind {
+        ErrorKind::MissingKey => AttemptOutcome::Retry { after: None, failure },
+        _ => AttemptOutcome::Failed(failure),
+    })
+}
+
+fn undecodable(error: &serde_json::Error) -> AttemptOutcome {
+    let message = undecodable_message(&without_values(&error.to_string()));
+    AttemptOutcome::Failed(Failure::new(ErrorKind::Undecodable, message))
 }
 
 /// Returns the error message for stored arguments that cannot be decoded, with a remedy where there is one. `error` is

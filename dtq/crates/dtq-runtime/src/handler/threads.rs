@@ -4,14 +4,15 @@ use std::io;
 
 use dtq_core::internal::simulation;
 use dtq_core::types::{ErrorKind, Failure};
+use futures_util::FutureExt;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Span;
 
-use super::panics;
+use super::{HandlerFuture, panics};
 use crate::client::Client;
-use crate::task::outcome::AttemptOutcome;
+use crate::task::outcome::{AttemptOutcome, not_ready};
 
 /// The threads of one worker. They do not belong to the program's runtime, so that hanging functions neither block its
 /// threads nor delay its shutdown.
@@ -54,15 +55,18 @@ impl Drop for Threads {
 }
 
 impl Thread {
-    /// Runs a function within the current runtime and span, and with the current client. A panic in it becomes a failed attempt.
-    /// If the future is dropped before the function starts, the function never runs.
-    pub(crate) async fn run(self, function: impl FnOnce() -> AttemptOutcome + Send + 'static) -> AttemptOutcome {
-        let program = Handle::current();
-        self.run_outside(move || {
-            let _program = program.enter();
-            function()
+    /// Runs the handler of a plain function within the current runtime and span, and with the current client. A panic in it becomes a
+    /// failed attempt. If the returned future is dropped before the function starts, the function never runs.
+    pub(crate) fn run(self, handler: HandlerFuture) -> HandlerFuture {
+        Box::pin(async move {
+            let program = Handle::current();
+            self.run_outside(move || {
+                let _program = program.enter();
+                // A plain function may start its own runtime, which is not possible inside `block_on`.
+                handler.now_or_never().unwrap_or_else(not_ready)
+            })
+            .await
         })
-        .await
     }
 
     /// Runs a function outside of the program's runtime. Timers and sockets panic there, and new tokio tasks never run.

@@ -2,16 +2,13 @@
 
 use std::any::TypeId;
 
-use bytes::Bytes;
-
-use super::signature::{self, Signature};
+use super::signature::Signature;
 use crate::context::shared_state::StateType;
 use crate::handler;
 use crate::handler::{ExecutionCall, HandlerFuture, batch};
 use crate::task::definition::TaskDef;
+use crate::task::erased::{self, Decoder};
 use crate::task::implementation::Implementation;
-use crate::task::keys;
-use crate::task::keys::Keys;
 use crate::workflow;
 use crate::workflow::function::EntryPoint;
 use crate::workflow::runtime::Runtime;
@@ -28,10 +25,7 @@ pub struct Registration {
     pub handler: fn(ExecutionCall) -> HandlerFuture,
     /// The function of a workflow, for replays outside of an attempt.
     pub(crate) workflow: Option<EntryPoint>,
-    /// Decodes a payload like an attempt, and returns the keys of the call, built by the task's options.
-    pub keys: fn(&[u8]) -> Result<Keys, String>,
-    /// Decodes a payload and encodes it again, which gives plain values of secrets their stored form.
-    pub(crate) reencode: fn(&[u8]) -> Result<Bytes, String>,
+    decode: Decoder,
     /// Returns the id of the implementation's type.
     pub identity: fn() -> TypeId,
     /// Returns the id of the task's type.
@@ -52,8 +46,7 @@ impl Registration {
                 _ => handler::run::<T>,
             },
             workflow: if T::DEFINITION.workflow { Some(handler::call_async::<T>) } else { None },
-            keys: keys::of_payload::<T::Task>,
-            reencode: signature::reencode::<T::Task>,
+            decode: erased::decode_boxed::<T::Task>,
             identity: TypeId::of::<T>,
             task_identity: TypeId::of::<T::Task>,
         }
@@ -61,7 +54,7 @@ impl Registration {
 
     /// Returns the definition and the argument types.
     pub const fn signature(&self) -> Signature {
-        Signature { def: self.def, keys: self.keys, reencode: self.reencode }
+        Signature { def: self.def, decode: self.decode }
     }
 
     /// Replays a history with the function of this task. Writes nothing.

@@ -1,29 +1,37 @@
 //! What a program can do with the arguments of a task whose types it has, with or without the function.
 
 use bytes::Bytes;
+use dtq_core::internal::decode_errors::without_values;
 
 use super::linked;
 use crate::client::Client;
 use crate::secret::decoding::Observer;
 use crate::task::definition::{Task, TaskDef};
-use crate::task::keys::{self, Keys};
+use crate::task::erased::{self, Decoder};
+use crate::task::keys::Keys;
 
 /// The definition and the argument types of a task. A declaration registers only this.
 #[derive(Debug, Clone, Copy)]
 pub struct Signature {
     /// The name and the options.
     pub def: TaskDef,
-    /// Decodes a payload like an attempt, and returns the keys of the call, built by the task's options. The error may
-    /// quote a value.
-    pub(crate) keys: fn(&[u8]) -> Result<Keys, String>,
-    /// Decodes a payload and encodes it again, which gives plain values of secrets their stored form.
-    pub(crate) reencode: fn(&[u8]) -> Result<Bytes, String>,
+    pub(super) decode: Decoder,
 }
 
 impl Signature {
     /// Returns the signature of a task.
     pub const fn of<T: Task>() -> Self {
-        Self { def: T::DEF, keys: keys::of_payload::<T>, reencode: reencode::<T> }
+        Self { def: T::DEF, decode: erased::decode_boxed::<T> }
+    }
+
+    /// Decodes a payload like an attempt, and returns the keys that the task's options build. The error may quote a value.
+    pub fn keys(&self, payload: &[u8]) -> Result<Keys, String> {
+        Ok((self.decode)(payload).map_err(|error| error.to_string())?.keys())
+    }
+
+    /// Decodes a payload and encodes it again, which gives plain values of secrets their stored form.
+    pub(crate) fn reencode(&self, payload: &[u8]) -> Result<Bytes, String> {
+        (self.decode)(payload).map_err(|error| without_values(&error.to_string()))?.encode()
     }
 
     /// Finds a task by its name or an alias, among the functions of the program and then among its declarations.
@@ -40,14 +48,10 @@ impl Signature {
     /// Returns arguments that were written as JSON in their stored form. The client encrypts the secrets among them.
     pub(crate) fn protect_secrets(&self, client: &Client, payload: Bytes) -> Result<Bytes, String> {
         let observer = Observer::start();
-        let encoded = client.with_secrets(|| (self.reencode)(&payload));
+        let encoded = client.with_secrets(|| self.reencode(&payload));
         let secrets = observer.finish();
         let may_have_secrets =
             secrets.has_plain_value || secrets.error.is_some() || !self.def.secret_arguments.is_empty();
         if may_have_secrets { encoded } else { Ok(payload) }
     }
-}
-
-pub(super) fn reencode<T: Task>(payload: &[u8]) -> Result<Bytes, String> {
-    T::from_payload(payload)?.to_payload()
 }

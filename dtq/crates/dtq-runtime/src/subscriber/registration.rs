@@ -3,13 +3,12 @@
 use std::any::TypeId;
 
 use dtq_core::types::{ErrorKind, Failure, SubscriberDef};
-use futures_util::FutureExt;
 
 use super::definition::Subscriber;
 use super::message::MessageCall;
 use crate::context::shared_state::StateType;
 use crate::handler::HandlerFuture;
-use crate::task::outcome::{AttemptOutcome, not_ready};
+use crate::task::outcome::AttemptOutcome;
 
 /// A subscriber that is linked into the program or registered explicitly.
 #[derive(Debug, Clone, Copy)]
@@ -27,27 +26,17 @@ pub struct SubscriberRegistration {
 impl SubscriberRegistration {
     /// Creates the registration of a subscriber.
     pub const fn of<S: Subscriber>() -> Self {
-        // The function that is not selected is not compiled.
-        let handler = if S::DEF.blocking { run_blocking::<S> } else { run::<S> };
-        Self { def: S::DEF, state: S::STATE, handler, identity: TypeId::of::<S> }
+        Self { def: S::DEF, state: S::STATE, handler: run::<S>, identity: TypeId::of::<S> }
     }
 }
 
-/// Runs an async handler.
-fn run<S: Subscriber>(call: MessageCall) -> HandlerFuture {
-    Box::pin(async move {
-        call.message.begin();
-        S::handler(call.message).await
-    })
-}
-
-/// Runs a plain handler, on a thread of its own.
-fn run_blocking<S: Subscriber>(call: MessageCall) -> HandlerFuture {
-    let MessageCall { message, thread } = call;
-    Box::pin(thread.run(move || {
+/// Runs a handler. A plain function gets a thread of its own.
+fn run<S: Subscriber>(MessageCall { message, thread }: MessageCall) -> HandlerFuture {
+    let handler = Box::pin(async move {
         message.begin();
-        S::handler(message).now_or_never().unwrap_or_else(not_ready)
-    }))
+        S::handler(message).await
+    });
+    if S::DEF.blocking { thread.run(handler) } else { handler }
 }
 
 /// Returns the end of an attempt whose payload cannot be read.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq_core::internal::codec;
 use dtq_core::internal::decode_errors::without_values;
 use dtq_core::schedule::{Recurrence, RecurrenceError};
 use dtq_core::types::{
@@ -14,6 +13,7 @@ use dtq_core::types::{
 };
 
 use super::arguments::{Fields, Payload};
+use super::erased::{self, Arguments};
 
 /// The definition and arguments of a task. [`#[dtq::task]`](https://docs.rs/dtq/latest/dtq/attr.task.html) implements this trait.
 ///
@@ -65,20 +65,7 @@ pub trait Task: Sized + 'static {
     /// # Errors
     /// Returns the error of an argument's `Serialize`, or an error when JSON cannot represent a value.
     fn to_payload(&self) -> Result<Bytes, String> {
-        let encoded = self.append_payload(Vec::with_capacity(Fields::CAPACITY), usize::MAX);
-        encoded.map(Bytes::from).map_err(|error| error.to_string())
-    }
-
-    /// Appends the encoded arguments to `to`.
-    ///
-    /// # Errors
-    /// Returns the error of an argument's `Serialize`, or an error when JSON cannot represent a value. Returns an I/O
-    /// error when the arguments take more than `limit` bytes.
-    #[doc(hidden)]
-    fn append_payload(&self, to: Vec<u8>, limit: usize) -> Result<Vec<u8>, serde_json::Error> {
-        let mut fields = Fields::append_to(to, limit);
-        self.write(&mut fields)?;
-        Ok(fields.finish())
+        <dyn Arguments>::encode(self)
     }
 
     /// Decodes the arguments.
@@ -87,13 +74,8 @@ pub trait Task: Sized + 'static {
     /// Returns an error when the payload is not a JSON object, or when an argument cannot be decoded. The error names
     /// the argument, but does not quote its value.
     fn from_payload(payload: &[u8]) -> Result<Self, String> {
-        decode_verbosely(payload).map_err(|error| without_values(&error))
+        erased::decode(payload).map_err(|error| without_values(&error.to_string()))
     }
-}
-
-/// Decodes the arguments of a task. The error may quote a value.
-pub(super) fn decode_verbosely<T: Task>(payload: &[u8]) -> Result<T, String> {
-    codec::decoding_stored(|| T::read(&mut Payload::parse(payload)?)).map_err(|error| error.to_string())
 }
 
 /// A task that a [workflow](crate::Flow) can await as a step. `#[dtq::task]` implements it unless the task has

@@ -8,8 +8,6 @@ use dtq_core::internal::canonical;
 use dtq_core::types::{Idempotency, MAX_KEY_LEN, stored_secrets};
 use sha2::{Digest, Sha256};
 
-use super::definition::Task;
-
 /// What a task builds from the arguments of a call.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Keys {
@@ -19,12 +17,6 @@ pub struct Keys {
     pub unique: Option<String>,
     /// The group.
     pub group: Option<String>,
-}
-
-impl Keys {
-    pub(crate) fn of(call: &impl Task) -> Self {
-        Self { idempotency: call.idempotency(), unique: call.unique(), group: call.group() }
-    }
 }
 
 /// Returns the key of a template such as `order-{order}`. `arguments` are the values of the names in braces, in order.
@@ -68,12 +60,6 @@ pub fn key_of_arguments(payload: &[u8]) -> String {
         return format!("sha256:{}", BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text)));
     }
     String::from_utf8(text).unwrap_or_default()
-}
-
-/// Returns the keys of a stored call. The error may quote a value.
-pub(crate) fn of_payload<T: Task>(payload: &[u8]) -> Result<Keys, String> {
-    let call = super::definition::decode_verbosely::<T>(payload)?;
-    Ok(Keys::of(&call))
 }
 
 #[cfg(test)]

@@ -140,7 +140,7 @@ impl Flow {
     where
         T::Output: DeserializeOwned,
     {
-        self.step(call.def(), &call, None, futures::step)
+        self.step(call.def(), self.tasks(&call), None, futures::step)
     }
 
     /// Runs many tasks in parallel as one step (fan-out), and returns their results in order once all have finished.
@@ -152,7 +152,7 @@ impl Flow {
     where
         T::Output: DeserializeOwned,
     {
-        self.step(calls.def(), &calls, Some(u32::try_from(calls.len()).unwrap_or(u32::MAX)), futures::steps)
+        self.step(calls.def(), self.tasks(&calls), Some(u32::try_from(calls.len()).unwrap_or(u32::MAX)), futures::steps)
     }
 
     /// Enqueues a detached task, which the workflow neither waits for nor cancels. A replay does not enqueue it again.
@@ -327,8 +327,7 @@ impl Flow {
 
     /// `parts`: the number of tasks, for a step with many.
     #[track_caller]
-    fn step<T>(&self, def: &TaskDef, calls: &impl Calls, parts: Option<u32>, read: Read<T>) -> FlowFuture<T> {
-        let tasks = self.tasks(calls);
+    fn step<T>(&self, def: &TaskDef, tasks: Vec<NewTask>, parts: Option<u32>, read: Read<T>) -> FlowFuture<T> {
         let command = Command::Step(Invocation::new(def, &tasks, parts));
         self.wait(Issued::with_tasks(command, def, tasks), read)
     }

@@ -1,0 +1,79 @@
+//! The arguments of a task as a trait object.
+//!
+//! Code that is generic over a task is compiled again for each task, in the user's crate, and so is each closure and combinator
+//! that it uses. Generic functions therefore only convert to these types, and leave the work to code that is compiled once.
+//! `ui-tests/tests/code_size.rs` counts what remains.
+
+use bytes::Bytes;
+use dtq_core::internal::codec::DecodingStored;
+use serde_json::Error;
+
+use super::arguments::{Fields, Payload};
+use super::definition::Task;
+use super::keys::Keys;
+
+/// The arguments of one call of any task.
+pub(crate) trait Arguments: 'static {
+    fn write_fields(&self, to: &mut Fields) -> Result<(), Error>;
+
+    /// Returns the keys that the task's options build from them.
+    fn keys(&self) -> Keys;
+}
+
+impl<T: Task> Arguments for T {
+    fn write_fields(&self, to: &mut Fields) -> Result<(), Error> {
+        self.write(to)
+    }
+
+    fn keys(&self) -> Keys {
+        Keys { idempotency: self.idempotency(), unique: self.unique(), group: self.group() }
+    }
+}
+
+impl dyn Arguments {
+    /// Appends them to a buffer as a JSON object. Returns an I/O error if they take more than `limit` bytes.
+    pub(crate) fn append_to(&self, buffer: Vec<u8>, limit: usize) -> Result<Vec<u8>, Error> {
+        let mut fields = Fields::append_to(buffer, limit);
+        self.write_fields(&mut fields)?;
+        Ok(fields.finish())
+    }
+
+    /// Encodes them without a size limit.
+    pub(crate) fn encode(&self) -> Result<Bytes, String> {
+        let encoded = self.append_to(Vec::with_capacity(Fields::CAPACITY), usize::MAX);
+        encoded.map(Bytes::from).map_err(|error| error.to_string())
+    }
+}
+
+/// The arguments of many calls of any task.
+pub(crate) trait ArgumentList {
+    fn count(&self) -> usize;
+
+    fn at(&self, index: usize) -> &dyn Arguments;
+}
+
+impl<T: Task> ArgumentList for Vec<T> {
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    fn at(&self, index: usize) -> &dyn Arguments {
+        &self.as_slice()[index]
+    }
+}
+
+/// [`decode_boxed`] for one task.
+pub(crate) type Decoder = fn(&[u8]) -> Result<Box<dyn Arguments>, Error>;
+
+/// Decodes the stored arguments of a task. The error may quote a value.
+pub(crate) fn decode<T: Task>(payload: &[u8]) -> Result<T, Error> {
+    let _stored = DecodingStored::enter();
+    T::read(&mut Payload::parse(payload)?)
+}
+
+pub(crate) fn decode_boxed<T: Task>(payload: &[u8]) -> Result<Box<dyn Arguments>, Error> {
+    match decode::<T>(payload) {
+        Ok(args) => Ok(Box::new(args)),
+        Err(error) => Err(error),
+    }
+}
