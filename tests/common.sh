@@ -1,6 +1,9 @@
 # shellcheck shell=bash
 # Functions that the test scripts share.
 
+# The tests start their own servers, so libpq's variables must not apply.
+unset "${!PG@}"
+
 step() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
 
 fail() { echo "$*" >&2; exit 1; }
@@ -47,7 +50,6 @@ need_redis() {
         need redis-server redis-server redis
     fi
     version=$("${DTQ_TEST_SERVER:-redis-server}" --version) || fail "the server cannot be run: $remedy"
-    echo "$version"
     case "$version" in
         *" v="[1-6].*) fail "some tests need Redis functions: $remedy" ;;
     esac
@@ -75,7 +77,6 @@ need_postgres() {
     fi
     export DTQ_TEST_POSTGRES="${DTQ_TEST_POSTGRES:-$(postgres_folder)}"
     version=$("$DTQ_TEST_POSTGRES/postgres" --version) || fail "Postgres cannot be run: $remedy"
-    echo "$version"
     case "$version" in
         *") "9.* | *") "1[0-3].*) fail "this Postgres is too old: $remedy" ;;
     esac

@@ -1,19 +1,20 @@
 //! The tasks of the photo service, which the web server and the workers share.
 
 use std::fs;
-use std::io::{self, Cursor};
+use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use dtq::prelude::*;
-use image::{DynamicImage, ImageDecoder, ImageReader, ImageResult};
+use jpeg_decoder::{Decoder, PixelFormat};
+use jpeg_encoder::{ColorType, Encoder};
 use tokio::io::AsyncWriteExt;
 use uuid::Uuid;
 
 const MONTH: Duration = Duration::from_secs(30 * 86_400);
 
-/// The sides of the squares that the thumbnails fit into, in pixels.
-const SIZES: [u32; 3] = [160, 320, 800];
+/// The smallest length of each thumbnail's longer side, in pixels.
+const SIZES: [u16; 3] = [160, 320, 800];
 
 /// The folder with the photos. Workers on several machines need a shared one, or an object store.
 #[derive(Clone)]
@@ -51,11 +52,12 @@ pub(crate) fn make_thumbnails(
     owner: String,
 ) -> Result<Vec<String>, TaskError> {
     let folder = album.folder(photo);
-    let image = decode(&fs::read(folder.join("original"))?)
-        .map_err(|error| TaskError::permanent(format!("this is not a JPEG or PNG image: {error}")))?;
+    let original = fs::read(folder.join("original"))?;
     let mut paths = Vec::new();
     for size in SIZES {
-        image.thumbnail(size, size).save(folder.join(format!("{size}.jpg")))?;
+        let thumbnail = shrink(&original, size)
+            .map_err(|error| TaskError::permanent(format!("this is not a JPEG photo: {error}")))?;
+        fs::write(folder.join(format!("{size}.jpg")), thumbnail)?;
         paths.push(format!("/photos/{photo}/{size}"));
         ctx.progress(paths.len() as f64 / SIZES.len() as f64, format!("{size} pixels"));
     }
@@ -64,13 +66,29 @@ pub(crate) fn make_thumbnails(
     Ok(paths)
 }
 
-/// Decodes an image and rotates it upright, using the orientation that the camera recorded.
-fn decode(bytes: &[u8]) -> ImageResult<DynamicImage> {
-    let reader = || ImageReader::new(Cursor::new(bytes)).with_guessed_format();
-    let orientation = reader()?.into_decoder()?.orientation()?;
-    let mut image = reader()?.decode()?;
-    image.apply_orientation(orientation);
-    Ok(image)
+/// Scales a JPEG image to an eighth, a quarter or a half, but not below `size`.
+fn shrink(original: &[u8], size: u16) -> anyhow::Result<Vec<u8>> {
+    const QUALITY: u8 = 80;
+    const MAX_DECODED_BYTES: usize = 64 << 20;
+
+    let mut decoder = Decoder::new(original);
+    decoder.set_max_decoding_buffer_size(MAX_DECODED_BYTES);
+    let (width, height) = decoder.scale(size, size)?;
+    let pixels = decoder.decode()?;
+    let colors = match decoder.info().map(|info| info.pixel_format) {
+        Some(PixelFormat::RGB24) => ColorType::Rgb,
+        Some(PixelFormat::L8) => ColorType::Luma,
+        _ => anyhow::bail!("it must be in RGB or greyscale"),
+    };
+
+    let mut thumbnail = Vec::new();
+    let mut encoder = Encoder::new(&mut thumbnail, QUALITY);
+    // The metadata tells a browser how the camera was held.
+    if let Some(metadata) = decoder.exif_data() {
+        encoder.add_exif_metadata(metadata)?;
+    }
+    encoder.encode(&pixels, width, height, colors)?;
+    Ok(thumbnail)
 }
 
 /// Tells the owner that the thumbnails are ready. Each photo gets one email, even if this task runs again.

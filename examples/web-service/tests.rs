@@ -66,9 +66,11 @@ async fn a_photo_gets_thumbnails_and_one_email(t: &TestApp) {
     let thumbnails = [160, 320, 800].map(|size| format!("{photo}/{size}"));
     let expected = json!({ "status": "succeeded", "progress": 1.0, "thumbnails": thumbnails, "error": null });
     assert_eq!(site.show(&photo).await, expected);
-    // The camera was held upright, so the stored image lies on its side.
-    let small = image::load_from_memory(&site.get(&thumbnails[0]).await.1).unwrap();
-    assert_eq!((small.width(), small.height()), (160, 107));
+    let (_, small) = site.get(&thumbnails[0]).await;
+    let mut small = jpeg_decoder::Decoder::new(&small[..]);
+    small.decode().unwrap();
+    assert_eq!(small.info().map(|info| (info.width, info.height)), Some((150, 225)));
+    assert!(small.exif_data().is_some(), "it keeps its orientation");
 
     // If a worker dies after it enqueued the email, the photo gets a second task for it.
     let email = t.assert_enqueued::<send_email>(|email| email.owner == "ada@example.org");
@@ -84,7 +86,7 @@ async fn a_broken_photo_fails_and_says_why(t: &TestApp) {
     t.run_to_end().await.assert_ran::<make_thumbnails>(1);
     let shown = site.show(&photo).await;
     assert_eq!(shown["status"], "dead_lettered");
-    assert!(shown["error"].as_str().unwrap().starts_with("this is not a JPEG or PNG image: "), "{shown}");
+    assert!(shown["error"].as_str().unwrap().starts_with("this is not a JPEG photo: "), "{shown}");
     t.assert_not_enqueued::<send_email>(|_| true);
 }
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Named runs of the swarm test: see docs/internals/reliability.md. Runs all of them, or those that the arguments name.
-# `smoke` names the two runs for every change.
+# `smoke` names the three runs for every change.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common.sh
@@ -35,6 +35,7 @@ run() {
         smoke)
             "$tool" --store sqlite --all-features --faults $processes --seconds 5
             "$tool" --store redis --all-features --faults $processes,network,restart --seconds 5
+            "$tool" --store postgres --all-features --faults $processes,network,restart --seconds 5
             ;;
 
         # Constant faults.
@@ -63,7 +64,7 @@ run() {
 
 tool="${CARGO_TARGET_DIR:-target}/debug/swarm"
 # With an example, the dependencies have the same features as for the tests, and are not built again.
-cargo build --locked --workspace --features standard,web --bin swarm --example hello
+cargo build --locked --quiet --profile test --workspace --features standard,web --bin swarm --example hello
 
 [ $# -gt 0 ] || set -- "${RUNS[@]}"
 for name in "$@"; do

@@ -16,8 +16,6 @@ mod folders;
 pub mod http;
 mod logs;
 mod operations;
-#[cfg(doctest)]
-mod pages;
 mod processes;
 mod queues;
 mod replies;

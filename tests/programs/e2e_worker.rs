@@ -157,6 +157,12 @@ async fn keyed(n: u64) -> u64 {
     n
 }
 
+/// Its groups can have any name.
+#[dtq::task(group = "{shop}")]
+async fn for_shop(shop: String) -> String {
+    shop
+}
+
 fn report(folder: &Path, line: &str) -> std::io::Result<()> {
     let mut file = std::fs::OpenOptions::new().create(true).append(true).open(folder.join("reports"))?;
     file.write_all(format!("{line}\n").as_bytes())

@@ -109,7 +109,7 @@ async fn a_session_works_on_a_full_store_expires_and_needs_the_store() {
 #[tokio::test]
 async fn a_key_from_the_command_line_is_restricted_to_its_groups() {
     let (secret, keys) = create_key(&["shop", "--role", "submit", "--group", "shop, inc.", "--group", "shop/*"]);
-    let mut command = Program::command_of(env!("CARGO_BIN_EXE_e2e_shops"), &["--listen", "127.0.0.1:0"]);
+    let mut command = Program::command(&["--listen", "127.0.0.1:0"]);
     let program = Program::start(command.env("DTQ_KEYS", keys));
     let address = program.http_address().await;
     let headers = [&format!("Authorization: Bearer {secret}"), "Content-Type: application/json"];

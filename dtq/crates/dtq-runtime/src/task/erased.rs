@@ -2,7 +2,7 @@
 //!
 //! Code that is generic over a task is compiled again for each task, in the user's crate, and so is each closure and combinator
 //! that it uses. Generic functions therefore only convert to these types, and leave the work to code that is compiled once.
-//! `ui-tests/tests/code_size.rs` counts what remains.
+//! `ui-tests/tests/ui/code_size.rs` counts what remains.
 
 use bytes::Bytes;
 use dtq_core::internal::codec::DecodingStored;

@@ -29,7 +29,11 @@ mod kinds {
     }
     pub mod deep {
         #[dtq::task]
-        pub async fn charge(a: super::Kind, b: self::super::Kind<String, 3>, c: crate::kinds::Kind<()>) -> u8 {
+        pub async fn charge(
+            a: super::Kind,
+            b: self::super::Kind<String, 3>,
+            c: crate::odd_types::kinds::Kind<()>,
+        ) -> u8 {
             let _ = (a, b, c);
             1
         }
@@ -60,7 +64,8 @@ mod more {
     pub use super::kinds::deep::charge as other;
 }
 
-fn main() {
+#[test]
+fn it_can_be_used() {
     use kinds::Kind::One;
     let _: Option<Lent<'_>> = None;
     let call: dtq::Call<more::other> = more::other::enqueue(One(1), One(String::new()), One(()));

@@ -1,11 +1,11 @@
 //! A program without set-up.
 #![deny(warnings, missing_docs)]
-#![allow(unreachable_pub)]
 mod hidden {
     #[dtq::main]
     pub async fn main() {}
 }
 
-fn main() {
+#[test]
+fn it_can_be_used() {
     let _ = hidden::main as fn() -> std::process::ExitCode;
 }

@@ -13,6 +13,7 @@ mod hidden {
     }
 }
 
-fn main() {
+#[test]
+fn it_can_be_used() {
     let _ = hidden::main as fn() -> std::process::ExitCode;
 }

@@ -1,5 +1,4 @@
 //! dtq under another path: a string, a path, a facade; there is no other way to it in sight.
-#![allow(unreachable_pub)]
 use dtq_ui_tests::deep::queue as q;
 
 mod tasks {
@@ -7,14 +6,15 @@ mod tasks {
     pub async fn by_string(a: u8) {
         let _ = a;
     }
-    #[crate::q::task(crate = ::dtq_ui_tests::deep::queue)]
+    #[crate::renamed_crate::q::task(crate = ::dtq_ui_tests::deep::queue)]
     pub async fn by_path(#[arg(default)] a: u8) {
         let _ = a;
     }
-    #[crate::q::task(crate = crate::q, backoff = fixed("1s"))]
+    #[crate::renamed_crate::q::task(crate = crate::renamed_crate::q, backoff = fixed("1s"))]
     pub fn by_crate() {}
 }
 
-fn main() {
+#[test]
+fn it_can_be_used() {
     drop((tasks::by_string::enqueue(1), tasks::by_path::enqueue(1), tasks::by_crate::enqueue()));
 }

@@ -49,7 +49,8 @@ macro_rules! hygienic {
 }
 hygienic!(argument);
 
-fn main() {
+#[test]
+fn it_can_be_used() {
     assert_eq!(add::enqueue(1, 2).args().b, 2);
     let _ = nothing::enqueue();
     #[allow(deprecated)]

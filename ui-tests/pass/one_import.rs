@@ -1,6 +1,5 @@
 //! One `use` brings the function and its type; a glob and a re-export do, too.
 #![deny(warnings)]
-#![allow(unreachable_pub)]
 mod tasks {
     #[dtq::task]
     pub async fn charge(order: u64) {
@@ -8,17 +7,18 @@ mod tasks {
     }
 }
 mod prelude {
-    pub use crate::tasks::charge;
+    pub use crate::one_import::tasks::charge;
 }
 mod glob {
-    use crate::prelude::*;
+    use crate::one_import::prelude::*;
     pub fn both() {
         drop((charge(1), charge::enqueue(1)));
     }
 }
 use tasks::charge;
 
-fn main() {
+#[test]
+fn it_can_be_used() {
     drop((charge(1), charge::enqueue(1)));
     glob::both();
 }

@@ -1,6 +1,5 @@
 //! Every visibility, used from where it reaches.
 #![deny(warnings)]
-#![allow(unreachable_pub)]
 mod outer {
     pub mod inner {
         #[dtq::task]
@@ -16,7 +15,7 @@ mod outer {
             let _ = a;
         }
         #[dtq::task]
-        pub(in crate::outer) async fn of_path(a: u8) {
+        pub(in crate::visibility::outer) async fn of_path(a: u8) {
             let _ = a;
         }
         #[dtq::task]
@@ -34,7 +33,8 @@ mod outer {
     }
 }
 
-fn main() {
+#[test]
+fn it_can_be_used() {
     use outer::inner::{of_crate, public};
     drop((public::enqueue(1), of_crate::enqueue(1), public(1), of_crate(1)));
     assert_eq!(public { a: 2 }.a + of_crate { a: 2 }.a + outer::use_these() + outer::inner::use_private(), 7);

@@ -1,0 +1,37 @@
+//! Runs rustc on single files, with the libraries that Cargo has already built for the tests.
+
+use std::path::Path;
+use std::process::Command;
+use std::sync::LazyLock;
+
+use dtq_tests::{cargo, json_lines, stdout_of};
+
+/// The crates that a case may use.
+const LIBRARIES: [&str; 3] = ["dtq", "serde", "tokio"];
+
+/// The target folder has several builds of each crate, so Cargo is asked for the current ones.
+static LIBRARY_FLAGS: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let build = ["test-standard", "--locked", "--test=ui", "--no-run", "--message-format=json"];
+    let messages = json_lines(&stdout_of(cargo().args(build)));
+    let mut flags = Vec::new();
+    for name in LIBRARIES {
+        let artifacts = messages.iter().filter(|message| message["target"]["name"] == name);
+        let files = artifacts.filter_map(|artifact| artifact["filenames"][0].as_str());
+        let files: Vec<_> = files.filter(|file| file.ends_with(".rlib")).collect();
+        let [file] = files[..] else { panic!("expected one build of {name}, but found {files:?}") };
+        flags.push(format!("--extern={name}={file}"));
+        flags.push(format!("-Ldependency={}", Path::new(file).parent().unwrap().display()));
+    }
+    flags
+});
+
+pub(crate) fn rustc() -> Command {
+    Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))
+}
+
+/// Returns a command that compiles a file as the crate `case`, into a folder.
+pub(crate) fn compile(file: &Path, out: &Path) -> Command {
+    let mut command = rustc();
+    command.arg(file).args(["--edition=2024", "--crate-name=case", "--out-dir"]).arg(out).args(&*LIBRARY_FLAGS);
+    command
+}
