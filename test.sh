@@ -24,7 +24,7 @@ passed=0
 check() { # check TITLE CARGO_OPTION...
     local began=$SECONDS
     printf '%s ... ' "$1"
-    cargo test-standard --locked --quiet --no-fail-fast "${@:2}" >"$log" 2>&1 ||
+    cargo test-standard --locked --no-fail-fast "${@:2}" -- --quiet >"$log" 2>&1 ||
         fail "FAILED"$'\n'"$(cat "$log")"$'\n'"To repeat this step: cargo test-standard ${*:2}"
     passed=$((passed + $(awk '/^test result:/ { sum += $4 } END { print sum + 0 }' "$log")))
     echo "ok ($((SECONDS - began)) s)"

@@ -22,6 +22,24 @@ failures_last() { # failures_last COMMAND...
     return "$status"
 }
 
+# Runs the tests of these test programs that match the filters. A filter that matches nothing is an error.
+run_tests() { # run_tests PROGRAM[,PROGRAM]... [FILTER | --OPTION]...
+    local names filter programs
+    read -ra programs <<<"--test ${1//,/ --test }"
+    names=$(cargo test-standard --locked --quiet "${programs[@]}" -- --list)
+    for filter in "${@:2}"; do
+        filter=${filter#--skip=}
+        [[ $filter == --* ]] || grep -qF -- "$filter" <<<"$names" || fail "no test of $1 matches $filter: update $0"
+    done
+    failures_last cargo test-standard --locked --quiet "${programs[@]}" -- "${@:2}"
+}
+
+# Lints dtq with only these features.
+lint_with() { # lint_with FEATURES
+    step "only these features: ${1:-none}"
+    CARGO_INCREMENTAL=0 cargo clippy --locked --quiet -p dtq --no-default-features --features "$1" -- -D warnings
+}
+
 apt_install() {
     as_root apt-get update -qq
     as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$1"

@@ -22,7 +22,7 @@ env:
 
 jobs:
   gate:
-    name: Linux, standard tier and smoke tests
+    name: Linux, the gate
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     container:

@@ -11,39 +11,6 @@ BASIC=conformance,runtime,workflows
 installed="$PWD/target/test-tools"
 valkey="$installed/valkey-9.1/bin/valkey-server"
 
-# Runs the tests of these test programs that match the filters. A filter that matches nothing is an error.
-run_tests() { # run_tests PROGRAM[,PROGRAM]... [FILTER | --OPTION]...
-    local names filter programs
-    read -ra programs <<<"--test ${1//,/ --test }"
-    names=$(cargo test-standard --locked --quiet "${programs[@]}" -- --list)
-    for filter in "${@:2}"; do
-        filter=${filter#--skip=}
-        [[ $filter == --* ]] || grep -qF -- "$filter" <<<"$names" || fail "no test of $1 matches $filter: update $0"
-    done
-    failures_last cargo test-standard --locked --quiet "${programs[@]}" -- "${@:2}"
-}
-
-# Lints dtq with only these features.
-lint_with() { # lint_with FEATURES
-    step "only these features: ${1:-none}"
-    CARGO_INCREMENTAL=0 cargo clippy --locked --quiet -p dtq --no-default-features --features "$1" -- -D warnings
-}
-
-# A sample of the other parts, for every change. It needs no more tools than the standard tier.
-smoke() {
-    lint_with ""
-    step "a failover on each topology"
-    run_tests extended \
-        sentinel::a_running_task_is_settled_on_the_new_primary \
-        cluster::a_client_finds_the_successor \
-        replicas::a_failover_loses_only_tasks
-    step "a sample of the shared checks on Postgres"
-    run_tests conformance {cancel::by_id,claim::{ready_tasks,wait},inspect::{events,listing},outbox}::postgres:: \
-        {schedules::changes,limits::task_concurrency,workers::heartbeats}::postgres::
-    step "a swarm run on SQLite and on Redis"
-    tests/extended/swarm.sh smoke
-}
-
 lints() {
     step "Lua lints"
     luacheck --quiet dtq/crates/dtq-redis/src
@@ -172,9 +139,8 @@ topologies() {
 postgres() (
     export RUST_TEST_THREADS=5
     cargo build-programs --locked
-    step "the shared checks on the Postgres store"
-    run_tests "$BASIC" ::postgres::
-    run_tests standard ::postgres::
+    step "the shared checks that the gate does not run on Postgres"
+    run_tests runtime,standard ::postgres::
 )
 
 postgres-outbox() {
@@ -272,11 +238,11 @@ windows() (
 
 [ $# -gt 0 ] || set -- "${PARTS[@]}"
 for part in "$@"; do
-    [[ " smoke ${PARTS[*]} " == *" $part "* ]] || fail "unknown part \"$part\": choose from smoke ${PARTS[*]}"
+    [[ " ${PARTS[*]} " == *" $part "* ]] || fail "unknown part \"$part\": choose from ${PARTS[*]}"
 done
 
 step "requirements"
-if [ "$*" = smoke ]; then need_redis; need_postgres; else tests/extended/install.sh; fi
+tests/extended/install.sh
 
 times=()
 for part in "$@"; do

@@ -25,7 +25,7 @@ fn assert_needs_none(arguments: &str, unwanted: &[&str]) {
 
 #[test]
 fn the_tools_of_the_tests_do_not_reach_users() {
-    assert_needs_none("-p dtq -e no-dev --all-features", &["proptest", "rcgen", "trybuild", "tempfile"]);
+    assert_needs_none("-p dtq -e no-dev --all-features", &["proptest", "rcgen", "libtest-mimic", "tempfile"]);
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn a_program_without_the_http_api_compiles_no_http() {
 /// Cargo unifies the features of all default members, so a feature that the basic tier enables also slows the quickstart.
 #[test]
 fn the_quickstart_and_the_basic_tier_compile_no_optional_feature() {
-    let heavy = ["axum", "image", "opentelemetry", "proptest", "ring", "rustls", "trybuild"];
+    let heavy = ["axum", "jpeg-decoder", "opentelemetry", "proptest", "ring", "rustls", "libtest-mimic"];
     assert_needs_none("-e normal,build,dev", &heavy);
 }
 

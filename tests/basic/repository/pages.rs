@@ -27,7 +27,7 @@ fn every_test_in_the_documentation_is_run() {
     for (path, text) in pages().into_iter().chain(api_docs) {
         for block in text.split("```").skip(1).step_by(2) {
             if ["#[test]", "#[dtq::test", "#[tokio::test"].iter().any(|attribute| block.contains(attribute)) {
-                let attributes = block.lines().next().unwrap().trim_start_matches("rust,");
+                let attributes = block.lines().next().unwrap().trim_start_matches("rust,").trim_end_matches(",standalone_crate");
                 assert_eq!(
                     attributes,
                     "test_harness",
@@ -55,11 +55,10 @@ fn every_example_that_declares_a_driver_is_a_program_of_its_own() {
 
 #[test]
 fn every_page_with_rust_code_is_a_doc_test() {
-    let compiled = include_str!("../../harness/pages.rs");
     for (path, text) in pages() {
-        let name = path.strip_prefix(workspace_dir()).unwrap().display();
-        let listed = compiled.contains(&format!("\"{name}\""));
-        assert!(listed || !text.contains("```rust"), "add {name} to tests/harness/pages.rs");
+        let name = path.strip_prefix(workspace_dir()).unwrap();
+        let is_compiled = name.starts_with("docs") || name.as_os_str() == "README.md";
+        assert!(is_compiled || !text.contains("```rust"), "add {} to tests/book/build.rs", name.display());
     }
 }
 

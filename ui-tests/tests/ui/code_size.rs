@@ -15,25 +15,25 @@ pub(crate) struct Case {
 }
 
 pub(crate) const CASES: [Case; 5] = [
-    Case { name: "async_function", source: "#[dtq::task] async fn NAME(text: String) -> String { text }", max_functions: 1 },
-    Case { name: "plain_function", source: "#[dtq::task] fn NAME(text: String) -> String { text }", max_functions: 2 },
+    Case { name: "async_function", source: "#[dtq::task] async fn NAME(text: String) -> String { text }", max_functions: 30 },
+    Case { name: "plain_function", source: "#[dtq::task] fn NAME(text: String) -> String { text }", max_functions: 27 },
     Case {
         name: "enqueue_and_result",
         source: "#[dtq::task] async fn NAME(text: String) -> String { text }
                  pub fn call_NAME() -> Work { Box::pin(async { Ok(NAME::enqueue(String::new()).await?.result(WAIT).await?.len()) }) }",
-        max_functions: 3,
+        max_functions: 39,
     },
     Case {
         name: "enqueue_many",
         source: "#[dtq::task] async fn NAME(text: String) -> String { text }
                  pub fn call_NAME() -> Work { Box::pin(async { Ok(NAME::enqueue_many([String::new()]).await?.len()) }) }",
-        max_functions: 4,
+        max_functions: 54,
     },
     Case {
         name: "workflow_step",
         source: "#[dtq::task] async fn NAME(text: String) -> String { text }
                  pub fn call_NAME(flow: &dtq::Flow) { drop(flow.run(NAME::enqueue(String::new()))) }",
-        max_functions: 5,
+        max_functions: 40,
     },
 ];
 

@@ -32,6 +32,9 @@ pub(crate) fn rustc() -> Command {
 /// Returns a command that compiles a file as the crate `case`, into a folder.
 pub(crate) fn compile(file: &Path, out: &Path) -> Command {
     let mut command = rustc();
+    command.current_dir(env!("CARGO_MANIFEST_DIR"));
+    // The compiler then gives the advice for users of Cargo.
+    command.env("CARGO_CRATE_NAME", "case");
     command.arg(file).args(["--edition=2024", "--crate-name=case", "--out-dir"]).arg(out).args(&*LIBRARY_FLAGS);
     command
 }

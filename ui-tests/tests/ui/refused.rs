@@ -23,15 +23,15 @@ pub(crate) fn check(case: &Path) {
     let out = temp_dir();
     // With `--verbose`, long types are not moved to a file.
     let flags = ["--emit=metadata", "--color=never", "--diagnostic-width=140", "--verbose", "-Adead_code"];
-    let compiled =
-        run(compile(case, out.path()).args(flags).env("CARGO_PKG_NAME", "case").env("CARGO_PKG_VERSION", "0"));
+    let compiled = run(compile(case, out.path()).args(flags));
     assert_eq!(compiled.code, Some(1), "this case must fail with an ordinary error:\n{}", compiled.err);
+    assert!(compiled.err.contains("--> fail/"), "no error points to the case:\n{}", compiled.err);
     if !case.starts_with("fail/rustc") || *IS_SAME_COMPILER {
         expect_file![std::path::absolute(case).unwrap().with_extension("stderr")].assert_eq(&normalize(&compiled.err));
     }
 }
 
-/// Removes what changes without a change to the case: the summary, counts of implementations, and excerpts from other files. Those
+/// Removes what changes without a change to the case: the summary, lists of implementations, and excerpts from other files. Those
 /// of the standard library appear only if its source is installed.
 fn normalize(errors: &str) -> String {
     let errors = errors.replace(&format!("{}/", workspace_dir().display()), "");
@@ -55,13 +55,20 @@ fn normalize(errors: &str) -> String {
         } else {
             let (number, rest) = line.split_at(margin);
             let is_foreign_excerpt = is_in_other_file && rest.starts_with(" |");
-            let is_count = text.starts_with("and ") && text.ends_with(" others");
-            if !is_foreign_excerpt && !is_count {
+            if !is_foreign_excerpt && !lists_implementations(text) {
                 lines.push(format!("{:>2}{rest}", number.trim()));
             }
         }
     }
     lines.join("\n").trim_end().to_owned() + "\n"
+}
+
+/// Returns true for a line that changes with dtq's dependencies, because it names or counts their implementations of a trait.
+fn lists_implementations(text: &str) -> bool {
+    text.contains("` implements `From<")
+        || text.starts_with("= note: multiple `impl`s satisfying")
+        || text.starts_with("- impl From<")
+        || (text.starts_with("and ") && text.ends_with(" others"))
 }
 
 /// Returns a location without its line and column, and without the folder of the toolchain.

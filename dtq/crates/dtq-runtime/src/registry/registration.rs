@@ -25,7 +25,7 @@ pub struct Registration {
     pub handler: fn(ExecutionCall) -> HandlerFuture,
     /// The function of a workflow, for replays outside of an attempt.
     pub(crate) workflow: Option<EntryPoint>,
-    decode: Decoder,
+    pub(crate) decode: Decoder,
     /// Returns the id of the implementation's type.
     pub identity: fn() -> TypeId,
     /// Returns the id of the task's type.
