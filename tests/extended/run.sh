@@ -3,8 +3,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common.sh
+export DTQ_TEST_SIZE=full
 
-PARTS=(lints docs features packaging tools costs models fuzz simulator swarm topologies postgres postgres-outbox
+PARTS=(lints docs features packaging tools costs full-sizes models fuzz simulator swarm topologies postgres postgres-outbox
     postgres-servers pgbouncer servers oldest-rust oldest-dependencies windows)
 # The programs of the basic tier that run on each store.
 BASIC=conformance,runtime,workflows
@@ -84,6 +85,14 @@ costs() {
     cargo test-standard --locked --quiet --test allocations
     step "instructions of the server"
     run_tests extended instructions:: --nocapture
+}
+
+# `postgres` and `models` cover the tests that are skipped here.
+full-sizes() {
+    step "the slow tests of the gate at their full sizes"
+    cargo build-programs --locked
+    run_tests conformance,workflows
+    run_tests runtime,standard --skip=::postgres:: --skip=::simulated:: --skip=follows_the_model
 }
 
 models() {

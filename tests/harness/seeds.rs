@@ -1,4 +1,4 @@
-//! The variables that select the cases of random tests.
+//! The variables that select the cases of random tests, and the sizes of slow ones.
 
 /// Returns the first seed of a random test: `DTQ_TEST_SEED`, or 1.
 pub fn first_seed() -> u64 {
@@ -10,6 +10,17 @@ pub fn cases(default: u64) -> u64 {
     let cases = number_in("DTQ_TEST_CASES").unwrap_or(default);
     assert!(cases > 0, "DTQ_TEST_CASES must be 1 or more");
     cases
+}
+
+/// Returns the size of a slow test: `full` with `DTQ_TEST_SIZE=full`, as in the extended tier, and otherwise `small`.
+///
+/// The small size must still exceed each limit that the test is about.
+pub fn sized<T>(small: T, full: T) -> T {
+    match std::env::var("DTQ_TEST_SIZE").as_deref() {
+        Ok("full") => full,
+        Ok("small") | Err(_) => small,
+        Ok(other) => panic!("DTQ_TEST_SIZE is {other:?}: use small or full"),
+    }
 }
 
 fn number_in(variable: &str) -> Option<u64> {

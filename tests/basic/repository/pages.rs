@@ -27,7 +27,8 @@ fn every_test_in_the_documentation_is_run() {
     for (path, text) in pages().into_iter().chain(api_docs) {
         for block in text.split("```").skip(1).step_by(2) {
             if ["#[test]", "#[dtq::test", "#[tokio::test"].iter().any(|attribute| block.contains(attribute)) {
-                let attributes = block.lines().next().unwrap().trim_start_matches("rust,").trim_end_matches(",standalone_crate");
+                let attributes =
+                    block.lines().next().unwrap().trim_start_matches("rust,").trim_end_matches(",standalone_crate");
                 assert_eq!(
                     attributes,
                     "test_harness",

@@ -9,7 +9,8 @@ use dtq::types::Status;
 use dtq::types::event::EventCursor;
 use dtq::{App, Flow, TaskError, WorkerConfig};
 use dtq_tests::{
-    DEFAULT, Probe, SimulatedDatabase, SimulatedProcess, World, lasting, on_simulated_time, queue, simulate, task,
+    DEFAULT, Probe, SimulatedDatabase, SimulatedProcess, World, lasting, on_simulated_time, queue, simulate, sized,
+    task,
 };
 use tokio::time::{Instant, sleep};
 
@@ -86,7 +87,7 @@ async fn eventful_run(w: &World) -> Vec<String> {
 #[test]
 fn a_seed_repeats_a_run_exactly() {
     let mut previous = Vec::new();
-    for seed in 1..=3 {
+    for seed in 1..=sized(2, 3) {
         let first = simulate(seed, eventful_run);
         // Another thread has other keys for its hash maps, and another state of Tokio's random numbers.
         let second = std::thread::spawn(move || simulate(seed, eventful_run)).join().unwrap();

@@ -11,10 +11,7 @@ pub use database::SimulatedDatabase;
 pub use process::{SimulatedProcess, StoreCall};
 
 use crate::checks::Check;
-use crate::{World, cases, first_seed};
-
-/// How many seeds each check runs with, unless `DTQ_TEST_CASES` is set.
-const SEEDS: u64 = 3;
+use crate::{World, cases, first_seed, sized};
 
 /// A scenario that takes longer in simulated time is stuck.
 const LIMIT: Duration = Duration::from_secs(24 * 3600);
@@ -34,7 +31,7 @@ macro_rules! on_simulated_time {
 
 /// Runs a check on simulated time. `DTQ_TEST_SEED` is the first seed, and `DTQ_TEST_CASES` the number of seeds.
 pub fn run_simulated(check: Check) {
-    for seed in first_seed()..first_seed() + cases(SEEDS) {
+    for seed in first_seed()..first_seed() + cases(sized(1, 3)) {
         simulate(seed, async |w| check(w).await);
     }
 }

@@ -1,7 +1,7 @@
 //! The service example: its API and its worker as separate programs, with encryption and an outbox.
 
 use dtq::types::Status;
-use dtq_tests::{PostgresServer, Program, ProgramFixture, SqlSession, binary, cargo, drains, http, stdout_of};
+use dtq_tests::{PostgresServer, Program, ProgramFixture, SqlSession, binary, cargo, drains, http, sized, stdout_of};
 use serde_json::{Value, json};
 
 const KEYS: &str = "test:AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
@@ -76,12 +76,13 @@ async fn the_service_delivers_in_order_and_reveals_no_secret() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hundred_sign_ups_before_a_crash_of_the_server_get_their_credits_once() {
+async fn sign_ups_before_a_crash_of_the_server_get_their_credits_once() {
     let mut server = migrated_server().await;
     let api = start("service-api", &[], &server);
     let address = api.http_address().await;
-    for customer in 0..100 {
-        sign_up(&address, customer, "ada.example").await;
+    let customers: u64 = sized(25, 100);
+    for customer in 0..customers {
+        sign_up(&address, customer as _, "ada.example").await;
     }
     server.stop().unwrap();
     server.start_again().unwrap();
@@ -89,9 +90,12 @@ async fn a_hundred_sign_ups_before_a_crash_of_the_server_get_their_credits_once(
 
     // Each workflow runs two steps, and then sleeps.
     let queue = dtq::Client::connect(&server.url()).unwrap().queue("default");
-    drains("steps", async || 200 - queue.stats().await.unwrap().succeeded).await;
-    assert_eq!(queue.stats().await.unwrap().unfinished(), 100);
-    assert_eq!(SqlSession::open(&server.url()).run("SELECT count(*) FROM customers WHERE credits = 50"), ["100"]);
+    drains("steps", async || 2 * customers - queue.stats().await.unwrap().succeeded).await;
+    assert_eq!(queue.stats().await.unwrap().unfinished(), customers);
+    assert_eq!(
+        SqlSession::open(&server.url()).run("SELECT count(*) FROM customers WHERE credits = 50"),
+        [customers.to_string()]
+    );
 }
 
 #[test]

@@ -24,7 +24,7 @@ mod workflows;
 
 use std::cell::Cell;
 
-use dtq_tests::World;
+use dtq_tests::{World, sized};
 use proptest::strategy::Strategy;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
 
@@ -34,7 +34,7 @@ use self::subject::Store;
 
 /// The maximum length of a sequence; the average is half of that.
 const LENGTH: usize = 100;
-/// The number of sequences in the standard tier. The `models` part of the extended tier runs more.
+/// The number of sequences at full size. The `models` part of the extended tier runs more.
 const CASES: u32 = 50;
 /// The sequences of a run have at least this many operations on average.
 const MIN_AVERAGE_LENGTH: usize = 40;
@@ -86,7 +86,7 @@ fn assert_follows_the_model(start: impl AsyncFn() -> World) {
     let sequences = Cell::new(0_u32);
     let played = Cell::new(0);
     let seed = dtq_tests::first_seed();
-    let cases = u32::try_from(dtq_tests::cases(CASES.into())).expect("a number of cases");
+    let cases = u32::try_from(dtq_tests::cases(sized(CASES / 2, CASES).into())).expect("a number of cases");
     let result = search(&operations::sequence(LENGTH), seed, cases, |operations| {
         let empty = runtime.block_on(async {
             match world.take() {
@@ -107,7 +107,7 @@ fn assert_follows_the_model(start: impl AsyncFn() -> World) {
         );
     }
     let expected = MIN_AVERAGE_LENGTH * cases as usize;
-    assert!(cases < CASES || played.get() >= expected, "only {} operations were played", played.get());
+    assert!(cases < CASES / 2 || played.get() >= expected, "only {} operations were played", played.get());
 }
 
 #[test]

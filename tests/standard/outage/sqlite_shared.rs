@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use dtq_tests::{ProgramFixture, Role, StoreClient, TIMEOUT, World, assert_sound, eventually, lasting};
+use dtq_tests::{ProgramFixture, Role, StoreClient, TIMEOUT, World, assert_sound, eventually, lasting, sized};
 
 use super::troubles;
 
@@ -15,6 +15,7 @@ async fn share(processes: usize) {
     for _ in 0..processes {
         workers.push(fixture.worker(&["--concurrency", "8"]).await);
     }
+    let tasks = sized(800, 2000);
     let done = tokio::sync::Notify::new();
     let looks = async {
         let mut looks = 0;
@@ -26,7 +27,7 @@ async fn share(processes: usize) {
     };
     let produce = async {
         let mut handles = Vec::new();
-        for step in 0..200 {
+        for step in 0..tasks as u64 / 10 {
             handles.extend(fixture.naps(step * 10, 10, 0).await);
         }
         for handle in &handles {
@@ -36,9 +37,9 @@ async fn share(processes: usize) {
     };
     // Each call has its own time limit. The total time depends on how busy the machine is.
     let (looks, ()) = tokio::join!(looks, produce);
-    assert!(looks > 10);
+    assert!(looks > tasks / 200);
     let reports = fixture.reports();
-    assert_eq!((reports.len(), reports.iter().collect::<HashSet<_>>().len()), (2000, 2000), "each once");
+    assert_eq!((reports.len(), reports.iter().collect::<HashSet<_>>().len()), (tasks, tasks), "each once");
     for program in &workers {
         assert_eq!(troubles(program), [""; 0]);
     }
@@ -48,12 +49,12 @@ async fn share(processes: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_processes_run_two_thousand_tasks_once_each() {
+async fn two_processes_run_each_task_once() {
     share(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn eight_processes_run_two_thousand_tasks_once_each() {
+async fn eight_processes_run_each_task_once() {
     share(8).await;
 }
 
@@ -64,7 +65,7 @@ async fn processes_killed_in_the_midst_of_writes_leave_a_sound_file_with_every_a
     let fixture = ProgramFixture::new(&w);
     let mut accepted = Vec::new();
     let mut random = 1_u64;
-    for _ in 0..12 {
+    for _ in 0..sized(4, 12) {
         let worker = fixture.worker(&["--lease", "500ms"]).await;
         let naps = fixture.naps(0, 30, 1).await;
         let mut producer = StoreClient::start(&w, Role::Produce);

@@ -14,7 +14,7 @@ async fn it_reports_durability_connections_snapshots_bloat_and_locks() {
     holder.run("BEGIN; SELECT pg_current_xact_id(); LOCK TABLE dtq.log IN SHARE MODE");
     admin.run("ALTER USER jobs SET synchronous_commit = off; ALTER USER jobs CONNECTION LIMIT 6");
     admin.run("DO $$ BEGIN FOR n IN 1..21000 LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$");
-    admin.run("INSERT INTO jobs.reports (task) SELECT generate_series(1, 101000); DELETE FROM dtq.reports");
+    admin.run("INSERT INTO dtq.reports (task) SELECT generate_series(1, 101000); DELETE FROM dtq.reports");
     drop(admin);
 
     let report = eventually("the statistics show the bloat", async || {

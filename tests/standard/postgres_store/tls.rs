@@ -14,9 +14,12 @@ async fn each_mode_checks_what_it_promises() {
         Client::connect(&url)?.check().await
     };
     assert_has(connect("jobs", "sslmode=require").await.unwrap_err(), "enable ssl on the server");
-    let mut migrate = dtq_command(&["migrate", "--url", &url_of(&server, "jobs")]);
-    migrate.env("PGPASSWORD", "hunter2").env("PGSSLMODE", "verify-full").env("PGSSLROOTCERT", certificate("ca.pem"));
-    assert_has(run(&mut migrate).err, "enable ssl on the server");
+    let migrate = || {
+        let variables =
+            [("PGPASSWORD", "hunter2"), ("PGSSLMODE", "verify-full"), ("PGSSLROOTCERT", &certificate("ca.pem"))];
+        run(dtq_command(&["migrate", "--url", &url.replace("USER", "jobs")]).envs(variables))
+    };
+    assert_has(migrate().err, "enable ssl on the server");
 
     admin.run("ALTER USER jobs PASSWORD 'hunter2'; CREATE USER client IN ROLE jobs");
     server.write_file("pg_hba.conf", b"hostssl all client all cert\nhostssl all jobs all scram-sha-256\n").unwrap();
@@ -47,9 +50,9 @@ async fn each_mode_checks_what_it_promises() {
         assert_has(error, remedy);
     }
 
-    assert_has(run(&mut migrate).err, "use a host name");
+    assert_has(migrate().err, "use a host name");
 
     restart_as("server");
-    assert_has(run(&mut migrate).out, "up to date");
+    assert_has(migrate().out, "up to date");
     connect("client", "sslmode=verify-full&sslrootcert=~ca.pem&sslcert=~client.pem&sslkey=~client.key").await.unwrap();
 }

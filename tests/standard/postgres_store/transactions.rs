@@ -80,7 +80,7 @@ async fn programs_that_disagree_about_the_outbox_are_noticed() {
     separate.store().identity("own", dtq::outbox::Dialect::Postgres).await.unwrap();
     assert_has(built_in.check().await.unwrap_err(), "already has its own outbox");
 
-    admin.run("INSERT INTO jobs.dtq_outbox (queue, task, payload, created_at) VALUES ('a', 'b', '{}', now() - interval '1 hour')");
+    admin.run("INSERT INTO dtq.dtq_outbox (queue, task, payload, created_at) VALUES ('a', 'b', '{}', now() - interval '1 hour')");
     assert_has(&separate.check().await.unwrap()[0], "a program lacks separate_outbox=true");
     admin.run("UPDATE dtq.identity SET has_postgres_outbox = 0");
     assert_has(&built_in.check().await.unwrap()[0], "once a worker runs");

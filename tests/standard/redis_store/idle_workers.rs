@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use dtq::store::{Claim, Transition};
 use dtq::types::Delivery;
 use dtq::types::limits::LimitChanges;
-use dtq_tests::{World, claim_request, failure, task, worker};
+use dtq_tests::{World, claim_request, failure, sized, task, worker};
 use fastrand::Rng;
 
 const SLOTS: usize = 2;
@@ -135,7 +135,7 @@ impl Fleet {
 
 #[tokio::test]
 async fn raw_keys_no_task_waits_beside_an_idle_worker() {
-    for seed in 0..8 {
+    for seed in 0..sized(2, 8) {
         let workers = ["a", "b", "c"].map(|name| Worker { name: name.into(), running: vec![], waits_until: None });
         let w = World::redis().await;
         let began = Instant::now();

@@ -7,7 +7,8 @@ use std::time::Duration;
 use dtq::store::Claim;
 use dtq::{Client, RunningWorker, Worker, WorkerConfig};
 use dtq_tests::{
-    Monitor, Probe, TIMEOUT, WorkerFixture, World, claim_request, commands_sent, drains, eventually, queue, worker,
+    Monitor, Probe, TIMEOUT, WorkerFixture, World, claim_request, commands_sent, drains, eventually, queue, sized,
+    worker,
 };
 use futures_util::future::join_all;
 
@@ -100,10 +101,10 @@ fn caused_by_tasks(command: &str) -> Option<&str> {
 /// The tasks come one after another, and then all at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_cost_of_a_task_does_not_grow_with_the_number_of_queues() {
-    const QUEUES: usize = 500;
+    let queues: usize = sized(100, 500);
     let w = World::redis().await;
     let fixture = WorkerFixture::new(&w);
-    let names: Vec<_> = (0..QUEUES).map(|number| format!("tenant-{number}")).collect();
+    let names: Vec<_> = (0..queues).map(|number| format!("tenant-{number}")).collect();
     let mut config = still().queues(names.iter().map(|name| queue(name)));
     // A poll would add calls on a machine that needs more than a minute.
     config.poll = Duration::from_secs(3600);
@@ -111,7 +112,7 @@ async fn the_cost_of_a_task_does_not_grow_with_the_number_of_queues() {
     let enqueue = async |text: &str, name: &str| {
         is_noted::enqueue(text.into()).queue(name).on(&fixture.client).await.unwrap();
     };
-    let wait_for_all = async |text: &str| drains(text, async || (QUEUES - fixture.probe.count(text)) as u64).await;
+    let wait_for_all = async |text: &str| drains(text, async || (queues - fixture.probe.count(text)) as u64).await;
 
     let mut monitor = Monitor::start(w.server());
     for name in &names {
@@ -125,7 +126,7 @@ async fn the_cost_of_a_task_does_not_grow_with_the_number_of_queues() {
         *calls.entry(name.to_owned()).or_default() += 1;
     }
     let cost = calls.values().sum();
-    assert!((2 * QUEUES..=10 * 2 * QUEUES).contains(&cost), "{cost} calls for {} tasks: {calls:?}", 2 * QUEUES);
+    assert!((2 * queues..=10 * 2 * queues).contains(&cost), "{cost} calls for {} tasks: {calls:?}", 2 * queues);
     worker.stop().await;
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq::clock::Clock;
-use dtq_tests::{Program, RedisServer, drains, eventually};
+use dtq_tests::{Program, RedisServer, drains, eventually, sized};
 
 use super::GROUP;
 
@@ -150,19 +150,19 @@ async fn claiming_ack_of_a_worker_that_was_stopped_too_long_is_refused() {
 /// A heartbeat that arrives after the acknowledgement finds no pending entry. The worker must not cancel the handler.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn claiming_ack_of_many_is_never_taken_for_a_loss() {
-    const COUNT: u64 = 5000;
+    let count: u64 = sized(1500, 5000);
     let server = RedisServer::start();
     // No entry becomes idle, so no lease is really lost, however slow the worker is.
     server.stop_clock(Clock::System.now());
     let program = program_with(&server, None, "64").await;
     let mut connection = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
     let mut pipeline = redis::pipe();
-    for n in 0..COUNT {
+    for n in 0..count {
         pipeline.cmd("XADD").arg("shipments").arg("*").arg("id").arg(n).ignore();
     }
     pipeline.exec(&mut connection).unwrap();
     let handled = || program.file("reports").matches("shipment ").count() as u64;
-    drains("messages", async || COUNT.saturating_sub(handled())).await;
+    drains("messages", async || count.saturating_sub(handled())).await;
     let acked = || async {
         let groups: Vec<Vec<redis::Value>> = server.command(&["XINFO", "GROUPS", "shipments"]);
         (groups[0][5] == redis::Value::Int(0)).then_some(())

@@ -3,7 +3,7 @@
 use dtq::store::ManifestPart;
 use std::time::Duration;
 
-use dtq_tests::{RedisServer, claim_request, eventually, info};
+use dtq_tests::{RedisServer, claim_request, eventually, info, sized};
 
 use super::*;
 
@@ -122,9 +122,10 @@ async fn a_token_is_remembered_for_five_minutes_after_its_task(w: &World) {
     api.expect(202, POST, request(1)).await;
 }
 
-async fn a_thousand_lost_replies_create_no_second_task(w: &World) {
+async fn lost_replies_create_no_second_task(w: &World) {
     let api = Api::new(w).await;
-    for round in 0..10 {
+    let rounds = sized(1, 10);
+    for round in 0..rounds {
         let requests = (round * 100..(round + 1) * 100).map(|n| with(number(n), "token", n.to_string()));
         let mut unread = Vec::new();
         for request in requests.clone() {
@@ -137,7 +138,7 @@ async fn a_thousand_lost_replies_create_no_second_task(w: &World) {
         let replies = futures_util::future::join_all(requests.map(|request| other.expect(200, POST, request))).await;
         assert!(replies.iter().all(|reply| reply["created"] == false));
     }
-    assert_eq!(w.stats().await.queued, 1000);
+    assert_eq!(w.stats().await.queued, rounds * 100);
 }
 
 #[tokio::test]
@@ -310,7 +311,7 @@ on_all_stores! {
     a_declaration_gives_the_group_the_order_the_failure_handler_and_the_secrets,
     an_idempotency_key_has_one_task,
     a_token_is_remembered_for_five_minutes_after_its_task,
-    a_thousand_lost_replies_create_no_second_task,
+    lost_replies_create_no_second_task,
     an_invalid_request_stores_nothing,
     a_full_queue_says_when_to_try_again,
     an_unknown_task_gets_a_warning_and_keeps_every_digit,

@@ -16,9 +16,11 @@ use std::time::Duration;
 use dtq::store::{ActionOutcome, ActionRequest, Claim, SettleOutcome, Settlement, Store, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::{Actor, Delivery, Status, TaskId};
-use dtq_tests::{LEASE, World, claim_request, failure, on_all_stores, promptly, task, worker};
+use dtq_tests::{LEASE, World, claim_request, failure, on_all_stores, promptly, sized, task, worker};
 
-const ROUNDS: usize = 60;
+fn rounds() -> usize {
+    sized(20, 60)
+}
 
 async fn cancel(store: Arc<dyn Store>, id: TaskId) -> ActionOutcome {
     ActionRequest::cancel(&id, false, Actor::new("a test", "withdrawn")).send_one(&*store).await.unwrap()
@@ -68,7 +70,7 @@ async fn assert_one_end(w: &World, id: &TaskId, status: Status) {
 
 async fn a_success_wins(w: &World) {
     let stores = pair(w).await;
-    for round in 0..ROUNDS {
+    for round in 0..rounds() {
         let verdict = Transition::Succeeded { result: None };
         let (outcome, settled, id) = beside(&stores, w, &verdict, round % 2 == 0).await;
         assert!(matches!(outcome, ActionOutcome::Requested | ActionOutcome::InvalidStatus(Status::Succeeded)));
@@ -79,7 +81,7 @@ async fn a_success_wins(w: &World) {
 
 async fn a_failure_for_good_wins_only_when_it_came_first(w: &World) {
     let stores = pair(w).await;
-    for round in 0..ROUNDS {
+    for round in 0..rounds() {
         let verdict = Transition::Failed { failure: failure("broke") };
         let (outcome, settled, id) = beside(&stores, w, &verdict, round % 2 == 0).await;
         let status = match outcome {
@@ -99,7 +101,7 @@ async fn a_cancellation_wins_over_a_retry(w: &World) {
         (Transition::Snooze { delay: Duration::from_secs(3600) }, Status::Delayed),
         (Transition::Release, Status::Queued),
     ];
-    for round in 0..ROUNDS {
+    for round in 0..rounds() {
         let (verdict, waits) = &verdicts[round % 3];
         let (outcome, settled, id) = beside(&stores, w, verdict, round % 2 == 0).await;
         match outcome {
@@ -117,7 +119,7 @@ async fn a_cancellation_wins_over_a_retry(w: &World) {
 
 async fn a_cancellation_during_a_reclaim_is_not_lost(w: &World) {
     let stores = pair(w).await;
-    for _ in 0..ROUNDS {
+    for _ in 0..rounds() {
         let lost = w.running(task("a")).await;
         let id = lost.lease.task_id.clone();
         w.advance(LEASE * 2);
@@ -144,7 +146,7 @@ async fn a_cancellation_during_a_reclaim_is_not_lost(w: &World) {
 
 async fn a_cancellation_during_a_claim_prevents_it_or_reaches_the_worker(w: &World) {
     let stores = pair(w).await;
-    for _ in 0..ROUNDS {
+    for _ in 0..rounds() {
         let id = w.enqueue(task("a")).await;
         let claimer = stores.0.clone();
         let claims = tokio::spawn(async move { claimer.claim(claim_request(1)).await.unwrap().deliveries });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::{Claim, DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::{Delivery, ErrorKind, Failure, Status, TaskId};
-use dtq_tests::{World, claim_request, on_all_stores, task};
+use dtq_tests::{World, claim_request, on_all_stores, sized, task};
 
 /// The unit of time in the model. The real time that a test takes is much shorter.
 const TICK: Duration = Duration::from_secs(600);
@@ -119,7 +119,7 @@ async fn compare(w: &World, seed: u64, limits: Limits) {
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut model = Model { limits, ..Model::default() };
     let mut running: Vec<(usize, Delivery)> = Vec::new();
-    for _ in 0..600 {
+    for _ in 0..sized(300, 600) {
         // Redis orders the turns of different calls by their ms.
         w.advance(Duration::from_millis(2));
         model.next_step();

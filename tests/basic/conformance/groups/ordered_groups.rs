@@ -8,7 +8,9 @@ use dtq::types::OnDeadLetter::{self, Hold, Release};
 use dtq::types::event::EventKind;
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Delivery, Policy, Status, TaskId};
-use dtq_tests::{DEFAULT, LEASE, TaskBuilder, World, claim_request, existing, failure, on_all_stores, queue, task};
+use dtq_tests::{
+    DEFAULT, LEASE, TaskBuilder, World, claim_request, existing, failure, on_all_stores, queue, sized, task,
+};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -182,7 +184,7 @@ async fn random_operations_keep_the_order(w: &World) {
     let mut random = fastrand::Rng::with_seed(34);
     let mut group = VecDeque::new();
     let mut dead_letters = Vec::new();
-    for _ in 0..300 {
+    for _ in 0..sized(150, 300) {
         match random.u8(..8) {
             0..=2 => group.extend(enqueue::<1>(w, Release).await),
             3 if !group.is_empty() => drop(w.cancel(&group.remove(random.usize(..group.len())).unwrap()).await),

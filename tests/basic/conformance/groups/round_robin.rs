@@ -7,7 +7,7 @@ use dtq::store::{Claim, DeclaredLimits, ListOrder, TaskQuery, Transition};
 use dtq::types::event::EventKind;
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{Delivery, ErrorKind, Failure, Status, TaskId};
-use dtq_tests::{DEFAULT, LEASE, TaskBuilder, World, claim_request, on_all_stores, queue, task, worker};
+use dtq_tests::{DEFAULT, LEASE, TaskBuilder, World, claim_request, on_all_stores, queue, sized, task, worker};
 use futures_util::future::join_all;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -322,7 +322,7 @@ async fn nothing_is_left_when_a_new_version_has_no_groups(w: &World) {
 
 /// Random calls, from a fixed seed for each round. No group exceeds its limit, and every task ends.
 async fn any_sequence_of_calls_keeps_the_limits(w: &World) {
-    for seed in 0..4 {
+    for seed in 0..sized(1, 4) {
         let mut rng = fastrand::Rng::with_seed(seed);
         let rate = (seed % 2 == 1).then(|| Rate::per_hour(60).burst(2));
         declare(w, Some(2), rate).await;

@@ -8,7 +8,9 @@ use std::time::Duration;
 use dtq::store::{Claim, Settlement, Store, Transition};
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Delivery, Status};
-use dtq_tests::{DEFAULT, LEASE, World, claim_request, drains, failure, on_all_stores, promptly, queue, task, worker};
+use dtq_tests::{
+    DEFAULT, LEASE, World, claim_request, drains, failure, on_all_stores, promptly, queue, sized, task, worker,
+};
 use fastrand::Rng;
 use tokio::task::JoinSet;
 
@@ -197,7 +199,7 @@ async fn a_long_random_life_passes_none_and_loses_no_slot(w: &World) {
     let rng = Rng::with_seed(seed);
     let mut life =
         Life { w, seed, rng, held: vec![], lost: vec![], past: vec![], limits: BTreeMap::new(), accepted: 0 };
-    for _ in 0..600 {
+    for _ in 0..sized(200, 600) {
         life.step().await;
     }
     // At the end one task of each name runs at a time. If a slot had been lost, some tasks would never start.

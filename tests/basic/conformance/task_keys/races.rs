@@ -9,13 +9,16 @@ use dtq::types::event::EventKind;
 use dtq::types::{Status, TaskId};
 use dtq_tests::{
     DEFAULT, LEASE, Reply, Role, StoreClient, TaskBuilder, World, claim_request, existing, in_progress, on_all_stores,
-    promptly, queue, task, worker,
+    promptly, queue, sized, task, worker,
 };
 use tokio::task::JoinSet;
 
 const CONNECTIONS: usize = 10;
 const EACH: usize = 20;
-const ROUNDS: usize = 100;
+
+fn rounds() -> usize {
+    sized(20, 100)
+}
 
 async fn connections(w: &World) -> Vec<Arc<dyn Store>> {
     let mut stores = vec![w.store()];
@@ -48,19 +51,19 @@ fn assert_one(round: usize, answers: &[EnqueueOutcome], other: impl Fn(&TaskId) 
 
 async fn an_idempotency_key_that_many_submit_at_once_is_one_task(w: &World) {
     let stores = connections(w).await;
-    for round in 0..ROUNDS {
+    for round in 0..rounds() {
         let answers = submitted(&stores, || task("a").key(round.to_string())).await;
         assert_one(round, &answers, in_progress);
     }
-    assert_eq!(w.stats().await.queued, ROUNDS as u64);
-    assert_eq!(w.drain(claim_request(128)).await.len(), ROUNDS);
+    assert_eq!(w.stats().await.queued, rounds() as u64);
+    assert_eq!(w.drain(claim_request(128)).await.len(), rounds());
     let events = w.events(&[queue(DEFAULT)]).await;
-    assert_eq!(events.iter().filter(|event| event.kind == EventKind::Queued).count(), ROUNDS);
+    assert_eq!(events.iter().filter(|event| event.kind == EventKind::Queued).count(), rounds());
 }
 
 async fn a_unique_key_that_many_submit_at_once_is_one_task(w: &World) {
     let stores = connections(w).await;
-    for round in 0..ROUNDS {
+    for round in 0..rounds() {
         let answers = submitted(&stores, || task("a").unique("k")).await;
         assert_one(round, &answers, existing);
         let held = w.claim_one().await;
@@ -72,7 +75,7 @@ async fn a_unique_key_that_many_submit_at_once_is_one_task(w: &World) {
 async fn arguments_that_many_replace_at_once_are_one_of_theirs(w: &World) {
     let stores = connections(w).await;
     let mut sent = HashSet::new();
-    for round in 0..ROUNDS / 10 {
+    for round in 0..rounds() / 10 {
         let mut all = JoinSet::new();
         for (n, store) in stores.iter().enumerate() {
             let store = store.clone();
@@ -91,7 +94,7 @@ async fn arguments_that_many_replace_at_once_are_one_of_theirs(w: &World) {
 
 async fn a_key_is_submitted_while_its_task_ends(w: &World) {
     let other = w.second_store().await;
-    for round in 0..ROUNDS {
+    for round in 0..rounds() {
         let held = w.running(task("a").unique("k")).await;
         let ending = w.succeed(&held);
         let task = task("a").unique("k").build();

@@ -6,7 +6,7 @@ use dtq::admin::{BulkError, BulkReport, RequeueError};
 use dtq::store::{ActionOutcome, AuditQuery, BATCH, RequeueFrom, Settlement, TaskAction, Transition};
 use dtq::types::{AuditAction, AuditEntry, ErrorKind, Failure, Status, TaskId};
 use dtq::{Client, ClientLimits};
-use dtq_tests::{DEFAULT, World, applied, on_all_stores, queue, task, unknown_id};
+use dtq_tests::{DEFAULT, World, applied, on_all_stores, queue, sized, task, unknown_id};
 
 pub(super) fn client(w: &World) -> Client {
     Client::with_store(w.store()).acting_as("ann")
@@ -69,14 +69,15 @@ async fn an_action_on_one_task_is_audited_by_its_id(w: &World) {
     assert_eq!(seen, expected);
 }
 
-async fn ten_thousand_are_purged_in_bounded_steps(w: &World) {
-    let ids = die(w, 10_000, "t", "x").await;
+async fn thousands_are_purged_in_bounded_steps(w: &World) {
+    let count = sized(2_000, 10_000);
+    let ids = die(w, count, "t", "x").await;
     let report = client(w).queue(DEFAULT).dead_letters().purge("a clean sweep").await.expect("purge");
-    assert_eq!(applied(&report), (10_000, 0));
+    assert_eq!(applied(&report), (count as _, 0));
     assert_eq!(w.dead_letters().await, []);
-    assert_eq!((w.get(&ids[0]).await, w.get(&ids[9_999]).await), (None, None));
+    assert_eq!((w.get(&ids[0]).await, w.get(&ids[count - 1]).await), (None, None));
     let steps = log(w).await;
-    assert!(steps.len() >= 10_000_usize.div_ceil(BATCH), "{} steps", steps.len());
+    assert!(steps.len() >= count.div_ceil(BATCH), "{} steps", steps.len());
 }
 
 async fn ids_of_several_queues_are_answered_in_order(w: &World) {
@@ -203,7 +204,7 @@ async fn an_invalid_queue_name_selects_nothing(w: &World) {
 on_all_stores! {
     an_action_is_audited_by_its_filter_and_what_it_reached,
     an_action_on_one_task_is_audited_by_its_id,
-    ten_thousand_are_purged_in_bounded_steps,
+    thousands_are_purged_in_bounded_steps,
     ids_of_several_queues_are_answered_in_order,
     arguments_that_are_not_json_are_refused_before_anything_is_done,
     letters_are_grouped_by_what_they_share,
