@@ -2,7 +2,7 @@
 # Functions that the test scripts share.
 
 # The tests start their own servers, so libpq's variables must not apply.
-unset "${!PG@}"
+for variable in ${!PG*}; do unset "$variable"; done
 
 step() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
 

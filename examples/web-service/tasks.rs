@@ -5,6 +5,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use dtq::prelude::*;
 use jpeg_decoder::{Decoder, PixelFormat};
 use jpeg_encoder::{ColorType, Encoder};
@@ -56,7 +57,7 @@ pub(crate) fn make_thumbnails(
     let mut paths = Vec::new();
     for size in SIZES {
         let thumbnail = shrink(&original, size)
-            .map_err(|error| TaskError::permanent(format!("this is not a JPEG photo: {error}")))?;
+            .map_err(|error| TaskError::permanent(format!("this is not a usable JPEG photo: {error}")))?;
         fs::write(folder.join(format!("{size}.jpg")), thumbnail)?;
         paths.push(format!("/photos/{photo}/{size}"));
         ctx.progress(paths.len() as f64 / SIZES.len() as f64, format!("{size} pixels"));
@@ -69,26 +70,41 @@ pub(crate) fn make_thumbnails(
 /// Scales a JPEG image to an eighth, a quarter or a half, but not below `size`.
 fn shrink(original: &[u8], size: u16) -> anyhow::Result<Vec<u8>> {
     const QUALITY: u8 = 80;
-    const MAX_DECODED_BYTES: usize = 64 << 20;
+    const MAX_PIXELS: u32 = 64_000_000;
 
     let mut decoder = Decoder::new(original);
-    decoder.set_max_decoding_buffer_size(MAX_DECODED_BYTES);
+    decoder.read_info()?;
+    let info = decoder.info().context("it has no header")?;
+    // A tiny file can declare an image that needs gigabytes.
+    anyhow::ensure!(
+        u32::from(info.width) * u32::from(info.height) <= MAX_PIXELS,
+        "it has more than {MAX_PIXELS} pixels"
+    );
     let (width, height) = decoder.scale(size, size)?;
     let pixels = decoder.decode()?;
-    let colors = match decoder.info().map(|info| info.pixel_format) {
-        Some(PixelFormat::RGB24) => ColorType::Rgb,
-        Some(PixelFormat::L8) => ColorType::Luma,
+    let colors = match info.pixel_format {
+        PixelFormat::RGB24 => ColorType::Rgb,
+        PixelFormat::L8 => ColorType::Luma,
         _ => anyhow::bail!("it must be in RGB or greyscale"),
     };
 
     let mut thumbnail = Vec::new();
     let mut encoder = Encoder::new(&mut thumbnail, QUALITY);
-    // The metadata tells a browser how the camera was held.
-    if let Some(metadata) = decoder.exif_data() {
-        encoder.add_exif_metadata(metadata)?;
+    if let Some(metadata) = decoder.exif_data().and_then(only_orientation) {
+        encoder.add_exif_metadata(&metadata)?;
     }
     encoder.encode(&pixels, width, height, colors)?;
     Ok(thumbnail)
+}
+
+/// Keeps the part of the Exif metadata that says how the camera was held. The rest may reveal where the photo was taken.
+fn only_orientation(metadata: &[u8]) -> Option<Vec<u8>> {
+    let (fields, is_little_endian) = exif::parse_exif(metadata).ok()?;
+    let mut writer = exif::experimental::Writer::new();
+    writer.push_field(fields.iter().find(|field| field.tag == exif::Tag::Orientation)?);
+    let mut kept = io::Cursor::new(Vec::new());
+    writer.write(&mut kept, is_little_endian).ok()?;
+    Some(kept.into_inner())
 }
 
 /// Tells the owner that the thumbnails are ready. Each photo gets one email, even if this task runs again.

@@ -86,7 +86,7 @@ async fn a_broken_photo_fails_and_says_why(t: &TestApp) {
     t.run_to_end().await.assert_ran::<make_thumbnails>(1);
     let shown = site.show(&photo).await;
     assert_eq!(shown["status"], "dead_lettered");
-    assert!(shown["error"].as_str().unwrap().starts_with("this is not a JPEG photo: "), "{shown}");
+    assert!(shown["error"].as_str().unwrap().starts_with("this is not a usable JPEG photo: "), "{shown}");
     t.assert_not_enqueued::<send_email>(|_| true);
 }
 

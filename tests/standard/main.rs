@@ -1,7 +1,6 @@
 //! The standard tier: tests that need one Redis server, whole programs, HTTP or a model.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
-mod advance;
 mod call_options;
 mod cli;
 mod crash_windows;
@@ -9,14 +8,15 @@ mod damaged_data;
 mod dashboard;
 mod dependencies;
 mod examples;
-mod front_ends;
+mod filters_and_actions;
 mod model;
 mod outage;
 mod postgres_store;
 mod previous_version;
 mod program;
 mod redis_store;
-mod runtimes;
 mod sample_workflows;
 mod subscribers;
+mod tokio_runtimes;
 mod web;
+mod workflow_requests;

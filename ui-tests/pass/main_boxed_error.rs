@@ -14,6 +14,6 @@ mod hidden {
 }
 
 #[test]
-fn it_can_be_used() {
+fn works() {
     let _ = hidden::main as fn() -> std::process::ExitCode;
 }

@@ -18,7 +18,7 @@ mod glob {
 use tasks::charge;
 
 #[test]
-fn it_can_be_used() {
+fn works() {
     drop((charge(1), charge::enqueue(1)));
     glob::both();
 }

@@ -15,6 +15,6 @@ mod tasks {
 }
 
 #[test]
-fn it_can_be_used() {
+fn works() {
     drop((tasks::by_string::enqueue(1), tasks::by_path::enqueue(1), tasks::by_crate::enqueue()));
 }

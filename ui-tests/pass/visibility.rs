@@ -34,7 +34,7 @@ mod outer {
 }
 
 #[test]
-fn it_can_be_used() {
+fn works() {
     use outer::inner::{of_crate, public};
     drop((public::enqueue(1), of_crate::enqueue(1), public(1), of_crate(1)));
     assert_eq!(public { a: 2 }.a + of_crate { a: 2 }.a + outer::use_these() + outer::inner::use_private(), 7);

@@ -1,9 +1,31 @@
--- The tables of dtq, in schema version 8.
+-- The tables of dtq, in schema version 9.
 
-DO $$ BEGIN
+DO $$ DECLARE problem text; BEGIN
 
 -- A worker or a producer may have created them on first use.
-IF to_regclass('"dtq".queue_states') IS NOT NULL THEN RETURN; END IF;
+IF to_regclass('"dtq".queue_states') IS NULL THEN
+
+IF EXISTS (SELECT FROM pg_class WHERE relnamespace = to_regnamespace('"dtq"')::oid AND relkind = 'r') THEN
+    RAISE 'the schema "dtq" has tables of another program; give dtq its own with schema=NAME in the URL';
+END IF;
+problem := (
+    SELECT 'the schema dtq precedes another one in the search path of the role ' || role || ' (' || path || '), '
+        || 'so its tables can hide those of the application; give a new store another schema with schema=NAME in the URL, '
+        || 'or remove this one from the path, for example with ALTER ROLE ' || quote_ident(role) || ' SET search_path'
+    FROM (
+        SELECT current_user::text AS role, reset_val AS path FROM pg_settings WHERE name = 'search_path'
+        UNION ALL
+        SELECT rolname::text, coalesce((
+            SELECT split_part(setting, '=', 2) FROM pg_db_role_setting, pg_catalog.unnest(setconfig) AS setting
+            WHERE starts_with(setting, 'search_path=') AND setrole IN (0::oid, pg_roles.oid)
+                AND setdatabase IN (0::oid, (SELECT oid FROM pg_database WHERE datname = current_database()))
+            ORDER BY setrole DESC, setdatabase DESC LIMIT 1
+        ), '"$user", public') FROM pg_roles
+    ) AS paths
+    WHERE replace(path, '$user', role) ~* '(^|,)[ "]*dtq[ "]*,' LIMIT 1
+);
+IF problem IS NOT NULL THEN RAISE '%', problem; END IF;
+
 IF to_regnamespace('"dtq"') IS NULL THEN CREATE SCHEMA "dtq"; END IF;
 
 CREATE TABLE "dtq".queues (
@@ -261,7 +283,10 @@ CREATE TABLE "dtq".receipts (
         vacuum_index_cleanup = on, vacuum_truncate = off);
 CREATE INDEX receipts_by_expiry ON "dtq".receipts (queue, expires_at);
 
-CREATE TABLE "dtq".identity (id text COLLATE "C" NOT NULL PRIMARY KEY) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
+CREATE TABLE "dtq".identity (
+    id                  text COLLATE "C"    NOT NULL PRIMARY KEY,
+    has_postgres_outbox bigint NOT NULL DEFAULT 0
+) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
         vacuum_index_cleanup = on, vacuum_truncate = off);
 
 CREATE TABLE "dtq".relays (
@@ -460,6 +485,8 @@ CREATE SEQUENCE "dtq".flushes;
 
 -- A program can use the tables if its own schema version is between these two.
 CREATE TABLE "dtq".schema_version (oldest bigint NOT NULL, newest bigint PRIMARY KEY);
-INSERT INTO "dtq".schema_version VALUES (8, 8);
+INSERT INTO "dtq".schema_version VALUES (9, 9);
+
+END IF;
 
 END $$;

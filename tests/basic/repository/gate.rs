@@ -10,7 +10,11 @@ const SCRIPTS: &str = concat!(include_str!("../../../test.sh"), include_str!("..
 fn the_gate_runs_every_test_program() {
     let metadata = Command::new(env!("CARGO")).args(["metadata", "--no-deps", "--format-version=1"]).output().unwrap();
     let metadata: Value = serde_json::from_slice(&metadata.stdout).unwrap();
-    let words: Vec<_> = SCRIPTS.split([' ', '\n', '(', ')']).collect();
+    let words: Vec<_> = SCRIPTS
+        .lines()
+        .filter(|line| !line.contains("--no-run"))
+        .flat_map(|line| line.split([' ', '(', ')']))
+        .collect();
 
     // The extended tier tests the tools.
     for package in metadata["packages"].as_array().unwrap().iter().filter(|package| package["name"] != "dtq-tools") {

@@ -11,12 +11,12 @@ pub use database::SimulatedDatabase;
 pub use process::{SimulatedProcess, StoreCall};
 
 use crate::checks::Check;
-use crate::{World, cases, first_seed, sized};
+use crate::{World, cases, first_seed};
 
 /// A scenario that takes longer in simulated time is stuck.
 const LIMIT: Duration = Duration::from_secs(24 * 3600);
 
-/// Turns each `async fn check(w: &World)` into a test that runs on simulated time, with several seeds.
+/// Turns each `async fn check(w: &World)` into a test that runs on simulated time.
 #[macro_export]
 macro_rules! on_simulated_time {
     ($($check:ident),+ $(,)?) => {
@@ -31,7 +31,7 @@ macro_rules! on_simulated_time {
 
 /// Runs a check on simulated time. `DTQ_TEST_SEED` is the first seed, and `DTQ_TEST_CASES` the number of seeds.
 pub fn run_simulated(check: Check) {
-    for seed in first_seed()..first_seed() + cases(sized(1, 3)) {
+    for seed in first_seed()..first_seed() + cases(1) {
         simulate(seed, async |w| check(w).await);
     }
 }

@@ -17,7 +17,7 @@ use dtq_tests::{
 use fastrand::Rng;
 
 use self::scenes::{DELAY, Place, Scene};
-use crate::advance::json;
+use crate::workflow_requests::json;
 
 /// Returns the seeds. The default ones apply each kind of damage once.
 fn seeds() -> impl Iterator<Item = u64> {

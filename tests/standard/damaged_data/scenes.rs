@@ -8,7 +8,7 @@ use dtq::types::{Delivery, FailureHandler, NewTask, OnDeadLetter, Status, TaskId
 use dtq_tests::{TaskBuilder, World, task};
 use fastrand::Rng;
 
-use crate::advance::first_advance;
+use crate::workflow_requests::first_advance;
 
 pub(super) const DELAY: Duration = Duration::from_secs(60);
 

@@ -82,7 +82,7 @@ async fn sign_ups_before_a_crash_of_the_server_get_their_credits_once() {
     let address = api.http_address().await;
     let customers: u64 = sized(25, 100);
     for customer in 0..customers {
-        sign_up(&address, customer as _, "ada.example").await;
+        sign_up(&address, customer, "ada.example").await;
     }
     server.stop().unwrap();
     server.start_again().unwrap();

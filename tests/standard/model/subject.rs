@@ -26,7 +26,7 @@ use super::answers::{
 use super::keys::KEEP;
 use super::merging::SUPERSEDED;
 use super::operations::{self, Action, COMMON_ARGUMENTS, ClaimRequest, End, Hold, New, QUEUES, Ticks, WORKERS};
-use crate::advance::{first_advance, json};
+use crate::workflow_requests::{first_advance, json};
 
 /// A store, or another model.
 pub(super) trait Subject {

@@ -7,7 +7,7 @@ use dtq_tests::{ProgramFixture, SqlSession, TIMEOUT, World, drains, eventually, 
 use futures_util::future::join_all;
 
 use super::{assert_has, own_server, url_of};
-use crate::advance::json;
+use crate::workflow_requests::json;
 
 /// Enqueues from several producers until the server is gone, which `fault` causes. Returns the ids of the accepted tasks.
 async fn produce_during(fixture: &ProgramFixture, fault: impl FnOnce()) -> Vec<dtq::types::TaskId> {

@@ -14,7 +14,7 @@ use dtq::types::{Delivery, Lease, NewTask, OnDeadLetter, Status, WorkflowStep};
 use dtq_tests::{LEASE, TaskBuilder, World, claim_request, failure, queue, task};
 
 use super::{KINDS, Kind};
-use crate::advance::first_advance;
+use crate::workflow_requests::first_advance;
 
 struct Counted {
     w: World,

@@ -23,6 +23,8 @@ async fn each_application_creates_its_own_schema() {
 
     admin.run("CREATE SCHEMA taken; CREATE TABLE taken.tasks (a int)");
     assert_has(problem(&url("taken")).await, "tables of another program");
+    let script = ProgramFixture::at(url("taken")).stdout(&["migrate", "--print"]);
+    assert_has(format!("{:?}", admin.try_run(&script).unwrap_err()), "tables of another program");
     admin.run("UPDATE blog.schema_version SET newest = newest + 1");
     Client::connect(&url("blog")).unwrap().check().await.expect("a newer version has made a compatible change");
     admin.run("UPDATE blog.schema_version SET oldest = newest");
@@ -50,7 +52,7 @@ async fn a_user_without_the_right_gets_the_tables_from_a_migration() {
     assert_eq!(shop.quick(3).await.result(TIMEOUT).await.unwrap(), 3);
 
     let book = std::fs::read_to_string(workspace_dir().join("docs/operations/postgres.md")).unwrap();
-    assert_has(book, &format!("```sql\n{}```", &script[script.find("GRANT").unwrap()..]));
+    assert_has(book, &format!("```sql\n{}```", &script[script.find("GRANT").unwrap()..script.rfind("\nEND").unwrap()]));
 }
 
 #[test]

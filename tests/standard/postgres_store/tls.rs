@@ -20,6 +20,8 @@ async fn each_mode_checks_what_it_promises() {
         run(dtq_command(&["migrate", "--url", &url.replace("USER", "jobs")]).envs(variables))
     };
     assert_has(migrate().err, "enable ssl on the server");
+    let with_ca = format!("{}?sslrootcert={}", url_of(&server, "jobs"), certificate("ca.pem"));
+    assert_has(run(dtq_command(&["migrate", "--url", &with_ca]).env("PGSSLMODE", "disable")).err, "enable ssl");
 
     admin.run("ALTER USER jobs PASSWORD 'hunter2'; CREATE USER client IN ROLE jobs");
     server.write_file("pg_hba.conf", b"hostssl all client all cert\nhostssl all jobs all scram-sha-256\n").unwrap();
@@ -51,6 +53,12 @@ async fn each_mode_checks_what_it_promises() {
     }
 
     assert_has(migrate().err, "use a host name");
+
+    let home = dtq_tests::temp_dir();
+    std::fs::create_dir(home.path().join(".postgresql")).unwrap();
+    std::fs::copy(certificate("other-ca.pem"), home.path().join(".postgresql/root.crt")).unwrap();
+    let mut status = dtq_command(&["status", "--url", &url]);
+    assert_has(run(status.env("PGSSLMODE", "require").env("HOME", home.path())).err, "the server's CA");
 
     restart_as("server");
     assert_has(migrate().out, "up to date");

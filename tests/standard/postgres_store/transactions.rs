@@ -75,9 +75,25 @@ async fn programs_that_disagree_about_the_outbox_are_noticed() {
     let (server, admin) = own_server(&[]);
     let [built_in, separate] =
         [false, true].map(|flag| dtq::Client::connect(&format!("{}?separate_outbox={flag}", server.url())).unwrap());
-    separate.store().identity("own", dtq::outbox::Dialect::Sqlite).await.unwrap();
+    let start_relay = async || {
+        let mut app = App::new();
+        app.only_registered().outbox(connect_pool(&server.url()));
+        Worker::new(separate.clone(), app, WorkerConfig::new()).unwrap().start().await
+    };
+    separate.store().identity("own").await.unwrap();
+    admin.run(dtq::outbox::Dialect::Postgres.schema());
+    admin.run("INSERT INTO dtq_outbox_owner VALUES (1, 'other', '')");
+    // On a busy machine, the relay finds the other owner only after its start.
+    if let Ok(relay) = start_relay().await {
+        relay.stop().await;
+    }
     built_in.check().await.unwrap();
-    separate.store().identity("own", dtq::outbox::Dialect::Postgres).await.unwrap();
+
+    admin.run("DELETE FROM dtq_outbox_owner");
+    let relay = start_relay().await.unwrap();
+    eventually("the store knows its outbox", async || built_in.check().await.err()).await;
+    relay.stop().await;
+    admin.run("DELETE FROM dtq.relays");
     assert_has(built_in.check().await.unwrap_err(), "already has its own outbox");
 
     admin.run("INSERT INTO dtq.dtq_outbox (queue, task, payload, created_at) VALUES ('a', 'b', '{}', now() - interval '1 hour')");

@@ -14,7 +14,7 @@ use dtq::types::{Delivery, Fraction, Status, TaskId, TaskSummary, Timestamp, Wor
 use dtq_tests::{DEFAULT, NIGHTLY, TaskBuilder, World, claim_request, due_run, every, info, queue, task, with, worker};
 use futures_util::future::LocalBoxFuture;
 
-use crate::advance::{first_advance, json};
+use crate::workflow_requests::{first_advance, json};
 
 /// The name of a step, and a function that returns what it has read.
 type Step = (&'static str, fn(&World) -> LocalBoxFuture<'_, String>);

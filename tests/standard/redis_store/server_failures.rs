@@ -15,7 +15,7 @@ use dtq_tests::{
     failure, promptly, queue, task, worker,
 };
 
-use crate::advance::first_advance;
+use crate::workflow_requests::first_advance;
 
 const MINUTE: Duration = Duration::from_secs(60);
 

@@ -1,4 +1,6 @@
 //! Runs rustc on single files, with the libraries that Cargo has already built for the tests.
+//!
+//! trybuild would check all dependencies again. ui_test would add 28 crates to the build, and still need this lookup.
 
 use std::path::Path;
 use std::process::Command;

@@ -322,7 +322,7 @@ async fn nothing_is_left_when_a_new_version_has_no_groups(w: &World) {
 
 /// Random calls, from a fixed seed for each round. No group exceeds its limit, and every task ends.
 async fn any_sequence_of_calls_keeps_the_limits(w: &World) {
-    for seed in 0..sized(1, 4) {
+    for seed in 0..sized(2, 4) {
         let mut rng = fastrand::Rng::with_seed(seed);
         let rate = (seed % 2 == 1).then(|| Rate::per_hour(60).burst(2));
         declare(w, Some(2), rate).await;

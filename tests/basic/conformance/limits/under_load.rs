@@ -84,7 +84,7 @@ async fn many_workers_at_once_never_pass_them(w: &World) {
 }
 
 /// A random sequence of operations on one queue with limits.
-struct Life<'w> {
+struct Workload<'w> {
     w: &'w World,
     /// Printed with a failure, to repeat it (`DTQ_TEST_SEED`).
     seed: u64,
@@ -98,7 +98,7 @@ struct Life<'w> {
     accepted: u64,
 }
 
-impl Life<'_> {
+impl Workload<'_> {
     async fn step(&mut self) {
         let w = self.w;
         match self.rng.u8(..20) {
@@ -194,13 +194,13 @@ impl Life<'_> {
     }
 }
 
-async fn a_long_random_life_passes_none_and_loses_no_slot(w: &World) {
+async fn random_operations_exceed_no_limit_and_lose_no_permit(w: &World) {
     let seed = dtq_tests::first_seed();
     let rng = Rng::with_seed(seed);
-    let mut life =
-        Life { w, seed, rng, held: vec![], lost: vec![], past: vec![], limits: BTreeMap::new(), accepted: 0 };
+    let mut workload =
+        Workload { w, seed, rng, held: vec![], lost: vec![], past: vec![], limits: BTreeMap::new(), accepted: 0 };
     for _ in 0..sized(200, 600) {
-        life.step().await;
+        workload.step().await;
     }
     // At the end one task of each name runs at a time. If a slot had been lost, some tasks would never start.
     w.set_limits(
@@ -222,11 +222,11 @@ async fn a_long_random_life_passes_none_and_loses_no_slot(w: &World) {
     let limits = w.limits().await;
     assert_eq!(stats.unfinished(), 0, "seed {seed}: {stats:?}, {limits:?}");
     let ended = stats.succeeded + stats.failed + stats.dead_lettered + stats.cancelled + stats.expired;
-    assert_eq!(ended, life.accepted, "seed {seed}");
+    assert_eq!(ended, workload.accepted, "seed {seed}");
     assert!(limits.tasks.iter().all(|task| (task.running, task.throttled) == (0, 0)), "seed {seed}: {limits:?}");
 }
 
 on_all_stores! {
     many_workers_at_once_never_pass_them,
-    a_long_random_life_passes_none_and_loses_no_slot,
+    random_operations_exceed_no_limit_and_lose_no_permit,
 }

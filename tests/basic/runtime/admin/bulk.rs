@@ -73,7 +73,7 @@ async fn thousands_are_purged_in_bounded_steps(w: &World) {
     let count = sized(2_000, 10_000);
     let ids = die(w, count, "t", "x").await;
     let report = client(w).queue(DEFAULT).dead_letters().purge("a clean sweep").await.expect("purge");
-    assert_eq!(applied(&report), (count as _, 0));
+    assert_eq!(applied(&report), (count as u64, 0));
     assert_eq!(w.dead_letters().await, []);
     assert_eq!((w.get(&ids[0]).await, w.get(&ids[count - 1]).await), (None, None));
     let steps = log(w).await;

@@ -1,6 +1,7 @@
 //! Encodes and decodes results and other stored values as JSON.
 
 use std::cell::Cell;
+use std::marker::PhantomData;
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -26,14 +27,16 @@ pub fn decoding_stored<R>(decode: impl FnOnce() -> R) -> R {
 
 /// Has the effect of [`decoding_stored`] on this thread until it is dropped.
 #[derive(Debug)]
+#[must_use]
 pub struct DecodingStored {
     was_active: bool,
+    not_send: PhantomData<*const ()>,
 }
 
 impl DecodingStored {
     /// Creates the guard.
     pub fn enter() -> Self {
-        Self { was_active: IS_DECODING_STORED.replace(true) }
+        Self { was_active: IS_DECODING_STORED.replace(true), not_send: PhantomData }
     }
 }
 

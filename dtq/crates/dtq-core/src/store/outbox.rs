@@ -7,7 +7,6 @@ use async_trait::async_trait;
 use serde_json::value::RawValue;
 
 use super::errors::Result;
-use super::outbox_sql::Dialect;
 use super::tasks::EnqueueOutcome;
 use super::workflows::SignalOutcome;
 use crate::types::{NewTask, QueueName, TaskId};
@@ -38,9 +37,13 @@ pub trait OutboxStore: Send + Sync {
     async fn release_receipts(&self, queue: &QueueName, tokens: Vec<String>) -> Result<()>;
 
     /// Returns the random id by which outboxes know this store. A store that has none takes `proposed`.
-    ///
-    /// `dialect` is that of the outbox whose relay asks.
-    async fn identity(&self, proposed: &str, dialect: Dialect) -> Result<String>;
+    async fn identity(&self, proposed: &str) -> Result<String>;
+
+    /// Records that the store owns an outbox in the application's Postgres database. A Postgres store then refuses to use its
+    /// built-in one.
+    async fn record_postgres_outbox(&self) -> Result<()> {
+        Ok(())
+    }
 
     /// Returns the outbox and the inbox in the store's own database, if the application's transactions use those.
     fn built_in_outbox(&self) -> Option<Arc<dyn BuiltInOutbox>> {

@@ -66,7 +66,7 @@ impl Url {
         let has_wrong_separator = has_wrong_separator(url);
         // The parser's error may quote the URL, so it is not passed on.
         let mut url = redis::parse_redis_url(&single)
-            .filter(|url| !url.host_str().is_some_and(|host| host.contains(',')))
+            .filter(|url| !url.host_str().is_some_and(|host| host.contains([',', '%'])))
             .ok_or_else(|| unread(UNREADABLE))?;
         if url.fragment().is_some() {
             return Err(unread(FRAGMENT));
@@ -124,7 +124,11 @@ impl Url {
 /// Returns true if an option, which may be a password, has become a part of the address or of another option. Errors show those.
 fn has_wrong_separator(url: &str) -> bool {
     let (address, query) = url.split_once('?').unwrap_or((url, ""));
-    let without_login = address.rsplit('@').next().unwrap_or_default();
+    let (login, without_login) = address.rsplit_once('@').unwrap_or(("", address));
+    // A misplaced password with an '@' in it looks like a login and a host.
+    if login.contains("pass=") || login.contains("password=") {
+        return true;
+    }
     let options = query.split('&').filter_map(|option| option.split_once('='));
     let values = options.filter(|(name, _)| !is_password(name)).map(|(_, value)| value);
     values.chain([without_login]).any(|part| part.contains(['&', ';', '=']))
@@ -212,6 +216,9 @@ fn next_part(text: &str) -> (&str, &str) {
 fn host(text: &str, default_port: u16) -> Option<Host> {
     let url = redis::parse_redis_url(&format!("redis://{text}"))?;
     let name = url.host_str()?.trim_matches(['[', ']']).to_owned();
+    if name.contains('%') {
+        return None;
+    }
     Some(Host { name, port: url.port().unwrap_or(default_port) })
 }
 
@@ -307,6 +314,9 @@ mod tests {
             ("redis://a&password=hunter2", "'?' before"),
             ("rediss://a?ca=a.pem;password=hunter2", "'&' before"),
             ("unix:///a.sock&pass=hunter2", "'?' before"),
+            ("unix:///a.sock&pass=hunter2@x", "'?' before"),
+            ("redis://a%3Ahunter2%40h", "cannot be parsed"),
+            ("redis+cluster://a%3Ahunter2%40h", "cannot be parsed"),
             ("redis+cluster://a,,b", "redis+cluster://"),
             ("redis+cluster://a/1", "only database 0"),
             ("redis+cluster://a?sentinel_password=hunter2", "unknown option \"sentinel_password\""),

@@ -30,7 +30,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dtq_core::store::outbox_sql::Dialect;
 use dtq_core::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BeginOnceRequest, CancelStepsRequest,
     CancellationQuery, Cancellations, Claim, ClaimReply, Declaration, DeclareReply, EndOnceRequest, EnqueueOutcome,
@@ -189,7 +188,7 @@ impl OutboxStore for RedisStore {
         outbox::release_receipts(self, queue, &tokens).await
     }
 
-    async fn identity(&self, proposed: &str, _: Dialect) -> Result<String> {
+    async fn identity(&self, proposed: &str) -> Result<String> {
         outbox::identity(self, proposed).await
     }
 }

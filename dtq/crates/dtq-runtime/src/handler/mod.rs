@@ -38,11 +38,11 @@ pub type HandlerFuture = Pin<Box<dyn Future<Output = AttemptOutcome> + Send>>;
 
 /// Runs an attempt of an async function.
 pub(crate) fn run<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
-    call_async::<T>(call.ctx, call.payload)
+    decode_and_call::<T>(call.ctx, call.payload)
 }
 
 /// Returns a future that decodes the arguments and calls the function.
-pub(crate) fn call_async<T: Implementation>(ctx: Context, payload: Bytes) -> HandlerFuture {
+pub(crate) fn decode_and_call<T: Implementation>(ctx: Context, payload: Bytes) -> HandlerFuture {
     Box::pin(async move {
         // The arguments are moved into the handler before the first await. Otherwise this future would also require
         // them to be `Send`.
@@ -56,7 +56,7 @@ pub(crate) fn call_async<T: Implementation>(ctx: Context, payload: Bytes) -> Han
 
 /// Runs an attempt of a plain function, on a thread of its own.
 pub(crate) fn run_blocking<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
-    call.thread.run(call_async::<T>(call.ctx, call.payload))
+    call.thread.run(decode_and_call::<T>(call.ctx, call.payload))
 }
 
 /// Decodes the arguments of a task. The error is how the attempt ends.

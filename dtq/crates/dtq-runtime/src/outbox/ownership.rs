@@ -79,7 +79,7 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
     let local_owner = owner.as_ref().filter(|owner| owner.location == location && is_local(store));
     let former_id = own_id.or(local_owner.map(|owner| owner.store.as_str()));
     let proposed = former_id.map_or_else(|| unique_id().simple().to_string(), str::to_owned);
-    let id = match timeout(TIMEOUT, store.identity(&proposed, outbox.dialect())).await {
+    let id = match timeout(TIMEOUT, store.identity(&proposed)).await {
         Ok(Ok(id)) => id,
         // On a cluster, the other nodes may still accept rows.
         _ if former_id.is_some() => proposed,
@@ -92,6 +92,10 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
         None => outbox.claim(&own).await?,
     };
     if owner.store == own.store || own_id == Some(&owner.store) {
+        let must_record = own_id.is_none() && outbox.dialect() == Dialect::Postgres;
+        if must_record && !matches!(timeout(TIMEOUT, store.record_postgres_outbox()).await, Ok(Ok(()))) {
+            return Ok(Ownership::Unknown);
+        }
         return Ok(Ownership::Own(owner.store));
     }
     Ok(Ownership::Foreign(DatabaseProblem {

@@ -45,7 +45,7 @@ impl Registration {
                 TaskDef { blocking: true, .. } => handler::run_blocking::<T>,
                 _ => handler::run::<T>,
             },
-            workflow: if T::DEFINITION.workflow { Some(handler::call_async::<T>) } else { None },
+            workflow: if T::DEFINITION.workflow { Some(handler::decode_and_call::<T>) } else { None },
             decode: erased::decode_boxed::<T::Task>,
             identity: TypeId::of::<T>,
             task_identity: TypeId::of::<T::Task>,

@@ -16,7 +16,7 @@ use super::keys::Keys;
 pub(crate) trait Arguments: 'static {
     fn write_fields(&self, to: &mut Fields) -> Result<(), Error>;
 
-    /// Returns the keys that the task's options build from them.
+    /// Returns the keys that the task's options build from the arguments.
     fn keys(&self) -> Keys;
 }
 
@@ -31,14 +31,14 @@ impl<T: Task> Arguments for T {
 }
 
 impl dyn Arguments {
-    /// Appends them to a buffer as a JSON object. Returns an I/O error if they take more than `limit` bytes.
+    /// Appends the arguments to a buffer as a JSON object. Returns an I/O error if they take more than `limit` bytes.
     pub(crate) fn append_to(&self, buffer: Vec<u8>, limit: usize) -> Result<Vec<u8>, Error> {
         let mut fields = Fields::append_to(buffer, limit);
         self.write_fields(&mut fields)?;
         Ok(fields.finish())
     }
 
-    /// Encodes them without a size limit.
+    /// Encodes the arguments without a size limit.
     pub(crate) fn encode(&self) -> Result<Bytes, String> {
         let encoded = self.append_to(Vec::with_capacity(Fields::CAPACITY), usize::MAX);
         encoded.map(Bytes::from).map_err(|error| error.to_string())

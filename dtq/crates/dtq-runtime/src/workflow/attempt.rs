@@ -37,7 +37,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 
 /// Runs an attempt of a workflow.
 pub(crate) fn run<T: Implementation>(call: ExecutionCall) -> HandlerFuture {
-    start(call, handler::call_async::<T>)
+    start(call, handler::decode_and_call::<T>)
 }
 
 /// Not generic over the task, so that it is compiled once.

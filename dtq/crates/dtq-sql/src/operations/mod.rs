@@ -50,7 +50,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dtq_core::store::outbox_sql::Dialect;
 use dtq_core::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BATCH, BeginOnceRequest, BuiltInOutbox,
     CancelStepsRequest, CancellationQuery, Cancellations, Claim, ClaimReply, DEFAULT_RETENTION_SIZE, Declaration,
@@ -65,7 +64,6 @@ use dtq_core::store::{
 use dtq_core::types::{
     AuditEntry, Delivery, EventPage, Lease, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp,
 };
-#[cfg(all(feature = "postgres", feature = "sqlite"))]
 pub(crate) use outbox::identity;
 
 use crate::SqlStore;
@@ -280,12 +278,13 @@ impl OutboxStore for SqlStore {
         Arc::clone(&self.engine).built_in_outbox()
     }
 
-    async fn identity(&self, proposed: &str, dialect: Dialect) -> Result<String> {
+    async fn record_postgres_outbox(&self) -> Result<()> {
+        self.write("record outbox", Needs::lock(Lock::Registry), |txn| outbox::record_postgres_outbox(txn.conn)).await
+    }
+
+    async fn identity(&self, proposed: &str) -> Result<String> {
         let proposed = proposed.to_owned();
-        self.write("identity", Needs::lock(Lock::Registry), move |txn| {
-            outbox::identity_for_outbox(txn.conn, &proposed, dialect)
-        })
-        .await
+        self.write("identity", Needs::lock(Lock::Registry), move |txn| identity(txn.conn, &proposed)).await
     }
 }
 

@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use dtq_core::store::outbox_sql::Dialect;
 use dtq_core::store::{
     EnqueueOutcome, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction, SignalOutcome,
     SignalRequest, WorkflowRef,
@@ -126,11 +125,7 @@ pub(crate) fn identity(conn: &Connection, proposed: &str) -> JobResult<String> {
     conn.query_one("SELECT id FROM identity", (), |row| row.get(0))
 }
 
-/// Like [`identity`], and records an outbox that conflicts with the built-in one. SQLite records it too, for a later import.
-pub(super) fn identity_for_outbox(conn: &Connection, proposed: &str, outbox: Dialect) -> JobResult<String> {
-    let id = identity(conn, proposed)?;
-    if outbox == Dialect::Postgres {
-        conn.execute("UPDATE identity SET has_postgres_outbox = 1 WHERE has_postgres_outbox = 0", ())?;
-    }
-    Ok(id)
+/// SQLite records it too, for a later import.
+pub(super) fn record_postgres_outbox(conn: &Connection) -> JobResult<()> {
+    conn.execute("UPDATE identity SET has_postgres_outbox = 1 WHERE has_postgres_outbox = 0", ())
 }

@@ -16,22 +16,32 @@ impl ServerSchema for Target {
         self.with_wire("connect", |wire| schema::exists(&wire, self))
     }
 
+    /// The script is one statement, so that a tool which continues after an error neither creates nor grants anything.
     fn script(&self, users: &[String]) -> String {
         let schema = self.quoted_schema();
         format!(
             "-- The tables of dtq, in schema version {VERSION}.
 
-{}
-
-DO $$ BEGIN
+DO $$ DECLARE problem text; BEGIN
 
 -- A worker or a producer may have created them on first use.
-IF to_regclass('{schema}.queue_states') IS NOT NULL THEN RETURN; END IF;
+IF to_regclass('{schema}.queue_states') IS NULL THEN
+
+IF EXISTS (SELECT FROM pg_class WHERE relnamespace = to_regnamespace('{schema}')::oid AND relkind = 'r') THEN
+    RAISE 'the schema {schema} has tables of another program; give dtq its own with schema=NAME in the URL';
+END IF;
+problem := (
+    {}
+);
+IF problem IS NOT NULL THEN RAISE '%', problem; END IF;
+
 IF to_regnamespace('{schema}') IS NULL THEN CREATE SCHEMA {schema}; END IF;
 {}
+END IF;
+{}
 END $$;
-{}",
-            shadowing::guard(&self.options.schema),
+",
+            shadowing::query(&self.options.schema),
             schema::tables(&schema),
             grants(&schema, users)
         )

@@ -54,8 +54,8 @@ impl PostgresOptions {
     }
 
     /// Sets the schema of dtq's tables. Each application needs its own, with no other tables in it. The name has up to 59
-    /// lowercase letters, digits and underscores. It must not be the name of a role, or precede another schema in a search path.
-    /// Default: `dtq`.
+    /// lowercase letters, digits and underscores. It must not precede another schema in a search path, as the name of a role does
+    /// by default. Default: `dtq`.
     #[must_use]
     pub fn schema(self, schema: impl Into<String>) -> Self {
         Self { schema: schema.into(), ..self }

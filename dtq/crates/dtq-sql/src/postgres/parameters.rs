@@ -4,7 +4,9 @@
 //! A wrong separator moves the password into another part of the URL, which errors and logs would show. Such a URL is rejected
 //! here, and is not quoted.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
@@ -93,6 +95,10 @@ impl Parameters {
                     .into(),
             );
         }
+        // A misplaced password with an @ in it looks like a login and a host.
+        if names_password(login) {
+            return Err(WRONG_SEPARATOR.into());
+        }
 
         let mut parameters = Self::default();
         parameters.set("user", user)?;
@@ -100,7 +106,13 @@ impl Parameters {
         parameters.set("dbname", database)?;
         parameters.read_hosts(hosts)?;
         parameters.read_query(query)?;
+        // A URL that names a CA asks for verification, and PGSSLMODE must not turn that off.
+        if parameters.values.contains_key("sslrootcert") {
+            parameters.values.entry("sslmode").or_insert_with(|| "verify-full".into());
+        }
         parameters.read_environment(environment)?;
+        parameters.find_root_certificate(environment);
+        parameters.check_no_login_in_names()?;
         Ok(parameters)
     }
 
@@ -128,7 +140,7 @@ impl Parameters {
                 return Err(unknown_parameter(name, follows_password));
             };
             // Otherwise `sslmode=$UNSET` would silently turn the protection off.
-            if value.is_empty() && name != "password" {
+            if value.is_empty() && !matches!(name, "password" | "options" | "application_name") {
                 return Err(format!("{name} is empty: give it a value, or remove it"));
             }
             self.set(name, value)?;
@@ -138,9 +150,14 @@ impl Parameters {
     }
 
     fn read_environment(&mut self, environment: Environment<'_>) -> Result<(), String> {
-        let value_of = |variable| environment(variable).filter(|value| !value.is_empty());
+        // An empty variable counts as unset, unless that would turn a protection off.
+        let value_of = |variable| {
+            environment(variable)
+                .filter(|value| !value.is_empty() || matches!(variable, "PGSSLMODE" | "PGCHANNELBINDING"))
+        };
         for (variable, harmless) in UNSUPPORTED {
-            if value_of(variable).is_some_and(|value| !harmless.contains(&value.as_str())) {
+            if value_of(variable).is_some_and(|value| !harmless.iter().any(|known| known.eq_ignore_ascii_case(&value)))
+            {
                 return Err(format!(
                     "{variable} is set, and dtq cannot apply it; put the connection settings in the URL, with \
                      sslmode=verify-full to authenticate the server, and unset {variable} for this program"
@@ -158,13 +175,39 @@ impl Parameters {
         Ok(())
     }
 
+    /// Uses libpq's default file of CAs if TLS is required and that file exists.
+    fn find_root_certificate(&mut self, environment: Environment<'_>) {
+        let Some(home) = environment("HOME") else { return };
+        let file = format!("{home}/.postgresql/root.crt");
+        if matches!(&*self.text("sslmode"), "require" | "verify-ca" | "verify-full") && Path::new(&file).exists() {
+            self.values.entry("sslrootcert").or_insert(file.into_bytes());
+        }
+    }
+
+    /// Rejects a login that was percent-encoded as a whole, and a URL in place of a name.
+    fn check_no_login_in_names(&self) -> Result<(), String> {
+        for (name, sign) in [("user", ":"), ("host", "@"), ("dbname", "://")] {
+            let value = self.text(name);
+            if value.contains(sign) || names_password(&value) {
+                return Err(format!(
+                    "its {name} seems to include a password; {FORM}, with the separators not percent-encoded"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn text(&self, name: &str) -> Cow<'_, str> {
+        self.values.get(name).map(|value| String::from_utf8_lossy(value)).unwrap_or_default()
+    }
+
     /// Sets a parameter to a part of the URL, unless that part is empty.
     fn set(&mut self, name: &'static str, encoded: &str) -> Result<(), String> {
         let value: Vec<u8> = percent_decode_str(encoded).collect();
         if name != "password" {
             // The server's options have the form `-c name=value`.
             let separators: &[char] = if name == "options" { &[';', '?'] } else { &[';', '?', '&', '='] };
-            if encoded.contains(separators) || String::from_utf8_lossy(&value).to_lowercase().contains("password=") {
+            if encoded.contains(separators) || names_password(&String::from_utf8_lossy(&value)) {
                 return Err(WRONG_SEPARATOR.into());
             }
         }
@@ -193,6 +236,10 @@ impl Parameters {
             self.values.iter().map(|(name, value)| format!("{name}={}", percent_encode(value, NON_ALPHANUMERIC)));
         format!("postgres://?{}", pairs.collect::<Vec<_>>().join("&"))
     }
+}
+
+fn names_password(text: &str) -> bool {
+    text.to_lowercase().contains("password=")
 }
 
 /// Describes an unknown parameter. Its name is left out if it may contain a part of the password.

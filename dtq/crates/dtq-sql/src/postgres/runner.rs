@@ -117,12 +117,14 @@ impl<'a> Runner<'a> {
         }
     }
 
-    fn end_stalled(&self, locks: &BTreeSet<Lock>) {
-        if let Some(session) = &self.session
-            && let Err(error) = stalls::end_stalled(session.without_transaction(), &self.pool.target, locks)
-        {
+    fn end_stalled(&mut self, locks: &BTreeSet<Lock>) {
+        let Some(session) = &self.session else { return };
+        // Behind a pooler, only a transaction has the safe search path.
+        session.begin_read();
+        if let Err(error) = stalls::end_stalled(session, &self.pool.target, locks) {
             tracing::debug!(?error, "cannot end the session that holds a lock");
         }
+        self.end("ROLLBACK");
     }
 
     fn end(&mut self, command: &str) {

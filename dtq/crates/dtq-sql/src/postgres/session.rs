@@ -107,7 +107,7 @@ impl Session {
         })
     }
 
-    /// Returns true if the timeouts apply only within transactions.
+    /// Returns true if the timeouts and the search path apply only within transactions.
     pub(super) fn is_pooled(&self) -> bool {
         self.wire.is_pooled
     }

@@ -44,7 +44,8 @@ pub(super) fn configure(parameters: &mut Parameters) -> Result<(SslMode, Connect
         algorithms: builder.crypto_provider().signature_verification_algorithms,
     };
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
-    let (cert, key) = (parameters.take("sslcert"), parameters.take("sslkey"));
+    let identity = (parameters.take("sslcert"), parameters.take("sslkey"));
+    let (cert, key) = if ssl_mode == SslMode::Disable { (None, None) } else { identity };
     let mut config = certificates::with_identity(builder, ("sslcert", cert.as_deref()), ("sslkey", key.as_deref()))?;
     config.alpn_protocols = vec![b"postgresql".to_vec()];
     Ok((ssl_mode, Connector::new(config)))

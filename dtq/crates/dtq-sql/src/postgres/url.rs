@@ -41,16 +41,15 @@ impl Parameters {
     fn take_duration(&mut self, name: &str, default: Duration) -> Result<Duration, String> {
         let parse =
             |text: String| text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(&text)).ok();
-        let duration = self.take(name).map_or(Some(default), parse);
-        // libpq then waits forever, but dtq must be able to try the next host.
-        if name == "connect_timeout" && duration == Some(Duration::ZERO) && !default.is_zero() {
-            return Ok(default);
-        }
-        let duration = duration.filter(|duration| !duration.is_zero());
+        let duration = self.take(name).map_or(Some(default), parse).filter(|duration| !duration.is_zero());
         duration.ok_or_else(|| format!("{name} must be a duration above zero, such as 500ms or 5s"))
     }
 
     fn take_options(&mut self, given: PostgresOptions) -> Result<PostgresOptions, String> {
+        // For libpq this means no timeout, but dtq must be able to try the next host.
+        if self.text("connect_timeout").parse().is_ok_and(|seconds: i64| seconds <= 0) {
+            self.take("connect_timeout");
+        }
         let options = PostgresOptions {
             schema: self.take("schema").unwrap_or(given.schema),
             pool_size: self.take_parsed("pool_size", given.pool_size, "a whole number")?,
@@ -119,6 +118,9 @@ impl Target {
     pub(super) fn address(&self) -> String {
         let host = |config: &Config| {
             let port = config.get_ports().last().unwrap_or(&DEFAULT_PORT);
+            if let Some(&address) = config.get_hostaddrs().first() {
+                return std::net::SocketAddr::new(address, *port).to_string();
+            }
             match config.get_hosts().first() {
                 Some(Host::Tcp(name)) if name.contains(':') => format!("[{name}]:{port}"),
                 Some(Host::Tcp(name)) => format!("{name}:{port}"),
@@ -252,9 +254,14 @@ mod tests {
 
     #[test]
     fn a_security_variable_is_applied_or_rejected() {
-        for variable in
-            ["PGSSLMODE=verify", "PGCHANNELBINDING=yes", "PGSSLCRL=a.pem", "PGGSSENCMODE=require", "PGSERVICE=a"]
-        {
+        for variable in [
+            "PGSSLMODE=verify",
+            "PGSSLMODE=",
+            "PGCHANNELBINDING=yes",
+            "PGSSLCRL=a.pem",
+            "PGGSSENCMODE=require",
+            "PGSERVICE=a",
+        ] {
             let error = target_with("postgres://h/d", variable).err().unwrap();
             assert!(error.contains(variable.split('=').next().unwrap()), "{error}");
         }
@@ -262,8 +269,20 @@ mod tests {
     }
 
     #[test]
+    fn a_login_in_place_of_a_name_is_not_shown() {
+        for url in ["postgres://u%3Ahunter2@h/d", "postgres://u%3Ahunter2%40h/d", "postgres://h"] {
+            let error = target_with(url, "PGDATABASE=postgres://u:hunter2@h/d").err().unwrap();
+            assert!(error.contains("include a password") && !error.contains("hunter2"), "{url}: {error}");
+        }
+    }
+
+    #[test]
     fn a_password_after_a_wrong_separator_is_not_shown() {
-        let mut urls = vec!["u;password=hunter2@h".to_owned(), "h/d?password:hunter2=".to_owned()];
+        let mut urls = vec![
+            "u;password=hunter2@h".to_owned(),
+            "h:1;password=a@hunter2".to_owned(),
+            "h/d?password:hunter2=".to_owned(),
+        ];
         for before in ["h", "h:1", "h/d", "h/d?user=u", "h/d?sslrootcert=ca.pem", "h/d?options=-cjit=off"] {
             urls.extend([";", " ", ",", "#", "%26"].map(|separator| format!("{before}{separator}password=hunter2")));
         }

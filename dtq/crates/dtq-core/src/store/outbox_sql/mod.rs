@@ -86,43 +86,47 @@ pub struct Statements {
 
 // Relays skip locked rows, so that they neither wait for each other nor deadlock. A subquery around the parameter parses it only
 // once. With `<> ALL` instead of `jsonb_exists`, the planner may choose a full scan.
+//
+// These statements run with the application's search path, where another role may be able to create functions and operators. One
+// that fits the arguments better than the built-in one would win (CVE-2018-1058). So each call has exact types, or is qualified.
 const POSTGRES: Statements = Statements {
     insert: "INSERT INTO dtq_outbox (queue, task, payload, options)
         SELECT r->>0, r->>1, r->>2, r->>3 FROM json_array_elements($1::text::json) WITH ORDINALITY AS a (r, n) ORDER BY n",
     read_due: "WITH due AS (
             SELECT *, least(greatest(extract(epoch FROM now()) - extract(epoch FROM created_at), 0), 1e10) AS age,
                 octet_length(task)::bigint + octet_length(payload) + octet_length(options) AS size
-            FROM dtq_outbox WHERE due_at <= now() AND NOT jsonb_exists((SELECT $1::text::jsonb -> 'queues'), queue)
-                AND NOT jsonb_exists((SELECT $1::text::jsonb -> 'tokens'), token::text)
+            FROM dtq_outbox WHERE due_at <= now() AND NOT jsonb_exists((SELECT $1::text::jsonb -> text 'queues'), queue)
+                AND NOT jsonb_exists((SELECT $1::text::jsonb -> text 'tokens'), token::text)
             ORDER BY due_at, seq LIMIT 128
         ), sized AS (
-            SELECT *, size <= (SELECT ($1::text::jsonb ->> 'row_size')::numeric) AS fits,
+            SELECT *, size::numeric <= (SELECT ($1::text::jsonb ->> text 'row_size')::numeric) AS fits,
                 (SELECT min(order_key) FROM dtq_outbox WHERE order_key IS NOT NULL) IS NOT NULL AS may_wait FROM due
         )
-        SELECT encode(convert_to(
-            CASE WHEN fits THEN json_build_array(token, seq, may_wait::int, age, error, left(queue, 100), task, payload, options)
-                ELSE json_build_array(token, seq, may_wait::int, age, error, left(queue, 100)) END::text,
+        SELECT encode(pg_catalog.convert_to(
+            CASE WHEN fits THEN pg_catalog.json_build_array(token, seq, may_wait::int, age, error, left(queue, 100), task, payload, options)
+                ELSE pg_catalog.json_build_array(token, seq, may_wait::int, age, error, left(queue, 100)) END::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
-        FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - size * fits::int AS bytes_before FROM sized) AS batch
-        WHERE bytes_before < (SELECT ($1::text::jsonb ->> 'batch_size')::numeric)
+        FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - (size * fits::int)::numeric AS bytes_before FROM sized) AS batch
+        WHERE bytes_before < (SELECT ($1::text::jsonb ->> text 'batch_size')::numeric)
         ORDER BY due_at, seq",
-    read_waiting: "SELECT encode(convert_to(json_build_array(token, seq, 0, 0, error, left(queue, 100), task, payload, options)::text,
+    read_waiting: "SELECT encode(pg_catalog.convert_to(pg_catalog.json_build_array(token, seq, 0, 0, error, left(queue, 100), task, payload, options)::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
-        FROM (SELECT * FROM dtq_outbox WHERE seq > ($1::text::jsonb ->> 'after')::bigint AND (due_at = '-infinity' OR error IS NOT NULL)
-                AND octet_length(task)::bigint + octet_length(payload) + octet_length(options) <= ($1::text::jsonb ->> 'row_size')::numeric
+        FROM (SELECT * FROM dtq_outbox WHERE seq > ($1::text::jsonb ->> text 'after')::bigint AND (due_at = '-infinity' OR error IS NOT NULL)
+                AND (octet_length(task)::bigint + octet_length(payload) + octet_length(options))::numeric
+                    <= ($1::text::jsonb ->> text 'row_size')::numeric
             ORDER BY seq LIMIT 128) AS page
         ORDER BY seq",
-    first_failing: "SELECT json_build_array(key, seq, token)::text FROM jsonb_array_elements_text($1::text::jsonb -> 'keys') AS key,
+    first_failing: "SELECT pg_catalog.json_build_array(key, seq, token)::text FROM jsonb_array_elements_text($1::text::jsonb -> text 'keys') AS key,
         LATERAL (SELECT seq, token FROM dtq_outbox
-            WHERE order_key = key AND NOT jsonb_exists((SELECT $1::text::jsonb -> 'tokens'), token::text)
+            WHERE order_key = key AND NOT jsonb_exists((SELECT $1::text::jsonb -> text 'tokens'), token::text)
             ORDER BY seq LIMIT 1) AS failing",
-    read_owner: "SELECT json_build_array(store, location)::text FROM dtq_outbox_owner WHERE $1::text IS NOT NULL",
+    read_owner: "SELECT pg_catalog.json_build_array(store, location)::text FROM dtq_outbox_owner WHERE $1::text IS NOT NULL",
     insert_owner: "INSERT INTO dtq_outbox_owner VALUES (1, $1::text::json ->> 0, $1::text::json ->> 1)
         ON CONFLICT DO NOTHING RETURNING store",
     postpone: "UPDATE dtq_outbox
         SET order_key = (SELECT $1::text::jsonb) -> token::text ->> 2, (due_at, error) = (
             SELECT CASE WHEN reason IS NULL THEN now() + delay * interval '1 second'
-                ELSE to_timestamp((floor(extract(epoch FROM now()) / delay) + 1) * delay) END, reason
+                ELSE to_timestamp((floor(extract(epoch FROM now())::float8 / delay) + 1::float8) * delay) END, reason
             FROM (SELECT ((SELECT $1::text::jsonb) -> token::text ->> 0)::float8 AS delay,
                 (SELECT $1::text::jsonb) -> token::text ->> 1 AS reason) AS change)
         WHERE token = ANY (ARRAY(SELECT token FROM dtq_outbox
@@ -132,17 +136,17 @@ const POSTGRES: Statements = Statements {
         WHERE token = ANY (ARRAY(SELECT token FROM dtq_outbox
             WHERE token = ANY (ARRAY(SELECT jsonb_array_elements_text($1::text::jsonb)::uuid)) FOR UPDATE SKIP LOCKED))
         RETURNING token::text",
-    count: "SELECT encode(convert_to(
-            json_build_array(waiting, least(greatest(extract(epoch FROM now()) - extract(epoch FROM oldest), 0), 1e10),
+    count: "SELECT encode(pg_catalog.convert_to(
+            pg_catalog.json_build_array(waiting, least(greatest(extract(epoch FROM now()) - extract(epoch FROM oldest), 0), 1e10),
                 failing, CASE WHEN failing > 0 THEN (SELECT error FROM dtq_outbox WHERE seq = newest LIMIT 1) END)::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT count(*) FILTER (WHERE due_at = '-infinity') AS waiting,
                 min(created_at) FILTER (WHERE due_at = '-infinity') AS oldest,
-                count(error) AS failing, max(seq) FILTER (WHERE error IS NOT NULL) AS newest
+                pg_catalog.count(error) AS failing, max(seq) FILTER (WHERE error IS NOT NULL) AS newest
             FROM dtq_outbox) AS counts
         WHERE $1::text IS NOT NULL",
     find_lock_waits: "SELECT $1::text FROM pg_locks
-        WHERE NOT granted AND relation IN (to_regclass('dtq_outbox'), to_regclass('dtq_inbox')) LIMIT 1",
+        WHERE NOT granted AND relation IN (to_regclass('dtq_outbox')::oid, to_regclass('dtq_inbox')::oid) LIMIT 1",
     find_row_security: "SELECT $1::text WHERE row_security_active('dtq_outbox')",
     insert_key: "INSERT INTO dtq_inbox (key, expires_at)
         SELECT json_array_elements_text($1::text::json -> 0), now() + ($1::text::json ->> 1)::float8 * interval '1 second'

@@ -32,7 +32,7 @@ mod kinds {
         pub async fn charge(
             a: super::Kind,
             b: self::super::Kind<String, 3>,
-            c: crate::odd_types::kinds::Kind<()>,
+            c: crate::type_aliases_and_paths::kinds::Kind<()>,
         ) -> u8 {
             let _ = (a, b, c);
             1
@@ -65,7 +65,7 @@ mod more {
 }
 
 #[test]
-fn it_can_be_used() {
+fn works() {
     use kinds::Kind::One;
     let _: Option<Lent<'_>> = None;
     let call: dtq::Call<more::other> = more::other::enqueue(One(1), One(String::new()), One(()));

@@ -67,7 +67,7 @@ fn with_many_attributes(#[allow(unused_mut)] mut text: String) -> String {
 }
 
 #[test]
-fn it_can_be_used() {
+fn works() {
     assert_eq!((LENGTH, NAME, 7_u8.name()), (13, "in_a_static", "in_a_method"));
     let made = std::thread::spawn(|| {
         #[dtq::task]

@@ -50,7 +50,7 @@ macro_rules! hygienic {
 hygienic!(argument);
 
 #[test]
-fn it_can_be_used() {
+fn works() {
     assert_eq!(add::enqueue(1, 2).args().b, 2);
     let _ = nothing::enqueue();
     #[allow(deprecated)]
