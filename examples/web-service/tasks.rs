@@ -99,12 +99,13 @@ fn shrink(original: &[u8], size: u16) -> anyhow::Result<Vec<u8>> {
 
 /// Keeps the part of the Exif metadata that says how the camera was held. The rest may reveal where the photo was taken.
 fn only_orientation(metadata: &[u8]) -> Option<Vec<u8>> {
-    let (fields, is_little_endian) = exif::parse_exif(metadata).ok()?;
-    let mut writer = exif::experimental::Writer::new();
-    writer.push_field(fields.iter().find(|field| field.tag == exif::Tag::Orientation)?);
-    let mut kept = io::Cursor::new(Vec::new());
-    writer.write(&mut kept, is_little_endian).ok()?;
-    Some(kept.into_inner())
+    // In each byte order: the header of a TIFF file with one entry, and the tag, type and count of the orientation's entry.
+    let (header, start) = match metadata.get(..2)? {
+        b"MM" => (b"MM\0*\0\0\0\x08\0\x01", b"\x01\x12\0\x03\0\0\0\x01"),
+        _ => (b"II*\0\x08\0\0\0\x01\0", b"\x12\x01\x03\0\x01\0\0\0"),
+    };
+    let entry = metadata.windows(12).find(|entry| entry.starts_with(start))?;
+    Some([header, entry, &[0; 4]].concat())
 }
 
 /// Tells the owner that the thumbnails are ready. Each photo gets one email, even if this task runs again.

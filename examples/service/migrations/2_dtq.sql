@@ -1,14 +1,6 @@
 -- The tables of dtq, in schema version 9.
 
-DO $$ DECLARE problem text; BEGIN
-
--- A worker or a producer may have created them on first use.
-IF to_regclass('"dtq".queue_states') IS NULL THEN
-
-IF EXISTS (SELECT FROM pg_class WHERE relnamespace = to_regnamespace('"dtq"')::oid AND relkind = 'r') THEN
-    RAISE 'the schema "dtq" has tables of another program; give dtq its own with schema=NAME in the URL';
-END IF;
-problem := (
+DO $$ DECLARE shadowing text := (
     SELECT 'the schema dtq precedes another one in the search path of the role ' || role || ' (' || path || '), '
         || 'so its tables can hide those of the application; give a new store another schema with schema=NAME in the URL, '
         || 'or remove this one from the path, for example with ALTER ROLE ' || quote_ident(role) || ' SET search_path'
@@ -16,16 +8,22 @@ problem := (
         SELECT current_user::text AS role, reset_val AS path FROM pg_settings WHERE name = 'search_path'
         UNION ALL
         SELECT rolname::text, coalesce((
-            SELECT split_part(setting, '=', 2) FROM pg_db_role_setting, pg_catalog.unnest(setconfig) AS setting
+            SELECT substring(setting, '=(.*)') FROM pg_db_role_setting, pg_catalog.unnest(setconfig) AS setting
             WHERE starts_with(setting, 'search_path=') AND setrole IN (0::oid, pg_roles.oid)
                 AND setdatabase IN (0::oid, (SELECT oid FROM pg_database WHERE datname = current_database()))
             ORDER BY setrole DESC, setdatabase DESC LIMIT 1
         ), '"$user", public') FROM pg_roles
     ) AS paths
     WHERE replace(path, '$user', role) ~* '(^|,)[ "]*dtq[ "]*,' LIMIT 1
-);
-IF problem IS NOT NULL THEN RAISE '%', problem; END IF;
+); BEGIN
 
+-- A worker or a producer may have created them on first use.
+IF to_regclass('"dtq".queue_states') IS NULL THEN
+
+IF EXISTS (SELECT FROM pg_class WHERE relnamespace = to_regnamespace('"dtq"')::oid AND relkind = 'r') THEN
+    RAISE 'the schema "dtq" has tables of another program; give dtq its own with schema=NAME in the URL';
+END IF;
+IF shadowing IS NOT NULL THEN RAISE '%', shadowing; END IF;
 IF to_regnamespace('"dtq"') IS NULL THEN CREATE SCHEMA "dtq"; END IF;
 
 CREATE TABLE "dtq".queues (

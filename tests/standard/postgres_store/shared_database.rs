@@ -100,6 +100,7 @@ async fn a_schema_that_would_hide_tables_is_not_created() {
     admin.run("CREATE USER last");
     assert_has(&last.client.check().await.unwrap()[0], "can hide those of the application");
     assert_has(last.dtq(&["migrate", "--grant", "last"]).err, "the role last");
+    admin.try_run(&last.stdout(&["migrate", "--print", "--grant", "last"])).unwrap_err();
     admin.run("ALTER ROLE last SET search_path = public");
     assert!(last.client.check().await.unwrap().is_empty());
 }

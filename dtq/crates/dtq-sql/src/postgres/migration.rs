@@ -19,10 +19,16 @@ impl ServerSchema for Target {
     /// The script is one statement, so that a tool which continues after an error neither creates nor grants anything.
     fn script(&self, users: &[String]) -> String {
         let schema = self.quoted_schema();
+        let (shadowing, tables) = (shadowing::query(&self.options.schema), schema::tables(&schema));
+        let refuse_shadowing = "IF shadowing IS NOT NULL THEN RAISE '%', shadowing; END IF;";
+        let grants =
+            if users.is_empty() { String::new() } else { format!("\n{refuse_shadowing}{}", grants(&schema, users)) };
         format!(
             "-- The tables of dtq, in schema version {VERSION}.
 
-DO $$ DECLARE problem text; BEGIN
+DO $$ DECLARE shadowing text := (
+    {shadowing}
+); BEGIN
 
 -- A worker or a producer may have created them on first use.
 IF to_regclass('{schema}.queue_states') IS NULL THEN
@@ -30,20 +36,13 @@ IF to_regclass('{schema}.queue_states') IS NULL THEN
 IF EXISTS (SELECT FROM pg_class WHERE relnamespace = to_regnamespace('{schema}')::oid AND relkind = 'r') THEN
     RAISE 'the schema {schema} has tables of another program; give dtq its own with schema=NAME in the URL';
 END IF;
-problem := (
-    {}
-);
-IF problem IS NOT NULL THEN RAISE '%', problem; END IF;
-
+{refuse_shadowing}
 IF to_regnamespace('{schema}') IS NULL THEN CREATE SCHEMA {schema}; END IF;
-{}
+{tables}
 END IF;
-{}
+{grants}
 END $$;
-",
-            shadowing::query(&self.options.schema),
-            schema::tables(&schema),
-            grants(&schema, users)
+"
         )
     }
 

@@ -143,6 +143,10 @@ impl Parameters {
             if value.is_empty() && !matches!(name, "password" | "options" | "application_name") {
                 return Err(format!("{name} is empty: give it a value, or remove it"));
             }
+            // The password would swallow the next parameter, which may be sslmode.
+            if name == "password" && value.split_once([';', '?']).is_some_and(|(_, rest)| rest.contains('=')) {
+                return Err(WRONG_SEPARATOR.into());
+            }
             self.set(name, value)?;
             follows_password |= name == "password";
         }
@@ -186,7 +190,9 @@ impl Parameters {
 
     /// Rejects a login that was percent-encoded as a whole, and a URL in place of a name.
     fn check_no_login_in_names(&self) -> Result<(), String> {
-        for (name, sign) in [("user", ":"), ("host", "@"), ("dbname", "://")] {
+        // If the password is elsewhere, a colon is a part of the user's name.
+        let in_user = if self.values.contains_key("password") { "://" } else { ":" };
+        for (name, sign) in [("user", in_user), ("host", "@"), ("dbname", "://")] {
             let value = self.text(name);
             if value.contains(sign) || names_password(&value) {
                 return Err(format!(
@@ -239,7 +245,7 @@ impl Parameters {
 }
 
 fn names_password(text: &str) -> bool {
-    text.to_lowercase().contains("password=")
+    text.to_lowercase().replace(' ', "").contains("password=")
 }
 
 /// Describes an unknown parameter. Its name is left out if it may contain a part of the password.

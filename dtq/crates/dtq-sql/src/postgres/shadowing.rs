@@ -19,7 +19,7 @@ pub(super) fn query(schema: &str) -> String {
         SELECT current_user::text AS role, reset_val AS path FROM pg_settings WHERE name = 'search_path'
         UNION ALL
         SELECT rolname::text, coalesce((
-            SELECT split_part(setting, '=', 2) FROM pg_db_role_setting, pg_catalog.unnest(setconfig) AS setting
+            SELECT substring(setting, '=(.*)') FROM pg_db_role_setting, pg_catalog.unnest(setconfig) AS setting
             WHERE starts_with(setting, 'search_path=') AND setrole IN (0::oid, pg_roles.oid)
                 AND setdatabase IN (0::oid, (SELECT oid FROM pg_database WHERE datname = current_database()))
             ORDER BY setrole DESC, setdatabase DESC LIMIT 1

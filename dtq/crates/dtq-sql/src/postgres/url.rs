@@ -290,6 +290,7 @@ mod tests {
         urls.extend(
             ["hunter2", "hunter2=", "&hunter2", "port=1&hunter2=1"].map(|tail| format!("h/d?password=a&{tail}")),
         );
+        urls.push("h/d?password=hunter2;sslmode=require".to_owned());
         for url in urls {
             let error = target(&format!("postgres://{url}")).err().expect(&url);
             assert!(error.contains("%26") && !error.contains("hunter2"), "{url}: {error}");
