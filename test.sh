@@ -25,12 +25,12 @@ check() { # check TITLE CARGO_OPTION...
     local began=$SECONDS
     printf '%s ... ' "$1"
     cargo test-standard --locked --no-fail-fast "${@:2}" -- --quiet >"$log" 2>&1 ||
-        fail "FAILED"$'\n'"$(cat "$log")"$'\n'"To repeat this step: cargo test-standard ${*:2}"
+        fail "FAILED"$'\n'"$(grep -v '^ *Compiling ' "$log")"$'\n'"To repeat this step: cargo test-standard ${*:2}"
     passed=$((passed + $(awk '/^test result:/ { sum += $4 } END { print sum + 0 }' "$log")))
     echo "ok ($((SECONDS - began)) s)"
 }
 
-check "building" --no-run --lib --test pass --test ui --test test_app --test conformance
+check "building, which takes most of the time" --no-run --lib --test pass --test ui --test test_app --test conformance
 check "unit tests" --lib
 check "macros" --test pass --test ui
 check "test kit" --test test_app

@@ -190,7 +190,10 @@ fn sqlite_url(rest: &str) -> Result<Arc<dyn Store>, StoreError> {
 
 #[cfg(not(feature = "sqlite"))]
 fn sqlite_url(_rest: &str) -> Result<Arc<dyn Store>, StoreError> {
-    Err(unusable("sqlite", "this program was built without dtq's `sqlite` feature"))
+    Err(unusable(
+        "sqlite",
+        "this program was built without dtq's `sqlite` feature: set DTQ_URL to the URL of your store, or enable that feature",
+    ))
 }
 
 #[cfg(feature = "postgres")]

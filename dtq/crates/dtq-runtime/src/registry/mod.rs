@@ -321,8 +321,7 @@ mod tests {
             def: TaskDef::new(name),
             state: &[],
             handler: |_| Box::pin(async { AttemptOutcome::Succeeded(None) }),
-            keys: |_| Ok(Keys::default()),
-            reencode: |_| Ok(bytes::Bytes::new()),
+            decode: |_| unreachable!("these tests decode nothing"),
             identity: TypeId::of::<T>,
             task_identity: TypeId::of::<T>,
         }

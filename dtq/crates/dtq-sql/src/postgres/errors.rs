@@ -117,11 +117,13 @@ impl Fault {
             SqlState::LOCK_NOT_AVAILABLE => refused(
                 "; another session holds a lock: if this lasts, the `doctor` command or `pg_blocking_pids` finds it",
             ),
-            SqlState::INVALID_PASSWORD => unusable("check the user and the password in the URL"),
+            SqlState::INVALID_PASSWORD => {
+                unusable("check the user and the password in the URL, or PGUSER and PGPASSWORD")
+            }
             SqlState::INVALID_AUTHORIZATION_SPECIFICATION => {
                 unusable("check the user and sslmode in the URL, and the server's pg_hba.conf")
             }
-            SqlState::INVALID_CATALOG_NAME => unusable("create that database, or correct the URL"),
+            SqlState::INVALID_CATALOG_NAME => unusable("create that database, or correct the URL or PGDATABASE"),
             SqlState::INSUFFICIENT_PRIVILEGE => {
                 unusable("run the command `migrate --grant USER` as the owner of dtq's tables")
             }

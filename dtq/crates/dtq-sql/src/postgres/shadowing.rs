@@ -14,7 +14,7 @@ pub(super) fn query(schema: &str) -> String {
     format!(
         r#"SELECT 'the schema {schema} precedes another one in the search path of the role ' || role || ' (' || path || '), '
         || 'so its tables can hide those of the application; give a new store another schema with schema=NAME in the URL, '
-        || 'or remove this one from the path, for example with ALTER ROLE ' || quote_ident(role) || ' SET search_path'
+        || 'or remove this one from the path; for the default path, run ALTER ROLE ' || quote_ident(role) || ' SET search_path = public'
     FROM (
         SELECT current_user::text AS role, reset_val AS path FROM pg_settings WHERE name = 'search_path'
         UNION ALL
