@@ -56,6 +56,7 @@ fn normalize(errors: &str) -> String {
             let (number, rest) = line.split_at(margin);
             let is_foreign_excerpt = is_in_other_file && rest.starts_with(" |");
             if !is_foreign_excerpt && !lists_implementations(text) {
+                let rest = rest.split(" in the following crates").next().unwrap();
                 lines.push(format!("{:>2}{rest}", number.trim()));
             }
         }
@@ -66,7 +67,6 @@ fn normalize(errors: &str) -> String {
 /// Returns true for a line that changes with dtq's dependencies, because it names or counts their implementations of a trait.
 fn lists_implementations(text: &str) -> bool {
     text.contains("` implements `From<")
-        || text.starts_with("= note: multiple `impl`s satisfying")
         || text.starts_with("- impl From<")
         || (text.starts_with("and ") && text.ends_with(" others"))
 }
