@@ -202,7 +202,7 @@ servers() {
     cargo build-programs --locked
 
     # The `redis_only` modules count function calls, and sharded channels need Redis 7.
-    on_server "$oldest" conformance,workflows "${only_redis[@]}" --skip=sqlite_file:: --skip=::redis_only::
+    on_server "$oldest" conformance,workflows "${only_redis[@]}" --skip=sqlite_file::
     on_server "$oldest" runtime "${CLIENT_MODULES[@]}" "${only_redis[@]}" --skip=::redis_only::
     on_server "$oldest" standard "${commands[@]}" --skip=::sharded_
     on_server "$valkey" "$BASIC" ::redis_only::

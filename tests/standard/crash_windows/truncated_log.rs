@@ -9,15 +9,13 @@ use dtq::store::redis::{RedisOptions, RedisStore};
 use dtq::store::{AdminStore, EventQuery, SettleOutcome, Settlement, TaskQuery, TaskStore, TelemetryStore, Transition};
 use dtq::types::event::{EventCursor, EventKind};
 use dtq::types::{Attempt, QueueStats, Status, TaskId};
-use dtq_tests::{DEFAULT, RedisServer, Reply, claim_request, failure, queue, sized, task};
+use dtq_tests::{DEFAULT, RedisServer, Reply, claim_request, failure, queue, task};
 
 /// How a step begins in the file.
 const BEGIN: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 
 /// The distance in bytes between two cuts, besides those between commands. It does not divide usual lengths.
-fn stride() -> usize {
-    sized(53, 17)
-}
+const STRIDE: usize = 17;
 
 /// Everything that a settlement writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,7 +54,7 @@ fn log_of(server: &RedisServer) -> PathBuf {
 fn cuts(log: &[u8]) -> BTreeSet<usize> {
     let begin = log.windows(BEGIN.len()).rposition(|window| window == BEGIN).unwrap();
     let commands = (begin..log.len()).filter(|&at| log[at] == b'*' && log[..at].ends_with(b"\r\n"));
-    commands.chain((begin..log.len()).step_by(stride())).chain([log.len() - 1]).collect()
+    commands.chain((begin..log.len()).step_by(STRIDE)).chain([log.len() - 1]).collect()
 }
 
 async fn cut_everywhere(transition: Transition, status: Status) {
