@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 
+use clap::{Arg, Args, Command};
 use dtq_tests::{Program, World, eventually, example, queue, run, stdout_of};
 
 const SERVICE: &str = env!("CARGO_BIN_EXE_e2e_service");
@@ -80,4 +81,26 @@ async fn a_declared_queue_regains_its_limit_in_an_emptied_store() {
         assert_eq!(eventually("the queue is limited", limit).await, 1);
         w.server().command::<()>(&["FLUSHALL"]);
     }
+}
+
+#[test]
+fn a_flag_that_collides_with_the_mounted_commands_is_refused() {
+    let shop = || Command::new("shop").subcommand(dtq::Cli::augment_args(Command::new("jobs")));
+    let own = || Arg::new("own").long("own");
+    for (flag, name) in [
+        (own().long("config"), "`--config`"),
+        (own().long("dry-run"), "`--dry-run`"),
+        (own().alias("url"), "`--url`"),
+        (own().short('y'), "`-y`"),
+        (own().short_alias('q'), "`-q`"),
+        (own().env("DTQ_URL"), "`DTQ_URL`"),
+    ] {
+        for program in [shop().arg(flag.clone().global(true)), shop().mut_subcommand("jobs", |jobs| jobs.arg(flag))] {
+            for words in ["shop jobs", "shop jobs --config staging.toml queue purge default --yes"] {
+                let error = program.clone().try_get_matches_from(words.split(' ')).unwrap_err();
+                assert!(error.exit_code() == 2 && error.to_string().contains(name), "{words}: {error}");
+            }
+        }
+    }
+    shop().arg(own().global(true)).try_get_matches_from(["shop", "--own=1", "jobs", "status"]).unwrap();
 }

@@ -110,6 +110,12 @@ fn a_wrong_setting_is_named_with_the_place_it_came_from() {
         ("", vec![], vec!["--url", "amqp://host"], vec!["url (from --url)", "sqlite:FILE"]),
         ("", vec![("DTQ_URL", "redis://")], vec!["--nonsense"], vec!["--nonsense"]),
         ("url = \"sqlite:\"", vec![], vec![], vec!["url (from dtq.toml)", "names no file"]),
+        (
+            "url = \"sqlite:a.db\"",
+            vec![("DTQ_URL", "sqlite:b.db")],
+            vec!["--config", "dtq.toml"],
+            vec!["DTQ_URL differs"],
+        ),
         ("", vec![], vec!["wroker"], vec!["wroker", "worker"]),
     ] {
         let ended = refused(toml, &variables, &arguments);

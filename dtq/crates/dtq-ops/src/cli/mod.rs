@@ -2,6 +2,7 @@
 
 mod args;
 mod call_options;
+mod collisions;
 mod commands;
 mod confirm;
 mod error;

@@ -1,9 +1,11 @@
 //! The command line as a subcommand of another program.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::builder::TypedValueParser;
+use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use dtq_core::store::StoreError;
 use dtq_runtime::client::Client;
@@ -13,7 +15,7 @@ use super::args::ProgramArgs;
 use super::commands::completions::named;
 use super::error::CliError;
 use super::set_up::{SetUpFn, SetUpResult};
-use super::{Connect, DEFAULT_CONNECT, Program, finish, run_program};
+use super::{Connect, DEFAULT_CONNECT, Program, collisions, finish, run_program};
 
 const WORDS: &str = "dtq-command";
 /// A hidden argument whose default is the name of the subcommand.
@@ -22,8 +24,9 @@ const MOUNT: &str = "dtq-mount";
 /// The worker and the commands of [`#[dtq::main]`](https://docs.rs/dtq/latest/dtq/attr.main.html), as a subcommand of a program that has
 /// its own `main` and its own [clap] command line.
 ///
-/// dtq parses everything from its command on, so its flags never collide with the program's. Write the program's global flags first,
-/// as in `shop --verbose jobs status`.
+/// dtq parses everything from its command on, so write the program's global flags first, as in `shop --verbose jobs status`. If one
+/// of them is also a flag of dtq, such as `--config` or `-y`, or reads a `DTQ_*` variable, parsing the subcommand fails with an
+/// error that names it.
 ///
 /// ```no_run
 /// use std::process::ExitCode;
@@ -136,6 +139,29 @@ impl std::fmt::Debug for Cli {
     }
 }
 
+/// Refuses a subcommand in which the program would consume a flag that is meant for dtq.
+///
+/// It parses the default of [`MOUNT`], because only a value parser sees the finished subcommand, with the global flags of its
+/// parents and the flags that were added after mounting.
+#[derive(Clone)]
+struct CollisionCheck;
+
+impl TypedValueParser for CollisionCheck {
+    type Value = String;
+
+    fn parse_ref(&self, command: &Command, _: Option<&Arg>, mount: &OsStr) -> Result<String, clap::Error> {
+        let mount = mount.to_string_lossy().into_owned();
+        let Some(name) = collisions::find(command.get_arguments(), &named::<ProgramArgs>("dtq")) else {
+            return Ok(mount);
+        };
+        let message = format!(
+            "this program's `{name}` collides with the one of its `{mount}` commands: rename it, or define it only on the \
+             program's other subcommands\n"
+        );
+        Err(clap::Error::raw(ErrorKind::ArgumentConflict, message))
+    }
+}
+
 impl Args for Cli {
     fn augment_args(command: Command) -> Command {
         let mount = Arg::new(MOUNT).long(MOUNT).hide(true).default_value(command.get_name().to_owned());
@@ -146,7 +172,7 @@ impl Args for Cli {
             .trailing_var_arg(true)
             .allow_hyphen_values(true)
             .value_parser(value_parser!(OsString));
-        command.disable_help_flag(true).arg(mount).arg(words)
+        command.disable_help_flag(true).arg(mount.value_parser(CollisionCheck)).arg(words)
     }
 
     fn augment_args_for_update(command: Command) -> Command {

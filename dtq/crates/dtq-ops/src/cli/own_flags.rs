@@ -2,8 +2,9 @@
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Args, Command};
+use clap::{Arg, ArgGroup, ArgMatches, Args, Command};
 
+use super::collisions;
 use super::error::{CliError, CliResult};
 
 /// The type of the second parameter of `main`.
@@ -32,14 +33,8 @@ impl OwnFlags {
     /// Adds the flags to the program and to its `worker` command. Other commands do not require them.
     pub(super) fn add_to(self, program: Command) -> CliResult<Command> {
         let own = self.alone();
-        let is_taken = |flag: &&Arg| {
-            program.get_arguments().any(|other| other.get_id() == flag.get_id() || other.get_long() == flag.get_long())
-        };
-        if let Some(flag) = own.get_arguments().find(is_taken) {
-            return Err(CliError::usage(format!(
-                "dtq already has a flag named like the field `{}` of this program's flags: rename the field and its flag",
-                flag.get_id()
-            )));
+        if own.get_arguments().next().is_some() {
+            check_names(&own, program.clone())?;
         }
         let add = |command: Command| command.next_help_heading(None).args(own.get_arguments()).groups(own.get_groups());
         Ok(add(program).subcommand_negates_reqs(true).mut_subcommand("worker", add))
@@ -57,6 +52,47 @@ impl OwnFlags {
                 format!("write the `{}` flag after `worker`\n", flag.get_id()),
             )),
             None => Ok(worker),
+        }
+    }
+}
+
+/// Returns an error if the program's flags use a name that dtq uses.
+fn check_names(own: &Command, mut dtq: Command) -> CliResult {
+    // This adds `--help` and `-h`.
+    dtq.build();
+    // clap tells arguments apart by the names of their fields, and groups by the names of their types.
+    let is_taken = |flag: &&Arg| {
+        let others = if flag.is_global_set() { collisions::all_arguments(&dtq) } else { dtq.get_arguments().collect() };
+        others.iter().any(|other| other.get_id() == flag.get_id())
+    };
+    let field = own.get_arguments().find(is_taken).map(Arg::get_id);
+    let group = own.get_groups().map(ArgGroup::get_id).find(|&id| dtq.get_groups().any(|other| other.get_id() == id));
+    match collisions::find(own.get_arguments(), &dtq).or(field.or(group).map(ToString::to_string)) {
+        Some(name) => {
+            Err(CliError::usage(format!("this program's flags use `{name}`, which belongs to dtq: rename it")))
+        }
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::cli::args::ProgramArgs;
+
+    #[test]
+    fn colliding_flags_are_refused() {
+        for (own, name) in [
+            (Command::new("").arg(Arg::new("host").short('h')), "`-h`"),
+            (Command::new("").arg(Arg::new("pretend").long("dry-run")), "`--dry-run`"),
+            (Command::new("").arg(Arg::new("url").long("site")), "`url`"),
+            (Command::new("").arg(Arg::new("yes").long("agree").global(true)), "`yes`"),
+            (Command::new("").group(ArgGroup::new("StoreArgs")), "`StoreArgs`"),
+        ] {
+            let error = check_names(&own, ProgramArgs::command()).unwrap_err();
+            assert!(error.message.contains(name), "{error:?}");
         }
     }
 }

@@ -54,6 +54,13 @@ impl Sources {
             }
             return Ok(Setting { value, source: "the program's configuration".into() });
         }
+        if flag.is_none()
+            && args.config.is_some()
+            && let Some(in_file) = self.in_file("url").filter(|found| given(&found.value))
+            && flag_or_variable("url", None)?.is_some_and(|other| given(&other.value) && other.value != in_file.value)
+        {
+            return Err(format!("DTQ_URL differs from the URL in {}: unset it, or choose with --url", in_file.source));
+        }
         let found = self.pick("url", flag)?.filter(|found| given(&found.value));
         let found = found.or_else(|| self.in_file("url").filter(|found| given(&found.value)));
         let default = || default_url().map(|value| Setting { value, source: "the default".into() });

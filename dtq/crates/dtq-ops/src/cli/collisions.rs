@@ -1,0 +1,22 @@
+//! Finds the flags of a program that could be mistaken for those of dtq.
+
+use clap::{Arg, Command};
+
+/// Returns the arguments of a command and of all its subcommands.
+pub(super) fn all_arguments(command: &Command) -> Vec<&Arg> {
+    command.get_arguments().chain(command.get_subcommands().flat_map(all_arguments)).collect()
+}
+
+/// Returns a flag or an environment variable of the program's arguments that belongs to `dtq` or to one of its subcommands.
+pub(super) fn find<'a>(own: impl IntoIterator<Item = &'a Arg>, dtq: &Command) -> Option<String> {
+    let taken: Vec<_> = all_arguments(dtq).into_iter().flat_map(spellings).collect();
+    own.into_iter().flat_map(spellings).find(|name| name.starts_with("DTQ_") || taken.contains(name))
+}
+
+/// Returns all ways to set an argument, such as `--yes` and `-y`.
+fn spellings(argument: &Arg) -> Vec<String> {
+    let long = argument.get_long().into_iter().chain(argument.get_all_aliases().unwrap_or_default());
+    let short = argument.get_short().into_iter().chain(argument.get_all_short_aliases().unwrap_or_default());
+    let variable = argument.get_env().map(|name| name.to_string_lossy().into_owned());
+    long.map(|name| format!("--{name}")).chain(short.map(|name| format!("-{name}"))).chain(variable).collect()
+}
