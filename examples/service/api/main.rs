@@ -24,7 +24,9 @@ use uuid::Uuid;
 async fn main() -> anyhow::Result<()> {
     let url = database::url();
     let pool = PgPool::connect(&url).await.context("cannot connect to DATABASE_URL")?;
-    let router = router(Client::connect(&url)?, pool);
+    let client = Client::connect(&url)?;
+    client.make_current()?;
+    let router = router(client, pool);
     let address = std::env::var("ADDRESS").unwrap_or_else(|_| "127.0.0.1:3000".into());
     let listener = TcpListener::bind(&address).await;
     let listener = listener.with_context(|| format!("cannot listen on {address}; set ADDRESS to another address"))?;

@@ -29,12 +29,13 @@ enum Command {
 }
 
 #[tokio::main]
-async fn main() -> sqlx::Result<ExitCode> {
+async fn main() -> Result<ExitCode, Box<dyn std::error::Error>> {
     let url = database::url();
+    Client::connect(&url)?.make_current()?;
     match Command::parse() {
-        Command::Migrate => database::migrate(&url).await.map(|_| ExitCode::SUCCESS),
+        Command::Migrate => Ok(database::migrate(&url).await.map(|_| ExitCode::SUCCESS)?),
         Command::Jobs(jobs) => {
-            let jobs = jobs.url(&url).version(env!("CARGO_PKG_VERSION"));
+            let jobs = jobs.version(env!("CARGO_PKG_VERSION"));
             Ok(jobs.run(async move |app| PgPool::connect_lazy(&url).map(|pool| set_up(app, pool))).await)
         }
     }

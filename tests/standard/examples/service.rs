@@ -124,5 +124,5 @@ fn the_api_compiles_none_of_the_workers_own_dependencies() {
 fn a_command_refuses_to_choose_between_two_stores() {
     let mut command = Program::command_of(binary("service-worker"), &["jobs", "status"]);
     let output = dtq_tests::run(command.env("DATABASE_URL", "postgres://nowhere/db").env("DTQ_URL", "sqlite::memory:"));
-    assert!(output.err.contains("unset it, or choose with --url"), "{output:?}");
+    assert!(output.err.contains("DTQ_URL has a different URL"), "{output:?}");
 }

@@ -3,8 +3,9 @@
 use std::process::Stdio;
 
 use clap::{Arg, Args, Command};
-use dtq_tests::{Program, World, eventually, example, queue, run, stdout_of};
+use dtq_tests::{Program, ProgramFixture, World, eventually, example, on_all_stores, queue, run, stdout_of, temp_dir};
 
+const MOUNTED: &str = env!("CARGO_BIN_EXE_e2e_mounted");
 const SERVICE: &str = env!("CARGO_BIN_EXE_e2e_service");
 
 fn service(arguments: &[&str]) -> Program {
@@ -104,3 +105,41 @@ fn a_flag_that_collides_with_the_mounted_commands_is_refused() {
     }
     shop().arg(own().global(true)).try_get_matches_from(["shop", "--own=1", "jobs", "status"]).unwrap();
 }
+
+#[test]
+fn the_help_shows_the_store_of_the_program_without_its_password() {
+    for url in ["redis://me:hunter2@shop-host:1", "postgres://me:hunter2@shop-host:1/shop"] {
+        for arguments in [&["jobs", "--help"][..], &["jobs", "queue", "purge", "--help"]] {
+            let help = stdout_of(Program::command_of(MOUNTED, arguments).env("SHOP_URL", url));
+            assert!(help.contains("shop-host:1") && !help.contains("hunter2") && !help.contains("dtq.db"), "{help}");
+        }
+    }
+}
+
+async fn all_subcommands_use_the_store_of_the_program(w: &World) {
+    const OTHER: &str = "sqlite:other.db";
+    let (url, folder) = (ProgramFixture::new(w).url, temp_dir());
+    let shop = |arguments: &[&str]| {
+        let mut command = Program::command_of(MOUNTED, arguments);
+        command.env("SHOP_URL", &url).current_dir(folder.path());
+        command
+    };
+    stdout_of(&mut shop(&["order"]));
+    stdout_of(&mut shop(&["jobs", "enqueue", "ship"]));
+    stdout_of(shop(&["jobs", "enqueue", "ship"]).env("DTQ_URL", &url));
+
+    std::fs::write(folder.path().join("other.toml"), format!("url = {OTHER:?}")).unwrap();
+    for (ended, words) in [
+        (run(shop(&["order"]).env("DTQ_URL", OTHER)), "DTQ_URL has a different URL"),
+        (run(shop(&["order"]).env("DTQ_CONFIG", "other.toml")), "the settings file has a different URL"),
+        (run(&mut shop(&["jobs", "--url", OTHER, "enqueue", "ship"])), "--url has a different URL"),
+        (run(&mut shop(&["jobs", "--config", "other.toml", "enqueue", "ship"])), "other.toml has a different URL"),
+        (run(&mut shop(&["switch-store"])), "already has a store"),
+    ] {
+        assert!(ended.code != Some(0) && ended.err.contains(words), "{words}: {ended:?}");
+    }
+    assert_eq!(w.stats().await.queued, 3);
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "no store was created");
+}
+
+on_all_stores!(all_subcommands_use_the_store_of_the_program);

@@ -64,10 +64,6 @@ pub(super) struct StoreArgs {
     #[arg(long, help_heading = STORE, global = true)]
     pub(super) url: Option<String>,
 
-    /// The URL that the program has set.
-    #[arg(skip)]
-    pub(super) own_url: Option<String>,
-
     /// The settings file [env: DTQ_CONFIG] [default: dtq.toml, if there is one]
     #[arg(long, value_name = "FILE", help_heading = STORE, global = true)]
     pub(super) config: Option<PathBuf>,

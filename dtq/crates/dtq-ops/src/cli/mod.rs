@@ -246,7 +246,11 @@ struct StoreSettings {
 impl StoreSettings {
     fn read(args: &StoreArgs, connect: Connect) -> CliResult<Self> {
         let sources = Sources::read(args).map_err(CliError::usage)?;
-        let url = sources.url(args).map_err(CliError::usage)?;
+        let url = match Client::of_process() {
+            Some(client) => sources.url_of(&client, args),
+            None => sources.url(args),
+        };
+        let url = url.map_err(CliError::usage)?;
         Ok(Self { sources, url, connect })
     }
 
@@ -273,6 +277,9 @@ impl StoreSettings {
     }
 
     fn client(&self) -> CliResult<Client> {
+        if let Some(client) = Client::of_process() {
+            return Ok(client);
+        }
         let source = &self.url.source;
         (self.connect)(&self.url.value).map_err(|error| CliError::usage(format!("url (from {source}): {error}")))
     }
@@ -291,7 +298,7 @@ fn with_app<T>(
         Ok(_) | Err(RegistryError::Empty) => {}
         Err(error) => return Err(CliError::usage(error)),
     }
-    store.client()?.make_current();
+    store.client()?.set_for_process();
     let runtime = Runtime::new().map_err(CliError::failure)?;
     // What set-up returned may need the runtime when it is dropped.
     let _entered = runtime.enter();

@@ -7,7 +7,6 @@ use std::process::ExitCode;
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
-use dtq_core::store::StoreError;
 use dtq_runtime::client::Client;
 use dtq_runtime::worker::app::App;
 
@@ -15,7 +14,7 @@ use super::args::ProgramArgs;
 use super::commands::completions::named;
 use super::error::CliError;
 use super::set_up::{SetUpFn, SetUpResult};
-use super::{Connect, DEFAULT_CONNECT, Program, collisions, finish, run_program};
+use super::{DEFAULT_CONNECT, Program, collisions, finish, run_program};
 
 const WORDS: &str = "dtq-command";
 /// A hidden argument whose default is the name of the subcommand.
@@ -27,6 +26,8 @@ const MOUNT: &str = "dtq-mount";
 /// dtq parses everything from its command on, so write the program's global flags first, as in `shop --verbose jobs status`. If one
 /// of them is also a flag of dtq, such as `--config` or `-y`, or reads a `DTQ_*` variable, parsing the subcommand fails with an
 /// error that names it.
+///
+/// To set the store in code, call [`Client::make_current`] before you run any of the program's subcommands.
 ///
 /// ```no_run
 /// use std::process::ExitCode;
@@ -58,8 +59,6 @@ pub struct Cli {
     words: Vec<OsString>,
     name: String,
     version: Option<String>,
-    url: Option<String>,
-    connect: Connect,
 }
 
 impl Cli {
@@ -72,17 +71,6 @@ impl Cli {
     /// Sets the version that the worker reports, unless `DTQ_VERSION` is set. By default it has none.
     pub fn version(self, version: impl Into<String>) -> Self {
         Self { version: Some(version.into()), ..self }
-    }
-
-    /// Sets the URL of the store, for a program with its own configuration. It replaces the one in `dtq.toml`, and `--url`
-    /// overrides it. Without that flag, a different `DTQ_URL` is an error.
-    pub fn url(self, url: impl Into<String>) -> Self {
-        Self { url: Some(url.into()), ..self }
-    }
-
-    /// Sets the function that creates the client from the URL. The default is [`Client::connect`].
-    pub fn connect(self, connect: fn(&str) -> Result<Client, StoreError>) -> Self {
-        Self { connect, ..self }
     }
 
     /// Runs the command, prints its errors, and returns its exit code.
@@ -114,9 +102,14 @@ impl Cli {
                 Err(CliError::usage("`run_blocking` was called inside a Tokio runtime: await `run` instead")),
             );
         }
-        let command =
+        let mut command =
             named::<ProgramArgs>(name).no_binary_name(true).mut_subcommand("completions", |command| command.hide(true));
-        let mut args = match command
+        if let Some(client) = Client::of_process() {
+            let store = &client.store().location().unique_name;
+            let help = format!("The store, which this program has set; any other is refused [default: {store}]");
+            command = command.mut_arg("url", |url| url.help(help));
+        }
+        let args = match command
             .try_get_matches_from(self.words)
             .and_then(|matches| ProgramArgs::from_arg_matches(&matches))
         {
@@ -126,13 +119,12 @@ impl Cli {
                 return u8::try_from(error.exit_code()).map_or(ExitCode::FAILURE, ExitCode::from);
             }
         };
-        args.store.own_url = self.url;
-        let program = Program { name, version: self.version.as_deref(), connect: self.connect, command_line: None };
+        let program = Program { name, version: self.version.as_deref(), connect: DEFAULT_CONNECT, command_line: None };
         finish(name, run_program(program, args, set_up))
     }
 }
 
-/// Leaves out the URL and the arguments, which may contain passwords.
+/// Leaves out the arguments, which may contain passwords.
 impl std::fmt::Debug for Cli {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Cli").field("name", &self.name).finish_non_exhaustive()
@@ -186,7 +178,7 @@ impl FromArgMatches for Cli {
         let executable = Path::new(&path).file_stem().unwrap_or_default().display();
         let name = format!("{executable} {}", matches.get_one::<String>(MOUNT).map_or("", String::as_str));
         let words = matches.get_many(WORDS).unwrap_or_default().cloned().collect();
-        Ok(Self { words, name, version: None, url: None, connect: DEFAULT_CONNECT })
+        Ok(Self { words, name, version: None })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

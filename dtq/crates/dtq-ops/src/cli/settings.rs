@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
+use dtq_runtime::client::Client;
 use dtq_runtime::environment::config_file::ConfigFile;
 use dtq_runtime::environment::connect::{default_url, named_config_file};
 use dtq_runtime::environment::worker_settings::{SETTINGS, WorkerSetting};
@@ -45,15 +46,6 @@ impl Sources {
     pub(super) fn url(&self, args: &StoreArgs) -> Result<Setting<String>, String> {
         let given = |url: &String| !url.is_empty();
         let flag = args.url.clone().filter(given);
-        if let (None, Some(value)) = (&flag, args.own_url.clone().filter(given)) {
-            if flag_or_variable("url", None)?.is_some_and(|other| given(&other.value) && other.value != value) {
-                return Err(
-                    "DTQ_URL differs from the URL in the program's configuration: unset it, or choose with --url"
-                        .into(),
-                );
-            }
-            return Ok(Setting { value, source: "the program's configuration".into() });
-        }
         if flag.is_none()
             && args.config.is_some()
             && let Some(in_file) = self.in_file("url").filter(|found| given(&found.value))
@@ -65,6 +57,15 @@ impl Sources {
         let found = found.or_else(|| self.in_file("url").filter(|found| given(&found.value)));
         let default = || default_url().map(|value| Setting { value, source: "the default".into() });
         found.map_or_else(default, Ok).map_err(|error| error.to_string())
+    }
+
+    /// Returns the URL of the client that the program has set. A setting with another URL is an error.
+    pub(super) fn url_of(&self, client: &Client, args: &StoreArgs) -> Result<Setting<String>, String> {
+        let in_file = args.config.as_ref().and_then(|_| self.in_file("url"));
+        for Setting { value, source } in flag_or_variable("url", args.url.clone())?.into_iter().chain(in_file) {
+            client.check_url(&value, &source).map_err(|error| error.to_string())?;
+        }
+        Ok(Setting { value: client.url().to_owned(), source: "this program".into() })
     }
 
     /// Returns the settings of the HTTP API. Without an address, it gets the given one.
@@ -209,20 +210,5 @@ fn json(name: &str, found: &Setting<String>) -> Result<bool, String> {
         "json" => Ok(true),
         "text" => Ok(false),
         other => Err(format!("{name} (from {}): {other:?} is neither text nor json", found.source)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_url_of_the_program_yields_to_the_flag() {
-        let mut args = StoreArgs { own_url: Some("own.db".into()), ..StoreArgs::default() };
-        let sources = Sources::read(&args).unwrap();
-        let Setting { value, source } = sources.url(&args).unwrap();
-        assert_eq!((&*value, &*source), ("own.db", "the program's configuration"));
-        args.url = Some("other.db".into());
-        assert_eq!(sources.url(&args).unwrap().value, "other.db");
     }
 }

@@ -47,7 +47,7 @@ fn work(
     let ready_file = settings.ready_file.as_ref().map(ReadyFile::claim).transpose()?;
     let web = settings.web.as_ref().map(|web| Web::listen(program, web)).transpose()?;
     let client = client()?;
-    client.make_current();
+    client.set_for_process();
     let observed = Arc::new(OnceLock::new());
     let address = web.as_ref().map(Web::address);
     // It answers probes from the set-up until the worker has stopped.

@@ -165,6 +165,10 @@ pub(super) fn for_encoding() -> Result<Option<Client>, StoreError> {
     Ok(Some(client))
 }
 
+pub(super) fn process_client() -> Option<Client> {
+    lock(&DEFAULTS).process.as_ref().map(|process| process.first.clone())
+}
+
 /// Sets the client of the process. Returns false if it has one.
 pub(super) fn choose(client: &Client) -> bool {
     let mut defaults = lock(&DEFAULTS);

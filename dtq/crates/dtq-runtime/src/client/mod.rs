@@ -114,6 +114,8 @@ struct Inner {
     recorder: Option<Recorder>,
     /// The quoted schema of the built-in outbox. A test may set it later.
     outbox_schema: OnceLock<String>,
+    /// The URL from which the client was created. It may contain a password.
+    url: OnceLock<String>,
 }
 
 /// Callback invoked for each enqueued task with the store's reply.
@@ -138,7 +140,7 @@ impl Client {
     /// Returns a [`StoreError`] if the URL or `DTQ_ENCRYPTION_KEYS` is invalid, the store's Cargo feature is disabled,
     /// or the SQLite file cannot be opened.
     pub fn connect(url: &str) -> Result<Self, StoreError> {
-        Self::with_configured_keys(connect::open(url)?)
+        Self::opened(url, connect::open(url)?)
     }
 
     /// Opens a SQLite file, or `:memory:`, with the given options.
@@ -147,7 +149,7 @@ impl Client {
     /// Returns a [`StoreError`] if the file cannot be opened or `DTQ_ENCRYPTION_KEYS` is invalid.
     #[cfg(feature = "sqlite")]
     pub fn sqlite(file: impl AsRef<Path>, options: SqliteOptions) -> Result<Self, StoreError> {
-        Self::with_configured_keys(connect::sqlite(file.as_ref(), options)?)
+        Self::opened(&format!("sqlite:{}", file.as_ref().display()), connect::sqlite(file.as_ref(), options)?)
     }
 
     /// Creates a client for the Postgres database at `url`, with the given options. It connects on its first call, and then creates
@@ -157,7 +159,7 @@ impl Client {
     /// Returns a [`StoreError`] if the URL, an option or `DTQ_ENCRYPTION_KEYS` is invalid, or a certificate cannot be read.
     #[cfg(feature = "postgres")]
     pub fn postgres(url: &str, options: PostgresOptions) -> Result<Self, StoreError> {
-        Self::with_configured_keys(connect::postgres(url, options)?)
+        Self::opened(url, connect::postgres(url, options)?)
     }
 
     /// Creates a client for the Redis or Valkey server at `url`, with the given options. It connects on its first call.
@@ -167,7 +169,7 @@ impl Client {
     /// `DTQ_ENCRYPTION_KEYS` is.
     #[cfg(feature = "redis")]
     pub fn redis(url: &str, options: RedisOptions) -> Result<Self, StoreError> {
-        Self::with_configured_keys(connect::redis(url, options)?)
+        Self::opened(url, connect::redis(url, options)?)
     }
 
     /// Returns the client whose settings apply to a call in a database transaction, unless it would have to be created.
@@ -175,9 +177,11 @@ impl Client {
         current::for_encoding()
     }
 
-    fn with_configured_keys(store: Arc<dyn Store>) -> Result<Self, StoreError> {
+    fn opened(url: &str, store: Arc<dyn Store>) -> Result<Self, StoreError> {
         let key_ring = KeyRing::from_env().map_err(StoreError::InvalidKeyRing)?;
-        Ok(Self::with_store(store).with_key_ring(key_ring))
+        let client = Self::with_store(store).with_key_ring(key_ring);
+        client.inner.url.get_or_init(|| url.to_owned());
+        Ok(client)
     }
 
     #[doc(hidden)]
@@ -246,7 +250,7 @@ impl Client {
         let batcher = Batcher::new(store.clone());
         let watch = CompletionWatcher::new(store.clone());
         Self {
-            inner: Arc::new(Inner { store, batcher, watch, recorder, outbox_schema }),
+            inner: Arc::new(Inner { store, batcher, watch, recorder, outbox_schema, url: OnceLock::new() }),
             actor: actor::default(),
             handler: None,
             encoder: Encoder::new(KeyRing::empty()),
@@ -288,10 +292,61 @@ impl Client {
         current::get(false)
     }
 
-    /// Makes this client the process-wide default, see [`Client::current`]. Returns false, and changes nothing, if there
-    /// already is one.
-    pub fn make_current(&self) -> bool {
+    /// Sets the store of the whole program: of [`Client::current`], and of the worker and the commands of `dtq::Cli`. Call it at
+    /// the start of `main`.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Unusable`] if the process already has a client, or if `DTQ_URL` or else the settings file has a
+    /// different URL from this client.
+    pub fn make_current(&self) -> Result<(), StoreError> {
+        if let Some(url) = connect::url_from_variable()? {
+            self.check_url(&url, connect::URL_VARIABLE)?;
+        } else if cfg!(feature = "cli")
+            && let Some(url) = connect::url_from_file()?
+        {
+            self.check_url(&url, "the settings file")?;
+        }
+        if self.set_for_process() {
+            return Ok(());
+        }
+        Err(self.unusable(
+            "this program already has a store: call `make_current` once, before any other use of dtq; with `#[dtq::main]`, \
+             set DTQ_URL instead",
+        ))
+    }
+
+    /// Sets the process-wide client, whatever the settings are. Returns false, and changes nothing, if there is one.
+    #[doc(hidden)]
+    pub fn set_for_process(&self) -> bool {
         defaults::choose(self)
+    }
+
+    /// Returns the process-wide client, unless it would have to be created.
+    #[doc(hidden)]
+    pub fn of_process() -> Option<Self> {
+        defaults::process_client()
+    }
+
+    /// Returns the URL from which the client was created, with its password. It is empty if there was none.
+    #[doc(hidden)]
+    pub fn url(&self) -> &str {
+        self.inner.url.get().map_or("", String::as_str)
+    }
+
+    /// Returns an error if a setting has a different URL from this client. An empty URL counts as not set.
+    #[doc(hidden)]
+    pub fn check_url(&self, url: &str, source: &str) -> Result<(), StoreError> {
+        if url.is_empty() || url == self.url() {
+            return Ok(());
+        }
+        Err(self.unusable(format!(
+            "this program has set it as its store, but {source} has a different URL: remove that URL, or change the \
+             program's own configuration"
+        )))
+    }
+
+    fn unusable(&self, detail: impl Into<String>) -> StoreError {
+        StoreError::Unusable { store: self.store().location().address.clone(), detail: detail.into() }
     }
 
     /// Wraps a future so that [`Client::current`] returns this client inside it, and every `enqueue` there uses it.

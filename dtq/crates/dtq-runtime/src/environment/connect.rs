@@ -31,10 +31,15 @@ pub const URL_VARIABLE: &str = "DTQ_URL";
 /// # Errors
 /// Returns an error if the settings file cannot be read, or if [`default_url`] does.
 pub fn configured_url() -> Result<String, StoreError> {
-    match std::env::var(URL_VARIABLE).ok().filter(|url| !url.is_empty()) {
+    match url_from_variable()? {
         Some(url) => Ok(url),
         None => url_from_file()?.map_or_else(default_url, Ok),
     }
+}
+
+pub(crate) fn url_from_variable() -> Result<Option<String>, StoreError> {
+    let Some(url) = std::env::var_os(URL_VARIABLE).filter(|url| !url.is_empty()) else { return Ok(None) };
+    url.into_string().map(Some).map_err(|_| unusable(URL_VARIABLE, "the value is not valid UTF-8"))
 }
 
 /// Returns [`DEFAULT_URL`].
@@ -45,7 +50,7 @@ pub fn configured_url() -> Result<String, StoreError> {
 pub fn default_url() -> Result<String, StoreError> {
     if cfg!(feature = "postgres") && std::env::var("DATABASE_URL").is_ok_and(|url| is_postgres(&url)) {
         let detail = "it is only the default, and DATABASE_URL names a Postgres database; set DTQ_URL to the store that you want, \
-                      or call `Client::connect(url)?.make_current()`";
+                      or call `Client::connect(url)?.make_current()?`";
         return Err(unusable(DEFAULT_URL, detail));
     }
     Ok(DEFAULT_URL.into())
@@ -57,7 +62,7 @@ pub fn named_config_file() -> Option<std::path::PathBuf> {
 }
 
 #[cfg(feature = "cli")]
-fn url_from_file() -> Result<Option<String>, StoreError> {
+pub(crate) fn url_from_file() -> Result<Option<String>, StoreError> {
     let read = crate::environment::config_file::ConfigFile::read(named_config_file().as_deref());
     read.map(|(file, _)| file.url().map(str::to_owned))
         .map_err(|error| unusable("the URL in the settings file", &error))
@@ -65,7 +70,7 @@ fn url_from_file() -> Result<Option<String>, StoreError> {
 
 /// Without the `cli` feature, the program cannot read the file. It must not use a different store from its workers.
 #[cfg(not(feature = "cli"))]
-fn url_from_file() -> Result<Option<String>, StoreError> {
+pub(crate) fn url_from_file() -> Result<Option<String>, StoreError> {
     if named_config_file().is_some() || Path::new("dtq.toml").exists() {
         let reason =
             format!("this program was built without the `cli` feature, which reads that file: set {URL_VARIABLE}");
