@@ -163,7 +163,41 @@ async fn prune_deletes_the_records_of_succeeded_tasks_after_a_confirmation(w: &W
     assert!(w.get(&id).await.is_none());
 }
 
+async fn dry_runs_work_while_the_store_refuses_writes(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    w.create_as(Status::Succeeded, task("a")).await;
+    let dead = w.create_as(Status::DeadLettered, task("a")).await.id.to_string();
+    let delayed = w.create_as(Status::Delayed, task("a")).await.id.to_string();
+    let tables = (!w.is_redis()).then(|| w.tables());
+    match &tables {
+        None => w.server().command::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]),
+        Some(tables) if w.schema().is_some() => {
+            tables.execute("BEGIN; LOCK queues, queue_states, tasks IN EXCLUSIVE MODE");
+        }
+        Some(tables) => tables.execute("BEGIN IMMEDIATE"),
+    }
+
+    let dry_run = |command: &[&str]| fixture.json(&[command, &["--dry-run"]].concat()).remove(0);
+    assert!(dry_run(&["queue", "prune"])["kept_bytes"].as_u64().unwrap() > 0);
+    for command in [
+        &["queue", "purge", "default"][..],
+        &["cancel", &delayed],
+        &["run-now", &delayed],
+        &["requeue", &dead],
+        &["dlq", "requeue", "--queue", "default"],
+        &["dlq", "discard", &dead],
+        &["dlq", "purge", &dead],
+    ] {
+        assert_eq!(dry_run(command)["selected"], 1, "{command:?}");
+    }
+    match tables {
+        None => w.server().command::<()>(&["CONFIG", "SET", "min-replicas-to-write", "0"]),
+        Some(tables) => tables.execute("ROLLBACK"),
+    }
+}
+
 on_all_stores! {
+    dry_runs_work_while_the_store_refuses_writes,
     a_task_whose_calls_are_refused_is_shown,
     queues_are_paused_and_continue,
     a_queue_that_was_never_used_is_doubted,

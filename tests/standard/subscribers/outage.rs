@@ -18,6 +18,19 @@ async fn works(fixture: &SubscriberFixture, what: &str) {
     fixture.handled(&format!("{text} #1")).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_group_reads_from_a_full_server() {
+    for def in [stream(), claiming(Duration::from_secs(60))] {
+        let fixture = SubscriberFixture::new();
+        fixture.append("ack");
+        fixture.server.command::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+        let worker = fixture.worker(with(def, |def| def.start = StartPosition::Beginning)).await;
+        fixture.handled("ack #1").await;
+        fixture.settled().await;
+        assert!(worker.stop().await.drained);
+    }
+}
+
 /// No message is skipped after a deleted stream, a destroyed group, or a flush.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_group_is_made_again_and_what_came_since_is_acked() {

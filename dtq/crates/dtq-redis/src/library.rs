@@ -84,6 +84,8 @@ const MODULES: &[(&str, &str)] = modules![
 enum Access {
     /// It stays available on a server that rejects writes, such as a replica.
     Read,
+    /// Like `Read`, for the dry run of an operation that otherwise writes.
+    DryRun,
     /// It stays available on a server without free memory, so that workers can start, and finish tasks and workflows.
     Write,
     /// It adds work, which a server without free memory rejects.
@@ -121,9 +123,20 @@ operations! {
         heartbeat deregister declare release_receipts identity
         add_to_series try_lock_sampling set_session;
     Read:
-        next_work may_start get find_by_key list history steps with_unreadable_signals
+        next_work may_start get find_by_key list history steps with_unreadable_signals prunable_bytes
         queue_status limits schedules fleet series has_session;
 }
+
+/// The manual actions once more, as functions that may only read.
+static DRY_RUNS: LazyLock<[Function; 5]> = LazyLock::new(|| {
+    let Library { cancel, requeue, run_now, discard, drop_signals, .. } = &LIBRARY;
+    [cancel, requeue, run_now, discard, drop_signals].map(|action| Function {
+        access: Access::DryRun,
+        name: OnceLock::new(),
+        script: OnceLock::new(),
+        ..*action
+    })
+});
 
 /// The code for FUNCTION LOAD, and the prefix of its function names.
 struct Loadable {
@@ -175,14 +188,15 @@ fn functions() -> Loadable {
     }
 
     let prefix = format!("dtq_{}", &Script::new(text.code.clone()).hash()[..8]);
-    for Function { operation: name, access, .. } in OPERATIONS {
+    for function @ Function { operation, access, .. } in OPERATIONS.iter().copied().chain(&*DRY_RUNS) {
+        let name = function.name_with(&prefix);
         let flags = match access {
-            Access::Read => "'no-writes', 'allow-oom'",
+            Access::Read | Access::DryRun => "'no-writes', 'allow-oom'",
             Access::Create => "",
             Access::Write => "'allow-oom'",
         };
         text.code.push_str(&format!(
-            "redis.register_function{{ function_name = '{prefix}_{name}', callback = modules['operations/{name}'], \
+            "redis.register_function{{ function_name = '{name}', callback = modules['operations/{operation}'], \
              flags = {{ {flags} }} }}\n"
         ));
     }
@@ -236,6 +250,16 @@ const ARGUMENTS: usize = 32;
 const BYTES: usize = 512;
 
 impl Function {
+    /// Returns the function for the dry run of a manual action.
+    pub(crate) fn dry_run(&'static self) -> &'static Self {
+        DRY_RUNS.iter().find(|function| function.operation == self.operation).unwrap_or(self)
+    }
+
+    fn name_with(&self, prefix: &str) -> String {
+        let suffix = if self.access == Access::DryRun { "_dry_run" } else { "" };
+        format!("{prefix}_{}{suffix}", self.operation)
+    }
+
     /// Starts a call on the keys under `root`.
     pub(crate) fn call(&self, root: &str) -> Cmd {
         self.call_with(root, 0)
@@ -245,7 +269,7 @@ impl Function {
     pub(crate) fn call_with(&self, root: &str, bytes: usize) -> Cmd {
         // The command does not grow bit by bit.
         let mut command = Cmd::with_capacity(ARGUMENTS, BYTES + bytes);
-        let name = self.name.get_or_init(|| format!("{}_{}", LOADABLE.prefix, self.operation));
+        let name = self.name.get_or_init(|| self.name_with(&LOADABLE.prefix));
         command.arg("FCALL").arg(name).arg(1).arg(root);
         command
     }

@@ -73,6 +73,9 @@ pub trait AdminStore: Send + Sync {
     /// workflow may need them.
     async fn prune(&self, request: PruneRequest) -> Result<PruneReply>;
 
+    /// Returns the approximate size of the records that [`prune`](Self::prune) could delete. It only reads.
+    async fn prunable_bytes(&self, queue: &QueueName) -> Result<u64>;
+
     /// Returns the audit log of a queue, newest first. At least [`AuditEntry::MAX_KEPT`] entries are kept. Each entry
     /// is written in the transition that it describes.
     async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>>;

@@ -201,6 +201,16 @@ local function prune_first(q, excess, min_age)
   return count, freed, false
 end
 
+-- Returns the approximate size of the prunable records, without those that have expired by themselves.
+function finished.prunable_bytes(q)
+  local bytes = tonumber(redis.call('HGET', q.root .. 'counters', 'retained') or 0)
+  for _, status in ipairs(STATUSES) do
+    local expired = redis.call('ZRANGEBYSCORE', key_of(q, status, true), '-inf', q.now, 'LIMIT', 0, MAX_TASKS)
+    for _, batch in ipairs(expired) do bytes = bytes - tonumber(string.match(batch, '^%d+')) end
+  end
+  return math.max(0, bytes)
+end
+
 -- Prunes records that are at least `min_age` ms old, while all records use more than `keep` bytes. Returns their number,
 -- their size, and the size of the others.
 function finished.prune(q, keep, min_age)

@@ -10,6 +10,7 @@ pub(super) static SCRIPTS: LazyLock<Scripts> = LazyLock::new(Scripts::build);
 /// The scripts, one for each operation that must be atomic.
 pub(super) struct Scripts {
     pub(super) steps: Script,
+    pub(super) create_group: Script,
     pub(super) due: Script,
     pub(super) claim: Script,
     pub(super) renew: Script,
@@ -24,6 +25,7 @@ impl Scripts {
         let script = |text: &str| Script::new(text.to_owned());
         Self {
             steps: script(include_str!("lua/steps.lua")),
+            create_group: script(include_str!("lua/create_group.lua")),
             due: script(include_str!("lua/due.lua")),
             claim: script(include_str!("lua/claim.lua")),
             renew: script(include_str!("lua/renew.lua")),

@@ -5,7 +5,7 @@ use dtq_core::types::{ErrorKind, Failure, QueueName, Status, Timestamp};
 use serde_json::{Value, json};
 
 use crate::RedisStore;
-use crate::library::LIBRARY;
+use crate::library::{Function, LIBRARY};
 use crate::protocol::{Fields, Request, audit};
 use crate::task_format;
 
@@ -38,7 +38,9 @@ fn for_targets(store: &RedisStore, request: &ActionRequest, targets: &[Target]) 
 }
 
 fn for_action(store: &RedisStore, request: &ActionRequest) -> Request {
-    let start = |function| store.request(function, &request.queue);
+    let start = |function: &'static Function| {
+        store.request(if request.dry_run { function.dry_run() } else { function }, &request.queue)
+    };
     // The reason of a cancellation is stored as a failure of each task, so it has the same maximum length.
     let reason = Failure::new(ErrorKind::Cancelled, request.actor.reason.as_str()).message;
     let cancel = |statuses: &[Status], force: bool, delete: bool| {

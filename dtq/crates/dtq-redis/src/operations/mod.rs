@@ -246,6 +246,10 @@ impl AdminStore for RedisStore {
         pruning::prune(self, &request).await
     }
 
+    async fn prunable_bytes(&self, queue: &QueueName) -> Result<u64> {
+        pruning::prunable_bytes(self, queue).await
+    }
+
     async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {
         audit::audit(self, &query).await
     }

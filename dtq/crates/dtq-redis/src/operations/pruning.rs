@@ -31,6 +31,11 @@ pub(super) async fn prune(store: &RedisStore, prune: &PruneRequest) -> Result<Pr
     Ok(PruneReply { report, keep })
 }
 
+pub(super) async fn prunable_bytes(store: &RedisStore, queue: &QueueName) -> Result<u64> {
+    let reply = store.request(&LIBRARY.prunable_bytes, queue).send(&store.router).await?;
+    reply.read("the size of the records", |reply| reply.get("bytes"))
+}
+
 /// Derives the size from the memory of the queue's server.
 async fn default_retention_size(store: &RedisStore, queue: &QueueName) -> Result<u64> {
     let answer = store.router.run_at("prune", &store.keys.root(queue), redis::cmd("INFO").arg("memory")).await;

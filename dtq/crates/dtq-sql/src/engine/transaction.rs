@@ -37,6 +37,21 @@ pub(crate) struct View<'c> {
     pub(crate) now: Timestamp,
 }
 
+impl View<'_> {
+    /// Runs the queries of a transaction on this snapshot, without the queue's lock. Returns `None` if the queue does not exist.
+    pub(crate) fn inspect<T>(
+        &self,
+        shared: &Shared,
+        name: &QueueName,
+        read: impl FnOnce(&QueueTxn<'_>) -> JobResult<T>,
+    ) -> JobResult<Option<T>> {
+        let Some(queue) = Queue::load(self.conn, name)? else { return Ok(None) };
+        let mut txn = Txn::new(self.conn, self.now, shared);
+        let index = txn.keep(queue);
+        read(&txn.at(index)).map(Some)
+    }
+}
+
 /// Work that is left to the end of a job, where it takes few round trips for all its tasks.
 #[derive(Default)]
 pub(crate) struct FollowUps {

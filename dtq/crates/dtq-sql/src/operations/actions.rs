@@ -8,7 +8,7 @@ use dtq_core::types::{AuditAction, ErrorKind, EventKind, Failure, Status, Timest
 use super::claim::promote_task;
 use super::transitions::TaskEnd;
 use super::{cancellations, prefetch};
-use crate::engine::transaction::{QueueTxn, Txn};
+use crate::engine::transaction::{QueueTxn, Shared, Txn, View};
 use crate::engine::values::params;
 use crate::errors::JobResult;
 use crate::task_format::{DISCARDED, Head, OPEN, RESUMED, TaskFlags, place, status_code};
@@ -30,7 +30,7 @@ pub(super) fn act(txn: &mut Txn<'_>, request: &ActionRequest, targets: &[Target]
     })?;
     let replies = targets.iter().map(|target| one(&mut queue_txn, request, target)).collect::<JobResult<Vec<_>>>()?;
     let changed_tasks = replies.iter().filter(|(_, changed)| *changed).count();
-    let discarded = replies.iter().filter(|(outcome, _)| discards(request, outcome)).count();
+    let discarded = replies.iter().filter(|(outcome, _)| discards(outcome)).count();
     for (action, count) in [(AuditAction::Discard, discarded), (request.action.audited_as(), changed_tasks)] {
         if count > 0 && !request.actor.name.is_empty() {
             queue_txn.audit(action, &request.description, count, &request.actor)?;
@@ -39,9 +39,20 @@ pub(super) fn act(txn: &mut Txn<'_>, request: &ActionRequest, targets: &[Target]
     Ok(replies.into_iter().map(|(outcome, _)| outcome).collect())
 }
 
+/// Returns the outcome that the action would have for each target alone.
+pub(super) fn dry_run(view: &View<'_>, shared: &Shared, request: &ActionRequest) -> JobResult<Vec<ActionOutcome>> {
+    let outcomes = view.inspect(shared, &request.queue, |txn| {
+        txn.conn.read_each(&request.targets, |target| {
+            let Some(head) = txn.find_task(&target.id)? else { return Ok(ActionOutcome::NotFound) };
+            Ok(refusal(txn, &head, &request.action, target)?.unwrap_or(ActionOutcome::Done))
+        })
+    })?;
+    Ok(outcomes.unwrap_or_else(|| vec![ActionOutcome::NotFound; request.targets.len()]))
+}
+
 /// Returns true if a requeue discards a dead letter instead.
-fn discards(request: &ActionRequest, outcome: &ActionOutcome) -> bool {
-    !request.dry_run && matches!(outcome, ActionOutcome::Superseded { discarded: true, .. })
+fn discards(outcome: &ActionOutcome) -> bool {
+    matches!(outcome, ActionOutcome::Superseded { discarded: true, .. })
 }
 
 fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobResult<Reply> {
@@ -49,13 +60,10 @@ fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobR
         return Ok((ActionOutcome::NotFound, false));
     };
     if let Some(refusal) = refusal(txn, &head, &request.action, target)? {
-        if discards(request, &refusal) {
+        if discards(&refusal) {
             discard(txn, &head)?;
         }
         return Ok((refusal, false));
-    }
-    if request.dry_run {
-        return Ok((ActionOutcome::Done, false));
     }
 
     // No later call revives a task that an operator has cancelled.

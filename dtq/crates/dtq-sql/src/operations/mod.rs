@@ -330,6 +330,15 @@ impl AdminStore for SqlStore {
     async fn act(&self, mut request: ActionRequest) -> Result<Vec<ActionOutcome>> {
         let operation = request.action.audited_as().as_str();
         let targets = std::mem::take(&mut request.targets);
+        if request.dry_run {
+            let mut outcomes = Vec::with_capacity(targets.len());
+            for batch in targets.chunks(BATCH) {
+                let request = ActionRequest { targets: batch.to_vec(), ..request.clone() };
+                let shared = Arc::clone(&self.shared);
+                outcomes.extend(self.read(operation, move |view| actions::dry_run(view, &shared, &request)).await?);
+            }
+            return Ok(outcomes);
+        }
         let needs = |batch: &[Target]| Needs::tasks(batch.iter().map(|target| &target.id));
         self.write_batches(operation, targets, needs, move |txn, targets| actions::act(txn, &request, targets)).await
     }
@@ -349,6 +358,11 @@ impl AdminStore for SqlStore {
             Ok(PruneReply { report: pruning::run(txn, &request, keep)?, keep })
         })
         .await
+    }
+
+    async fn prunable_bytes(&self, queue: &QueueName) -> Result<u64> {
+        let queue = queue.clone();
+        self.read("prunable_bytes", move |view| pruning::prunable_bytes(view, &queue)).await
     }
 
     async fn audit(&self, query: AuditQuery) -> Result<Vec<AuditEntry>> {

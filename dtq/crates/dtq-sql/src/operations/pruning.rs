@@ -6,9 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq_core::internal::canonical::payload_hash;
 use dtq_core::store::{PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD};
-use dtq_core::types::{AuditAction, NonExhaustive, Status};
+use dtq_core::types::{AuditAction, NonExhaustive, QueueName, Status};
 
-use crate::engine::transaction::{QueueTxn, Txn};
+use crate::engine::queue_row::Queue;
+use crate::engine::transaction::{QueueTxn, Txn, View};
 use crate::engine::values::params;
 use crate::errors::JobResult;
 use crate::task_format::{Head, TaskFlags, head, status_code};
@@ -63,6 +64,10 @@ fn prune(txn: &mut QueueTxn<'_>, records: Vec<Head>) -> JobResult<()> {
 /// Returns what replaces a payload that is pruned: a JSON string with its hash. Equal arguments have the same one.
 pub(super) fn pruned_payload(payload: &[u8]) -> Vec<u8> {
     format!("{PRUNED}{:016x}\"", payload_hash(payload)).into_bytes()
+}
+
+pub(super) fn prunable_bytes(view: &View<'_>, queue: &QueueName) -> JobResult<u64> {
+    Ok(Queue::load(view.conn, queue)?.map_or(0, |queue| queue.state.retained))
 }
 
 pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest, keep: u64) -> JobResult<PruneReport> {

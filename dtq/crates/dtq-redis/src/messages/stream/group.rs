@@ -8,6 +8,8 @@ use dtq_core::types::StartPosition;
 use redis::Value;
 
 use super::StreamConsumer;
+use crate::connection::errors::is_out_of_memory;
+use crate::messages::scripts::SCRIPTS;
 use crate::reply;
 
 const OPERATION: &str = "create consumer group";
@@ -19,11 +21,9 @@ impl StreamConsumer {
         let def = &self.shared.def;
         let has_existed = self.shared.has_existed.load(Ordering::Acquire);
         let from = self.origin().await?;
-        let mut create = redis::cmd("XGROUP");
-        create.arg("CREATE").arg(def.source).arg(def.group).arg(&from).arg("MKSTREAM");
-        match self.connections.run(OPERATION, &create).await {
+        match self.create_group(&from).await {
             Err(StoreError::Rejected { detail, .. }) if detail.contains("BUSYGROUP") => {}
-            // A server without free memory rejects the command even if the group exists, and must still be drained.
+            // A server that rejects writes does so even if the group exists.
             Err(StoreError::Refused { .. }) if self.has_group().await => {}
             Err(error) => return Err(error),
             Ok(_) if has_existed => {
@@ -35,6 +35,21 @@ impl StreamConsumer {
         }
         self.shared.has_existed.store(true, Ordering::Release);
         Ok(())
+    }
+
+    /// Sends `XGROUP CREATE`, also to a server without free memory, which must still be drained.
+    async fn create_group(&self, from: &str) -> Result<Value> {
+        let def = &self.shared.def;
+        let mut create = redis::cmd("XGROUP");
+        create.arg("CREATE").arg(def.source).arg(def.group).arg(from).arg("MKSTREAM");
+        match self.connections.run(OPERATION, &create).await {
+            Err(error) if is_out_of_memory(&error) => {
+                let mut call = SCRIPTS.create_group.call_on(&[def.source]);
+                call.arg(def.group).arg(from);
+                self.connections.eval(OPERATION, &SCRIPTS.create_group, &call).await
+            }
+            reply => reply,
+        }
     }
 
     async fn has_group(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use bytesize::ByteSize;
 use clap::Args;
+use dtq_core::store::PruneReport;
 use dtq_core::types::QueueName;
 use dtq_runtime::environment::worker_settings::size;
 
@@ -46,14 +47,21 @@ impl Prune {
         if !self.dry_run {
             self.confirm(&queues)?;
         }
-        let keep = if self.dry_run { u64::MAX } else { self.keep };
         for queue in queues {
-            let pruned = session.client_with_actor().queue(&queue).prune(keep, &self.reason).await?;
+            let pruned = if self.dry_run {
+                PruneReport {
+                    kept_bytes: session.client.store().prunable_bytes(&queue).await?,
+                    ..PruneReport::default()
+                }
+            } else {
+                session.client_with_actor().queue(&queue).prune(self.keep, &self.reason).await?
+            };
             let kept = ByteSize(pruned.kept_bytes);
             if self.json {
                 session.out.json(&PrunedView::new(&queue, &pruned))?;
             } else if self.dry_run {
-                session.out.line(&format!("{queue}: {kept} can be pruned"))?;
+                let excess = ByteSize(pruned.kept_bytes.saturating_sub(self.keep));
+                session.out.line(&format!("{queue}: {excess} can be pruned"))?;
             } else {
                 let records = count(pruned.tasks, "record");
                 let freed = ByteSize(pruned.freed_bytes);

@@ -1,0 +1,9 @@
+-- prunable_bytes.lua: returns the size of the records that may be pruned, see ../finished.lua.
+-- Reply    bytes
+
+local finished = require('finished')
+local protocol = require('protocol')
+
+return protocol.operation(function(q)
+  return { bytes = finished.prunable_bytes(q) }
+end)
