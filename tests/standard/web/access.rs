@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use dtq::EnqueueError;
-use dtq_tests::{eventually, unknown_id};
+use dtq::store::Report;
+use dtq::types::Fraction;
+use dtq_tests::{LEASE, eventually, unknown_id};
 use tokio::net::TcpStream;
 
 use super::*;
@@ -280,7 +282,106 @@ async fn no_visitor_finds_a_value_in_a_decode_error(w: &World) {
     }
 }
 
+/// Returns the names of the fields whose values are missing from `shown`.
+fn hidden_fields(name: &str, full: &Value, shown: &Value) -> BTreeSet<String> {
+    match (full, shown) {
+        (Value::Object(full), Value::Object(shown)) => {
+            full.iter().flat_map(|(name, value)| hidden_fields(name, value, &shown[name])).collect()
+        }
+        (Value::Array(full), Value::Array(shown)) if !shown.is_empty() => {
+            full.iter().zip(shown).flat_map(|(full, shown)| hidden_fields(name, full, shown)).collect()
+        }
+        (_, Value::Null | Value::Array(_)) if full != shown => BTreeSet::from([name.to_owned()]),
+        _ => BTreeSet::new(),
+    }
+}
+
+/// This fails for a new field until it is either listed for a role, or named here.
+async fn each_role_lacks_exactly_the_fields_that_are_not_listed(w: &World) {
+    let api = Api::new(w).await;
+    let id = api.submit(SHOP, &json!({ "task": "x", "unique": "a" })).await;
+    let attempt = w.claim_one().await;
+    let report = Report {
+        lease: attempt.lease.clone(),
+        progress: Some((Fraction::new(0.5), "t0ps3cret".into())),
+        lines: vec!["t0ps3cret".into()],
+        first_line: 0,
+        checkpoint: Some("1".into()),
+    };
+    w.store().report(vec![report]).await.unwrap();
+    w.fail(&w.running(task("y")).await).await;
+    w.enqueue(task("z")).await;
+    api.client.queue("default").pause("a test").await.unwrap();
+    let hourly = Recurrence::every(Duration::from_secs(3600)).unwrap();
+    api.client.schedules().add(NewSchedule::new("hourly", hourly, &web_number::enqueue(7)).unwrap()).await.unwrap();
+
+    let of_reader = ["address", "checkpoint", "idempotency_key", "log", "payload", "progress", "unique_key"];
+    for (role, expected) in [("read", &of_reader[..]), ("submit", &["worker"])] {
+        let mut hidden = BTreeSet::new();
+        for (route, roles) in routes::documented(&api).await {
+            if route.starts_with("GET") && roles.contains(&json!(role)) {
+                let request =
+                    route.replace("{id}", &id.to_string()).replace("{queue}", "default").replace(['{', '}'], "");
+                let full = api.send_as("operate", &request, &Value::Null).await;
+                let shown = api.send_as(role, &request, &Value::Null).await;
+                assert_eq!(shown.status, full.status, "{request} as {role}");
+                hidden.extend(hidden_fields(&request, &full.body, &shown.body));
+            }
+        }
+        assert_eq!(Vec::from_iter(hidden), expected, "{role}");
+    }
+    for (role, sees) in [("role: operate", true), ("role: read", false)] {
+        let page = http::get(&api.address, &format!("/dtq/task?id={id}"), &[role]).await;
+        assert_eq!((page.status, page.text.contains("t0ps3cret")), (200, sees), "{role}");
+    }
+}
+
+/// Asserts that an operator finds a text in a task, and its submitter does not.
+async fn assert_withheld(api: &Api, id: &TaskId, text: &str) {
+    assert!(api.get(&format!("/tasks/{id}")).await.to_string().contains(text));
+    for (request, status) in [(format!("GET /tasks/{id}"), 200), (format!("GET /tasks/{id}/result"), 409)] {
+        let response = api.send_as(SHOP, &request, &Value::Null).await;
+        assert!(response.status == status && !response.text.contains(text), "{request}: {response:?}");
+    }
+}
+
+async fn a_submitter_does_not_learn_which_worker_died(w: &World) {
+    let api = Api::new(w).await;
+    let id = api.submit(SHOP, &json!({ "task": "x" })).await;
+    w.claim_one().await;
+    w.advance(2 * LEASE);
+    w.fail(&w.sweep(1).await[0]).await;
+    assert_withheld(&api, &id, "w1").await;
+}
+
+#[dtq::task]
+async fn web_later(flow: &Flow) -> Result<u64, TaskError> {
+    Ok(flow.run(web_number::enqueue(1).delay(Duration::from_secs(3600))).await?)
+}
+
+async fn a_submitter_does_not_see_the_reason_for_a_cancellation(w: &World) {
+    use crate::sample_workflows::run_until;
+
+    let api = Api::new(w).await;
+    let id = api.submit(SHOP, &json!({ "task": "x" })).await;
+    api.client.cancel(&id, "fraud").await.unwrap();
+    assert_withheld(&api, &id, "fraud").await;
+
+    for (target, status) in [("/id", "cancelled"), ("/history/events/0/task_id", "dead_lettered")] {
+        let id = api.submit(SHOP, &json!({ "task": "web_later" })).await;
+        run_until(w, &id, "waiting").await;
+        let record = api.get(&format!("/tasks/{id}")).await;
+        let target: TaskId = record.pointer(target).unwrap().as_str().unwrap().parse().unwrap();
+        api.client.cancel(&target, "fraud").await.unwrap();
+        run_until(w, &id, status).await;
+        assert_withheld(&api, &id, "fraud").await;
+    }
+}
+
 on_all_stores!(
+    each_role_lacks_exactly_the_fields_that_are_not_listed,
+    a_submitter_does_not_learn_which_worker_died,
+    a_submitter_does_not_see_the_reason_for_a_cancellation,
     a_submitter_is_restricted_to_its_groups,
     no_visitor_finds_a_value_in_a_decode_error,
     a_submitter_sees_only_its_own_tasks,

@@ -107,22 +107,6 @@ impl RecordJson {
             log: record.log.clone(),
         }
     }
-
-    /// Removes the application's data. Keys are built from arguments, so they are removed, too.
-    pub fn redact(&mut self) {
-        self.payload = RawJson::null();
-        self.result = None;
-        self.idempotency_key = None;
-        self.unique_key = None;
-        self.checkpoint = None;
-        self.log.clear();
-    }
-
-    /// Removes the ids of workers, which contain host names.
-    pub fn redact_workers(&mut self) {
-        self.worker = None;
-        self.attempts.iter_mut().for_each(|attempt| attempt.worker = None);
-    }
 }
 
 /// Stored JSON on one line, with all its digits. Each secret is the string `"[redacted]"`.

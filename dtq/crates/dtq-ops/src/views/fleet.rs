@@ -100,16 +100,6 @@ impl OverviewView {
             relays: overview.relays.iter().map(RelayView::new).collect(),
         }
     }
-
-    /// Removes the address of the store, and errors that can quote addresses or payloads.
-    #[cfg(feature = "web")]
-    pub(crate) fn redact(&mut self) {
-        self.store.address = None;
-        for relay in &mut self.relays {
-            relay.row_error = None;
-            relay.database_error = None;
-        }
-    }
 }
 
 impl QueueOverviewView {
@@ -246,17 +236,5 @@ impl AuditEntryView {
             actor: entry.actor.name.clone(),
             reason: entry.actor.reason.clone(),
         }
-    }
-
-    /// Returns the view without the filter of a bulk action, which can quote payloads.
-    #[cfg(feature = "web")]
-    pub(crate) fn redacted(entry: &AuditEntry) -> Self {
-        use dtq_core::types::AuditAction::{Cancel, Discard, Other, PurgeBacklog, PurgeDeadLetters, Requeue, RunNow};
-
-        let may_have_filter =
-            matches!(entry.action, Cancel | Requeue | RunNow | Discard | PurgeDeadLetters | PurgeBacklog | Other);
-        let target =
-            if may_have_filter && entry.task_id().is_none() { "tasks".to_owned() } else { entry.target.clone() };
-        Self { target, ..Self::new(entry) }
     }
 }

@@ -57,12 +57,6 @@ impl HistoryView {
         let events = shown.map(|(number, event)| HistoryEventView::new(number, event)).collect();
         (total > 0 || round > 0).then_some(Self { round, total, events })
     }
-
-    /// Removes the results of steps and the values of signals.
-    #[cfg(feature = "web")]
-    pub(crate) fn redact(&mut self) {
-        self.events.iter_mut().for_each(|event| event.value = None);
-    }
 }
 
 impl HistoryEventView {

@@ -5,14 +5,14 @@ use serde::Serialize;
 
 use super::history::HistoryView;
 
-/// The full record of a task. The `read` role cannot see the payload, result, checkpoint, log, keys or history values.
-/// The `submit` role cannot see worker ids.
+/// The full record of a task. The `read` role cannot see the payload, result, progress, checkpoint, log, keys or
+/// history values. The `submit` role cannot see worker ids, cancellation reasons, or the values and messages of steps.
 #[derive(Serialize)]
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Record))]
 pub(crate) struct RecordView {
     #[serde(flatten)]
     #[cfg_attr(feature = "web", schema(inline))]
-    pub(crate) record: RecordJson,
+    record: RecordJson,
     /// `null` unless the task is a workflow that has started.
     history: Option<HistoryView>,
 }
@@ -20,12 +20,5 @@ pub(crate) struct RecordView {
 impl RecordView {
     pub(crate) fn new(record: &Record, history: Option<HistoryView>) -> Self {
         Self { record: RecordJson::new(record), history }
-    }
-
-    /// Removes the application's data.
-    #[cfg(feature = "web")]
-    pub(crate) fn redact(&mut self) {
-        self.record.redact();
-        self.history.iter_mut().for_each(HistoryView::redact);
     }
 }

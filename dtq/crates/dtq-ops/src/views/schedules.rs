@@ -71,12 +71,6 @@ impl ScheduleView {
             skipped: schedule.skipped,
         }
     }
-
-    /// Removes the payload.
-    #[cfg(feature = "web")]
-    pub(crate) fn redact(&mut self) {
-        self.payload = RawJson::null();
-    }
 }
 
 pub(crate) fn origin_name(origin: ScheduleOrigin) -> &'static str {

@@ -64,12 +64,6 @@ impl TaskView {
             error: task.last_failure.clone(),
         }
     }
-
-    /// Removes the keys, which are built from arguments.
-    #[cfg(feature = "web")]
-    pub(crate) fn redacted(self) -> Self {
-        Self { idempotency_key: None, unique_key: None, ..self }
-    }
 }
 
 /// Dead letters with the same error.

@@ -24,7 +24,7 @@ use crate::web::submission::Namespace;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Role {
-    /// See everything except arguments, results, keys, checkpoints and logs of tasks.
+    /// See everything except arguments, results, keys, progress, checkpoints and logs of tasks.
     Read,
     /// Enqueue tasks. See and signal only the tasks that a visitor with the same name has enqueued in this role. Their
     /// idempotency keys and unique keys are separate from those of all other callers.

@@ -222,7 +222,10 @@ impl From<StoreError> for HttpError {
                 tracing::warn!(error = error.to_string(), "request failed: the store did not respond");
                 Self::unavailable("the store is not responding; retry later, and see the server log for details")
             }
-            StoreError::Rejected { detail, .. } => Self::invalid(detail),
+            error @ StoreError::Rejected { .. } => {
+                tracing::warn!(error = error.to_string(), "request failed: the store rejected it");
+                Self::invalid("the store rejected the request; see the server log for details")
+            }
             error => {
                 tracing::error!(error = error.to_string(), "request failed");
                 Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error; see the server log for details")

@@ -45,6 +45,7 @@ pub(crate) mod server;
 mod sessions;
 mod snapshot;
 mod submission;
+mod visibility;
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};

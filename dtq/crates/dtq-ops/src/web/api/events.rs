@@ -20,7 +20,8 @@ use crate::views::EventView;
 use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, QueryParams, SiteState};
 use crate::web::permits::{Permit, parse_wait};
-use crate::web::{Access, Site};
+use crate::web::visibility::{FilteredStream, fields};
+use crate::web::{Access, Role, Site};
 
 const STREAM: &str = "text/event-stream";
 
@@ -84,24 +85,21 @@ pub(super) async fn list(
     if is_stream {
         // Without the last header, nginx would buffer the events.
         let headers = [("content-type", STREAM), ("cache-control", "no-store"), ("x-accel-buffering", "no")];
-        return Ok((
-            headers,
-            follow(&site, EventStream { reader, limit, last_page_size: first.items.len(), _permit: permit }, &first),
-        )
-            .into_response());
+        let events = EventStream { reader, limit, last_page_size: first.items.len(), _permit: permit };
+        return Ok((headers, Extension(FilteredStream), follow(&site, events, &first, access.role())).into_response());
     }
     Ok(Json(first).into_response())
 }
 
 /// Returns the first page and all later ones. A failure of the store ends the stream.
-fn follow(site: &Site, events: EventStream, first: &EventPage) -> Body {
-    let later = stream::unfold(events, |mut events| async move {
+fn follow(site: &Site, events: EventStream, first: &EventPage, role: Role) -> Body {
+    let later = stream::unfold(events, move |mut events| async move {
         let page =
             events.next_page().await.inspect_err(|error| tracing::warn!(%error, "an event stream failed")).ok()?;
-        Some((page.text(), events))
+        Some((page.text(role), events))
     });
     let end = tokio::time::timeout(MAX_STREAM_DURATION, site.shutdown.clone());
-    Body::from_stream(stream::iter([first.text()]).chain(later).take_until(end).map(Ok::<_, Infallible>))
+    Body::from_stream(stream::iter([first.text(role)]).chain(later).take_until(end).map(Ok::<_, Infallible>))
 }
 
 struct EventStream {
@@ -144,9 +142,9 @@ impl EventPage {
     }
 
     /// Formats the page as server-sent events. The last one has the position as its id.
-    fn text(&self) -> String {
+    fn text(&self, role: Role) -> String {
         let gap = if self.gap { "event: gap\ndata: {}\n\n" } else { "" };
-        let data = |event| format!("data: {}\n", serde_json::to_string(event).unwrap_or_default());
+        let data = |event| format!("data: {}\n", fields::EVENT.json(event, role).unwrap_or_default());
         let events: Vec<_> = self.items.iter().map(data).collect();
         format!("{gap}{}id: {}\n\n", events.join("\n"), self.next)
     }

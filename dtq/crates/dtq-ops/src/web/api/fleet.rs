@@ -13,22 +13,19 @@ use super::lists::{Page, limit, selected_queues};
 use crate::common::queues::list_audit_entries;
 use crate::diagnostics::doctor;
 use crate::views::{AuditEntryView, CheckView, OverviewView, WorkerView};
+use crate::web::Access;
 use crate::web::extract::{HandlerResult, QueryParams, SiteState};
-use crate::web::{Access, Role};
+use crate::web::visibility::values;
 
 /// Returns the queues, the workers and the store.
 #[utoipa::path(get, path = "/status", operation_id = "getStatus", responses((status = 200, body = OverviewView)))]
-pub(super) async fn status(State(site): SiteState, Extension(access): Extension<Access>) -> HandlerResult {
+pub(super) async fn status(State(site): SiteState) -> HandlerResult {
     let overview = site.overview().await?;
     if let Some((_, damaged)) = overview.missing().find(|(_, error)| !error.is_transient()) {
         return Err(damaged.clone().into());
     }
 
-    let mut view = OverviewView::new(&overview);
-    if access.role() == Role::Read {
-        view.redact();
-    }
-    Ok(Json(view).into_response())
+    Ok(Json(OverviewView::new(&overview)).into_response())
 }
 
 /// Lists live workers.
@@ -83,9 +80,8 @@ pub(super) async fn audit(
     let queues = selected_queues(params.queue.as_ref())?;
     let entries = list_audit_entries(&site.client, &queues, limit, &mut unavailable).await?;
 
-    let view =
-        |entry| if access.role() == Role::Read { AuditEntryView::redacted(entry) } else { AuditEntryView::new(entry) };
-    Ok(Page::new(entries.iter().map(view)).without(&unavailable).into_response())
+    let view = |entry| AuditEntryView::new(&values::audit_entry(entry, access.role()));
+    Ok(Page::new(entries.into_iter().map(view)).without(&unavailable).into_response())
 }
 
 /// Returns the results of the `doctor` command.

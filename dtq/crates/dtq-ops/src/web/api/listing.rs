@@ -78,7 +78,7 @@ pub(super) async fn tasks(
         let now = site.as_of(None).await?;
         let tasks = with_key(&site.client, params.read(|params| params.take("queue"))?, &key).await?;
         let page = TaskPage { tasks, next: None, incomplete: false, _non_exhaustive: NonExhaustive };
-        return reply(&site.client, &access, page, now, &Unavailable::default()).await;
+        return reply(&site.client, page, now, &Unavailable::default()).await;
     }
 
     let paging = Paging::from_fields(&mut params)?;
@@ -155,19 +155,12 @@ async fn page(site: &Site, access: &Access, mut tasks: Tasks, paging: Paging) ->
     let mut unavailable = Unavailable::default();
     let scan = Scan::start(&tasks, Some(&mut unavailable)).await?;
     let page = scan.resume(paging.after.as_deref())?.page(limit).await?;
-    reply(&site.client, access, page, now, &unavailable).await
+    reply(&site.client, page, now, &unavailable).await
 }
 
-async fn reply(
-    client: &Client,
-    access: &Access,
-    listed: TaskPage,
-    now: Timestamp,
-    unavailable: &Unavailable,
-) -> HandlerResult {
+async fn reply(client: &Client, listed: TaskPage, now: Timestamp, unavailable: &Unavailable) -> HandlerResult {
     let workers = client.workers_if_available().await?;
     let items = listed.tasks.iter().map(|task| TaskView::new(task, waits_for_worker(&workers, task)));
-    let items = items.map(|view| if access.role() == Role::Operate { view } else { view.redacted() });
     let page = Page::new(items).at(listed.next, now).without(unavailable);
     Ok(Json(TaskList { page, incomplete: listed.incomplete }).into_response())
 }

@@ -29,36 +29,38 @@ use axum::middleware::from_fn_with_state;
 use axum::response::IntoResponse;
 use axum::{Extension, Json, Router};
 use utoipa::openapi::OpenApi;
-use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 use utoipa_axum::routes;
 
 use super::Site;
 use super::access::{Role, require_role};
+use super::visibility::{AllowLists, Visible, fields as visible, filter_response};
 
+type Route = UtoipaMethodRouter<Arc<Site>>;
 type Routes = OpenApiRouter<Arc<Site>>;
 
 pub(super) fn routes() -> Router<Arc<Site>> {
-    let for_all = OpenApiRouter::new().routes(routes!(tasks::one)).routes(routes!(document));
-    let for_readers = OpenApiRouter::new()
-        .routes(routes!(fleet::status))
-        .routes(routes!(fleet::definitions))
-        .routes(routes!(fleet::workers))
-        .routes(routes!(fleet::audit))
-        .routes(routes!(queues::list))
-        .routes(routes!(queues::one))
-        .routes(routes!(series::points))
-        .routes(routes!(series::scale))
-        .routes(routes!(listing::tasks))
-        .routes(routes!(listing::dead_letters))
-        .routes(routes!(listing::error_groups))
-        .routes(routes!(schedules::list))
-        .routes(routes!(schedules::one))
-        .routes(routes!(events::list));
-    let for_submitters = OpenApiRouter::new()
-        .routes(routes!(enqueue::one))
-        .routes(routes!(enqueue::batch))
-        .routes(routes!(tasks::result))
-        .routes(routes!(task_actions::signal));
+    let shared = OpenApiRouter::new()
+        .merge(for_all(routes!(tasks::one), AllowLists { read: visible::RECORD, submit: visible::OWN_RECORD }))
+        .merge(for_all(routes!(document), AllowLists { read: Visible::Everything, submit: Visible::Everything }))
+        .merge(for_readers(routes!(fleet::status), visible::STATUS))
+        .merge(for_readers(routes!(fleet::definitions), visible::DEFINITIONS))
+        .merge(for_readers(routes!(fleet::workers), visible::WORKERS))
+        .merge(for_readers(routes!(fleet::audit), visible::AUDIT))
+        .merge(for_readers(routes!(queues::list), visible::QUEUES))
+        .merge(for_readers(routes!(queues::one), visible::QUEUE))
+        .merge(for_readers(routes!(series::points), visible::SERIES))
+        .merge(for_readers(routes!(series::scale), visible::SCALE))
+        .merge(for_readers(routes!(listing::tasks), visible::TASKS))
+        .merge(for_readers(routes!(listing::dead_letters), visible::TASKS))
+        .merge(for_readers(routes!(listing::error_groups), visible::ERROR_GROUPS))
+        .merge(for_readers(routes!(schedules::list), visible::SCHEDULES))
+        .merge(for_readers(routes!(schedules::one), visible::SCHEDULE))
+        .merge(for_readers(routes!(events::list), visible::EVENTS))
+        .merge(for_submitters(routes!(enqueue::one), visible::ENQUEUED))
+        .merge(for_submitters(routes!(enqueue::batch), visible::BATCH))
+        .merge(for_submitters(routes!(tasks::result), Visible::Everything))
+        .merge(for_submitters(routes!(task_actions::signal), visible::SIGNAL));
     let for_operators = OpenApiRouter::new()
         .routes(routes!(task_actions::cancel))
         .routes(routes!(task_actions::run_now))
@@ -86,12 +88,26 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .routes(routes!(fleet::doctor));
 
     let (router, document) = OpenApiRouter::with_openapi(openapi::document())
-        .merge(restrict(for_all, &Role::ALL))
-        .merge(restrict(for_readers, Role::READERS))
-        .merge(restrict(for_submitters, &[Role::Submit, Role::Operate]))
+        .merge(shared)
         .merge(restrict(for_operators, &[Role::Operate]))
         .split_for_parts();
     router.route_layer(Extension(Arc::new(document)))
+}
+
+fn for_all(route: Route, lists: AllowLists) -> Routes {
+    restrict(filtered(route, lists), &Role::ALL)
+}
+
+fn for_readers(route: Route, read: Visible) -> Routes {
+    restrict(filtered(route, AllowLists { read, submit: Visible::Nothing }), Role::READERS)
+}
+
+fn for_submitters(route: Route, submit: Visible) -> Routes {
+    restrict(filtered(route, AllowLists { read: Visible::Nothing, submit }), &[Role::Submit, Role::Operate])
+}
+
+fn filtered(route: Route, lists: AllowLists) -> Routes {
+    OpenApiRouter::new().routes(route).route_layer(from_fn_with_state(lists, filter_response))
 }
 
 /// Restricts routes to some roles, in the router and in the document.

@@ -9,7 +9,7 @@ use dtq_core::schedule::Recurrence;
 use dtq_core::types::{MissedRunPolicy, OverlapPolicy, QueueName, ScheduleId, Timing};
 use dtq_runtime::admin::enqueue_by_name::NamedCall;
 use dtq_runtime::admin::unavailable::Unavailable;
-use dtq_runtime::client::{NewSchedule, ScheduleError, ScheduleInfo, Schedules};
+use dtq_runtime::client::{NewSchedule, ScheduleError, Schedules};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
@@ -22,7 +22,7 @@ use crate::common::queues::list_schedules;
 use crate::views::{RemovedScheduleView, ScheduleRunView, ScheduleView};
 use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, PathParams, SiteState};
-use crate::web::{Access, Role, Site};
+use crate::web::{Access, Site};
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
@@ -92,15 +92,11 @@ struct TimingFields {
     params(ListParams),
     responses((status = 200, body = Page<ScheduleView>))
 )]
-pub(super) async fn list(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    params: Fields,
-) -> HandlerResult {
+pub(super) async fn list(State(site): SiteState, params: Fields) -> HandlerResult {
     let ListParams { queue } = params.into_request()?;
     let mut unavailable = Unavailable::default();
     let schedules = list_schedules(&site.client, &selected_queues(queue.as_ref())?, &mut unavailable).await?;
-    Ok(Page::new(schedules.iter().map(|info| view(info, &access))).without(&unavailable).into_response())
+    Ok(Page::new(schedules.iter().map(ScheduleView::new)).without(&unavailable).into_response())
 }
 
 /// Returns a schedule.
@@ -111,12 +107,8 @@ pub(super) async fn list(
     params(SchedulePath),
     responses((status = 200, body = ScheduleView))
 )]
-pub(super) async fn one(
-    State(site): SiteState,
-    Extension(access): Extension<Access>,
-    PathParams(path): PathParams<SchedulePath>,
-) -> HandlerResult {
-    show(&site, &access, path.id()?).await
+pub(super) async fn one(State(site): SiteState, PathParams(path): PathParams<SchedulePath>) -> HandlerResult {
+    show(&site, path.id()?).await
 }
 
 /// Adds a schedule.
@@ -140,7 +132,7 @@ pub(super) async fn add(
     let schedule =
         request.schedule(&site, &name.name, request.call.parse(&site, request.options.overrides.clone())?).await?;
     let id = schedules_for(&site, &access, request.reason).add(schedule).await?;
-    show(&site, &access, id).await
+    show(&site, id).await
 }
 
 /// Replaces a schedule.
@@ -173,7 +165,7 @@ pub(super) async fn change(
 
     let schedule = request.schedule(&site, id.name(), call).await?;
     schedules_for(&site, &access, request.reason).change(schedule).await?;
-    show(&site, &access, id).await
+    show(&site, id).await
 }
 
 /// Removes a schedule.
@@ -215,7 +207,7 @@ pub(super) async fn pause(
 ) -> HandlerResult {
     let id = path.id()?;
     schedules_for(&site, &access, body.into_request()?).pause(&id).await?;
-    show(&site, &access, id).await
+    show(&site, id).await
 }
 
 /// Resumes a schedule.
@@ -235,7 +227,7 @@ pub(super) async fn resume(
 ) -> HandlerResult {
     let id = path.id()?;
     schedules_for(&site, &access, body.into_request()?).resume(&id).await?;
-    show(&site, &access, id).await
+    show(&site, id).await
 }
 
 /// Runs a schedule now, without changing its next run.
@@ -262,17 +254,9 @@ fn schedules_for(site: &Site, access: &Access, reason: Reason) -> Schedules {
     site.client_for(access).schedules().reason(reason)
 }
 
-async fn show(site: &Site, access: &Access, id: ScheduleId) -> HandlerResult {
+async fn show(site: &Site, id: ScheduleId) -> HandlerResult {
     let info = site.client.schedules().get(&id).await?.ok_or(ScheduleError::NotFound(id))?;
-    Ok(Json(view(&info, access)).into_response())
-}
-
-fn view(info: &ScheduleInfo, access: &Access) -> ScheduleView {
-    let mut view = ScheduleView::new(info);
-    if access.role() == Role::Read {
-        view.redact();
-    }
-    view
+    Ok(Json(ScheduleView::new(&info)).into_response())
 }
 
 impl ChangeScheduleRequest {

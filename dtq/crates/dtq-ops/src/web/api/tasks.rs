@@ -16,7 +16,8 @@ use crate::views::{HistoryView, RecordView};
 use crate::web::errors::HttpError;
 use crate::web::extract::{HandlerResult, PathParams, QueryParams, SiteState, TaskPath};
 use crate::web::permits::parse_wait;
-use crate::web::{Access, Role, Site};
+use crate::web::visibility::values;
+use crate::web::{Access, Site};
 
 /// The maximum number of history events in one response.
 const MAX_EVENTS: usize = 1000;
@@ -49,13 +50,12 @@ struct Unfinished {
 /// Returns a task when it is finished, or after the wait.
 async fn find(site: &Site, access: &Access, id: &TaskId, wait: Duration) -> Result<Record, HttpError> {
     // The access is checked before the wait, whose length would reveal that the task exists.
-    let record = site.visible_task(access, id).await?;
-    if wait.is_zero() || record.status.is_terminal() {
-        return Ok(record);
+    let mut record = site.visible_task(access, id).await?;
+    if !wait.is_zero() && !record.status.is_terminal() {
+        let _permit = site.wait_permits.try_acquire(access)?;
+        record = site.client.get_after(record, wait).await?.ok_or_else(HttpError::task_not_found)?;
     }
-
-    let _permit = site.wait_permits.try_acquire(access)?;
-    site.client.get_after(record, wait).await?.ok_or_else(HttpError::task_not_found)
+    Ok(values::record(record, access.role()))
 }
 
 /// Returns a task's record. With `wait`, first waits for the task to finish.
@@ -74,18 +74,8 @@ pub(super) async fn one(
 ) -> HandlerResult {
     let before = parse_field("history_before", params.history_before.as_deref(), str::parse)?;
     let record = find(&site, &access, &path.id()?, parse_wait(params.wait.as_ref())?).await?;
-    let mut history = HistoryView::new(site.client.history(&record.id).await?, before, MAX_EVENTS);
-    // A submitter owns the task, but not what its steps return or what others signal.
-    if access.role() == Role::Submit {
-        history.iter_mut().for_each(HistoryView::redact);
-    }
-
-    let mut view = RecordView::new(&record, history);
-    match access.role() {
-        Role::Read => view.redact(),
-        Role::Submit => view.record.redact_workers(),
-        _ => {}
-    }
+    let history = values::history(site.client.history(&record.id).await?, access.role());
+    let view = RecordView::new(&record, HistoryView::new(history, before, MAX_EVENTS));
     Ok(Json(view).into_response())
 }
 
@@ -116,7 +106,8 @@ pub(super) async fn result(
         Status::Succeeded => Ok(Json(record.result.as_deref().map(RawJson::new)).into_response()),
         status if !status.is_terminal() => Ok((StatusCode::ACCEPTED, Json(Unfinished { status })).into_response()),
         status => {
-            let failure = record.attempts.last().map(|attempt| format!(": {}", attempt.failure)).unwrap_or_default();
+            let attempt = record.attempts.last().filter(|attempt| !attempt.failure.message.is_empty());
+            let failure = attempt.map(|attempt| format!(": {}", attempt.failure)).unwrap_or_default();
             Err(HttpError::conflict(format!("the task has no result, because its status is {status}{failure}"))
                 .with(|problem| problem.task_status = Some(status)))
         }

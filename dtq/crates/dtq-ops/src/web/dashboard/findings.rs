@@ -10,6 +10,7 @@ use super::visit::Visit;
 use crate::diagnostics::incident::Incident;
 use crate::diagnostics::{Finding, Kind};
 use crate::text::phrases::minute;
+use crate::web::visibility::values;
 
 pub(super) fn severity(finding: &Finding) -> Severity {
     match finding.kind {
@@ -55,20 +56,10 @@ pub(super) fn line(visit: &Visit, finding: &Finding, buttons: Markup) -> Markup 
 }
 
 fn detail<'a>(visit: &Visit, finding: &'a Finding) -> &'a str {
-    let may_have_address = matches!(
-        finding.kind,
-        Kind::RejectedWrites
-            | Kind::Unavailable
-            | Kind::Unreadable
-            | Kind::Settings
-            | Kind::OutboxUnusable
-            | Kind::OutboxBehind
-    );
-    let may_have_payload = finding.kind == Kind::OutboxFailing;
-    if (may_have_address || may_have_payload) && !visit.is_operator() {
-        "Only the operate role can see the details."
-    } else {
+    if values::shows_details(finding.kind, visit.access.role()) {
         &finding.detail
+    } else {
+        "Only the operate role can see the details."
     }
 }
 

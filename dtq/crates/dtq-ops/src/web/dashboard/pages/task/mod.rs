@@ -28,6 +28,7 @@ use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Severity, fact, next, or_notice, sentence, status};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
+use crate::web::visibility::values;
 
 /// Longer JSON is a download.
 const SHOWN_BYTES: usize = 16 << 10;
@@ -35,9 +36,10 @@ const SHOWN_BYTES: usize = 16 << 10;
 /// The number of signal names that the form suggests.
 const MAX_SUGGESTIONS: usize = 20;
 
-/// Returns the task in the field `id`.
+/// Returns the task in the field `id`, as the visitor sees it.
 pub(in crate::web::dashboard) async fn requested(visit: &Visit) -> Result<Record, HttpError> {
-    visit.client().get(&visit.fields.required("id")?).await?.ok_or_else(HttpError::task_not_found)
+    let task = visit.client().get(&visit.fields.required("id")?).await?.ok_or_else(HttpError::task_not_found)?;
+    Ok(values::record(task, visit.access.role()))
 }
 
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
@@ -245,10 +247,10 @@ fn data(visit: &Visit, task: &Record) -> Markup {
                 } @else {
                     pre { (json::indent(&json)) }
                 }
-                @if index == 0 { (options(visit, task)) }
+                @if index == 0 { (options(task)) }
             }
         }
-        @if visit.is_operator() && !task.log.is_empty() {
+        @if !task.log.is_empty() {
             section.section { h2 { "Log" } pre { @for line in &task.log { (time_of_day(line.at)) " " (line.text) "\n" } } }
         }
     }
@@ -272,9 +274,7 @@ fn same_group_link(task: &Record, group: &str) -> Markup {
     html! { a href=(tasks_link(&filter.to_string())) { code { (group) } } }
 }
 
-fn options(visit: &Visit, task: &Record) -> Markup {
-    // Keys are built from arguments.
-    let key = |key: &Option<String>| key.clone().filter(|_| visit.is_operator());
+fn options(task: &Record) -> Markup {
     let options = [
         ("Enqueued", Some(absolute(task.enqueued_at))),
         (
@@ -285,8 +285,8 @@ fn options(visit: &Visit, task: &Record) -> Markup {
         ("Priority", Some(task.priority.to_string())),
         ("Timeout", task.policy.timeout.map(duration)),
         ("Time to live", task.policy.ttl.map(duration)),
-        ("Idempotency key", key(&task.idempotency_key)),
-        ("Unique key", key(&task.unique_key)),
+        ("Idempotency key", task.idempotency_key.clone()),
+        ("Unique key", task.unique_key.clone()),
     ];
     html! {
         dl {
