@@ -214,6 +214,12 @@ fn check_schedule(params: &[Param], settings: &[Entry], errors: &mut Errors) {
     if cron.or(every).is_none() {
         return;
     }
+    let set_to = |option, word| {
+        find(settings, option).filter(|entry| matches!(&entry.value, Value::Set(value) if values::is_word(value, word)))
+    };
+    if let Some(overlap) = set_to("missed", "all").and(set_to("overlap", "skip")) {
+        errors.at(&overlap.key, "`missed = \"all\"` says that no run may be skipped: write `concurrency = 1` instead");
+    }
 
     let keys = find_all(settings, &["unique", "debounce", "idempotency_key", "group"]);
     for entry in cron.and(every).into_iter().chain(keys) {

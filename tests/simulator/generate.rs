@@ -120,6 +120,7 @@ impl Generator {
             12 => self.overridable_option(),
             1 => FixedBackoff(self.pick(&[1, 60])),
             1 => LinearBackoff(self.pick(&[1, 60])),
+            1 => DefaultRetries,
             3 => OnFailure,
             2 => Concurrency(self.pick(&[1, 2])),
             2 => RatePerMinute(self.pick(&[1, 60])),
@@ -134,7 +135,7 @@ impl Generator {
             1 => DeclaresQueue,
             4 => SingleBatch,
             2 => Debounce(self.pick(&[1, 10])),
-            1 => Scheduled(self.schedule()),
+            2 => Scheduled(self.schedule()),
         )
     }
 
@@ -311,6 +312,13 @@ impl Generator {
             1 => vec![Enqueue(top), wait.clone(), Operate(One(Cancel, target)), wait, Insist(self.requeue(target))],
             1 => vec![Enqueue(top), SendMistyped(target), wait.clone(), Operate(One(DropSignals, target)), wait],
             1 => vec![Enqueue(top), Wait(self.rng.u64(..20)), self.start(0, V2), wait],
+            1 => {
+                let mut outage = vec![ServiceOutage];
+                for _ in 0..3 {
+                    outage.extend([self.action(), Wait(4000), Pause(self.pick(&[5, 90, HOUR]))]);
+                }
+                [outage, vec![Heal, wait]].concat()
+            },
             1 => {
                 let add = Operate(AddSchedule(call, self.schedule()));
                 vec![add, wait.clone(), Operate(PauseSchedule(0)), Pause(90), Operate(ResumeSchedule(0)), wait]

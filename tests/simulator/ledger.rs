@@ -38,6 +38,8 @@ pub(crate) struct Ledger {
     /// The attempts that failed because their worker has the wrong code.
     pub(crate) mismatches: Vec<Mismatch>,
     pub(crate) started_versions: BTreeSet<Version>,
+    /// True while the service that all tasks need is down.
+    pub(crate) is_service_down: bool,
     pub(crate) violations: Vec<Violation>,
 }
 

@@ -368,3 +368,12 @@ fn an_operator_cancels_a_step_that_its_workflow_has_dropped() {
         ],
     });
 }
+
+#[test]
+fn a_schedule_keeps_its_rhythm_during_an_outage() {
+    let scheduled = |id, may_overlap| {
+        task(id, [FixedBackoff(600), Scheduled(Schedule { every: Some(5), missed: RunOnce, may_overlap })])
+    };
+    let script = [ServiceOutage, Start(0, V1, vec![]), Wait(1200), Pause(5), Wait(1200), Pause(5), Wait(1200)];
+    check(&Scenario::new([scheduled(0, false), scheduled(1, true)], script));
+}

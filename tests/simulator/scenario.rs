@@ -75,6 +75,8 @@ parts! {
         InQueue(Queue),
         Priority(u8),
         MaxAttempts(u32),
+        /// The default of `max_attempts`. Other functions get five attempts, unless they have a schedule.
+        DefaultRetries,
         FixedBackoff(u64),
         LinearBackoff(u64),
         Timeout(u64),
@@ -238,6 +240,8 @@ parts! {
         Freeze(Slot),
         /// Cuts a worker off from the store. Its calls are refused at once, or else they time out.
         Disconnect { slot: Slot, refuses: bool },
+        /// Makes all task functions fail, as if a service that they need were down.
+        ServiceOutage,
         /// Ends all freezes and outages.
         Heal,
         LoseReply(Slot, StoreCall),
@@ -382,6 +386,7 @@ impl Function {
         }
         let slot = |option: &TaskOption| match option {
             LinearBackoff(_) => std::mem::discriminant(&FixedBackoff(0)),
+            DefaultRetries => std::mem::discriminant(&MaxAttempts(0)),
             Debounce(_) => std::mem::discriminant(&Unique(Mode::Latest)),
             other => std::mem::discriminant(other),
         };
@@ -393,6 +398,7 @@ impl Function {
             has!(Burst(_)) && !has!(RatePerMinute(_) | GroupRatePerMinute(_)),
             has!(GroupConcurrency(_) | GroupRatePerMinute(_) | Ordered { .. }) && !has!(Grouped),
             has!(Scheduled(_)) && (self.has_key() || has!(Grouped) || is_batch),
+            has!(Scheduled(Schedule { missed: Missed::RunAll, may_overlap: false, .. })),
             !is_batch && has!(SingleBatch),
             is_batch && has!(Concurrency(_) | GroupConcurrency(_) | Ordered { .. }),
             has!(Ordered { .. }) && (has!(GroupConcurrency(_)) || self.merges_calls()),

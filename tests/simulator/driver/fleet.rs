@@ -104,6 +104,7 @@ impl<'a> Fleet<'a> {
 
     /// Ends all freezes and outages.
     pub(super) fn heal(&mut self) {
+        self.run.ledger().is_service_down = false;
         for worker in &mut self.workers {
             worker.is_frozen = false;
             worker.process.reconnect();

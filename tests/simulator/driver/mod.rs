@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::platform::Platform;
 use crate::program::{self, Run};
-use crate::promises::{self, Checked, Promise, Violation};
+use crate::promises::{self, Checked, Promise, ScheduleMonitor, Violation};
 use crate::scenario::{Action, StoreCall, Target, Version};
 use fleet::Fleet;
 
@@ -34,6 +34,7 @@ pub(crate) async fn drive(platform: &dyn Platform, database: &SimulatedDatabase,
         cursor: EventCursor::start(),
         listing: Vec::new(),
         has_set_limits: false,
+        schedules: ScheduleMonitor::default(),
         confirmed: Vec::new(),
     };
     match driver.run_script().await {
@@ -56,6 +57,7 @@ struct Driver<'a> {
     /// All tasks at the latest inspection.
     listing: Vec<TaskSummary>,
     has_set_limits: bool,
+    schedules: ScheduleMonitor,
     /// The effects that the operator confirms in the current action.
     confirmed: Vec<String>,
 }
@@ -118,6 +120,7 @@ impl Driver<'_> {
             Action::Disconnect { slot, refuses } => {
                 self.fleet.processes(*slot).for_each(|process| process.disconnect(*refuses));
             }
+            Action::ServiceOutage => self.run.ledger().is_service_down = true,
             Action::Heal => self.fleet.heal(),
             Action::LoseReply(slot, call) => {
                 self.fleet.processes(*slot).for_each(|process| process.lose_reply(operation(*call)));

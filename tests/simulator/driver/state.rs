@@ -21,6 +21,7 @@ impl Driver<'_> {
         self.fleet.finish_calls().await;
         let listing = self.list_all().await?;
         let has_events = self.read_events().await?;
+        self.check_schedules(&listing).await?;
         if listing == self.listing {
             return Ok(has_events);
         }
@@ -41,6 +42,15 @@ impl Driver<'_> {
             promises::check_listing(self.run, &self.listing, self.has_set_limits);
         }
         Ok(true)
+    }
+
+    async fn check_schedules(&mut self, listing: &[TaskSummary]) -> Checked {
+        let schedules: Vec<_> = self.client.schedules().list().await?.into_iter().map(|info| info.schedule).collect();
+        // In real time, a run may have been enqueued since the listing.
+        if !schedules.is_empty() && (!self.platform.is_real_time() || self.list_all().await? == listing) {
+            self.schedules.check(&mut self.run.ledger(), schedules, &self.listing, listing);
+        }
+        Ok(())
     }
 
     async fn list_all(&self) -> Checked<Vec<TaskSummary>> {

@@ -151,6 +151,9 @@ impl Process {
     /// Returns the outcome of a behaviour. `result` identifies the task.
     fn outcome(&self, behaviour: Option<Behaviour>, is_first_run: bool, result: String) -> Returned {
         let delay = Duration::from_secs(2);
+        if self.run.ledger().is_service_down {
+            return Err("the service is down".into());
+        }
         match (behaviour, is_first_run) {
             (Some(Behaviour::FailOnce), true) | (Some(Behaviour::FailAlways), _) => Err("failed".into()),
             (Some(Behaviour::ReturnTooMuch), _) => Ok(result + &" ".repeat(MAX_RESULT)),

@@ -194,12 +194,14 @@ fn definition(function: &Function, failure_handler: &'static TaskDef, speed: u32
     (def.name, def.queue) = (NAMES[usize::from(function.id)], function.queue().name());
     def.batch.iter_mut().for_each(|batch| batch.wait /= speed);
     def.unique = function.unique().map(|_| "{key}");
-    // With the default, each task that always fails would prolong a run by 18 hours.
-    def.policy.max_attempts = Some(5);
+    // With the default, each task that always fails prolongs a run by 18 hours.
+    if function.schedule().is_none() && !function.options.contains(&TaskOption::DefaultRetries) {
+        def.policy.max_attempts = Some(5);
+    }
 
     for option in &function.options {
         match *option {
-            TaskOption::InQueue(_) => {}
+            TaskOption::InQueue(_) | TaskOption::DefaultRetries => {}
             TaskOption::Priority(level) => def.priority = level,
             TaskOption::MaxAttempts(attempts) => def.policy.max_attempts = Some(attempts),
             TaskOption::FixedBackoff(delay) => def.backoff = Backoff::Fixed(seconds(delay)),

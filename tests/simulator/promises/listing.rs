@@ -15,7 +15,7 @@ pub(crate) fn check_listing(run: &Run, listing: &[TaskSummary], has_set_limits: 
     let unfinished = listing.iter().filter(|task| !task.status.is_terminal());
     let tasks: Vec<_> = unfinished.filter_map(|task| Some((task, ledger.call_of(&task.id)?))).collect();
 
-    let mut violations = [keys(run, &ledger, &tasks), steps(&ledger, &tasks)].concat();
+    let mut violations = [keys(run, &tasks), steps(&ledger, &tasks)].concat();
     if !has_set_limits && ledger.started_versions.len() == 1 {
         violations.extend(concurrency(run, &ledger, listing));
     }
@@ -32,7 +32,7 @@ pub(crate) fn check_listing(run: &Run, listing: &[TaskSummary], has_set_limits: 
 /// An unfinished task, and the call that created it.
 type Unfinished<'a> = (&'a TaskSummary, &'a CallEntry);
 
-fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> {
+fn keys(run: &Run, tasks: &[Unfinished<'_>]) -> Vec<Violation> {
     let key_in = |mode, (task, call): Unfinished<'_>| {
         let has_mode =
             run.versions_of(call.function.id).all(|function| function.unique().is_none_or(|own| own == mode));
@@ -43,9 +43,7 @@ fn keys(run: &Run, ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> 
         key_in(Mode::Latest, task).filter(|_| matches!(task.0.status, Status::Running | Status::Queued))
     };
 
-    // A requeued task leaves its idempotency key to a newer one.
-    let held_idempotency_key =
-        |(task, _): Unfinished<'_>| task.idempotency_key.clone().filter(|_| !ledger.tasks[&task.id].was_requeued());
+    let held_idempotency_key = |(task, _): Unfinished<'_>| task.idempotency_key.clone();
     let awaited_key = |task: Unfinished<'_>| {
         key_in(Mode::Latest, task).filter(|_| task.0.status != Status::Running && !task.1.function.is_workflow())
     };

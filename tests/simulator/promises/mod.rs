@@ -6,12 +6,14 @@ mod fates;
 mod listing;
 mod order;
 mod refunds;
+mod schedules;
 mod workflows;
 
 use std::fmt;
 
 pub(crate) use listing::check_listing;
 pub(crate) use refunds::check_restart;
+pub(crate) use schedules::ScheduleMonitor;
 pub(crate) use workflows::{attribute_to_races, can_replay_all};
 
 use crate::ledger::Ledger;
@@ -45,6 +47,10 @@ pub(crate) enum Promise {
     NewestArgumentsRunLast,
     /// No more tasks run at once than a limit permits, and none gets more attempts.
     LimitsHold,
+    /// A run of a schedule that waits for its retry does not keep the next one from starting.
+    RetriesBlockNoRun,
+    /// Only the latest run of a schedule is retried, unless every run counts.
+    RetriesDoNotPileUp,
 
     /// A task is cancelled only by an operator, by itself, or by the workflow whose step it is.
     CancellationsHaveACause,

@@ -47,7 +47,7 @@ async fn a_requeue_names_the_tasks_whose_key_is_held(w: &World) {
     assert_eq!(ended.code, Some(1), "{ended:?}");
     assert!(ended.err.contains(&holder), "{ended:?}");
     let ended = program(&["dlq", "requeue", "--queue", DEFAULT, "--yes"]);
-    assert_eq!((ended.code, ended.out.as_str()), (Some(1), "1 requeued, 1 skipped (unique key in use)\n"), "{ended:?}");
+    assert_eq!((ended.code, ended.out.as_str()), (Some(1), "1 requeued, 1 skipped (key in use)\n"), "{ended:?}");
     assert!(ended.err.contains(&format!("{letter}: ")) && ended.err.contains(&holder), "{ended:?}");
     assert_eq!((w.status(&letter).await, w.status(&other).await), (Status::DeadLettered, Status::Queued));
 }

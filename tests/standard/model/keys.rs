@@ -113,9 +113,12 @@ impl Model {
         self.unique.retain(|held| held.task != number || stays(held));
     }
 
-    /// The other task that holds the unique key of this one.
+    /// The other task that holds a key of this one.
     pub(super) fn other_holder(&self, number: usize) -> Option<usize> {
         let task = self.tasks[number].as_ref()?;
+        if self.has_lost_key(number, task.new.queue, &task.new) {
+            return Some(self.holder(false, task.new.queue, task.new.key?)?.task);
+        }
         if task.new.merge_key().is_some() {
             return self.with_key_of(&task.new).pop();
         }
@@ -123,14 +126,10 @@ impl Model {
         (held.task != number).then_some(held.task)
     }
 
-    /// A task is requeued: it takes its unique key again, and its idempotency key unless another task has it.
+    /// A task is requeued: it takes its keys again.
     pub(super) fn hold_again(&mut self, number: usize) {
         let new = self.task(number).new.clone();
-        let others = |held: Option<Held>| held.filter(|held| held.task != number);
-        let key = new.key.filter(|&key| {
-            others(self.holder(false, new.queue, key)).is_none_or(|held| self.status_of(&held).is_none())
-        });
-        self.take_keys(number, &New { key, ..new });
+        self.take_keys(number, &new);
     }
 
     fn holder(&self, unique: bool, queue: usize, key: usize) -> Option<Held> {

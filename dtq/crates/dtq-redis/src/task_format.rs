@@ -126,6 +126,8 @@ pub(crate) struct Options {
     #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    schedule: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<Step>,
     #[serde(skip_serializing_if = "Option::is_none")]
     was_step: Option<Step>,
@@ -258,6 +260,7 @@ impl Options {
                 suspect: false,
                 checkpoint: false,
                 requeued: None,
+                schedule: None,
                 step: None,
                 was_step: None,
             }
@@ -270,6 +273,7 @@ impl Options {
             payload_hash: task.has_keys().then(|| payload_hash(&task.payload)),
             aliases: if task.uses_aliases() { task.aliases.clone() } else { Vec::new() },
             group: task.group.clone(),
+            schedule: task.schedule.clone(),
             step: task.step.as_ref().map(Step::of),
             ordered: task.ordered,
             on_failure: task.on_failure.as_deref().map(Handler::of),

@@ -96,6 +96,7 @@ CREATE TABLE tasks (
     max_crashes   INTEGER NOT NULL,
     crashes       INTEGER NOT NULL DEFAULT 0, -- how many attempts were lost with their worker
     raised_to     INTEGER,          -- its priority, if a merged call has raised it above the one in its id
+    schedule      TEXT,             -- the schedule whose later runs supersede its retries
     -- Manual actions after it had finished:
     requeues      INTEGER NOT NULL DEFAULT 0, -- number of requeues
     earlier       INTEGER NOT NULL DEFAULT 0, -- attempts before the latest requeue

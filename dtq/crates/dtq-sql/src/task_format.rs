@@ -124,6 +124,8 @@ impl TaskFlags {
     pub(crate) const FAILING: i64 = 1 << 21;
     /// The task has a value in the column `grp`.
     pub(crate) const GROUPED: i64 = 1 << 22;
+    /// The task has a value in the column `schedule`.
+    const SCHEDULED: i64 = 1 << 23;
     /// The bits that apply to one attempt.
     pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT | Self::RESUMING | Self::INTERRUPTED;
 
@@ -142,7 +144,8 @@ impl TaskFlags {
         };
         let workflow = if task.policy.workflow { Self::KNOWN_AS_WORKFLOW } else { 0 };
         let grouped = if task.group.is_some() { Self::GROUPED } else { 0 };
-        Self(order | workflow | grouped | if task.on_failure.is_some() { Self::ON_FAILURE } else { 0 })
+        let scheduled = if task.schedule.is_some() { Self::SCHEDULED } else { 0 };
+        Self(order | workflow | grouped | scheduled | if task.on_failure.is_some() { Self::ON_FAILURE } else { 0 })
     }
 
     pub(crate) const fn has_group(self) -> bool {
@@ -362,6 +365,11 @@ impl Head {
         !self.flags.was_reclaimed() && self.expires_at().is_some_and(|end| end <= now)
     }
 
+    /// Returns true if a later run of the task's schedule supersedes its retries.
+    pub(crate) fn yields_to_later_runs(&self) -> bool {
+        self.flags.0 & TaskFlags::SCHEDULED != 0 && !self.was_requeued() && !self.flags.is_started_workflow()
+    }
+
     /// Returns true if the task was requeued by hand.
     pub(crate) fn was_requeued(&self) -> bool {
         self.requeued_at != Timestamp::default()
@@ -391,9 +399,9 @@ impl Head {
 const INSERT: &str =
     "INSERT INTO tasks (seq, queue, status, key, token, settled, attempt, priority, started_at, finished_at,
         enqueued_at, max_attempts, timeout_ms, retention_ms, dead_letter, ttl_ms, name, payload, keyed, grp, meta,
-        wait_ms, flags, on_failure, ttl_from, max_crashes)
+        wait_ms, flags, on_failure, ttl_from, max_crashes, schedule)
     VALUES (?1, ?2, ?3, ?4, ?5, ?6, 1, ?7, ?8, ?8, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21,
-        ?22, ?23)";
+        ?22, ?23, ?24)";
 
 /// The row of a new task.
 pub(crate) struct NewRow<'a> {
@@ -439,6 +447,7 @@ impl NewRow<'_> {
                 task.on_failure.as_deref().map(json),
                 policy.ttl.filter(|_| !task.age.is_zero()).map(|_| now.minus(task.age).as_millis()),
                 policy.max_crashes,
+                task.schedule,
             ],
         )?;
         Ok(seq)

@@ -62,9 +62,11 @@ async fn it_ends_while_more_is_enqueued(w: &World) {
         let stop = Arc::clone(&stop);
         tokio::spawn(async move {
             while !stop.load(Ordering::Relaxed) {
+                let began = tokio::time::Instant::now();
                 store.enqueue((0..16).map(|_| task("a").build()).collect()).await.expect("enqueue");
-                // Each pass of the purge reads the new tasks, too. Without a pause, they can grow faster than it reads.
-                tokio::time::sleep(Duration::from_millis(5)).await;
+                // Each pass of the purge reads the new tasks, too. Without a pause, they can grow faster than it reads. On a
+                // busy machine, the pause must be longer.
+                tokio::time::sleep(Duration::from_millis(5) + 2 * began.elapsed()).await;
             }
         })
     });

@@ -77,7 +77,20 @@ async fn a_cancelled_successor_is_requeued_once_the_earlier_task_has_ended(w: &W
     runs(w, &second, 2).await;
 }
 
+async fn a_task_is_not_requeued_while_another_has_its_idempotency_key(w: &World) {
+    let dead = w.running(old().key("k")).await;
+    w.fail(&dead).await;
+    w.advance(25 * 60 * MINUTE);
+    let holder = w.running(renamed().key("k")).await;
+    let requeue = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false, cancel: false };
+    let conflict = ActionOutcome::KeyConflict(holder.lease.task_id.clone());
+    assert_eq!(w.act_on(&dead.lease.task_id, requeue.clone()).await, conflict);
+    w.succeed(&holder).await;
+    assert_eq!(w.act_on(&dead.lease.task_id, requeue).await, conflict);
+}
+
 on_all_stores! {
+    a_task_is_not_requeued_while_another_has_its_idempotency_key,
     a_requeued_task_takes_its_keys_under_all_names,
     a_requeued_task_has_the_time_to_live_of_the_call_and_no_more,
     of_many_dead_letters_the_latest_is_requeued,

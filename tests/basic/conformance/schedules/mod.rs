@@ -2,4 +2,5 @@
 
 mod changes;
 mod declared;
+mod retries;
 mod runs;

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, ClaimKind, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleAction, ScheduleRun, WaitRequest};
+use dtq::store::{
+    Claim, ClaimKind, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleAction, ScheduleRun, Transition, WaitRequest,
+};
 use dtq::types::event::EventKind;
 use dtq::types::schedule::OverlapPolicy;
 use dtq::types::{Actor, Status};
@@ -108,10 +110,10 @@ async fn a_run_is_skipped_while_the_last_task_is_unfinished(w: &World) {
     w.ran(due_run(&w.due_schedule().await, 1, MINUTE)).await;
     let last = w.schedule(&id).await.unwrap().last_run_at;
     let mut running = None;
-    for status in [Status::Queued, Status::Running, Status::Retrying] {
+    for status in [Status::Queued, Status::Running, Status::Delayed] {
         match &running {
             None if status == Status::Running => running = Some(w.claim_one().await),
-            Some(delivery) => w.retry(delivery, MINUTE * 60).await,
+            Some(delivery) => _ = w.settle(delivery, Transition::Snooze { delay: MINUTE * 60 }).await,
             None => {}
         }
         w.advance(MINUTE);

@@ -65,7 +65,7 @@ pub enum TaskAction {
     /// attempts of the policy. The record of earlier attempts is kept, and the time to live starts again. The queue's
     /// depth limit does not apply.
     ///
-    /// A task is not requeued while another task holds its unique key: [`ActionOutcome::KeyConflict`]. If its key merges calls,
+    /// A task is not requeued while another task holds one of its keys: [`ActionOutcome::KeyConflict`]. If its key merges calls,
     /// only the task with the latest call is requeued: [`ActionOutcome::Superseded`].
     Requeue {
         /// The finished tasks that may be requeued.
@@ -154,7 +154,7 @@ pub enum ActionOutcome {
     Discarded,
     /// Nothing changed: the task has finished again since it was selected.
     Changed,
-    /// The task was not requeued: this other task holds its unique key.
+    /// The task was not requeued: this other task holds one of its keys.
     KeyConflict(TaskId),
     /// The task was not requeued, because its arguments are outdated.
     Superseded {
@@ -208,8 +208,9 @@ impl fmt::Display for ActionOutcome {
             Self::KeyConflict(holder) => {
                 write!(
                     f,
-                    "not requeued: task {holder} holds its unique key; cancel that task, or requeue after it has \
-                     finished; if it waits behind this dead letter in an ordered group, discard the dead letter"
+                    "not requeued: task {holder} holds one of its keys; for a unique key, requeue after that task has finished; \
+                     if it has the same idempotency key, or waits behind this dead letter in an ordered group, it replaces \
+                     this task, so discard the dead letter"
                 )
             }
             Self::Superseded { by, discarded } => {

@@ -27,6 +27,11 @@ pub trait ScheduleStore: Send + Sync {
     /// Applies only if the schedule has not changed since the next run was computed, and its queue is not paused. So
     /// each run applies once, even if several workers compute it. With [`crate::types::OverlapPolicy::Skip`] no task is
     /// enqueued while the previous one is unfinished. The audit log records runs that were requested by hand.
+    ///
+    /// If the previous task is `retrying`, and both tasks [name the schedule](NewTask::schedule), the run *supersedes* it instead. It
+    /// ends as `cancelled`. The new task continues its attempt numbers and its time of failing, and gets all of its own attempts.
+    /// An earlier task that is still running is superseded when it settles with [`Transition::Retry`](super::Transition::Retry).
+    /// A requeued task and a started workflow are never superseded.
     async fn run_schedule(&self, run: ScheduleRun) -> Result<RunOutcome>;
 
     /// Returns a queue's schedules, sorted by name.

@@ -71,6 +71,9 @@ pub struct NewTask {
     /// The step of a workflow that the task performs.
     #[doc(hidden)]
     pub step: Option<WorkflowStep>,
+    /// The name of the schedule whose later runs supersede this task's retries.
+    #[doc(hidden)]
+    pub schedule: Option<String>,
     /// How long the call has waited in an outbox. That counts towards its time to live, but not after a requeue.
     #[doc(hidden)]
     pub age: Duration,
@@ -97,6 +100,7 @@ impl NewTask {
             ordered: None,
             on_failure: None,
             step: None,
+            schedule: None,
             age: Duration::ZERO,
             metadata: Metadata::new(),
             _non_exhaustive: NonExhaustive,

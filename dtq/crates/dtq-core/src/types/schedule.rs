@@ -122,13 +122,15 @@ impl MissedRunPolicy {
 }
 
 /// What happens when a run is due and the previous task of the schedule is not finished.
+///
+/// A task that is waiting for a retry does not count. The due run supersedes it, except with [`MissedRunPolicy::All`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum OverlapPolicy {
     /// A new task is enqueued anyway.
     #[default]
     Allow,
-    /// The run is skipped.
+    /// The run is skipped. This cannot be combined with [`MissedRunPolicy::All`].
     Skip,
 }
 
@@ -200,7 +202,9 @@ impl ScheduleSpec {
     /// Returns the task to enqueue for one run.
     pub fn new_task(&self) -> NewTask {
         let queue = self.id.queue.clone();
+        let may_be_superseded = self.missed != MissedRunPolicy::All && !self.policy.workflow;
         NewTask {
+            schedule: may_be_superseded.then(|| self.id.name().to_owned()),
             priority: self.priority,
             group: self.group.clone(),
             policy: self.policy,

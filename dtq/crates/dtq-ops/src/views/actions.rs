@@ -62,14 +62,14 @@ pub(crate) struct BulkReportView {
     superseded: u64,
     /// How many of those were dead letters that are now discarded.
     discarded: u64,
-    /// The tasks that were not requeued because another task holds their unique key.
+    /// The tasks that were not requeued because another task holds one of their keys.
     key_conflicts: Vec<KeyConflictView>,
     /// The workflows that were not requeued because they have unconfirmed effects, or could not continue.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     refused_workflows: Vec<ActionView>,
 }
 
-/// A task that was not requeued because another task holds its unique key.
+/// A task that was not requeued because another task holds one of its keys.
 #[derive(Serialize)]
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = KeyConflict))]
 struct KeyConflictView {

@@ -12,6 +12,7 @@ local order = require('order')
 local queue = require('queue')
 local ready = require('ready')
 local reports = require('reports')
+local schedules = require('schedules')
 local suspects = require('suspects')
 local tasks = require('tasks')
 local transfers = require('transfers')
@@ -85,13 +86,19 @@ local function suspend(q, task, time, wakes, writes, waits_for)
   return 'waiting'
 end
 
--- Ends a task whose successor runs instead. For the arguments see `attempt.close` and `merging.take_over`.
-local function supersede(q, task, successor, outcome, delay, has_failed)
-  merging.take_over(q, task, successor, outcome, delay, has_failed)
-  task.record.cancel = 'superseded by task ' .. queue.name(q) .. ':' .. successor.id
+-- Ends a task because the one with this id runs instead.
+local function supersede(q, task, id)
+  task.record.cancel = 'superseded by task ' .. queue.name(q) .. ':' .. id
   tasks.add_failure(q, task, 'superseded', task.record.cancel)
   attempt.finish(q, task, 'cancelled')
   return 'cancelled'
+end
+
+-- Ends a run of a schedule that has failed, because a later one replaces its retries.
+function attempt.supersede_run(q, task, later_id)
+  local later = tasks.find_unfinished(q, later_id)
+  if later and later.options.schedule then failing.pass_on(q, task, later, true) end
+  return supersede(q, task, later_id)
 end
 
 local function crashes_left(options)
@@ -139,7 +146,12 @@ end
 local function follow_up(q, task, successor, outcome, delay, has_failed)
   if outcome == 'lost' then task.options.crashes = (task.options.crashes or 0) + 1 end
   local is_poison = outcome == 'lost' and crashes_left(task.options) <= 0
-  if successor and not is_poison then return supersede(q, task, successor, outcome, delay, has_failed) end
+  if successor and not is_poison then
+    merging.take_over(q, task, successor, outcome, delay, has_failed)
+    return supersede(q, task, successor.id)
+  end
+  local later_run = outcome == 'retry' and task.options.schedule and schedules.later_run(q, task)
+  if later_run then return attempt.supersede_run(q, task, later_run) end
   if outcome == 'lost' then return recover(q, task) end
   if outcome == 'failed' then return attempt.fail(q, task) end
   if has_failed then failing.add(q, task) elseif outcome == 'snooze' then failing.remove(q, task) end

@@ -56,7 +56,7 @@ local function conflict(q, priority, name, payload, options, how, tail)
 end
 
 -- Returns a new task that is not ready yet.
-local function reserve(q, priority, name, payload, options)
+function create.reserve(q, priority, name, payload, options)
   local id = ready.reserve(q, priority)
   if ready.is_ahead(q, priority, id) then options.enqueued = q.now end
   return { id = id, attempt = 1, name = name, payload = payload, options = options, record = {} }
@@ -77,12 +77,12 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
   local time = due_time(q, how)
   local id
   if tail and order.must_wait(q, tail, name, options) and not (time and options.merges) then
-    local task = reserve(q, priority, name, payload, options)
+    local task = create.reserve(q, priority, name, payload, options)
     id = task.id
     time = due.NEVER
     order.wait(q, task)
   elseif time then
-    local task = reserve(q, priority, name, payload, options)
+    local task = create.reserve(q, priority, name, payload, options)
     id = task.id
     -- The delay counts from the time in the id, which readers show as the time of the enqueue.
     time = due_time(q, how, options.enqueued or math.min(ready.time(id), q.now + 1))
@@ -102,7 +102,7 @@ end
 function create.expired(q, priority, name, payload, options)
   local answer = duplicate(q, name, payload, options)
   if answer then return answer end
-  local task = reserve(q, tostring(priority), name, payload, options)
+  local task = create.reserve(q, tostring(priority), name, payload, options)
   keys.take_idempotency(q, task.id, name, options)
   queue.event(q, 'queued', task.id, 1)
   return task.id, task

@@ -41,19 +41,21 @@ function dead.delete(q, task)
   keys.finish(q, task, task.status, 0)
 end
 
--- Returns why a finished task cannot run again, or nil: `unique` and the id of the task that holds its unique key, `steps` if
--- it has steps that have not ended, or `pruned` or `damaged` if its payload is gone.
+-- Returns why a finished task cannot run again, or nil: `key_conflict` and the id of the task that holds one of its keys,
+-- `steps` if it has steps that have not ended, or `pruned` or `damaged` if its payload is gone.
 function dead.obstacle(q, task)
   if task.name == tasks.UNKNOWN_NAME then return 'damaged' end
   if tasks.is_pruned(task) then return 'pruned' end
   if workflows.has_steps(q, task) then return 'steps' end
+  local owner = task.options.idempotency_key and keys.owner(q, task.name, task.options)
+  if owner and owner.id ~= task.id then return 'key_conflict', owner.id end
   if task.options.merges then
     for _, other in ipairs(order.members(q, task.name, task.options)) do
-      if tasks.find_unfinished(q, other) then return 'unique', other end
+      if tasks.find_unfinished(q, other) then return 'key_conflict', other end
     end
   elseif task.options.unique_key then
     local _, other = keys.holder(q, task.name, task.options)
-    if other and other ~= task.id then return 'unique', other end
+    if other and other ~= task.id then return 'key_conflict', other end
   end
 end
 
@@ -64,7 +66,6 @@ function dead.requeue(q, task, changes)
   finished.remove(q, task)
   if tasks.is_kept_step(task, task.status) then redis.call('ZREM', q.root .. 'kept_steps', task.id) end
   local options = task.options
-  local owner = options.idempotency_key and keys.owner(q, task.name, options)
   local times, attempts = unpack(options.requeued or { 0, 0 })
   options.requeued = { times + 1, attempts + task.attempt, q.now }
   options.was_step = options.step or options.was_step
@@ -89,7 +90,7 @@ function dead.requeue(q, task, changes)
   else
     backlog.make_ready(q, task, tasks.priority(task))
   end
-  keys.take(q, task.id, task.name, options, owner and owner.id ~= task.id)
+  keys.take(q, task.id, task.name, options)
   queue.event(q, 'requeued', task.id, 1)
 end
 

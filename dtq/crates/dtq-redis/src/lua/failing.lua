@@ -35,7 +35,8 @@ function failing.pass_on(q, task, successor, has_failed)
 end
 
 function failing.remove(q, task)
-  if task.record.failures or task.record.damaged or task.options.merges then change(q, task.id, false) end
+  local may_be_failing = task.record.failures or task.record.damaged or task.options.merges or task.options.schedule
+  if may_be_failing then change(q, task.id, false) end
 end
 
 -- Returns the earliest time, or nil.

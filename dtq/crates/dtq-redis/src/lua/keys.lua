@@ -89,9 +89,9 @@ function keys.later_call(q, task)
   end
 end
 
--- Assigns the keys of these options to a task. `is_known`: another task has the idempotency key, and keeps it.
-function keys.take(q, id, name, options, is_known)
-  if not is_known then keys.take_idempotency(q, id, name, options) end
+-- Assigns the keys of these options to a task.
+function keys.take(q, id, name, options)
+  keys.take_idempotency(q, id, name, options)
   if not options.unique_key then return end
   local expiry = options.unique_period and { 'PX', options.unique_period } or {}
   for _, one in ipairs(names_of(name, options)) do

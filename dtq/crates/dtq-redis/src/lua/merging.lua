@@ -11,8 +11,6 @@ local ready = require('ready')
 local reports = require('reports')
 local tasks = require('tasks')
 
-local MAX_COUNT = 2 ^ 32 - 1
-
 local merging = {}
 
 -- Returns the task with an id if a call may change it.
@@ -37,12 +35,6 @@ end
 
 local function raise_priority(task, priority)
   if priority > tasks.own_priority(task) then task.options.priority = priority end
-end
-
--- Raises the limit of attempts, so that `count` are left.
-local function allow_attempts(task, used, count)
-  local limit = math.max(tasks.max_attempts(task.options), used + count)
-  task.options.max_attempts = limit >= MAX_COUNT and 0 or limit ~= tasks.MAX_ATTEMPTS and limit or nil
 end
 
 -- Returns when a task that is not retrying is due. That time is lost if the task expires earlier.
@@ -76,7 +68,7 @@ local function adopt(q, task, call)
   local retention = math.max(own.retention or tasks.RETENTION, new.retention or tasks.RETENTION)
   own.retention = retention ~= tasks.RETENTION and retention or nil
   raise_priority(task, call.priority)
-  allow_attempts(task, task.status == 'retrying' and task.attempt or task.attempt - 1, tasks.max_attempts(new))
+  tasks.allow_attempts(task, task.status == 'retrying' and task.attempt or task.attempt - 1, tasks.max_attempts(new))
 end
 
 -- Returns the new due time of a task into which a call is merged, or nil if it keeps its own.
@@ -140,7 +132,7 @@ function merging.take_over(q, task, successor, outcome, delay, has_failed)
   elseif outcome == 'retry' then
     backlog.withdraw(q, successor)
     successor.attempt = task.attempt
-    allow_attempts(successor, task.attempt, tasks.max_attempts(successor.options))
+    tasks.allow_attempts(successor, task.attempt, tasks.max_attempts(successor.options))
     queue.count(q, 'retries', 1)
     reschedule(q, successor, 'retrying', q.now + delay, delay)
   elseif q.now + delay < own_due_time(q, successor) then

@@ -79,7 +79,7 @@ local OPTIONS = {
   id = is_id, attempt = COUNT, reclaimed = FLAG, suspect = FLAG, checkpoint = FLAG, ready = MILLIS,
   max_attempts = COUNT, timeout = MILLIS, retention = MILLIS, dead_letter = FLAG, ttl = MILLIS,
   max_crashes = COUNT, crashes = COUNT, priority = PRIORITY,
-  workflow = FLAG, enqueued = MILLIS, ttl_from = MILLIS, requeued = is_requeued,
+  workflow = FLAG, enqueued = MILLIS, ttl_from = MILLIS, requeued = is_requeued, schedule = TEXT,
   group = TEXT, ordered = is_order, on_failure = is_handler, meta = is_metadata, step = is_step, was_step = is_step,
   idempotency_key = TEXT, key_retention = MILLIS, aliases = is_texts,
   unique_key = TEXT, merges = FLAG, unique_period = is_period, payload_hash = TEXT,

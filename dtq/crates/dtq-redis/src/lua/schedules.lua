@@ -14,6 +14,7 @@
 
 local due = require('due')
 local parse = require('parse')
+local tasks = require('tasks')
 
 local schedules = { MAX = 1000, UNDECLARED_RETENTION = 30 * 86400000, VISIBILITY_TIMEOUT = 2000 }
 
@@ -41,6 +42,17 @@ end
 
 function schedules.is_defined_as(schedule, skips_overlaps, definition)
   return schedule.skips_overlaps == skips_overlaps and schedules.signature(schedule.definition) == schedules.signature(definition)
+end
+
+-- Returns whether a later run of a task's schedule supersedes its retries.
+function schedules.yields_to_later_runs(task)
+  return task.options.schedule and not task.options.requeued and not tasks.is_started_workflow(task)
+end
+
+-- Returns the id of the latest run of a task's schedule, if that supersedes the task's retries.
+function schedules.later_run(q, task)
+  local schedule = schedules.yields_to_later_runs(task) and schedules.read(q, task.options.schedule)
+  return schedule and schedule.last_task ~= task.id and schedule.last_task or nil
 end
 
 function schedules.remove(q, name)

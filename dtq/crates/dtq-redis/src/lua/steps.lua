@@ -70,7 +70,7 @@ local function continue_previous(q, call, step, how)
   local obstacle, holder = dead.obstacle(to, task)
   if obstacle == 'pruned' or obstacle == 'damaged' then return end
   if obstacle == 'steps' then return refuse(to, step, id, 'has steps that have not ended') end
-  if obstacle then return refuse(to, step, holder, 'holds its unique key') end
+  if obstacle then return refuse(to, step, holder, 'holds one of its keys') end
 
   local payload = not has_continued and call.payload or nil
   dead.requeue(to, task, { payload = payload, payload_hash = call.options.payload_hash, step = step })

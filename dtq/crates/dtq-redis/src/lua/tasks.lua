@@ -44,6 +44,7 @@
 --   ttl_from                               when `ttl` began, if at a merged call or at the insert into an outbox
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
+--   schedule                               the schedule whose later runs supersede its retries
 --   ordered                                see order.lua
 --   on_failure                             see on_failure.lua
 --   meta                                   the metadata: an object of strings
@@ -70,6 +71,8 @@ local DAMAGED = 'its stored record is damaged; another program may have overwrit
 
 -- As `TaskSummary::PAYLOAD_PREVIEW`.
 local PAYLOAD_PREVIEW = 160
+
+local MAX_COUNT = 2 ^ 32 - 1
 
 -- The options that a merged call replaces, and all that it can change without giving the task a new entry.
 tasks.REPLACED = { 'meta', 'ttl', 'timeout', 'max_crashes', 'dead_letter', 'on_failure' }
@@ -99,6 +102,12 @@ end
 -- Returns the limit of attempts in some options, which may be infinite.
 function tasks.max_attempts(options)
   return options.max_attempts == 0 and math.huge or options.max_attempts or tasks.MAX_ATTEMPTS
+end
+
+-- Raises the limit of attempts, so that `count` are left.
+function tasks.allow_attempts(task, used, count)
+  local limit = math.max(tasks.max_attempts(task.options), used + count)
+  task.options.max_attempts = limit >= MAX_COUNT and 0 or limit ~= tasks.MAX_ATTEMPTS and limit or nil
 end
 
 -- Returns when a task was enqueued.

@@ -75,7 +75,7 @@ fn for_action(store: &RedisStore, request: &ActionRequest) -> Request {
 
 fn outcome(queue: &QueueName, fields: Fields<'_>) -> Option<ActionOutcome> {
     Some(match fields.text("outcome")? {
-        "unique" => ActionOutcome::KeyConflict(fields.task_id(queue, "holder")?),
+        "key_conflict" => ActionOutcome::KeyConflict(fields.task_id(queue, "holder")?),
         word @ ("superseded" | "obsolete") => {
             ActionOutcome::Superseded { by: fields.task_id(queue, "holder")?, discarded: word == "obsolete" }
         }

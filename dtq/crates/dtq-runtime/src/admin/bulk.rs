@@ -146,7 +146,7 @@ pub struct BulkReport {
     pub superseded: u64,
     /// How many of those were dead letters that are now discarded.
     pub discarded: u64,
-    /// The tasks that were not requeued because another task holds their unique key.
+    /// The tasks that were not requeued because another task holds one of their keys.
     pub key_conflicts: Vec<KeyConflict>,
     /// The workflows that were not requeued because they have unconfirmed effects, or could not continue.
     pub refused_workflows: Vec<RefusedWorkflow>,
@@ -162,7 +162,7 @@ pub struct RefusedWorkflow {
     pub outcome: ActionOutcome,
 }
 
-/// A task that was not requeued because another task holds its unique key.
+/// A task that was not requeued because another task holds one of its keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyConflict {
@@ -210,7 +210,7 @@ impl BulkReport {
             parts.extend((number > 0).then(|| format!("{number} {fate} (superseded by a later call)")));
         }
         if !self.key_conflicts.is_empty() {
-            parts.push(format!("{} skipped (unique key in use)", self.key_conflicts.len()));
+            parts.push(format!("{} skipped (key in use)", self.key_conflicts.len()));
         }
         if !self.refused_workflows.is_empty() {
             parts.push(format!("{} refused", count(self.refused_workflows.len() as u64, "workflow")));

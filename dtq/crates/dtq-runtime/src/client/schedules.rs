@@ -212,7 +212,7 @@ impl Schedules {
     /// [`ScheduleError::Store`] if the store fails.
     pub async fn add(&self, schedule: NewSchedule) -> Result<ScheduleId, ScheduleError> {
         let id = schedule.spec.id.clone();
-        self.client.limits().check(&schedule.spec.new_task())?;
+        self.check(&schedule.spec)?;
         self.act(&id, ScheduleAction::Add(schedule.spec)).await?;
         Ok(id)
     }
@@ -227,8 +227,17 @@ impl Schedules {
     /// the store fails.
     pub async fn change(&self, schedule: NewSchedule) -> Result<(), ScheduleError> {
         let id = schedule.spec.id.clone();
-        self.client.limits().check(&schedule.spec.new_task())?;
+        self.check(&schedule.spec)?;
         self.act(&id, ScheduleAction::Change(schedule.spec)).await
+    }
+
+    fn check(&self, spec: &ScheduleSpec) -> Result<(), EnqueueError> {
+        if spec.missed == MissedRunPolicy::All && spec.overlap == OverlapPolicy::Skip {
+            let rule = "it skips runs, but `missed` says that every run counts: to run them one at a time, allow overlaps \
+                        and give the task `concurrency = 1`";
+            return Err(EnqueueError::Invalid { task: spec.task.clone(), option: "overlap", rule });
+        }
+        self.client.limits().check(&spec.new_task())
     }
 
     /// Pauses a schedule until it is resumed. A schedule that is declared in code stays paused when its workers

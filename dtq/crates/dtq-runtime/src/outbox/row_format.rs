@@ -82,7 +82,7 @@ pub(super) struct StoredTask {
 }
 
 pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
-    // Names every field, so that a new option needs a decision. Only a workflow creates steps, and only a relay sets the age.
+    // Names every field, so that a new option needs a decision. Only workers set the step, the schedule and the age.
     let NewTask {
         queue,
         task,
@@ -98,6 +98,7 @@ pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
         on_failure,
         metadata,
         step: _,
+        schedule: _,
         age: _,
         _non_exhaustive,
     } = new;

@@ -196,7 +196,7 @@ fn refusal_of_finished(
     if head.flags.is_started_workflow() && txn.has_steps(head.seq)? {
         return Ok(Some(ActionOutcome::HasSteps));
     }
-    let holder = txn.holder_of_unique(head)?;
+    let holder = txn.key_conflict(head)?;
     Ok(holder.map(|id| ActionOutcome::KeyConflict(id.in_queue(target.id.queue()))))
 }
 

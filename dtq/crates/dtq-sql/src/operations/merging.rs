@@ -184,7 +184,7 @@ impl QueueTxn<'_> {
     }
 
     /// Raises the limit of attempts, so that `count` are left after those that are used.
-    fn allow_attempts(&self, head: &Head, used: u32, count: Option<u32>) -> JobResult<()> {
+    pub(super) fn allow_attempts(&self, head: &Head, used: u32, count: Option<u32>) -> JobResult<()> {
         let limits = head.policy.max_attempts.zip(count);
         let limit = limits.and_then(|(own, count)| Policy::attempt_limit(own.max(used.saturating_add(count))));
         if limit != head.policy.max_attempts {

@@ -57,7 +57,7 @@ pub(super) fn changes(txn: &QueueTxn<'_>, head: &Head) -> JobResult<()> {
 pub(super) fn requeue(txn: &QueueTxn<'_>, head: &Head) -> JobResult<()> {
     txn.keys_to_retake(head)
         .and(txn.is_pruned(head.seq))
-        .and(txn.holder_of_unique(head))
+        .and(txn.key_conflict(head))
         .and(only_if(head.flags.is_ordered(), || txn.would_follow(head)))
 }
 

@@ -3,13 +3,15 @@
 use dtq_core::store::{
     BATCH, DueSchedule, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleRun, UNDECLARED_RETENTION, schedule_text,
 };
-use dtq_core::types::{AuditAction, OverlapPolicy, QueueName, Timestamp};
+use dtq_core::types::{AuditAction, Failure, OverlapPolicy, QueueName, Status, TaskId, Timestamp};
 
 use super::enqueue;
 use super::schedules::StoredSchedule;
+use super::transitions::TaskEnd;
 use crate::engine::transaction::{QueueTxn, Txn};
+use crate::engine::values::params;
 use crate::errors::JobResult;
-use crate::task_format::millis;
+use crate::task_format::{Head, LocalId, TaskFlags, millis};
 
 /// Returns the schedules to check now. Each is hidden from other claims for a while, so that one worker at a time
 /// processes it.
@@ -49,10 +51,11 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
         return Ok(RunOutcome::Stale);
     }
 
-    let skipped = !run.tasks.is_empty()
-        && run.requested_by.is_none()
-        && skips(&stored, run)
-        && last_unfinished(&queue_txn, &stored)?;
+    let mut previous = stored.last_task.as_ref().map_or(Ok(None), |id| unfinished(&queue_txn, id))?;
+    let supersedes = run.tasks.first().is_some_and(|task| task.schedule.is_some());
+    let retrying =
+        previous.take_if(|head| supersedes && head.status == Status::Retrying && head.yields_to_later_runs());
+    let skipped = !run.tasks.is_empty() && run.requested_by.is_none() && previous.is_some() && skips(&stored, run);
     stored.skipped += i64::from(run.missed);
     let mut enqueued_ids = Vec::new();
     if skipped {
@@ -60,6 +63,10 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
     } else {
         for task in &run.tasks {
             enqueued_ids.push(enqueue::insert(&mut queue_txn, task)?);
+        }
+        if let (Some(retrying), Some(id)) = (retrying, enqueued_ids.first()) {
+            continue_attempts(&queue_txn, &retrying, id)?;
+            supersede_run(&mut queue_txn, &retrying, id, retrying.settled)?;
         }
         stored.enqueued += i64::try_from(enqueued_ids.len()).unwrap_or(i64::MAX);
         stored.last_task = enqueued_ids.last().cloned().or(stored.last_task);
@@ -83,8 +90,34 @@ fn skips(stored: &StoredSchedule, run: &ScheduleRun) -> bool {
     spec.is_some_and(|spec| spec.overlap == OverlapPolicy::Skip)
 }
 
-/// Returns true if the task of the previous run is unfinished.
-fn last_unfinished(txn: &QueueTxn<'_>, stored: &StoredSchedule) -> JobResult<bool> {
-    let Some(id) = &stored.last_task else { return Ok(false) };
-    Ok(txn.find_task(id)?.is_some_and(|head| !head.status.is_terminal()))
+fn unfinished(txn: &QueueTxn<'_>, id: &TaskId) -> JobResult<Option<Head>> {
+    Ok(txn.find_task(id)?.filter(|head| !head.status.is_terminal()))
+}
+
+/// Lets a new run continue the attempt numbers of a retrying one, so that the backoff keeps growing during an outage.
+fn continue_attempts(txn: &QueueTxn<'_>, retrying: &Head, new: &TaskId) -> JobResult<()> {
+    let Some(new) = txn.find_task(new)? else { return Ok(()) };
+    let sql = "UPDATE tasks SET attempt = ?2 WHERE seq = ?1";
+    txn.conn.execute(sql, params![new.seq, retrying.attempt.saturating_add(1)])?;
+    txn.allow_attempts(&new, retrying.attempt, new.policy.max_attempts)
+}
+
+/// Returns the latest run of a task's schedule, if that supersedes the task's retries.
+pub(super) fn later_run(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Option<TaskId>> {
+    if !head.yields_to_later_runs() {
+        return Ok(None);
+    }
+    let sql = "SELECT coalesce(schedule, '') FROM tasks WHERE seq = ?1";
+    let name: String = txn.conn.query_one(sql, [head.seq], |row| row.get(0))?;
+    Ok(txn.stored_schedule(&name)?.and_then(|stored| stored.last_task).filter(|id| LocalId::of(id) != head.id()))
+}
+
+/// Ends a run that has failed, because a later one replaces its retries.
+pub(super) fn supersede_run(txn: &mut QueueTxn<'_>, head: &Head, later: &TaskId, settled: i64) -> JobResult<Status> {
+    if let Some(later) = unfinished(txn, later)? {
+        txn.mark_failing(head, &later)?;
+    }
+    let head = Head { flags: TaskFlags(head.flags.0 | TaskFlags::HAS_FAILURES), ..head.clone() };
+    let end = TaskEnd::by_store(&head, Status::Cancelled, Some(Failure::superseded(later)));
+    txn.finish(&head, &TaskEnd { settled, ..end })
 }

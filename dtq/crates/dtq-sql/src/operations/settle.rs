@@ -5,6 +5,7 @@ use std::time::Duration;
 use dtq_core::store::{SettleOutcome, Settlement, Transition};
 use dtq_core::types::{ErrorKind, EventKind, Failure, Lease, Status, Timestamp};
 
+use super::schedule_runs::{later_run, supersede_run};
 use super::transitions::TaskEnd;
 use super::{prefetch, suspects};
 use crate::engine::transaction::{QueueTxn, Txn};
@@ -62,6 +63,12 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
         return txn.finish(head, &end);
     }
 
+    if let Transition::Retry { failure, .. } = transition
+        && let Some(later) = later_run(txn, head)?
+    {
+        txn.add_attempt(head, failure)?;
+        return supersede_run(txn, head, &later, settled);
+    }
     if let Some(failure) = transition.failure() {
         txn.add_attempt(head, failure)?;
         txn.mark_failing(head, head)?;

@@ -266,8 +266,8 @@ impl QueueTxn<'_> {
             return Ok(false);
         } else if self.has_steps(head.seq)? {
             self.refuse(step, head.id(), "has steps that have not ended")?;
-        } else if let Some(holder) = self.holder_of_unique(head)? {
-            self.refuse(step, holder, "holds its unique key")?;
+        } else if let Some(holder) = self.key_conflict(head)? {
+            self.refuse(step, holder, "holds one of its keys")?;
         } else {
             actions::requeue(self, head, payload, false)?;
             self.own(step, head.seq)?;

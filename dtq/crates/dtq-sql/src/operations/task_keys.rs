@@ -174,21 +174,19 @@ impl QueueTxn<'_> {
         self.conn.execute(sql, params![head.seq, Kind::Unique as i64, last])
     }
 
-    /// Returns the other task that holds this task's unique key, if there is one.
-    pub(super) fn holder_of_unique(&self, head: &Head) -> JobResult<Option<LocalId>> {
-        if head.flags.merges_calls() {
-            return Ok(self.last_in_order_of(head)?.map(|last| last.id()));
-        }
+    /// Returns another task that holds this task's idempotency key or, failing that, its unique key.
+    pub(super) fn key_conflict(&self, head: &Head) -> JobResult<Option<LocalId>> {
         if !head.keyed {
             return Ok(None);
         }
-        let sql = "SELECT key FROM keys WHERE task = ?1 AND kind = ?2 ORDER BY key";
-        for key in self.conn.query_all(sql, [head.seq, Kind::Unique as i64], |row| row.get::<String>(0))? {
-            if let Some(other) = self.other_holder(head, Kind::Unique, &key)? {
+        let sql = "SELECT kind, key FROM keys WHERE task = ?1 AND until <> ?2 ORDER BY kind, key";
+        let read = |row: &Row<'_>| Ok((Kind::read(row.get(0)?), row.get::<String>(1)?));
+        for (kind, key) in self.conn.query_all(sql, [head.seq, MERGED], read)? {
+            if let Some(other) = self.other_holder(head, kind, &key)? {
                 return Ok(Some(other));
             }
         }
-        Ok(None)
+        if head.flags.merges_calls() { Ok(self.last_in_order_of(head)?.map(|last| last.id())) } else { Ok(None) }
     }
 
     fn other_holder(&self, head: &Head, kind: Kind, key: &str) -> JobResult<Option<LocalId>> {
@@ -198,7 +196,7 @@ impl QueueTxn<'_> {
         Ok(self.holder(kind, key)?.filter(others).map(|(holder, _)| holder.task))
     }
 
-    /// Returns the keys of a finished task that no other task holds.
+    /// Returns the keys of a finished task.
     pub(super) fn keys_to_retake(&self, head: &Head) -> JobResult<Vec<FormerKey>> {
         if !head.keyed {
             return Ok(Vec::new());
@@ -211,16 +209,14 @@ impl QueueTxn<'_> {
             params![head.seq, UNTIL_PERIOD_ENDS, self.now.as_millis(), NEVER, MERGED],
             read,
         )?;
-        let free = self.conn.read_each(&own, |&(row, kind, ref key, expires_at)| {
+        self.conn.read_each(&own, |&(row, kind, ref key, expires_at)| {
             let sql = "SELECT task FROM keys WHERE key = ?3 AND queue = ?1 AND kind = ?2 AND held = 1";
             let last_holder = self.conn.query_optional(sql, params![self.queue.id, kind as i64, key], |row| row.get(0));
-            let is_free = self.other_holder(head, kind, key)?.is_none();
-            Ok(is_free.then_some(FormerKey { row, kind, key: key.clone(), expires_at, last_holder: last_holder? }))
-        })?;
-        Ok(free.into_iter().flatten().collect())
+            Ok(FormerKey { row, kind, key: key.clone(), expires_at, last_holder: last_holder? })
+        })
     }
 
-    /// Assigns the keys of a requeued task again, except for keys that another task holds.
+    /// Assigns the keys of a requeued task again. The caller has checked [`Self::key_conflict`].
     pub(crate) fn reassign_keys(&self, head: &Head) -> JobResult<()> {
         for FormerKey { row, kind, key, expires_at, last_holder } in self.keys_to_retake(head)? {
             // A task may have several rows with one key, if an alias is repeated.

@@ -263,7 +263,34 @@ async fn waits_longer_than_a_lease_end_once_though_a_worker_is_killed(w: &World)
     assert_eq!((fixture.probe.count("attempt 1"), fixture.probe.count("attempt 2")), (50, 50));
 }
 
+#[dtq::task]
+async fn ignores_a_lost_lease(ctx: &Context, #[state] probe: &Probe, name: String) {
+    if ctx.attempt() == 1 {
+        probe.note("started");
+        ctx.cancelled().await;
+        tokio::time::sleep(3 * SECOND).await;
+        probe.note(name);
+    }
+}
+
+async fn a_task_that_must_run_alone_gets_no_grace_period(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let call = |name: &str| ignores_a_lost_lease::enqueue(name.into()).on(&fixture.client);
+    let tasks = [call("unique").unique("k").await.unwrap(), call("ordinary").await.unwrap()];
+    let frozen = fixture.process().await;
+    fixture.probe.wait_for("started", 2).await;
+    frozen.freeze();
+    fixture.process().await;
+    for task in tasks {
+        task.result(2 * MINUTE).await.unwrap();
+    }
+    frozen.resume();
+    lasting(MINUTE).await;
+    assert_eq!((fixture.probe.count("unique"), fixture.probe.count("ordinary")), (0, 1));
+}
+
 on_simulated_time! {
+    a_task_that_must_run_alone_gets_no_grace_period,
     an_async_handler_keeps_its_lease,
     a_worker_keeps_its_tasks_through_a_pause_of_two_thirds_of_its_lease,
     a_task_is_reclaimed_when_its_lease_ends,

@@ -2,19 +2,36 @@
 -- Request  name, revision, from, next, latest, missed, count (of tasks), task, audit (if a person asked for the run)
 -- Reply    outcome: `done` with the ids of the tasks, `skipped` (the last task is unfinished), or `outdated`
 
+local attempt = require('attempt')
 local backlog = require('backlog')
 local config = require('limits/config')
+local create = require('create')
 local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
 local schedules = require('schedules')
 local tasks = require('tasks')
 
--- Enqueues a task `count` times, and returns the ids.
-local function enqueue(q, schedule, task, payload, count)
-  local ids = {}
+-- Replaces a retrying run with a new one, and returns its id. The new run continues the attempt numbers, so that the backoff
+-- keeps growing during an outage.
+local function replace(q, retrying, call, payload)
+  local task = create.reserve(q, tostring(call.priority), call.name, payload, tasks.decode(call.options))
+  task.attempt = retrying.attempt + 1
+  tasks.allow_attempts(task, retrying.attempt, tasks.max_attempts(task.options))
+  backlog.make_ready(q, task, tasks.priority(task))
+  queue.event(q, 'queued', task.id, 1)
+
+  backlog.withdraw(q, retrying)
+  retrying.from = retrying.record.from -- A repeated settlement of its last attempt is still recognized.
+  attempt.supersede_run(q, retrying, task.id)
+  return task.id
+end
+
+-- Enqueues a task `count` times, and returns the ids. `retrying`: the run that the first one supersedes, if any.
+local function enqueue(q, schedule, task, payload, count, retrying)
+  local ids = retrying and { replace(q, retrying, task, payload) } or {}
   local text = task.options ~= '' and task.options or nil
-  for i = 1, count do
+  for i = #ids + 1, count do
     ids[i] = ready.first_id(backlog.add_entry(q, tostring(task.priority), task.name, payload, tasks.decode(task.options), text))
     queue.event(q, 'queued', ids[i], 1)
   end
@@ -33,11 +50,14 @@ return protocol.operation(function(q, request, attachments)
 
   schedule.skipped = schedule.skipped + request.missed
   local reply = { outcome = 'done' }
-  local may_skip = request.task and not is_manual and schedule.skips_overlaps
-  if may_skip and schedule.last_task and tasks.find_unfinished(q, schedule.last_task) then
+  local task = request.task
+  local previous = task and schedule.last_task and tasks.find_unfinished(q, schedule.last_task)
+  local supersedes = previous and previous.status == 'retrying' and schedules.yields_to_later_runs(previous)
+    and tasks.decode(task.options).schedule
+  if previous and not supersedes and not is_manual and schedule.skips_overlaps then
     reply.outcome, schedule.skipped = 'skipped', schedule.skipped + 1
   else
-    reply.ids = request.task and enqueue(q, schedule, request.task, attachments[request.task.payload], request.count)
+    reply.ids = task and enqueue(q, schedule, task, attachments[task.payload], request.count, supersedes and previous)
     schedule.last = request.latest or schedule.last
   end
 

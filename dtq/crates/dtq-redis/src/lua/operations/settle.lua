@@ -56,7 +56,8 @@ local function close(q, settlement, fields, record)
   tasks.attach(task, record)
   task.started, task.worker = settlement.started, settlement.worker
   if settlement.is_workflow then task.options.workflow, task.options.max_attempts, task.options.timeout = true, 0, nil end
-  local may_differ = (task.record.cancel or task.defect or task.options.merges) and settlement.outcome ~= 'succeeded'
+  local may_be_superseded = task.options.merges or task.options.schedule
+  local may_differ = (task.record.cancel or task.defect or may_be_superseded) and settlement.outcome ~= 'succeeded'
   local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
   return may_differ and status
 end

@@ -279,7 +279,18 @@ impl Executor {
             metadata: &delivery.metadata,
         };
         let grace = worker.registry.middleware().timeout_grace();
-        let ended = run_handler(worker, identity, &token, delivery.policy.timeout, grace, handler).await;
+        let must_stop_now = async {
+            // The token of a batch is not cancelled with a lease.
+            if registration.def.batch.is_none() {
+                token.cancelled().await;
+            }
+            Box::pin(self.has_lost_exclusive_lease(lease, &registration.def)).await
+        };
+        let ended = tokio::select! {
+            biased;
+            true = must_stop_now => None,
+            ended = run_handler(worker, identity, &token, delivery.policy.timeout, grace, handler) => ended,
+        };
         traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
         let has_failed = ended.as_ref().is_some_and(|ended| ended.failures().next().is_some());
         worker.counts.ran(delivery, registration.def.name, began.elapsed(), has_failed);
@@ -305,23 +316,32 @@ impl Executor {
         ended
     }
 
+    /// Waits until a lease is lost, and returns true if its task must run alone. Such a task gets no grace period, because the next
+    /// one may be running already.
+    async fn has_lost_exclusive_lease(&self, lease: &Lease, def: &TaskDef) -> bool {
+        self.worker.leases.wait_until_lost(lease).await;
+        self.is_exclusive(&[&lease.task_id], def).await
+    }
+
+    /// Returns true if any of the tasks must run alone.
+    async fn is_exclusive(&self, ids: &[&TaskId], def: &TaskDef) -> bool {
+        if def.is_exclusive() {
+            return true;
+        }
+        let mut outage = self.worker.outage("read the limits of a task");
+        outage.until_answered(|| self.is_exclusive_in_store(ids, def)).await.unwrap_or_else(|error| {
+            tracing::warn!(id = %ids[0], %error, "limits unknown: assuming that the task must run alone");
+            true
+        })
+    }
+
     /// Waits for a hanging function if any of its tasks must run alone, because a settlement would let the next task start.
     async fn wait_if_exclusive(&self, ids: &[&TaskId], def: &TaskDef, returned: &CancellationToken) {
-        let is_exclusive = async {
-            if def.is_exclusive() {
-                return true;
-            }
-            let mut outage = self.worker.outage("read the limits of a task");
-            outage.until_answered(|| self.is_exclusive_in_store(ids, def)).await.unwrap_or_else(|error| {
-                tracing::warn!(id = %ids[0], %error, "limits unknown: the task runs until its function returns");
-                true
-            })
-        };
         tokio::select! {
             biased;
             () = returned.cancelled() => {}
             () = self.worker.abort.cancelled() => {}
-            false = is_exclusive => {}
+            false = self.is_exclusive(ids, def) => {}
         }
     }
 

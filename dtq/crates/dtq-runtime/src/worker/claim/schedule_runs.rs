@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use dtq_core::internal::{failpoint, lock};
 use dtq_core::schedule::{Due, Recurrence, RecurrenceError, due, first_run};
 use dtq_core::store::{DueSchedule, RunOutcome, ScheduleRun, Store};
-use dtq_core::types::{MissedRunPolicy, OverlapPolicy, ScheduleId, ScheduleSpec, Timestamp};
+use dtq_core::types::{MissedRunPolicy, ScheduleId, ScheduleSpec, Timestamp};
 
 /// Schedules whose last run failed to start. The failure is logged once.
 pub(crate) type FailedRuns = Mutex<HashSet<ScheduleId>>;
@@ -76,14 +76,9 @@ fn compute(due_schedule: &DueSchedule) -> Result<ScheduleRun, RecurrenceError> {
     })
 }
 
-/// Returns how many runs may start in one step. It is 1 for `OverlapPolicy::Skip`, because tasks of one step run
-/// concurrently.
+/// Returns how many runs may start in one step.
 fn max_runs(spec: &ScheduleSpec) -> usize {
-    if spec.missed == MissedRunPolicy::All && spec.overlap == OverlapPolicy::Allow {
-        MissedRunPolicy::MAX_RUNS
-    } else {
-        1
-    }
+    if spec.missed == MissedRunPolicy::All { MissedRunPolicy::MAX_RUNS } else { 1 }
 }
 
 fn is_skipped(spec: &ScheduleSpec, run: Timestamp, now: Timestamp) -> bool {
@@ -94,6 +89,8 @@ fn is_skipped(spec: &ScheduleSpec, run: Timestamp, now: Timestamp) -> bool {
 mod tests {
     use bytes::Bytes;
     use dtq_core::types::{NonExhaustive, Policy, Priority, Schedule, ScheduleOrigin, Timing};
+
+    use dtq_core::types::OverlapPolicy;
 
     use super::*;
 
@@ -153,7 +150,6 @@ mod tests {
         assert_eq!(computed(&hourly(MissedRunPolicy::Skip, OverlapPolicy::Allow, 330)), (0, None, Some(6)));
         assert_eq!(computed(&hourly(MissedRunPolicy::Once, OverlapPolicy::Allow, 330)), (1, Some(5), Some(6)));
         assert_eq!(computed(&hourly(MissedRunPolicy::All, OverlapPolicy::Allow, 330)), (5, Some(5), Some(6)));
-        assert_eq!(computed(&hourly(MissedRunPolicy::All, OverlapPolicy::Skip, 330)), (1, Some(5), Some(6)));
         // At 05:00 the run of that time is not missed.
         assert_eq!(computed(&hourly(MissedRunPolicy::Skip, OverlapPolicy::Allow, 300)), (1, Some(5), Some(6)));
         let year = 365 * 24 * 60;

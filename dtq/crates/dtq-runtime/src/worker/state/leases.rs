@@ -186,6 +186,14 @@ impl HeldLeases {
         }
     }
 
+    /// Waits until the lease of a running handler is lost or superseded.
+    pub(crate) async fn wait_until_lost(&self, lease: &Lease) {
+        let mut changes = self.cancellations();
+        while lock(&self.state).get(lease).is_some() {
+            let _ = changes.changed().await;
+        }
+    }
+
     /// Returns a receiver that changes when a handler is cancelled.
     pub(crate) fn cancellations(&self) -> watch::Receiver<()> {
         self.cancellations.subscribe()
