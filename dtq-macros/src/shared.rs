@@ -63,7 +63,13 @@ pub(crate) fn queue(args: TokenStream) -> TokenStream {
     let name = name.unwrap_or(quote!(""));
     let statements = limits.iter().filter_map(|entry| options::assign(entry, &private, &mut errors)).collect();
     conflicts::check_limits(&limits, &mut errors);
-    constant(errors, &quote!(#private::QueueDef::new(#name)), &statements, &quote!(def))
+    let queue = constant(errors, &quote!(#private::QueueDef::new(#name)), &statements, &quote!(def));
+    // Workers must find the limits even if only calls name the queue.
+    quote!({
+        const __DTQ_QUEUE: #private::QueueDef = #queue;
+        #private::register! { QUEUES: __DTQ_QUEUE }
+        __DTQ_QUEUE
+    })
 }
 
 fn constant(errors: Errors, new: &TokenStream, statements: &TokenStream, value: &TokenStream) -> TokenStream {

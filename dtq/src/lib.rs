@@ -166,7 +166,7 @@ pub use dtq_macros::policy;
 /// | `rate`, `burst` | no limit | how often its tasks may start, such as `"100/m"` |
 /// | `max_depth` | no limit | how many tasks may wait before an enqueue fails with [`EnqueueError::QueueFull`] |
 ///
-/// At least one task must have the constant as its `queue`. The workers of that task store the limits, and restore them if the store
+/// Use the constant as the `queue` of a task or of a call. The workers of that queue store the limits, and restore them if the store
 /// loses its data. An operator can [override](Queue::set_limits) them.
 ///
 /// ```

@@ -24,7 +24,7 @@ impl World {
     async fn set_paused(&self, name: &str, pause: bool) -> bool {
         let actor = Actor::new("tests", if pause { "pause" } else { "resume" });
         self.store()
-            .change_queue(QueueRequest { queue: queue(name), change: QueueChange::Paused(pause), actor })
+            .change_queue(QueueRequest { queue: queue(name), group: None, change: QueueChange::Paused(pause), actor })
             .await
             .expect("pause")
     }
@@ -33,7 +33,12 @@ impl World {
     pub async fn set_limits(&self, changes: LimitChanges) {
         let actor = Actor::new("tests", "to test them");
         self.store()
-            .change_queue(QueueRequest { queue: queue(DEFAULT), change: QueueChange::Limits(changes), actor })
+            .change_queue(QueueRequest {
+                queue: queue(DEFAULT),
+                group: None,
+                change: QueueChange::Limits(changes),
+                actor,
+            })
             .await
             .expect("set_limits");
     }
@@ -49,9 +54,11 @@ impl World {
         self.declare_part(ManifestPart::Queue(manifest)).await;
     }
 
-    /// Declares a part of a manifest as a worker does that has just started.
+    /// Declares a part of a manifest as a worker does that has just started. It replaces the part with the same first task.
     pub async fn declare_part(&self, part: ManifestPart) {
-        self.store().declare(Declaration { part, stamp: None }).await.expect("declare");
+        let first_task = if let ManifestPart::Queue(queue) = &part { queue.limits.first() } else { None };
+        let manifest = first_task.map_or("no tasks", |(name, _)| name).to_owned();
+        self.store().declare(Declaration { manifest, part, stamp: None }).await.expect("declare");
     }
 
     /// The limits of the default queue.

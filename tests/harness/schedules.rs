@@ -65,8 +65,11 @@ impl World {
     /// Declares schedules as a worker does. Returns its stamp and the first outcome.
     pub async fn declare(&self, specs: &[ScheduleSpec], stamp: Option<Timestamp>) -> (Timestamp, DeclareOutcome) {
         let manifest = QueueManifest { schedules: specs.to_vec(), ..QueueManifest::new(specs[0].id.queue().clone()) };
-        let declared =
-            self.store().declare(Declaration { part: ManifestPart::Queue(manifest), stamp }).await.expect("declare");
+        let declared = self
+            .store()
+            .declare(Declaration { manifest: "schedules".into(), part: ManifestPart::Queue(manifest), stamp })
+            .await
+            .expect("declare");
         assert_eq!(declared.outcomes.len(), specs.len());
         (declared.stamp, declared.outcomes[0])
     }

@@ -122,10 +122,10 @@ impl Generator {
             1 => LinearBackoff(self.pick(&[1, 60])),
             1 => DefaultRetries,
             3 => OnFailure,
-            2 => Concurrency(self.pick(&[1, 2])),
+            4 => Concurrency(self.pick(&[1, 2])),
             2 => RatePerMinute(self.pick(&[1, 60])),
             1 => Burst(3),
-            1 => Grouped,
+            3 => Grouped,
             1 => GroupConcurrency(self.pick(&[1, 2])),
             1 => GroupRatePerMinute(self.pick(&[1, 60])),
             7 => Ordered { holds: self.rng.bool() },
@@ -143,7 +143,7 @@ impl Generator {
     fn overridable_option(&mut self) -> TaskOption {
         one_of!(self, "overridable option":
             3 => InQueue(High),
-            1 => Priority(self.pick(&[0, 9])),
+            2 => Priority(self.pick(&[0, 6, 9])),
             3 => MaxAttempts(self.pick(&[1, 2, 3])),
             1 => Timeout(self.pick(&[1, 5])),
             2 => Ttl(self.pick(&[1, 5, 600])),
@@ -312,6 +312,10 @@ impl Generator {
             1 => vec![Enqueue(top), wait.clone(), Operate(One(Cancel, target)), wait, Insist(self.requeue(target))],
             1 => vec![Enqueue(top), SendMistyped(target), wait.clone(), Operate(One(DropSignals, target)), wait],
             1 => vec![Enqueue(top), Wait(self.rng.u64(..20)), self.start(0, V2), wait],
+            2 => [self.several(2..=4, Self::backlog), vec![wait]].concat(),
+            1 => vec![self.backlog(), Operate(self.group_operation()), self.backlog(), wait, Operate(self.group_operation())],
+            // A canary.
+            1 => vec![self.start(1, V2), wait.clone(), self.backlog(), wait.clone(), Stop(1), wait],
             1 => {
                 let mut outage = vec![ServiceOutage];
                 for _ in 0..3 {
@@ -324,6 +328,21 @@ impl Generator {
                 vec![add, wait.clone(), Operate(PauseSchedule(0)), Pause(90), Operate(ResumeSchedule(0)), wait]
             },
         )
+    }
+
+    fn group_operation(&mut self) -> Operation {
+        let (queue, group) = (self.queue(), self.pick(&[0, 1]));
+        one_of!(self, "group operation":
+            2 => PauseGroup(queue, group),
+            1 => ResumeGroup(queue, group),
+            3 => LimitGroup(queue, group, self.pick(&[None, Some(1), Some(2)]), self.pick(&[None, None, Some(60)])),
+        )
+    }
+
+    /// Enqueues tasks that have to compete for workers and limits.
+    fn backlog(&mut self) -> Action {
+        let (priority, group) = (With(Priority(self.pick(&[0, 5, 5, 9]))), Group(self.pick(&[0, 1])));
+        Enqueue(Call(self.function(), vec![Many(3), Does(Work(500)), priority, group]))
     }
 
     fn requeue(&mut self, target: Target) -> Operation {
@@ -406,6 +425,7 @@ impl Generator {
             3 => PauseQueue(self.queue()),
             2 => ResumeQueue(self.queue()),
             5 => SetLimit(self.queue(), self.limit()),
+            2 => self.group_operation(),
             2 => Prune(self.queue()),
             2 => PurgeQueue(self.queue()),
             2 => AddSchedule(self.call(), self.schedule()),

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtq::types::event::EventKind;
-use dtq::types::{ErrorKind, TaskId};
+use dtq::types::{ErrorKind, TaskId, Timestamp};
 
 use crate::promises::Violation;
-use crate::scenario::{Function, Queue, Version};
+use crate::scenario::{Function, FunctionId, Queue, Version};
 
 /// Orders the entries of a ledger. If one thing happened before another, its tick is lower.
 pub(crate) type Tick = usize;
@@ -40,6 +40,8 @@ pub(crate) struct Ledger {
     pub(crate) started_versions: BTreeSet<Version>,
     /// True while the service that all tasks need is down.
     pub(crate) is_service_down: bool,
+    /// The functions that a service has rate-limited.
+    pub(crate) rate_limited: BTreeSet<FunctionId>,
     pub(crate) violations: Vec<Violation>,
 }
 
@@ -90,8 +92,10 @@ pub(crate) enum Reply {
 pub(crate) struct TaskEntry {
     /// The call that created it, if that is known. A task without retention can come and go unseen.
     pub(crate) label: Option<Label>,
-    /// True if its record or one of its attempts was seen.
-    pub(crate) was_seen: bool,
+    /// Its name, if its record or one of its attempts was seen.
+    pub(crate) name: Option<String>,
+    /// True if a producer or a task was told that its call has created it.
+    pub(crate) is_created_directly: bool,
     /// When it was first seen with that label.
     pub(crate) identified: Option<Tick>,
     /// If a workflow created it: the number of calls that the workflow had made before.
@@ -118,6 +122,7 @@ pub(crate) struct TaskEntry {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Event {
     pub(crate) kind: EventKind,
+    pub(crate) at: Timestamp,
     /// The position in the event log. It orders the events of one queue.
     pub(crate) number: usize,
     /// When it was read, which is some time after it happened.

@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use dtq::types::TaskId;
 use serde::{Deserialize, Serialize};
 
 /// Everything that a printed scenario names, and shorthands for writing one by hand.
@@ -94,7 +95,7 @@ parts! {
         IdempotencyKey { keep: u64 },
         Unique(Mode),
         MaxCrashes(u32),
-        /// Its queue is declared with a concurrency limit of one.
+        /// Its queue is declared with a concurrency limit of one, and a depth limit of six.
         DeclaresQueue,
         /// One batch runs at a time.
         SingleBatch,
@@ -102,7 +103,7 @@ parts! {
         Scheduled(Schedule),
     }
 
-    #[derive(Copy)]
+    #[derive(Copy, PartialOrd, Ord)]
     pub(crate) enum Queue { Low, High }
 
     #[derive(Copy)]
@@ -278,6 +279,10 @@ parts! {
         PauseQueue(Queue),
         ResumeQueue(Queue),
         SetLimit(Queue, Limit),
+        PauseGroup(Queue, u8),
+        ResumeGroup(Queue, u8),
+        /// Gives a group a concurrency limit and a rate per minute, or restores the declared ones.
+        LimitGroup(Queue, u8, Option<u32>, Option<u32>),
         Prune(Queue),
         PurgeQueue(Queue),
         AddSchedule(Call, Schedule),
@@ -325,6 +330,10 @@ pub(crate) use find;
 
 impl Queue {
     pub(crate) const ALL: [Self; 2] = [Self::Low, Self::High];
+
+    pub(crate) fn of(id: &TaskId) -> Self {
+        Self::ALL.into_iter().find(|queue| queue.name() == id.queue().as_str()).unwrap()
+    }
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -461,6 +470,11 @@ impl Scenario {
             }
         }
         functions
+    }
+
+    /// Returns true if version 2 has another name for a function. Only a worker with the alias knows that both are one task.
+    pub(crate) fn renames(&self, id: Option<FunctionId>) -> bool {
+        self.changes.iter().any(|change| matches!(change, Change::Rename { function, .. } if Some(*function) == id))
     }
 
     /// Returns true if the book says that version 2 can replay all histories of version 1.

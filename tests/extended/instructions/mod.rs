@@ -61,10 +61,14 @@ impl Workload {
                 concurrency: Some(8),
                 rate: Some(Rate::per_second(100)),
                 groups: Some(GroupLimits::default()),
+                ..DeclaredLimits::default()
             };
             let manifest =
                 QueueManifest { limits: vec![("export".into(), limits)], ..QueueManifest::new(queue(DEFAULT)) };
-            store.declare(Declaration { part: ManifestPart::Queue(manifest), stamp: None }).await.unwrap();
+            store
+                .declare(Declaration { manifest: "costs".into(), part: ManifestPart::Queue(manifest), stamp: None })
+                .await
+                .unwrap();
         }
         for first in (0..tasks).step_by(ENQUEUE_SIZE) {
             store

@@ -214,6 +214,10 @@ impl Driver<'_> {
                 self.listing.iter().find(|task| remedy.contains(&format!("{}`", task.id))).map(|task| task.id.clone());
 
             match (queue, named) {
+                (Some(queue), _) if says("queue resume") && says("--group") => {
+                    let group = u8::from(says("--group 1"));
+                    self.operate(&Operation::ResumeGroup(queue, group)).await?;
+                }
                 (Some(queue), _) if says("queue resume") => self.operate(&Operation::ResumeQueue(queue)).await?,
                 (_, Some(id)) if says("dlq discard") => {
                     self.mark(&id, false);

@@ -1,5 +1,6 @@
 //! The worker processes of a run.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,8 @@ use dtq_tests::{SimulatedDatabase, queue};
 use tokio_util::sync::CancellationToken;
 
 use crate::platform::{Platform, Process, WorkerProgram};
-use crate::program::{MAX_RESULT, Run};
+use crate::program::{MAX_RESULT, Run, Witnessed};
+use crate::promises::Witness;
 use crate::scenario::{Queue, Setting, Slot, Version};
 
 pub(super) struct Fleet<'a> {
@@ -24,6 +26,8 @@ struct Worker {
     exit: CancellationToken,
     /// True if it stays frozen while the others run.
     is_frozen: bool,
+    /// `None` once the store may consider it dead.
+    witnessed: Option<Witnessed>,
 }
 
 impl<'a> Fleet<'a> {
@@ -54,7 +58,8 @@ impl<'a> Fleet<'a> {
         self.run.ledger().started_versions.insert(version);
 
         let (stop, exit) = (CancellationToken::new(), CancellationToken::new());
-        let mut app = self.run.app(version, exit.clone());
+        let witnessed = Witnessed::default();
+        let mut app = self.run.app(version, exit.clone(), witnessed.clone());
         if !settings.contains(&Setting::NoRelay) {
             app.outbox(self.database.clone());
         }
@@ -82,7 +87,7 @@ impl<'a> Fleet<'a> {
         let process =
             self.platform.start_worker(WorkerProgram { app, config, stop: stop.clone(), exit: exit.clone() }).await;
         process.freeze();
-        self.workers.push(Worker { slot, process, stop, exit, is_frozen: false });
+        self.workers.push(Worker { slot, process, stop, exit, is_frozen: false, witnessed: Some(witnessed) });
     }
 
     pub(super) fn stop(&self, slot: Slot) {
@@ -100,6 +105,18 @@ impl<'a> Fleet<'a> {
 
     pub(super) fn freeze(&mut self, slot: Slot) {
         self.workers.iter_mut().filter(|worker| worker.slot == slot).for_each(|worker| worker.is_frozen = true);
+    }
+
+    /// Records that the workers of a slot, or all workers, may be out of contact for so long that their declarations expire.
+    pub(super) fn lose_contact(&mut self, slot: Option<Slot>) {
+        let workers = self.workers.iter_mut().filter(|worker| slot.is_none_or(|slot| worker.slot == slot));
+        workers.for_each(|worker| worker.witnessed = None);
+    }
+
+    /// Returns what the workers have run that are still in service.
+    pub(super) fn witnesses(&self) -> BTreeSet<Witness> {
+        let in_service = self.alive().filter(|worker| !worker.stop.is_cancelled());
+        in_service.filter_map(|worker| worker.witnessed.as_ref()).flat_map(|all| all.lock().unwrap().clone()).collect()
     }
 
     /// Ends all freezes and outages.

@@ -5,6 +5,7 @@ mod fleet;
 mod operator;
 mod state;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::platform::Platform;
 use crate::program::{self, Run};
-use crate::promises::{self, Checked, Promise, ScheduleMonitor, Violation};
+use crate::promises::{self, Checked, LimitMonitor, Promise, ScheduleMonitor, Violation, Witness};
 use crate::scenario::{Action, StoreCall, Target, Version};
 use fleet::Fleet;
 
@@ -33,8 +34,9 @@ pub(crate) async fn drive(platform: &dyn Platform, database: &SimulatedDatabase,
         version: Version::V1,
         cursor: EventCursor::start(),
         listing: Vec::new(),
-        has_set_limits: false,
+        limits: LimitMonitor::default(),
         schedules: ScheduleMonitor::default(),
+        witnesses: BTreeSet::new(),
         confirmed: Vec::new(),
     };
     match driver.run_script().await {
@@ -56,8 +58,10 @@ struct Driver<'a> {
     cursor: EventCursor,
     /// All tasks at the latest inspection.
     listing: Vec<TaskSummary>,
-    has_set_limits: bool,
+    limits: LimitMonitor,
     schedules: ScheduleMonitor,
+    /// The witnesses at the latest inspection.
+    witnesses: BTreeSet<Witness>,
     /// The effects that the operator confirms in the current action.
     confirmed: Vec<String>,
 }
@@ -107,8 +111,14 @@ impl Driver<'_> {
             Action::Operate(operation) => self.operate(operation).await?,
             Action::Insist(operation) => self.insist(operation).await?,
             Action::Wait(millis) => self.wait(Duration::from_millis(*millis)).await,
-            Action::Pause(seconds) => self.platform.skip(Duration::from_secs(*seconds)).await,
-            Action::SetClockBack(seconds) => self.platform.set_clock_back(Duration::from_secs(*seconds)),
+            Action::Pause(seconds) => {
+                self.fleet.lose_contact(None);
+                self.platform.skip(Duration::from_secs(*seconds)).await;
+            }
+            Action::SetClockBack(seconds) => {
+                self.limits.forget_starts();
+                self.platform.set_clock_back(Duration::from_secs(*seconds));
+            }
 
             Action::Start(slot, version, settings) => {
                 self.version = *version;
@@ -116,8 +126,12 @@ impl Driver<'_> {
             }
             Action::Stop(slot) => self.fleet.stop(*slot),
             Action::Kill(slot) => self.fleet.kill(*slot),
-            Action::Freeze(slot) => self.fleet.freeze(*slot),
+            Action::Freeze(slot) => {
+                self.fleet.lose_contact(Some(*slot));
+                self.fleet.freeze(*slot);
+            }
             Action::Disconnect { slot, refuses } => {
+                self.fleet.lose_contact(Some(*slot));
                 self.fleet.processes(*slot).for_each(|process| process.disconnect(*refuses));
             }
             Action::ServiceOutage => self.run.ledger().is_service_down = true,
@@ -173,7 +187,7 @@ impl Driver<'_> {
     }
 
     async fn command_with(&self, arguments: &[&str]) -> Checked<Vec<serde_json::Value>> {
-        let mut app = self.run.app(self.version, CancellationToken::new());
+        let mut app = self.run.app(self.version, CancellationToken::new(), Arc::default());
         app.outbox(self.database.with_latency(Duration::ZERO));
         let arguments = [arguments, &["--json"]].concat();
         let failed =

@@ -11,7 +11,7 @@ use dtq::{NewSchedule, Recurrence, ScheduleError};
 
 use super::Driver;
 use crate::program::{HOURLY, policies};
-use crate::promises::{self, Checked, Promise, Violation};
+use crate::promises::{self, Bounds, Checked, Promise, Scope, Violation};
 use crate::scenario::{Call, FunctionId, Limit, Operation, Queue, Schedule, Selection, Target, Verb, Version};
 
 const REASON: &str = "the script says so";
@@ -81,9 +81,9 @@ impl Driver<'_> {
         let (before, schedules) = (self.listing.clone(), self.schedule_states().await?);
         let now = self.run.ledger().note(String::new());
         let answer = self.answer(operation).await?;
-        self.has_set_limits |= matches!(operation, Operation::SetLimit(..));
         let has_changed = self.inspect().await? || self.schedule_states().await? != schedules;
 
+        self.record_limits(operation);
         let cancels = matches!(
             operation,
             Operation::One(Verb::Cancel, _)
@@ -154,6 +154,14 @@ impl Driver<'_> {
             Operation::PauseQueue(name) => drop(queue(name).pause(REASON).await?),
             Operation::ResumeQueue(name) => drop(queue(name).resume(REASON).await?),
             Operation::SetLimit(name, limit) => queue(name).set_limits(self.limit_changes(*limit), REASON).await?,
+            Operation::PauseGroup(name, group) => drop(queue(name).group(group.to_string()).pause(REASON).await?),
+            Operation::ResumeGroup(name, group) => drop(queue(name).group(group.to_string()).resume(REASON).await?),
+            Operation::LimitGroup(name, group, concurrency, rate) => {
+                let changes = LimitChanges::new().concurrency_as_declared().rate_as_declared();
+                let changes = concurrency.iter().fold(changes, |changes, max| changes.concurrency(*max));
+                let changes = rate.iter().fold(changes, |changes, starts| changes.rate(Rate::per_minute(*starts)));
+                queue(name).group(group.to_string()).set_limits(changes, REASON).await?;
+            }
             Operation::Prune(name) => drop(queue(name).prune(0, REASON).await?),
             Operation::PurgeQueue(name) => return self.purge_queue(name.name()).await,
 
@@ -326,6 +334,41 @@ impl Driver<'_> {
         programs.find_map(|program| program.task(id)).map_or("unknown", |task| task.def.name)
     }
 
+    /// Tells the monitor which limits an operation has set.
+    fn record_limits(&mut self, operation: &Operation) {
+        match *operation {
+            Operation::PauseGroup(queue, group) => drop(self.limits.paused_groups.insert((queue, group))),
+            Operation::ResumeGroup(queue, group) => drop(self.limits.paused_groups.remove(&(queue, group))),
+            Operation::LimitGroup(queue, group, concurrency, rate) => {
+                let bounds = Bounds { concurrency, rate: rate.map(Rate::per_minute), depth: None };
+                self.limits.overrides.insert(Scope { queue, function: None, group: Some(group) }, bounds);
+            }
+            Operation::SetLimit(queue, limit) => self.record_limit(queue, limit),
+            _ => {}
+        }
+    }
+
+    fn record_limit(&mut self, queue: Queue, limit: Limit) {
+        let bounds = match limit {
+            Limit::TaskConcurrency(id, _) | Limit::TaskRatePerMinute(id, _) => {
+                let name = self.name_of(id);
+                self.limits.named_overrides.entry((queue, name)).or_default()
+            }
+            _ => self.limits.overrides.entry(Scope { queue, function: None, group: None }).or_default(),
+        };
+        match limit {
+            Limit::Depth(depth) => bounds.depth = Some(depth),
+            Limit::QueueConcurrency(limit) | Limit::TaskConcurrency(_, limit) => bounds.concurrency = Some(limit),
+            Limit::QueueRatePerMinute(starts) | Limit::TaskRatePerMinute(_, starts) => {
+                bounds.rate = Some(Rate::per_minute(starts));
+            }
+            Limit::NoLimits => {
+                *bounds = Default::default();
+                self.limits.named_overrides.retain(|(other, _), _| *other != queue);
+            }
+        }
+    }
+
     pub(super) fn limit_changes(&self, limit: Limit) -> LimitChanges {
         let changes = LimitChanges::new();
         match limit {
@@ -336,7 +379,7 @@ impl Driver<'_> {
             Limit::TaskRatePerMinute(id, starts) => changes.task_rate(self.name_of(id), Rate::per_minute(starts)),
             Limit::NoLimits => {
                 let tasks = [Version::V1, Version::V2].into_iter().flat_map(|version| &self.run.program(version).tasks);
-                tasks.fold(changes.no_depth().concurrency_as_declared().no_rate(), |changes, task| {
+                tasks.fold(changes.depth_as_declared().concurrency_as_declared().no_rate(), |changes, task| {
                     changes.task_concurrency_as_declared(task.def.name).task_rate_as_declared(task.def.name)
                 })
             }

@@ -20,17 +20,16 @@ impl Driver<'_> {
     pub(super) async fn inspect(&mut self) -> Checked<bool> {
         self.fleet.finish_calls().await;
         let listing = self.list_all().await?;
-        let has_events = self.read_events().await?;
-        self.check_schedules(&listing).await?;
-        if listing == self.listing {
-            return Ok(has_events);
-        }
+        let events = self.read_events().await?;
         let previous = std::mem::replace(&mut self.listing, listing);
-
         for task in self.listing.iter().filter(|task| previous.iter().all(|known| known.id != task.id)) {
             if let Some(record) = self.client.get(&task.id).await? {
                 program::identify(&mut self.run.ledger(), &record.id, &record.task, &record.payload, &record.metadata);
             }
+        }
+        self.check_changes(&previous, &events).await?;
+        if self.listing == previous {
+            return Ok(!events.is_empty());
         }
         for status in Status::ALL {
             if !with_status(&self.listing, status).eq(with_status(&previous, status)) {
@@ -39,16 +38,20 @@ impl Driver<'_> {
         }
         self.check_counts().await?;
         if !self.is_outdated().await? {
-            promises::check_listing(self.run, &self.listing, self.has_set_limits);
+            promises::check_listing(self.run, &self.listing);
         }
         Ok(true)
     }
 
-    async fn check_schedules(&mut self, listing: &[TaskSummary]) -> Checked {
+    /// Checks what has happened since the `previous` listing.
+    async fn check_changes(&mut self, previous: &[TaskSummary], events: &[(TaskId, Event)]) -> Checked {
+        let earlier = std::mem::replace(&mut self.witnesses, self.fleet.witnesses());
+        let witnesses = &earlier & &self.witnesses;
+        events.iter().for_each(|(id, event)| self.limits.check(self.run, &witnesses, id, event));
+        promises::check_priorities(self.run, &self.limits, previous, events);
         let schedules: Vec<_> = self.client.schedules().list().await?.into_iter().map(|info| info.schedule).collect();
-        // In real time, a run may have been enqueued since the listing.
-        if !schedules.is_empty() && (!self.platform.is_real_time() || self.list_all().await? == listing) {
-            self.schedules.check(&mut self.run.ledger(), schedules, &self.listing, listing);
+        if !schedules.is_empty() && !self.is_outdated().await? {
+            self.schedules.check(&mut self.run.ledger(), schedules, previous, &self.listing);
         }
         Ok(())
     }
@@ -65,22 +68,23 @@ impl Driver<'_> {
         Ok(listing)
     }
 
-    /// Adds the new events of tasks to the ledger. Returns true if there were any.
-    async fn read_events(&mut self) -> Checked<bool> {
+    /// Adds the new events of tasks to the ledger, and returns them.
+    async fn read_events(&mut self) -> Checked<Vec<(TaskId, Event)>> {
         let queues = Queue::ALL.map(|name| queue(name.name())).to_vec();
         let page = self.client.events(EventQuery::new(queues, self.cursor.clone()).limit(ALL)).await?;
         self.cursor = page.next;
 
         let mut ledger = self.run.ledger();
-        let earlier = ledger.events;
+        let mut events = Vec::new();
         for event in page.events {
             let Some(id) = event.task else { continue };
             let seen = ledger.note(format!("  {id} {}", event.kind.as_str()));
             ledger.events += 1;
-            let event = Event { kind: event.kind, number: ledger.events, seen };
+            let event = Event { kind: event.kind, at: event.at, number: ledger.events, seen };
             ledger.task(&id).events.push(event);
+            events.push((id, event));
         }
-        Ok(ledger.events > earlier)
+        Ok(events)
     }
 
     /// Checks that the listing of a status has the same tasks if it is read one task at a time.

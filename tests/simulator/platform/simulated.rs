@@ -23,7 +23,9 @@ use crate::scenario::Scenario;
 pub(super) const LASTING_TABLES: &[&str] = &[
     "audit",
     "declarations",
+    "declared_limits",
     "definitions",
+    "group_overrides",
     "manifests",
     "identity",
     "events",

@@ -42,7 +42,7 @@ pub(crate) fn identify(
     payload: &[u8],
     metadata: &Metadata,
 ) -> Option<Label> {
-    ledger.task(id).was_seen = true;
+    ledger.task(id).name = Some(name.to_owned());
     // An `on_failure` task inherits the metadata of another task.
     function_named(name)?;
     let label = asynchronous::from_payload(payload).ok()?.input.label(metadata)?;
@@ -231,6 +231,7 @@ fn record_reply(ledger: &mut Ledger, label: &str, result: Result<Handle<String>,
         Ok(handle) if handle.is_duplicate() => ledger.reply(label, Reply::Joined(handle.id().clone())),
         Ok(handle) => {
             ledger.identify(handle.id(), label);
+            ledger.task(handle.id()).is_created_directly = true;
             ledger.reply(label, Reply::Created);
         }
         // The book tells callers to treat this error as a success.

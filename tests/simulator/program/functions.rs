@@ -7,10 +7,10 @@ use dtq::types::{ErrorKind, Metadata};
 use dtq::{AttemptOutcome, HistoryEvent, HistoryEventKind, HistoryEventState, Next};
 use tokio_util::sync::CancellationToken;
 
-use super::{Arc, Input, Run, function_named, identify};
+use super::{Arc, Input, Run, Witnessed, function_named, identify};
 use crate::ledger::{CallEntry, Mismatch, Origin, Reply};
 use crate::promises::Promise;
-use crate::scenario::{Behaviour, Function, Kind, Version};
+use crate::scenario::{Behaviour, Function, Kind, Queue, Version};
 
 type Returned = Result<String, TaskError>;
 
@@ -30,6 +30,7 @@ pub(super) struct Process {
     pub(super) version: Version,
     /// Cancelling it crashes the process.
     pub(super) exit: CancellationToken,
+    pub(super) witnessed: Witnessed,
 }
 
 /// Every call has the arguments of this task, under the definition of another one.
@@ -93,6 +94,9 @@ impl Process {
         let mut ledger = self.run.ledger();
         let drops_itself = input.behaviour == Some(Behaviour::DropItself);
         ledger.calls.entry(label.clone()).and_modify(|call| call.has_dropped_itself |= drops_itself);
+        if input.behaviour == Some(Behaviour::RateLimitedOnce) {
+            ledger.rate_limited.extend(input.function);
+        }
         ledger.run(&label) == 1
     }
 
@@ -194,6 +198,9 @@ impl Process {
             self.run.ledger().run(&label);
         }
 
+        if !is_workflow {
+            self.witnessed.lock().unwrap().insert((self.version, Queue::of(id), ctx.task().to_owned()));
+        }
         let outcome = drop_if_asked(next.run().await);
         let has_sent_all = is_workflow && (!matches!(outcome, AttemptOutcome::Failed(_)) || has_enqueued_all(id).await);
         let mut ledger = self.run.ledger();

@@ -8,12 +8,13 @@ mod functions;
 mod workflow;
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use dtq::types::limits::Rate;
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
-use dtq::types::{Backoff, OnDeadLetter, UniqueMode};
+use dtq::types::{Backoff, OnDeadLetter, TaskId, UniqueMode};
 use dtq::{App, Task, TaskDef};
 use tokio_util::sync::CancellationToken;
 
@@ -22,6 +23,7 @@ pub(crate) use functions::{MAX_RESULT, ON_PURPOSE};
 pub(crate) use workflow::signal;
 
 use crate::ledger::Ledger;
+use crate::promises::Witness;
 use crate::scenario::{
     Change, Function, FunctionId, Kind, Missed, Mode, Queue, Scenario, Schedule, TaskOption, Version,
 };
@@ -41,6 +43,9 @@ pub(crate) struct Run {
     speed: u32,
     ledger: Mutex<Ledger>,
 }
+
+/// What one worker has run.
+pub(crate) type Witnessed = Arc<Mutex<BTreeSet<Witness>>>;
 
 /// One version of the application.
 #[derive(Debug)]
@@ -105,8 +110,15 @@ impl Run {
         self.programs.iter().filter_map(move |program| Some(&program.task(id)?.function))
     }
 
+    /// Returns the group of a task, unless a merged call may have changed it.
+    pub(crate) fn fixed_group_of(&self, ledger: &Ledger, id: &TaskId) -> Option<u8> {
+        let call = ledger.call_of(id)?;
+        let is_fixed = !call.is_ambiguous && !self.versions_of(call.function.id).any(Function::merges_calls);
+        (is_fixed && call.function.options.contains(&TaskOption::Grouped)).then_some(call.group)
+    }
+
     /// Returns the application of a worker. A task that crashes the worker cancels `exit`.
-    pub(crate) fn app(self: &Arc<Self>, version: Version, exit: CancellationToken) -> App {
+    pub(crate) fn app(self: &Arc<Self>, version: Version, exit: CancellationToken, witnessed: Witnessed) -> App {
         let mut app = App::new();
         app.only_registered();
         let program = self.program(version);
@@ -123,7 +135,7 @@ impl Run {
         for def in program.failure_handlers {
             app.register_as::<functions::on_failure>(def);
         }
-        let process = functions::Process { run: self.clone(), version, exit };
+        let process = functions::Process { run: self.clone(), version, exit, witnessed };
         app.state(process.clone()).middleware(move |ctx, next| process.clone().observe(ctx, next));
         app
     }
@@ -225,7 +237,10 @@ fn definition(function: &Function, failure_handler: &'static TaskDef, speed: u32
             TaskOption::Unique(Mode::Period(period)) => def.unique_mode = UniqueMode::Period(seconds(period)),
             TaskOption::Debounce(wait) => def.unique_mode = UniqueMode::debounce(seconds(wait)),
             TaskOption::MaxCrashes(crashes) => def.policy.max_crashes = crashes,
-            TaskOption::DeclaresQueue => def.queue_limits.get_or_insert_default().concurrency = Some(1),
+            TaskOption::DeclaresQueue => {
+                let limits = def.queue_limits.get_or_insert_default();
+                (limits.concurrency, limits.max_depth) = (Some(1), Some(6));
+            }
             TaskOption::SingleBatch => def.batch = def.batch.map(|batch| batch.concurrency(1)),
             TaskOption::Scheduled(schedule) => {
                 def.every = schedule.every.map(seconds);

@@ -1,24 +1,19 @@
 //! The promises that hold in every state, and that a listing of all tasks shows.
 
-use std::collections::BTreeMap;
-
 use dtq::types::{Status, TaskSummary};
 
 use super::{Promise, Violation};
 use crate::ledger::{CallEntry, Event, Ledger, Origin};
 use crate::program::Run;
-use crate::scenario::{Mode, TaskOption, find};
+use crate::scenario::Mode;
 
-/// Checks a listing of all tasks. `has_set_limits`: an operator may have overridden the declared limits.
-pub(crate) fn check_listing(run: &Run, listing: &[TaskSummary], has_set_limits: bool) {
+/// Checks a listing of all tasks.
+pub(crate) fn check_listing(run: &Run, listing: &[TaskSummary]) {
     let mut ledger = run.ledger();
     let unfinished = listing.iter().filter(|task| !task.status.is_terminal());
     let tasks: Vec<_> = unfinished.filter_map(|task| Some((task, ledger.call_of(&task.id)?))).collect();
 
     let mut violations = [keys(run, &tasks), steps(&ledger, &tasks)].concat();
-    if !has_set_limits && ledger.started_versions.len() == 1 {
-        violations.extend(concurrency(run, &ledger, listing));
-    }
     for task in listing.iter().filter(|task| task.max_attempts.is_some_and(|limit| task.attempt > limit)) {
         violations.push(Violation::new(Promise::LimitsHold, format!("{} is in attempt {}", task.id, task.attempt)));
     }
@@ -86,33 +81,4 @@ fn steps(ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> {
         Violation::new(Promise::StepsEndWithTheirWorkflow, format!("{} is {}", task.id, task.status))
     };
     tasks.iter().filter(is_left_behind).map(report).collect()
-}
-
-/// Checks the limits that the only version so far declares.
-fn concurrency(run: &Run, ledger: &Ledger, listing: &[TaskSummary]) -> Vec<Violation> {
-    let mut violations = Vec::new();
-    for task in ledger.started_versions.iter().flat_map(|version| &run.program(*version).tasks) {
-        let (options, def) = (&task.function.options, task.def);
-        let is_running = |task: &&TaskSummary| {
-            task.status == Status::Running && task.task == def.name && task.id.queue().as_str() == def.queue
-        };
-        let mut by_group = BTreeMap::<_, u32>::new();
-        listing.iter().filter(is_running).for_each(|task| *by_group.entry(&task.group).or_default() += 1);
-
-        let in_all = by_group.values().sum::<u32>();
-        let in_one_group =
-            by_group.iter().filter(|(group, _)| group.is_some()).map(|(_, count)| *count).max().unwrap_or(0);
-        // Resumptions count towards no limit.
-        let in_queue = listing.iter().filter(|task| {
-            task.status == Status::Running && !task.is_workflow && task.id.queue().as_str() == def.queue
-        });
-        if def.queue_limits.is_some() && in_queue.count() > 1
-            || def.batch.is_some_and(|batch| batch.concurrency.is_some() && in_all > 2 * batch.size)
-            || find!(options, TaskOption::Concurrency(limit) => limit).is_some_and(|limit| in_all > limit)
-            || find!(options, TaskOption::GroupConcurrency(limit) => limit).is_some_and(|limit| in_one_group > limit)
-        {
-            violations.push(Violation::new(Promise::LimitsHold, format!("{} runs {by_group:?}", def.name)));
-        }
-    }
-    violations
 }

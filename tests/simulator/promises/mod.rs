@@ -3,15 +3,19 @@
 
 mod cancellation;
 mod fates;
+mod limits;
 mod listing;
 mod order;
+mod priorities;
 mod refunds;
 mod schedules;
 mod workflows;
 
 use std::fmt;
 
+pub(crate) use limits::{Bounds, LimitMonitor, Scope, Witness};
 pub(crate) use listing::check_listing;
+pub(crate) use priorities::check_priorities;
 pub(crate) use refunds::check_restart;
 pub(crate) use schedules::ScheduleMonitor;
 pub(crate) use workflows::{attribute_to_races, can_replay_all};
@@ -45,8 +49,10 @@ pub(crate) enum Promise {
     OneTaskWaitsForEachKey,
     /// If calls replace each other, older arguments never run after newer ones.
     NewestArgumentsRunLast,
-    /// No more tasks run at once than a limit permits, and none gets more attempts.
+    /// No task starts or is accepted beyond a limit of the operator or of any live worker, and none gets more attempts.
     LimitsHold,
+    /// No task starts while one with a higher priority could.
+    PriorityComesFirst,
     /// A run of a schedule that waits for its retry does not keep the next one from starting.
     RetriesBlockNoRun,
     /// Only the latest run of a schedule is retried, unless every run counts.

@@ -167,6 +167,7 @@ impl<'r> Store<'r> {
                 Answer::Paused(
                     store
                         .change_queue(QueueRequest {
+                            group: None,
                             queue: queue(QUEUES[number]),
                             change: QueueChange::Paused(pause),
                             actor,

@@ -45,6 +45,7 @@ const MODULES: &[(&str, &str)] = modules![
     "registry",
     "keys",
     "limits/config",
+    "limits/overrides",
     "limits/rate",
     "limits/holds",
     "limits/permits",
@@ -53,6 +54,7 @@ const MODULES: &[(&str, &str)] = modules![
     "limits/eligible",
     "limits",
     "limit_changes",
+    "declared_limits",
     "backlog",
     "order",
     "transfers",
@@ -124,7 +126,7 @@ operations! {
         add_to_series try_lock_sampling set_session;
     Read:
         next_work may_start get find_by_key list history steps with_unreadable_signals prunable_bytes
-        queue_status limits schedules fleet series has_session;
+        queue_status limits group_overrides schedules fleet series has_session;
 }
 
 /// The manual actions once more, as functions that may only read.

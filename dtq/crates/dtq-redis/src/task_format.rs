@@ -336,7 +336,7 @@ impl Options {
     }
 }
 
-/// Returns the id of the task whose first entry this is. The stream for tasks with a group has a 2 before its priority.
+/// Returns the id of the task whose first entry this is. A stream for parked tasks has a 2 before its priority.
 pub(crate) fn first_id(entry: &str) -> &str {
     entry.strip_prefix('2').filter(|id| !id.starts_with('-')).unwrap_or(entry)
 }

@@ -20,7 +20,7 @@ pub use crate::outbox::drivers::{dialect_named, require_transaction, unblock};
 pub use crate::register;
 pub use crate::registry::Registration;
 #[cfg(feature = "linkme")]
-pub use crate::registry::linked::{DECLARATIONS, TASKS};
+pub use crate::registry::linked::{DECLARATIONS, QUEUES, TASKS};
 pub use crate::registry::signature::Signature;
 #[cfg(feature = "subscribers")]
 pub use crate::subscriber::generated::*;

@@ -7,8 +7,8 @@ pub use dtq_core::types::task_error::{BoxError, ClassifiedError, IntoTaskError, 
 pub use dtq_core::types::{Idempotency, UNLIMITED_ATTEMPTS, UniqueMode};
 
 pub use crate::client::{
-    Call, CallMany, Calls, Client, ClientLimits, ClientScope, EnqueueError, Handle, KeyLookup, NewSchedule, Queue,
-    ResultError, ScheduleError, ScheduleInfo, Schedules,
+    Call, CallMany, Calls, Client, ClientLimits, ClientScope, EnqueueError, Group, Handle, KeyLookup, NewSchedule,
+    Queue, ResultError, ScheduleError, ScheduleInfo, Schedules,
 };
 pub use crate::context::Context;
 pub use crate::context::once::{OnceFuture, OnceValue};

@@ -41,7 +41,7 @@ CREATE TABLE queue_states (
     resuming      INTEGER NOT NULL DEFAULT 0, -- how many of the running tasks are resumptions
     tat           INTEGER NOT NULL DEFAULT 0, -- the theoretical arrival time of the rate (GCRA), in microseconds
     by_name       INTEGER NOT NULL DEFAULT 0, -- 1: a task name has a limit or parked tasks
-    groups_first  INTEGER NOT NULL DEFAULT 1, -- 1: tasks with a group go first in the next claim, see selection.rs
+    groups_first  INTEGER NOT NULL DEFAULT 1023, -- a bit for each priority whose groups go first in the next claim: selection.rs
     schedules_at  INTEGER,                    -- the earliest check_at of its schedules
     retained      INTEGER NOT NULL DEFAULT 0, -- the size of the records that may be pruned, in bytes
     prune_from    INTEGER NOT NULL DEFAULT 0, -- none of these records has a lower key
@@ -296,13 +296,17 @@ CREATE TABLE limits (
     rate          TEXT,             -- the same; '-1': no limit
     tat           INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`
     groups        TEXT,             -- of each group, by workers: concurrency (0: no limit) and rate (three zeros: none)
+    batch_size    INTEGER,          -- these two: see `DeclaredLimits` in store/manifest.rs
+    counted_as    TEXT,
+    priorities    INTEGER NOT NULL DEFAULT 0, -- a bit for each priority at which it may have groups with parked tasks
+    rescore_after TEXT,             -- while claims compute `round_robin.next_start` again: the last group that is done
     held_until    INTEGER NOT NULL DEFAULT 0, -- until when no task starts, because a service refused a call
     held_ms       INTEGER NOT NULL DEFAULT 0, -- the length of that hold
     PRIMARY KEY (queue, name)
 ) STRICT, WITHOUT ROWID;
 
--- Ready tasks that were skipped, because no more tasks of their name may run, or because their group is not served
--- yet. Their key in `tasks` has a bit set that sorts them after all ready tasks.
+-- Ready tasks that have a group or a limit, or that a worker has skipped.
+-- Their key in `tasks` has a bit set that sorts them after all ready tasks.
 CREATE TABLE parked (
     queue INTEGER NOT NULL, -- queues.id
     lane  TEXT    NOT NULL, -- the name, or the name, a space and the group
@@ -311,22 +315,52 @@ CREATE TABLE parked (
     PRIMARY KEY (queue, lane, place)
 ) STRICT, WITHOUT ROWID;
 
--- The rotation of groups. A row exists while tasks of the group are parked, and as long as its earlier starts count.
+-- The rotations of groups. A row exists while the group has parked tasks with that priority.
 CREATE TABLE round_robin (
-    queue      INTEGER NOT NULL, -- queues.id
-    name       TEXT    NOT NULL,
-    grp        TEXT    NOT NULL,
-    parked     INTEGER NOT NULL, -- the number of its parked tasks
-    sequence   INTEGER NOT NULL, -- the number of its latest start, or of its first task; see queue_states.sequence
-    tat        INTEGER NOT NULL DEFAULT 0, -- as in `queue_states`, and at least until the end of held_until
-    next_start INTEGER NOT NULL DEFAULT 0, -- when the next task may start; 0: now
-    held_until INTEGER NOT NULL DEFAULT 0, -- until when none starts, because a service refused a call
-    held_ms    INTEGER NOT NULL DEFAULT 0, -- the length of that hold
+    queue       INTEGER NOT NULL, -- queues.id
+    name        TEXT    NOT NULL,
+    grp         TEXT    NOT NULL,
+    priority    INTEGER NOT NULL,
+    parked      INTEGER NOT NULL, -- the number of these tasks
+    next_start  INTEGER NOT NULL, -- from when the next one may start; the last possible instant if the group is paused
+    sequence    INTEGER NOT NULL, -- the number of its latest start, or of its first task; see queue_states.sequence
+    turn_worker TEXT,             -- workers.id of a worker that has only a part of its batch
+    turn_left   INTEGER NOT NULL DEFAULT 0, -- how many tasks it lacks
+    PRIMARY KEY (queue, name, grp, priority)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX round_robin_order ON round_robin (queue, name, priority, next_start, sequence) WHERE next_start IS NOT NULL;
+CREATE INDEX round_robin_open ON round_robin (queue, name, priority, turn_worker, next_start) WHERE turn_worker IS NOT NULL;
+
+-- The groups whose recent starts still count towards their rate.
+CREATE TABLE group_rates (
+    queue INTEGER NOT NULL, -- queues.id
+    name  TEXT    NOT NULL, -- the one under which their task is counted
+    grp   TEXT    NOT NULL,
+    tat   INTEGER NOT NULL, -- as in `queue_states`
     PRIMARY KEY (queue, name, grp)
 ) STRICT, WITHOUT ROWID;
-CREATE INDEX round_robin_order ON round_robin (queue, name, next_start, sequence) WHERE parked > 0;
-CREATE INDEX round_robin_by_start ON round_robin (queue, next_start) WHERE next_start > 0;
-CREATE INDEX round_robin_unused ON round_robin (queue, tat) WHERE parked = 0;
+CREATE INDEX group_rates_by_tat ON group_rates (queue, tat) WHERE tat IS NOT NULL;
+
+-- The groups that start no task for a while, because a service refused a call.
+CREATE TABLE group_holds (
+    queue      INTEGER NOT NULL, -- queues.id
+    grp        TEXT    NOT NULL,
+    name       TEXT    NOT NULL,
+    held_until INTEGER NOT NULL,
+    held_ms    INTEGER NOT NULL, -- the length of the hold
+    PRIMARY KEY (queue, grp, name)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX group_holds_by_end ON group_holds (queue, held_until) WHERE held_until IS NOT NULL;
+
+-- What operators have set for single groups.
+CREATE TABLE group_overrides (
+    queue     INTEGER NOT NULL, -- queues.id
+    grp       TEXT    NOT NULL,
+    json      TEXT    NOT NULL, -- format: override_text.rs
+    paused_at INTEGER,          -- NULL while it is not paused
+    PRIMARY KEY (queue, grp)
+) STRICT, WITHOUT ROWID;
+CREATE INDEX group_overrides_paused ON group_overrides (queue, paused_at) WHERE paused_at IS NOT NULL;
 
 -- Schedules, with their origin and their next run.
 CREATE TABLE schedules (
@@ -391,6 +425,7 @@ CREATE TABLE workers (
     hanging     INTEGER NOT NULL DEFAULT 0,  -- slots held by functions that still run after their attempt ended
     stalled     TEXT,                        -- what it fails to do; NULL if it is not stalled
     version     TEXT    NOT NULL DEFAULT '', -- of its program
+    manifest    TEXT    NOT NULL DEFAULT '', -- its hash
     longest     TEXT    NOT NULL DEFAULT '[]', -- its longest running tasks, as JSON
     named_until INTEGER NOT NULL DEFAULT 0   -- the latest end of a long retention among the tasks that it finished
 ) STRICT;
@@ -426,12 +461,21 @@ CREATE TABLE manifests (
 
 -- The current declarations. They decide between workers whose manifests differ.
 CREATE TABLE declarations (
-    subject     TEXT    NOT NULL PRIMARY KEY, -- `definition`, `queue`, `limits` or `schedule`, and a name
+    subject     TEXT    NOT NULL PRIMARY KEY, -- `definition` or `schedule`, and a name
     value       TEXT    NOT NULL,             -- only compared
     stamp       INTEGER NOT NULL,             -- of the newest worker that has declared it
     declared_at INTEGER NOT NULL
 ) STRICT;
 CREATE INDEX declarations_by_time ON declarations (declared_at);
+
+-- The limits in the current manifests. The strictest of them are in `queues` and `limits`.
+CREATE TABLE declared_limits (
+    queue       TEXT    NOT NULL, -- the name
+    manifest    TEXT    NOT NULL, -- its hash
+    json        TEXT    NOT NULL, -- format: limit_format.rs
+    declared_at INTEGER NOT NULL,
+    PRIMARY KEY (queue, manifest)
+) STRICT;
 
 -- The definitions of tasks that workers have stored, for programs that enqueue tasks by name.
 CREATE TABLE definitions (

@@ -546,6 +546,11 @@ pub(crate) fn place(priority: Priority, sequence: i64) -> i64 {
     (rank << SEQUENCE_BITS) | sequence
 }
 
+/// Returns the priority of a place.
+pub(crate) fn priority_of(place: i64) -> Priority {
+    u8::try_from(10 - (place >> SEQUENCE_BITS)).ok().and_then(|level| Priority::new(level).ok()).unwrap_or_default()
+}
+
 /// The first key of ready resumptions whose cancellation was requested. The other resumptions follow from [`RESUMED`]. Like
 /// suspects, they have the keys of parked tasks and are in no lane, so that other claims do not find them.
 pub(crate) const CANCELLED: i64 = PARKED | 11 << SEQUENCE_BITS;

@@ -2,4 +2,5 @@
 
 mod model;
 pub(crate) mod ordered_groups;
+mod overrides;
 mod round_robin;

@@ -115,7 +115,7 @@ impl Model {
 async fn compare(w: &World, seed: u64, limits: Limits) {
     let rate = limits.burst.map(|burst| Rate::per_hour(6 / INTERVAL).burst(burst));
     let groups = Some(GroupLimits::new(limits.of_group, rate));
-    w.declare_limits("a", DeclaredLimits { concurrency: limits.of_name, groups, rate: None }).await;
+    w.declare_limits("a", DeclaredLimits { concurrency: limits.of_name, groups, ..DeclaredLimits::default() }).await;
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut model = Model { limits, ..Model::default() };
     let mut running: Vec<(usize, Delivery)> = Vec::new();

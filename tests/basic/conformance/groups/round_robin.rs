@@ -14,19 +14,19 @@ const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Declares that task `a` has groups with these limits.
-async fn declare(w: &World, concurrency: Option<u32>, rate: Option<Rate>) {
+pub(super) async fn declare(w: &World, concurrency: Option<u32>, rate: Option<Rate>) {
     let groups = Some(GroupLimits::new(concurrency, rate));
     w.declare_limits("a", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
 }
 
 /// Enqueues tasks of a group, and notes the group of each.
-async fn enqueue(w: &World, groups: &mut HashMap<TaskId, String>, group: &str, count: usize) -> Vec<TaskId> {
+pub(super) async fn enqueue(w: &World, groups: &mut HashMap<TaskId, String>, group: &str, count: usize) -> Vec<TaskId> {
     let ids = w.enqueue_many(count, || task("a").group(group)).await;
     groups.extend(ids.iter().map(|id| (id.clone(), group.to_owned())));
     ids
 }
 
-fn groups_of(held: &[Delivery], groups: &HashMap<TaskId, String>) -> String {
+pub(super) fn groups_of(held: &[Delivery], groups: &HashMap<TaskId, String>) -> String {
     held.iter().map(|delivery| groups.get(&delivery.lease.task_id).map_or("-", |group| group.as_str())).collect()
 }
 
@@ -117,7 +117,7 @@ async fn each_group_has_its_own_rate(w: &World) {
 
 async fn the_limits_of_the_name_apply_too(w: &World) {
     let groups = Some(GroupLimits::new(Some(2), None));
-    w.declare_limits("a", DeclaredLimits { concurrency: Some(3), groups, rate: None }).await;
+    w.declare_limits("a", DeclaredLimits { concurrency: Some(3), groups, ..DeclaredLimits::default() }).await;
     let mut groups = HashMap::new();
     for group in ["A", "B", "C"] {
         enqueue(w, &mut groups, group, 3).await;
@@ -195,7 +195,7 @@ async fn a_new_version_without_groups_starts_the_tasks_that_wait(w: &World) {
     assert_eq!(w.claim(10).await.len(), 3);
 }
 
-async fn refuse(w: &World, delivery: &Delivery, delay: Duration) {
+pub(super) async fn refuse(w: &World, delivery: &Delivery, delay: Duration) {
     let failure = Failure::new(ErrorKind::RateLimited, "429");
     w.settle_to(delivery, Transition::RateLimited { delay, failure }, Status::Queued).await;
 }
@@ -301,7 +301,7 @@ async fn a_task_of_low_priority_delays_no_other_group(w: &World) {
     groups.insert(high, "B".to_owned());
     w.advance(Duration::from_millis(2));
     w.enqueue_many(4, || task("b")).await;
-    assert_eq!(groups_of(&w.claim(4).await, &groups), "AB--");
+    assert_eq!(groups_of(&w.claim(4).await, &groups), "B---");
 }
 
 async fn nothing_is_left_when_a_new_version_has_no_groups(w: &World) {
@@ -464,7 +464,7 @@ async fn the_first_claim_serves_every_kind_behind_a_backlog(w: &World) {
 async fn groups_start_before_lower_priorities(w: &World) {
     let mut groups = HashMap::new();
     w.enqueue_many(3, || task("b").priority(4)).await;
-    groups.insert(w.enqueue(task("a").group("A").priority(0)).await, "A".into());
+    groups.insert(w.enqueue(task("a").group("A").priority(5)).await, "A".into());
     assert_eq!(groups_of(&w.claim(2).await, &groups), "A-");
 }
 
@@ -552,7 +552,86 @@ async fn a_retry_does_not_wait_for_the_delayed_backlog_of_another_group(w: &Worl
     assert_eq!(w.claim(2).await[1].lease.task_id, failed.lease.task_id);
 }
 
+async fn priority_comes_before_fairness(w: &World) {
+    let mut groups = HashMap::new();
+    for (priority, group, count) in
+        [(0, "a", 1), (0, "b", 1), (6, "", 2), (6, "a", 2), (9, "A", 2), (9, "B", 2), (7, "", 1)]
+    {
+        let new = || if group.is_empty() { task("b") } else { task("a").group(group) };
+        let ids = w.enqueue_many(count, || new().priority(priority)).await;
+        groups.extend(ids.into_iter().map(|id| (id, format!("{priority}{group} "))));
+    }
+    let mut order = String::new();
+    for _ in 0..11 {
+        order += &groups_of(&w.claim(1).await, &groups);
+    }
+    assert_eq!(order, "9A 9B 9A 9B 7 6a 6 6a 6 0a 0b ");
+}
+
+async fn the_limits_of_a_group_span_its_priorities(w: &World) {
+    declare(w, Some(1), Some(Rate::per_hour(6))).await;
+    let mut ids = Vec::new();
+    for priority in [1, 5, 9] {
+        ids.push(w.enqueue(task("a").group("A").priority(priority)).await);
+    }
+    while let Some(id) = ids.pop() {
+        let [held] = &w.claim(10).await[..] else { panic!("{id} must start alone") };
+        assert_eq!(held.lease.task_id, id);
+        w.succeed(held).await;
+        let claimed = w.claim_with(claim_request(10)).await;
+        assert!(claimed.deliveries.is_empty() && !claimed.more);
+        w.advance(11 * MINUTE);
+    }
+}
+
+async fn a_refused_call_keeps_its_priority(w: &World) {
+    let low = w.running(task("a").group("A").priority(1)).await;
+    let later = w.enqueue(task("a").group("A").priority(1)).await;
+    let urgent = w.enqueue(task("a").group("A").priority(8)).await;
+    refuse(w, &low, MINUTE).await;
+    w.advance(2 * MINUTE);
+    let ids: Vec<_> = w.claim(3).await.into_iter().map(|held| held.lease.task_id).collect();
+    assert_eq!(ids, [urgent, low.lease.task_id, later]);
+}
+
+async fn each_worker_gets_a_whole_batch_of_a_group_in_one_turn(w: &World) {
+    let limits =
+        DeclaredLimits { groups: Some(GroupLimits::default()), batch_size: Some(5), ..DeclaredLimits::default() };
+    w.declare_limits("a", limits).await;
+    let mut groups = HashMap::new();
+    for group in ["A", "B", "C", "D"] {
+        enqueue(w, &mut groups, group, 6).await;
+    }
+    let mut orders = [String::new(), String::new()];
+    for number in [0, 1].repeat(3) {
+        let claim = Claim { worker: worker(&format!("w{number}")), ..claim_request(3) };
+        orders[number] += &groups_of(&w.claim_with(claim).await.deliveries, &groups);
+    }
+    assert_eq!(orders, ["AAAAACCCC", "BBBBBDDDD"]);
+}
+
+async fn more_groups_than_one_call_visits_continue_when_their_rate_or_hold_ends(w: &World) {
+    const GROUPS: usize = 300;
+    declare(w, None, Some(Rate::per_day(1))).await;
+    w.enqueue_new((0..2 * GROUPS).map(|n| task("a").group((n / 2).to_string()).build()).collect()).await;
+    assert_eq!(w.drain(claim_request(100)).await.len(), GROUPS);
+    declare(w, None, None).await;
+    let held = w.drain(claim_request(100)).await;
+    assert_eq!(held.len(), GROUPS);
+
+    for delivery in &held {
+        refuse(w, delivery, DAY).await;
+    }
+    assert!(w.resume(DEFAULT).await);
+    assert_eq!(w.drain(claim_request(100)).await.len(), GROUPS);
+}
+
 on_all_stores! {
+    priority_comes_before_fairness,
+    the_limits_of_a_group_span_its_priorities,
+    a_refused_call_keeps_its_priority,
+    each_worker_gets_a_whole_batch_of_a_group_in_one_turn,
+    more_groups_than_one_call_visits_continue_when_their_rate_or_hold_ends,
     only_limited_tasks_are_listed,
     a_new_group_starts_although_many_are_at_their_limit,
     a_refused_call_holds_a_group_with_a_concurrency_limit,

@@ -47,7 +47,9 @@ impl Scope {
                 };
                 w.set_limits(changes).await;
             }
-            Self::DeclaredName => w.declare_limits("a", DeclaredLimits { concurrency, rate, groups: None }).await,
+            Self::DeclaredName => {
+                w.declare_limits("a", DeclaredLimits { concurrency, rate, ..DeclaredLimits::default() }).await
+            }
             Self::Group => {
                 let groups = Some(GroupLimits::new(concurrency, rate));
                 w.declare_limits("a", DeclaredLimits { groups, ..DeclaredLimits::default() }).await;

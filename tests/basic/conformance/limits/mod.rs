@@ -1,5 +1,7 @@
 //! Concurrency limits, rate limits and depth limits.
 
+mod aliases;
+mod backlogs;
 mod changes;
 mod declared_queues;
 mod depth;

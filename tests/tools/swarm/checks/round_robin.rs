@@ -1,5 +1,5 @@
-//! No customer starts two tasks while another one has a ready task and a free permit. The event log has the order of all
-//! claims.
+//! No customer starts two tasks of a priority while another one has a ready task of that priority and a free permit. The event
+//! log has the order of all claims.
 
 use std::collections::{HashMap, HashSet};
 
@@ -22,6 +22,10 @@ struct Customer<'a> {
 
 /// Returns the number of starts while another customer waited.
 pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
+    (0..10).map(|priority| check_priority(evidence, priority)).sum()
+}
+
+fn check_priority(evidence: &Evidence, priority: u8) -> anyhow::Result<usize> {
     let changes = changes(evidence);
     let mut customers = HashMap::<u32, Customer<'_>>::new();
     // If the log has lost its oldest events, a task may be running before the first one that is left.
@@ -38,14 +42,15 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
         *lost += u32::from(*kind == Reclaimed);
         // A suspect waits for a worker that may start it, and then starts before other tasks.
         let is_suspect = *lost >= 2;
-        customers.entry(customer).or_default().apply(change, is_suspect);
+        let has_priority = task.priority().level() == priority;
+        customers.entry(customer).or_default().apply(change, has_priority && !is_suspect);
 
         let mut is_turn = false;
         // Redis does not know which customer joined first within one millisecond.
         for (waiting, other) in customers.iter_mut().filter(|(_, other)| other.waits() && other.since < *at) {
             match kind {
                 // A reclaimed task does not wait for its turn.
-                Started if *lost == 0 => {
+                Started if *lost == 0 && has_priority => {
                     ensure!(
                         other.passed_by.insert(customer),
                         "customer {customer} had two turns before {waiting}: {task}"
@@ -80,7 +85,7 @@ impl<'a> Customer<'a> {
         !self.ready.is_empty() && self.running.len() < CUSTOMER_LIMIT
     }
 
-    fn apply(&mut self, Change { task, kind, at }: &'a Change, is_suspect: bool) {
+    fn apply(&mut self, Change { task, kind, at }: &'a Change, takes_turns: bool) {
         if !self.waits() || self.ready.contains(task) || *kind == Started {
             self.since = *at;
             self.passed_by.clear();
@@ -89,7 +94,7 @@ impl<'a> Customer<'a> {
         self.running.remove(task);
         match kind {
             Started => drop(self.running.insert(task)),
-            Queued | Reclaimed | Released if !is_suspect => drop(self.ready.insert(task)),
+            Queued | Reclaimed | Released if takes_turns => drop(self.ready.insert(task)),
             _ => {}
         }
     }

@@ -9,7 +9,7 @@ use super::errors::Result;
 use super::listing::{ListedTasks, TaskQuery};
 #[cfg(doc)]
 use super::{MAX_SCAN, StoreError, TaskStore, Transition};
-use crate::types::{Actor, AuditEntry, LimitChanges, NonExhaustive, QueueLimits, QueueName};
+use crate::types::{Actor, AuditEntry, GroupOverride, LimitChanges, NonExhaustive, QueueLimits, QueueName};
 
 /// The default size of the records of finished tasks in one queue, in bytes.
 pub const DEFAULT_RETENTION_SIZE: u64 = 512 << 20;
@@ -58,11 +58,15 @@ pub trait AdminStore: Send + Sync {
     /// succeeded if its function succeeds, and as cancelled otherwise. The first reason is kept.
     async fn act(&self, request: ActionRequest) -> Result<Vec<ActionOutcome>>;
 
-    /// Pauses, resumes or limits a queue. Returns true if that changed something, which the audit log then records.
+    /// Pauses, resumes or limits a queue or one of its groups. Returns true if that changed something, which the audit log then
+    /// records.
     async fn change_queue(&self, request: QueueRequest) -> Result<bool>;
 
     /// Returns the limits of a queue and whether it is paused.
     async fn limits(&self, queue: &QueueName) -> Result<QueueLimits>;
+
+    /// Returns the overrides of a queue's groups, in the order of the groups' bytes.
+    async fn group_overrides(&self, query: OverrideQuery) -> Result<Vec<GroupOverride>>;
 
     /// Deletes records of finished tasks while they use more than [`PruneRequest::keep`] bytes, starting with those
     /// that expire soonest. One call deletes about a thousand at most. No event.
@@ -86,13 +90,38 @@ pub trait AdminStore: Send + Sync {
 pub struct QueueRequest {
     /// The queue; it may not exist yet.
     pub queue: QueueName,
+    /// The group to change instead of the whole queue; it may have no tasks yet. A group has no depth limit.
+    pub group: Option<String>,
     /// The change.
     pub change: QueueChange,
     /// Who requests it, and why.
     pub actor: Actor,
 }
 
-/// A manual change to a queue.
+impl QueueRequest {
+    /// Returns the target that the audit log shows.
+    pub fn description(&self) -> String {
+        match (&self.group, &self.change) {
+            (None, QueueChange::Paused(_)) => self.queue.to_string(),
+            (None, QueueChange::Limits(changes)) => changes.to_string(),
+            (Some(group), QueueChange::Paused(_)) => format!("group {group}"),
+            (Some(group), QueueChange::Limits(changes)) => format!("group {group}: {changes}"),
+        }
+    }
+}
+
+/// A query for a page of the overrides of a queue's groups.
+#[derive(Debug, Clone)]
+pub struct OverrideQuery {
+    /// The queue.
+    pub queue: QueueName,
+    /// The first group of the page, if it has an override.
+    pub from: String,
+    /// The maximum number of groups.
+    pub limit: usize,
+}
+
+/// A manual change to a queue or a group.
 #[derive(Debug, Clone)]
 pub enum QueueChange {
     /// Pauses the queue, or resumes it if false. Resuming notifies the workers that wait for the queue, and releases the tasks

@@ -53,6 +53,7 @@ fn kind(error: &StoreError) -> &'static str {
         StoreError::Unusable { .. } | StoreError::InvalidKeyRing(_) | StoreError::NoCurrentClient(_) => "unusable",
         StoreError::Rejected { .. }
         | StoreError::Name(_)
+        | StoreError::InvalidGroup { .. }
         | StoreError::InvalidCursor(_)
         | StoreError::ClockBehind(_) => "rejected",
         StoreError::Corrupt { .. } => "corrupt",

@@ -17,6 +17,14 @@ pub enum StoreError {
     /// The name of a queue or a task is invalid. Nothing was sent.
     #[error(transparent)]
     Name(#[from] NameError),
+    /// The name of a group, or a change to its limits, is invalid. Nothing was sent.
+    #[error("group {group:?}: {rule}")]
+    InvalidGroup {
+        /// The group.
+        group: String,
+        /// The problem and its solution.
+        rule: &'static str,
+    },
     /// The cursor did not come from this listing or log.
     #[error("{0:?} is not a valid cursor for this list: pass the cursor that the previous page returned")]
     InvalidCursor(String),
@@ -138,6 +146,7 @@ impl StoreError {
             _ => matches!(
                 self,
                 Self::Name(_)
+                    | Self::InvalidGroup { .. }
                     | Self::InvalidCursor(_)
                     | Self::ClockBehind(_)
                     | Self::Rejected { .. }

@@ -1,7 +1,7 @@
 //! The manifest of a worker: the definitions, limits and schedules in its code.
 //!
 //! A worker declares its manifest when it starts. After that, its heartbeats carry only a hash, and the store asks for the manifest
-//! again if it has lost it or [`DECLARATION_INTERVAL`] has passed.
+//! again if it has lost it or [`DECLARATION_INTERVAL`] has passed. The last worker with a manifest withdraws it when it stops.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,12 +11,14 @@ use crate::types::{DeclaredQueueLimits, GroupLimits, QueueName, Rate, ScheduleSp
 /// How often the store asks for a manifest. It asks only one of the workers that have it.
 pub const DECLARATION_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long a declaration takes precedence over those of older workers, and keeps its schedules active.
+/// How long a declaration counts if it is neither repeated nor withdrawn.
 pub const DECLARATION_TTL: Duration = Duration::from_secs(60);
 
 /// A request to store a part of a manifest.
 #[derive(Debug, Clone)]
 pub struct Declaration {
+    /// The hash of the whole manifest.
+    pub manifest: String,
     /// The part.
     pub part: ManifestPart,
     /// [`DeclareReply::stamp`] of this worker's first declaration of the part; `None` in the first one.
@@ -38,7 +40,7 @@ pub struct QueueManifest {
     /// The queue.
     pub queue: QueueName,
     /// The limits of the whole queue; `None` if the worker only knows its name. A worker with tasks in the queue then removes
-    /// limits that nobody has declared for [`DECLARATION_TTL`].
+    /// limits that nobody declares any more.
     pub queue_limits: Option<DeclaredQueueLimits>,
     /// The names of the tasks, each with its limits. Limits that were set by hand take precedence.
     pub limits: Vec<(String, DeclaredLimits)>,
@@ -51,10 +53,21 @@ impl QueueManifest {
     pub const fn new(queue: QueueName) -> Self {
         Self { queue, queue_limits: None, limits: Vec::new(), schedules: Vec::new() }
     }
+
+    /// Returns true if it limits the queue, a task or its groups.
+    pub fn has_limits(&self) -> bool {
+        let is_limited = |task: &DeclaredLimits| {
+            task.concurrency.is_some()
+                || task.rate.is_some()
+                || task.groups.unwrap_or_default() != GroupLimits::default()
+        };
+        self.queue_limits.unwrap_or_default() != DeclaredQueueLimits::default()
+            || self.limits.iter().any(|(_, task)| is_limited(task))
+    }
 }
 
 /// The limits of a task in the code of its workers; `None` means no limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DeclaredLimits {
     /// How many may run at once.
     pub concurrency: Option<u32>,
@@ -62,6 +75,69 @@ pub struct DeclaredLimits {
     pub rate: Option<Rate>,
     /// The limits of each group; `None` if the task has no groups.
     pub groups: Option<GroupLimits>,
+    /// How many tasks of a group a worker gets in one turn, if more than one.
+    pub batch_size: Option<u32>,
+    /// The name under which the task and its aliases are counted together. It is the first of them in alphabetical order, so
+    /// that the versions before and after a rename agree.
+    pub counted_as: Option<String>,
+}
+
+/// Limits about which workers can disagree.
+pub trait Strictest {
+    /// Returns limits that permit nothing that either of these forbids.
+    #[must_use]
+    fn strictest(self, other: Self) -> Self;
+}
+
+impl Strictest for u32 {
+    fn strictest(self, other: Self) -> Self {
+        self.min(other)
+    }
+}
+
+impl<T: Strictest> Strictest for Option<T> {
+    fn strictest(self, other: Self) -> Self {
+        self.into_iter().chain(other).reduce(T::strictest)
+    }
+}
+
+impl Strictest for Rate {
+    fn strictest(self, other: Self) -> Self {
+        let [starts, seconds, burst] = self.parts();
+        let [other_starts, other_seconds, other_burst] = other.parts();
+        let is_slower = u64::from(starts) * u64::from(other_seconds) <= u64::from(other_starts) * u64::from(seconds);
+        let slower = if is_slower { self } else { other };
+        slower.burst(burst.min(other_burst))
+    }
+}
+
+impl Strictest for GroupLimits {
+    fn strictest(self, other: Self) -> Self {
+        Self::new(self.concurrency.strictest(other.concurrency), self.rate.strictest(other.rate))
+    }
+}
+
+impl Strictest for DeclaredQueueLimits {
+    fn strictest(self, other: Self) -> Self {
+        Self {
+            max_depth: self.max_depth.strictest(other.max_depth),
+            concurrency: self.concurrency.strictest(other.concurrency),
+            rate: self.rate.strictest(other.rate),
+            ..self
+        }
+    }
+}
+
+impl Strictest for DeclaredLimits {
+    fn strictest(self, other: Self) -> Self {
+        Self {
+            concurrency: self.concurrency.strictest(other.concurrency),
+            rate: self.rate.strictest(other.rate),
+            groups: self.groups.strictest(other.groups),
+            batch_size: self.batch_size.strictest(other.batch_size),
+            counted_as: self.counted_as.into_iter().chain(other.counted_as).min(),
+        }
+    }
 }
 
 /// The reply to a [`Declaration`].
@@ -69,9 +145,6 @@ pub struct DeclaredLimits {
 pub struct DeclareReply {
     /// The stamp of the worker, which orders its declarations among those of other workers.
     pub stamp: Timestamp,
-    /// Changes when the store loses the limits of the queue, see [`Claim::epoch`](super::Claim::epoch). `None` if there are no
-    /// limits, or if the store cannot lose them while a worker runs.
-    pub epoch: Option<Timestamp>,
     /// The result for each schedule, in the order given.
     pub outcomes: Vec<DeclareOutcome>,
 }

@@ -34,6 +34,7 @@ mod workflows;
 // The code that the stores share.
 pub mod call_counts;
 pub mod outbox_sql;
+pub mod override_text;
 pub mod point_text;
 pub mod sampling;
 pub mod schedule_text;
@@ -43,15 +44,15 @@ use std::sync::Arc;
 
 pub use actions::{ActionOutcome, ActionRequest, OutcomeName, RequeueFrom, Target, TaskAction};
 pub use admin::{
-    AdminStore, AuditQuery, DEFAULT_RETENTION_SIZE, PruneReply, PruneReport, PruneRequest, QueueChange, QueueRequest,
-    RECORD_OVERHEAD, SMALL_PAYLOAD,
+    AdminStore, AuditQuery, DEFAULT_RETENTION_SIZE, OverrideQuery, PruneReply, PruneReport, PruneRequest, QueueChange,
+    QueueRequest, RECORD_OVERHEAD, SMALL_PAYLOAD,
 };
 use async_trait::async_trait;
 pub use errors::{Result, StoreError};
 pub use listing::{ListOrder, ListedTasks, MAX_SCAN, TaskPredicate, TaskQuery};
 pub use manifest::{
     DECLARATION_INTERVAL, DECLARATION_TTL, Declaration, DeclareOutcome, DeclareReply, DeclaredLimits, ManifestPart,
-    QueueManifest,
+    QueueManifest, Strictest,
 };
 pub use outbox::{
     BuiltInOutbox, OutboxRow, OutboxStore, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction,

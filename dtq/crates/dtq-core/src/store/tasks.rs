@@ -59,9 +59,9 @@ pub trait TaskStore: Send + Sync {
 
     /// Claims ready tasks of one queue for a worker: highest priority first, then oldest first.
     ///
-    /// Tasks with a group have this order only within their group, and the groups are served round-robin. Together they take turns
-    /// with the other tasks of the default priority: while both kinds are ready, each gets half of the starts. A reclaimed
-    /// task does not wait for a turn.
+    /// Within a priority, the groups are served round-robin. A turn is one task, or [one batch](super::DeclaredLimits::batch_size),
+    /// which the worker's next claims complete. Together the groups take turns with the other tasks of that priority: while both
+    /// kinds are ready, each gets half of the starts. A reclaimed task does not wait for a turn.
     ///
     /// In a paused queue only step 2 applies, and [`ClaimReply::paused`] is true. Delayed tasks, schedules and lost tasks
     /// are processed after the queue is resumed.
@@ -94,7 +94,8 @@ pub trait TaskStore: Send + Sync {
     ///    skipped task stays `queued`, does not block other tasks, and keeps its place in the order.
     ///
     ///    A task counts towards the limits from its claim to the end of its attempt. A reclaimed task counts once. The
-    ///    number of skipped and dropped tasks is bounded, too: by [`BATCH`] with a group, and as many without.
+    ///    number of skipped and dropped tasks is bounded, too: for each priority by [`BATCH`] with a group, and as many without.
+    ///    A task need not be skipped if it had a group, a limit or a hold when it became ready.
     /// 5. Removes duplicate entries, whose task is finished, unknown or queued under another entry. They are never
     ///    delivered. Event: `DuplicateAbsorbed`.
     ///
@@ -110,7 +111,7 @@ pub trait TaskStore: Send + Sync {
     /// its claim, such as for its batch. Changes nothing: the worker releases the tasks that may not start.
     ///
     /// A task may not start if its lease is not current, its cancellation was requested, or its time to live has ended.
-    /// The same applies if its queue is paused, its name or group is held, or its name or queue has a concurrency limit
+    /// The same applies if its queue or group is paused, its name or group is held, or any of them has a concurrency limit
     /// of zero. Other limits and rates counted the task at its claim.
     async fn may_start(&self, deliveries: Vec<Delivery>) -> Result<Vec<bool>>;
 
@@ -285,9 +286,9 @@ pub struct Claim {
     pub accepts_suspect: bool,
     /// Names that the claim skips once it has delivered a number of their tasks.
     pub quota: Option<Quota>,
-    /// The [epoch](super::DeclareReply::epoch) of the worker's last declaration. If the queue has another one, the claim only redelivers
-    /// tasks, and sets [`ClaimReply::needs_manifest`].
-    pub epoch: Option<Timestamp>,
+    /// The hash of the worker's manifest, if that [has limits](super::QueueManifest::has_limits) in this queue. Unless they are
+    /// declared, the claim only redelivers tasks, and sets [`ClaimReply::needs_manifest`].
+    pub manifest: Option<String>,
 }
 
 impl Claim {
@@ -305,7 +306,7 @@ impl Claim {
             unknown: Vec::new(),
             accepts_suspect: false,
             quota: None,
-            epoch: None,
+            manifest: None,
         }
     }
 }
@@ -412,9 +413,9 @@ pub enum Transition {
         /// What the worker lacks.
         failure: Failure,
     },
-    /// `running` to `queued`, before all other tasks, with the same attempt number. The record keeps the failure. Until `delay` has passed,
-    /// no task of the same group starts, or no task with this name if the task has no group. If they are held already, the later
-    /// end counts. Event: `Released`.
+    /// `running` to `queued`, with the same attempt number. The record keeps the failure. Until `delay` has passed, no task of
+    /// the same group starts, or no task with this name if the task has no group. If they are held already, the later end counts.
+    /// Then the task is the first of its group and priority, or the first of all if it has no group. Event: `Released`.
     RateLimited {
         /// How long they are held.
         delay: Duration,

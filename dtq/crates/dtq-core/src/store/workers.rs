@@ -21,11 +21,19 @@ pub trait WorkerStore: Send + Sync {
     /// Returns the contents of the registry.
     async fn fleet(&self) -> Result<Fleet>;
 
-    /// Stores a part of a worker's manifest. Names that it does not mention keep what they have.
+    /// Stores a part of a worker's manifest. Names that no current declaration mentions keep what they have.
     ///
-    /// If workers disagree about the definition, the limits or the schedule of a name, the one that started last wins. An older one
-    /// takes over when the stored value has not been declared for [`DECLARATION_TTL`](super::DECLARATION_TTL).
+    /// If workers disagree about a definition or a schedule, the one that started last wins. An older one takes over when the
+    /// stored value has not been declared for [`DECLARATION_TTL`](super::DECLARATION_TTL).
+    ///
+    /// If they disagree about a limit, the [strictest](super::Strictest) applies. A declaration ends the limits of those other
+    /// manifests that were already that old when its own manifest was last declared. So after an outage of the store, the first
+    /// worker to return does not end the limits of the others.
     async fn declare(&self, declaration: Declaration) -> Result<DeclareReply>;
+
+    /// Ends a declaration early. The limits of the remaining manifests apply at once, and their definitions and schedules
+    /// with their next declaration.
+    async fn withdraw(&self, declaration: Declaration) -> Result<()>;
 
     /// Returns the definition that is stored for a task name, or all definitions.
     async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>>;

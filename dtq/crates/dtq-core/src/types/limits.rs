@@ -13,7 +13,7 @@ use super::id::TaskId;
 pub use super::rate::Rate;
 use super::timestamp::Timestamp;
 
-/// When, by whom and why a queue was paused.
+/// When, by whom and why a queue or a group was paused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PauseInfo {
     /// When it was paused, by the store's clock.
@@ -52,7 +52,7 @@ impl<T: fmt::Display> fmt::Display for Limit<T> {
     }
 }
 
-/// Changes to the limits of a queue. Limits that are not named keep their value.
+/// Changes to the limits of a queue, or of one of its groups. Limits that are not named keep their value.
 ///
 /// ```
 /// use dtq::types::limits::LimitChanges;
@@ -261,6 +261,53 @@ impl GroupLimits {
     }
 }
 
+/// What an operator has set for one group of a queue. It applies until it is removed, whatever the workers declare.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct GroupOverride {
+    /// The group, such as `7` for `group = "{tenant}"`.
+    pub group: String,
+    /// Set while the group is paused.
+    pub paused: Option<PauseInfo>,
+    /// Replaces the `group_concurrency` of every task. Each task name is counted separately.
+    pub concurrency: Option<Limit>,
+    /// Replaces the `group_rate` of every task. Each task name is counted separately.
+    pub rate: Option<Limit<Rate>>,
+    /// The concurrency limits of single tasks, by name. They take precedence.
+    pub task_concurrency: BTreeMap<String, Limit>,
+    /// The rates of single tasks, by name. They take precedence.
+    pub task_rates: BTreeMap<String, Limit<Rate>>,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
+impl GroupOverride {
+    /// Returns the limits that apply to a task in this group, given its declared ones. A pause is a concurrency limit of zero.
+    pub fn limits_of(&self, task: &str, declared: GroupLimits) -> GroupLimits {
+        let concurrency = match self.paused {
+            Some(_) => Some(Limit::AtMost(0)),
+            None => self.task_concurrency.get(task).copied().or(self.concurrency),
+        };
+        let rate = self.task_rates.get(task).copied().or(self.rate);
+        GroupLimits::new(
+            concurrency.map_or(declared.concurrency, Limit::bound),
+            rate.map_or(declared.rate, Limit::bound),
+        )
+    }
+}
+
+/// A group that an operator has paused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PausedGroup {
+    /// The group, such as `7` for `group = "{tenant}"`.
+    pub group: String,
+    /// When, by whom and why it was paused.
+    pub pause: PauseInfo,
+    /// The number of its ready tasks.
+    pub queued: u64,
+    #[doc(hidden)]
+    pub _non_exhaustive: NonExhaustive,
+}
+
 /// A group of a task with queued tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueuedGroup {
@@ -275,7 +322,7 @@ pub struct QueuedGroup {
 }
 
 impl QueuedGroup {
-    /// How many groups [`TaskLimit::busiest_groups`] and [`QueueLimits::held_groups`] contain at most.
+    /// How many groups each list in [`QueueLimits`] contains at most.
     #[doc(hidden)]
     pub const LISTED: u32 = 20;
 }
@@ -312,7 +359,7 @@ pub struct TaskLimit {
     pub rate_override: Option<Limit<Rate>>,
     /// The limits of each of its groups, if it has any.
     pub groups: Option<GroupLimits>,
-    /// The number of its groups with queued tasks.
+    /// The number of its groups with queued tasks. A group counts once for each priority of these tasks.
     pub queued_groups: u64,
     /// The groups with the most queued tasks, 20 at most.
     pub busiest_groups: Vec<QueuedGroup>,
@@ -366,14 +413,22 @@ pub struct QueueLimits {
     pub held_group_count: u64,
     /// The 20 of these groups that have been held longest, oldest first.
     pub held_groups: Vec<HeldGroup>,
+    /// The number of groups with an [override](GroupOverride), including the paused ones.
+    pub overridden_group_count: u64,
+    /// The number of paused groups.
+    pub paused_group_count: u64,
+    /// The 20 of these groups that have been paused longest, oldest first.
+    pub paused_groups: Vec<PausedGroup>,
     #[doc(hidden)]
     pub _non_exhaustive: NonExhaustive,
 }
 
 impl QueueLimits {
-    /// Returns the sum of [`TaskLimit::throttled`] over all task names.
+    /// Returns how many ready tasks are known to wait for something other than a worker: the sum of [`TaskLimit::throttled`],
+    /// and the tasks of [`paused_groups`](Self::paused_groups).
     pub fn throttled(&self) -> u64 {
-        self.tasks.iter().map(|task| task.throttled).sum()
+        let of_groups = self.paused_groups.iter().map(|group| group.queued);
+        self.tasks.iter().map(|task| task.throttled).chain(of_groups).sum()
     }
 }
 

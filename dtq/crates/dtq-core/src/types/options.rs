@@ -66,6 +66,9 @@ pub struct NewTask {
     /// Set if the task starts only after all earlier ordered tasks with its name and group have finished. Until then,
     /// its status is [`Waiting`](super::Status::Waiting).
     pub ordered: Option<OnDeadLetter>,
+    /// True if its name has a concurrency limit or a rate, which no worker may have declared yet.
+    #[doc(hidden)]
+    pub is_limited: bool,
     /// The task to enqueue if this one fails permanently.
     pub on_failure: Option<Arc<FailureHandler>>,
     /// The step of a workflow that the task performs.
@@ -98,6 +101,7 @@ impl NewTask {
             unique: None,
             group: None,
             ordered: None,
+            is_limited: false,
             on_failure: None,
             step: None,
             schedule: None,

@@ -82,6 +82,8 @@ pub struct WorkerInfo {
     pub started_at: Timestamp,
     /// The time of its latest heartbeat, by the store's clock. The store ignores the value that a worker sends.
     pub last_heartbeat_at: Timestamp,
+    /// A hash of its tasks, limits, schedules and queues. It is equal for workers with the same code and queues.
+    pub manifest: String,
     #[doc(hidden)]
     pub _non_exhaustive: NonExhaustive,
 }
@@ -107,6 +109,7 @@ impl WorkerInfo {
             stalled: None,
             version: String::new(),
             longest_running: Vec::new(),
+            manifest: String::new(),
             started_at: Timestamp::default(),
             last_heartbeat_at: Timestamp::default(),
             _non_exhaustive: NonExhaustive,

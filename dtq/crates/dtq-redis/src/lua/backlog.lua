@@ -18,11 +18,11 @@ local function add_fields(q, add, priority, name, payload, options, text)
   return add(q, priority, head, payload, 'id', options.id or '', 'attempt', queue.digits(options.attempt or 1))
 end
 
--- Adds an entry for a task, and returns its name. A task with a group goes straight to its lane. `text`: the options as JSON, if
--- there are any. If the clock was set back, the name has a later time than now, and the options record the true one.
+-- Adds an entry for a task, and returns its name. A task with a group or a limit goes straight to its lane. `text`: the options
+-- as JSON, if there are any. If the clock was set back, the name has a later time than now, and the options record the true one.
 function backlog.add_entry(q, priority, name, payload, options, text)
-  local group = ready.GROUPED[priority] and not options.reclaimed and options.group
-  local add = group and ready.add_grouped or ready.add
+  local is_parked = ready.PARKED[priority] and not options.reclaimed and (options.group or limits.parks(q, name))
+  local add = is_parked and ready.add_parked or ready.add
   local entry = add_fields(q, add, priority, name, payload, options, text)
   if not options.ready and ready.is_ahead(q, priority, entry) then
     redis.call('XDEL', ready.locate(q, entry))
@@ -30,7 +30,7 @@ function backlog.add_entry(q, priority, name, payload, options, text)
     if not options.id then options.enqueued = q.now end
     entry = add_fields(q, add, priority, name, payload, options, cjson.encode(options))
   end
-  if group then limits.park(q, entry, name, group) end
+  if is_parked then limits.park(q, { id = options.id or ready.first_id(entry), entry = entry, name = name, options = options }) end
   return entry
 end
 

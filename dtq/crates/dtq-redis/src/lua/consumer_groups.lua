@@ -1,11 +1,13 @@
 -- consumer_groups.lua: replaces consumer groups that another program has deleted. The tasks that were running must start again.
--- In most streams they do, because a new consumer group reads all entries. Tasks with a group must return to their lanes.
+-- In most streams they do, because a new consumer group reads all entries. Parked tasks must return to their lanes.
 -- The same rebuild restores lanes that another program has deleted.
 --
 -- While claims do that in batches, the `rebuilding` field of the configuration has by stream the id from which they continue.
 
 local config = require('limits/config')
+local eligible = require('limits/eligible')
 local limits = require('limits')
+local parked = require('limits/parked')
 local ready = require('ready')
 local round_robin = require('limits/round_robin')
 local tasks = require('tasks')
@@ -22,7 +24,7 @@ end
 -- Creates the consumer group of a stream.
 local function replace(q, priority)
   redis.pcall('XGROUP', 'CREATE', q.root .. 'p' .. priority, ready.GROUP, '0', 'MKSTREAM')
-  if ready.UNGROUPED[priority] then begin_rebuild(q, priority) end
+  if ready.UNPARKED[priority] then begin_rebuild(q, priority) end
 end
 
 -- Runs a command that needs the consumer group of a stream, and replaces that group if it is missing.
@@ -33,22 +35,22 @@ function consumer_groups.call(q, priority, ...)
   return redis.call(...)
 end
 
-local function has_queued_groups(q)
-  for name in pairs(config.read(q).groups or {}) do
-    if round_robin.count(q, name) > 0 then return true end
+local function has_lanes(q)
+  for name in pairs(config.names(q)) do
+    if round_robin.count(q, name) > 0 or parked.count(q, name) > 0 then return true end
   end
-  return false
+  return eligible.any(q)
 end
 
--- Checks the streams of tasks with a group. No claim uses them while all groups are at their limits, or have lost their lanes.
+-- Checks the streams of parked tasks. No claim uses them while all lanes are at their limits, or are lost.
 function consumer_groups.check(q, priorities)
-  for priority in string.gmatch(priorities, ready.GROUPED_PATTERN) do
+  for priority in string.gmatch(priorities, ready.PARKED_PATTERN) do
     local stream = q.root .. 'p' .. priority
     local length = redis.call('XLEN', stream)
     local group = length > 0 and ready.group(stream)
     if length > 0 and not group then
       replace(q, priority)
-    elseif group and length > group.pending and not config.read(q).rebuilding and not has_queued_groups(q) then
+    elseif group and length > group.pending and not config.read(q).rebuilding and not has_lanes(q) then
       begin_rebuild(q, priority)
     end
   end
@@ -62,7 +64,8 @@ function consumer_groups.rebuild(q, count)
   for _, found in ipairs(page) do
     local task = tasks.open(priority .. '-' .. found[1], found[2])
     if not ready.holder(q, task.entry) then
-      limits.park(q, task.entry, task.name, task.options.group)
+      all.has_parked = true
+      limits.park(q, task)
       limits.revoke(q, task)
     end
   end

@@ -76,28 +76,32 @@ end
 -- Parks a task that may not start, and takes it off the pending list. Returns false if it may start.
 local function park_if_blocked(q, claim, task, was_parked)
   local is_unknown = claim.unknown[task.name]
-  if not is_unknown and (was_parked or limits.may_start(q, task)) then return false end
+  local is_checked = was_parked and not claim.rechecks and not config.rules(q, task.name).counted_as
+  if not is_unknown and (is_checked or limits.may_start(q, task)) then return false end
 
-  limits.park(q, task.entry, task.name, task.options.group)
+  limits.park(q, task)
   local stream, id = ready.locate(q, task.entry)
   redis.call('XACK', stream, ready.GROUP, id)
   if is_unknown then config.set_has_parked(q, true) end -- Other workers may start it.
   return true
 end
 
--- Starts, drops or parks a task whose entry the claim has put on the pending list. Returns whether it started. `was_parked`: its
--- limits are checked already.
-local function try_start(q, claim, entry, fields, was_parked)
+-- Starts, drops or parks a task whose entry the claim has put on the pending list. Returns whether it started. `lane`: the one
+-- that it was taken from, if it was parked.
+local function try_start(q, claim, entry, fields, lane)
   local task = tasks.open(entry, fields)
   if task.options.id or task.options.merges then tasks.attach(task, tasks.text(q, task.id)) end
-  local is_limited = not is_free(q, claim, task.name) or task.options.group and not was_parked
-  if drop_if_unusable(q, task) or is_limited and park_if_blocked(q, claim, task, was_parked) then
+  local is_limited = not is_free(q, claim, task.name) or task.options.group and (not lane or lane.is_limited)
+  if drop_if_unusable(q, task) or is_limited and park_if_blocked(q, claim, task, lane) then
     claim.skips = claim.skips - 1
     return false
   end
 
   if is_limited then limits.start(q, task) end
-  if is_limited and not was_parked then limits.started_out_of_turn(q, task) end
+  if is_limited and not lane then
+    claim.rechecks = true
+    limits.started_out_of_turn(q, task)
+  end
   queue.event(q, 'started', task.id, task.attempt)
   deliver_task(q, claim, task, fields, task.record.merged)
   return true
@@ -126,49 +130,12 @@ end
 
 -- Returns how many tasks the claim may read next.
 function delivery.capacity(claim)
-  return claim.bytes > 0 and math.max(0, math.min(claim.slots, claim.skips, delivery.page_size(claim))) or 0
+  return claim.bytes > 0 and math.max(0, math.min(claim.slots, claim.skips)) or 0
 end
 
--- Puts the entries of parked tasks on the pending list, with one command for each stream. Returns their names as a list, and
--- their fields by name.
-local function claim_members(q, claim, members)
-  local entries, ids_by_stream, found = {}, {}, {}
-  for i = 1, #members do
-    local priority, id = parked.locate(members[i])
-    entries[i] = priority and priority .. '-' .. id or false
-    if priority then
-      local ids = ids_by_stream[priority] or {}
-      ids_by_stream[priority], ids[#ids + 1] = ids, id
-    end
-  end
-
-  for priority, ids in pairs(ids_by_stream) do
-    ids[#ids + 1] = 'FORCE'
-    local stream = q.root .. 'p' .. priority
-    local page = consumer_groups.call(q, priority, 'XCLAIM', stream, ready.GROUP, claim.consumer, '0', unpack(ids))
-    for _, claimed in ipairs(page) do
-      if claimed then found[priority .. '-' .. claimed[1]] = claimed[2] end
-    end
-  end
-  return entries, found
-end
-
--- Starts tasks that were taken out of their lanes. `lanes` has for each member a table with its task `name`, which is its turn if
--- it has a group (see limits/round_robin.lua).
-function delivery.start_parked(q, claim, members, lanes)
-  local entries, found = claim_members(q, claim, members)
-  for i, entry in ipairs(entries) do
-    local fields, lane = found[entry], lanes[i]
-    if fields then
-      local has_started = is_free(q, claim, lane.name)
-        and start_undecoded(q, claim, entry, ready.first_id(entry), lane.name, fields)
-        or try_start(q, claim, entry, fields, true)
-      if has_started and lane.group then round_robin.count_start(lane) end
-    else
-      claim.skips = claim.skips - 1
-      if entry then ready.remove(q, entry) end
-    end
-  end
+-- Returns the bytes that are left in the reply, if `count` payloads could exceed them.
+function delivery.byte_limit(claim, count)
+  return claim.largest and (count - 1) * claim.largest >= claim.bytes and claim.bytes
 end
 
 -- Reads entries that were never delivered, and puts them on the pending list. If the consumer group was deleted, a new one
@@ -180,12 +147,80 @@ local function read_new(q, claim, priority, count)
   return found and found[1][2] or {}
 end
 
+-- Returns the members that do not fit into the reply to their lanes.
+local function restore_excess(q, claim, members, lanes)
+  local bytes = delivery.byte_limit(claim, #members)
+  local last = bytes and ready.fills(q, members, bytes)
+  if not last then return end
+  for i = #members, last + 1, -1 do
+    if lanes[i] then
+      parked.restore(q, lanes[i].lane, members[i])
+      lanes[i].growth = lanes[i].growth + 1
+    end
+    members[i] = nil
+  end
+end
+
+-- Puts the entries of members on the pending list, with one command for each stream. Returns their names as a list, and their
+-- fields by name.
+local function claim_members(q, claim, members, lanes)
+  local entries, ids_by_stream, found = {}, {}, {}
+  local new_stream, new_positions
+  for i = 1, #members do
+    local priority, id = ready.parse_sortable(members[i])
+    entries[i] = lanes[i] and priority and priority .. '-' .. id or false
+    if not lanes[i] then
+      new_stream, new_positions = priority, queue.extend(new_positions, { i })
+    elseif priority then
+      local ids = ids_by_stream[priority] or {}
+      ids_by_stream[priority], ids[#ids + 1] = ids, id
+    end
+  end
+
+  if new_stream then
+    for i, new in ipairs(read_new(q, claim, new_stream, #new_positions)) do
+      local entry = new_stream .. '-' .. new[1]
+      entries[new_positions[i]], found[entry] = entry, new[2]
+    end
+  end
+  for priority, ids in pairs(ids_by_stream) do
+    ids[#ids + 1] = 'FORCE'
+    local stream = q.root .. 'p' .. priority
+    local page = consumer_groups.call(q, priority, 'XCLAIM', stream, ready.GROUP, claim.consumer, '0', unpack(ids))
+    for _, claimed in ipairs(page) do
+      if claimed then found[priority .. '-' .. claimed[1]] = claimed[2] end
+    end
+  end
+  return entries, found
+end
+
+-- Starts tasks that were taken out of their lanes. `lanes` has for each member a table with its task `name`, its `lane` and that
+-- lane's `growth`, which is its turn if it has a group (see limits/round_robin.lua). It has false for the next entry of a stream.
+function delivery.start_members(q, claim, members, lanes)
+  if claim.largest then restore_excess(q, claim, members, lanes) end
+  local entries, found = claim_members(q, claim, members, lanes)
+  for i, entry in ipairs(entries) do
+    local fields, lane = found[entry], lanes[i]
+    if fields then
+      local has_started = lane and not lane.is_limited and is_free(q, claim, lane.name)
+        and start_undecoded(q, claim, entry, ready.first_id(entry), lane.name, fields)
+        or try_start(q, claim, entry, fields, lane)
+      if has_started and lane and lane.group then round_robin.count_start(lane) end
+    else
+      claim.skips = claim.skips - 1
+      if entry then ready.remove(q, entry) end
+    end
+  end
+end
+
 -- Calls `start(entry, fields)` for the new entries of a stream. Returns false if the claim is full before it has read them all.
 local function each_new(q, claim, priority, start)
   local prefix = priority .. '-'
   repeat
     local wanted = delivery.capacity(claim)
     if wanted == 0 then return false end
+    local bytes = claim.largest and delivery.byte_limit(claim, wanted)
+    if bytes then wanted = math.max(1, #ready.peek(q, priority, wanted, bytes)) end
     local entries = read_new(q, claim, priority, wanted)
     local entry
     for i = 1, #entries do

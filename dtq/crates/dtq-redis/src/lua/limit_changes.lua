@@ -5,7 +5,9 @@
 
 local config = require('limits/config')
 local eligible = require('limits/eligible')
+local holds = require('limits/holds')
 local limits = require('limits')
+local overrides = require('limits/overrides')
 local parked = require('limits/parked')
 local permits = require('limits/permits')
 local queue = require('queue')
@@ -43,14 +45,11 @@ end
 local function set_for_name(q, change)
   local all, field, limit, name = config.read(q), change.field, change.limit, change.task
   local had_limit = config.concurrency_of(q, name)
-  -- Groups with parked tasks lose their limits, but are still served round-robin. Workers repeat this declaration.
-  local loses_groups = field == 'groups' and not limit and all.groups and all.groups[name]
-  if loses_groups and round_robin.count(q, name) > 0 then limit = { 0, 0, 0, 0 } end
-
   all[field] = all[field] or {}
   local has_changed = assign(all[field], name, limit)
   local limits_groups = field == 'groups' and has_changed and limit and limit[1] > 0
-  return has_changed, limits_groups or config.concurrency_of(q, name) and not had_limit
+  local is_recounted = field == 'counted_as' and has_changed
+  return has_changed, limits_groups or is_recounted or config.concurrency_of(q, name) and not had_limit
 end
 
 -- Stores the configuration after these changes, and updates what depends on it.
@@ -59,14 +58,14 @@ local function write(q, changes)
   for _, change in ipairs(changes) do
     local name = change.task
     if name and not config.concurrency_of(q, name) and parked.count(q, name) > 0 then all.has_parked = true end
+    if change.field == 'groups' or change.field == 'counted_as' then round_robin.begin_rescoring(q, name) end
   end
   config.write(q)
-  limits.backfill(q)
+  limits.catch_up(q)
 
   for _, change in ipairs(changes) do
     local name = change.task
-    if change.field == 'groups' then round_robin.rescore_blocked(q, name) end
-    if name and not config.concurrency_of(q, name) then permits.clear(q, name) end
+    if name and not config.concurrency_of(q, name) and not config.rules(q, name).counted_as then permits.clear(q, name) end
     if name then eligible.invalidate(q, name) end
   end
   queue.notify(q)
@@ -85,6 +84,48 @@ function limit_changes.apply(q, changes)
 
   if needs_backfill then permits.begin_backfill(q) end
   write(q, effective)
+  return true
+end
+
+local function write_override(q, group, own)
+  overrides.write(q, group, own)
+  limits.catch_up(q)
+  for name in pairs(config.read(q).priorities or {}) do
+    round_robin.rescore(q, name, group)
+    eligible.invalidate(q, name)
+  end
+  queue.notify(q)
+end
+
+-- The field of an override for each field of a change.
+local OF_GROUP = { concurrency = 'concurrency', set = 'concurrency', rate = 'rate', set_rate = 'rate' }
+
+-- Applies a list of an operator's changes to one group. Returns whether any limit differs now.
+function limit_changes.apply_to_group(q, group, changes)
+  local own, has_changed = overrides.get(q, group) or {}, false
+  own.concurrency, own.rate = own.concurrency or {}, own.rate or {}
+  for _, change in ipairs(changes) do
+    local field = OF_GROUP[change.field]
+    if field and assign(own[field], change.task or '', change.limit) then
+      has_changed = true
+      if field == 'concurrency' then permits.begin_backfill(q) end
+    end
+  end
+  if has_changed then write_override(q, group, own) end
+  return has_changed
+end
+
+-- Pauses a group. Without a `pause`, resumes it and releases its holds. Returns false if that changes nothing.
+function limit_changes.pause_group(q, group, pause)
+  local own = overrides.get(q, group) or {}
+  local has_changed = (pause == nil) ~= (own.paused == nil)
+  if not pause then
+    for name in pairs(config.names(q)) do has_changed = holds.release_group(q, name, group) or has_changed end
+  end
+  if not has_changed then return false end
+
+  own.paused = pause
+  write_override(q, group, own)
   return true
 end
 

@@ -1,12 +1,13 @@
 -- limits.lua: keeps the limits of a queue up to date when a task is parked, starts or ends.
 --
 -- A *lane* is the tasks that share a limit: `<name>`, or `<name> <group>` for a task with a group. A ready task that may not
--- start is *parked* in its lane, so that it blocks no other task. A task with a group is parked as soon as it is ready,
--- unless it was reclaimed.
+-- start is *parked* in its lane, so that it blocks no other task. A task with a group or a limit is parked as soon as it is
+-- ready, unless it was reclaimed.
 --
 -- Each file in limits/ owns its keys and its part of the call's state, and uses only the files above it in this list:
 --
 --   config.lua        the configured limits, and the pause
+--   overrides.lua     the pauses and limits of single groups
 --   rate.lua          rate limits (GCRA)
 --   holds.lua         lanes that a rate-limited task has stopped for a while
 --   permits.lua       concurrency limits
@@ -18,35 +19,57 @@ local config = require('limits/config')
 local due = require('due')
 local eligible = require('limits/eligible')
 local holds = require('limits/holds')
+local overrides = require('limits/overrides')
 local parked = require('limits/parked')
 local permits = require('limits/permits')
 local queue = require('queue')
 local rate = require('limits/rate')
+local ready = require('ready')
 local round_robin = require('limits/round_robin')
+local tasks = require('tasks')
 
 -- How many parked tasks a call buffers, so that they fit into one command.
 local MAX_BUFFERED = 1024
 
 local limits = {}
 
--- Parks a ready task. Its entry must not stay on the pending list.
-function limits.park(q, entry, name, group)
-  if group then
-    config.add_groups(q, name)
-    eligible.schedule_flush(q)
-  else
+-- Returns whether the tasks with a name are parked as soon as they are ready.
+function limits.parks(q, name)
+  if not next(config.read(q)) then return false end
+  local rules = config.rules(q, name)
+  return rules.concurrency or rules.rate or q.limited_name == name or holds.name_until(q, name) > 0
+end
+
+-- Lets the call park the next tasks with a name, because their producer knows that a worker will declare a limit.
+function limits.expect(q, name)
+  if limits.parks(q, name) then return end
+  q.limited_name = name
+  config.set_has_parked(q, true)
+end
+
+-- Parks an entry. It must not stay on the pending list. `priority`: that of its task, as a digit.
+function limits.park_entry(q, entry, name, group, priority)
+  if not group then
     eligible.invalidate(q, name)
+  elseif not config.has_priority(q, name, priority) then
+    config.set_priorities(q, name, config.rules(q, name).priorities .. priority)
+    ready.create(q, priority)
   end
-  if parked.add(q, entry, name, group) == MAX_BUFFERED then eligible.flush_lanes(q) end
+  eligible.schedule_flush(q)
+  if parked.add(q, entry, name, group and name .. ' ' .. priority, group) == MAX_BUFFERED then eligible.flush_lanes(q) end
+end
+
+-- Parks a ready task.
+function limits.park(q, task)
+  limits.park_entry(q, task.entry, task.name, task.options.group, queue.integer(tasks.own_priority(task)))
 end
 
 -- Unparks a task that is not ready any more, if it is parked.
 function limits.withdraw(q, task)
-  local lane, group = config.lane_of(task)
+  local name, group = task.name, task.options.group
   eligible.flush_lanes(q)
-  if not parked.remove(q, lane, task.entry) then return end
-  if group then round_robin.shrink(q, task.name, group) end
-  eligible.invalidate(q, task.name)
+  local was_parked = group and round_robin.remove(q, name, group, task.entry) or parked.remove(q, name, task.entry)
+  if was_parked then eligible.invalidate(q, name) end
 end
 
 -- Returns whether the tasks with a name start without any check, and are not counted.
@@ -67,29 +90,39 @@ end
 
 -- Counts a task that starts towards the limits of its name and its group.
 function limits.start(q, task)
-  local lane, group = config.lane_of(task)
-  local rules = config.rules(q, task.name)
-  if rules.rate then rate.count_starts(q, task.name, rules.rate, 1) end
-  if group and rules.group_rate then rate.count_starts(q, lane, rules.group_rate, 1) end
-  permits.acquire(q, task, lane, group)
+  local rules, group = config.rules(q, task.name), task.options.group
+  if rules.rate then rate.count_starts(q, rules.counted_as or task.name, rules.rate, 1) end
+  local group_rate = group and select(2, overrides.limits_of(q, task.name, group))
+  if group_rate then rate.count_starts(q, config.counted_lane(q, task.name, group), group_rate, 1) end
+  permits.acquire(q, task)
+end
+
+-- Called when the names that are counted as this one have a free permit.
+local function invalidate_counted(q, name, group)
+  eligible.invalidate(q, name, group)
+  local counted_as = config.read(q).counted_as
+  if not counted_as then return end
+  for alias, counted in pairs(counted_as) do
+    if counted == name and alias ~= name then eligible.invalidate(q, alias, group) end
+  end
 end
 
 -- Releases the permits of an attempt that ends, and notifies a worker if that may let another task start.
 function limits.release(q, task)
-  local lane = task.record.permit or task.record.damaged and config.lane_of(task)
+  local lane = task.record.permit or task.record.damaged and config.counted_lane(q, task.name, task.options.group)
   if not lane then return end
   if lane ~= '' then
     local name, group = config.parse_lane(lane)
     permits.release(q, task.entry, name, group)
-    eligible.invalidate(q, name, group)
+    invalidate_counted(q, name, group)
   end
   queue.notify(q)
 end
 
 -- Releases the permits of a task that is delivered again, because its consumer group was deleted.
 function limits.revoke(q, task)
-  local group = task.options.group
-  if permits.release(q, task.entry, task.name, group) then eligible.invalidate(q, task.name, group) end
+  local name, group = config.counted_lane(q, task.name), task.options.group
+  if permits.release(q, task.entry, name, group) then invalidate_counted(q, name, group) end
 end
 
 -- Returns whether a pause, a hold or a concurrency limit of zero stops a task that is already claimed.
@@ -98,18 +131,17 @@ function limits.is_stopped(q, task)
   if all.paused or all.concurrency == 0 or config.concurrency_of(q, task.name) == 0 then return true end
   if holds.name_until(q, task.name) > q.now then return true end
   local group = task.options.group
-  return group and holds.group_until(q, task.name, group) > q.now
+  return group and (holds.group_until(q, task.name, group) > q.now or overrides.limits_of(q, task.name, group) == 0)
 end
 
 -- Returns when a task that is not parked may start by the limits of its name and its group; nil if it needs a permit first.
 -- Reclaimed tasks and suspects bypass the round-robin.
 function limits.start_time(q, task)
-  local rules = config.rules(q, task.name)
-  local lane, group = config.lane_of(task)
-  if permits.available(q, task.name, rules.concurrency) == 0 then return nil end
-  if group and permits.available(q, lane, rules.group_concurrency) == 0 then return nil end
+  local name, group = task.name, task.options.group
+  if permits.available(q, config.counted_lane(q, name), config.rules(q, name).concurrency) == 0 then return nil end
+  if group and round_robin.free_permits(q, name, group) == 0 then return nil end
 
-  local by_group = group and round_robin.start_time(q, task.name, group) or q.now
+  local by_group = group and round_robin.start_time(q, name, group, holds.restart_group(q, name, group)) or q.now
   return math.max(eligible.name_start_time(q, task.name), by_group)
 end
 
@@ -122,23 +154,20 @@ end
 
 -- Lets no task of the same lane start for `delay` ms.
 function limits.hold(q, task, delay)
-  local lane, group = config.lane_of(task)
+  local group = task.options.group
   eligible.invalidate(q, task.name)
   if not group then return holds.hold_name(q, task.name, delay) end
 
   if not holds.hold_group(q, task.name, group, delay) then return end
-  rate.defer(q, lane, config.rules(q, task.name).group_rate, q.now + delay)
+  local _, group_rate = overrides.limits_of(q, task.name, group)
+  rate.defer(q, config.counted_lane(q, task.name, group), group_rate, q.now + delay)
   round_robin.rescore(q, task.name, group)
 end
 
 -- Releases all holds. The caller writes the configuration.
 function limits.release_holds(q)
-  for name in pairs(config.read(q).groups or {}) do
-    for _, group in ipairs(holds.release_groups(q, name)) do
-      rate.reset(q, config.lane(name, group))
-      round_robin.rescore(q, name, group)
-    end
-    eligible.invalidate(q, name)
+  for name in pairs(config.names(q)) do
+    if holds.release_groups(q, name) then round_robin.begin_rescoring(q, name) end
   end
   for name in pairs(holds.release_names(q)) do eligible.invalidate(q, name) end
 end
@@ -154,15 +183,20 @@ function limits.await_queue_rate(q)
   if time > q.now then due.set(q, due.limit(), math.ceil(time)) end
 end
 
--- Continues a backfill of permits, if one is in progress.
-function limits.backfill(q)
-  if config.read(q).backfill and permits.backfill(q) then eligible.invalidate_all(q) end
+-- Continues what a change of limits has begun: a backfill of permits, and the rescoring of groups.
+function limits.catch_up(q)
+  local all = config.read(q)
+  if all.backfill and permits.backfill(q) then eligible.invalidate_all(q) end
+  if all.rescoring then
+    round_robin.continue_rescoring(q)
+    eligible.invalidate_all(q)
+  end
 end
 
 -- Restarts the holds after the clock was set back, and computes again when each name and group may start a task.
 function limits.restart_waits(q)
+  for name in pairs(config.names(q)) do round_robin.begin_rescoring(q, name) end
   holds.restart(q)
-  for name in pairs(config.read(q).groups or {}) do round_robin.rescore_blocked(q, name) end
   eligible.invalidate_all(q)
 end
 

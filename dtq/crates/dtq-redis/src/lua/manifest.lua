@@ -33,7 +33,7 @@ local function read_current(q, key)
 end
 
 -- Returns a function `try_declare(subject, value)`, which records that a worker declares a value. It returns false if a
--- worker that started later declares another one. Without a value, it returns whether no worker declares any.
+-- worker that started later declares another one.
 -- `stamp`: that of the worker, or nil in its first declaration.
 function manifest.declarer(q, stamp)
   local key = q.root .. 'declarations'
@@ -44,13 +44,19 @@ function manifest.declarer(q, stamp)
   end)
 
   return function(subject, value)
-    if not value then return not current[subject] end
     local digest = redis.sha1hex(value)
     local stored = current[subject] or { stamp = -1 }
     if stamp and stamp <= stored.stamp and digest ~= stored.digest then return false end
     queue.extend(accepted, { subject, q.now_text .. ' ' .. math.max(stored.stamp, stamp or q.now) .. ' ' .. digest })
     return true
   end
+end
+
+-- Ends the declaration of a subject if it has this value.
+function manifest.withdraw(q, subject, value)
+  local key = q.root .. 'declarations'
+  local digest = string.match(redis.call('HGET', key, subject) or '', '%x+$')
+  if digest == redis.sha1hex(value) then redis.call('HDEL', key, subject) end
 end
 
 return manifest

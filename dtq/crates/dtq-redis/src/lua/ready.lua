@@ -4,11 +4,12 @@
 --   p10          reclaimed tasks, with or without a group, and rate-limited ones. They start before all others.
 --   p11          reclaimed tasks that start one at a time, see suspects.lua
 --   p12, p13     workflows to resume; in p13 if their cancellation was requested. See resumptions.lua.
---   p30 .. p20   the tasks with a group, by their priority within it. Claims find their entries in the lanes (see
+--   p30 .. p20   the tasks that were parked when they became ready, by priority. Claims find their entries in the lanes (see
 --                limits.lua). Their ids are reserved in p10 .. p0, so that no two tasks get the same one.
 --   priorities   the streams that exist, in the order in which a claim reads them, such as `10 5`
 --   sizes        sorted set: the ready entries whose payload is above LARGE bytes, by its size
---   large        the largest of these sizes. It limits how many entries are read at once.
+--   large        the largest of these sizes
+--   large_ids    sorted set: the same entries in the order of their streams, so that a claim need not read past them
 --
 -- An entry is named after its stream and its id in it, such as `5-1796025140123-7`. The *head* of a task is its name, and if it
 -- has options (see tasks.lua), a space and their JSON. The fields of an entry show how much a claim must read:
@@ -24,20 +25,20 @@ local queue = require('queue')
 -- BYTES: approximate size of the payloads in one call. The server runs no other command during a call.
 local ready = { GROUP = queue.GROUP, FRONT = 10, SUSPECTS = 11, RESUMED = 12, CANCELLED = 13, LARGE = 8192, BYTES = 524288 }
 
--- GROUPED: by priority, its stream for tasks with a group. UNGROUPED: the reverse. STREAMS: all streams, the most urgent first.
-ready.GROUPED = {}
-ready.UNGROUPED = {}
+-- PARKED: by priority, its stream for parked tasks. UNPARKED: the reverse. STREAMS: all streams, the most urgent first.
+ready.PARKED = {}
+ready.UNPARKED = {}
 ready.STREAMS = {}
 for number = ready.CANCELLED, 0, -1 do
-  local priority, grouped = '' .. number, '' .. number + 20
+  local priority, parked = '' .. number, '' .. number + 20
   ready.STREAMS[#ready.STREAMS + 1] = priority
   if number <= ready.FRONT then
-    ready.GROUPED[priority], ready.UNGROUPED[grouped], ready.STREAMS[#ready.STREAMS + 1] = grouped, priority, grouped
+    ready.PARKED[priority], ready.UNPARKED[parked], ready.STREAMS[#ready.STREAMS + 1] = parked, priority, parked
   end
 end
 
--- The pattern that finds the streams for tasks with a group in a list.
-ready.GROUPED_PATTERN = '[23]%d'
+-- The pattern that finds the streams for parked tasks in a list.
+ready.PARKED_PATTERN = '[23]%d'
 
 -- How far an id may be ahead of the time at which the call began, in ms.
 local CLOCK_TOLERANCE = 1000
@@ -47,6 +48,26 @@ function ready.locate(q, entry)
   local priority_end = string.find(entry, '-', 1, true) - 1
   return q.root .. 'p' .. string.sub(entry, 1, priority_end), string.sub(entry, priority_end + 2)
 end
+
+-- Numbers sort as text if they begin with their length.
+local LENGTHS = {}
+for length = 1, 20 do LENGTHS[length] = '' .. 10 + length end
+
+-- Returns a text that sorts in the order of the ids, and names the entry. It begins with `prefixes[stream]`, two digits.
+function ready.sortable(entry, prefixes)
+  local priority, time, number = string.match(entry, '^(%d+)%-(%d+)%-(%d+)$')
+  return prefixes[priority] .. LENGTHS[#time] .. time .. '-' .. LENGTHS[#number] .. number .. ' ' .. priority
+end
+
+-- Returns the stream that such a text names, and the id in it.
+function ready.parse_sortable(text)
+  local time, number, priority = string.match(text, '^....(%d+%-)..(%d+) (%d+)$')
+  return priority, priority and time .. number
+end
+
+-- The prefixes in `large_ids`.
+local BY_STREAM = {}
+for i = 1, #ready.STREAMS do BY_STREAM[ready.STREAMS[i]] = '' .. 10 + i end
 
 -- Returns the id of the task whose first entry this is.
 function ready.first_id(entry)
@@ -68,11 +89,12 @@ function ready.is_ahead(q, priority, entry)
   return false
 end
 
--- Finds the streams that exist.
+-- Finds the streams that exist. A claim must also visit the priorities that have only parked tasks.
 function ready.refresh(q)
   local found = {}
   for _, priority in ipairs(ready.STREAMS) do
-    if redis.call('EXISTS', q.root .. 'p' .. priority) == 1 then found[#found + 1] = priority end
+    local stream, parked = q.root .. 'p' .. priority, q.root .. 'p' .. (ready.PARKED[priority] or priority)
+    if redis.call('EXISTS', stream, parked) > 0 then found[#found + 1] = priority end
   end
   local priorities = table.concat(found, ' ')
   if found[1] then redis.call('SET', q.root .. 'priorities', priorities) end
@@ -85,9 +107,17 @@ function ready.split(priorities)
   return others or priorities, resumptions or ''
 end
 
--- Returns a list of streams without those for tasks with a group.
-function ready.without_grouped(priorities)
-  return (string.gsub(priorities, ' ?' .. ready.GROUPED_PATTERN, ''))
+-- Returns a list of streams without those for parked tasks.
+function ready.without_parked(priorities)
+  return (string.gsub(priorities, ' ?' .. ready.PARKED_PATTERN, ''))
+end
+
+-- Creates a stream unless it exists.
+function ready.create(q, priority)
+  local stream = q.root .. 'p' .. priority
+  if redis.call('EXISTS', stream) == 1 then return end
+  redis.call('XGROUP', 'CREATE', stream, ready.GROUP, '0', 'MKSTREAM')
+  ready.refresh(q)
 end
 
 -- Adds an entry to the end of a stream, and returns its id in it. `wanted`: that id, or `*`. `...` are its fields.
@@ -95,8 +125,7 @@ local function append(q, priority, wanted, ...)
   local stream = q.root .. 'p' .. priority
   local id = redis.pcall('XADD', stream, 'NOMKSTREAM', wanted, ...)
   if not id then
-    redis.call('XGROUP', 'CREATE', stream, ready.GROUP, '0', 'MKSTREAM')
-    ready.refresh(q)
+    ready.create(q, priority)
     return redis.call('XADD', stream, wanted, ...)
   end
   -- A reserved id can be too low if another program has changed a stream.
@@ -158,12 +187,28 @@ end
 function ready.record_size(q, entry, payload)
   if #payload <= ready.LARGE then return end
   redis.call('ZADD', q.root .. 'sizes', 'GT', #payload, entry)
+  redis.call('ZADD', q.root .. 'large_ids', '0', ready.sortable(entry, BY_STREAM))
   update_largest(q)
 end
 
 -- Called when an entry starts or is removed. Claims then no longer have to expect its payload.
 function ready.forget_size(q, entry, payload)
-  if #payload > ready.LARGE and redis.call('ZREM', q.root .. 'sizes', entry) == 1 then update_largest(q) end
+  if #payload <= ready.LARGE or redis.call('ZREM', q.root .. 'sizes', entry) == 0 then return end
+  redis.call('ZREM', q.root .. 'large_ids', ready.sortable(entry, BY_STREAM))
+  update_largest(q)
+end
+
+-- Takes a list of sortable texts. Returns the position of the entry with which the large payloads reach `bytes`, or nil.
+function ready.fills(q, texts, bytes)
+  if not texts[1] then return nil end
+  local entries = {}
+  for i, text in ipairs(texts) do entries[i] = table.concat({ ready.parse_sortable(text) }, '-') end
+  local sizes = redis.call('ZMSCORE', q.root .. 'sizes', unpack(entries))
+  for i = 1, #entries do
+    bytes = bytes - (sizes[i] or 0)
+    if bytes <= 0 then return i end
+  end
+  return nil
 end
 
 -- Adds an entry with these fields, and returns its name.
@@ -173,11 +218,11 @@ function ready.add(q, priority, name, payload, ...)
   return entry
 end
 
--- The same for a task with a group. Also returns the id of the task, if this is its first entry.
-function ready.add_grouped(q, priority, name, payload, ...)
-  local grouped = ready.GROUPED[priority]
-  local id = append(q, grouped, reserve_id(q, priority), name, payload, ...)
-  local entry = grouped .. '-' .. id
+-- The same for a task that the caller parks. Also returns the id of the task, if this is its first entry.
+function ready.add_parked(q, priority, name, payload, ...)
+  local parked = ready.PARKED[priority]
+  local id = append(q, parked, reserve_id(q, priority), name, payload, ...)
+  local entry = parked .. '-' .. id
   ready.record_size(q, entry, payload)
   return entry, priority .. '-' .. id
 end
@@ -220,8 +265,8 @@ function ready.read_first(q, id)
   if not string.find(id, '^%d%-%d+%-%d+$') then return id end
   local fields = ready.read(q, id)
   if fields then return id, fields end
-  local grouped = ready.GROUPED[string.sub(id, 1, 1)] .. string.sub(id, 2)
-  return grouped, ready.read(q, grouped)
+  local parked = ready.PARKED[string.sub(id, 1, 1)] .. string.sub(id, 2)
+  return parked, ready.read(q, parked)
 end
 
 -- Returns the fields of entries in the given order, and false for deleted ones. Consecutive entries are read with one
@@ -267,6 +312,28 @@ function ready.group(stream)
   end
 end
 
+-- Returns the names of the first `count` entries of a stream that were never delivered. `bytes`: if set, the list ends where
+-- its large payloads reach this size.
+function ready.peek(q, priority, count, bytes)
+  local stream = q.root .. 'p' .. priority
+  local group = redis.call('XLEN', stream) > 0 and ready.group(stream)
+  if not group then return {} end
+
+  local after, last = group['last-delivered-id'], '+'
+  if bytes then
+    local from, to = ready.sortable(priority .. '-' .. after, BY_STREAM), BY_STREAM[priority] .. '9'
+    local large = redis.call('ZRANGEBYLEX', q.root .. 'large_ids', '(' .. from, '(' .. to, 'LIMIT', '0', queue.integer(count))
+    local position = ready.fills(q, large, bytes)
+    if position then last = select(2, ready.parse_sortable(large[position])) end
+  end
+
+  -- The last entry is left unread, because it is large.
+  local entries = redis.call('XRANGE', stream, '(' .. after, last == '+' and last or '(' .. last, 'COUNT', queue.integer(count))
+  for i, found in ipairs(entries) do entries[i] = priority .. '-' .. found[1] end
+  if last ~= '+' and #entries < count then entries[#entries + 1] = priority .. '-' .. last end
+  return entries
+end
+
 -- Returns the numbers of ready and of running tasks.
 function ready.count(q, priorities)
   local total = 0
@@ -291,7 +358,7 @@ end
 function ready.has_unread(q, priorities, last_read)
   local read_stream, read_id
   if last_read then read_stream, read_id = ready.locate(q, last_read) end
-  for priority in string.gmatch(ready.without_grouped(priorities), '%d+') do
+  for priority in string.gmatch(ready.without_parked(priorities), '%d+') do
     local stream = q.root .. 'p' .. priority
     local last = stream == read_stream and read_id or (ready.group(stream) or {})['last-delivered-id']
     if redis.call('XRANGE', stream, last and '(' .. last or '-', '+', 'COUNT', '1')[1] then return true end

@@ -26,7 +26,7 @@ pub(super) async fn claim(store: &RedisStore, claim: &Claim) -> Result<ClaimRepl
             ClaimKind::Tasks if claim.accepts_suspect => "suspect",
             ClaimKind::Tasks => "",
         })
-        .arg(claim.epoch.map_or(0, task_format::instant));
+        .arg(claim.manifest.as_deref().unwrap_or_default());
     let rare = RareArguments::of(claim);
     if rare != RareArguments::default() {
         call.arg(task_format::json(&rare));

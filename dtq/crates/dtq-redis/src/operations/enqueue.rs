@@ -158,7 +158,11 @@ async fn send(store: &RedisStore, tasks: &[NewTask], call: &Call<'_>) -> Result<
 
 /// Writes tasks in runs that differ only in their payloads.
 fn write_runs<'a>(command: &mut Cmd, tasks: impl Iterator<Item = &'a NewTask>) {
-    let header = |task: &'a NewTask| (task.priority.level(), &task.task, task_format::enqueue_arguments(task));
+    let header = |task: &'a NewTask| {
+        let (options, how) = task_format::enqueue_arguments(task);
+        let how = if task.is_limited && task.group.is_none() { format!("limited {how}").into() } else { how };
+        (task.priority.level(), &task.task, (options, how))
+    };
     let tasks: Vec<_> = tasks.map(|task| (header(task), &task.payload[..])).collect();
     for run in tasks.chunk_by(|(one, _), (other, _)| one == other) {
         let ((priority, name, (options, how)), _) = &run[0];

@@ -13,7 +13,8 @@ use crate::protocol::Request;
 use crate::task_format;
 use crate::{RedisStore, reply};
 
-pub(super) async fn declare(store: &RedisStore, Declaration { part, stamp }: &Declaration) -> Result<DeclareReply> {
+/// Returns the request that declares or withdraws a part.
+fn request(store: &RedisStore, Declaration { manifest, part, stamp }: &Declaration) -> Request {
     let request = match part {
         ManifestPart::Definitions(definitions) => {
             let definitions = definitions.iter().map(|(task, json)| json!({ "task": task, "json": json }));
@@ -21,9 +22,16 @@ pub(super) async fn declare(store: &RedisStore, Declaration { part, stamp }: &De
         }
         ManifestPart::Queue(manifest) => for_queue(store, manifest),
     };
-    let reply = request.with(json!({ "stamp": stamp.map(task_format::instant) })).send(&store.router).await?;
+    request.with(json!({ "manifest": manifest, "stamp": stamp.map(task_format::instant) }))
+}
 
-    if let ManifestPart::Queue(QueueManifest { queue, schedules, .. }) = part {
+pub(super) async fn withdraw(store: &RedisStore, declaration: &Declaration) -> Result<()> {
+    request(store, declaration).with(json!({ "withdraws": true })).named("withdraw").send(&store.router).await.map(drop)
+}
+
+pub(super) async fn declare(store: &RedisStore, declaration: &Declaration) -> Result<DeclareReply> {
+    let reply = request(store, declaration).send(&store.router).await?;
+    if let ManifestPart::Queue(QueueManifest { queue, schedules, .. }) = &declaration.part {
         if reply.fields().texts("outcomes").any(|outcome| outcome == "new") {
             // The server's data may have been deleted.
             lock(&store.listed).remove(queue);
@@ -37,7 +45,6 @@ pub(super) async fn declare(store: &RedisStore, Declaration { part, stamp }: &De
     reply.read("the outcomes", |reply| {
         Some(DeclareReply {
             stamp: reply.time("stamp")?,
-            epoch: reply.time("epoch"),
             outcomes: reply.texts("outcomes").map(outcome).collect::<Option<_>>()?,
         })
     })
@@ -45,15 +52,19 @@ pub(super) async fn declare(store: &RedisStore, Declaration { part, stamp }: &De
 
 fn for_queue(store: &RedisStore, manifest: &QueueManifest) -> Request {
     let mut request = store.request(&LIBRARY.declare, &manifest.queue);
-    let limits = manifest.limits.iter().map(|(task, DeclaredLimits { concurrency, rate, groups })| {
-        let (rate, groups) = (rate.map(Rate::parts), groups.map(GroupLimits::parts));
-        json!({ "task": task, "concurrency": concurrency, "rate": rate, "groups": groups })
-    });
+    let tasks =
+        manifest.limits.iter().map(|(task, DeclaredLimits { concurrency, rate, groups, batch_size, counted_as })| {
+            json!({
+                "task": task, "declared": concurrency, "declared_rate": rate.map(Rate::parts),
+                "groups": groups.map(GroupLimits::parts), "batch_size": batch_size, "counted_as": counted_as,
+            })
+        });
     let schedules = Value::from_iter(manifest.schedules.iter().map(|spec| schedules::attach(&mut request, spec)));
     let of_queue = manifest.queue_limits.map(
         |own| json!({ "depth": own.max_depth, "concurrency": own.concurrency, "rate": own.rate.map(Rate::parts) }),
     );
-    request.with(json!({ "queue_limits": of_queue, "limits": Value::from_iter(limits), "schedules": schedules }))
+    let limits = json!({ "queue": of_queue, "tasks": Value::from_iter(tasks), "has_limits": manifest.has_limits() });
+    request.with(json!({ "limits": limits, "schedules": schedules }))
 }
 
 fn outcome(word: &str) -> Option<DeclareOutcome> {

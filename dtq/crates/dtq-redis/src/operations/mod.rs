@@ -34,13 +34,15 @@ use dtq_core::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BeginOnceRequest, CancelStepsRequest,
     CancellationQuery, Cancellations, Claim, ClaimReply, Declaration, DeclareReply, EndOnceRequest, EnqueueOutcome,
     EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor, KeptStep, KeyMatches, ListedTasks,
-    Measurement, OnceState, OutboxRow, OutboxStore, PruneReply, PruneRequest, QueueRequest, QueueStatus, RelayOutcome,
-    RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore,
-    Schedules, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store,
-    StoreInfo, StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkQuery,
-    WorkerStore, WorkflowStore,
+    Measurement, OnceState, OutboxRow, OutboxStore, OverrideQuery, PruneReply, PruneRequest, QueueRequest, QueueStatus,
+    RelayOutcome, RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun,
+    ScheduleStore, Schedules, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome,
+    SignalRequest, Store, StoreInfo, StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore,
+    WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
 };
-use dtq_core::types::{AuditEntry, Delivery, EventPage, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp};
+use dtq_core::types::{
+    AuditEntry, Delivery, EventPage, GroupOverride, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp,
+};
 use tokio::runtime::Handle;
 
 use super::RedisStore;
@@ -211,6 +213,10 @@ impl WorkerStore for RedisStore {
         manifest::declare(self, &declaration).await
     }
 
+    async fn withdraw(&self, declaration: Declaration) -> Result<()> {
+        manifest::withdraw(self, &declaration).await
+    }
+
     async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>> {
         manifest::definitions(self, name).await
     }
@@ -236,6 +242,10 @@ impl AdminStore for RedisStore {
 
     async fn change_queue(&self, request: QueueRequest) -> Result<bool> {
         queues::change(self, &request).await
+    }
+
+    async fn group_overrides(&self, query: OverrideQuery) -> Result<Vec<GroupOverride>> {
+        queues::group_overrides(self, &query).await
     }
 
     async fn limits(&self, queue: &QueueName) -> Result<QueueLimits> {

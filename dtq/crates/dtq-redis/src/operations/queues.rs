@@ -1,9 +1,9 @@
 //! Pauses and limits queues.
 
-use dtq_core::store::{QueueChange, QueueRequest, Result};
+use dtq_core::store::{OverrideQuery, QueueChange, QueueRequest, Result, override_text};
 use dtq_core::types::{
-    Actor, DeclaredQueueLimits, GroupLimits, HeldGroup, Limit, LimitChanges, NonExhaustive, PauseInfo, QueueLimits,
-    QueueName, QueuedGroup, Rate, TaskLimit,
+    Actor, DeclaredQueueLimits, GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, NonExhaustive, PauseInfo,
+    PausedGroup, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit,
 };
 use serde_json::{Value, json};
 
@@ -15,18 +15,24 @@ use crate::protocol::{Fields, audit};
 /// The stored override that lifts a declared limit, see `lua/limits/config.lua`.
 const UNLIMITED: i64 = -1;
 
-pub(super) async fn change(store: &RedisStore, QueueRequest { queue, change, actor }: &QueueRequest) -> Result<bool> {
+pub(super) async fn change(store: &RedisStore, request: &QueueRequest) -> Result<bool> {
+    let QueueRequest { queue, group, change, actor } = request;
     list_queue(store, queue).await?;
-    let request = match change {
-        QueueChange::Paused(pause) => {
-            store.request(&LIBRARY.pause, queue).with(json!({ "pause": pause, "audit": audit(queue.as_str(), actor) }))
-        }
+    let call = match change {
+        QueueChange::Paused(pause) => store.request(&LIBRARY.pause, queue).with(json!({ "pause": pause })),
         QueueChange::Limits(changes) => {
-            let fields = json!({ "changes": limit_changes(changes), "audit": audit(&changes.to_string(), actor) });
-            store.request(&LIBRARY.set_limits, queue).with(fields)
+            store.request(&LIBRARY.set_limits, queue).with(json!({ "changes": limit_changes(changes) }))
         }
     };
-    Ok(request.named("change_queue").send(&store.router).await?.fields().flag("has_changed"))
+    let call = call.with(json!({ "group": group, "audit": audit(&request.description(), actor) }));
+    Ok(call.named("change_queue").send(&store.router).await?.fields().flag("has_changed"))
+}
+
+pub(super) async fn group_overrides(store: &RedisStore, query: &OverrideQuery) -> Result<Vec<GroupOverride>> {
+    let fields = json!({ "from": query.from, "limit": query.limit });
+    let reply = store.request(&LIBRARY.group_overrides, &query.queue).with(fields).send(&store.router).await?;
+    let read = |found: Fields<'_>| Some(override_text::read(found.get("group")?, found.text("json")?));
+    reply.read("the overrides of groups", |reply| reply.objects("overrides").map(read).collect())
 }
 
 /// Returns the changes for `lua/limit_changes.lua`.
@@ -79,6 +85,9 @@ fn queue_limits(queue: &QueueName, fields: Fields<'_>) -> Option<QueueLimits> {
         running: fields.get("running")?,
         held_group_count: fields.get("held_group_count")?,
         held_groups: fields.objects("held_groups").map(|group| held_group(queue, group)).collect::<Option<_>>()?,
+        overridden_group_count: fields.get("overridden_group_count")?,
+        paused_group_count: fields.get("paused_group_count")?,
+        paused_groups: fields.objects("paused_groups").filter_map(paused_group).collect(),
         tasks,
         _non_exhaustive: NonExhaustive,
     })
@@ -89,10 +98,22 @@ fn pause(fields: Fields<'_>) -> Option<PauseInfo> {
     Some(PauseInfo { since: fields.time("since")?, actor, _non_exhaustive: NonExhaustive })
 }
 
+fn paused_group(fields: Fields<'_>) -> Option<PausedGroup> {
+    Some(PausedGroup {
+        group: fields.get("group")?,
+        pause: pause(fields.object("pause")?)?,
+        queued: fields.get("queued")?,
+        _non_exhaustive: NonExhaustive,
+    })
+}
+
 fn task_limit(fields: Fields<'_>) -> Option<TaskLimit> {
     let is_lifted = |name| fields.get(name) == Some(UNLIMITED);
     let concurrency = fields.get("concurrency_override").map(Limit::AtMost);
     let rate = fields.get("rate_override").map(Rate::of_parts).map(Limit::AtMost);
+    let mut busiest_groups: Vec<_> = fields.objects("busiest_groups").map(queued_group).collect::<Option<_>>()?;
+    busiest_groups.sort_by(|one, other| (other.queued, &other.group).cmp(&(one.queued, &one.group)));
+    busiest_groups.truncate(QueuedGroup::LISTED as usize);
     Some(TaskLimit {
         task: fields.get("task")?,
         declared_concurrency: fields.get("declared_concurrency"),
@@ -104,7 +125,7 @@ fn task_limit(fields: Fields<'_>) -> Option<TaskLimit> {
         running: fields.get("running")?,
         throttled: fields.get("throttled")?,
         queued_groups: fields.get("queued_groups")?,
-        busiest_groups: fields.objects("busiest_groups").map(queued_group).collect::<Option<_>>()?,
+        busiest_groups,
         _non_exhaustive: NonExhaustive,
     })
 }

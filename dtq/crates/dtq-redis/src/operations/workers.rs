@@ -29,6 +29,8 @@ struct StoredWorker {
     version: String,
     #[serde(default)]
     longest: Vec<RunningTask>,
+    #[serde(default)]
+    manifest: String,
 }
 
 pub(super) async fn heartbeat(store: &RedisStore, Heartbeat { scope, manifest }: &Heartbeat) -> Result<HeartbeatReply> {
@@ -70,6 +72,7 @@ fn describe(worker: &WorkerInfo) -> String {
         tasks: worker.tasks.clone(),
         version: worker.version.clone(),
         longest: worker.longest_running.clone(),
+        manifest: worker.manifest.clone(),
     })
 }
 
@@ -96,8 +99,19 @@ fn version(fields: Fields<'_>) -> Option<ProgramVersion> {
 }
 
 fn worker(member: Fields<'_>) -> Option<WorkerInfo> {
-    let StoredWorker { concurrency, running, threads, busy_threads, hanging, stalled, queues, tasks, version, longest } =
-        serde_json::from_slice(member.text("description")?.as_bytes()).ok()?;
+    let StoredWorker {
+        concurrency,
+        running,
+        threads,
+        busy_threads,
+        hanging,
+        stalled,
+        queues,
+        tasks,
+        version,
+        longest,
+        manifest,
+    } = serde_json::from_slice(member.text("description")?.as_bytes()).ok()?;
     let queues = queues.iter().map(|name| QueueName::new(name).ok()).collect::<Option<_>>()?;
     Some(WorkerInfo {
         id: WorkerId::named(member.text("id")?),
@@ -111,6 +125,7 @@ fn worker(member: Fields<'_>) -> Option<WorkerInfo> {
         stalled,
         version,
         longest_running: longest,
+        manifest,
         started_at: member.time("started_at")?,
         last_heartbeat_at: member.time("seen_at")?,
         _non_exhaustive: NonExhaustive,

@@ -12,6 +12,7 @@ mod encoder;
 mod enqueue_all;
 pub mod enqueue_counts;
 mod errors;
+mod group;
 mod handle;
 mod metadata;
 pub mod named_options;
@@ -42,6 +43,7 @@ use dtq_core::types::{Actor, EventPage, NewTask, ProgramVersion, QueueName, Reco
 pub(crate) use encoder::Encoder;
 pub use enqueue_all::Calls;
 pub use errors::{EnqueueError, ResultError};
+pub use group::Group;
 pub use handle::Handle;
 pub use queue::Queue;
 pub(crate) use request::CallGuard;

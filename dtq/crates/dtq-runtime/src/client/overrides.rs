@@ -41,6 +41,12 @@ impl Overrides {
         if task.ordered.is_some() && queue.as_str() != task.queue {
             return Err(invalid("queue", "an ordered group exists in only one queue: leave out this option"));
         }
+        if task.has_limits && queue.as_str() != task.queue {
+            return Err(invalid(
+                "queue",
+                "the task's limits are counted in its own queue: leave out this option, or set a priority instead",
+            ));
+        }
         if task.ordered.is_some() && priority.level() != task.priority {
             return Err(invalid(
                 "priority",
@@ -56,6 +62,7 @@ impl Overrides {
             delay: self.delay,
             policy: self.policy(task.policy),
             ordered: task.ordered,
+            is_limited: task.has_limits,
             on_failure: task.on_failure,
             metadata: self.metadata.clone(),
             ..NewTask::new(queue, task.name, Bytes::new())

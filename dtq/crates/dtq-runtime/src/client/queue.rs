@@ -62,26 +62,30 @@ impl Queue {
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn pause(&self, reason: impl Into<String>) -> Result<bool, StoreError> {
-        self.set_paused(true, reason.into()).await
+        self.change(None, QueueChange::Paused(true), reason.into()).await
     }
 
     /// Resumes the queue and notifies its workers.
     ///
     /// This also lifts any delay imposed by [`TaskError::rate_limited`](crate::TaskError::rate_limited). Returns false
-    /// if the queue was neither paused nor delayed in this way.
+    /// if the queue was neither paused nor delayed in this way. Paused [groups](Queue::group) stay paused.
     ///
     /// # Errors
     /// Returns [`StoreError::Name`] if the queue name is invalid, or another [`StoreError`] if the store fails.
     pub async fn resume(&self, reason: impl Into<String>) -> Result<bool, StoreError> {
-        self.set_paused(false, reason.into()).await
+        self.change(None, QueueChange::Paused(false), reason.into()).await
     }
 
-    async fn set_paused(&self, pause: bool, reason: String) -> Result<bool, StoreError> {
-        let request = QueueRequest {
-            queue: self.name()?.clone(),
-            change: QueueChange::Paused(pause),
-            actor: self.client.actor(reason),
-        };
+    pub(super) async fn change(
+        &self,
+        group: Option<String>,
+        change: QueueChange,
+        reason: String,
+    ) -> Result<bool, StoreError> {
+        if let QueueChange::Limits(changes) = &change {
+            changes.task_names().try_for_each(check_task_name)?;
+        }
+        let request = QueueRequest { queue: self.name()?.clone(), group, change, actor: self.client.actor(reason) };
         self.client.store().change_queue(request).await
     }
 
@@ -119,13 +123,7 @@ impl Queue {
     /// Returns [`StoreError::Name`] if the queue name or a task name is invalid, or another [`StoreError`] if the store
     /// fails.
     pub async fn set_limits(&self, changes: LimitChanges, reason: impl Into<String>) -> Result<(), StoreError> {
-        changes.task_names().try_for_each(check_task_name)?;
-        let request = QueueRequest {
-            queue: self.name()?.clone(),
-            change: QueueChange::Limits(changes),
-            actor: self.client.actor(reason),
-        };
-        self.client.store().change_queue(request).await.map(drop)
+        self.change(None, QueueChange::Limits(changes), reason.into()).await.map(drop)
     }
 
     /// Deletes the records of finished tasks, with their payloads and results, until about `keep` bytes of them

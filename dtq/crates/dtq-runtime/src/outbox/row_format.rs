@@ -99,6 +99,7 @@ pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
         metadata,
         step: _,
         schedule: _,
+        is_limited: _,
         age: _,
         _non_exhaustive,
     } = new;

@@ -28,6 +28,9 @@ pub struct Definition {
     #[cfg_attr(feature = "web", schema(inline))]
     pub(crate) policy: Policy,
     pub(crate) concurrency: Option<u32>,
+    /// True if it has a concurrency limit or a rate of any kind. Its calls then cannot go to another queue.
+    #[serde(default)]
+    pub(crate) has_limits: bool,
     /// `null` for a workflow.
     pub(crate) backoff: Option<String>,
     /// A template over the arguments, such as `order-{order}`.
@@ -111,6 +114,7 @@ impl Definition {
             priority: def.priority,
             policy: def.stored_policy(),
             concurrency: def.concurrency,
+            has_limits: def.has_limits(),
             backoff: backoff(def),
             idempotency_key: def.idempotency_key.map(str::to_owned),
             unique: def.unique.map(str::to_owned),
@@ -146,6 +150,7 @@ impl Definition {
             priority,
             policy,
             ordered,
+            has_limits: self.has_limits,
             has_unique_key: self.unique.is_some(),
             on_failure: self.on_failure.clone().map(Arc::new),
         }

@@ -6,6 +6,7 @@
 
 use super::registration::Registration;
 use super::signature::Signature;
+use crate::task::shared_options::QueueDef;
 
 #[cfg(not(feature = "linkme"))]
 inventory::collect!(Registration);
@@ -23,6 +24,21 @@ inventory::collect!(Signature);
 #[linkme::distributed_slice]
 pub static DECLARATIONS: [Signature];
 
+#[cfg(not(feature = "linkme"))]
+inventory::collect!(QueueDef);
+
+/// All queues that the program declares.
+#[cfg(feature = "linkme")]
+#[linkme::distributed_slice]
+pub static QUEUES: [QueueDef];
+
+pub(crate) fn queues() -> impl Iterator<Item = &'static QueueDef> {
+    #[cfg(not(feature = "linkme"))]
+    return inventory::iter::<QueueDef>();
+    #[cfg(feature = "linkme")]
+    QUEUES.iter()
+}
+
 pub(crate) fn declarations() -> impl Iterator<Item = &'static Signature> {
     #[cfg(not(feature = "linkme"))]
     return inventory::iter::<Signature>();
@@ -37,7 +53,7 @@ pub(crate) fn tasks() -> impl Iterator<Item = Registration> {
     TASKS.iter().copied()
 }
 
-/// Registers a task, a declaration or a subscriber in its slice.
+/// Registers a task, a declaration, a queue or a subscriber in its slice.
 #[cfg(not(feature = "linkme"))]
 #[doc(hidden)]
 #[macro_export]
@@ -48,9 +64,12 @@ macro_rules! register {
             $crate::__private::inventory::submit!($crate::__private::$registration::of::<$type>());
         };
     };
+    (QUEUES: $queue:ident) => {
+        $crate::__private::inventory::submit!($queue);
+    };
 }
 
-/// Registers a task, a declaration or a subscriber in its slice.
+/// Registers a task, a declaration, a queue or a subscriber in its slice.
 #[cfg(feature = "linkme")]
 #[doc(hidden)]
 #[macro_export]
@@ -61,6 +80,13 @@ macro_rules! register {
             #[$crate::__private::linkme::distributed_slice($crate::__private::$slice)]
             #[linkme(crate = $crate::__private::linkme)]
             static ITEM: $crate::__private::$registration = $crate::__private::$registration::of::<$type>();
+        };
+    };
+    (QUEUES: $queue:ident) => {
+        const _: () = {
+            #[$crate::__private::linkme::distributed_slice($crate::__private::QUEUES)]
+            #[linkme(crate = $crate::__private::linkme)]
+            static ITEM: $crate::__private::QueueDef = $queue;
         };
     };
 }

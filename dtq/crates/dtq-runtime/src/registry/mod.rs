@@ -13,7 +13,10 @@ use std::panic::Location;
 use std::sync::Arc;
 
 use dtq_core::schedule::RecurrenceError;
-use dtq_core::types::{NameError, NewTask, Priority, PriorityError, QueueName, ScheduleSpec, check_task_name};
+use dtq_core::store::Strictest;
+use dtq_core::types::{
+    DeclaredQueueLimits, NameError, NewTask, Priority, PriorityError, QueueName, ScheduleSpec, check_task_name,
+};
 
 use self::definition::Definition;
 use self::middleware::Middleware;
@@ -230,6 +233,16 @@ impl Registry {
         queues.sort();
         queues.dedup();
         queues
+    }
+
+    /// Returns the limits of the queues that the program declares, by name. If two constants disagree, the strictest limits apply.
+    pub(crate) fn queue_limits(&self) -> BTreeMap<&'static str, DeclaredQueueLimits> {
+        let of_tasks = self.iter().filter_map(|task| Some((task.def.queue, task.def.queue_limits?)));
+        let mut all = BTreeMap::new();
+        for (name, limits) in of_tasks.chain(linked::queues().map(|queue| (queue.name, queue.limits()))) {
+            all.entry(name).and_modify(|other| *other = limits.strictest(*other)).or_insert(limits);
+        }
+        all
     }
 
     /// Returns true if one of the tasks is a workflow.

@@ -219,6 +219,12 @@ impl TaskDef {
         std::iter::once(self.name).chain(self.aliases.iter().copied())
     }
 
+    /// Returns true if it has a concurrency limit or a rate, for its name, its groups or its batches.
+    pub(crate) fn has_limits(&self) -> bool {
+        let of_batches = self.batch.and_then(|batch| batch.concurrency);
+        self.concurrency.or(self.group_concurrency).or(of_batches).is_some() || self.rate.or(self.group_rate).is_some()
+    }
+
     /// Returns true if its options promise that certain tasks never run at the same time.
     pub(crate) fn is_exclusive(&self) -> bool {
         let of_queue = self.queue_limits.and_then(|limits| limits.concurrency);
@@ -316,6 +322,7 @@ impl TaskDef {
             priority,
             policy: self.stored_policy(),
             ordered,
+            has_limits: self.has_limits(),
             has_unique_key: self.unique.is_some(),
             on_failure: self.failure_handler(),
         }
@@ -329,6 +336,7 @@ pub(crate) struct Defaults<'a> {
     pub(crate) priority: u8,
     pub(crate) policy: Policy,
     pub(crate) ordered: Option<OnDeadLetter>,
+    pub(crate) has_limits: bool,
     pub(crate) has_unique_key: bool,
     pub(crate) on_failure: Option<Arc<FailureHandler>>,
 }

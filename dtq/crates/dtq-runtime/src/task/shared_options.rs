@@ -17,8 +17,8 @@ impl TaskPolicy {
     }
 }
 
-/// A queue with its limits. [`dtq::queue!`](https://docs.rs/dtq/latest/dtq/macro.queue.html) creates it, and the `queue` option of a task
-/// applies it.
+/// A queue with its limits. [`dtq::queue!`](https://docs.rs/dtq/latest/dtq/macro.queue.html) creates it. Pass it as the `queue` of a task
+/// or of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueDef {
@@ -38,6 +38,12 @@ impl QueueDef {
     #[doc(hidden)]
     pub const fn new(name: &'static str) -> Self {
         Self { name, max_depth: None, concurrency: None, rate: None, burst: None }
+    }
+
+    pub(crate) const fn limits(self) -> DeclaredQueueLimits {
+        let Self { max_depth, concurrency, rate, burst, .. } = self;
+        let rate = if let (Some(rate), Some(burst)) = (rate, burst) { Some(rate.burst(burst)) } else { rate };
+        DeclaredQueueLimits { max_depth, concurrency, rate, _non_exhaustive: NonExhaustive }
     }
 }
 
@@ -82,10 +88,8 @@ impl QueueOption<&'static str> {
 impl QueueOption<QueueDef> {
     /// Puts a task into this queue.
     pub const fn apply(self, def: &mut TaskDef) {
-        let QueueDef { name, max_depth, concurrency, rate, burst } = self.0;
-        let rate = if let (Some(rate), Some(burst)) = (rate, burst) { Some(rate.burst(burst)) } else { rate };
-        def.queue = name;
-        def.queue_limits = Some(DeclaredQueueLimits { max_depth, concurrency, rate, _non_exhaustive: NonExhaustive });
+        def.queue = self.0.name;
+        def.queue_limits = Some(self.0.limits());
     }
 }
 

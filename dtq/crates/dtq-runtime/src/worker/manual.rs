@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
-use dtq_core::store::{BATCH, Claim, ClaimKind, Result, SettleOutcome, Settlement, Store};
+use dtq_core::store::{BATCH, Claim, ClaimKind, ManifestPart, QueueManifest, Result, SettleOutcome, Settlement, Store};
 use dtq_core::types::{Delivery, QueueName, ScheduleSpec, Timestamp, WorkerId};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
@@ -41,9 +41,10 @@ pub(crate) struct ManualWorker {
 
 /// Declares the queues that have a depth limit, which must apply before the first claim.
 pub(crate) async fn declare_bounded_queues(client: &Client, registry: &Registry) -> Result<()> {
-    let bounded = registry.iter().filter(|task| task.def.queue_limits.is_some_and(|limits| limits.max_depth.is_some()));
-    for queue in bounded.filter_map(|task| task.def.queue.parse().ok()).collect::<BTreeSet<QueueName>>() {
-        Part::of_queue(registry, &queue, Vec::new()).declare(&**client.store()).await?;
+    let mut bounded = registry.queue_limits();
+    bounded.retain(|_, limits| limits.max_depth.is_some());
+    for queue in bounded.into_keys().filter_map(|name| name.parse().ok()).collect::<BTreeSet<QueueName>>() {
+        Part::for_tests(registry, &queue).declare(&**client.store()).await?;
     }
     Ok(())
 }
@@ -91,7 +92,7 @@ impl ManualWorker {
         let mut claimed = Claimed::default();
         for queue in queues {
             if lock(&self.declared).insert(queue.clone()) {
-                Part::of_queue(&worker.registry, queue, Vec::new()).declare(worker.store()).await?;
+                Part::for_tests(&worker.registry, queue).declare(worker.store()).await?;
             }
             self.claim_from(queue, ClaimKind::Tasks, &self.capacity, &mut claimed).await?;
             self.claim_from(queue, ClaimKind::Resumptions, &self.resumptions, &mut claimed).await?;
@@ -165,7 +166,12 @@ pub(crate) async fn run_due_schedules(store: &dyn Store, schedules: &[ScheduleSp
     queues.dedup();
     for queue in &queues {
         let schedules = schedules.iter().filter(|spec| spec.id.queue() == queue).cloned().collect();
-        Part::of_queue(&Registry::empty(), queue, schedules).declare(store).await?;
+        Part::new(
+            "test schedules",
+            ManifestPart::Queue(QueueManifest { schedules, ..QueueManifest::new(queue.clone()) }),
+        )
+        .declare(store)
+        .await?;
     }
     for queue in store.queues().await? {
         if !queues.contains(&queue) && !store.schedules(&queue).await?.schedules.is_empty() {

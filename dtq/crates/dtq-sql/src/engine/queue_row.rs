@@ -19,7 +19,7 @@ use crate::task_format::{LocalId, status_code};
 
 /// The first number that a queue assigns. SQLite stores numbers from here to 2^47 in six bytes, so the columns keep
 /// their width.
-const FIRST_SEQUENCE: i64 = 1 << 31;
+pub(crate) const FIRST_SEQUENCE: i64 = 1 << 31;
 
 /// How often the time is recorded while there are writes. A shorter step of the clock may go unnoticed.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub(crate) struct QueueState {
     resuming: u64,
     pub(crate) tat: i64,
     pub(crate) by_name: bool,
-    pub(crate) groups_first: bool,
+    pub(crate) groups_first: i64,
     pub(crate) schedules_at: Option<i64>,
     pub(crate) retained: u64,
     pub(crate) prune_from: i64,

@@ -2,12 +2,67 @@
 //!
 //! `queue_states.by_name` is set while any name has a limit, a hold or parked tasks. Other claims skip all of `limits/`.
 
-use dtq_core::types::GroupLimits;
+use dtq_core::types::{GroupLimits, Priority, Rate, Timestamp};
 
 use crate::engine::transaction::QueueTxn;
-use crate::engine::values::{ToValue, params};
+use crate::engine::values::{Row, ToValue, params};
 use crate::errors::JobResult;
-use crate::limit_format::read_groups;
+use crate::limit_format::{effective_limit, rate_at, read_groups};
+
+/// The effective limits of one task name.
+#[derive(Default)]
+pub(super) struct Rules {
+    pub(super) name: String,
+    /// The name under which its permits and starts are counted.
+    pub(super) counted_as: String,
+    pub(super) concurrency: Option<u32>,
+    pub(super) rate: Option<Rate>,
+    pub(super) held_until: Timestamp,
+    /// The declared limits of each group.
+    pub(super) groups: Option<GroupLimits>,
+    pub(super) batch_size: Option<u32>,
+    /// A bit for each priority at which it may have groups with parked tasks.
+    pub(super) priorities: i64,
+}
+
+impl Rules {
+    pub(super) const COLUMNS: &str =
+        "name, coalesce(counted_as, name), declared, setting, coalesce(rate, declared_rate),
+        held_until, groups, batch_size, priorities";
+
+    pub(super) fn read(row: &Row<'_>) -> JobResult<Self> {
+        Ok(Self {
+            name: row.get(0)?,
+            counted_as: row.get(1)?,
+            concurrency: effective_limit(row.get(2)?, row.get(3)?),
+            rate: rate_at(row, 4)?,
+            held_until: Timestamp::from_millis(row.get(5)?),
+            groups: row.get::<Option<String>>(6)?.as_deref().and_then(read_groups),
+            batch_size: row.get(7)?,
+            priorities: row.get(8)?,
+        })
+    }
+
+    /// Returns the rules of a name that has no row.
+    pub(super) fn none(name: &str) -> Self {
+        Self { name: name.to_owned(), counted_as: name.to_owned(), ..Self::default() }
+    }
+
+    /// Returns true if the name itself has a limit or a hold.
+    pub(super) fn is_limited(&self, now: Timestamp) -> bool {
+        self.concurrency.is_some() || self.rate.is_some() || self.held_until > now
+    }
+
+    pub(super) fn has_priority(&self, priority: Priority) -> bool {
+        self.priorities & 1 << priority.level() != 0
+    }
+}
+
+/// Returns the priorities whose bits are set, highest first.
+pub(super) fn priorities(bits: i64) -> Vec<Priority> {
+    let levels = (0..=Priority::HIGHEST.level()).rev().filter(|level| bits & 1 << level != 0);
+    levels.filter_map(|level| Priority::new(level).ok()).collect()
+}
 
 impl QueueTxn<'_> {
     /// Returns true if a column of a task name's limits has a value.
@@ -30,30 +85,27 @@ impl QueueTxn<'_> {
         Ok(true)
     }
 
-    /// Returns the limits for each group of a task name, or `None` if the name has no groups.
-    pub(crate) fn group_limits(&self, name: &str) -> JobResult<Option<GroupLimits>> {
-        let sql = "SELECT groups FROM limits WHERE name = ?2 AND queue = ?1 AND groups IS NOT NULL";
-        let text: Option<String> = self.conn.query_optional(sql, params![self.queue.id, name], |row| row.get(0))?;
-        Ok(text.as_deref().and_then(read_groups))
+    pub(super) fn rules(&self, name: &str) -> JobResult<Rules> {
+        let sql = format!("SELECT {} FROM limits WHERE name = ?2 AND queue = ?1", Rules::COLUMNS);
+        Ok(self
+            .conn
+            .query_optional(&sql, params![self.queue.id, name], Rules::read)?
+            .unwrap_or_else(|| Rules::none(name)))
     }
 
-    /// Ends the limits of the groups of a task. While tasks are parked, the groups are still served round-robin.
-    /// Workers repeat this declaration.
-    pub(crate) fn end_group_limits(&self, name: &str) -> JobResult<bool> {
-        if self.group_limits(name)?.is_none() {
-            return Ok(false);
-        }
-        let sql = "SELECT 1 FROM round_robin WHERE queue = ?1 AND name = ?2 AND parked > 0";
-        let has_parked = self.conn.exists(sql, params![self.queue.id, name])?;
-        self.set_limit(name, "groups", &has_parked.then(|| GroupLimits::default().write()))
+    /// Returns the rules of the names that may have groups with parked tasks.
+    pub(super) fn rules_with_groups(&self) -> JobResult<Vec<Rules>> {
+        let sql = format!("SELECT {} FROM limits WHERE queue = ?1 AND priorities <> 0", Rules::COLUMNS);
+        self.conn.query_all(&sql, [self.queue.id], Rules::read)
     }
 
-    /// Computes `by_name` again after limits have changed.
-    pub(crate) fn update_by_name(&mut self) -> JobResult<()> {
+    /// Computes `by_name` again after limits have changed, and notifies the workers, because parked tasks may start now.
+    pub(crate) fn limits_changed(&mut self) -> JobResult<()> {
+        self.queue.wakes.all();
         self.delete_unused_limits()?;
         let sql = "SELECT EXISTS (SELECT 1 FROM limits WHERE queue = ?1
                                AND (coalesce(setting, declared, -1) >= 0 OR coalesce(rate, declared_rate, '-1') <> '-1'
-                                    OR held_until > ?2 OR groups IS NOT NULL))
+                                    OR held_until > ?2 OR groups IS NOT NULL OR priorities <> 0))
                        OR EXISTS (SELECT 1 FROM parked WHERE queue = ?1)";
         self.queue.state.by_name = self.conn.query_one(sql, [self.queue.id, self.now.as_millis()], |row| row.get(0))?;
         Ok(())
@@ -71,7 +123,7 @@ impl QueueTxn<'_> {
     fn delete_unused_limits(&self) -> JobResult<()> {
         let sql = "DELETE FROM limits WHERE queue = ?1 AND coalesce(declared, setting) IS NULL
                    AND coalesce(declared_rate, rate, groups) IS NULL AND held_until <= ?2 AND tat <= ?2 * 1000
-                   AND NOT EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name)";
+                   AND priorities = 0 AND NOT EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name)";
         self.conn.execute(sql, [self.queue.id, self.now.as_millis()])
     }
 }

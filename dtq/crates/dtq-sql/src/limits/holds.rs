@@ -1,13 +1,15 @@
 //! Holds. When a task reports that a service has rate-limited it, no task of its lane starts for a while.
 //!
 //! The columns `held_until` and `held_ms` have the end and the length of a hold: in `limits` for a task name, and in
-//! `round_robin` for a group.
+//! `group_holds` for a group.
 
 use std::time::Duration;
 
+use dtq_core::store::BATCH;
+
 use super::parked::Lane;
 use crate::engine::transaction::QueueTxn;
-use crate::engine::values::params;
+use crate::engine::values::{Row, params};
 use crate::errors::JobResult;
 use crate::task_format::{Head, millis};
 
@@ -17,18 +19,21 @@ impl QueueTxn<'_> {
     pub(crate) fn hold(&mut self, head: &Head, delay: Duration) -> JobResult<()> {
         let Lane { name, group, .. } = self.lane_of(head)?;
         let Some(group) = group else { return self.hold_name(&name, delay) };
-        let rate = self.group_limits(&name)?.and_then(|limits| limits.rate);
-
+        let rules = self.rules(&name)?;
+        let state = self.group_state(&rules, &group)?;
         let until = self.now.plus(delay);
-        // After that time, its tasks start at the even rate.
-        let tat = rate.map_or(until.as_millis().saturating_mul(1000), |rate| rate.used_until_for(until));
-        let sequence = self.queue.next_sequence();
-        let sql = "INSERT INTO round_robin (queue, name, grp, parked, sequence, tat, next_start, held_until, held_ms)
-                   VALUES (?1, ?2, ?3, 0, ?4, ?5, ?6, ?6, ?7)
-                   ON CONFLICT (queue, name, grp) DO UPDATE SET tat = max(round_robin.tat, ?5),
-                       next_start = max(round_robin.next_start, ?6), held_until = max(round_robin.held_until, ?6),
-                       held_ms = CASE WHEN ?6 > round_robin.held_until THEN ?7 ELSE round_robin.held_ms END";
-        self.conn.execute(sql, params![self.queue.id, name, group, sequence, tat, until.as_millis(), millis(delay)])
+        if until <= state.held_until {
+            return Ok(());
+        }
+
+        let sql = "INSERT INTO group_holds (grp, queue, name, held_until, held_ms) VALUES (?3, ?1, ?2, ?4, ?5)
+                   ON CONFLICT (queue, grp, name) DO UPDATE SET held_until = excluded.held_until, held_ms = excluded.held_ms";
+        self.conn.execute(sql, params![self.queue.id, name, group, until.as_millis(), millis(delay)])?;
+        if let Some(rate) = state.limits.rate {
+            // After that time, its tasks start at the even rate.
+            self.set_group_tat(&rules.counted_as, &group, state.tat.max(rate.used_until_for(until)))?;
+        }
+        self.rescore(&rules, &group)
     }
 
     /// Lets no task with a name start for `delay`, or until the end of an earlier hold if that is later.
@@ -47,23 +52,41 @@ impl QueueTxn<'_> {
         Ok(self.conn.count_changes(sql, [self.queue.id, self.now.as_millis()])? > 0)
     }
 
-    /// Releases the groups that are held. Returns false if there were none.
-    pub(crate) fn release_held_groups(&self) -> JobResult<bool> {
-        let sql = "UPDATE round_robin SET next_start = 0, held_until = 0, tat = min(tat, ?2 * 1000)
-                   WHERE queue = ?1 AND held_until > ?2";
-        Ok(self.conn.count_changes(sql, [self.queue.id, self.now.as_millis()])? > 0)
+    /// Releases up to [`BATCH`] groups that are held, and returns their number.
+    pub(crate) fn release_held_groups(&mut self) -> JobResult<usize> {
+        let sql = "SELECT name, grp FROM group_holds WHERE queue = ?1 AND held_until > ?2 LIMIT ?3";
+        let read = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?));
+        let held: Vec<(String, String)> =
+            self.conn.query_all(sql, params![self.queue.id, self.now.as_millis(), BATCH], read)?;
+        for (name, group) in &held {
+            let sql = "DELETE FROM group_holds WHERE grp = ?3 AND queue = ?1 AND name = ?2";
+            self.conn.execute(sql, params![self.queue.id, name, group])?;
+        }
+        self.conn.prefetch(&held, |(name, group)| self.prefetch_lane(name, Some(group)))?;
+        for (name, group) in &held {
+            self.rescore(&self.rules(name)?, group)?;
+            self.queue.wakes.all();
+        }
+        Ok(held.len())
     }
 
-    /// Restarts the holds of task names and groups, and computes again when each group may start a task.
-    pub(crate) fn restart_holds(&self) -> JobResult<()> {
-        for table in ["limits", "round_robin"] {
-            let sql =
-                format!("UPDATE {table} SET held_until = ?2 + held_ms WHERE queue = ?1 AND held_until - ?2 > held_ms");
-            self.conn.execute(&sql, [self.queue.id, self.now.as_millis()])?;
-        }
+    /// Releases the holds of one group. Returns false if there were none. The caller rescores it.
+    pub(super) fn release_held_group(&self, group: &str) -> JobResult<bool> {
+        let sql = "DELETE FROM group_holds WHERE grp = ?2 AND queue = ?1 AND held_until > ?3";
+        Ok(self.conn.count_changes(sql, params![self.queue.id, group, self.now.as_millis()])? > 0)
+    }
 
-        let sql = "SELECT name FROM limits WHERE queue = ?1 AND groups IS NOT NULL";
-        let names: Vec<String> = self.conn.query_all(sql, [self.queue.id], |row| row.get(0))?;
-        names.iter().try_for_each(|name| self.update_group_starts(name))
+    /// Restarts the hold of a group if it began in the future.
+    pub(super) fn restart_group_hold(&self, name: &str, group: &str) -> JobResult<()> {
+        let sql = "UPDATE group_holds SET held_until = ?4 + held_ms
+                   WHERE grp = ?3 AND queue = ?1 AND name = ?2 AND held_until - ?4 > held_ms";
+        self.conn.execute(sql, params![self.queue.id, name, group, self.now.as_millis()])
+    }
+
+    /// Restarts the holds of task names, and begins to compute again when each group may start a task.
+    pub(crate) fn restart_holds(&self) -> JobResult<()> {
+        let sql = "UPDATE limits SET held_until = ?2 + held_ms WHERE queue = ?1 AND held_until - ?2 > held_ms";
+        self.conn.execute(sql, [self.queue.id, self.now.as_millis()])?;
+        self.rules_with_groups()?.iter().try_for_each(|rules| self.begin_rescoring(&rules.name))
     }
 }

@@ -3,12 +3,15 @@
 //! A parked task stays `queued`, but the bit [`PARKED`] in its key sorts it after all other ready tasks. The table `parked`
 //! finds it by its lane.
 
+use std::ops::RangeInclusive;
+
 use super::lane;
 use crate::engine::connection::Connection;
+use crate::engine::queue_row::FIRST_SEQUENCE;
 use crate::engine::transaction::QueueTxn;
 use crate::engine::values::{Row, params};
 use crate::errors::JobResult;
-use crate::task_format::{Body, CANCELLED, Head, PARKED, head_and_body};
+use crate::task_format::{Body, CANCELLED, Head, PARKED, SEQUENCE_MASK, head_and_body, place, priority_of};
 
 /// A ready task that a claim may start next.
 pub(crate) struct Candidate {
@@ -41,28 +44,35 @@ pub(crate) struct Lane {
     is_damaged: bool,
 }
 
-/// Returns the first tasks of a lane, up to a place.
+/// Returns the first tasks of a lane within a range of places.
 pub(super) fn first(
     conn: &Connection,
     queue: i64,
     name: &str,
     group: Option<&str>,
-    last: i64,
+    places: RangeInclusive<i64>,
     count: usize,
 ) -> JobResult<Vec<Candidate>> {
     let sql = concat!(
         "SELECT ",
         head_and_body!(),
         " FROM parked JOIN tasks ON seq = task
-          WHERE parked.queue = ?1 AND lane = ?2 AND place <= ?3 ORDER BY place LIMIT ?4"
+          WHERE parked.queue = ?1 AND lane = ?2 AND place BETWEEN ?3 AND ?4 ORDER BY place LIMIT ?5"
     );
     let lane = group.map_or_else(|| name.to_owned(), |group| lane(name, group));
-    conn.query_all(sql, params![queue, lane, last, count], |row| Candidate::read_parked(row, name, group))
+    conn.query_all(sql, params![queue, lane, *places.start(), *places.end(), count], |row| {
+        Candidate::read_parked(row, name, group)
+    })
 }
 
 /// Returns true if a lane has a task.
 pub(super) fn any(conn: &Connection, queue: i64, lane: &str) -> JobResult<bool> {
     conn.exists("SELECT 1 FROM parked WHERE queue = ?1 AND lane = ?2", params![queue, lane])
+}
+
+/// Returns the place of a task in the lane of its group. One that would start before all others goes to the front of its priority.
+fn place_in_group(head: &Head, wanted: i64) -> i64 {
+    if wanted <= SEQUENCE_MASK { place(head.priority, wanted % FIRST_SEQUENCE) } else { wanted }
 }
 
 impl QueueTxn<'_> {
@@ -76,19 +86,30 @@ impl QueueTxn<'_> {
 
     /// Parks a ready task that may not start.
     pub(crate) fn park(&mut self, Candidate { head, body }: &Candidate) -> JobResult<()> {
-        self.conn.execute("UPDATE tasks SET key = ?2 WHERE seq = ?1", [head.seq, head.key | PARKED])?;
-        self.queue.record_key(head.status, head.key | PARKED);
-        self.enter_lane(head.seq, head.key, &body.name, body.group.as_deref())
+        let place = if body.group.is_some() { place_in_group(head, head.key) } else { head.key };
+        self.conn.execute("UPDATE tasks SET key = ?2 WHERE seq = ?1", [head.seq, place | PARKED])?;
+        self.queue.record_key(head.status, place | PARKED);
+        self.enter_lane(head.seq, place, &body.name, body.group.as_deref())
     }
 
-    /// Returns the key of a task that becomes ready at a place. If the task has a group, this parks it.
-    pub(crate) fn park_if_grouped(&mut self, head: &Head, place: i64) -> JobResult<i64> {
-        if !head.flags.has_group() || place >= PARKED {
+    /// Returns true if the tasks with a name are parked as soon as they are ready.
+    pub(crate) fn parks(&self, name: &str) -> JobResult<bool> {
+        Ok(self.queue.state.by_name && self.rules(name)?.is_limited(self.now))
+    }
+
+    /// Returns the key of a task that becomes ready at a place. If the task has a group or a limit, this parks it.
+    pub(crate) fn park_if_needed(&mut self, head: &Head, place: i64) -> JobResult<i64> {
+        if !head.flags.has_group() && !self.queue.state.by_name || place >= PARKED {
             return Ok(place);
         }
         // The claim that finds a damaged task ends it.
-        let Lane { name, group: Some(group), is_damaged: false } = self.lane_of(head)? else { return Ok(place) };
-        self.enter_lane(head.seq, place, &name, Some(&group))?;
+        let Lane { name, group, is_damaged: false } = self.lane_of(head)? else { return Ok(place) };
+        let place = match group {
+            Some(_) => place_in_group(head, place),
+            None if self.parks(&name)? => place,
+            None => return Ok(place),
+        };
+        self.enter_lane(head.seq, place, &name, group.as_deref())?;
         Ok(place | PARKED)
     }
 
@@ -96,17 +117,17 @@ impl QueueTxn<'_> {
     pub(crate) fn enter_lane(&mut self, task: i64, place: i64, name: &str, group: Option<&str>) -> JobResult<()> {
         let sql = "INSERT INTO parked (place, queue, lane, task) VALUES (?4, ?1, ?2 || coalesce(' ' || ?3, ''), ?5)";
         self.conn.execute(sql, params![self.queue.id, name, group, place, task])?;
-        group.map_or(Ok(()), |group| self.join_group(name, group))
+        group.map_or(Ok(()), |group| self.join_group(name, group, priority_of(place)))
     }
 
     /// Takes a parked task out of its lane.
     pub(crate) fn leave_lane(&self, head: &Head, name: &str, group: Option<&str>) -> JobResult<()> {
         let sql = "DELETE FROM parked WHERE place = ?4 AND queue = ?1 AND lane = ?2 || coalesce(' ' || ?3, '')";
         self.conn.execute(sql, params![self.queue.id, name, group, head.place()])?;
-        group.map_or(Ok(()), |group| self.leave_group(name, group))
+        group.map_or(Ok(()), |group| self.leave_group(name, group, priority_of(head.place())))
     }
 
-    /// Adds a row for a name without a limit, so that other workers find its parked tasks.
+    /// Adds a row for a name without a limit, so that claims find its parked tasks.
     pub(crate) fn add_name(&mut self, name: &str) -> JobResult<()> {
         self.conn.execute(
             "INSERT INTO limits (queue, name) VALUES (?1, ?2) ON CONFLICT DO NOTHING",

@@ -13,11 +13,12 @@ use crate::task_format::{TaskFlags, status_code};
 
 /// The number of running tasks in each lane of a queue. A task with a group also counts for its name.
 #[derive(Default)]
-pub(crate) struct Permits(HashMap<String, u64>);
+pub(super) struct Permits(HashMap<String, u64>);
 
 impl Permits {
-    /// Counts the permits in use. This reads every running task of the queue.
-    pub(crate) fn count(conn: &Connection, queue: &Queue) -> JobResult<Self> {
+    /// Counts the permits in use. This reads every running task of the queue. `counted_as` has the name under which each
+    /// name is counted.
+    pub(super) fn count(conn: &Connection, queue: &Queue, counted_as: &HashMap<&str, &str>) -> JobResult<Self> {
         let sql =
             "SELECT name, grp, count(*) FROM tasks WHERE queue = ?1 AND status = ?2 AND flags & ?3 = 0 AND key >= ?4
                    GROUP BY name, grp";
@@ -27,19 +28,24 @@ impl Permits {
 
         let mut permits = Self::default();
         for (name, group, count) in lanes {
-            permits.acquire(&name, group.as_deref(), count);
+            permits.acquire(counted_as.get(name.as_str()).copied().unwrap_or(&name), group.as_deref(), count);
         }
         Ok(permits)
     }
 
     /// Returns the number of running tasks in a lane.
-    pub(crate) fn in_use(&self, lane: &str) -> u64 {
+    pub(super) fn in_use(&self, lane: &str) -> u64 {
         self.0.get(lane).copied().unwrap_or(0)
+    }
+
+    /// Returns the number of free permits of a lane with this concurrency limit.
+    pub(super) fn free(&self, lane: &str, limit: Option<u32>) -> Option<u64> {
+        limit.map(|limit| u64::from(limit).saturating_sub(self.in_use(lane)))
     }
 
     /// Returns true if a lane with this concurrency limit has a free permit.
     pub(super) fn is_available(&self, lane: &str, limit: Option<u32>) -> bool {
-        limit.is_none_or(|limit| self.in_use(lane) < u64::from(limit))
+        self.free(lane, limit) != Some(0)
     }
 
     /// Returns how many lanes would have no free permit with this limit.

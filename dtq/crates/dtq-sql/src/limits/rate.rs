@@ -2,7 +2,7 @@
 //!
 //! GCRA stores one number for each limit, its theoretical arrival time (TAT): when the next task would start if all
 //! starts were evenly spaced. [`Rate`] has the arithmetic. The TAT is the column `tat` of `queue_states`, `limits` and
-//! `round_robin`, in microseconds. `round_robin.rs` updates that of a group together with its position.
+//! `group_rates`, in microseconds.
 
 use dtq_core::types::{Rate, Timestamp};
 
@@ -34,5 +34,12 @@ impl QueueTxn<'_> {
         let sql = "UPDATE limits SET tat = ?3 WHERE queue = ?1 AND name = ?2";
         self.conn.execute(sql, params![self.queue.id, name, tat])?;
         Ok(tat)
+    }
+
+    /// Stores the TAT of a group.
+    pub(super) fn set_group_tat(&self, counted_as: &str, group: &str, tat: i64) -> JobResult<()> {
+        let sql = "INSERT INTO group_rates (grp, queue, name, tat) VALUES (?3, ?1, ?2, ?4)
+                   ON CONFLICT (queue, name, grp) DO UPDATE SET tat = excluded.tat";
+        self.conn.execute(sql, params![self.queue.id, counted_as, group, tat])
     }
 }

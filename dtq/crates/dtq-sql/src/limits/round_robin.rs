@@ -1,125 +1,231 @@
 //! Serves groups round-robin, so that one group's backlog cannot starve the others.
 //!
-//! The table `round_robin` is the rotation, in the order of `next_start` and `sequence`. The first group with a free permit
-//! is served next. A group that has started a task gets a new `sequence`, which moves it to the back.
+//! The table `round_robin` has a *rotation* for each priority, in the order of `next_start` and `sequence`. The first group with a
+//! free permit is served next. A group that joins or has started a task moves to the back: its `next_start` becomes the current
+//! time, or a later one if its rate or a hold requires that.
+//!
+//! That time can be too early, because the group also starts tasks in other rotations, so each turn checks the limits. If times
+//! may be too late, claims compute them again in batches.
 
-use dtq_core::types::{GroupLimits, Timestamp};
+use dtq_core::store::{BATCH, override_text};
+use dtq_core::types::{GroupLimits, Priority, Timestamp, WorkerId};
 
+use super::config::{Rules, priorities};
 use crate::engine::connection::Connection;
 use crate::engine::transaction::QueueTxn;
 use crate::engine::values::{Row, params};
 use crate::errors::JobResult;
 
-const OF_GROUP: &str = "grp = ?3 AND queue = ?1 AND name = ?2";
+/// The columns of a [`GroupState`], given the queue `?1`, the name `?2`, and the name `?3` under which it is counted.
+macro_rules! group_state {
+    ($group:literal) => {
+        concat!(
+            "(SELECT json FROM group_overrides WHERE queue = ?1 AND grp = ",
+            $group,
+            "),
+             (SELECT tat FROM group_rates WHERE queue = ?1 AND name = ?3 AND grp = ",
+            $group,
+            "),
+             (SELECT held_until FROM group_holds WHERE queue = ?1 AND name = ?2 AND grp = ",
+            $group,
+            ")"
+        )
+    };
+}
 
-/// A group in the rotation.
-#[derive(Default)]
-pub(super) struct Turn {
-    pub(super) group: String,
-    pub(super) sequence: i64,
-    /// From when its rate and its hold let it start a task.
-    pub(super) not_before: Timestamp,
+/// Selects each [`Turn`] of the priority `?4` whose time is before `?5`.
+macro_rules! turns {
+    () => {
+        concat!(
+            "SELECT ",
+            group_state!("round_robin.grp"),
+            ", grp, next_start, sequence, turn_left
+             FROM round_robin WHERE queue = ?1 AND name = ?2 AND priority = ?4 AND next_start < ?5"
+        )
+    };
+}
+
+/// The effective limits of a task name in one group, and what counts towards them besides permits.
+#[derive(Clone, Copy)]
+pub(super) struct GroupState {
+    pub(super) limits: GroupLimits,
     /// The theoretical arrival time, see `rate.rs`.
     pub(super) tat: i64,
+    pub(super) held_until: Timestamp,
+}
+
+impl GroupState {
+    pub(super) fn load(conn: &Connection, queue: i64, rules: &Rules, group: &str) -> JobResult<Self> {
+        let params = params![queue, rules.name, rules.counted_as, group];
+        conn.query_one(concat!("SELECT ", group_state!("?4")), params, |row| Self::read(row, rules))
+    }
+
+    fn read(row: &Row<'_>, rules: &Rules) -> JobResult<Self> {
+        let declared = rules.groups.unwrap_or_default();
+        let own = row.get::<Option<String>>(0)?.map(|json| override_text::read(String::new(), &json));
+        Ok(Self {
+            limits: own.map_or(declared, |own| own.limits_of(&rules.name, declared)),
+            tat: row.get::<Option<i64>>(1)?.unwrap_or(0),
+            held_until: Timestamp::from_millis(row.get::<Option<i64>>(2)?.unwrap_or(0)),
+        })
+    }
+
+    /// Returns from when the rate and the hold permit a start, but not before now. A paused group never starts.
+    pub(super) fn start_time(&self, now: Timestamp) -> Timestamp {
+        if self.limits.concurrency == Some(0) {
+            return Timestamp::NEVER;
+        }
+        self.limits.rate.map_or(now, |rate| rate.next_start(self.tat, now)).max(self.held_until).max(now)
+    }
+}
+
+/// A group in a rotation.
+pub(super) struct Turn {
+    pub(super) group: String,
+    pub(super) state: GroupState,
+    pub(super) next_start: Timestamp,
+    pub(super) sequence: i64,
+    /// How many tasks it may take, if they are for a batch.
+    pub(super) size: Option<u32>,
 }
 
 impl Turn {
-    fn read(row: &Row<'_>) -> JobResult<Self> {
+    fn read(row: &Row<'_>, rules: &Rules) -> JobResult<Self> {
         Ok(Self {
-            group: row.get(0)?,
-            sequence: row.get(1)?,
-            not_before: Timestamp::from_millis(row.get(2)?),
-            tat: row.get(3)?,
+            state: GroupState::read(row, rules)?,
+            group: row.get(3)?,
+            next_start: Timestamp::from_millis(row.get(4)?),
+            sequence: row.get(5)?,
+            size: rules.batch_size,
         })
     }
 }
 
-/// Returns the first groups of a name that have parked tasks.
-pub(super) fn first_turns(conn: &Connection, queue: i64, name: &str, count: usize) -> JobResult<Vec<Turn>> {
-    let sql = "SELECT grp, sequence, next_start, tat FROM round_robin WHERE queue = ?1 AND name = ?2 AND parked > 0
-               ORDER BY next_start, sequence LIMIT ?3";
-    conn.query_all(sql, params![queue, name, count], Turn::read)
+/// The groups of one task name that have parked tasks with one priority.
+#[derive(Clone, Copy)]
+pub(super) struct Rotation<'a> {
+    pub(super) queue: i64,
+    pub(super) rules: &'a Rules,
+    pub(super) priority: Priority,
 }
 
-/// Returns the state of one group, or the default if it is not in the rotation.
-pub(super) fn turn_of(conn: &Connection, queue: i64, name: &str, group: &str) -> JobResult<Turn> {
-    let sql = format!("SELECT grp, sequence, next_start, tat FROM round_robin WHERE {OF_GROUP}");
-    Ok(conn.query_optional(&sql, params![queue, name, group], Turn::read)?.unwrap_or_default())
+impl Rotation<'_> {
+    /// Returns the first groups that are not paused.
+    pub(super) fn first_turns(self, conn: &Connection, count: usize) -> JobResult<Vec<Turn>> {
+        let Self { queue, rules, priority } = self;
+        let sql = concat!(turns!(), " ORDER BY next_start, sequence LIMIT ?6");
+        let params =
+            params![queue, rules.name, rules.counted_as, priority.level(), Timestamp::NEVER.as_millis(), count];
+        conn.query_all(sql, params, |row| Turn::read(row, rules))
+    }
+
+    /// Returns the rest of a turn that a worker had too few slots for.
+    pub(super) fn open_turn(self, conn: &Connection, worker: &WorkerId, now: Timestamp) -> JobResult<Option<Turn>> {
+        let Self { queue, rules, priority } = self;
+        let sql = concat!(turns!(), " AND turn_worker = ?6 LIMIT 1");
+        let params =
+            params![queue, rules.name, rules.counted_as, priority.level(), now.as_millis() + 1, worker.as_str()];
+        conn.query_optional(sql, params, |row| {
+            Ok(Turn { size: Some(row.get::<u32>(6)?.max(1)), ..Turn::read(row, rules)? })
+        })
+    }
 }
 
 impl QueueTxn<'_> {
-    /// Lets groups start tasks again when their waiting time is over, and deletes idle ones.
-    pub(crate) fn update_rotation(&self) -> JobResult<()> {
-        let now = self.now.as_millis();
-        let sql = "UPDATE round_robin SET next_start = 0 WHERE queue = ?1 AND next_start > 0 AND next_start <= ?2";
-        self.conn.execute(sql, [self.queue.id, now])?;
-        let sql = "DELETE FROM round_robin WHERE queue = ?1 AND parked = 0 AND tat <= ?2";
-        self.conn.execute(sql, [self.queue.id, self.now.as_millis().saturating_mul(1000)])
+    pub(super) fn group_state(&self, rules: &Rules, group: &str) -> JobResult<GroupState> {
+        GroupState::load(self.conn, self.queue.id, rules, group)
     }
 
-    /// Computes again when the groups of a name may start a task, because their rate changed or the clock was set back.
-    /// A group whose parked task may start already keeps its position.
-    pub(crate) fn update_group_starts(&self, name: &str) -> JobResult<()> {
-        let rate = self.group_limits(name)?.and_then(|limits| limits.rate);
-
-        let sql = "SELECT grp, tat, held_until FROM round_robin
-                   WHERE queue = ?1 AND name = ?2 AND (next_start > 0 OR parked = 0)";
-        let read = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?, row.get(2)?));
-        let groups: Vec<(String, i64, i64)> = self.conn.query_all(sql, params![self.queue.id, name], read)?;
-
-        let sql = format!("UPDATE round_robin SET next_start = CASE WHEN ?4 > ?5 THEN ?4 ELSE 0 END WHERE {OF_GROUP}");
-        for (group, tat, held_until) in groups {
-            let by_rate = rate.map_or(0, |rate| rate.next_start(tat, self.now).as_millis());
-            self.conn
-                .execute(&sql, params![self.queue.id, name, group, by_rate.max(held_until), self.now.as_millis()])?;
+    /// Reads what a task needs to enter its lane.
+    pub(crate) fn prefetch_lane(&self, name: &str, group: Option<&str>) -> JobResult<()> {
+        match group {
+            Some(group) => self.group_state(&self.rules(name)?, group).map(drop),
+            None => self.parks(name).map(drop),
         }
-        Ok(())
     }
 
-    /// Moves a group to the back.
-    pub(crate) fn rotate(&mut self, name: &str, group: &str) -> JobResult<()> {
-        let sequence = self.queue.next_sequence();
-        let sql = format!("UPDATE round_robin SET sequence = ?4 WHERE {OF_GROUP}");
-        self.conn.execute(&sql, params![self.queue.id, name, group, sequence])
-    }
-
-    /// Moves a group to the back, and stores the state of its rate. `next_start` is `None` if that permits another start now.
-    pub(super) fn rotate_with_rate(
+    /// Moves a group to the back of a rotation. `open_turn`: the worker that lacks tasks for its batch, and their number.
+    pub(super) fn move_to_back(
         &mut self,
-        name: &str,
+        rotation: Rotation<'_>,
         group: &str,
-        tat: i64,
-        next_start: Option<Timestamp>,
+        next_start: Timestamp,
+        open_turn: Option<(&WorkerId, u32)>,
     ) -> JobResult<()> {
+        let Rotation { queue, rules, priority } = rotation;
         let sequence = self.queue.next_sequence();
-        let sql = "INSERT INTO round_robin (grp, queue, name, parked, sequence, tat, next_start) VALUES (?3, ?1, ?2, 0, ?4, ?5, ?6)
-                   ON CONFLICT (queue, name, grp)
-                   DO UPDATE SET sequence = excluded.sequence, tat = excluded.tat, next_start = excluded.next_start";
+        let (worker, left) = open_turn.map_or((None, 0), |(worker, left)| (Some(worker.as_str()), left));
+        let sql = "UPDATE round_robin SET next_start = ?5, sequence = ?6, turn_worker = ?7, turn_left = ?8
+                   WHERE grp = ?3 AND queue = ?1 AND name = ?2 AND priority = ?4";
         self.conn.execute(
             sql,
-            params![self.queue.id, name, group, sequence, tat, next_start.unwrap_or_default().as_millis()],
+            params![queue, rules.name, group, priority.level(), next_start.as_millis(), sequence, worker, left],
         )
     }
 
-    /// Called when a task of a group is parked. A group without other tasks joins at the back.
-    pub(super) fn join_group(&mut self, name: &str, group: &str) -> JobResult<()> {
-        let sequence = self.queue.next_sequence();
-        let sql = "INSERT INTO round_robin (grp, queue, name, parked, sequence) VALUES (?3, ?1, ?2, 1, ?4)
-                   ON CONFLICT (queue, name, grp) DO UPDATE SET parked = max(round_robin.parked, 0) + 1,
-                       sequence = CASE WHEN round_robin.parked > 0 THEN round_robin.sequence ELSE excluded.sequence END";
-        self.conn.execute(sql, params![self.queue.id, name, group, sequence])?;
+    /// Computes again when a group may start a task. If it could and still can, it keeps its position.
+    pub(super) fn rescore(&self, rules: &Rules, group: &str) -> JobResult<()> {
+        let next_start = self.group_state(rules, group)?.start_time(self.now);
+        let sql = "UPDATE round_robin SET next_start = ?4 WHERE grp = ?3 AND queue = ?1 AND name = ?2 AND max(next_start, ?4) > ?5";
+        self.conn.execute(sql, params![self.queue.id, rules.name, group, next_start.as_millis(), self.now.as_millis()])
+    }
 
-        // A task may be enqueued before any worker has declared that its name has groups.
-        if self.group_limits(name)?.is_none() {
-            self.set_limit(name, "groups", &GroupLimits::default().write())?;
+    /// Lets claims [rescore](Self::rescore) all groups of a name.
+    pub(crate) fn begin_rescoring(&self, name: &str) -> JobResult<()> {
+        let sql = "UPDATE limits SET rescore_after = '' WHERE name = ?2 AND queue = ?1 AND priorities <> 0";
+        self.conn.execute(sql, params![self.queue.id, name])
+    }
+
+    /// Continues with up to [`BATCH`] groups.
+    pub(super) fn continue_rescoring(&self, rules: &Rules, after: &str) -> JobResult<()> {
+        let sql = "SELECT grp FROM round_robin WHERE queue = ?1 AND name = ?2 AND grp > ?3 ORDER BY grp LIMIT ?4";
+        let groups: Vec<String> =
+            self.conn.query_all(sql, params![self.queue.id, rules.name, after, BATCH], |row| row.get(0))?;
+        groups.iter().try_for_each(|group| self.restart_group_hold(&rules.name, group))?;
+        self.conn.prefetch(&groups, |group| self.group_state(rules, group))?;
+        groups.iter().try_for_each(|group| self.rescore(rules, group))?;
+        self.set_limit(&rules.name, "rescore_after", &groups.get(BATCH - 1).cloned()).map(drop)
+    }
+
+    /// Called when a task of a group is parked. A group without other tasks of that priority joins at the back.
+    pub(super) fn join_group(&mut self, name: &str, group: &str, priority: Priority) -> JobResult<()> {
+        let rules = self.rules(name)?;
+        let next_start = self.group_state(&rules, group)?.start_time(self.now).as_millis();
+        let sequence = self.queue.next_sequence();
+        let sql = "INSERT INTO round_robin (grp, queue, name, priority, parked, next_start, sequence) VALUES (?3, ?1, ?2, ?4, 1, ?5, ?6)
+                   ON CONFLICT (queue, name, grp, priority) DO UPDATE SET parked = max(round_robin.parked, 0) + 1";
+        self.conn.execute(sql, params![self.queue.id, name, group, priority.level(), next_start, sequence])?;
+
+        if !rules.has_priority(priority) {
+            self.set_limit(name, "priorities", &(rules.priorities | 1 << priority.level()))?;
         }
         self.queue.state.by_name = true;
         Ok(())
     }
 
     /// Called when a parked task of a group starts, or is not ready any more.
-    pub(crate) fn leave_group(&self, name: &str, group: &str) -> JobResult<()> {
-        let sql = format!("UPDATE round_robin SET parked = parked - 1 WHERE {OF_GROUP}");
-        self.conn.execute(&sql, params![self.queue.id, name, group])
+    pub(super) fn leave_group(&self, name: &str, group: &str, priority: Priority) -> JobResult<()> {
+        let level = priority.level();
+        let sql =
+            "DELETE FROM round_robin WHERE grp = ?3 AND queue = ?1 AND name = ?2 AND priority = ?4 AND parked <= 1";
+        self.conn.execute(sql, params![self.queue.id, name, group, level])?;
+        let sql =
+            "UPDATE round_robin SET parked = parked - 1 WHERE grp = ?3 AND queue = ?1 AND name = ?2 AND priority = ?4";
+        self.conn.execute(sql, params![self.queue.id, name, group, level])
+    }
+
+    /// Forgets the priorities at which a name has no parked groups. Returns false if there were none.
+    pub(crate) fn remove_unused_priorities(&self) -> JobResult<bool> {
+        let sql =
+            "SELECT 1 FROM round_robin WHERE name = ?2 AND queue = ?1 AND priority = ?3 AND next_start IS NOT NULL";
+        let mut has_changed = false;
+        for rules in self.rules_with_groups()? {
+            let bits = self.conn.read_each(&priorities(rules.priorities), |priority| {
+                let is_used = self.conn.exists(sql, params![self.queue.id, rules.name, priority.level()])?;
+                Ok(i64::from(is_used) << priority.level())
+            })?;
+            has_changed |= self.set_limit(&rules.name, "priorities", &bits.into_iter().sum::<i64>())?;
+        }
+        Ok(has_changed)
     }
 }

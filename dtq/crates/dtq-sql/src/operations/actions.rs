@@ -212,7 +212,7 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     let must_wait = head.flags.is_ordered() && txn.would_follow(head)?;
     let sequence = txn.queue.next_sequence();
     let key = if head.flags.is_started_workflow() { RESUMED | sequence } else { place(head.priority, sequence) };
-    let key = if must_wait { key } else { txn.park_if_grouped(head, key)? };
+    let key = if must_wait { key } else { txn.park_if_needed(head, key)? };
     let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, attempt = 1, requeues = requeues + 1,
                    earlier = earlier + attempt, requeued_at = ?5, started_at = ?5, discarded_at = NULL,
                    cancel_reason = NULL, result = NULL, crashes = 0,

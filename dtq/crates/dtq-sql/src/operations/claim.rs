@@ -7,7 +7,10 @@ use dtq_core::types::{EventKind, Status, Timestamp};
 
 use super::deliveries::Deliveries;
 use super::transitions::TaskEnd;
-use super::{clock_steps, prefetch, reclaim, redelivery, resumptions, schedule_runs, selection, suspects, workers};
+use super::{
+    clock_steps, declared_limits, prefetch, reclaim, redelivery, resumptions, schedule_runs, selection, suspects,
+    workers,
+};
 use crate::engine::transaction::{QueueTxn, Txn};
 use crate::errors::JobResult;
 use crate::task_format::{Head, status_code};
@@ -28,19 +31,19 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
 
     let next_sweep = queue_txn.sweep_expired()?;
     let mut claimed = Deliveries::new(&queue_txn, claim);
-    if queue_txn.queue.paused {
+    let paused = queue_txn.queue.paused;
+    if paused || !declared_limits::are_stored(&queue_txn, claim)? {
         redelivery::run(&mut queue_txn, &mut claimed)?;
         return Ok(ClaimReply {
             deliveries: claimed.deliveries,
-            paused: true,
+            paused,
+            needs_manifest: !paused,
+            more: !paused,
             next_upkeep: next_sweep,
             ..ClaimReply::default()
         });
     }
 
-    if queue_txn.queue.state.by_name {
-        queue_txn.update_rotation()?;
-    }
     queue_txn
         .conn
         .prefetch_together(|| (queue_txn.expired_holds(), due(&queue_txn), prefetch_starts(&queue_txn, &claimed)))?;

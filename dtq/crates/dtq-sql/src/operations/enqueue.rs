@@ -95,6 +95,18 @@ pub(super) fn has_other_group(txn: &QueueTxn<'_>, head: &Head, call: &NewTask) -
     txn.conn.exists(sql, params![head.seq, call.group])
 }
 
+/// Returns true if a new task goes straight to its lane, and makes sure that claims find it there.
+fn prepare_lane(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<bool> {
+    if task.group.is_some() || txn.parks(&task.task)? {
+        return Ok(true);
+    }
+    if task.is_limited && !txn.has_limit(&task.task, "name", &task.task)? {
+        txn.add_name(&task.task)?;
+    }
+    txn.queue.state.by_name |= task.is_limited;
+    Ok(task.is_limited)
+}
+
 /// Stores a task and its keys.
 pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId> {
     let sequence = txn.queue.next_sequence();
@@ -109,14 +121,14 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
     } else if let Some(due) = due {
         (Status::Delayed, due.as_millis())
     } else {
-        (Status::Queued, place(task.priority, sequence) | if task.group.is_some() { PARKED } else { 0 })
+        (Status::Queued, place(task.priority, sequence) | if prepare_lane(txn, task)? { PARKED } else { 0 })
     };
 
     let wait = due.and(delay(task.delay()));
     let seq = NewRow { task, queue: txn.queue.id, status, key, sequence, now: txn.now, wait }.insert(txn.conn)?;
 
     let id = LocalId { seq, priority: task.priority, enqueued_at: txn.now };
-    if status == Status::Queued && task.group.is_some() {
+    if status == Status::Queued && key >= PARKED {
         txn.enter_lane(seq, key & !PARKED, &task.task, task.group.as_deref())?;
     }
     if task.has_keys() {

@@ -1,15 +1,14 @@
-//! `declare`, `definitions`: the manifests of workers.
+//! `declare`, `withdraw`, `definitions`: the manifests of workers.
 
 use std::collections::BTreeMap;
 
 use dtq_core::store::{
-    DECLARATION_INTERVAL, DECLARATION_TTL, Declaration, DeclareOutcome, DeclareReply, DeclaredLimits, ManifestPart,
-    QueueManifest, schedule_text,
+    DECLARATION_INTERVAL, DECLARATION_TTL, Declaration, DeclareOutcome, DeclareReply, ManifestPart, schedule_text,
 };
-use dtq_core::types::{GroupLimits, Rate, Timestamp};
+use dtq_core::types::Timestamp;
 
-use super::{queues, schedule_changes};
-use crate::engine::needs::Lock;
+use super::{declared_limits, schedule_changes};
+use crate::engine::needs::{Lock, Needs};
 use crate::engine::transaction::{Txn, View};
 use crate::engine::values::{Row, params};
 use crate::errors::JobResult;
@@ -35,15 +34,20 @@ pub(super) fn declare(txn: &mut Txn<'_>, declaration: &Declaration) -> JobResult
     let sql = "UPDATE declarations SET declared_at = ?1 WHERE declared_at > ?1";
     txn.conn.execute(sql, [txn.now.as_millis()])?;
 
+    let applies = try_declare(txn, &values(&declaration.part), stamp)?;
     let mut outcomes = Vec::new();
     match &declaration.part {
-        ManifestPart::Definitions(definitions) => declare_definitions(txn, definitions, stamp)?,
+        ManifestPart::Definitions(definitions) => {
+            let sql = "INSERT INTO definitions (name, json) VALUES (?1, ?2)
+                       ON CONFLICT (name) DO UPDATE SET json = excluded.json WHERE definitions.json <> excluded.json";
+            for (name, json) in selected(definitions, &applies) {
+                txn.conn.execute(sql, [name, json])?;
+            }
+        }
         ManifestPart::Queue(manifest) => {
-            declare_limits(txn, manifest, stamp)?;
+            declared_limits::set(txn, &manifest.queue, &declaration.manifest, Some(manifest))?;
             txn.prefetch(&manifest.schedules, |spec| spec.id.queue(), |txn, spec| txn.stored_schedule(spec.id.name()))?;
-            let values =
-                manifest.schedules.iter().map(|spec| (format!("schedule {}", spec.id), schedule_text::write(spec)));
-            for (spec, applies) in manifest.schedules.iter().zip(try_declare(txn, values, stamp)?) {
+            for (spec, applies) in manifest.schedules.iter().zip(applies) {
                 outcomes.push(if applies {
                     schedule_changes::declare(&mut txn.queue_or_create(&manifest.queue)?, spec)?
                 } else {
@@ -52,27 +56,53 @@ pub(super) fn declare(txn: &mut Txn<'_>, declaration: &Declaration) -> JobResult
             }
         }
     }
-    Ok(DeclareReply { stamp: stamp.unwrap_or(txn.now), epoch: None, outcomes })
+    Ok(DeclareReply { stamp: stamp.unwrap_or(txn.now), outcomes })
+}
+
+pub(super) fn withdraw(txn: &mut Txn<'_>, declaration: &Declaration) -> JobResult<()> {
+    for (subject, value) in values(&declaration.part) {
+        txn.conn.execute("DELETE FROM declarations WHERE subject = ?1 AND value = ?2", [subject, value])?;
+    }
+    let ManifestPart::Queue(manifest) = &declaration.part else { return Ok(()) };
+    declared_limits::set(txn, &manifest.queue, &declaration.manifest, None)
+}
+
+/// Returns the locks for declaring or withdrawing a part.
+pub(super) fn needs(part: &ManifestPart) -> Needs {
+    let mut needs = Needs::lock(Lock::Declarations);
+    if let ManifestPart::Queue(manifest) = part {
+        needs.locks.insert(Lock::Queue(manifest.queue.clone()));
+    }
+    needs
+}
+
+/// Returns the subject and the value of each definition or schedule.
+fn values(part: &ManifestPart) -> Vec<(String, String)> {
+    match part {
+        ManifestPart::Definitions(definitions) => {
+            definitions.iter().map(|(name, json)| (format!("definition {name}"), json.clone())).collect()
+        }
+        ManifestPart::Queue(manifest) => manifest
+            .schedules
+            .iter()
+            .map(|spec| (format!("schedule {}", spec.id), schedule_text::write(spec)))
+            .collect(),
+    }
 }
 
 /// Records that a worker declares values, by their subjects. Returns false for each of which a worker that started later declares
 /// another one.
-fn try_declare(
-    txn: &Txn<'_>,
-    values: impl Iterator<Item = (String, String)>,
-    stamp: Option<Timestamp>,
-) -> JobResult<Vec<bool>> {
-    let values = Vec::from_iter(values);
+fn try_declare(txn: &Txn<'_>, values: &[(String, String)], stamp: Option<Timestamp>) -> JobResult<Vec<bool>> {
     let stamp = stamp.map(Timestamp::as_millis);
     let newer = "SELECT 1 FROM declarations WHERE subject = ?1 AND value <> ?2 AND stamp >= ?3";
     let applies = txn
         .conn
-        .read_each(&values, |(subject, value)| Ok(!txn.conn.exists(newer, params![subject, value, stamp])?))?;
+        .read_each(values, |(subject, value)| Ok(!txn.conn.exists(newer, params![subject, value, stamp])?))?;
 
     let sql = "INSERT INTO declarations (subject, value, stamp, declared_at) VALUES (?1, ?2, coalesce(?3, ?4), ?4)
                ON CONFLICT (subject) DO UPDATE
                SET value = excluded.value, stamp = max(declarations.stamp, excluded.stamp), declared_at = excluded.declared_at";
-    for (subject, value) in selected(&values, &applies) {
+    for (subject, value) in selected(values, &applies) {
         txn.conn.execute(sql, params![subject, value, stamp, txn.now.as_millis()])?;
     }
     Ok(applies)
@@ -80,41 +110,6 @@ fn try_declare(
 
 fn selected<T>(items: impl IntoIterator<Item = T>, flags: &[bool]) -> impl Iterator<Item = T> {
     items.into_iter().zip(flags).filter_map(|(item, is_selected)| is_selected.then_some(item))
-}
-
-fn declare_definitions(
-    txn: &Txn<'_>,
-    definitions: &BTreeMap<String, String>,
-    stamp: Option<Timestamp>,
-) -> JobResult<()> {
-    let sql = "INSERT INTO definitions (name, json) VALUES (?1, ?2)
-               ON CONFLICT (name) DO UPDATE SET json = excluded.json WHERE definitions.json <> excluded.json";
-    let values = definitions.iter().map(|(name, json)| (format!("definition {name}"), json.clone()));
-    for (name, json) in selected(definitions, &try_declare(txn, values, stamp)?) {
-        txn.conn.execute(sql, [name, json])?;
-    }
-    Ok(())
-}
-
-fn declare_limits(txn: &mut Txn<'_>, manifest: &QueueManifest, stamp: Option<Timestamp>) -> JobResult<()> {
-    let values = manifest.limits.iter().map(|(name, DeclaredLimits { concurrency, rate, groups })| {
-        let value = format!("{concurrency:?} {:?} {:?}", rate.map(Rate::parts), groups.map(GroupLimits::parts));
-        (format!("limits {}:{name}", manifest.queue), value)
-    });
-    let newest: Vec<_> = selected(&manifest.limits, &try_declare(txn, values, stamp)?).collect();
-
-    let subject = format!("queue {}", manifest.queue);
-    let applies = match manifest.queue_limits {
-        Some(own) => {
-            let value = format!("{:?} {:?} {:?}", own.max_depth, own.concurrency, own.rate.map(Rate::parts));
-            try_declare(txn, std::iter::once((subject, value)), stamp)? == [true]
-        }
-        None => {
-            !manifest.limits.is_empty()
-                && !txn.conn.exists("SELECT 1 FROM declarations WHERE subject = ?1", [subject])?
-        }
-    };
-    queues::declare(txn, &manifest.queue, applies.then(|| manifest.queue_limits.unwrap_or_default()), &newest)
 }
 
 pub(super) fn definitions(view: &View<'_>, name: Option<&str>) -> JobResult<BTreeMap<String, String>> {

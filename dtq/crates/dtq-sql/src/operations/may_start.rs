@@ -1,6 +1,7 @@
 //! `may_start`: checks whether tasks that waited after their claim may still start.
 
-use dtq_core::types::{Delivery, Lease};
+use dtq_core::store::override_text;
+use dtq_core::types::{Delivery, GroupLimits, Lease};
 
 use crate::engine::transaction::View;
 use crate::engine::values::params;
@@ -16,11 +17,12 @@ const TASK: &str = concat!(
       AND ?2 = (SELECT name FROM queues WHERE id = queue AND paused_at IS NULL AND concurrency IS DISTINCT FROM 0)"
 );
 
-/// Selects a task whose name or group is held, or whose name has a concurrency limit of zero.
-const STOPPED: &str = "SELECT 1 FROM tasks JOIN limits ON limits.queue = tasks.queue AND limits.name = tasks.name
-    LEFT JOIN round_robin AS own ON own.queue = tasks.queue AND own.name = tasks.name AND own.grp = tasks.grp
-    WHERE tasks.seq = ?1
-      AND (limits.setting = 0 OR limits.held_until > ?2 OR limits.groups IS NOT NULL AND own.held_until > ?2)";
+/// Selects the name of a task, whether it has a concurrency limit of zero or a hold, and the override of its group.
+const LIMITS: &str = "SELECT name,
+        EXISTS (SELECT 1 FROM limits WHERE queue = tasks.queue AND name = tasks.name AND (setting = 0 OR held_until > ?2))
+        OR EXISTS (SELECT 1 FROM group_holds WHERE queue = tasks.queue AND grp = tasks.grp AND name = tasks.name AND held_until > ?2),
+        (SELECT json FROM group_overrides WHERE queue = tasks.queue AND grp = tasks.grp)
+    FROM tasks WHERE seq = ?1";
 
 pub(super) fn run(view: &View<'_>, deliveries: &[Delivery]) -> JobResult<Vec<bool>> {
     view.conn.read_each(deliveries, |delivery| may_start(view, &delivery.lease))
@@ -35,6 +37,10 @@ fn may_start(view: &View<'_>, lease: &Lease) -> JobResult<bool> {
     if !is_current || head.cancel_reason.is_some() || head.expired(view.now) {
         return Ok(false);
     }
-    let is_stopped = view.conn.exists(STOPPED, [head.seq, view.now.as_millis()])?;
-    Ok(!is_stopped)
+    view.conn.query_one(LIMITS, [head.seq, view.now.as_millis()], |row| {
+        let (name, is_stopped): (String, bool) = (row.get(0)?, row.get(1)?);
+        let own = row.get::<Option<String>>(2)?.map(|json| override_text::read(String::new(), &json));
+        let is_paused = own.is_some_and(|own| own.limits_of(&name, GroupLimits::default()).concurrency == Some(0));
+        Ok(!is_stopped && !is_paused)
+    })
 }

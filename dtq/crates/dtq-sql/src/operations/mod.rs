@@ -6,6 +6,7 @@ mod cancellations;
 mod claim;
 mod cleanup;
 mod clock_steps;
+mod declared_limits;
 mod deliveries;
 pub(super) mod enqueue;
 mod events;
@@ -54,15 +55,15 @@ use dtq_core::store::{
     ActionOutcome, ActionRequest, AdminStore, AdvanceRequest, AuditQuery, BATCH, BeginOnceRequest, BuiltInOutbox,
     CancelStepsRequest, CancellationQuery, Cancellations, Claim, ClaimReply, DEFAULT_RETENTION_SIZE, Declaration,
     DeclareReply, EndOnceRequest, EnqueueOutcome, EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor,
-    KeptStep, KeyMatches, ListedTasks, ManifestPart, Measurement, OnceState, OutboxRow, OutboxStore, PruneReply,
-    PruneRequest, QueueRequest, QueueStatus, RelayOutcome, RenewOutcome, Renewal, Report, Result, RunOutcome,
-    ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery, ServerSchema, SessionId,
-    SessionStore, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo, StoreLocation,
+    KeptStep, KeyMatches, ListedTasks, Measurement, OnceState, OutboxRow, OutboxStore, OverrideQuery, PruneReply,
+    PruneRequest, QueueChange, QueueRequest, QueueStatus, RelayOutcome, RenewOutcome, Renewal, Report, Result,
+    RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery, ServerSchema,
+    SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo, StoreLocation,
     StoreWarning, StoredPoints, Target, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore,
     WorkflowStore,
 };
 use dtq_core::types::{
-    AuditEntry, Delivery, EventPage, Lease, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp,
+    AuditEntry, Delivery, EventPage, GroupOverride, Lease, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp,
 };
 pub(crate) use outbox::identity;
 
@@ -70,6 +71,7 @@ use crate::SqlStore;
 use crate::engine::needs::{Lock, Needs};
 use crate::engine::transaction::Txn;
 use crate::errors::JobResult;
+use crate::limits::overrides;
 
 /// Does the work that a job has left to its end.
 pub(crate) fn follow_up(txn: &mut Txn<'_>) -> JobResult<()> {
@@ -304,11 +306,12 @@ impl WorkerStore for SqlStore {
     }
 
     async fn declare(&self, declaration: Declaration) -> Result<DeclareReply> {
-        let mut needs = Needs::lock(Lock::Declarations);
-        if let ManifestPart::Queue(manifest) = &declaration.part {
-            needs.locks.insert(Lock::Queue(manifest.queue.clone()));
-        }
-        self.write("declare", needs, move |txn| manifest::declare(txn, &declaration)).await
+        self.write("declare", manifest::needs(&declaration.part), move |txn| manifest::declare(txn, &declaration)).await
+    }
+
+    async fn withdraw(&self, declaration: Declaration) -> Result<()> {
+        self.write("withdraw", manifest::needs(&declaration.part), move |txn| manifest::withdraw(txn, &declaration))
+            .await
     }
 
     async fn definitions(&self, name: Option<&str>) -> Result<BTreeMap<String, String>> {
@@ -344,7 +347,23 @@ impl AdminStore for SqlStore {
     }
 
     async fn change_queue(&self, request: QueueRequest) -> Result<bool> {
-        self.write("change_queue", Needs::queue(&request.queue), move |txn| queues::change(txn, &request)).await
+        let queue = request.queue.clone();
+        let resumes_queue = request.group.is_none() && matches!(request.change, QueueChange::Paused(false));
+        let has_changed =
+            self.write("change_queue", Needs::queue(&queue), move |txn| queues::change(txn, &request)).await?;
+        let mut may_have_holds = has_changed && resumes_queue;
+        while may_have_holds {
+            let name = queue.clone();
+            let released = self.write("release_holds", Needs::queue(&queue), move |txn| {
+                txn.queue_or_create(&name)?.release_held_groups()
+            });
+            may_have_holds = released.await? == BATCH;
+        }
+        Ok(has_changed)
+    }
+
+    async fn group_overrides(&self, query: OverrideQuery) -> Result<Vec<GroupOverride>> {
+        self.read("group_overrides", move |view| overrides::page(view.conn, &query)).await
     }
 
     async fn limits(&self, queue: &QueueName) -> Result<QueueLimits> {

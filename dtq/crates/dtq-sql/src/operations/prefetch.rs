@@ -26,14 +26,17 @@ pub(super) fn new_task(txn: &QueueTxn<'_>, task: &NewTask) -> JobResult<()> {
     let unique = task.unique.as_ref().filter(|unique| !unique.mode.merges_calls());
     holder(Kind::Idempotency, task.idempotency.as_ref().map(|idempotency| &idempotency.key))
         .and(holder(Kind::Unique, unique.map(|unique| &unique.key)))
-        .and(only_if(task.group.is_some(), || txn.group_limits(&task.task)))
+        .and(txn.prefetch_lane(&task.task, task.group.as_deref()))
         .and(only_if(task.ordered.is_some() || task.merge_key().is_some(), last_in_order))
 }
 
 /// Reads what a task needs to move to the backlog, or within it.
 pub(super) fn moves(txn: &QueueTxn<'_>, head: &Head) -> JobResult<()> {
     txn.parked_in(head)
-        .and(only_if(head.flags.has_group(), || txn.group_limits(&txn.lane_of(head)?.name)))
+        .and(only_if(head.flags.has_group() || txn.queue.state.by_name, || {
+            let lane = txn.lane_of(head)?;
+            txn.prefetch_lane(&lane.name, lane.group.as_deref())
+        }))
         .and(only_if(head.flags.is_ordered(), || txn.is_first(head.seq)))
 }
 

@@ -8,23 +8,23 @@ use super::prefetch;
 use super::transitions::TaskEnd;
 use crate::engine::transaction::QueueTxn;
 use crate::errors::JobResult;
-use crate::limits::eligible::TaskLimits;
+use crate::limits::eligible::{Round, TaskLimits};
 use crate::limits::parked::Candidate;
 use crate::task_format::{PARKED, SEQUENCE_MASK, place};
 
 /// Starts ready tasks until the claim is full. Parks or ends a bounded number of tasks on the way.
 pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> {
-    let limits = limits_of(txn)?;
-    let slots = claimed.free_slots();
+    let mut limits = limits_of(txn)?;
+    if limits.catch_up(txn)? {
+        limits = limits_of(txn)?;
+    }
     let mut selection = Selection { limits, claimed, skips_left: BATCH, unparked: Unparked::default() };
-    if selection.limits.has_queued_groups() {
-        let has_ungrouped =
-            selection.limits.has_parked_without_group() | !selection.unparked.first(txn, slots + 1)?.is_empty();
-        // All groups have the default priority against other tasks. With that of its first task, one group could delay the others.
-        selection.start_ungrouped(txn, place(Priority::default(), 0) - 1)?;
-        if selection.skips_left > 0 {
-            selection.take_turns(txn, has_ungrouped)?;
+    for priority in selection.limits.group_priorities() {
+        selection.start_ungrouped(txn, place(priority, 0) - 1)?;
+        if selection.skips_left == 0 || selection.claimed.free_slots() == 0 {
+            break;
         }
+        selection.take_turns(txn, priority)?;
     }
     let is_drained = selection.start_ungrouped(txn, PARKED - 1)?;
     selection.claimed.more |= !is_drained;
@@ -61,7 +61,11 @@ impl Unparked {
 }
 
 fn limits_of(txn: &QueueTxn<'_>) -> JobResult<TaskLimits> {
-    if txn.queue.state.by_name { TaskLimits::load(txn.conn, txn.now, txn.queue) } else { Ok(TaskLimits::default()) }
+    if txn.queue.state.by_name {
+        TaskLimits::load(txn.conn, txn.now, txn.queue)
+    } else {
+        Ok(TaskLimits::without_names(txn.now, txn.queue))
+    }
 }
 
 struct Selection<'a, 'b> {
@@ -73,35 +77,41 @@ struct Selection<'a, 'b> {
 }
 
 impl Selection<'_, '_> {
-    /// Starts tasks with and without a group. Those whose turn it is get half of the slots, and then what the others have left.
-    fn take_turns(&mut self, txn: &mut QueueTxn<'_>, has_ungrouped: bool) -> JobResult<()> {
-        let groups_first = txn.queue.state.groups_first;
+    /// Starts the tasks of a priority with and without a group. Those whose turn it is get half of the slots, and then what the
+    /// others have left.
+    fn take_turns(&mut self, txn: &mut QueueTxn<'_>, priority: Priority) -> JobResult<()> {
+        let bit = 1 << priority.level();
+        let groups_first = txn.queue.state.groups_first & bit != 0;
         let slots = self.claimed.free_slots();
+        let has_ungrouped = self.limits.has_parked_without_group() || !self.unparked.first(txn, slots + 1)?.is_empty();
         let reserved = if has_ungrouped { slots / 2 } else { 0 };
         self.claimed.max -= reserved;
-        self.take_turn(txn, groups_first)?;
+        self.take_turn(txn, priority, groups_first)?;
         self.claimed.max += reserved;
         if self.claimed.free_slots() < slots {
-            txn.queue.state.groups_first = !groups_first;
+            txn.queue.state.groups_first ^= bit;
         }
 
         // Many tasks to park or to end on one side must not delay the other.
         let skips_left = std::mem::replace(&mut self.skips_left, BATCH);
-        self.take_turn(txn, !groups_first)?;
+        self.take_turn(txn, priority, !groups_first)?;
         self.skips_left = self.skips_left.min(skips_left);
-        self.take_turn(txn, groups_first)
+        self.take_turn(txn, priority, groups_first)
     }
 
-    fn take_turn(&mut self, txn: &mut QueueTxn<'_>, is_grouped: bool) -> JobResult<()> {
+    fn take_turn(&mut self, txn: &mut QueueTxn<'_>, priority: Priority, is_grouped: bool) -> JobResult<()> {
         if !is_grouped {
-            return self.start_ungrouped(txn, place(Priority::default(), SEQUENCE_MASK)).map(drop);
+            return self.start_ungrouped(txn, place(priority, SEQUENCE_MASK)).map(drop);
         }
-        while self.claimed.free_slots() > 0 {
-            let round =
-                self.limits.next_round(txn.conn, self.claimed.free_slots(), &|name| self.claimed.skips(name))?;
-            if round.is_empty() || !self.start_each(txn, round)? {
+        while self.claimed.free_slots() > 0 && self.skips_left > 0 {
+            let claimed = &*self.claimed;
+            let is_skipped = |name: &str| claimed.skips(name);
+            let Round { tasks, deferred } =
+                self.limits.next_round(txn, priority, claimed.free_slots(), &claimed.claim.worker, &is_skipped)?;
+            if tasks.is_empty() && deferred == 0 || !self.start_each(txn, tasks)? {
                 break;
             }
+            self.skips_left = self.skips_left.saturating_sub(deferred);
         }
         Ok(())
     }
@@ -154,8 +164,8 @@ impl Selection<'_, '_> {
                     self.skips_left -= 1;
                     txn.finish(head, &end)?;
                     // An ended task does not use the turn of its group, unless so many have ended that others would wait.
-                    if let Some(group) = body.group.as_deref().filter(|_| self.skips_left == 0) {
-                        txn.rotate(&body.name, group)?;
+                    if self.skips_left == 0 {
+                        self.limits.end_turn(txn, &task)?;
                     }
                 }
                 None if stays_parked => {}
@@ -184,7 +194,7 @@ impl Selection<'_, '_> {
         if task.head.is_parked() {
             txn.leave_lane(&task.head, &task.body.name, task.body.group.as_deref())?;
         }
-        self.limits.count_start(txn, &task.body.name, task.body.group.as_deref())?;
+        self.limits.count_start(txn, &task.body, task.head.priority, &self.claimed.claim.worker)?;
         self.claimed.grant(txn, &task.head, task.body)
     }
 

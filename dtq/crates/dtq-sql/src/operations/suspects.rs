@@ -9,7 +9,7 @@ use dtq_core::types::{Status, Timestamp};
 use super::deliveries::Deliveries;
 use super::transitions::TaskEnd;
 use crate::engine::connection::Connection;
-use crate::engine::queue_row::Queue;
+use crate::engine::queue_row::{FIRST_SEQUENCE, Queue};
 use crate::engine::transaction::QueueTxn;
 use crate::errors::JobResult;
 use crate::limits::eligible::TaskLimits;
@@ -59,7 +59,7 @@ pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobRe
     if let Some(end) = TaskEnd::of_damaged(&head, &body) {
         txn.finish(&head, &end)?;
     } else {
-        limits.count_start(txn, &body.name, body.group.as_deref())?;
+        limits.count_start(txn, &body, head.priority, &claimed.claim.worker)?;
         claimed.grant(txn, &head, body)?;
     }
 
@@ -87,9 +87,14 @@ fn others_start_first(txn: &QueueTxn<'_>) -> JobResult<bool> {
     let reclaimed = TaskFlags::RECLAIMED;
     let from = txn.now.minus(PRECEDENCE).as_millis();
     let now = txn.now.as_millis();
-    let any_from =
-        |first_key| txn.conn.exists(sql, [txn.queue.id, queued, first_key, SEQUENCE_MASK, bits, reclaimed, from, now]);
-    Ok(any_from(0)? || any_from(PARKED)?)
+    // One that waits for its group is at the front of its priority.
+    let parked = txn.queue.state.floors.queued(PARKED + SEQUENCE_MASK..=i64::MAX);
+    let fronts = parked.iter().map(|floor| (floor.key & !SEQUENCE_MASK, FIRST_SEQUENCE - 1));
+    let ranges: Vec<_> = [(0, SEQUENCE_MASK), (PARKED, SEQUENCE_MASK)].into_iter().chain(fronts).collect();
+    let found = txn.conn.read_each(&ranges, |&(first_key, mask)| {
+        txn.conn.exists(sql, [txn.queue.id, queued, first_key, mask, bits, reclaimed, from, now])
+    })?;
+    Ok(found.contains(&true))
 }
 
 /// Returns true if an overdue lease was about to expire when a suspect was reclaimed. Its task may have crashed the same worker.

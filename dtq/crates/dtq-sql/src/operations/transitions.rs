@@ -183,7 +183,7 @@ impl QueueTxn<'_> {
 
     pub(super) fn move_to_backlog(&mut self, head: &Head, state: &BacklogState) -> JobResult<()> {
         self.unpark(head)?;
-        let key = if state.takes_turn { self.park_if_grouped(head, state.key)? } else { state.key };
+        let key = if state.takes_turn { self.park_if_needed(head, state.key)? } else { state.key };
         let sql = "UPDATE tasks SET status = ?2, key = ?3, attempt = ?4, settled = ?5, started_at = ?6, wait_ms = ?7,
                        flags = flags & ~?8 WHERE seq = ?1";
         self.conn.execute(

@@ -56,7 +56,7 @@ fn register_worker(txn: &mut Txn<'_>, worker: &WorkerInfo, ttl: Duration) -> Job
     let expires_at = now.saturating_add(millis(ttl));
     let sql = "UPDATE workers SET queues = ?2, concurrency = ?3, running = ?4, started_at = ?5, seen_at = ?6,
                expires_at = ?7, tasks = ?8, hanging = ?9, version = ?10, longest = ?11, stalled = ?12, active_at = ?6,
-               threads = ?13, busy_threads = ?14 WHERE seq = ?1";
+               threads = ?13, busy_threads = ?14, manifest = ?15 WHERE seq = ?1";
     let tasks = worker.tasks.join(",");
     let WorkerInfo { concurrency, running, hanging, version, stalled, threads, busy_threads, .. } = worker;
     let longest = json(&worker.longest_running);
@@ -74,7 +74,8 @@ fn register_worker(txn: &mut Txn<'_>, worker: &WorkerInfo, ttl: Duration) -> Job
         longest,
         stalled,
         threads,
-        busy_threads
+        busy_threads,
+        worker.manifest
     ];
     txn.conn.execute(sql, params)
 }
@@ -178,7 +179,7 @@ fn relays(view: &View<'_>) -> JobResult<Vec<RelayInfo>> {
 /// in the future. It counts only if it is less than its timeout ahead.
 fn workers(view: &View<'_>) -> JobResult<Vec<WorkerInfo>> {
     let sql = "SELECT id, queues, concurrency, running, started_at, seen_at, tasks, hanging, version, longest, stalled,
-                      threads, busy_threads
+                      threads, busy_threads, manifest
                FROM workers WHERE started_at IS NOT NULL AND expires_at > ?1 AND seen_at - ?1 < expires_at - seen_at
                ORDER BY started_at, id";
     view.conn.query_all(sql, [view.now.as_millis()], info)
@@ -198,6 +199,7 @@ fn info(row: &Row<'_>) -> JobResult<WorkerInfo> {
         hanging: row.get(7)?,
         stalled: row.get(10)?,
         version: row.get(8)?,
+        manifest: row.get(13)?,
         longest_running: serde_json::from_str(&row.get::<String>(9)?)
             .map_err(|error| JobError::Data(format!("a heartbeat cannot be read: {error}")))?,
         started_at: Timestamp::from_millis(row.get(4)?),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dtq::EnqueueError;
 use dtq::prelude::*;
-use dtq::store::{ClaimKind, WaitRequest};
+use dtq::store::{BATCH, ClaimKind, DECLARATION_TTL, ManifestPart, QueueManifest, WaitRequest};
 use dtq::types::Status;
 use dtq::types::limits::{Limit, LimitChanges};
 use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, eventually, on_all_stores, queue};
@@ -94,6 +94,7 @@ async fn a_limit_that_no_version_declares_any_more_ends(w: &World) {
     w.declare_limit("wide", Some(1)).await;
     w.declare_limit("wide_before", Some(1)).await;
     assert_eq!(w.limits().await.tasks.len(), 2);
+    w.advance(DECLARATION_TTL);
     let worker = fixture.worker().await;
     eventually("nothing is limited", || async { w.limits().await.tasks.is_empty().then_some(()) }).await;
     worker.stop().await;
@@ -138,7 +139,59 @@ async fn a_task_name_that_no_task_can_have_is_refused(w: &World) {
     assert!(error.is_call_specific() && error.to_string().contains("task name \"no name\""), "{error}");
 }
 
+async fn the_last_worker_of_a_version_withdraws_its_limits(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let manifest =
+        QueueManifest { limits: vec![("narrow".into(), Default::default())], ..QueueManifest::new(queue(NARROW)) };
+    w.declare_part(ManifestPart::Queue(manifest)).await;
+    let mut config = sleepy();
+    config.heartbeat = TIMEOUT;
+    let workers = [fixture.worker_with(config.clone()).await, fixture.worker_with(config).await];
+    let is_limited = async || !fixture.client.queue(NARROW).limits().await.unwrap().tasks.is_empty();
+    let are_registered = async || w.store().fleet().await.unwrap().workers.len() == 2;
+    eventually("both have started", || async { (are_registered().await && is_limited().await).then_some(()) }).await;
+    for worker in workers {
+        assert!(is_limited().await);
+        worker.stop().await;
+    }
+    assert!(!is_limited().await);
+}
+
+async fn a_queue_that_only_calls_name_has_its_limits(w: &World) {
+    const BULK: dtq::QueueDef = dtq::queue!(name = "only-in-calls", concurrency = 1);
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().queues([queue(BULK.name)])).await;
+    wide::enqueue().queue(BULK).on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.client.queue(BULK).limits().await.unwrap().concurrency, Some(1));
+    worker.stop().await;
+}
+
+async fn a_limited_task_cannot_leave_its_queue(w: &World) {
+    let error = narrow::enqueue().queue(DEFAULT).on(&w.client()).await.unwrap_err();
+    assert!(matches!(error, EnqueueError::Invalid { option: "queue", .. }), "{error}");
+    narrow::enqueue().queue(NARROW).on(&w.client()).await.unwrap();
+}
+
+async fn a_full_worker_promotes_all_due_tasks_so_that_their_priorities_count(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let delay = Duration::from_secs(3600);
+    narrow::enqueue_many(vec![(); 20 * BATCH]).delay(delay).on(&fixture.client).await.unwrap();
+    let urgent = narrow::enqueue().priority(9).delay(2 * delay).on(&fixture.client).await.unwrap();
+    w.advance(3 * delay);
+    let worker = fixture.worker_with(sleepy().concurrency(1)).await;
+    fixture.reaches(&urgent, Status::Queued).await;
+    fixture.probe.open(1);
+    fixture.reaches(&urgent, Status::Running).await;
+    w.pause(NARROW).await;
+    fixture.probe.open(1);
+    worker.stop().await;
+}
+
 on_all_stores! {
+    the_last_worker_of_a_version_withdraws_its_limits,
+    a_queue_that_only_calls_name_has_its_limits,
+    a_limited_task_cannot_leave_its_queue,
+    a_full_worker_promotes_all_due_tasks_so_that_their_priorities_count,
     a_paused_queue_starts_nothing_and_continues_at_once,
     a_declared_limit_holds_over_all_workers_and_others_continue,
     what_is_set_by_hand_outlives_the_workers,

@@ -9,17 +9,21 @@
 --              set, set_rate             the same, set by hand. They take precedence, and -1 means no limit.
 --              groups                    by task name, the limits of each of its groups: `[concurrency, starts, seconds,
 --                                        burst]`, with 0 for no limit
+--              batch_size, counted_as    by task name, see `DeclaredLimits`
+--              priorities                by task name: a digit for each priority at which it may have groups with parked tasks
+--              has_overrides             see overrides.lua
+--              rescoring                 see round_robin.lua
 --              held                      see holds.lua
 --              backfill                  see permits.lua
 --              rebuilding                see ../consumer_groups.lua
---              has_parked                tasks may be parked although their name has no limit: it had one, or a worker
---                                        did not know them
---              epoch                     when the string was created, as digits. It shows that the server was emptied.
+--              has_parked                tasks may be parked although their name has no limit: it had one or will get one, or
+--                                        a worker did not know them
+--              manifests                 see ../declared_limits.lua
 --
 -- State of a call: `q.config`, the decoded JSON, and `q.rules`, the effective limits by task name.
 
 -- BY_NAME: the fields with a value for each task name.
-local config = { BY_NAME = { 'declared', 'set', 'declared_rate', 'set_rate', 'held', 'groups' } }
+local config = { BY_NAME = { 'declared', 'set', 'declared_rate', 'set_rate', 'held', 'groups', 'priorities' } }
 
 -- Decodes the value of `limits`, for a call that has read it together with other keys. Returns the configuration.
 function config.load(q, text)
@@ -35,13 +39,11 @@ end
 -- Stores the configuration after the caller has changed it.
 function config.write(q)
   local all = q.config
-  for _, field in ipairs({ 'queue_declared', 'queue_set', unpack(config.BY_NAME) }) do
-    if all[field] and not next(all[field]) then all[field] = nil end
+  for field, value in pairs(all) do
+    if type(value) == 'table' and not next(value) then all[field] = nil end
   end
-  local epoch = all.epoch
-  all.epoch = nil
+  q.rules = nil
   if not next(all) then return redis.call('DEL', q.root .. 'limits') end
-  all.epoch = epoch or q.now_text
   redis.call('SET', q.root .. 'limits', cjson.encode(all))
 end
 
@@ -57,7 +59,8 @@ end
 -- Returns whether claims must check task names.
 function config.is_by_name(q)
   local all = config.read(q)
-  return all.declared or all.set or all.declared_rate or all.set_rate or all.held or all.groups or all.has_parked
+  return all.declared or all.set or all.declared_rate or all.set_rate or all.held or all.groups or all.priorities
+    or all.has_parked
 end
 
 -- Sets `has_parked` to true or nil.
@@ -78,8 +81,8 @@ function config.concurrency_of(q, name)
   return effective(all.set, all.declared, name)
 end
 
--- Returns the effective limits of a task name and of each of its groups. They are cached, so a call must change the
--- configuration before it asks for them.
+-- Returns the effective limits of a task name and of each of its groups. They are cached until the configuration is written.
+-- `rotations` lists the rotations of the name, see round_robin.lua.
 function config.rules(q, name)
   local rules = q.rules and q.rules[name]
   if rules then return rules end
@@ -90,10 +93,13 @@ function config.rules(q, name)
   rules = {
     concurrency = config.concurrency_of(q, name),
     rate = effective(all.set_rate, all.declared_rate, name),
-    has_groups = of_groups and true,
+    counted_as = all.counted_as and all.counted_as[name],
+    priorities = all.priorities and all.priorities[name] or '',
+    rotations = {},
     group_concurrency = concurrency > 0 and concurrency,
     group_rate = starts > 0 and { starts, seconds, burst },
   }
+  for i = 1, #rules.priorities do rules.rotations[i] = name .. ' ' .. string.sub(rules.priorities, i, i) end
   -- Whether a start is counted: towards these limits, or towards the concurrency limit of the queue.
   rules.counts_starts = rules.concurrency or rules.rate or rules.group_concurrency or rules.group_rate or all.concurrency
   q.rules = q.rules or {}
@@ -101,13 +107,16 @@ function config.rules(q, name)
   return rules
 end
 
--- Gives a task name groups without limits, unless it has groups. A task may be enqueued before any worker has declared them.
-function config.add_groups(q, name)
-  local rules = config.rules(q, name)
-  if rules.has_groups then return end
+-- Returns whether a task name may have groups with parked tasks at a priority.
+function config.has_priority(q, name, priority)
+  return #priority == 1 and string.find(config.rules(q, name).priorities, priority, 1, true) ~= nil
+end
+
+-- Sets the digits of these priorities.
+function config.set_priorities(q, name, priorities)
   local all = config.read(q)
-  all.groups = all.groups or {}
-  all.groups[name], rules.has_groups = { 0, 0, 0, 0 }, true
+  all.priorities = all.priorities or {}
+  all.priorities[name] = priorities ~= '' and priorities or nil
   config.write(q)
 end
 
@@ -116,10 +125,10 @@ function config.lane(name, group)
   return name .. ' ' .. group
 end
 
--- Returns the lane of a task, and its group if it has one.
-function config.lane_of(task)
-  local group = task.options.group
-  return group and config.lane(task.name, group) or task.name, group
+-- Returns the lane in which the permits and the starts of a task name, or of one of its groups, are counted.
+function config.counted_lane(q, name, group)
+  name = config.rules(q, name).counted_as or name
+  return group and name .. ' ' .. group or name
 end
 
 -- Returns the task name of a lane, and its group if it has one.

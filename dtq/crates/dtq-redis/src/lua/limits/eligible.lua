@@ -25,26 +25,35 @@ local function key(q) return q.root .. 'eligible' end
 
 -- Returns the time from which the rate and the hold of a task name permit a start.
 function eligible.name_start_time(q, name)
-  return math.ceil(math.max(holds.name_until(q, name), rate.next_start(q, name, config.rules(q, name).rate)))
+  local rules = config.rules(q, name)
+  return math.ceil(math.max(holds.name_until(q, name), rate.next_start(q, rules.counted_as or name, rules.rate)))
 end
 
 local function free_permits(q, name)
   local rules = config.rules(q, name)
-  if rules.group_concurrency and config.read(q).backfill then return 0 end
-  return permits.available(q, name, rules.concurrency)
+  local all = config.read(q)
+  if all.backfill and (rules.group_concurrency or all.has_overrides and rules.rotations[1]) then return 0 end
+  return permits.available(q, rules.counted_as or name, rules.concurrency)
 end
 
 -- Returns how many tasks the limits of a name let start now.
 function eligible.allowance(q, name)
   local count = free_permits(q, name)
   if count == 0 or eligible.name_start_time(q, name) > q.now then return 0 end
-  return math.min(count, math.max(1, rate.available(q, name, config.rules(q, name).rate)))
+  local rules = config.rules(q, name)
+  return math.min(count, math.max(1, rate.available(q, rules.counted_as or name, rules.rate)))
+end
+
+-- Returns how many parked tasks without a group wait for a limit instead of a worker. An unused rate delays none.
+function eligible.throttled(q, name)
+  local is_slowed = holds.name_until(q, name) > q.now or rate.is_in_use(q, config.counted_lane(q, name), config.rules(q, name).rate)
+  return math.max(0, parked.count(q, name) - (is_slowed and eligible.allowance(q, name) or free_permits(q, name)))
 end
 
 -- Returns from when a parked task of a name may start; nil if there is none, or it needs a permit first.
 local function next_start(q, name)
   if free_permits(q, name) == 0 then return nil end
-  local time = parked.count(q, name) > 0 and 0 or config.rules(q, name).has_groups and round_robin.next_start(q, name)
+  local time = parked.count(q, name) > 0 and 0 or round_robin.next_start(q, name)
   return time and math.max(time, eligible.name_start_time(q, name))
 end
 

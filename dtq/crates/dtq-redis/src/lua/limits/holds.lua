@@ -26,12 +26,23 @@ function holds.group_until(q, name, group)
   return tonumber(redis.call('ZSCORE', groups_key(q, name), group) or 0)
 end
 
--- Returns `group_until` for each group of a list, or an empty list if no group is held.
-function holds.groups_until(q, name, groups)
-  if redis.call('EXISTS', groups_key(q, name)) == 0 then return {} end
-  local ends = redis.call('ZMSCORE', groups_key(q, name), unpack(groups))
-  for i = 1, #groups do ends[i] = tonumber(ends[i] or 0) end
-  return ends
+-- Returns the end of a lane's hold, which begins again if it began in the future.
+local function restarted(q, lane, time)
+  local delay = redis.call('GET', length_key(q, lane))
+  return delay and math.min(time, q.now + delay) or time
+end
+
+-- Returns whether a task name has held groups.
+function holds.has_groups(q, name)
+  return redis.call('EXISTS', groups_key(q, name)) == 1
+end
+
+-- Like `group_until`, but first restarts the hold if the clock was set back.
+function holds.restart_group(q, name, group)
+  local stored = holds.group_until(q, name, group)
+  local time = stored > q.now and restarted(q, config.lane(name, group), stored) or stored
+  if time < stored then redis.call('ZADD', groups_key(q, name), time, group) end
+  return time
 end
 
 local function write_length(q, lane, delay)
@@ -95,8 +106,8 @@ end
 function holds.any(q)
   holds.drop_ended(q)
   local all = config.read(q)
-  for name in pairs(all.groups or {}) do
-    if redis.call('EXISTS', groups_key(q, name)) == 1 then return true end
+  for name in pairs(config.names(q)) do
+    if redis.call('ZCOUNT', groups_key(q, name), '(' .. q.now_text, '+inf') > 0 then return true end
   end
   return all.held and next(all.held) ~= nil
 end
@@ -113,20 +124,17 @@ function holds.release_names(q)
   return released
 end
 
--- Releases the held groups of a task name, and returns them as a list.
+-- Releases the held groups of a task name. Returns false if there were none.
 function holds.release_groups(q, name)
-  local released = redis.call('ZRANGE', groups_key(q, name), 0, -1)
-  redis.call('DEL', groups_key(q, name))
-  return released
+  return redis.call('UNLINK', groups_key(q, name)) == 1
 end
 
--- Returns the end of a lane's hold, which begins again if it began in the future.
-local function restarted(q, lane, time)
-  local delay = redis.call('GET', length_key(q, lane))
-  return delay and math.min(time, q.now + delay) or time
+-- Releases one group. Returns false if it was not held.
+function holds.release_group(q, name, group)
+  return holds.group_until(q, name, group) > q.now and redis.call('ZREM', groups_key(q, name), group) == 1
 end
 
--- Restarts all holds after the clock was set back.
+-- Restarts the holds of task names after the clock was set back.
 function holds.restart(q)
   local all = config.read(q)
   for name, time in pairs(all.held or {}) do
@@ -134,15 +142,6 @@ function holds.restart(q)
     due.set(q, due.limit(name), all.held[name])
   end
   config.write(q)
-
-  for name in pairs(all.groups or {}) do
-    local held = redis.call('ZRANGE', groups_key(q, name), 0, -1, 'WITHSCORES')
-    for i = 1, #held, 2 do
-      local group = held[i]
-      redis.call('ZADD', groups_key(q, name), restarted(q, config.lane(name, group), tonumber(held[i + 1])), group)
-    end
-    expire_groups(q, name)
-  end
 end
 
 return holds

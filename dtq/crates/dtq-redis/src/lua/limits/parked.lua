@@ -2,46 +2,34 @@
 -- that knows them. Their status is `queued`.
 --
 --   parked:<lane>    sorted set: a member for each parked task. All scores are 0, and the members sort in the order in which
---                    the tasks start. Their entries stay in the stream, but are not in its pending list.
+--                    the tasks start. Their entries stay in the stream, but are not in its pending list. A group has
+--                    one set for each priority, so its lane is `<name> <priority> <group>` here.
 --
--- State of a call: `q.parked`, the additions that are not written yet, both as a list and by lane. Each has the `name` and the
--- `group` of its lane, and the arguments of a ZADD.
+-- State of a call: `q.parked`, the additions that are not written yet, both as a list and by lane. Each has the `name`, the
+-- `rotation` and the `group` of its lane, and the arguments of a ZADD.
 
-local config = require('limits/config')
 local queue = require('queue')
 local ready = require('ready')
 
 -- The rank of each priority's streams. Reclaimed and rate-limited tasks have FIRST_RANK.
 local FIRST_RANK = '10'
 local RANKS = {}
+for i = 1, #ready.STREAMS do RANKS[ready.STREAMS[i]] = FIRST_RANK end
 for priority = 0, 9 do
   local rank = '' .. 20 - priority
-  RANKS['' .. priority], RANKS[ready.GROUPED['' .. priority]] = rank, rank
+  RANKS['' .. priority], RANKS[ready.PARKED['' .. priority]] = rank, rank
 end
-
--- Numbers sort as text if they begin with their length.
-local LENGTHS = {}
-for length = 1, 20 do LENGTHS[length] = '' .. 10 + length end
 
 local parked = {}
 
 local function key(q, lane) return q.root .. 'parked:' .. lane end
 
--- Returns the member for an entry: its rank, its time and its sequence number, a space, and its stream.
-local function member_of(entry)
-  local priority, time, number = string.match(entry, '^(%d+)%-(%d+)%-(%d+)$')
-  return (RANKS[priority] or FIRST_RANK) .. LENGTHS[#time] .. time .. '-' .. LENGTHS[#number] .. number .. ' ' .. priority
-end
-
--- Returns the stream of a member, and its id in it.
-function parked.locate(member)
-  local time, number, priority = string.match(member, '^....(%d+%-)..(%d+) (%d+)$')
-  return priority, priority and time .. number
-end
+-- Returns the member for an entry. `ready.parse_sortable` reads it.
+function parked.member_of(entry) return ready.sortable(entry, RANKS) end
 
 -- Returns a text that sorts after the members with a priority, and before those with a lower one.
 function parked.end_of(priority)
-  return (RANKS[priority] or FIRST_RANK) .. '9'
+  return RANKS[priority] .. '9'
 end
 
 -- Returns the stored number of parked tasks.
@@ -59,17 +47,22 @@ function parked.pop(q, lane, count)
   return redis.call('ZPOPMIN', key(q, lane), queue.integer(count))
 end
 
--- Adds an entry to the lane of a task name, or of one of its groups. Returns the number of unwritten additions.
-function parked.add(q, entry, name, group)
-  local lane = group and config.lane(name, group) or name
+-- Returns a member that was removed from the front.
+function parked.restore(q, lane, member)
+  redis.call('ZADD', key(q, lane), '0', member)
+end
+
+-- Adds an entry to the lane of a task name, or of a group in one of its rotations. Returns the number of unwritten additions.
+function parked.add(q, entry, name, rotation, group)
+  local lane, member = group and rotation .. ' ' .. group or name, ready.sortable(entry, RANKS)
   local all = q.parked or { count = 0, by_lane = {} }
   all.count = all.count + 1
   local added = all.by_lane[lane]
   if added then
     added[#added + 1] = '0'
-    added[#added + 1] = member_of(entry)
+    added[#added + 1] = member
   else
-    added = { '0', member_of(entry), name = name, group = group, lane = lane, growth = 0 }
+    added = { '0', member, name = name, rotation = rotation, group = group, lane = lane, growth = 0 }
     q.parked, all.by_lane[lane], all[#all + 1] = all, added, added
   end
   return all.count
@@ -77,7 +70,7 @@ end
 
 -- Removes a stored entry. Returns false if it was not in the lane.
 function parked.remove(q, lane, entry)
-  return redis.call('ZREM', key(q, lane), member_of(entry)) == 1
+  return redis.call('ZREM', key(q, lane), parked.member_of(entry)) == 1
 end
 
 -- Writes the additions. Returns them, each with the `growth` of its lane.

@@ -8,9 +8,10 @@
 -- Tasks that are already running when a limit is added get their permits in batches. Meanwhile the `backfill` field of the
 -- configuration is the stream and the entry at which the next batch begins, and no limited task starts.
 --
--- A call keeps no state.
+-- A call keeps no state. All lanes here are those of `config.counted_lane`.
 
 local config = require('limits/config')
+local overrides = require('limits/overrides')
 local queue = require('queue')
 local ready = require('ready')
 local tasks = require('tasks')
@@ -35,14 +36,16 @@ end
 
 -- Returns whether a task has a permit of its name.
 function permits.has(q, task)
-  return redis.call('SISMEMBER', key(q, task.name), task.entry) == 1
+  return redis.call('SISMEMBER', key(q, config.counted_lane(q, task.name)), task.entry) == 1
 end
 
--- Gives a running task its permits. `lane` and `group`: see `config.lane_of`.
-function permits.acquire(q, task, lane, group)
-  local rules = config.rules(q, task.name)
-  local is_group_limited = group and rules.group_concurrency
-  if rules.concurrency then redis.call('SADD', key(q, task.name), task.entry) end
+-- Gives a running task its permits.
+function permits.acquire(q, task)
+  local rules, group = config.rules(q, task.name), task.options.group
+  local name = rules.counted_as or task.name
+  local lane = group and config.lane(name, group) or name
+  local is_group_limited = group and overrides.limits_of(q, task.name, group)
+  if rules.concurrency then redis.call('SADD', key(q, name), task.entry) end
   if is_group_limited then redis.call('SADD', key(q, lane), task.entry) end
 
   local is_lane_limited = rules.concurrency or is_group_limited
@@ -81,7 +84,9 @@ local function backfill_from(q, first_stream, from)
         local fields = ready.read(q, entry)
         if fields then
           local task = tasks.load(q, entry, fields)
-          permits.acquire(q, task, config.lane_of(task))
+          -- It may have been counted under another name.
+          if task.record.permit then permits.release(q, entry, config.parse_lane(task.record.permit)) end
+          permits.acquire(q, task)
         end
       end
 

@@ -58,9 +58,9 @@ function rate.defer(q, lane, limit, time)
   if limit then write_tat(q, lane, math.max(read_tat(q, lane, limit), time + tolerance(limit))) end
 end
 
--- Forgets all earlier starts.
-function rate.reset(q, lane)
-  redis.call('DEL', key(q, lane))
+-- Returns whether recent starts still count.
+function rate.is_in_use(q, lane, limit)
+  return limit and read_tat(q, lane, limit) > q.now
 end
 
 return rate

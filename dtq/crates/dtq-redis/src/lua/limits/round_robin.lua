@@ -1,20 +1,28 @@
 -- limits/round_robin.lua: serves groups round-robin, so that one group's backlog cannot starve the others.
 --
---   groups:<name>        sorted set: the groups with parked tasks, by the number of these tasks
---   round_robin:<name>   sorted set: the rotation. It has the same groups, by the time from which their next task may start.
---   fraction             the time and the fraction of the latest score, for another call in the same ms
+-- Each task name has a *rotation* for each priority, which is named `<name> <priority>`.
 --
--- The group with the lowest score is served next, whatever its task name is. A group that joins or has started a task moves to
--- the back: its score becomes the current time, or a later one if its rate or a hold requires that. The fraction of a score
--- orders the groups within one ms. A group without a free permit leaves the rotation, and returns when one of its tasks ends.
+--   groups:<rotation>                sorted set: the groups with parked tasks, by the number of these tasks
+--   round_robin:<rotation>           sorted set: the same groups, by the time from which their next task may start
+--   open_turn:<rotation> <worker>    how many tasks the worker lacks for a batch, and their group
+--   fraction                         the time and the fraction of the latest score, for another call in the same ms
 --
--- A claim serves a *round* at a time: a list of turns of different groups. A *turn* has a `name`, a `group` and its `lane`, the
--- `members` that it has taken (see `parked.pop`), the `growth` of its lane, and how many more tasks its `permits` let start.
+-- Within a priority, the group with the lowest score is served next, whatever its task name is. A group that joins or has
+-- started a task moves to the back: its score becomes the current time, or a later one if its rate or a hold requires that. The
+-- fraction of a score orders the groups within one ms. A group without a free permit leaves the rotation, and returns when one
+-- of its tasks ends.
+--
+-- A score can be too early, because the group also starts tasks in other rotations, so each turn checks the limits. If scores
+-- may be too late, claims compute them again in batches. Meanwhile the `rescoring` field of the configuration has a cursor for
+-- each such rotation.
+--
+-- A claim serves a *round* at a time: a list of turns of different groups. `new_turn` describes a turn.
 --
 -- State of a call: `q.fraction`, the last fraction that it has used.
 
 local config = require('limits/config')
 local holds = require('limits/holds')
+local overrides = require('limits/overrides')
 local parked = require('limits/parked')
 local permits = require('limits/permits')
 local queue = require('queue')
@@ -24,20 +32,30 @@ local rate = require('limits/rate')
 local STEP = 3
 local MAX_FRACTION = 9996
 
+-- How long a worker can continue a turn, in ms.
+local OPEN_TURN_TTL = '60000'
+
 local round_robin = {}
 
-local function sizes_key(q, name) return q.root .. 'groups:' .. name end
-local function rotation_key(q, name) return q.root .. 'round_robin:' .. name end
+local function sizes_key(q, rotation) return q.root .. 'groups:' .. rotation end
+local function rotation_key(q, rotation) return q.root .. 'round_robin:' .. rotation end
+local function open_turn_key(q, rotation, worker) return q.root .. 'open_turn:' .. rotation .. ' ' .. worker end
 
 -- Returns the bound of the scores that permit a start now.
 local function until_now(q) return '(' .. queue.digits(q.now + 1) end
 
--- Returns from when the rate and the hold of a group permit a start. `held_until`: the end of its hold, if the caller has read
--- it.
+-- Returns from when the rate and the hold of a group permit a start; nil if it is paused. `held_until`: the end of its hold.
 function round_robin.start_time(q, name, group, held_until)
-  local limit = config.rules(q, name).group_rate
-  held_until = held_until or holds.group_until(q, name, group)
-  return limit and math.max(held_until, math.ceil(rate.next_start(q, config.lane(name, group), limit))) or held_until
+  local concurrency, limit = overrides.limits_of(q, name, group)
+  if concurrency == 0 then return nil end
+  if not limit then return held_until end
+  return math.max(held_until, math.ceil(rate.next_start(q, config.counted_lane(q, name, group), limit)))
+end
+
+-- Returns the number of free permits of a group.
+function round_robin.free_permits(q, name, group)
+  local concurrency = overrides.limits_of(q, name, group)
+  return concurrency and permits.available(q, config.counted_lane(q, name, group), concurrency) or math.huge
 end
 
 -- Reserves `count` fractions behind those of all groups, and returns the one before them.
@@ -52,44 +70,49 @@ local function reserve_fractions(q, count)
   return before
 end
 
--- Moves a list of groups to the back. `condition`: `NX` if they join the rotation, or `XX` if they must be in it.
--- `fractions`: one for each group, if the caller has reserved them.
-local function move_to_back(q, name, groups, condition, fractions)
+-- Moves a list of groups to the back, or out of the rotation if they are paused. `condition`: `NX` if they join the rotation,
+-- `XX` if they must be in it, or `CH` for both. `fractions`: one for each group, if the caller has reserved them.
+local function move_to_back(q, name, rotation, groups, condition, fractions)
   if not groups[1] then return end
   local before = not fractions and reserve_fractions(q, #groups)
-  local held_until = holds.groups_until(q, name, groups)
-  local may_wait = held_until[1] or config.rules(q, name).group_rate
+  local has_holds = holds.has_groups(q, name)
+  local may_wait = has_holds or config.rules(q, name).group_rate or config.read(q).has_overrides
 
   local scores = {}
   for i, group in ipairs(groups) do
-    local time = may_wait and round_robin.start_time(q, name, group, held_until[i] or 0) or 0
-    local fraction = math.min(MAX_FRACTION, before and before + i * STEP or fractions[i])
-    scores[2 * i - 1] = string.format('%s.%04d', time > q.now and queue.digits(time) or q.now_text, fraction)
-    scores[2 * i] = group
+    local time = 0
+    if may_wait then time = round_robin.start_time(q, name, group, has_holds and holds.restart_group(q, name, group) or 0) end
+    if time then
+      local fraction, last = math.min(MAX_FRACTION, before and before + i * STEP or fractions[i]), #scores
+      scores[last + 1] = string.format('%s.%04d', time > q.now and queue.digits(time) or q.now_text, fraction)
+      scores[last + 2] = group
+    else
+      redis.call('ZREM', rotation_key(q, rotation), group)
+    end
   end
-  redis.call('ZADD', rotation_key(q, name), condition, unpack(scores))
+  if scores[1] then redis.call('ZADD', rotation_key(q, rotation), condition, unpack(scores)) end
 end
 
--- Returns the items of a list that have a group, in one list for each task name.
-local function by_name(items)
+-- Returns the items of a list that have a group, in one list for each rotation.
+local function by_rotation(items)
   local lists, list_of = {}, {}
   for _, item in ipairs(items) do
-    local list = item.group and list_of[item.name]
+    local list = item.group and list_of[item.rotation]
     if list then
       list[#list + 1] = item
     elseif item.group then
-      list_of[item.name] = { item }
-      lists[#lists + 1] = list_of[item.name]
+      list_of[item.rotation] = { item }
+      lists[#lists + 1] = list_of[item.rotation]
     end
   end
   return lists
 end
 
--- Stores the `growth` of some lanes of one task name. Returns whether a group has joined the rotation.
+-- Stores the `growth` of some lanes of one rotation. Returns whether a group has joined it.
 local function resize(q, lanes)
-  local name, groups = lanes[1].name, {}
+  local rotation, groups = lanes[1].rotation, {}
   for i = 1, #lanes do groups[i] = lanes[i].group end
-  local old_sizes = redis.call('ZMSCORE', sizes_key(q, name), unpack(groups))
+  local old_sizes = redis.call('ZMSCORE', sizes_key(q, rotation), unpack(groups))
 
   local sizes, joined, emptied = {}, {}, {}
   for i, group in ipairs(groups) do
@@ -103,53 +126,79 @@ local function resize(q, lanes)
     end
   end
 
-  if sizes[1] then redis.call('ZADD', sizes_key(q, name), unpack(sizes)) end
+  if sizes[1] then redis.call('ZADD', sizes_key(q, rotation), unpack(sizes)) end
   if emptied[1] then
-    redis.call('ZREM', sizes_key(q, name), unpack(emptied))
-    redis.call('ZREM', rotation_key(q, name), unpack(emptied))
+    redis.call('ZREM', sizes_key(q, rotation), unpack(emptied))
+    redis.call('ZREM', rotation_key(q, rotation), unpack(emptied))
   end
-  move_to_back(q, name, joined, 'NX')
+  move_to_back(q, lanes[1].name, rotation, joined, 'NX')
   return joined[1] ~= nil
 end
 
 -- Writes the tasks that the call has parked. Adds the names that have new groups to a set.
 function round_robin.flush(q, names)
   if not q.parked then return end
-  for _, lanes in ipairs(by_name(parked.flush(q))) do
+  for _, lanes in ipairs(by_rotation(parked.flush(q))) do
     if resize(q, lanes) then names[lanes[1].name] = true end
   end
 end
 
--- Called when a task leaves the lane of a group without a turn.
-function round_robin.shrink(q, name, group)
-  resize(q, { { name = name, group = group, growth = -1 } })
+-- Takes an entry out of its group without a turn. Returns false if it was not parked.
+function round_robin.remove(q, name, group, entry)
+  for _, rotation in ipairs(config.rules(q, name).rotations) do
+    if parked.remove(q, config.lane(rotation, group), entry) then
+      resize(q, { { name = name, rotation = rotation, group = group, growth = -1 } })
+      return true
+    end
+  end
+  return false
 end
 
--- Returns from when the first group with a free permit may start a task; nil if there is no such group.
-function round_robin.next_start(q, name)
-  local key, limit = rotation_key(q, name), config.rules(q, name).group_concurrency
+local function first_start(q, name, key)
   while true do
     local group, score = unpack(redis.call('ZRANGE', key, '0', '0', 'WITHSCORES'))
-    if not group then return nil end
-    if permits.available(q, config.lane(name, group), limit) > 0 then return math.floor(score) end
+    if not group then return math.huge end
+    if round_robin.free_permits(q, name, group) > 0 then return math.floor(score) end
     redis.call('ZREM', key, group)
   end
 end
 
--- Returns empty turns for the first `slots` groups, and for each name the number of its groups that were read.
-local function first_groups(q, allowances, slots)
+-- Returns from when the first group with a free permit may start a task; nil if there is no such group.
+function round_robin.next_start(q, name)
+  local time = math.huge
+  for _, rotation in ipairs(config.rules(q, name).rotations) do
+    time = math.min(time, first_start(q, name, rotation_key(q, rotation)))
+  end
+  return time < math.huge and time or nil
+end
+
+local function new_turn(name, rotation, group, size)
+  return {
+    name = name, rotation = rotation, group = group, lane = rotation .. ' ' .. group,
+    size = size, -- how many tasks it may take, if they are for a batch
+    members = false, -- those that it has taken, see `parked.pop`
+    growth = 0, -- of its lane
+    permits = math.huge, -- how many are free
+    moves = false, -- whether the group moves to the back
+    is_limited = false, -- whether the group has a limit
+    is_empty = false, score = 0, fraction = 0,
+  }
+end
+
+-- Returns turns for the first `slots` groups, and for each name the number of its groups that were read.
+local function first_groups(q, allowances, priority, slots)
   local has_several = next(allowances, (next(allowances))) ~= nil
+  local batch_sizes = config.read(q).batch_size
   local round, counts = {}, {}
   for name, allowance in pairs(allowances) do
-    local key, count = rotation_key(q, name), queue.integer(math.min(slots, allowance))
+    local rotation = name .. ' ' .. priority
+    local key, count = rotation_key(q, rotation), queue.integer(math.min(slots, allowance))
     local groups = redis.call('ZRANGEBYSCORE', key, '-inf', until_now(q), 'LIMIT', '0', count)
     local scores = has_several and groups[1] and redis.call('ZMSCORE', key, unpack(groups))
     counts[name] = #groups
     for i, group in ipairs(groups) do
-      round[#round + 1] = {
-        name = name, group = group, lane = config.lane(name, group), score = scores and tonumber(scores[i]),
-        members = false, growth = 0, permits = 0, has_started = false, is_empty = false, fraction = 0,
-      }
+      round[#round + 1] = new_turn(name, rotation, group, batch_sizes and batch_sizes[name])
+      if scores then round[#round].score = tonumber(scores[i]) end
     end
   end
   if has_several then table.sort(round, function(one, other) return one.score < other.score end) end
@@ -157,90 +206,173 @@ local function first_groups(q, allowances, slots)
   return round, counts
 end
 
--- Takes up to `slots` tasks out of the lanes of the next groups, and returns the round. If there are more slots than groups, each
--- group gets the same number. `allowances`: by task name, how many tasks may start.
-function round_robin.begin_round(q, allowances, slots)
-  local round, counts = first_groups(q, allowances, slots)
-  for _, turns in ipairs(by_name(round)) do
-    local name = turns[1].name
-    local rules = config.rules(q, name)
-    local share = math.floor(math.min(slots / #round, allowances[name] / counts[name]))
-    for _, turn in ipairs(turns) do
-      turn.permits = permits.available(q, turn.lane, rules.group_concurrency)
-      local count = math.min(share, turn.permits)
-      if count > 1 then count = math.min(count, math.max(1, rate.available(q, turn.lane, rules.group_rate))) end
-      turn.members = count > 0 and parked.pop(q, turn.lane, count) or {}
-      -- The stored size is wrong if another program has deleted the lane.
-      turn.growth = #turn.members < 2 * count and -math.huge or -count
-    end
-    resize(q, turns)
+-- Returns the rest of a turn that a worker had too few slots for, if that group may still start tasks.
+local function open_turn(q, name, priority, worker)
+  local rotation = name .. ' ' .. priority
+  local size, group = string.match(redis.call('GETDEL', open_turn_key(q, rotation, worker)) or '', '^(%d+) (.*)$')
+  local score = group and redis.call('ZSCORE', rotation_key(q, rotation), group)
+  return score and math.floor(score) <= q.now and new_turn(name, rotation, group, tonumber(size))
+end
+
+-- Takes up to `count` tasks out of the lane of a turn, as far as the limits of its group permit.
+local function take(q, turn, count)
+  local concurrency, limit = overrides.limits_of(q, turn.name, turn.group)
+  if concurrency or limit then
+    local lane = config.counted_lane(q, turn.name, turn.group)
+    local by_rate = rate.available(q, lane, limit)
+    turn.permits, turn.moves, turn.is_limited = permits.available(q, lane, concurrency), by_rate == 0, true
+    count = math.min(count, turn.permits, by_rate)
   end
+
+  turn.members = count > 0 and parked.pop(q, turn.lane, count) or {}
+  if count > 0 and not turn.members[1] then
+    -- Another program has deleted the lane, so the stored size is wrong.
+    turn.growth = -math.huge
+    resize(q, { turn })
+  end
+  turn.growth = -#turn.members / 2
+end
+
+-- Gives each group one whole turn, until the slots are used up. Returns the turns that it has reached.
+local function take_batches(q, round, allowances, slots)
+  local reached = {}
+  for _, turn in ipairs(round) do
+    local count = math.min(turn.size or 1, slots, allowances[turn.name])
+    if count > 0 then
+      take(q, turn, count)
+      reached[#reached + 1], slots, allowances[turn.name] = turn, slots + turn.growth, allowances[turn.name] + turn.growth
+    end
+  end
+  return reached
+end
+
+-- Takes up to `slots` tasks of a priority out of the lanes of the next groups, and returns the round. If there are more slots
+-- than groups, each group gets the same number. `allowances`: by task name, how many tasks may start.
+function round_robin.begin_round(q, allowances, priority, slots, worker)
+  local batch_sizes, has_batches = config.read(q).batch_size, false
+  for name in pairs(allowances) do
+    if batch_sizes and batch_sizes[name] then
+      local turn = open_turn(q, name, priority, worker)
+      if turn then return take_batches(q, { turn }, allowances, slots) end
+      has_batches = true
+    end
+  end
+
+  local round, shares = first_groups(q, allowances, priority, slots)
+  if has_batches then return take_batches(q, round, allowances, slots) end
+  for name, count in pairs(shares) do shares[name] = math.floor(math.min(slots / #round, allowances[name] / count)) end
+  for _, turn in ipairs(round) do take(q, turn, shares[turn.name]) end
   return round
 end
 
 -- Called for each task of a turn that starts.
 function round_robin.count_start(turn)
-  turn.has_started, turn.permits = true, turn.permits - 1
+  turn.moves, turn.permits = true, turn.permits - 1
 end
 
 -- Moves the groups that have started a task to the back. The others, whose tasks had expired, keep their turn unless
 -- `moves_all` is true.
-function round_robin.end_round(q, round, moves_all)
+function round_robin.end_round(q, round, worker, moves_all)
   if not round[1] then return end
   local before = reserve_fractions(q, #round)
   for i, turn in ipairs(round) do turn.fraction = before + i * STEP end
 
-  for _, turns in ipairs(by_name(round)) do
-    local served, fractions, blocked = {}, {}, {}
+  for _, turns in ipairs(by_rotation(round)) do
+    resize(q, turns)
+    local rotation, served, fractions, blocked = turns[1].rotation, {}, {}, {}
     for _, turn in ipairs(turns) do
       if turn.permits == 0 then
         blocked[#blocked + 1] = turn.group
-      elseif (turn.has_started or moves_all) and not turn.is_empty then
+      elseif (turn.moves or moves_all) and not turn.is_empty then
         served[#served + 1], fractions[#fractions + 1] = turn.group, turn.fraction
+        if turn.size and turn.size + turn.growth > 0 then
+          redis.call('SET', open_turn_key(q, rotation, worker), turn.size + turn.growth .. ' ' .. turn.group, 'PX', OPEN_TURN_TTL)
+        end
       end
     end
-    move_to_back(q, turns[1].name, served, 'XX', fractions)
-    if blocked[1] then redis.call('ZREM', rotation_key(q, turns[1].name), unpack(blocked)) end
+    move_to_back(q, turns[1].name, rotation, served, 'XX', fractions)
+    if blocked[1] then redis.call('ZREM', rotation_key(q, rotation), unpack(blocked)) end
   end
 end
 
--- Returns groups to the rotation if they have left it and have parked tasks. Called when they have released a permit.
-function round_robin.rejoin(q, name, groups)
-  local sizes = redis.call('ZMSCORE', sizes_key(q, name), unpack(groups))
-  local waiting = {}
-  for i, group in ipairs(groups) do
-    if sizes[i] then waiting[#waiting + 1] = group end
-  end
-  move_to_back(q, name, waiting, 'NX')
-end
-
--- Computes the score of a group in the rotation again, because its TAT or its hold has changed.
-function round_robin.rescore(q, name, group)
-  move_to_back(q, name, { group }, 'XX')
-end
-
--- Computes the scores of all groups that wait for a time or a permit again, because their limits have changed or the clock was
--- set back. The other groups keep their order.
-function round_robin.rescore_blocked(q, name)
-  local key = rotation_key(q, name)
-  local function move(groups, condition)
-    for first = 1, #groups, queue.BATCH do
-      move_to_back(q, name, { unpack(groups, first, math.min(#groups, first + queue.BATCH - 1)) }, condition)
+-- Moves groups to the back of each rotation in which they have parked tasks.
+local function move_waiting(q, name, groups, condition)
+  for _, rotation in ipairs(config.rules(q, name).rotations) do
+    local sizes = redis.call('ZMSCORE', sizes_key(q, rotation), unpack(groups))
+    local waiting = {}
+    for i, group in ipairs(groups) do
+      if sizes[i] then waiting[#waiting + 1] = group end
     end
+    move_to_back(q, name, rotation, waiting, condition)
   end
-  local later = redis.call('ZRANGE', key, q.now + 1, '+inf', 'BYSCORE')
-  if redis.call('ZCARD', key) < round_robin.count(q, name) then move(redis.call('ZDIFF', 2, sizes_key(q, name), key), 'NX') end
-  move(later, 'XX')
 end
 
--- Returns the stored number of groups with parked tasks.
+-- Returns groups to the rotations that they have left. Called when they have released a permit.
+function round_robin.rejoin(q, name, groups)
+  move_waiting(q, name, groups, 'NX')
+end
+
+-- Computes the scores of a group again, because its TAT, its hold or its override has changed.
+function round_robin.rescore(q, name, group)
+  move_waiting(q, name, { group }, 'CH')
+end
+
+-- Begins to compute the scores of all groups of a name again. The caller writes the configuration.
+function round_robin.begin_rescoring(q, name)
+  local all = config.read(q)
+  for _, rotation in ipairs(config.rules(q, name).rotations) do
+    all.rescoring = all.rescoring or {}
+    all.rescoring[rotation] = '0'
+  end
+end
+
+-- Continues with about BATCH groups. Those that wait neither for a time nor for a permit keep their order.
+function round_robin.continue_rescoring(q)
+  local cursors, budget = config.read(q).rescoring, queue.BATCH
+  for rotation, cursor in pairs(cursors) do
+    local next_cursor, page = unpack(redis.call('ZSCAN', sizes_key(q, rotation), cursor, 'COUNT', queue.BATCH))
+    local blocked = {}
+    for i = 1, #page, 2 do
+      local score = redis.call('ZSCORE', rotation_key(q, rotation), page[i])
+      if not score or math.floor(score) > q.now then blocked[#blocked + 1] = page[i] end
+    end
+    move_to_back(q, (config.parse_lane(rotation)), rotation, blocked, 'CH')
+    cursors[rotation], budget = next_cursor ~= '0' and next_cursor or nil, budget - #page / 2
+    if budget <= 0 then break end
+  end
+  config.write(q)
+end
+
+-- Forgets the priorities at which a name has no parked groups. A name with held groups must stay known.
+function round_robin.remove_unused(q, name)
+  local rules, used = config.rules(q, name), ''
+  for _, rotation in ipairs(rules.rotations) do
+    if redis.call('EXISTS', sizes_key(q, rotation)) == 1 then used = used .. string.sub(rotation, -1) end
+  end
+  if used ~= rules.priorities and not holds.has_groups(q, name) then config.set_priorities(q, name, used) end
+end
+
+-- Returns the stored number of groups with parked tasks, summed over the priorities.
 function round_robin.count(q, name)
-  return redis.call('ZCARD', sizes_key(q, name))
+  local count = 0
+  for _, rotation in ipairs(config.rules(q, name).rotations) do count = count + redis.call('ZCARD', sizes_key(q, rotation)) end
+  return count
 end
 
--- Returns the groups with the most parked tasks, each followed by their number.
+-- Returns the number of parked tasks of a group.
+function round_robin.size(q, name, group)
+  local size = 0
+  for _, rotation in ipairs(config.rules(q, name).rotations) do size = size + parked.count(q, config.lane(rotation, group)) end
+  return size
+end
+
+-- Returns the set of the groups that are among the `count` largest of any priority.
 function round_robin.largest(q, name, count)
-  return redis.call('ZREVRANGE', sizes_key(q, name), 0, count - 1, 'WITHSCORES')
+  local groups = {}
+  for _, rotation in ipairs(config.rules(q, name).rotations) do
+    queue.extend(groups, redis.call('ZREVRANGE', sizes_key(q, rotation), 0, count - 1))
+  end
+  return queue.set_of(groups)
 end
 
 return round_robin

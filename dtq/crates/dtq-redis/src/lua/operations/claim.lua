@@ -7,7 +7,7 @@
 --        5 time until which it may reclaim tasks, or 0
 --        6 `suspect` if the worker accepts one (see suspects.lua), `resumptions` to claim only those
 --          (see resumptions.lua), or empty
---        7 the epoch of the limits that it has declared (see limits/config.lua), or 0
+--        7 the hash of its manifest if that has limits (see declared_limits.lua), or empty
 --        8 only if it has a field: a JSON object with
 --            sweep       true to look for lost tasks now
 --            unknown     names of the tasks that the worker does not know
@@ -15,7 +15,7 @@
 --            running     if a reply to this worker may have been lost: the entries of all tasks that it runs
 -- Reply  1 time of the store
 --        2 `more` if other tasks are ready, `others` if the worker knows none of those, `paused`, `undeclared` if the
---          epoch differs, or empty
+--          limits of the manifest are not stored, or empty
 --        3 ms until the next task or schedule is due, or -1
 --        4 ms until an overdue lease expires, or -1
 --        5 name and text of each schedule that is due, or nil
@@ -66,6 +66,7 @@ local NONE = {}
 --
 --   is_limited               the limits of the queue permit fewer starts than the worker has slots
 --   is_at_limit              the claim has used all of these starts
+--   rechecks                 a task has started out of turn, so the limits of the parked ones must be checked again
 --   has_more                 the worker should claim again at once
 --   has_suspect_for_others   a suspect is left for another worker
 --   status, next_due, next_expiry, schedules, lost, has_suspects, over_quota   items of the reply
@@ -87,7 +88,7 @@ local function new_claim(ARGV)
     largest = false, -- the size of the largest payload, if it is large
 
     streams = '', -- all streams of the queue, including those of resumptions
-    is_ungrouped_turn = false, -- see selection.lua
+    ungrouped_turns = '', -- see selection.lua
     free = {}, -- by task name: whether no limit concerns it
     deliveries = {},
   }
@@ -118,7 +119,7 @@ local function read_state(q, claim)
   config.load(q, config_text)
   q.clock = tonumber(clock or 0)
   claim.largest = tonumber(large) or false
-  claim.streams, claim.is_ungrouped_turn = priorities or '', turn
+  claim.streams, claim.ungrouped_turns = priorities or '', turn or ''
   return {
     has_limits = config_text and true, next_due = next_due and tonumber(next_due), priorities = (ready.split(claim.streams)),
     sweep = tonumber(sweep or 0), has_backlog = has_backlog, cleanup = cleanup, large = large, watch = watch,
@@ -135,7 +136,7 @@ end
 local function promote_and_reclaim(q, claim, state)
   local is_sweep = q.now <= claim.reclaims_until and (claim.forces_sweep or q.now >= state.sweep)
   if clock_steps.recover(q, claim.streams, state.restarting) then state = read_state(q, claim) end
-  if state.has_limits then limits.backfill(q) end
+  if state.has_limits then limits.catch_up(q) end
   if is_sweep then consumer_groups.check(q, state.priorities) end
   if config.read(q).rebuilding then consumer_groups.rebuild(q, delivery.page_size(claim)) end
 
@@ -198,7 +199,8 @@ local function start_within_queue_limits(q, claim, state)
     limits.await_queue_rate(q)
     claim.has_more = false
   end
-  if config.read(q).backfill or config.read(q).rebuilding then claim.has_more = true end -- They continue with each claim.
+  local all = config.read(q)
+  if all.backfill or all.rescoring or all.rebuilding then claim.has_more = true end -- They continue with each claim.
 end
 
 -- Returns whether the worker waits for work after this claim.
@@ -241,7 +243,7 @@ local function announce_backlog(q, claim, state)
     if state.has_backlog then redis.call('DEL', q.root .. 'backlog') end
     local is_by_name = config.is_by_name(q)
     local is_empty = state.large and not claim.is_at_limit and (not is_by_name or ready.count(q, claim.streams) == 0)
-    if is_empty then redis.call('DEL', q.root .. 'large', q.root .. 'sizes') end
+    if is_empty then redis.call('DEL', q.root .. 'large', q.root .. 'large_ids', q.root .. 'sizes') end
     -- The ready tasks wait for a limit, so the last notification is not needed.
     if claim.is_limited or is_by_name then redis.call('DEL', q.root .. 'wake') end
     if is_by_name and not claim.is_at_limit and eligible.any(q) then
@@ -285,7 +287,7 @@ return function(KEYS, ARGV)
 
   if claim.running then claim.has_more = not delivery.redeliver(q, claim, state.priorities) end
   if config.read(q).paused then return refuse(q, claim, 'paused') end
-  if ARGV[7] ~= '0' and ARGV[7] ~= config.read(q).epoch then return refuse(q, claim, 'undeclared') end
+  if ARGV[7] ~= '' and not (config.read(q).manifests or NONE)[ARGV[7]] then return refuse(q, claim, 'undeclared') end
 
   state = promote_and_reclaim(q, claim, state)
   q.has_new_tasks = false

@@ -1,13 +1,11 @@
--- declare.lua: stores a part of a worker's manifest. See ../manifest.lua.
--- Request  stamp; then either definitions: each with its task and json; or for a queue limits: each with its task, concurrency,
---          rate and groups, queue_limits: its depth, concurrency and rate, and schedules: each with its name, skips_overlaps and
---          definition (attached)
--- Reply    stamp, epoch, and outcomes: for each schedule `current`, `new`, `outdated`, `taken` or `full`
+-- declare.lua: stores or withdraws a part of a worker's manifest. See ../manifest.lua.
+-- Request  manifest (its hash), stamp, withdraws; then either definitions: each with its task and json; or for a queue limits
+--          (see ../declared_limits.lua) and schedules: each with its name, skips_overlaps and definition (attached)
+-- Reply    stamp, and outcomes: for each schedule `current`, `new`, `outdated`, `taken` or `full`
 --
 --   definitions   hash, by task name
 
-local config = require('limits/config')
-local limit_changes = require('limit_changes')
+local declared_limits = require('declared_limits')
 local manifest = require('manifest')
 local protocol = require('protocol')
 local queue = require('queue')
@@ -22,26 +20,6 @@ local function declare_definitions(q, definitions, try_declare)
     end
   end
   queue.in_parts(changed, function(...) redis.call('HSET', key, ...) end)
-end
-
-local function declare_limits(q, declared, of_queue, try_declare)
-  local changes = {}
-  local value = of_queue and cjson.encode({ of_queue.depth or false, of_queue.concurrency or false, of_queue.rate or false })
-  if (of_queue or declared[1]) and try_declare('queue', value) then
-    for i, field in ipairs({ 'depth', 'concurrency', 'rate' }) do
-      changes[i] = { field = field, limit = of_queue and of_queue[field], is_declared = true }
-    end
-  end
-  for _, one in ipairs(declared) do
-    if try_declare('limits ' .. one.task, cjson.encode({ one.concurrency or false, one.rate or false, one.groups or false })) then
-      queue.extend(changes, {
-        { field = 'declared', task = one.task, limit = one.concurrency },
-        { field = 'declared_rate', task = one.task, limit = one.rate },
-        { field = 'groups', task = one.task, limit = one.groups },
-      })
-    end
-  end
-  limit_changes.apply(q, changes)
 end
 
 local function declare_schedule(q, name, skips_overlaps, definition)
@@ -65,14 +43,21 @@ local function declare_schedule(q, name, skips_overlaps, definition)
   return answer
 end
 
+local function withdraw(q, request, attachments)
+  for _, one in ipairs(request.definitions or {}) do manifest.withdraw(q, 'definition ' .. one.task, one.json) end
+  for _, one in ipairs(request.schedules or {}) do
+    manifest.withdraw(q, 'schedule ' .. one.name, schedules.signature(attachments[one.definition]))
+  end
+  if request.limits then declared_limits.set(q, request.manifest, nil) end
+  queue.close(q)
+end
+
 return protocol.operation(function(q, request, attachments)
+  if request.withdraws then return withdraw(q, request, attachments) end
   local try_declare = manifest.declarer(q, request.stamp)
   local reply = { stamp = request.stamp or q.now, outcomes = {} }
   if request.definitions then declare_definitions(q, request.definitions, try_declare) end
-  if request.limits then
-    declare_limits(q, request.limits, request.queue_limits, try_declare)
-    reply.epoch = tonumber(config.read(q).epoch)
-  end
+  if request.limits then declared_limits.set(q, request.manifest, request.limits) end
 
   for i, one in ipairs(request.schedules or {}) do
     local definition = attachments[one.definition]

@@ -9,6 +9,7 @@
 --          max_wait      if it is debounced: how long its task waits after it was enqueued, at most
 --          previous      queue and id of the failed task that runs again instead, for a step (see steps.lua)
 --          transfer      for a step: its queue may be on another node (see transfers.lua)
+--        The word `limited` and a space come first if a worker will declare a limit for their name.
 -- Reply  a text. Its first line is `new` if the queue is new, else empty. Then follows a line for each task: its id, or
 --          existing <id>                task of its idempotency key or unique key; or `existing_other`, if that task has
 --                                       other arguments
@@ -53,7 +54,7 @@ local function check_time(q, run, entry)
   return false
 end
 
-local function add_ungrouped(q, call, run, ARGV, head)
+local function add_unparked(q, call, run, ARGV, head)
   local id = ready.add(q, run.priority, head, ARGV[run.first])
   if not check_time(q, run, id) then return false end
   call.lines[#call.lines + 1] = id
@@ -61,11 +62,11 @@ local function add_ungrouped(q, call, run, ARGV, head)
   return true
 end
 
-local function add_grouped(q, call, run, ARGV, head)
+local function add_parked(q, call, run, ARGV, head)
   for i = run.first, run.last do
-    local entry, id = ready.add_grouped(q, run.priority, head, ARGV[i])
+    local entry, id = ready.add_parked(q, run.priority, head, ARGV[i])
     if i == run.first and not check_time(q, run, entry) then return false end
-    limits.park(q, entry, run.name, run.group)
+    limits.park_entry(q, entry, run.name, run.group, run.priority)
     call.lines[#call.lines + 1] = id
   end
   return true
@@ -74,7 +75,7 @@ end
 -- The fast path: stores a run of simple tasks without decoding their options. Returns false if it has stored none.
 local function store_simple(q, call, run, ARGV)
   local count, before = run.last - run.first + 1, #call.lines
-  local add = run.group and add_grouped or add_ungrouped
+  local add = (run.group or limits.parks(q, run.name)) and add_parked or add_unparked
   if run.how ~= 'simple' or count > call.left or not add(q, call, run, ARGV, tasks.head(run.name, run.text)) then return false end
 
   call.left, call.depth, call.is_ready = call.left - count, call.depth + count, true
@@ -97,6 +98,11 @@ local function store_all(q, ARGV, priorities)
     local at = run.last + 1
     run.priority, run.name, run.text, run.how = ARGV[at], ARGV[at + 1], ARGV[at + 2], ARGV[at + 3]
     run.first, run.last = at + 5, at + 4 + ARGV[at + 4]
+    local limited = run.how ~= 'simple' and string.match(run.how, '^limited (.*)$')
+    if limited then
+      run.how = limited
+      limits.expect(q, run.name)
+    end
     run.group = run.how ~= 'simple' and string.match(run.how, '^simple (.*)$')
     if run.group then run.how = 'simple' end
     if not store_simple(q, call, run, ARGV) then store_each(q, call, run, ARGV) end

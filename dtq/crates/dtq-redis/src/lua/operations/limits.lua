@@ -6,28 +6,38 @@ local config = require('limits/config')
 local eligible = require('limits/eligible')
 local holds = require('limits/holds')
 local order = require('order')
-local parked = require('limits/parked')
+local overrides = require('limits/overrides')
 local permits = require('limits/permits')
 local protocol = require('protocol')
 local ready = require('ready')
 local round_robin = require('limits/round_robin')
 
 local function largest_groups(q, name, count)
-  local largest = round_robin.largest(q, name, count)
   local list = {}
-  for i = 1, #largest, 2 do
-    local held = holds.group_until(q, name, largest[i])
-    list[#list + 1] = { group = largest[i], queued = tonumber(largest[i + 1]), rate_limited_until = held > q.now and held or nil }
+  for group in pairs(round_robin.largest(q, name, count)) do
+    local held = holds.group_until(q, name, group)
+    list[#list + 1] = { group = group, queued = round_robin.size(q, name, group), rate_limited_until = held > q.now and held or nil }
   end
   return list
+end
+
+local function paused_groups(q, count)
+  local total, list = overrides.paused(q, count)
+  for i, group in ipairs(list) do
+    local queued = 0
+    for name in pairs(config.read(q).priorities or {}) do queued = queued + round_robin.size(q, name, group) end
+    list[i] = { group = group, pause = (overrides.get(q, group) or {}).paused, queued = queued }
+  end
+  return total, list
 end
 
 local function of_task(q, name, groups)
   local function own(field) return (config.read(q)[field] or {})[name] end
   return {
     task = name, declared_concurrency = own('declared'), concurrency_override = own('set'),
-    declared_rate = own('declared_rate'), rate_override = own('set_rate'), groups = own('groups'),
-    rate_limited_until = own('held'), running = permits.count(q, name), throttled = parked.count(q, name),
+    declared_rate = own('declared_rate'), rate_override = own('set_rate'), rate_limited_until = own('held'),
+    groups = own('groups') or own('priorities') and { 0, 0, 0, 0 },
+    running = permits.count(q, config.counted_lane(q, name)), throttled = eligible.throttled(q, name),
     queued_groups = round_robin.count(q, name), busiest_groups = largest_groups(q, name, groups),
   }
 end
@@ -39,6 +49,8 @@ return protocol.operation(function(q, request)
   reply.declared = all.queue_declared
   reply.depth, reply.running = ready.depth(q, redis.call('GET', q.root .. 'priorities') or '')
   reply.held_group_count, reply.held_groups = order.held_groups(q, request.groups)
+  reply.paused_group_count, reply.paused_groups = paused_groups(q, request.groups)
+  reply.overridden_group_count = overrides.count(q)
 
   local names = config.names(q)
   for name in pairs(eligible.names(q)) do names[name] = true end

@@ -86,15 +86,15 @@ local function next_entry(listing, pages)
   return first
 end
 
--- Lists the ready or running tasks of a priority. Those with and without a group share one sequence of ids.
+-- Lists the ready or running tasks of a priority. Its two streams share one sequence of ids.
 local function list_priority(q, listing, priority, from, exists)
   local function read(stream)
     return stream and exists(stream) and read_stream(q, listing, stream, from) or { entries = {}, at = 1, is_complete = true }
   end
-  local ungrouped, grouped = read(priority), read(ready.GROUPED[priority])
+  local unparked, parked = read(priority), read(ready.PARKED[priority])
   while true do
-    local entry = next_entry(listing, { ungrouped, grouped })
-    if not entry then return ungrouped.is_complete and grouped.is_complete end
+    local entry = next_entry(listing, { unparked, parked })
+    if not entry then return unparked.is_complete and parked.is_complete end
     if listing.left == 0 then return false end
     listing.left, listing.reached = listing.left - 1, entry.name
     -- An entry without fields was deleted by hand.
@@ -112,7 +112,7 @@ local function list_streams(q, listing, cursor)
   if listing.is_newest then first, last, step = 0, ready.CANCELLED, 1 end
   local existing = redis.call('GET', q.root .. 'priorities')
   local function exists(name) return not existing or string.find(' ' .. existing .. ' ', ' ' .. name .. ' ', 1, true) end
-  for priority = math.min(ready.UNGROUPED[stream] or stream or first, ready.CANCELLED), last, step do
+  for priority = math.min(ready.UNPARKED[stream] or stream or first, ready.CANCELLED), last, step do
     if not list_priority(q, listing, queue.integer(priority), from, exists) then return false end
     from = nil
   end

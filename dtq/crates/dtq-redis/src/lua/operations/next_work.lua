@@ -20,6 +20,7 @@ end
 -- Returns when a ready task may start. A task that has not been parked yet counts, whatever the limits of its name are.
 local function next_start(q, priorities, skipped)
   local all = config.read(q)
+  if all.backfill or all.rescoring then return q.now end
   if not ready.has_unread(q, priorities) and not eligible.any(q, skipped) then return due.NEVER end
   if all.concurrency and select(2, ready.count(q, priorities)) >= all.concurrency then return due.NEVER end
   return math.ceil(rate.next_start(q, rate.QUEUE, all.rate))

@@ -1,26 +1,46 @@
--- pause.lua: pauses or resumes a queue. A paused queue accepts tasks, and delivers none. A resume also releases all holds.
--- Request  pause (false to resume), audit
+-- pause.lua: pauses or resumes a queue or a group. It then accepts tasks, and delivers none. A resume also releases its holds.
+-- Request  pause (false to resume), group (unless it is for the queue), audit
 -- Reply    has_changed
 
 local config = require('limits/config')
 local holds = require('limits/holds')
+local limit_changes = require('limit_changes')
 local limits = require('limits')
 local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
 
-return protocol.operation(function(q, request)
-  local is_pause = request.pause
+local function pause_queue(q, pause)
   local all = config.read(q)
-  if is_pause == (all.paused ~= nil) and (is_pause or not holds.any(q)) then return { has_changed = false } end
-  all.paused = is_pause and { since = q.now, actor = request.audit.actor, reason = request.audit.reason } or nil
-  if not is_pause then limits.release_holds(q) end
+  if all.paused then return false end
+  all.paused = pause
   config.write(q)
-  queue.audit(q, is_pause and 'pause' or 'resume', request.audit, 0)
-  if not is_pause then
-    queue.notify(q)
-    if redis.call('EXISTS', q.root .. 'timers', q.root .. 'p' .. ready.RESUMED) > 0 then queue.notify_resumptions(q) end
+  return true
+end
+
+local function resume_queue(q)
+  local all = config.read(q)
+  if not all.paused and not holds.any(q) then return false end
+  all.paused = nil
+  limits.release_holds(q)
+  config.write(q)
+  limits.catch_up(q)
+  queue.notify(q)
+  if redis.call('EXISTS', q.root .. 'timers', q.root .. 'p' .. ready.RESUMED) > 0 then queue.notify_resumptions(q) end
+  return true
+end
+
+return protocol.operation(function(q, request)
+  local pause = request.pause and { since = q.now, actor = request.audit.actor, reason = request.audit.reason } or nil
+  local has_changed
+  if request.group then
+    has_changed = limit_changes.pause_group(q, request.group, pause)
+  elseif pause then
+    has_changed = pause_queue(q, pause)
+  else
+    has_changed = resume_queue(q)
   end
+  if has_changed then queue.audit(q, pause and 'pause' or 'resume', request.audit, 0) end
   queue.close(q)
-  return { has_changed = true }
+  return { has_changed = has_changed }
 end)

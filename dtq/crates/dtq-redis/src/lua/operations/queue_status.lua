@@ -31,7 +31,7 @@ local function first_ready(q, priority)
       if skipped then return skipped end
       low = '(' .. running[1]
     end
-    if group.pending <= MAX_RUNNING or ready.UNGROUPED[priority] then return first_between(stream, low, '+') end
+    if group.pending <= MAX_RUNNING or ready.UNPARKED[priority] then return first_between(stream, low, '+') end
   end
   return first_between(stream, '(' .. group['last-delivered-id'], '+')
 end

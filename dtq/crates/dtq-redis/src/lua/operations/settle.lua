@@ -131,7 +131,7 @@ local function read_run(ARGV, at)
     return run, at + count
   end
 
-  local ids, prefix = { unpack(run.stream_ids) }, (ready.UNGROUPED[priority] or priority) .. '-'
+  local ids, prefix = { unpack(run.stream_ids) }, (ready.UNPARKED[priority] or priority) .. '-'
   for i = 1, count do ids[i] = prefix .. ids[i] end
   run.ids = ids
   return run, at

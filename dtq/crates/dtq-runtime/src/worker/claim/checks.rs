@@ -1,5 +1,5 @@
-//! Claims of zero tasks, for a worker without capacity. Such a *check* starts the runs of due schedules, and notifies another
-//! worker if tasks are ready.
+//! Claims of zero tasks, for a worker without capacity. Such a *check* promotes due tasks, starts the runs of due schedules, and
+//! notifies another worker if tasks are ready.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,6 +15,9 @@ use super::{ClaimLoop, schedule_runs};
 /// The minimum time between two passes over the queues, so that those that are due at about the same time share a lookup.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 
+/// The time between two checks while due tasks are left.
+const PROMOTION_PAUSE: Duration = Duration::from_millis(1);
+
 impl ClaimLoop {
     /// Checks the schedules of the queues that no round has reached lately, for example because there is no capacity.
     pub(super) async fn watch_schedules(&self) {
@@ -27,6 +30,14 @@ impl ClaimLoop {
                 self.check_all(with_work.map(|(position, _)| position).collect()).await;
             }
 
+            // A claim promotes only the first due tasks, and one with a high priority may be behind them.
+            let with_due_tasks: Vec<_> =
+                (0..self.queues.len()).filter(|&position| self.queues[position].take_due_tasks()).collect();
+            if !with_due_tasks.is_empty() {
+                self.check_all(with_due_tasks).await;
+                tokio::time::sleep(PROMOTION_PAUSE).await;
+                continue;
+            }
             // A round may find the first schedule of a queue meanwhile, which shortens its interval.
             let next = self.queues.iter().map(Queue::next_schedule_check).fold(SCHEDULE_INTERVAL, Duration::min);
             tokio::time::sleep(next.max(MIN_PAUSE)).await;

@@ -31,6 +31,8 @@ pub(crate) struct Queue {
 struct State {
     paused: bool,
     has_schedules: bool,
+    /// The last claim could not promote all due tasks.
+    has_due_tasks: bool,
     /// When the worker last checked for due schedules.
     schedules_checked: Instant,
     redelivery: Option<Redelivery>,
@@ -50,7 +52,13 @@ struct Redelivery {
 impl Queue {
     pub(crate) fn new(name: QueueName, weight: u32, registry: &Registry) -> Self {
         let has_schedules = registry.schedules().iter().any(|spec| *spec.id.queue() == name);
-        let state = State { paused: false, has_schedules, schedules_checked: Instant::now(), redelivery: None };
+        let state = State {
+            paused: false,
+            has_schedules,
+            has_due_tasks: false,
+            schedules_checked: Instant::now(),
+            redelivery: None,
+        };
         Self { name, weight, state: Mutex::new(state) }
     }
 
@@ -59,6 +67,7 @@ impl Queue {
         let mut state = lock(&self.state);
         state.has_schedules |= !claimed.due_schedules.is_empty();
         state.schedules_checked = Instant::now();
+        state.has_due_tasks = claimed.next_due == Some(Duration::ZERO);
         if std::mem::replace(&mut state.paused, claimed.paused) != claimed.paused {
             if claimed.paused {
                 tracing::info!(queue = %self.name, "queue paused; running tasks continue");
@@ -82,6 +91,11 @@ impl Queue {
             lock(&self.state).schedules_checked = Instant::now();
         }
         is_overdue
+    }
+
+    /// Returns true once after each claim that has left due tasks behind.
+    pub(crate) fn take_due_tasks(&self) -> bool {
+        std::mem::take(&mut lock(&self.state).has_due_tasks)
     }
 
     /// Records that the reply to a claim may be lost.

@@ -170,7 +170,7 @@ impl ClaimLoop {
             unknown: worker.unknown_tasks.names(),
             accepts_suspect,
             quota,
-            epoch: part.and_then(Part::epoch),
+            manifest: part.and_then(Part::hash_if_limited),
             ..Claim::new(queue.name.clone(), worker.id.clone(), max, worker.config.lease)
         };
         let claimed = worker

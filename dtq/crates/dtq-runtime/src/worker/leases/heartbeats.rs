@@ -23,8 +23,12 @@ pub(super) async fn run(worker: &WorkerState, store: &dyn Store) {
         run(Scope::Store(&queues)).await;
     }
 
-    // Optional: without it, the heartbeat expires.
-    if let Ok(Err(error)) = timeout(worker.config.heartbeat_interval(), store.deregister(worker.id.as_str())).await {
+    // Optional: without it, the heartbeat and the declarations expire.
+    let leave = async {
+        store.deregister(worker.id.as_str()).await?;
+        worker.manifest.withdraw_if_last(store).await
+    };
+    if let Ok(Err(error)) = timeout(worker.config.heartbeat_interval(), leave).await {
         tracing::debug!(%error, "worker could not be deregistered; its heartbeat will expire");
     }
 }

@@ -6,9 +6,9 @@ use std::hash::Hasher;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 
-use dtq_core::internal::lock;
+use dtq_core::internal::{join_boxed, lock};
 use dtq_core::store::{Declaration, DeclareOutcome, DeclaredLimits, ManifestPart, QueueManifest, Result, Store};
-use dtq_core::types::{GroupLimits, NonExhaustive, QueueName, Rate, ScheduleId, ScheduleSpec, Timestamp};
+use dtq_core::types::{GroupLimits, NonExhaustive, QueueName, Rate, ScheduleId, Timestamp};
 use fnv::FnvHasher;
 
 use crate::registry::Registry;
@@ -19,57 +19,73 @@ pub(crate) struct Manifest {
     /// Equal for workers with the same code and the same queues.
     pub(crate) hash: String,
     pub(crate) definitions: Part,
-    /// The queues that the worker claims from, except those that none of its tasks names.
+    /// The queues that the worker claims from, except those about which its code says nothing.
     pub(crate) queues: BTreeMap<QueueName, Part>,
 }
 
 impl Manifest {
     pub(crate) fn new(registry: &Registry, names: &[QueueName]) -> Self {
-        let definitions = Part::new(ManifestPart::Definitions(registry.definitions()));
+        let definitions = registry.definitions();
         let all_schedules = registry.schedules();
         let mut queues = BTreeMap::new();
-        for queue in names.iter().filter(|queue| tasks_in(registry, queue).next().is_some()) {
+        for queue in names {
             let schedules = all_schedules.iter().filter(|spec| spec.id.queue() == queue).cloned().collect();
-            queues.insert(queue.clone(), Part::of_queue(registry, queue, schedules));
+            let manifest = QueueManifest { schedules, ..limits_in(registry, queue) };
+            if manifest.queue_limits.is_some() || !manifest.limits.is_empty() {
+                queues.insert(queue.clone(), ManifestPart::Queue(manifest));
+            }
         }
 
         // The format need not be stable: if equal manifests get two hashes, the store only asks for both.
         let mut hasher = FnvHasher::default();
         hasher.write(format!("{definitions:?} {queues:?}").as_bytes());
-        Self { hash: format!("{:016x}", hasher.finish()), definitions, queues }
+        let hash = format!("{:016x}", hasher.finish());
+        Self {
+            definitions: Part::new(&hash, ManifestPart::Definitions(definitions)),
+            queues: queues.into_iter().map(|(queue, content)| (queue, Part::new(&hash, content))).collect(),
+            hash,
+        }
+    }
+
+    /// Withdraws the manifest, unless a registered worker has it. The caller has left the registry.
+    ///
+    /// If a worker with this manifest starts meanwhile, its next claim finds out that it must declare its limits again.
+    pub(crate) async fn withdraw_if_last(&self, store: &dyn Store) -> Result<()> {
+        if store.fleet().await?.workers.iter().any(|other| other.manifest == self.hash) {
+            return Ok(());
+        }
+        let parts = self.queues.values().chain([&self.definitions]);
+        let calls: Vec<_> = parts.map(|part| store.withdraw(part.declaration())).collect();
+        join_boxed(calls).await.into_iter().collect()
     }
 }
 
 /// A part of the manifest, and what the store has replied to it.
 #[derive(Debug)]
 pub(crate) struct Part {
+    /// Of the whole manifest.
+    hash: String,
     content: ManifestPart,
+    has_limits: bool,
     stamp: OnceLock<Timestamp>,
     is_declared: AtomicBool,
-    epoch: Mutex<Option<Timestamp>>,
     /// The schedules whose rejection was logged.
     rejected: Mutex<HashSet<ScheduleId>>,
 }
 
 impl Part {
-    pub(crate) fn of_queue(registry: &Registry, queue: &QueueName, schedules: Vec<ScheduleSpec>) -> Self {
-        let limits =
-            tasks_in(registry, queue).flat_map(|def| def.names().map(|name| (name.to_owned(), limits_of(def))));
-        let queue_limits = tasks_in(registry, queue).find_map(|def| def.queue_limits);
-        Self::new(ManifestPart::Queue(QueueManifest {
-            queue: queue.clone(),
-            queue_limits,
-            limits: limits.collect(),
-            schedules,
-        }))
+    /// Returns the limits of a queue for the test kit. They replace those that it has declared before.
+    pub(crate) fn for_tests(registry: &Registry, queue: &QueueName) -> Self {
+        Self::new("test", ManifestPart::Queue(limits_in(registry, queue)))
     }
 
-    fn new(content: ManifestPart) -> Self {
+    pub(crate) fn new(hash: &str, content: ManifestPart) -> Self {
         Self {
+            hash: hash.to_owned(),
+            has_limits: matches!(&content, ManifestPart::Queue(queue) if queue.has_limits()),
             content,
             stamp: OnceLock::new(),
             is_declared: AtomicBool::new(false),
-            epoch: Mutex::default(),
             rejected: Mutex::default(),
         }
     }
@@ -83,13 +99,17 @@ impl Part {
         self.is_declared.store(false, Ordering::Release);
     }
 
-    pub(crate) fn epoch(&self) -> Option<Timestamp> {
-        *lock(&self.epoch)
+    /// Returns the value of [`Claim::manifest`](dtq_core::store::Claim::manifest).
+    pub(crate) fn hash_if_limited(&self) -> Option<String> {
+        self.has_limits.then(|| self.hash.clone())
+    }
+
+    fn declaration(&self) -> Declaration {
+        Declaration { manifest: self.hash.clone(), part: self.content.clone(), stamp: self.stamp.get().copied() }
     }
 
     pub(crate) async fn declare(&self, store: &dyn Store) -> Result<()> {
-        let reply = store.declare(Declaration { part: self.content.clone(), stamp: self.stamp.get().copied() }).await?;
-        *lock(&self.epoch) = reply.epoch;
+        let reply = store.declare(self.declaration()).await?;
         self.stamp.get_or_init(|| reply.stamp);
         self.is_declared.store(true, Ordering::Release);
         if let ManifestPart::Queue(queue) = &self.content {
@@ -117,8 +137,20 @@ impl Part {
     }
 }
 
-fn tasks_in<'a>(registry: &'a Registry, queue: &QueueName) -> impl Iterator<Item = &'a TaskDef> {
-    registry.iter().map(|task| &task.def).filter(|def| def.queue == queue.as_str())
+/// Returns the manifest of a queue, without its schedules.
+fn limits_in(registry: &Registry, queue: &QueueName) -> QueueManifest {
+    let mut limits = BTreeMap::new();
+    for own in registry.iter().map(|task| &task.def).filter(|def| def.queue == queue.as_str()) {
+        // An `on_failure` task runs in the queue of the task that failed.
+        for def in std::iter::once(own).chain(own.on_failure) {
+            limits.extend(def.names().map(|name| (name.to_owned(), limits_of(def))));
+        }
+    }
+    QueueManifest {
+        queue_limits: registry.queue_limits().remove(queue.as_str()),
+        limits: limits.into_iter().collect(),
+        ..QueueManifest::new(queue.clone())
+    }
 }
 
 fn limits_of(def: &TaskDef) -> DeclaredLimits {
@@ -130,5 +162,12 @@ fn limits_of(def: &TaskDef) -> DeclaredLimits {
     });
     // Workers limit the batches themselves. The store only keeps them from claiming more than the next batch in advance.
     let in_batches = def.batch.and_then(|batch| Some(batch.concurrency?.saturating_add(1).saturating_mul(batch.size)));
-    DeclaredLimits { concurrency: def.concurrency.or(in_batches), rate: def.rate.map(with_burst), groups }
+    let shares_limits = def.has_limits() && !def.aliases.is_empty();
+    DeclaredLimits {
+        concurrency: def.concurrency.or(in_batches),
+        rate: def.rate.map(with_burst),
+        groups,
+        batch_size: groups.and(def.batch).map(|batch| batch.size),
+        counted_as: if shares_limits { def.names().min().map(str::to_owned) } else { None },
+    }
 }

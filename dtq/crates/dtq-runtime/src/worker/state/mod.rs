@@ -133,6 +133,7 @@ impl WorkerState {
             stalled: self.liveness.stalled().map(str::to_owned),
             version: self.config.version.clone(),
             longest_running: self.leases.longest(),
+            manifest: self.manifest.hash.clone(),
             started_at: Timestamp::default(),
             last_heartbeat_at: Timestamp::default(),
             _non_exhaustive: NonExhaustive,

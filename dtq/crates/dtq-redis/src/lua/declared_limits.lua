@@ -1,0 +1,112 @@
+-- declared_limits.lua: the limits in the manifests of workers. The strictest apply, see `WorkerStore::declare`.
+--
+--   declared_limits   hash, by the hash of a manifest: JSON with
+--                       time         when it was last declared
+--                       queue        the `depth`, `concurrency` and `rate` of the queue, unless the manifest only names it
+--                       tasks        a list: each has its `task`, and its values for some fields of limits/config.lua
+--                       has_limits   true if claims with this manifest need its declaration
+--
+-- The `manifests` field of the configuration is the set of those with `has_limits`.
+
+local config = require('limits/config')
+local limit_changes = require('limit_changes')
+local manifest = require('manifest')
+local queue = require('queue')
+local round_robin = require('limits/round_robin')
+
+-- How long the hash outlasts an outage, in ms.
+local RETENTION = 86400000
+
+local declared_limits = {}
+
+-- Combines two values with a function, unless one of them is missing.
+local function strictest(combine, one, other)
+  return one and other and combine(one, other) or one or other
+end
+
+local function lower(one, other) return one < other and one or other end
+
+local function slower(one, other)
+  local rate = one[1] * other[2] <= other[1] * one[2] and one or other
+  return { rate[1], rate[2], math.min(one[3], other[3]) }
+end
+
+local function stricter_groups(one, other)
+  local function concurrency(limits) return limits[1] > 0 and limits[1] end
+  local function rate(limits) return limits[2] > 0 and { unpack(limits, 2) } end
+  local slowest = strictest(slower, rate(one), rate(other)) or { 0, 0, 0 }
+  return { strictest(lower, concurrency(one), concurrency(other)) or 0, unpack(slowest) }
+end
+
+-- How each field is combined.
+local OF_QUEUE = { depth = lower, concurrency = lower, rate = slower }
+local OF_TASK = { declared = lower, declared_rate = slower, groups = stricter_groups, batch_size = lower, counted_as = lower }
+
+local function merge(fields, merged, limits)
+  merged = merged or {}
+  for field, combine in pairs(fields) do merged[field] = strictest(combine, merged[field], limits[field]) end
+  return merged
+end
+
+-- Returns the changes that lead to the strictest limits of some declarations.
+local function changes_for(declarations)
+  local of_queue, of_tasks = nil, {}
+  for _, declared in pairs(declarations) do
+    if declared.queue or declared.tasks[1] then of_queue = merge(OF_QUEUE, of_queue, declared.queue or {}) end
+    for _, own in ipairs(declared.tasks) do of_tasks[own.task] = merge(OF_TASK, of_tasks[own.task], own) end
+  end
+
+  local changes = {}
+  for field in pairs(of_queue and OF_QUEUE or {}) do
+    changes[#changes + 1] = { field = field, limit = of_queue[field], is_declared = true }
+  end
+  for name, limits in pairs(of_tasks) do
+    for field in pairs(OF_TASK) do changes[#changes + 1] = { field = field, task = name, limit = limits[field] } end
+  end
+  return changes
+end
+
+local function decode(text)
+  local is_json, declared = pcall(cjson.decode, text)
+  return is_json and type(declared) == 'table' and declared.time and declared.tasks and declared or nil
+end
+
+-- Returns the current declarations of the other manifests by hash, and deletes the rest. Those from before a step back of the
+-- clock begin again.
+local function read_others(q, key, own_hash)
+  local texts, current = queue.read_hash(key), {}
+  local previous = decode(texts[own_hash])
+  local expired_until = math.min(previous and previous.time or q.now, q.now) - manifest.TTL
+  for hash, text in pairs(texts) do
+    local declared = hash ~= own_hash and decode(text)
+    if not declared or declared.time <= expired_until then
+      redis.call('HDEL', key, hash)
+    else
+      current[hash] = declared
+      if declared.time > q.now then
+        declared.time = q.now
+        redis.call('HSET', key, hash, cjson.encode(declared))
+      end
+    end
+  end
+  return current
+end
+
+-- Stores the limits of a manifest, or withdraws them if `own` is nil, and applies the result.
+function declared_limits.set(q, hash, own)
+  local key = q.root .. 'declared_limits'
+  local declarations = read_others(q, key, hash)
+  if own then
+    own.time, declarations[hash] = q.now, own
+    redis.call('HSET', key, hash, cjson.encode(own))
+    redis.call('PEXPIRE', key, RETENTION)
+  end
+
+  local all = config.read(q)
+  all.manifests = {}
+  for other, declared in pairs(declarations) do all.manifests[other] = declared.has_limits or nil end
+  if not limit_changes.apply(q, changes_for(declarations)) then config.write(q) end
+  for name in pairs(config.names(q)) do round_robin.remove_unused(q, name) end
+end
+
+return declared_limits

@@ -1,0 +1,100 @@
+//! The limits in the manifests of workers. The strictest apply, see [`WorkerStore::declare`](dtq_core::store::WorkerStore::declare).
+
+use std::collections::BTreeMap;
+
+use dtq_core::store::{Claim, DECLARATION_TTL, DeclaredLimits, QueueManifest, Strictest};
+use dtq_core::types::{DeclaredQueueLimits, GroupLimits, QueueName, Rate};
+
+use crate::engine::transaction::{QueueTxn, Txn};
+use crate::engine::values::{Row, params};
+use crate::errors::JobResult;
+use crate::limit_format::{rate_at, read_declared, read_groups, write_declared};
+use crate::task_format::millis;
+
+/// Returns false if a claim needs limits that are not declared.
+pub(super) fn are_stored(txn: &QueueTxn<'_>, claim: &Claim) -> JobResult<bool> {
+    let Some(hash) = &claim.manifest else { return Ok(true) };
+    txn.conn.exists("SELECT 1 FROM declared_limits WHERE queue = ?1 AND manifest = ?2", [claim.queue.as_str(), hash])
+}
+
+/// Stores the limits of a manifest, or withdraws them if `own` is `None`, and applies the result.
+pub(super) fn set(txn: &mut Txn<'_>, queue: &QueueName, hash: &str, own: Option<&QueueManifest>) -> JobResult<()> {
+    let (name, now) = (queue.as_str(), txn.now.as_millis());
+    // The clock may have been set back.
+    txn.conn.execute(
+        "UPDATE declared_limits SET declared_at = ?2 WHERE queue = ?1 AND declared_at > ?2",
+        params![name, now],
+    )?;
+    let sql = "SELECT declared_at FROM declared_limits WHERE queue = ?1 AND manifest = ?2";
+    let previous: i64 = txn.conn.query_optional(sql, [name, hash], |row| row.get(0))?.unwrap_or(now);
+    let sql = "DELETE FROM declared_limits WHERE queue = ?1 AND (manifest = ?2 OR declared_at <= ?3)";
+    txn.conn.execute(sql, params![name, hash, previous.saturating_sub(millis(DECLARATION_TTL))])?;
+    if let Some(own) = own {
+        let sql = "INSERT INTO declared_limits (queue, manifest, json, declared_at) VALUES (?1, ?2, ?3, ?4)";
+        txn.conn.execute(sql, params![name, hash, write_declared(own), now])?;
+    }
+
+    let sql = "SELECT json FROM declared_limits WHERE queue = ?1 ORDER BY manifest";
+    let current = txn.conn.query_all(sql, [name], |row| Ok(read_declared(queue, &row.get::<String>(0)?)))?;
+    let mut of_queue = None;
+    let mut tasks: BTreeMap<String, DeclaredLimits> = BTreeMap::new();
+    for manifest in current.into_iter().flatten() {
+        if manifest.queue_limits.is_some() || !manifest.limits.is_empty() {
+            of_queue = of_queue.strictest(Some(manifest.queue_limits.unwrap_or_default()));
+        }
+        for (name, limits) in manifest.limits {
+            let merged = tasks.entry(name).or_default();
+            *merged = std::mem::take(merged).strictest(limits);
+        }
+    }
+
+    // A declaration without limits does not create the queue.
+    let is_limited = of_queue.unwrap_or_default() != DeclaredQueueLimits::default()
+        || tasks.values().any(|limits| *limits != DeclaredLimits::default());
+    if !is_limited && txn.queue(queue)?.is_none() {
+        return Ok(());
+    }
+    apply(&mut txn.queue_or_create(queue)?, of_queue, &Vec::from_iter(tasks))
+}
+
+fn apply(
+    txn: &mut QueueTxn<'_>,
+    of_queue: Option<DeclaredQueueLimits>,
+    tasks: &[(String, DeclaredLimits)],
+) -> JobResult<()> {
+    let mut changed = of_queue.map_or(Ok(false), |limits| txn.declare_queue_limits(&limits))?;
+    let sql =
+        "SELECT declared, declared_rate, groups, batch_size, counted_as FROM limits WHERE name = ?2 AND queue = ?1";
+    let stored =
+        txn.conn.read_each(tasks, |(name, _)| txn.conn.query_optional(sql, params![txn.queue.id, name], read))?;
+
+    for ((name, new), old) in tasks.iter().zip(stored) {
+        let old = old.unwrap_or_default();
+        if *new == old {
+            continue;
+        }
+        let sql = "INSERT INTO limits (name, queue, declared, declared_rate, groups, batch_size, counted_as)
+                   VALUES (?2, ?1, ?3, ?4, ?5, ?6, ?7)
+                   ON CONFLICT (queue, name) DO UPDATE SET declared = excluded.declared, declared_rate = excluded.declared_rate,
+                       groups = excluded.groups, batch_size = excluded.batch_size, counted_as = excluded.counted_as";
+        let (rate, groups) = (new.rate.map(Rate::write), new.groups.map(GroupLimits::write));
+        txn.conn
+            .execute(sql, params![txn.queue.id, name, new.concurrency, rate, groups, new.batch_size, new.counted_as])?;
+        if new.groups.unwrap_or_default().rate != old.groups.unwrap_or_default().rate {
+            txn.begin_rescoring(name)?;
+        }
+        changed = true;
+    }
+    changed |= txn.remove_unused_priorities()?;
+    if changed { txn.limits_changed() } else { Ok(()) }
+}
+
+fn read(row: &Row<'_>) -> JobResult<DeclaredLimits> {
+    Ok(DeclaredLimits {
+        concurrency: row.get(0)?,
+        rate: rate_at(row, 1)?,
+        groups: row.get::<Option<String>>(2)?.as_deref().and_then(read_groups),
+        batch_size: row.get(3)?,
+        counted_as: row.get(4)?,
+    })
+}
