@@ -90,6 +90,9 @@ pub(crate) struct Options {
     max_attempts: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     max_crashes: Option<u32>,
+    /// Only Lua writes it.
+    #[serde(skip_serializing)]
+    pub(crate) crashes: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     priority: Option<Priority>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -234,6 +237,7 @@ impl Options {
             Self {
                 max_attempts: _,
                 max_crashes: _,
+                crashes: _,
                 timeout: _,
                 retention: _,
                 dead_letter: _,

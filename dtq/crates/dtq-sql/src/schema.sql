@@ -46,6 +46,7 @@ CREATE TABLE queue_states (
     retained      INTEGER NOT NULL DEFAULT 0, -- the size of the records that may be pruned, in bytes
     prune_from    INTEGER NOT NULL DEFAULT 0, -- none of these records has a lower key
     dead_letters  INTEGER NOT NULL DEFAULT 0, -- the current number, without discarded ones
+    suspects_from INTEGER NOT NULL DEFAULT 0, -- the key at which the search for a suspect continues, see suspects.rs
     PRIMARY KEY (queue, version)
 ) STRICT, WITHOUT ROWID;
 

@@ -531,6 +531,7 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, payload: Bytes, gran
         claimed_at: grant.at,
         reclaimed,
         suspect: head.flags.is_suspect(),
+        last_chance: head.flags.is_suspect() && head.policy.is_last_chance(head.attempt, head.crashes),
         resumes: head.flags.has_checkpoint(),
         metadata: body.metadata,
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{ActionOutcome, Claim, ClaimReply, DeclaredLimits, Transition};
+use dtq::store::{ActionOutcome, BATCH, Claim, ClaimReply, DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
 use dtq::types::{Delivery, Status, TaskId};
 use dtq_tests::{LEASE, TaskBuilder, World, claim_request, failure, on_all_stores, task};
@@ -250,7 +250,43 @@ async fn a_released_suspect_does_not_wait_for_leases_that_began_after_its_reclai
     the_next_suspect(w).await;
 }
 
+async fn a_claim_can_skip_the_last_chances(w: &World) {
+    let mut few_crashes = task("a").max_attempts(30).build();
+    few_crashes.policy.max_crashes = 3;
+    let ids =
+        w.enqueue_new(vec![task("a").max_attempts(3).build(), few_crashes, task("a").max_attempts(4).build()]).await;
+    w.claim(100).await;
+    crash(w).await;
+    crash(w).await;
+
+    let others = w.drain(Claim { skips_last_chances: true, ..claim_request(100) }).await;
+    assert!(others.iter().map(|delivery| (&delivery.lease.task_id, delivery.last_chance)).eq([(&ids[2], false)]));
+    assert!(the_next_suspect(w).await.last_chance && the_next_suspect(w).await.last_chance);
+}
+
+async fn a_worker_can_release_a_reclaimed_task_as_a_suspect(w: &World) {
+    w.running(task("a")).await;
+    let reclaimed = crash(w).await.deliveries.remove(0);
+    w.settle_to(&Delivery { suspect: true, ..reclaimed }, Transition::Release, Status::Queued).await;
+    assert_eq!(the_next_suspect(w).await.lease.attempt, 2);
+}
+
+async fn a_claim_examines_one_batch_of_suspects_and_the_next_one_continues(w: &World) {
+    for (name, count) in [("unknown", BATCH), ("a", 1)] {
+        w.enqueue_many(count, || task(name).max_attempts(2)).await;
+        w.drain(Claim { accepts_suspect: false, ..claim_request(BATCH) }).await;
+        crash(w).await;
+    }
+    let claim = Claim { unknown: vec!["unknown".into()], ..claim_request(1) };
+    assert!(w.claim_with(claim.clone()).await.deliveries.is_empty());
+    assert_eq!(w.claim_with(claim).await.deliveries[0].task, "a");
+    assert_eq!(the_next_suspect(w).await.task, "unknown");
+}
+
 on_all_stores! {
+    a_claim_can_skip_the_last_chances,
+    a_worker_can_release_a_reclaimed_task_as_a_suspect,
+    a_claim_examines_one_batch_of_suspects_and_the_next_one_continues,
     tasks_that_lost_two_attempts_start_one_by_one,
     suspects_wait_for_the_other_leases_of_their_dead_worker,
     suspects_do_not_wait_for_a_paused_worker_with_a_long_lease,

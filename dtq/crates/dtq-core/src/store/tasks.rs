@@ -283,6 +283,8 @@ pub struct Claim {
     /// True if the claim may deliver one [suspect](Delivery::suspect), before all other tasks. It delivers none if
     /// it reclaims other tasks, because one of those may be the poison task.
     pub accepts_suspect: bool,
+    /// True to skip the suspects that are on their [last chance](Delivery::last_chance).
+    pub skips_last_chances: bool,
     /// Names that the claim skips once it has delivered a number of their tasks.
     pub quota: Option<Quota>,
     /// The [epoch](super::DeclareReply::epoch) of the worker's last declaration. If the queue has another one, the claim only redelivers
@@ -304,6 +306,7 @@ impl Claim {
             holding: None,
             unknown: Vec::new(),
             accepts_suspect: false,
+            skips_last_chances: false,
             quota: None,
             epoch: None,
         }
@@ -437,6 +440,8 @@ pub enum Transition {
         reason: String,
     },
     /// `running` back to `queued`, with the same attempt number and a new fencing token. Event: `Released`.
+    ///
+    /// The task waits as a suspect if [`Delivery::suspect`] is set, whether by the claim or by the worker.
     Release,
 }
 

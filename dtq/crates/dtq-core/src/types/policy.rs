@@ -87,6 +87,12 @@ impl Policy {
     pub fn is_last_attempt(&self, attempt: u32) -> bool {
         self.max_attempts.is_some_and(|limit| attempt >= limit)
     }
+
+    /// Returns true if the loss of this attempt may end a task that has lost `crashes` attempts before.
+    #[doc(hidden)]
+    pub fn is_last_chance(&self, attempt: u32, crashes: u32) -> bool {
+        self.is_last_attempt(attempt) || crashes.saturating_add(1) >= self.max_crashes
+    }
 }
 
 impl Default for Policy {

@@ -18,8 +18,6 @@ local tasks = require('tasks')
 local transfers = require('transfers')
 local workflows = require('workflows')
 
-local MAX_CRASHES = 5
-
 local attempt = {}
 
 -- Finishes a task that has no entry any more, or whose entry the caller removes.
@@ -102,7 +100,7 @@ function attempt.supersede_run(q, task, later_id)
 end
 
 local function crashes_left(options)
-  return options.workflow and math.huge or (options.max_crashes or MAX_CRASHES) - options.crashes
+  return options.workflow and math.huge or (options.max_crashes or tasks.MAX_CRASHES) - options.crashes
 end
 
 -- Runs a task again whose worker was lost, unless it has no attempts or crashes left. Returns its status.
@@ -162,7 +160,7 @@ end
 -- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, or lost (the worker is gone)
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
 -- kind, text kind and message of the failure, which a snooze may have, too. `text` is the reason for cancelled, the result or nil
---            for succeeded, and for suspend `<wakes> <writes> <waits_for>`
+--            for succeeded, `suspect` to release a task as one, and for suspend `<wakes> <writes> <waits_for>`
 function attempt.close(q, task, outcome, delay, kind, text)
   local entry = task.entry
   local reason = task.record.cancel
@@ -183,6 +181,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
   end
   if outcome == 'suspend' then return suspend(q, task, delay, string.match(text, '^(%d+) (%d+) (.*)$')) end
   if outcome == 'rate_limited' then limits.hold(q, task, delay) end
+  if outcome == 'release' and text == 'suspect' then task.options.suspect = true end
 
   local successor = merging.successor(q, task)
   local has_expired = successor and tasks.is_expired(q, successor)

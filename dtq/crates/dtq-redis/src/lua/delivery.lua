@@ -215,7 +215,7 @@ end
 local function start_first_suspect(q, claim, has_overdue_leases)
   local expiring_since = has_overdue_leases and leases.expiring_since(q, claim) or math.huge
   local earliest = math.huge
-  local task, fields = suspects.take(q, claim.consumer, function(suspect)
+  local task, fields = suspects.take(q, claim, function(suspect)
     -- That lease may belong to the task which crashed the same worker.
     if expiring_since <= tasks.ready_since(suspect) then return false end
     local time = not claim.unknown[suspect.name] and limits.start_time(q, suspect) or math.huge

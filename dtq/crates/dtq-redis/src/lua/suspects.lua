@@ -41,9 +41,15 @@ function suspects.others_start_first(q)
   return redis.call('EXISTS', q.root .. 'reclaimed') == 1 and ready.count(q, tostring(ready.FRONT)) > 0
 end
 
--- Assigns the first waiting suspect for which `may_start` is true to a consumer. Returns its task and the fields of its
+-- As `Policy::is_last_chance`.
+local function is_last_chance(task)
+  local options = task.options
+  return task.attempt >= tasks.max_attempts(options) or (options.crashes or 0) + 1 >= (options.max_crashes or tasks.MAX_CRASHES)
+end
+
+-- Assigns the first waiting suspect for which `may_start` is true to a claim. Returns its task and the fields of its
 -- entry, or nil. Examines up to BATCH waiting suspects.
-function suspects.take(q, consumer, may_start)
+function suspects.take(q, claim, may_start)
   if not ready.group(stream(q)) then redis.call('XGROUP', 'CREATE', stream(q), ready.GROUP, '0') end
   local cursor = q.root .. 'suspects_from'
   local from = redis.call('GETDEL', cursor) or '-'
@@ -55,8 +61,8 @@ function suspects.take(q, consumer, may_start)
     local id, fields = unpack(found)
     local task = tasks.open(ready.SUSPECTS .. '-' .. id, fields)
     if not ready.holder(q, task.entry) then
-      if may_start(task) then
-        redis.call('XCLAIM', stream(q), ready.GROUP, consumer, '0', id, 'FORCE', 'JUSTID')
+      if not (claim.skips_last_chances and is_last_chance(task)) and may_start(task) then
+        redis.call('XCLAIM', stream(q), ready.GROUP, claim.consumer, '0', id, 'FORCE', 'JUSTID')
         return task, fields
       end
       left, bytes = left - 1, bytes - #task.payload

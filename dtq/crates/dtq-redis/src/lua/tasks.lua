@@ -62,7 +62,7 @@ local parse = require('parse')
 local queue = require('queue')
 local ready = require('ready')
 
-local tasks = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20, MAX_ATTEMPTS = 30 }
+local tasks = { RETENTION = 3600000, DEAD_LETTER_RETENTION = 30 * 86400000, FAILURES = 20, MAX_ATTEMPTS = 30, MAX_CRASHES = 5 }
 
 -- The name of a task whose name was lost with its record. It is not a valid name.
 tasks.UNKNOWN_NAME = '(unknown)'

@@ -102,7 +102,7 @@ async fn send(
     command.arg(store.router.options().event_log_size).arg(general.len());
     for Attempt { token, settlement, .. } in general {
         command.arg(token.entry).arg(token.task).arg(token.attempt).arg(token.started.as_millis()).arg(token.worker);
-        write_transition(&mut command, &settlement.transition);
+        write_transition(&mut command, settlement);
         command.arg(if settlement.is_workflow_failure() { "workflow" } else { "" });
     }
     for run in successes.chunk_by(|one, other| one.run == other.run) {
@@ -143,7 +143,7 @@ fn write_run(command: &mut Cmd, attempts: &[&Attempt<'_>]) {
 }
 
 /// Writes the outcome, delay, kind of failure and text.
-fn write_transition(command: &mut Cmd, transition: &Transition) {
+fn write_transition(command: &mut Cmd, Settlement { delivery, transition }: &Settlement) {
     match transition {
         Transition::Succeeded { result: None } => command.arg("succeeded").arg("").arg("").arg(""),
         Transition::Succeeded { result: Some(result) } => {
@@ -167,7 +167,9 @@ fn write_transition(command: &mut Cmd, transition: &Transition) {
             command.arg("failed").arg("").arg(failure.kind.as_str()).arg(&failure.message)
         }
         Transition::Cancelled { reason } => command.arg("cancelled").arg("").arg("").arg(reason),
-        Transition::Release => command.arg("release").arg("").arg("").arg(""),
+        Transition::Release => {
+            command.arg("release").arg("").arg("").arg(if delivery.suspect { "suspect" } else { "" })
+        }
     };
 }
 

@@ -265,6 +265,7 @@ mod tests {
             claimed_at: Timestamp::default(),
             reclaimed: false,
             suspect: false,
+            last_chance: false,
             resumes: false,
             metadata: Metadata::new(),
         };

@@ -94,7 +94,7 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
         }
         Transition::Suspend(suspension) => txn.suspend(head, suspension, settled),
         _ => {
-            if head.flags.is_suspect() {
+            if delivery.suspect {
                 suspects::release(txn, head, settled)?;
             } else {
                 txn.make_ready(head, head.attempt, settled, delivery.ready_at)?;

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use dtq_core::store::BATCH;
 use dtq_core::types::{Status, Timestamp};
 
 use super::deliveries::Deliveries;
@@ -14,7 +15,7 @@ use crate::engine::transaction::QueueTxn;
 use crate::errors::JobResult;
 use crate::limits::eligible::TaskLimits;
 use crate::limits::parked::Candidate;
-use crate::task_format::{Head, PARKED, SEQUENCE_MASK, TaskFlags, head_and_body, millis, status_code};
+use crate::task_format::{Head, PARKED, SEQUENCE_MASK, TaskFlags, head_and_body, millis, sql_limit, status_code};
 
 /// How long a reclaimed task that is no suspect keeps the suspects waiting for its start.
 const PRECEDENCE: Duration = Duration::from_secs(60);
@@ -37,7 +38,7 @@ pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head, attempt: u32, settled: i6
     txn.set_flags(head.seq, TaskFlags::SUSPECT | TaskFlags::RECLAIMED)
 }
 
-/// Lets a running suspect wait again. It counts as ready since its reclaim, so that it awaits no further leases.
+/// Lets a running task wait as a suspect. It counts as ready since its reclaim, so that it awaits no further leases.
 pub(super) fn release(txn: &mut QueueTxn<'_>, head: &Head, settled: i64) -> JobResult<()> {
     let sql = "SELECT max(ended_at) FROM attempts WHERE task = ?1";
     let reclaimed_at: Option<i64> = txn.conn.query_one(sql, [head.seq], |row| row.get(0))?;
@@ -101,23 +102,31 @@ fn awaits_overdue_lease(txn: &QueueTxn<'_>, suspect: &Head, own_lease: Duration)
     txn.conn.exists(sql, [txn.queue.id, status_code(Status::Running), reclaimed_at.as_millis(), millis(own_lease)])
 }
 
-/// Returns the first suspect that the worker can run and the limits permit.
+/// Returns the first suspect that the worker can run and the limits permit. Examines up to [`BATCH`] suspects. If none of them may
+/// start, the next claim continues after them.
 fn first_permitted(
-    txn: &QueueTxn<'_>,
+    txn: &mut QueueTxn<'_>,
     limits: &TaskLimits,
     claimed: &mut Deliveries<'_>,
 ) -> JobResult<Option<Candidate>> {
-    // Payloads are read one at a time, because there may be many suspects.
-    let waiting: Vec<(i64, String)> =
-        txn.conn.query_all(concat!("SELECT seq, name", waiting!()), parameters(txn.queue.id), |row| {
-            Ok((row.get(0)?, row.get(1)?))
+    let [queue, status, first, last, flag] = parameters(txn.queue.id);
+    let from = first.max(std::mem::take(&mut txn.queue.state.suspects_from));
+    // Payloads are read one at a time, because they may be large.
+    let sql = concat!("SELECT key, seq, name", waiting!(), " LIMIT ?6");
+    let waiting: Vec<(i64, i64, String)> =
+        txn.conn.query_all(sql, [queue, status, from, last, flag, sql_limit(BATCH + 1)], |row| {
+            Ok((row.get(0)?, row.get(1)?, row.get(2)?))
         })?;
-    for (seq, name) in waiting {
+    let next = waiting.get(BATCH).map_or(0, |(key, ..)| *key);
+    for (_, seq, name) in waiting.into_iter().take(BATCH) {
         if claimed.skips(&name) {
             continue;
         }
         let sql = concat!("SELECT ", head_and_body!(), " FROM tasks WHERE seq = ?1");
         let Candidate { head, body } = txn.conn.query_one(sql, [seq], Candidate::read)?;
+        if claimed.claim.skips_last_chances && head.policy.is_last_chance(head.attempt, head.crashes) {
+            continue;
+        }
         match limits.start_time(txn.conn, &body)? {
             Some(time) if time <= txn.now => {
                 if !awaits_overdue_lease(txn, &head, claimed.claim.lease)? {
@@ -127,5 +136,6 @@ fn first_permitted(
             later => claimed.record_next_start(later),
         }
     }
+    txn.queue.state.suspects_from = next;
     Ok(None)
 }

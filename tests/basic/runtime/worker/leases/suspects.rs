@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::simulation::Process;
-use dtq::store::ActionOutcome;
+use dtq::store::{ActionOutcome, Claim};
 use dtq::types::event::EventKind::{DeadLettered, Queued, Started};
 use dtq::types::{ErrorKind, Status};
-use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, lasting, on_simulated_time};
+use dtq_tests::{Probe, TIMEOUT, WorkerFixture, World, claim_request, lasting, on_simulated_time, queue};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -99,7 +99,80 @@ async fn the_only_attempt_of_a_killed_worker_is_dead_lettered_and_never_runs_aga
     assert_eq!((record.attempts.len(), record.total_attempts()), (1, 2));
 }
 
+#[dtq::task]
+async fn kills_its_worker_soon() {
+    tokio::time::sleep(SECOND / 2).await;
+    Process::current().unwrap().kill();
+    std::future::pending::<()>().await;
+}
+
+#[dtq::task]
+async fn long_bystander(ctx: &Context, #[state] probe: &Probe, minutes: u32) {
+    probe.note(format!("long {}", ctx.attempt()));
+    tokio::time::sleep(minutes * MINUTE).await;
+}
+
+/// Restarts a worker of two queues until all of these tasks have finished. Returns their statuses.
+async fn supervise(w: &World, fixture: &WorkerFixture<'_>, tasks: &[Handle<()>]) -> Vec<Status> {
+    let start = || fixture.process_with(WorkerFixture::defaults().queues([queue("default"), queue("other")]));
+    let mut worker = start().await;
+    let mut statuses = Vec::new();
+    for _ in 0..2000 {
+        lasting(5 * SECOND).await;
+        if worker.is_killed() {
+            worker = start().await;
+        }
+        let Some(next) = tasks.get(statuses.len()) else { break };
+        statuses.extend(Some(w.status(next.id()).await).filter(|status| status.is_terminal()));
+    }
+    worker.kill();
+    statuses
+}
+
+async fn a_last_attempt_is_safe_from_a_poison_task_in_another_queue(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    for (own, other) in [("default", "other"), ("other", "default")] {
+        let neighbour = long_bystander::enqueue(1).max_attempts(2).queue(own).on(&fixture.client).await.unwrap();
+        let poison = kills_its_worker_soon::enqueue().queue(other).on(&fixture.client).await.unwrap();
+        assert_eq!(supervise(w, &fixture, &[neighbour, poison]).await, [Status::Succeeded, Status::DeadLettered]);
+    }
+}
+
+/// The task outlasts its probation.
+async fn a_long_task_survives_five_poison_tasks(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let mut tasks = vec![long_bystander::enqueue(12).on(&fixture.client).await.unwrap()];
+    tasks.extend(kills_its_worker_soon::enqueue_many([(); 5]).queue("other").on(&fixture.client).await.unwrap());
+    let statuses = supervise(w, &fixture, &tasks).await;
+    assert_eq!((statuses[0], &statuses[1..]), (Status::Succeeded, &[Status::DeadLettered; 5][..]));
+}
+
+async fn a_worker_with_a_last_chance_leaves_reclaimed_tasks_to_the_others(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let lost = bystander::enqueue().on(&fixture.client).await.unwrap();
+    w.claim_with(Claim { lease: MINUTE, ..claim_request(1) }).await;
+    let last = long_bystander::enqueue(5).max_attempts(2).on(&fixture.client).await.unwrap();
+    w.claim_with(Claim { lease: SECOND, ..claim_request(1) }).await;
+    fixture.process().await;
+    lasting(2 * MINUTE).await;
+    assert_eq!(w.record(lost.id()).await.attempt, 1, "it was not reclaimed");
+
+    // Another worker reclaims the task, and has no slot for it.
+    assert_eq!(w.claim_with(Claim { sweep: true, ..claim_request(0) }).await.lost.len(), 1);
+    let new = bystander::enqueue().on(&fixture.client).await.unwrap();
+    assert_eq!(new.result(TIMEOUT).await.unwrap(), 1);
+    lasting(MINUTE).await;
+    assert_eq!(fixture.probe.notes(), ["long 2", "started 1"]);
+
+    fixture.process().await;
+    assert_eq!(lost.result(TIMEOUT).await.unwrap(), 2);
+    assert_eq!(w.status(last.id()).await, Status::Running);
+}
+
 on_simulated_time! {
+    a_last_attempt_is_safe_from_a_poison_task_in_another_queue,
+    a_long_task_survives_five_poison_tasks,
+    a_worker_with_a_last_chance_leaves_reclaimed_tasks_to_the_others,
     only_the_poison_task_becomes_a_dead_letter,
     innocent_tasks_of_a_worker_that_was_killed_finish,
     the_only_attempt_of_a_killed_worker_is_dead_lettered_and_never_runs_again,

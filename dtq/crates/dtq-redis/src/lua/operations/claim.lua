@@ -10,6 +10,7 @@
 --        7 the epoch of the limits that it has declared (see limits/config.lua), or 0
 --        8 only if it has a field: a JSON object with
 --            sweep       true to look for lost tasks now
+--            skips_last_chances   see suspects.lua
 --            unknown     names of the tasks that the worker does not know
 --            quota       `names` of tasks, and the `max` number of them to deliver
 --            running     if a reply to this worker may have been lost: the entries of all tasks that it runs
@@ -93,6 +94,7 @@ local function new_claim(ARGV)
   }
   if ARGV[8] then
     claim.forces_sweep = rare.sweep
+    claim.skips_last_chances = rare.skips_last_chances
     claim.running = rare.running and queue.set_of(rare.running) -- the set of entries that the worker has received
     if rare.quota then delivery.set_quota(claim, rare.quota.max) end
   end

@@ -28,6 +28,7 @@ use crate::task::outcome::AttemptOutcome;
 use crate::worker::health::outage::format_millis;
 use crate::worker::state::WorkerState;
 use crate::worker::state::capacity::{FunctionPermit, Permits, RunningPermit, UnsettledPermit};
+use crate::worker::state::isolation::Admission;
 use crate::worker::state::slots::Slot;
 use crate::workflow::attempt::cancel_all_steps;
 
@@ -52,22 +53,49 @@ impl Executor {
     }
 
     /// Starts an attempt in a new tokio task. `permits` are the worker's capacity for this task.
-    pub(crate) fn start(&self, mut delivery: Delivery, permits: Permits) {
+    pub(crate) fn start(&self, mut delivery: Delivery, permits: Permits, admission: Admission) {
         let def = self.worker.registry.get(&delivery.task).map(|task| &task.def);
-        let may_be_workflow = def.is_none_or(|def| def.workflow);
         if def.is_some_and(|def| def.workflow) {
             // A caller without its definition has stored the default, but a blocked workflow must not run out of attempts.
             delivery.policy = delivery.policy.for_workflow();
         }
         let started = def.map(|def| (def.name, delivery.claimed_at));
-        let isolation = self.worker.isolation.guard(&delivery);
-        let token = self.worker.leases.add(delivery.lease.clone(), started, isolation);
+        let hold = |guard| self.worker.leases.add(delivery.lease.clone(), started, guard);
+        let token = match admission {
+            Admission::Start(guard) => hold(guard),
+            Admission::Reclaimed(guard) if self.worker.isolation.may_start_reclaimed() => hold(Some(guard)),
+            Admission::Reclaimed(guard) => {
+                let token = hold(Some(guard));
+                self.worker.tracker.spawn(in_process(boxed(self.clone().launch_later(delivery, token, permits))));
+                return;
+            }
+            Admission::Refuse => {
+                hold(None);
+                return self.release(delivery);
+            }
+        };
+        self.launch(def, delivery, token, permits);
+    }
 
+    /// Starts a reclaimed task once it endangers no last chance, or releases it.
+    async fn launch_later(self, delivery: Delivery, token: CancellationToken, permits: Permits) {
+        let worker = &*self.worker;
+        match worker.stopping.run_until_cancelled(worker.isolation.wait_to_start_reclaimed()).await {
+            Some(true) if self.may_start(vec![delivery.clone()]).await == [true] && !token.is_cancelled() => {
+                self.launch(worker.registry.get(&delivery.task).map(|task| &task.def), delivery, token, permits);
+            }
+            // As an ordinary task, it would return to this worker at once.
+            Some(false) => self.release(Delivery { suspect: true, ..delivery }),
+            _ => self.release(delivery),
+        }
+    }
+
+    fn launch(&self, def: Option<&TaskDef>, delivery: Delivery, token: CancellationToken, permits: Permits) {
+        let may_be_workflow = def.is_none_or(|def| def.workflow);
         if delivery.suspect {
             tracing::info!(id = %delivery.lease.task_id, task = %delivery.task, attempt = delivery.lease.attempt,
-                meta = delivery.metadata.log_field(),
-                "suspected poison task started; this worker starts no other suspect until it ends or has run for ten \
-                 minutes");
+                last_chance = delivery.last_chance, meta = delivery.metadata.log_field(),
+                "suspected poison task started; this worker keeps it apart from other suspects");
         }
         if let Some(batch) = def.and_then(|def| def.batch) {
             return self.join_batch(batch, delivery, token, permits);

@@ -1,6 +1,6 @@
 //! A claim round: claims from the queues that may have work, in the configured order, until the permits are used up.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use super::functions::needs_thread;
 use super::queue::Queue;
 use crate::environment::worker_config::QueueOrder;
 use crate::worker::state::capacity::Permits;
+use crate::worker::state::isolation::{Admission, IsolationGuard};
 use crate::worker::state::manifest::Part;
 
 /// The result of a claim round.
@@ -120,12 +121,11 @@ impl ClaimLoop {
             }
         };
 
-        // If the claim accepted a suspect and got no reclaimed task, the suspects wait for a limit.
+        // If the claim accepted a suspect and got no reclaimed task, the suspects wait for a limit or for a long suspect.
         let is_limited = accepts_suspect && !claimed.deliveries.iter().any(|delivery| delivery.reclaimed);
         round.needs_threads |= claimed.over_quota;
         round.has_backlog |= claimed.more && claimed.deliveries.len() >= *self.capacity.overlapping_claims().start();
-        self.start(std::mem::take(&mut claimed.deliveries), permits);
-        drop(isolation);
+        self.start(std::mem::take(&mut claimed.deliveries), permits, isolation);
         self.start_runs(&claimed.due_schedules).await;
 
         // A worker without capacity must not wait: it would take notifications that it cannot use. A run of a schedule creates
@@ -135,13 +135,18 @@ impl ClaimLoop {
         QueueActivity::after_claim(&claimed, has_more, claimed.has_suspects && !is_limited)
     }
 
-    fn start(&self, deliveries: Vec<Delivery>, permits: &mut Permits) {
+    fn start(&self, deliveries: Vec<Delivery>, permits: &mut Permits, claim: Option<IsolationGuard>) {
+        let admit = |delivery| self.worker().isolation.admit(delivery, claim.is_some());
+        let mut admissions: VecDeque<_> = deliveries.iter().filter(|delivery| delivery.reclaimed).map(admit).collect();
+        drop(claim);
+
         for delivery in deliveries {
+            let admission = if delivery.reclaimed { admissions.pop_front() } else { None };
             let is_function = self.worker().registry.get(&delivery.task).is_some_and(|task| needs_thread(&task.def));
             // The store must not deliver more than requested. If it does, the lease of the rest expires, and
             // it is reclaimed.
             let Some(one) = permits.split(is_function) else { break };
-            self.executor.start(delivery, one);
+            self.executor.start(delivery, one, admission.unwrap_or(Admission::Start(None)));
         }
     }
 
@@ -161,14 +166,16 @@ impl ClaimLoop {
             failpoint::reach("claim", "before");
         }
 
-        // A worker without capacity could not run what it reclaims, and the owner may still come back.
-        let reclaim_until = worker.contact.reclaims_until(&queue.name).filter(|_| max > 0 && self.claims_tasks());
+        // A worker reclaims only what it could run, because the owner may still come back.
+        let may_reclaim = max > 0 && self.claims_tasks() && !worker.isolation.holds_last_chance();
+        let reclaim_until = worker.contact.reclaims_until(&queue.name).filter(|_| may_reclaim);
         let claim = Claim {
             kind: self.kind,
             reclaim_until,
             holding: redeliver.then(|| worker.leases.of_queue(&queue.name)),
             unknown: worker.unknown_tasks.names(),
             accepts_suspect,
+            skips_last_chances: accepts_suspect && worker.isolation.holds_suspect(),
             quota,
             epoch: part.and_then(Part::epoch),
             ..Claim::new(queue.name.clone(), worker.id.clone(), max, worker.config.lease)

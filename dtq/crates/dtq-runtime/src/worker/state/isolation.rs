@@ -3,6 +3,10 @@
 //!
 //! The worker cannot claim several suspects and run them one after the other, because a crash costs each claimed task
 //! an attempt.
+//!
+//! These rules apply only during a task's *probation*. Those for a [last chance](Delivery::last_chance) have no time limit: the worker
+//! claims one only while it holds no suspect, and then reclaims nothing and starts no reclaimed task until it ends. A pending claim
+//! may already hold a last chance, so reclaimed tasks also wait for its reply.
 
 use std::time::Duration;
 
@@ -17,84 +21,148 @@ const PROBATION: Duration = Duration::from_secs(60);
 /// How long a suspect keeps other suspects waiting. Without a limit, one that waits for another would never end.
 const SUSPECT_PROBATION: Duration = Duration::from_secs(600);
 
-/// Tracks what keeps a worker from starting a suspect.
+/// How long a reclaimed task waits for a last chance to end. It then returns to its queue, where other workers can claim it.
+const MAX_WAIT: Duration = Duration::from_secs(10);
+
+/// Tracks which reclaimed tasks a worker may claim and start.
 #[derive(Debug, Default)]
 pub(crate) struct Isolation {
     guards: watch::Sender<Guards>,
 }
 
-/// The number of guards, by what they protect.
-#[derive(Debug, Default, PartialEq, Eq)]
+/// The number of guards, by what they stand for. One guard can count in several fields.
+#[derive(Debug, Clone, Copy, Default)]
 struct Guards {
-    /// Reclaimed tasks and suspect messages that the worker holds.
-    running: usize,
     /// Pending claims that accept a suspect.
     claims: usize,
+    /// Reclaimed tasks and suspect messages whose probation has not ended.
+    on_probation: usize,
+    suspects: usize,
+    last_chances: usize,
 }
 
 impl Guards {
-    fn count(&mut self, is_claim: bool) -> &mut usize {
-        if is_claim { &mut self.claims } else { &mut self.running }
+    fn update(&mut self, share: Self, operation: fn(usize, usize) -> usize) {
+        self.claims = operation(self.claims, share.claims);
+        self.on_probation = operation(self.on_probation, share.on_probation);
+        self.suspects = operation(self.suspects, share.suspects);
+        self.last_chances = operation(self.last_chances, share.last_chances);
+    }
+
+    fn may_start_suspect(&self) -> bool {
+        self.on_probation == 0 && self.last_chances == 0
+    }
+
+    fn may_claim_suspect(&self) -> bool {
+        self.claims == 0 && self.may_start_suspect()
+    }
+
+    fn may_start_reclaimed(&self) -> bool {
+        self.claims == 0 && self.last_chances == 0
     }
 }
 
-/// Keeps the worker from claiming a suspect until it is dropped.
+/// Counts a claim, a task or a message until it is dropped.
 #[derive(Debug)]
 pub(crate) struct IsolationGuard {
     guards: watch::Sender<Guards>,
-    is_claim: bool,
-    expires_at: Option<Instant>,
+    share: Guards,
+    since: Instant,
+}
+
+/// What a worker does with a delivered task.
+#[derive(Debug)]
+pub(crate) enum Admission {
+    /// Starts it. Only a last chance has a guard.
+    Start(Option<IsolationGuard>),
+    /// Starts it when [`Isolation::may_start_reclaimed`] is true.
+    Reclaimed(IsolationGuard),
+    /// Releases it: it is a last chance, and a task or message that may crash the worker has started.
+    Refuse,
 }
 
 impl Isolation {
-    /// Returns the guard of a task, if it was reclaimed.
-    pub(crate) fn guard(&self, delivery: &Delivery) -> Option<IsolationGuard> {
-        delivery.reclaimed.then(|| self.guard_reclaimed(delivery.suspect))
+    /// Admits a reclaimed task. `was_expected`: its claim has a guard, so no reclaimed task has started meanwhile.
+    pub(crate) fn admit(&self, delivery: &Delivery, was_expected: bool) -> Admission {
+        let share = Guards {
+            claims: 0,
+            on_probation: 1,
+            suspects: delivery.suspect.into(),
+            last_chances: delivery.last_chance.into(),
+        };
+        let is_alone = |guards: &Guards| guards.suspects == 0 && (was_expected || guards.on_probation == 0);
+        match self.try_guard(share, |guards| !delivery.last_chance || is_alone(guards)) {
+            Some(guard) if delivery.last_chance => Admission::Start(Some(guard)),
+            Some(guard) => Admission::Reclaimed(guard),
+            None => Admission::Refuse,
+        }
     }
 
-    fn guard_reclaimed(&self, is_suspect: bool) -> IsolationGuard {
-        self.guards.send_modify(|guards| guards.running += 1);
-        let expires_at = Some(Instant::now() + if is_suspect { SUSPECT_PROBATION } else { PROBATION });
-        IsolationGuard { guards: self.guards.clone(), is_claim: false, expires_at }
-    }
-
-    /// Returns the guard of a claim that accepts a suspect, or `None` if there is another guard.
+    /// Returns the guard of a claim that accepts a suspect, or `None` if the worker may not claim one.
     pub(crate) fn try_claim(&self) -> Option<IsolationGuard> {
-        self.try_guard(true)
+        self.try_guard(Guards { claims: 1, ..Guards::default() }, Guards::may_claim_suspect)
     }
 
     /// Returns the guard of a suspect message, or `None` if a reclaimed task or another suspect is running. Pending claims
     /// do not count, because a busy worker always has one.
     #[cfg(feature = "subscribers")]
     pub(crate) fn try_start_message(&self) -> Option<IsolationGuard> {
-        self.try_guard(false)
+        self.try_guard(Guards { on_probation: 1, suspects: 1, ..Guards::default() }, Guards::may_start_suspect)
     }
 
-    fn try_guard(&self, is_claim: bool) -> Option<IsolationGuard> {
+    fn try_guard(&self, share: Guards, is_permitted: impl FnOnce(&Guards) -> bool) -> Option<IsolationGuard> {
         let is_granted = self.guards.send_if_modified(|guards| {
-            let is_free = guards.running == 0 && !(is_claim && guards.claims > 0);
-            *guards.count(is_claim) += usize::from(is_free);
-            is_free
+            let is_permitted = is_permitted(guards);
+            if is_permitted {
+                guards.update(share, usize::saturating_add);
+            }
+            is_permitted
         });
-        is_granted.then(|| IsolationGuard { guards: self.guards.clone(), is_claim, expires_at: None })
+        is_granted.then(|| IsolationGuard { guards: self.guards.clone(), share, since: Instant::now() })
     }
 
-    /// Waits until there is no guard.
+    pub(crate) fn holds_suspect(&self) -> bool {
+        self.guards.borrow().suspects > 0
+    }
+
+    pub(crate) fn holds_last_chance(&self) -> bool {
+        self.guards.borrow().last_chances > 0
+    }
+
+    pub(crate) fn may_start_reclaimed(&self) -> bool {
+        self.guards.borrow().may_start_reclaimed()
+    }
+
+    /// Waits until a reclaimed task may start. Returns false if a last chance is still running after [`MAX_WAIT`].
+    pub(crate) async fn wait_to_start_reclaimed(&self) -> bool {
+        self.wait_for(|guards| guards.claims == 0).await;
+        tokio::time::timeout(MAX_WAIT, self.wait_for(Guards::may_start_reclaimed)).await.is_ok()
+    }
+
+    /// Waits until the worker may claim a suspect.
     pub(crate) async fn free(&self) {
-        let _ = self.guards.subscribe().wait_for(|guards| *guards == Guards::default()).await;
+        self.wait_for(Guards::may_claim_suspect).await;
+    }
+
+    async fn wait_for(&self, condition: fn(&Guards) -> bool) {
+        let _ = self.guards.subscribe().wait_for(condition).await;
     }
 }
 
 impl IsolationGuard {
-    /// Returns true if the guard's task has run long enough to be trusted.
-    pub(crate) fn has_expired(&self, now: Instant) -> bool {
-        self.expires_at.is_some_and(|end| end <= now)
+    /// Ends the probation of the guard's task if it has run long enough to be trusted.
+    pub(crate) fn check_probation(&mut self, now: Instant) {
+        let probation = if self.share.suspects > 0 { SUSPECT_PROBATION } else { PROBATION };
+        if self.share.on_probation > 0 && self.since + probation <= now {
+            self.share.on_probation = 0;
+            self.guards.send_modify(|guards| guards.on_probation -= 1);
+        }
     }
 }
 
 impl Drop for IsolationGuard {
     fn drop(&mut self) {
-        self.guards.send_modify(|guards| *guards.count(self.is_claim) -= 1);
+        self.guards.send_modify(|guards| guards.update(self.share, usize::saturating_sub));
     }
 }
 
@@ -113,20 +181,22 @@ mod tests {
             let began = Instant::now();
             let lease =
                 Lease { task_id: "default:5-1000-0".parse().unwrap(), attempt: 3, token: String::new(), grant: 0 };
-            leases.add(lease, None, Some(isolation.guard_reclaimed(is_suspect)));
+            let share = Guards { on_probation: 1, suspects: is_suspect.into(), ..Guards::default() };
+            leases.add(lease, None, isolation.try_guard(share, |_| true));
 
             leases.take_due(Duration::ZERO, began + probation - Duration::from_secs(1), &Default::default());
             assert!(isolation.try_claim().is_none() && isolation.try_start_message().is_none());
             leases.take_due(Duration::ZERO, Instant::now() + probation, &Default::default());
             assert!(isolation.try_claim().is_some());
+            assert_eq!(isolation.holds_suspect(), is_suspect);
         }
     }
 
     #[test]
-    fn a_pending_claim_blocks_other_claims_but_no_message() {
+    fn a_pending_claim_blocks_other_claims_and_reclaimed_tasks_but_no_message() {
         let isolation = Isolation::default();
         let claim = isolation.try_claim();
-        assert!(claim.is_some() && isolation.try_claim().is_none());
+        assert!(claim.is_some() && isolation.try_claim().is_none() && !isolation.may_start_reclaimed());
         let message = isolation.try_start_message();
         drop(claim);
         assert!(message.is_some() && isolation.try_claim().is_none() && isolation.try_start_message().is_none());

@@ -130,7 +130,9 @@ impl HeldLeases {
         let due = state.leases.values_mut().filter(|held| due(held) && !except.contains(held.lease.task_id.queue()));
         due.map(|held| {
             held.renewed = Some(now);
-            held.isolation.take_if(|guard| guard.has_expired(now));
+            if let Some(guard) = &mut held.isolation {
+                guard.check_probation(now);
+            }
             held.lease.clone()
         })
         .collect()
