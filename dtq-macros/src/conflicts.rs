@@ -220,6 +220,12 @@ fn check_schedule(params: &[Param], settings: &[Entry], errors: &mut Errors) {
     if let Some(overlap) = set_to("missed", "all").and(set_to("overlap", "skip")) {
         errors.at(&overlap.key, "`missed = \"all\"` says that no run may be skipped: write `concurrency = 1` instead");
     }
+    if let Some(aliases) = find(settings, "aliases") {
+        errors.at(
+            &aliases.key,
+            "a renamed task would have two schedules during a deployment: keep its stored name with `name = \"old_name\"`",
+        );
+    }
 
     let keys = find_all(settings, &["unique", "debounce", "idempotency_key", "group"]);
     for entry in cron.and(every).into_iter().chain(keys) {

@@ -81,6 +81,6 @@ pub(crate) async fn enqueue(client: &Client, queue: &str, count: usize) -> Resul
     }
     let (refunds, charges): (Vec<_>, Vec<_>) =
         (0..count).map(|_| fastrand::u32(40_000..50_000)).partition(|order| order % 8 == 0);
-    let charges = charge::enqueue_many(charges.into_iter().map(|order| (order, fastrand::u32(500..50_000))));
-    client.enqueue_all((charges, refund::enqueue_many(refunds))).await.map(drop)
+    charge::enqueue_many(charges.into_iter().map(|order| (order, fastrand::u32(500..50_000)))).on(client).await?;
+    refund::enqueue_many(refunds).on(client).await.map(drop)
 }

@@ -113,9 +113,17 @@ async fn only_an_operator_may_lift_a_limit(w: &World) {
 async fn flow_with_options(_flow: &dtq::Flow) {}
 
 async fn a_call_cannot_limit_a_workflow(w: &World) {
-    let handle = flow_with_options::enqueue().timeout(HOUR).max_attempts(1).on(&w.client()).await.unwrap();
-    let policy = w.record(handle.id()).await.policy;
-    assert_eq!((policy.workflow, policy.timeout, policy.max_attempts), (true, None, None));
+    let call = || flow_with_options::enqueue().on(&w.client());
+    for (call, name) in [
+        (call().timeout(HOUR), "timeout"),
+        (call().max_attempts(1), "max_attempts"),
+        (call().max_crashes(1), "max_crashes"),
+    ] {
+        let error = call.await.unwrap_err();
+        assert!(matches!(error, dtq::EnqueueError::Invalid { option, .. } if option == name), "{error}");
+    }
+    call().no_timeout().max_attempts(dtq::UNLIMITED_ATTEMPTS).await.unwrap();
+    assert_eq!(w.stats().await.queued, 1);
 }
 
 on_all_stores! {

@@ -114,6 +114,11 @@ async fn flow_continues_as_another(flow: &Flow) -> Result<(), TaskError> {
     flow.continue_as_new(flow_chain::enqueue("a".into())).await
 }
 
+#[dtq::task]
+async fn flow_continues_with_options(flow: &Flow) -> Result<(), TaskError> {
+    flow.continue_as_new(flow_continues_with_options::enqueue().priority(9)).await
+}
+
 async fn wrong_ways_to_continue_are_errors(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
@@ -123,6 +128,8 @@ async fn wrong_ways_to_continue_are_errors(w: &World) {
     );
     let handle = flow_continues_as_another::enqueue().on(&fixture.client).await.unwrap();
     assert!(dead_letter(&fixture, &handle).await.contains("not of `flow_chain`"));
+    let handle = flow_continues_with_options::enqueue().on(&fixture.client).await.unwrap();
+    assert!(dead_letter(&fixture, &handle).await.contains("keeps the options of the workflow"));
     worker.stop().await;
 }
 

@@ -92,6 +92,11 @@ macro_rules! with_options {
                 CallOption::At(delay) => call.at(prepared.now.plus(seconds(delay))),
                 CallOption::With(TaskOption::InQueue(queue)) => call.queue(queue.name()),
                 CallOption::With(TaskOption::Priority(level)) => call.priority(level),
+                CallOption::With(TaskOption::MaxAttempts(_) | TaskOption::Timeout(_))
+                    if prepared.definition.def.workflow =>
+                {
+                    call
+                }
                 CallOption::With(TaskOption::MaxAttempts(attempts)) => call.max_attempts(attempts),
                 CallOption::With(TaskOption::Timeout(timeout)) => call.timeout(seconds(timeout) / prepared.run.speed),
                 CallOption::With(TaskOption::Ttl(ttl)) => call.ttl(seconds(ttl)),

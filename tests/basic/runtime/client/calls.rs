@@ -50,6 +50,39 @@ async fn different_tasks_are_enqueued_together(w: &World) {
     assert_eq!(w.stats().await.queued, 3);
 }
 
+async fn calls_that_cannot_be_stored_together_are_refused(w: &World) {
+    let client = w.client();
+    let texts = |count, size| one_of_two::enqueue_many(vec!["x".repeat(size); count]);
+    for (others, name) in
+        [(texts(128, 1), "enqueue_all"), (texts(2, 300_000), "enqueue_all"), (texts(1, 1).on(&client), "on")]
+    {
+        let error = client.enqueue_all((spawned_or_joined::enqueue(1), others)).await.unwrap_err();
+        assert!(matches!(error, EnqueueError::Invalid { option, .. } if option == name), "{error}");
+    }
+    client.enqueue_all((spawned_or_joined::enqueue(1), texts(127, 1))).await.unwrap();
+    assert_eq!(w.stats().await.queued, 128);
+}
+
+/// Serde buffers the content of such an enum, and its buffer has neither numeric keys nor 128-bit integers.
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(tag = "kind")]
+enum Tagged {
+    Keys { map: std::collections::BTreeMap<u8, u8> },
+    Wide { number: u128 },
+}
+
+#[dtq::task]
+async fn takes_tagged(tagged: Tagged) {
+    drop(tagged);
+}
+
+async fn an_argument_that_serde_cannot_read_back_is_refused(w: &World) {
+    for tagged in [Tagged::Keys { map: [(1, 2)].into() }, Tagged::Wide { number: u128::MAX }] {
+        let error = takes_tagged::enqueue(tagged).on(&w.client()).await.unwrap_err();
+        assert!(error.to_string().contains("argument `tagged`: no worker could decode it"), "{error}");
+    }
+}
+
 async fn a_call_that_is_no_longer_polled_delays_no_other(w: &World) {
     let client = w.client();
     let mut parked = spawned_or_joined::enqueue(1).on(&client);
@@ -74,6 +107,8 @@ fn a_single_call_to_sqlite_needs_no_other_tokio_task() {
 on_all_stores! {
     a_call_that_is_no_longer_polled_delays_no_other,
     different_tasks_are_enqueued_together,
+    calls_that_cannot_be_stored_together_are_refused,
+    an_argument_that_serde_cannot_read_back_is_refused,
     a_call_is_a_future,
     a_call_with_a_key_that_is_awaited_again_makes_no_second_task,
 }

@@ -80,6 +80,9 @@ use crate::types::Timestamp;
 /// The maximum number of tasks in one atomic transition. Longer batches are split.
 pub const BATCH: usize = 128;
 
+/// The total size of payloads above which a store may split a batch, so that it does not block other calls for long.
+pub const BATCH_BYTES: usize = 512 << 10;
+
 /// The place where tasks live.
 #[async_trait]
 pub trait Store:

@@ -2,11 +2,8 @@
 
 use std::collections::HashSet;
 
-use dtq_core::store::BATCH;
+use dtq_core::store::{BATCH, BATCH_BYTES};
 use dtq_core::types::{QueueName, TaskId};
-
-/// The approximate maximum size of the payloads in one call. The server runs no other command during a call.
-pub(super) const CALL_BYTES: usize = 512 << 10;
 
 /// An item of a request.
 pub(super) struct Item<'a> {
@@ -27,7 +24,7 @@ pub(super) struct Call<'a> {
     pub(super) bytes: usize,
 }
 
-/// Splits items into calls by queue, [`BATCH`] and [`CALL_BYTES`].
+/// Splits items into calls by queue, [`BATCH`] and [`BATCH_BYTES`].
 pub(super) fn split<'a>(items: impl Iterator<Item = Item<'a>>) -> Vec<Call<'a>> {
     let mut calls: Vec<Call<'_>> = Vec::new();
     for Item { index, queue, once, bytes } in items {
@@ -35,7 +32,7 @@ pub(super) fn split<'a>(items: impl Iterator<Item = Item<'a>>) -> Vec<Call<'a>> 
         let open = calls.iter().rposition(|call| call.queue == queue).filter(|&at| {
             let call = &calls[at];
             call.items.len() < BATCH
-                && call.bytes + bytes <= CALL_BYTES
+                && call.bytes + bytes <= BATCH_BYTES
                 && once.is_none_or(|task| !call.tasks.contains(task))
         });
         let at = open.unwrap_or_else(|| {

@@ -127,6 +127,15 @@ impl Options {
         Ok(tasks)
     }
 
+    /// Checks a call that is passed to something with its own client.
+    fn check_no_client(&self) -> Result<(), EnqueueError> {
+        if self.client.is_none() {
+            return Ok(());
+        }
+        let rule = "`enqueue_all`, workflows and schedules use their own client: remove `.on(..)` from the call";
+        Err(EnqueueError::Invalid { task: self.def.name.to_owned(), option: "on", rule })
+    }
+
     fn client(&self) -> Result<Client, EnqueueError> {
         match &self.client {
             Some(client) => Ok(client.clone()),
@@ -168,7 +177,7 @@ macro_rules! option_methods {
         /// Sets the maximum number of attempts, including the first: at least 1, or
         /// [`UNLIMITED_ATTEMPTS`](crate::UNLIMITED_ATTEMPTS). The default is 30.
         ///
-        /// This has no effect on a workflow.
+        /// A call of a workflow is invalid with this option.
         pub fn max_attempts(mut self, attempts: u32) -> Self {
             self.options.overrides.max_attempts = Some(attempts);
             self
@@ -176,7 +185,7 @@ macro_rules! option_methods {
 
         /// Sets how many attempts may end with the loss of their worker. It must be at least 1; the default is 5.
         ///
-        /// This has no effect on a workflow.
+        /// A call of a workflow is invalid with this option.
         pub fn max_crashes(mut self, crashes: u32) -> Self {
             self.options.overrides.max_crashes = Some(crashes);
             self
@@ -184,7 +193,7 @@ macro_rules! option_methods {
 
         /// Sets the time limit of each attempt, which must not be zero. By default there is none.
         ///
-        /// This has no effect on a workflow.
+        /// A call of a workflow is invalid with this option.
         pub fn timeout(mut self, timeout: Duration) -> Self {
             self.options.overrides.timeout = Some(dtq_core::types::Limit::AtMost(timeout));
             self
@@ -272,6 +281,8 @@ macro_rules! option_methods {
         }
 
         /// Enqueues the task through this client instead of the current one.
+        ///
+        /// Such a call cannot be passed to [`Client::enqueue_all`], a workflow or a schedule.
         pub fn on(mut self, client: &Client) -> Self {
             self.options.client = Some(client.clone());
             self
@@ -356,6 +367,7 @@ impl<T: Task> Call<T> {
 
     /// Returns the task to enqueue. `limit` is the maximum size of the arguments in bytes.
     pub(super) fn new_task(&self, limit: usize) -> Result<NewTask, EnqueueError> {
+        self.options.check_no_client()?;
         self.options.new_task(&self.args, limit)
     }
 
@@ -366,6 +378,10 @@ impl<T: Task> Call<T> {
 
     pub(crate) fn named_client(&self) -> Option<&Client> {
         self.options.client.as_ref()
+    }
+
+    pub(crate) fn has_overrides(&self) -> bool {
+        self.options.overrides != Overrides::default()
     }
 
     /// Returns the arguments.
@@ -448,6 +464,7 @@ impl<T: Task> CallMany<T> {
     }
 
     pub(super) fn new_tasks(&self, max_payload: usize) -> Result<Vec<NewTask>, EnqueueError> {
+        self.options.check_no_client()?;
         self.options.new_tasks(&self.calls, max_payload)
     }
 

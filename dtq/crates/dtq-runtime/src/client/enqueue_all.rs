@@ -2,6 +2,7 @@
 
 use std::vec::IntoIter;
 
+use dtq_core::store::{BATCH, BATCH_BYTES};
 use dtq_core::types::NewTask;
 use serde_json::Value;
 
@@ -16,8 +17,7 @@ type Results = IntoIter<Result<Handle<Value>, EnqueueError>>;
 impl Client {
     /// Enqueues calls of different tasks together, and returns their handles.
     ///
-    /// The tasks of each queue are stored atomically, up to 128 tasks and 512 KiB of arguments per queue: a crash or a
-    /// broken connection stores all of them or none. [`Call::on`] is ignored.
+    /// The tasks of each queue are stored atomically: a crash or a broken connection stores all of them or none.
     ///
     /// ```
     /// use dtq::prelude::*;
@@ -37,13 +37,29 @@ impl Client {
     ///
     /// # Errors
     /// Returns the same errors as awaiting a [`Call`]. If one call is invalid, nothing is sent. If a key or a full
-    /// queue rejects a task, the others are still stored.
+    /// queue rejects a task, the others are still stored. More than 128 tasks or 512 KiB of arguments are
+    /// [invalid](EnqueueError::Invalid).
     pub async fn enqueue_all<C: Calls>(&self, calls: C) -> Result<C::Handles, EnqueueError> {
         let mut tasks = Vec::new();
         self.with_secrets(|| calls.add_to(&mut tasks, self.limits().max_payload))?;
+        check_atomic(&tasks)?;
         // Calls are not `Sync`, so a reference to them must not live across this await.
         let results = self.enqueue_raw(tasks).await?;
         calls.handles(&mut results.into_iter())
+    }
+}
+
+/// Rejects tasks that a store would split into several transitions.
+fn check_atomic(tasks: &[NewTask]) -> Result<(), EnqueueError> {
+    let bytes: usize = tasks.iter().map(|task| task.payload.len()).sum();
+    match tasks {
+        [_, .., last] if tasks.len() > BATCH || bytes > BATCH_BYTES => Err(EnqueueError::Invalid {
+            task: last.task.clone(),
+            option: "enqueue_all",
+            rule: "at most 128 tasks and 512 KiB of arguments can be stored atomically: enqueue them in a database \
+                   transaction, or from a workflow",
+        }),
+        _ => Ok(()),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::task::definition::Defaults;
 use crate::task::keys::Keys;
 
 /// The options that a call sets itself. All others come from the definition of its task.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Overrides {
     /// The name of the queue, which may be invalid.
     pub queue: Option<String>,
@@ -50,6 +50,9 @@ impl Overrides {
         if self.unique_mode.is_some() && self.keys.unique.is_none() && !task.has_unique_key {
             return Err(invalid("unique", "the call has a mode but no unique key: set a key"));
         }
+        if let Some(option) = self.limit_on_attempts().filter(|_| task.policy.workflow) {
+            return Err(invalid(option, "it does not apply to a workflow: set it on the workflow's steps"));
+        }
 
         Ok(NewTask {
             priority,
@@ -60,6 +63,13 @@ impl Overrides {
             metadata: self.metadata.clone(),
             ..NewTask::new(queue, task.name, Bytes::new())
         })
+    }
+
+    /// Returns an option that limits the number or the length of the attempts.
+    fn limit_on_attempts(&self) -> Option<&'static str> {
+        let max_attempts = self.max_attempts.and_then(Policy::attempt_limit).map(|_| "max_attempts");
+        let timeout = self.timeout.and_then(Limit::bound).map(|_| "timeout");
+        max_attempts.or(self.max_crashes.map(|_| "max_crashes")).or(timeout)
     }
 
     fn policy(&self, own: Policy) -> Policy {

@@ -8,10 +8,12 @@
 use std::borrow::Cow;
 use std::{fmt, io};
 
+use dtq_core::internal::codec::DecodingStored;
 use dtq_core::internal::{canonical, lossy_values};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Serialize, forward_to_deserialize_any};
 use serde_json::Error;
+use serde_json::ser::{CompactFormatter, Formatter, Serializer};
 use serde_json::value::RawValue;
 
 /// An argument that can be encoded into a payload and decoded from it.
@@ -51,9 +53,18 @@ impl<T: Serialize + DeserializeOwned> Argument for T {
     fn write(&self, name: &'static str, to: &mut Fields) -> Result<(), Error> {
         to.begin(name)?;
         let begin = to.json.len();
-        serde_json::to_writer(Bounded { json: &mut to.json, end: to.end }, self)?;
-        lossy_values::check(self, &to.json[begin..])
-            .map_err(|error| Error::custom(format!("argument `{name}`: {error}")))
+        let mut fragile = FragileValues::default();
+        self.serialize(&mut Serializer::with_formatter(Bounded { json: &mut to.json, end: to.end }, &mut fragile))?;
+        let json = &to.json[begin..];
+        lossy_values::check(self, json).map_err(|error| Error::custom(format!("argument `{name}`: {error}")))?;
+        if fragile.were_written {
+            let _stored = DecodingStored::enter();
+            // The error is left out, because it may quote a secret.
+            if serde_json::from_slice::<T>(json).is_err() {
+                return Err(Error::custom(format!("argument `{name}`: {UNDECODABLE}")));
+            }
+        }
+        Ok(())
     }
 
     fn take(payload: &mut Payload<'_>, names: &'static [&'static str]) -> Result<T, Error> {
@@ -166,6 +177,44 @@ impl io::Write for Bounded<'_> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+const UNDECODABLE: &str = "no worker could decode it: inside an untagged or internally tagged enum or a flattened field, \
+                           use strings instead of 128-bit integers and numeric map keys";
+
+/// Writes compact JSON, and notices the values that serde cannot read in every position: 128-bit integers, and map keys that
+/// are not strings. Only arguments with such values pay for a trial decoding.
+#[derive(Default)]
+struct FragileValues {
+    were_written: bool,
+    has_text: bool,
+}
+
+impl Formatter for &mut FragileValues {
+    fn write_i128<W: ?Sized + io::Write>(&mut self, writer: &mut W, value: i128) -> io::Result<()> {
+        self.were_written = true;
+        CompactFormatter.write_i128(writer, value)
+    }
+
+    fn write_u128<W: ?Sized + io::Write>(&mut self, writer: &mut W, value: u128) -> io::Result<()> {
+        self.were_written = true;
+        CompactFormatter.write_u128(writer, value)
+    }
+
+    fn begin_object_key<W: ?Sized + io::Write>(&mut self, writer: &mut W, first: bool) -> io::Result<()> {
+        self.has_text = false;
+        CompactFormatter.begin_object_key(writer, first)
+    }
+
+    fn write_string_fragment<W: ?Sized + io::Write>(&mut self, writer: &mut W, fragment: &str) -> io::Result<()> {
+        self.has_text = true;
+        CompactFormatter.write_string_fragment(writer, fragment)
+    }
+
+    fn end_object_key<W: ?Sized + io::Write>(&mut self, _: &mut W) -> io::Result<()> {
+        self.were_written |= !self.has_text;
         Ok(())
     }
 }

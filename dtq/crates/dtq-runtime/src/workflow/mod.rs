@@ -254,7 +254,7 @@ impl Flow {
     /// Starts the workflow again with new arguments and an empty history. The future never completes.
     ///
     /// The workflow keeps its id, options, keys, parent and unread signals. Its open steps are cancelled. `call` must
-    /// be an undelayed call of the workflow's own task, or the workflow fails. Only its arguments are used. A workflow
+    /// be a call of the workflow's own task without options, or the workflow fails. A workflow
     /// that loops forever needs this, because a history holds at most 50,000 results. A cancelled workflow begins no new round.
     ///
     /// ```
@@ -276,6 +276,11 @@ impl Flow {
                 "`continue_as_new` takes a call of `{}`, not of `{}`: use `flow.enqueue(..)` to start another task",
                 self.task, task.task
             )),
+            Delay::None if call.has_overrides() => {
+                Err("`continue_as_new` keeps the options of the workflow: remove those of \
+                 this call, and set them where the workflow is enqueued"
+                    .to_owned())
+            }
             Delay::None => {
                 ClientLimits::default().check(&task).map(|()| task.payload).map_err(|error| error.to_string())
             }
