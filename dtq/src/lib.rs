@@ -244,12 +244,12 @@ pub use dtq_macros::implement;
 ///
 /// | Source | Reads | Requires | If the worker crashes |
 /// |---|---|---|---|
-/// | `stream = "orders"` | a stream, through a consumer group; a retry appends a copy | `group` | the message is redelivered if `min_idle` is set, and otherwise stays pending |
+/// | `stream = "orders"` | a stream, through a consumer group; a retry appends a copy | `group` | the message is redelivered |
 /// | `claiming = "orders"` | the same, but a retry leaves the entry pending for `min_idle` | `group`, `min_idle` | the message is redelivered |
 /// | `reliable_list = "jobs"` | a list, through a processing list for each worker | `min_idle` | the message is redelivered |
 /// | `list = "jobs"` | a list that producers `LPUSH` to | | the message is lost |
 /// | `channel = "news"`, `sharded = "news"` | a Pub/Sub channel | | the message is lost |
-/// | `pattern = "news.*"` | all matching channels | `retry_to`, for retries | the message is lost |
+/// | `pattern = "news.*"` | all matching channels | `retry_to` | the message is lost |
 ///
 /// Plain lists and channels have no acknowledgements, so their handlers cannot return an [`Outcome`].
 ///
@@ -258,7 +258,7 @@ pub use dtq_macros::implement;
 /// |---|---|---|
 /// | `group = "billing"` | | the consumer group of a stream, created if it is missing |
 /// | `start = "new"` | `"beginning"` | where a new group starts: `"beginning"`, `"new"`, or after an entry id |
-/// | `min_idle = "60s"` | none | how long a message may go without a heartbeat before another worker reclaims it; at least 100 ms |
+/// | `min_idle = "60s"` | one minute for a `stream` | how long a message may go without a heartbeat before another worker reclaims it; at least 100 ms |
 /// | `payload = "data"` | `"payload"` | the field with the payload, for stream entries with several fields |
 /// | `headers = "x-"` | `"h:"` | the prefix of the stream fields that are headers |
 /// | `trim = true` | `false` | deletes stream entries that every group has acknowledged |
@@ -269,7 +269,7 @@ pub use dtq_macros::implement;
 /// | `dead_letter = "orders.dead"` | none | the stream, list or channel for dead letters; without it they are logged and dropped |
 /// | `delayed_retry = "in_process"` | `"durable_zset"`; `"in_process"` for channels | whether a delayed retry waits on the server, or in the worker's memory where a crash loses it |
 /// | `retry_to = "news.again"` | the subscribed channel | the channel that retries are published to |
-/// | `ordered_by = "{customer}"` | none | handles messages with the same key one at a time, in order, within one worker |
+/// | `ordered_by = "{customer}"` | none | handles messages with the same key one at a time, in order, within one worker; needs `max_attempts` |
 /// | `concurrency = 8` | the worker's concurrency; twice its threads for a plain function | the maximum number of messages that one worker handles at once |
 /// | `name = "orders"` | the function's name | the name in logs |
 /// | `crate = path` | `::dtq` | the path of the dtq crate, if it is renamed or re-exported |

@@ -52,9 +52,6 @@ async fn pattern(_: String) -> Result<(), TaskError> {
     Ok(())
 }
 
-#[dtq::subscriber(pattern = "news.*")]
-async fn pattern_that_only_listens(_: String) {}
-
 #[dtq::subscriber(sharded = "news")]
 async fn sharded(_: String) {}
 

@@ -28,7 +28,6 @@ fn is_permanent(error: &BookError) -> bool {
     backoff = fixed("5s"),
     permanent_if = is_permanent,
     dead_letter = "orders.dead",
-    delayed_retry = "durable_zset",
     ordered_by = "{customer}",
     concurrency = 4,
     crate = "::dtq"
@@ -53,7 +52,7 @@ fn every_option_is_what_it_says() {
     assert_eq!((all.name, all.max_attempts, all.timeout), ("book", 7, Some(Duration::from_secs(30))));
     assert_eq!((all.dead_letter, all.ordered_by, all.concurrency), (Some("orders.dead"), Some("{customer}"), Some(4)));
     assert!(matches!(all.backoff, Backoff::Fixed(delay) if delay.as_secs() == 5));
-    assert_eq!(all.delayed_retry, Some(DelayedRetry::DurableZset));
+    assert_eq!(def::<durable>().delayed_retry, Some(DelayedRetry::DurableZset));
     assert_eq!(def::<in_process>().delayed_retry, Some(DelayedRetry::InProcess));
     assert!(!def::<durable>().retries_in_process());
     assert!(all.location.file().ends_with("subscriber_options.rs"));

@@ -218,3 +218,17 @@ async fn claiming_uses_xreadgroup_claim_where_the_server_has_it_and_a_script_els
     let version = ServerVersion::current();
     assert_eq!(scripts, version.is_valkey || version.number < (8, 4), "{version:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn claiming_snooze_uses_no_attempt() {
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(with(claiming(LONG), |def| def.max_attempts = 1)).await;
+    fixture.append("snooze");
+    for snoozes in 1..=2 {
+        fixture.counts(&worker, |stats| stats.retried, snoozes).await;
+        fixture.server.advance(LONG);
+    }
+    fixture.settled().await;
+    assert_eq!(fixture.probe.notes(), ["snooze #1"; 3]);
+    assert!(worker.stop().await.drained);
+}

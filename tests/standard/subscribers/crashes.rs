@@ -42,6 +42,14 @@ fn order(server: &RedisServer, accepted_at: u32) {
     server.command::<String>(&["XADD", "orders", "*", "data", &payload, "h:trace", "7f3a"]);
 }
 
+/// Appends an entry that has too many fields to be settled in one step.
+fn wide_order(server: &RedisServer, payload: &str) {
+    let fields: Vec<_> = (0..8000).map(|n| n.to_string()).collect();
+    let mut command = vec!["XADD", "orders", "*", "payload", payload, "h:trace", "7f3a"];
+    command.extend(fields.iter().map(String::as_str));
+    server.command::<String>(&command);
+}
+
 fn processing(server: &RedisServer) -> Vec<String> {
     server.command(&["KEYS", "{jobs}:processing:*"])
 }
@@ -50,22 +58,22 @@ fn processing(server: &RedisServer) -> Vec<String> {
 async fn stream_retry_killed_between_xadd_and_xack_is_a_duplicate_and_no_loss() {
     let server = RedisServer::start();
     let killed = program(&server, Some("message.between")).await;
-    order(&server, 2);
+    wide_order(&server, r#"{"id":17,"accepted_at":2}"#);
     killed.logs("fail point message.between", 1).await;
     let copies: i64 = server.command(&["XLEN", "orders"]);
     assert_eq!((copies, pending(&server)), (2, 1), "both are there");
     killed.kill();
     let next = program(&server, None).await;
     reports(&next, "order 17 #2 trace 7f3a").await;
-    // The original stays pending, because this form has no `min_idle`.
-    eventually("the copy is acknowledged", || async { (pending(&server) == 1).then_some(()) }).await;
+    server.advance(Duration::from_secs(61));
+    eventually("both are acknowledged", || async { (pending(&server) == 0).then_some(()) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_dead_letter_killed_before_xack_is_a_duplicate_and_no_loss() {
     let server = RedisServer::start();
     let killed = program(&server, Some("message.between")).await;
-    server.command::<String>(&["XADD", "orders", "*", "data", "no json"]);
+    wide_order(&server, "no json");
     killed.logs("fail point message.between", 1).await;
     let dead: i64 = server.command(&["XLEN", "orders.dead"]);
     assert_eq!((dead, pending(&server)), (1, 1), "both are there");
@@ -115,9 +123,7 @@ async fn stream_claiming_and_reliable_list_are_acked_by_a_program_that_ends_at_a
     assert_eq!(pending(&server), 0);
     let consumers: Vec<redis::Value> = server.command(&["XINFO", "CONSUMERS", "orders", GROUP]);
     assert!(consumers.is_empty(), "it took leave: {consumers:?}");
-    let reads = program.lines("subscribed").len();
-    let warns = program.lines("set min_idle").len();
-    assert_eq!((reads, warns), (3, 1), "{}", program.log());
+    assert_eq!(program.lines("subscribed").len(), 3, "{}", program.log());
 }
 
 /// A worker that was paused for longer than `min_idle` finishes after another one has reclaimed the message. Its

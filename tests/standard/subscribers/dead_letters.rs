@@ -124,25 +124,22 @@ async fn stream_dead_letter_that_cannot_be_written_keeps_its_message_pending() {
 /// The message must not be lost between its copy and its acknowledgement.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_retry_whose_copy_is_refused_stays_pending_until_the_copy_is_written() {
-    // With `min_idle`, a script settles the message.
-    for min_idle in [None, Some(Duration::from_secs(600))] {
-        let fixture = SubscriberFixture::new();
-        let worker = fixture.worker(with(options(stream()), |def| def.min_idle = min_idle)).await;
-        fixture.server.command::<()>(&["ACL", "SETUSER", "messages", "-xadd"]);
-        fixture.append("error 1");
-        fixture.handled("error 1 #1").await;
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(options(stream())).await;
+    fixture.server.command::<()>(&["ACL", "SETUSER", "messages", "-xadd"]);
+    fixture.append("error 1");
+    fixture.handled("error 1 #1").await;
 
-        // After the second refusal, the worker has handled the first one.
-        let refused_twice = || async { (refused_commands(&fixture) >= 2).then_some(()) };
-        eventually("the copy is refused twice", refused_twice).await;
-        assert_eq!((fixture.pending(), fixture.entries(KEY).len()), (1, 1), "neither copied nor acknowledged");
+    // After the second refusal, the worker has handled the first one.
+    let refused_twice = || async { (refused_commands(&fixture) >= 2).then_some(()) };
+    eventually("the copy is refused twice", refused_twice).await;
+    assert_eq!((fixture.pending(), fixture.entries(KEY).len()), (1, 1), "neither copied nor acknowledged");
 
-        fixture.server.command::<()>(&["ACL", "SETUSER", "messages", "+xadd"]);
-        fixture.handled("error 1 #2").await;
-        fixture.settled().await;
-        assert_eq!(fixture.entries(KEY).len(), 2);
-        assert!(worker.stop().await.drained);
-    }
+    fixture.server.command::<()>(&["ACL", "SETUSER", "messages", "+xadd"]);
+    fixture.handled("error 1 #2").await;
+    fixture.settled().await;
+    assert_eq!(fixture.entries(KEY).len(), 2);
+    assert!(worker.stop().await.drained);
 }
 
 /// Returns how many commands the server has refused because of an ACL.
@@ -156,14 +153,7 @@ fn refused_commands(fixture: &SubscriberFixture) -> i64 {
 async fn messages_are_retried_and_dead_lettered_on_a_server_without_free_memory() {
     let idle = Duration::from_secs(600);
     let delayed = with(options(reliable(idle)), |def| def.backoff = Backoff::Fixed(Duration::from_millis(1)));
-    let fenced = with(stream(), |def| def.min_idle = Some(idle));
-    for def in [
-        options(stream()),
-        options(fenced),
-        options(reading(SubscriptionForm::List, KEY)),
-        options(reliable(idle)),
-        delayed,
-    ] {
+    for def in [options(stream()), options(reading(SubscriptionForm::List, KEY)), options(reliable(idle)), delayed] {
         let fixture = SubscriberFixture::new();
         let is_stream = def.form == SubscriptionForm::Stream;
         let def = with(def, |def| def.dead_letter = Some("dead"));
@@ -240,11 +230,11 @@ async fn stream_whose_xack_is_refused_writes_its_dead_letter_and_its_copy_once()
     fixture.server.command::<()>(&["ACL", "SETUSER", "messages", "-xack"]);
     fixture.append("fatal");
     fixture.append("retry 1");
-    fixture.handled("retry 1 #2").await;
-    // Long enough for several attempts to settle.
-    dtq_tests::lasting(Duration::from_secs(2)).await;
-    assert_eq!(fixture.pending(), 3, "nothing could be acknowledged");
+    fixture.handled("retry 1 #1").await;
+    eventually("a settlement is repeated", || async { (refused_commands(&fixture) >= 4).then_some(()) }).await;
+    assert_eq!(fixture.pending(), 2, "nothing could be acknowledged");
     fixture.server.command::<()>(&["ACL", "SETUSER", "messages", "+xack"]);
+    fixture.handled("retry 1 #2").await;
     fixture.settled().await;
     assert_eq!((fixture.entries("dead").len(), fixture.entries(KEY).len()), (1, 3));
     assert!(worker.stop().await.drained);

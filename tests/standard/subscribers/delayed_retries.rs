@@ -121,22 +121,20 @@ async fn stream_retry_after_in_process_is_sent_back_early_at_a_stop() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_retry_of_an_entry_of_many_fields_is_no_poison() {
     let fields: Vec<String> = (0..5000).flat_map(|n| [format!("f{n}"), n.to_string()]).collect();
-    for idle in [None, Some(HOUR)] {
-        for what in ["retry 1 0", "retry 1 50", "error 1"] {
-            let def = with(stream(), |def| (def.min_idle, def.backoff) = (idle, Backoff::Fixed(Duration::ZERO)));
-            let fixture = SubscriberFixture::new();
-            let worker = fixture.worker(def).await;
-            let mut entry = vec!["XADD", KEY, "*", "payload", what];
-            entry.extend(fields.iter().map(String::as_str));
-            fixture.server.command::<String>(&entry);
-            fixture.handled(&format!("{what} #2")).await;
-            fixture.append("ack 9 behind");
-            fixture.handled("ack 9 behind #1").await;
-            fixture.settled().await;
-            let copy = fixture.entries(KEY).remove(1);
-            assert_eq!(copy[2..10_002], fields, "{what}");
-            assert!(worker.stop().await.drained);
-        }
+    for what in ["retry 1 0", "retry 1 50", "error 1"] {
+        let def = with(stream(), |def| def.backoff = Backoff::Fixed(Duration::ZERO));
+        let fixture = SubscriberFixture::new();
+        let worker = fixture.worker(def).await;
+        let mut entry = vec!["XADD", KEY, "*", "payload", what];
+        entry.extend(fields.iter().map(String::as_str));
+        fixture.server.command::<String>(&entry);
+        fixture.handled(&format!("{what} #2")).await;
+        fixture.append("ack 9 behind");
+        fixture.handled("ack 9 behind #1").await;
+        fixture.settled().await;
+        let copy = fixture.entries(KEY).remove(1);
+        assert_eq!(copy[2..10_002], fields, "{what}");
+        assert!(worker.stop().await.drained);
     }
 }
 

@@ -53,6 +53,8 @@ impl Subscriber for Scripted {
     const DEF: SubscriberDef = {
         let mut def = SubscriberDef::new("scripted", SubscriptionForm::Stream, KEY);
         def.group = GROUP;
+        // Longer than any step of the clock.
+        def.min_idle = Some(Duration::from_secs(30 * 86_400));
         def
     };
     const STATE: &'static [dtq::registry::StateType] = &[Probe::TYPE];
@@ -76,6 +78,7 @@ impl Probe {
             _ if message.attempt() > until => AttemptOutcome::Succeeded(None),
             "retry" => again(ErrorKind::Retry),
             "error" => again(ErrorKind::Error),
+            "snooze" if self.notes().len() <= 2 => AttemptOutcome::Snooze(Duration::from_millis(1)),
             "drop" => AttemptOutcome::Drop("as requested".into()),
             "fatal" => AttemptOutcome::Failed(Failure::new(ErrorKind::Permanent, "as requested")),
             "undecodable" => AttemptOutcome::Failed(Failure::new(ErrorKind::Undecodable, "as requested")),
@@ -216,8 +219,8 @@ impl SubscriberFixture {
         };
         let mut seen = monitor.seen(&self.server);
         seen.retain(settles);
-        // Tidying may run at any time. It claims an entry for its own consumer, which settles nothing.
-        let is_tidying = |command: &str| command.ends_with(r#""JUSTID""#) && !command.contains(r#""IDLE""#);
+        // Tidying and renewals may run at any time, and settle nothing. Neither does a check of the permission for XACK.
+        let is_tidying = |command: &str| command.ends_with(r#""JUSTID""#) || command.ends_with(r#""0-0""#);
         seen.retain(|command| !command.contains(":consumers") && !is_tidying(command));
         seen.into_iter().map(|command| command.replace('"', "")).collect()
     }

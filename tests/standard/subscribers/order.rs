@@ -4,14 +4,19 @@ use std::time::Duration;
 
 use dtq::WorkerConfig;
 use dtq::types::Backoff;
+use dtq::types::subscriber::{SubscriberDef, SubscriptionForm};
 
 use super::fixture::{stream, with};
 use super::{GROUP, KEY, SubscriberFixture};
 
+fn ordered() -> SubscriberDef {
+    with(stream(), |def| (def.ordered_by, def.max_attempts) = (Some("{customer}"), 3))
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_ordered_by_a_key_handles_keys_side_by_side_and_each_in_order() {
     let fixture = SubscriberFixture::new();
-    let worker = fixture.worker(with(stream(), |def| def.ordered_by = Some("{customer}"))).await;
+    let worker = fixture.worker(ordered()).await;
     let send = |customer: &str, what: &str| {
         fixture.server.command::<String>(&["XADD", KEY, "*", "payload", what, "h:customer", customer]);
     };
@@ -34,7 +39,7 @@ async fn stream_ordered_by_a_key_keeps_the_order_of_many() {
         let what = format!("ack 9 {} {n:03}", n % 5);
         fixture.server.command::<String>(&["XADD", KEY, "*", "payload", &what, "h:customer", &customer]);
     }
-    let worker = fixture.worker(with(stream(), |def| def.ordered_by = Some("{customer}"))).await;
+    let worker = fixture.worker(ordered()).await;
     fixture.handled("ack 9 4 199 #1").await;
     fixture.settled().await;
     let notes = fixture.probe.notes();
@@ -49,8 +54,7 @@ async fn stream_ordered_by_a_key_keeps_the_order_of_many() {
 async fn stream_ordered_by_a_key_that_a_message_lacks_is_a_dead_letter() {
     let fixture = SubscriberFixture::new();
     let worker = fixture
-        .worker(with(stream(), |def| {
-            def.ordered_by = Some("{customer}");
+        .worker(with(ordered(), |def| {
             def.dead_letter = Some("dead");
         }))
         .await;
@@ -61,24 +65,33 @@ async fn stream_ordered_by_a_key_that_a_message_lacks_is_a_dead_letter() {
     assert!(worker.stop().await.drained);
 }
 
-/// A failed message comes after the messages that were read in the meantime, and does not block its key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stream_ordered_by_a_key_whose_head_fails_continues_with_the_next() {
-    let fixture = SubscriberFixture::new();
-    let later = Backoff::Fixed(Duration::from_secs(3600));
-    let worker = fixture
-        .worker(with(stream(), |def| {
-            def.ordered_by = Some("{customer}");
-            def.backoff = later;
-        }))
-        .await;
-    for what in ["error 1 a1", "ack 9 a2"] {
-        fixture.server.command::<String>(&["XADD", KEY, "*", "payload", what, "h:customer", "a"]);
+async fn stream_ordered_by_a_key_retries_a_message_before_the_next() {
+    for form in [SubscriptionForm::Stream, SubscriptionForm::Claiming] {
+        let fixture = SubscriberFixture::new();
+        for what in ["retry 1", "error", "ack"] {
+            fixture.server.command::<String>(&["XADD", KEY, "*", "payload", what, "h:customer", "a"]);
+        }
+        let soon = Backoff::Fixed(Duration::from_millis(5));
+        let worker = fixture.worker(with(ordered(), |def| (def.form, def.backoff) = (form, soon))).await;
+        fixture.handled("ack #1").await;
+        assert_eq!(fixture.probe.notes(), ["retry 1 #1", "retry 1 #2", "error #1", "error #2", "error #3", "ack #1"]);
+        fixture.settled().await;
+        assert!(worker.stop().await.drained);
     }
-    fixture.handled("ack 9 a2 #1").await;
-    fixture.settled().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_ordered_by_a_key_stores_a_waiting_retry_at_a_shutdown() {
+    let fixture = SubscriberFixture::new();
+    let worker = fixture.worker(ordered()).await;
+    fixture.server.command::<String>(&["XADD", KEY, "*", "payload", "retry 1 3600000", "h:customer", "a"]);
+    fixture.handled("retry 1 3600000 #1").await;
+    assert!(worker.stop().await.drained);
+
+    let worker = fixture.worker(ordered()).await;
     fixture.server.advance(Duration::from_secs(3601));
-    fixture.handled("error 1 a1 #2").await;
+    fixture.handled("retry 1 3600000 #2").await;
     assert!(worker.stop().await.drained);
 }
 
@@ -87,8 +100,7 @@ async fn stream_ordered_by_a_key_whose_head_fails_continues_with_the_next() {
 async fn stream_ordered_by_a_key_passes_a_slow_key_with_enough_slots() {
     let fixture = SubscriberFixture::new();
     let config = WorkerConfig::new().concurrency(4);
-    let options = with(stream(), |def| {
-        def.ordered_by = Some("{customer}");
+    let options = with(ordered(), |def| {
         def.concurrency = Some(100);
     });
     let worker = fixture.worker_of(config, options).await;
@@ -110,8 +122,7 @@ async fn stream_ordered_by_a_key_passes_a_slow_key_with_enough_slots() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stream_ordered_by_a_key_does_not_start_a_message_that_another_consumer_has() {
     let fixture = SubscriberFixture::new();
-    let def = with(stream(), |def| {
-        def.ordered_by = Some("{customer}");
+    let def = with(ordered(), |def| {
         def.min_idle = Some(Duration::from_secs(600));
     });
     let worker = fixture.worker(def).await;

@@ -84,8 +84,11 @@ async fn transaction_takes_all_or_nothing() {
 async fn list_headers_of_a_publisher_reach_the_handler() {
     let fixture = SubscriberFixture::new();
     let publisher = Publisher::connect(&fixture.server.url()).unwrap();
-    let worker =
-        fixture.worker(with(reading(SubscriptionForm::List, KEY), |def| def.ordered_by = Some("{customer}"))).await;
+    let worker = fixture
+        .worker(with(reading(SubscriptionForm::List, KEY), |def| {
+            (def.ordered_by, def.max_attempts) = (Some("{customer}"), 1);
+        }))
+        .await;
     let message = OutgoingMessage::text(Destination::list(KEY), "ack 9 with a header").header("customer", "a: b\n%");
     publisher.publish(message).await.unwrap();
     fixture.handled("ack 9 with a header #1").await;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dtq::types::subscriber::SubscriberDef;
+use dtq::types::subscriber::{SubscriberDef, SubscriptionForm};
 use dtq_tests::eventually;
 
-use super::fixture::{stream, with};
+use super::fixture::{reading, stream, with};
 use super::{GROUP, KEY, SubscriberFixture};
 
 const IDLE: Duration = Duration::from_secs(120);
@@ -79,17 +79,15 @@ async fn stream_with_min_idle_retry_of_a_reclaimed_entry_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stream_without_min_idle_leaves_the_entries_of_others_pending() {
+async fn stream_reclaims_after_a_minute_by_default() {
     let fixture = SubscriberFixture::new();
     fixture.append("ack");
     fixture.server.command::<()>(&["XGROUP", "CREATE", KEY, GROUP, "0"]);
     held_by(&fixture, "gone");
-    let worker = fixture.worker(stream()).await;
-    fixture.server.advance(IDLE);
-    fixture.append("ack 9");
-    fixture.handled("ack 9 #1").await;
-    eventually("only that is pending", || async { (fixture.pending() == 1).then_some(()) }).await;
-    assert_eq!(fixture.count("ack #2"), 0);
+    let worker = fixture.worker(reading(SubscriptionForm::Stream, KEY)).await;
+    fixture.server.advance(Duration::from_secs(61));
+    fixture.handled("ack #2").await;
+    fixture.settled().await;
     assert!(worker.stop().await.drained);
 }
 
@@ -103,15 +101,17 @@ async fn stream_forgets_consumers_that_are_gone_and_hold_nothing() {
     for name in ["dtq-gone", "theirs"] {
         fixture.server.command::<()>(&["XGROUP", "CREATECONSUMER", KEY, GROUP, name]);
     }
-    let worker = fixture.worker(stream()).await;
-    fixture.append("ack 9");
-    fixture.handled("ack 9 #1").await;
+    // Its only slot is taken, so it reclaims nothing.
+    let worker = fixture.worker(with(recovering(), |def| def.concurrency = Some(1))).await;
+    fixture.append("wait");
+    fixture.handled("wait #1").await;
     assert!(consumers(&fixture).contains(&"dtq-gone".to_owned()), "it is not gone for long");
-    fixture.server.advance(Duration::from_secs(61));
+    fixture.server.advance(IDLE);
     let forgotten = || async { (!consumers(&fixture).contains(&"dtq-gone".to_owned())).then_some(()) };
     eventually("it is forgotten", forgotten).await;
     let left = consumers(&fixture);
     assert!(left.contains(&"dtq-holds".to_owned()) && left.contains(&"theirs".to_owned()), "{left:?}");
+    fixture.probe.open(1);
     assert!(worker.stop().await.drained);
 }
 

@@ -6,7 +6,7 @@ use dtq::publish::{Destination, OutgoingMessage, Publisher};
 use dtq::types::subscriber::{DelayedRetry, SubscriberDef, SubscriptionForm};
 use dtq::{App, Client, Worker, WorkerConfig, WorkerError};
 
-use super::fixture::{Scripted, reading, reliable, stream, with};
+use super::fixture::{Scripted, claiming, reading, reliable, stream, with};
 use super::{KEY, SubscriberFixture};
 
 fn started(url: Option<&str>, def: SubscriberDef, app: &mut App) -> Result<Worker, WorkerError> {
@@ -40,6 +40,13 @@ fn invalid_options_are_refused_at_start() {
             "dead letters would be",
         ),
         (with(channel, |def| def.delayed_retry = Some(DelayedRetry::DurableZset)), "delayed_retry"),
+        (with(stream(), |def| def.min_idle = None), "min_idle"),
+        (reading(SubscriptionForm::Pattern, "news.*"), "retry_to"),
+        (
+            with(claiming(Duration::from_secs(1)), |def| def.delayed_retry = Some(DelayedRetry::InProcess)),
+            "remove `delayed_retry`",
+        ),
+        (with(stream(), |def| def.ordered_by = Some("{customer}")), "set `max_attempts`"),
     ] {
         let mut app = App::new();
         app.state(super::fixture::Probe::new());

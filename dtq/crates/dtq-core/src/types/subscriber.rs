@@ -96,8 +96,8 @@ pub struct SubscriberDef {
     pub group: &'static str,
     /// Where the group starts when it is created.
     pub start: StartPosition,
-    /// The heartbeat timeout, after which another worker reclaims a message. It is at least 100 ms; `None` disables
-    /// reclaiming.
+    /// The heartbeat timeout, after which another worker reclaims a message. It is at least 100 ms. The default for
+    /// [`SubscriptionForm::Stream`] is one minute.
     pub min_idle: Option<Duration>,
     /// The field with the payload, for stream entries with several fields.
     pub payload: &'static str,
@@ -105,20 +105,20 @@ pub struct SubscriberDef {
     pub headers: &'static str,
     /// Whether to delete entries that every group of the stream has acknowledged.
     pub trim: bool,
-    /// The channel that retries are published to. The default is the subscribed channel. A pattern has no default.
+    /// The channel that retries are published to. The default is the subscribed channel. A pattern must name one.
     pub retry_to: Option<&'static str>,
     /// The number of attempts after which a message becomes a dead letter. The default is no limit.
     pub max_attempts: u32,
     /// The timeout of one attempt.
     pub timeout: Option<Duration>,
-    /// The delay after an error, a panic or a timeout. A claiming subscription waits for `min_idle` instead.
+    /// The delay after an error, a panic or a timeout. A claiming subscription waits at least for `min_idle`.
     pub backoff: Backoff,
     /// The stream, list or channel that receives dead letters. Without it, these messages are dropped.
     pub dead_letter: Option<&'static str>,
     /// Where a delayed retry waits. The default is the server, except for channels.
     pub delayed_retry: Option<DelayedRetry>,
     /// A key template. Messages with the same key are handled one after the other, in the order in which they
-    /// were read.
+    /// were read. A message keeps its place while it waits for a retry.
     pub ordered_by: Option<&'static str>,
     /// The maximum number of messages that one worker handles at once for this subscriber. The default is the worker's
     /// concurrency, or twice its threads for a plain function.
@@ -143,7 +143,7 @@ impl SubscriberDef {
             source,
             group: "",
             start: StartPosition::Beginning,
-            min_idle: None,
+            min_idle: if matches!(form, SubscriptionForm::Stream) { Some(Duration::from_secs(60)) } else { None },
             payload: "payload",
             headers: "h:",
             trim: false,
@@ -191,7 +191,7 @@ impl SubscriberDef {
         let stream = self.form.is_stream();
         let too_short = match self.min_idle {
             Some(idle) => idle.as_millis() < 100,
-            None => matches!(form, SubscriptionForm::Claiming | SubscriptionForm::ReliableList),
+            None => form.acknowledges(),
         };
         Some(if self.source.is_empty() {
             "the name of the stream, list or channel is empty"
@@ -216,6 +216,14 @@ impl SubscriberDef {
             "a channel cannot store delayed retries: remove `delayed_retry`, or read a stream"
         } else if self.retry_to.is_some() && !form.is_channel() {
             "`retry_to` applies only to channels and patterns"
+        } else if self.retry_channel().is_none() {
+            "a pattern needs a channel for its retries, such as `retry_to = \"news.again\"`"
+        } else if self.delayed_retry.is_some()
+            && (matches!(form, SubscriptionForm::Claiming) || self.ordered_by.is_some())
+        {
+            "with `claiming` or `ordered_by`, a message waits for its retry without a copy: remove `delayed_retry`"
+        } else if self.ordered_by.is_some() && self.max_attempts == u32::MAX {
+            "with `ordered_by`, a message that keeps failing would block its key forever: set `max_attempts`"
         } else {
             return None;
         })

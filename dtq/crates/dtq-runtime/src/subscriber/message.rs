@@ -182,7 +182,8 @@ impl Message {
         self.settle(Disposition::Ack).await
     }
 
-    /// Requests another attempt now. The handler's return value then has no effect.
+    /// Requests another attempt now. The handler's return value then has no effect. With `ordered_by`, this lets the next
+    /// message of the key go first.
     ///
     /// # Errors
     /// Returns the same errors as [`Message::ack`].
@@ -223,6 +224,10 @@ impl Message {
     /// Returns true if the handler settled the message explicitly.
     pub(crate) async fn is_settled(&self) -> bool {
         *self.inner.settled.lock().await
+    }
+
+    pub(crate) fn token(&self) -> &CancellationToken {
+        &self.inner.cancellation
     }
 
     pub(crate) fn incoming(&self) -> &Incoming {

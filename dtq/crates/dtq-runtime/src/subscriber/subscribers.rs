@@ -136,7 +136,7 @@ mod tests {
         def.form = SubscriptionForm::ReliableList;
         let error = checked(def).unwrap_err().to_string();
         assert!(error.contains("min_idle") && error.contains("subscribers.rs:"), "{error}");
-        def = SubscriberDef { ordered_by: Some("customer"), form: SubscriptionForm::List, ..def };
+        def = SubscriberDef { ordered_by: Some("customer"), max_attempts: 3, form: SubscriptionForm::List, ..def };
         assert!(checked(def).unwrap_err().to_string().contains("{customer}"));
     }
 }

@@ -1,5 +1,6 @@
 //! Reads the entries of a consumer group: due copies, entries of consumers that are gone, and new entries.
 
+use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -50,33 +51,30 @@ impl StreamConsumer {
         } else {
             move_due(&self.connections, delayed, def.source, "XADD").await
         };
-        let found = match def.min_idle {
-            Some(idle) if def.form == SubscriptionForm::Claiming => {
-                Ok(self.find_suspects(self.claim(max, idle, block).await?).await)
+        let idle = def.min_idle.unwrap_or_default();
+        let found = if def.form == SubscriptionForm::Claiming {
+            self.find_suspects(self.claim(max, idle, block).await?).await
+        } else {
+            let mut found = self.undelivered(max).await?;
+            if found.is_empty() {
+                found = self.reclaim(max, idle).await?;
             }
-            Some(idle) => match self.reclaim(max, idle).await? {
-                found if found.is_empty() => self.new_entries(max, block).await,
-                found => Ok(found),
-            },
-            None => match self.undelivered(max).await? {
-                found if found.is_empty() => self.new_entries(max, block).await,
-                found => Ok(found),
-            },
-        }?;
+            if found.is_empty() { self.new_entries(max, block).await? } else { found }
+        };
         // A problem with the delayed copies does not block new messages.
         if found.is_empty() { moved.map(|()| found) } else { Ok(found) }
     }
 
     /// Reads entries that were not delivered before.
     async fn new_entries(&self, max: usize, block: Duration) -> Result<Vec<Incoming>> {
-        let read = self.read_command(max, Some(block), None, ">");
+        let read = self.read_command(max, block, None);
         self.accept(self.answer(&read, block).await?).await
     }
 
     /// Reads idle and new entries. Uses XREADGROUP if the server supports it, and a script otherwise.
     async fn claim(&self, max: usize, idle: Duration, block: Duration) -> Result<Vec<Incoming>> {
         if self.shared.claims.load(Ordering::Acquire) != claims::BY_SCRIPT {
-            let read = self.read_command(max, Some(block), Some(idle), ">");
+            let read = self.read_command(max, block, Some(idle));
             match self.answer(&read, block).await {
                 Err(StoreError::Rejected { detail, .. }) if detail.contains("syntax error") => {
                     self.shared.claims.store(claims::BY_SCRIPT, Ordering::Release);
@@ -145,33 +143,38 @@ impl StreamConsumer {
         if !self.shared.reply_lost.load(Ordering::Acquire) {
             return Ok(Vec::new());
         }
-        let mut after = FIRST.to_owned();
+        let StreamState { def, consumer, unsettled, .. } = &*self.shared;
+        let unexpected = || self.connections.corrupt(OPERATION, "an unexpected reply to XPENDING");
+        // XREADGROUP would count another delivery of every pending entry.
+        let held: HashSet<_> = unsettled.all().into_iter().collect();
+        let mut list = redis::cmd("XPENDING");
+        list.arg(def.source).arg(def.group).arg("-").arg("+").arg(held.len() + max).arg(consumer);
+        let pending: Vec<(String, String, i64, i64)> =
+            redis::from_redis_value(self.connections.run(OPERATION, &list).await?).map_err(|_| unexpected())?;
+
         let mut found = Vec::new();
-        while found.len() < max {
-            let read = self.read_command(max - found.len(), None, None, &after);
-            let entries = self.answer(&read, Duration::ZERO).await?;
-            let Some(last) = entries.last().and_then(|one| one.id.clone()) else {
-                self.shared.reply_lost.store(false, Ordering::Release);
-                break;
-            };
-            after = last;
-            found.extend(self.accept(entries).await?);
+        for (id, _, _, deliveries) in pending.into_iter().filter(|(id, ..)| !held.contains(id.as_bytes())).take(max) {
+            let entries =
+                self.connections.run(OPERATION, redis::cmd("XRANGE").arg(def.source).arg(&id).arg(&id)).await?;
+            found.push(match reply::list(entries).and_then(|mut entries| entries.pop()) {
+                Some(entry) => self.entry(entry, |_| Some(deliveries))?,
+                None => deleted(id),
+            });
         }
-        Ok(found)
+        self.shared.reply_lost.store(found.len() == max, Ordering::Release);
+        self.accept(found).await
     }
 
-    fn read_command(&self, max: usize, block: Option<Duration>, claim: Option<Duration>, from: &str) -> Cmd {
+    fn read_command(&self, max: usize, block: Duration, claim: Option<Duration>) -> Cmd {
         let StreamState { def, consumer, .. } = &*self.shared;
         let mut read = redis::cmd("XREADGROUP");
         read.arg("GROUP").arg(def.group).arg(consumer).arg("COUNT").arg(max);
-        if let Some(block) = block {
-            // Zero would block without a limit.
-            read.arg("BLOCK").arg(millis(block).max(1));
-        }
+        // Zero would block without a limit.
+        read.arg("BLOCK").arg(millis(block).max(1));
         if let Some(idle) = claim {
             read.arg("CLAIM").arg(millis(idle));
         }
-        read.arg("STREAMS").arg(def.source).arg(from);
+        read.arg("STREAMS").arg(def.source).arg(">");
         read
     }
 
@@ -203,7 +206,7 @@ impl StreamConsumer {
                 let deliveries = count(&behind).and_then(|count| u32::try_from(count).ok()).unwrap_or(1);
                 Ok(message_format::of_entry(&self.shared.def, id, fields, deliveries))
             }
-            (Some(None), Some(id)) => Ok(Incoming { id: Some(id), deliveries: 0, ..Incoming::default() }),
+            (Some(None), Some(id)) => Ok(deleted(id)),
             _ => Err(self.connections.corrupt(OPERATION, "an invalid stream entry")),
         }
     }
@@ -233,4 +236,9 @@ impl StreamConsumer {
         }
         Ok(accepted)
     }
+}
+
+/// Returns the message that stands for a pending entry which was deleted from its stream.
+fn deleted(id: String) -> Incoming {
+    Incoming { id: Some(id), deliveries: 0, ..Incoming::default() }
 }

@@ -97,12 +97,12 @@ impl StreamConsumer {
         message_format::entry(&self.shared.def, message, &headers)
     }
 
-    /// Returns the command that makes an entry of a claiming subscription available again, without counting this
-    /// delivery. Its delivery time is set to 1970, which also tells a late renewal to leave it alone.
-    fn release(&self, message: &Incoming, id: &str) -> Step {
+    /// Returns the command that takes back a delivery of a claiming subscription. `time` is the option of XCLAIM that sets the
+    /// entry's delivery time.
+    fn uncount(&self, message: &Incoming, id: &str, time: [&str; 2]) -> Step {
         let StreamState { def, consumer, .. } = &*self.shared;
         let count = message.deliveries.saturating_sub(1).to_string();
-        let words = [def.group, consumer, "0", id, "TIME", "1", "RETRYCOUNT", &count, "JUSTID"];
+        let words = [def.group, consumer, "0", id, time[0], time[1], "RETRYCOUNT", &count, "JUSTID"];
         Step::new("XCLAIM", def.source, words.map(|word| Bytes::from(word.to_owned())))
     }
 
@@ -111,8 +111,12 @@ impl StreamConsumer {
         let StreamState { def, delayed, .. } = &*self.shared;
         let claiming = def.form == SubscriptionForm::Claiming;
         let first = match disposition {
+            Disposition::Later { counted: false, .. } if claiming => {
+                return vec![self.uncount(message, id, ["IDLE", "0"])];
+            }
             Disposition::Retry | Disposition::Later { .. } if claiming => return Vec::new(),
-            Disposition::Release if claiming => return vec![self.release(message, id)],
+            // A time in 1970 makes the entry available at once, and tells a late renewal to leave it alone.
+            Disposition::Release if claiming => return vec![self.uncount(message, id, ["TIME", "1"])],
             Disposition::Ack | Disposition::Drop => None,
             Disposition::Retry => Some(Step::append(def.source, self.copy(message, again(message, true)))),
             Disposition::Release => Some(Step::append(def.source, self.copy(message, released(message)))),
@@ -130,17 +134,13 @@ impl StreamConsumer {
         first.into_iter().chain([self.acknowledge(id)]).collect()
     }
 
-    /// Returns the fence of an entry. Without `min_idle` no other consumer claims entries, so no fence is needed.
     fn fence(&self, id: &str) -> Fence {
         let StreamState { def, consumer, .. } = &*self.shared;
-        match def.min_idle {
-            None => Fence::None,
-            Some(_) => Fence::Pending {
-                stream: def.source.to_owned(),
-                group: def.group.to_owned(),
-                id: id.to_owned(),
-                consumer: consumer.clone(),
-            },
+        Fence::Pending {
+            stream: def.source.to_owned(),
+            group: def.group.to_owned(),
+            id: id.to_owned(),
+            consumer: consumer.clone(),
         }
     }
 
@@ -207,10 +207,6 @@ impl Consumer for StreamConsumer {
 
     async fn renew(&self) -> Result<Vec<String>> {
         let StreamState { def, consumer, unsettled, parked, .. } = &*self.shared;
-        if def.min_idle.is_none() {
-            return Ok(Vec::new());
-        }
-
         // Entries whose time is over are renewed once more, so that they are not claimed before their delay ends.
         let due_entries = parked.take_due(Instant::now());
         let ids = unsettled.all();

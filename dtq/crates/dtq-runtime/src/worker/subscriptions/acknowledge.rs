@@ -9,7 +9,7 @@ use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::messages::{AckOutcome, Disposition};
 use dtq_core::store::{Result, StoreError};
-use dtq_core::types::{ErrorKind, Incoming, SubscriptionForm};
+use dtq_core::types::{ErrorKind, Incoming};
 
 use super::subscription::Subscription;
 use crate::subscriber::Settle;
@@ -23,9 +23,7 @@ pub(crate) async fn settle(subscription: &Arc<Subscription>, message: &Incoming,
 
     let def = subscription.def();
     let delayed_copy = match &ending {
-        Disposition::Later { delay, counted } if def.retries_in_process() && def.form != SubscriptionForm::Claiming => {
-            Some((*delay, *counted))
-        }
+        Disposition::Later { delay, counted } if def.retries_in_process() => Some((*delay, *counted)),
         _ => None,
     };
 

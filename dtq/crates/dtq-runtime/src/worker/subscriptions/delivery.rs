@@ -44,15 +44,11 @@ impl Subscription {
     async fn handle(self: &Arc<Self>, incoming: Incoming, ticket: Result<Option<Ticket>, Disposition>) {
         let token = CancellationToken::new();
         self.in_progress.begin(incoming.id.as_deref(), &token);
-        let message = self.message(incoming, &token);
+        let mut message = self.message(incoming, &token);
 
         let (ending, ticket) = match ticket {
             Err(ending) => (ending, None),
-            Ok(ticket) => {
-                let attempt = panics::catch(self.attempt(&message, &token, ticket.as_ref())).await;
-                // User code also runs outside of the handler, for example in a destructor.
-                (attempt.unwrap_or_else(|panicked| self.decide(&message, panicked)), ticket)
-            }
+            Ok(ticket) => (self.attempts(&mut message, &token, ticket.as_ref()).await, ticket),
         };
 
         // From here on, the message is expected to disappear from the pending list.
@@ -63,11 +59,42 @@ impl Subscription {
         drop(ticket);
     }
 
-    fn message(self: &Arc<Self>, incoming: Incoming, token: &CancellationToken) -> Message {
-        Message::new(incoming, *self.def(), self.worker.states.clone(), token.clone(), Some(self.clone()))
+    /// Runs an attempt. A message with a ticket is also retried here, because a copy would lose its place in the order.
+    async fn attempts(
+        self: &Arc<Self>,
+        message: &mut Message,
+        lease: &CancellationToken,
+        ticket: Option<&Ticket>,
+    ) -> Disposition {
+        loop {
+            let attempt = panics::catch(self.attempt(message, ticket)).await;
+            // User code also runs outside of the handler, for example in a destructor.
+            let ending = attempt.unwrap_or_else(|panicked| self.decide(message, panicked));
+            let (delay, counted) = match ending {
+                Disposition::Retry => (Duration::ZERO, true),
+                Disposition::Later { delay, counted } => (delay, counted),
+                _ => return ending,
+            };
+            if ticket.is_none() || message.is_settled().await {
+                return ending;
+            }
+            let wait = lease.run_until_cancelled(tokio::time::sleep(delay));
+            let Some(Some(())) = self.worker.stopping.run_until_cancelled(wait).await else { return ending };
+
+            lock(&self.stats).retried += 1;
+            let mut next = message.incoming().clone();
+            next.deliveries = next.deliveries.saturating_add(counted.into());
+            *message = self.message(next, lease);
+        }
     }
 
-    async fn attempt(&self, message: &Message, token: &CancellationToken, ticket: Option<&Ticket>) -> Disposition {
+    /// Returns the message of one attempt. It has its own token, which a timeout cancels.
+    fn message(self: &Arc<Self>, incoming: Incoming, lease: &CancellationToken) -> Message {
+        Message::new(incoming, *self.def(), self.worker.states.clone(), lease.child_token(), Some(self.clone()))
+    }
+
+    async fn attempt(&self, message: &Message, ticket: Option<&Ticket>) -> Disposition {
+        let token = message.token();
         let slots = &self.worker.slots;
         let slot = async {
             if let Some(ticket) = ticket {

@@ -11,8 +11,7 @@ use crate::task::outcome::AttemptOutcome;
 /// Returns the ending of a message after attempt number `attempt`. `roll` (0.0 to 1.0) is the random part of
 /// the retry delay.
 pub(crate) fn decide(ended: AttemptOutcome, attempt: u32, def: &SubscriberDef, roll: f64) -> Disposition {
-    // A pattern without a channel for copies cannot retry.
-    let last = attempt >= def.max_attempts || def.retry_channel().is_none();
+    let last = attempt >= def.max_attempts;
     match ended {
         AttemptOutcome::Succeeded(_) => Disposition::Ack,
         AttemptOutcome::Drop(_) => Disposition::Drop,
@@ -78,11 +77,5 @@ mod tests {
         assert_eq!(decide(fatal, 1, &def(), 0.5), dead(ErrorKind::Undecodable));
         assert!(over_max_attempts(3, &def()).is_none());
         assert!(matches!(over_max_attempts(4, &def()), Some(Disposition::Dead { kind: ErrorKind::WorkerLost, .. })));
-    }
-
-    #[test]
-    fn without_a_channel_for_copies_a_message_becomes_a_dead_letter() {
-        let pattern = SubscriberDef::new("s", SubscriptionForm::Pattern, "a.*");
-        assert!(matches!(decide(again(ErrorKind::Error, None), 1, &pattern, 0.5), Disposition::Dead { .. }));
     }
 }

@@ -18,7 +18,7 @@ use dtq_core::internal::boxed;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::store::StoreError;
 use dtq_core::store::messages::Broker;
-use dtq_core::types::{SubscriberDef, SubscriptionForm, WorkerId};
+use dtq_core::types::{SubscriberDef, WorkerId};
 use tokio::sync::oneshot;
 
 use self::read::Reader;
@@ -136,12 +136,9 @@ impl Running {
 
 /// Logs the start of a subscriber, and how it can lose messages.
 fn log_start(subscription: &Subscription, server: &str) {
-    let SubscriberDef { name, form, source, dead_letter, min_idle, .. } = *subscription.def();
+    let SubscriberDef { name, form, source, dead_letter, .. } = *subscription.def();
     let dead_letter = dead_letter.unwrap_or("none: failed messages are dropped");
     tracing::info!(subscriber = name, %form, source, server, dead_letter, "subscribed");
-    if form == SubscriptionForm::Stream && min_idle.is_none() {
-        tracing::warn!(subscriber = name, source, "pending entries of a dead worker are not reclaimed: set min_idle");
-    }
     if !form.acknowledges() {
         tracing::info!(subscriber = name, source, "the server removes messages when they are read: a crash loses them");
     } else if subscription.def().retries_in_process() {
