@@ -9,6 +9,18 @@ use dtq::Client;
 async fn ship() {}
 
 #[derive(Parser)]
+struct Shop {
+    #[arg(long)]
+    dry_run: bool,
+    #[arg(long)]
+    config: Option<String>,
+    #[arg(long)]
+    config_dir: Option<String>,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(clap::Subcommand)]
 enum Command {
     Order,
     SwitchStore,
@@ -18,7 +30,7 @@ enum Command {
 #[tokio::main]
 async fn main() -> anyhow::Result<ExitCode> {
     Client::connect(&std::env::var("SHOP_URL")?)?.make_current()?;
-    match Command::parse() {
+    match Shop::parse().command {
         Command::Order => drop(ship::enqueue().await?),
         Command::SwitchStore => Client::connect("sqlite::memory:")?.make_current()?,
         Command::Jobs(jobs) => return Ok(jobs.run(async |_: &mut dtq::App| {}).await),

@@ -108,7 +108,11 @@ fn a_flag_that_collides_with_the_mounted_commands_is_refused() {
 
 #[test]
 fn the_help_shows_the_store_of_the_program_without_its_password() {
-    for url in ["redis://me:hunter2@shop-host:1", "postgres://me:hunter2@shop-host:1/shop"] {
+    for url in [
+        "redis://me:hunter2@shop-host:1",
+        "postgres://me:hunter2@shop-host:1/shop",
+        "postgres://me@shop-host:1/shop?password=hunter2",
+    ] {
         for arguments in [&["jobs", "--help"][..], &["jobs", "queue", "purge", "--help"]] {
             let help = stdout_of(Program::command_of(MOUNTED, arguments).env("SHOP_URL", url));
             assert!(help.contains("shop-host:1") && !help.contains("hunter2") && !help.contains("dtq.db"), "{help}");
@@ -125,7 +129,7 @@ async fn all_subcommands_use_the_store_of_the_program(w: &World) {
         command
     };
     stdout_of(&mut shop(&["order"]));
-    stdout_of(&mut shop(&["jobs", "enqueue", "ship"]));
+    stdout_of(&mut shop(&["--config-dir=x", "jobs", "enqueue", "ship"]));
     stdout_of(shop(&["jobs", "enqueue", "ship"]).env("DTQ_URL", &url));
 
     std::fs::write(folder.path().join("other.toml"), format!("url = {OTHER:?}")).unwrap();
@@ -134,6 +138,8 @@ async fn all_subcommands_use_the_store_of_the_program(w: &World) {
         (run(shop(&["order"]).env("DTQ_CONFIG", "other.toml")), "the settings file has a different URL"),
         (run(&mut shop(&["jobs", "--url", OTHER, "enqueue", "ship"])), "--url has a different URL"),
         (run(&mut shop(&["jobs", "--config", "other.toml", "enqueue", "ship"])), "other.toml has a different URL"),
+        (run(&mut shop(&["--config=other.toml", "jobs", "enqueue", "ship"])), "`--config` collides"),
+        (run(&mut shop(&["--dry-run", "jobs", "queue", "purge", "default", "--yes"])), "`--dry-run` collides"),
         (run(&mut shop(&["switch-store"])), "already has a store"),
     ] {
         assert!(ended.code != Some(0) && ended.err.contains(words), "{words}: {ended:?}");

@@ -1,5 +1,7 @@
 //! Finds the flags of a program that could be mistaken for those of dtq.
 
+use std::ffi::OsString;
+
 use clap::{Arg, Command};
 
 /// Returns the arguments of a command and of all its subcommands.
@@ -11,6 +13,17 @@ pub(super) fn all_arguments(command: &Command) -> Vec<&Arg> {
 pub(super) fn find<'a>(own: impl IntoIterator<Item = &'a Arg>, dtq: &Command) -> Option<String> {
     let taken: Vec<_> = all_arguments(dtq).into_iter().flat_map(spellings).collect();
     own.into_iter().flat_map(spellings).find(|name| name.starts_with("DTQ_") || taken.contains(name))
+}
+
+/// Returns a flag of `dtq` or of one of its subcommands that occurs in the program's part of a command line.
+pub(super) fn find_in_words(words: &[OsString], dtq: &Command) -> Option<String> {
+    let is_given = |flag: &String| {
+        words.iter().any(|word| match word.to_string_lossy().strip_prefix(flag) {
+            Some(rest) if flag.starts_with("--") => rest.is_empty() || rest.starts_with('='),
+            rest => rest.is_some(),
+        })
+    };
+    all_arguments(dtq).into_iter().flat_map(spellings).find(is_given)
 }
 
 /// Returns all ways to set an argument, such as `--yes` and `-y`.

@@ -143,15 +143,31 @@ impl TypedValueParser for CollisionCheck {
 
     fn parse_ref(&self, command: &Command, _: Option<&Arg>, mount: &OsStr) -> Result<String, clap::Error> {
         let mount = mount.to_string_lossy().into_owned();
-        let Some(name) = collisions::find(command.get_arguments(), &named::<ProgramArgs>("dtq")) else {
-            return Ok(mount);
-        };
-        let message = format!(
-            "this program's `{name}` collides with the one of its `{mount}` commands: rename it, or define it only on the \
-             program's other subcommands\n"
-        );
-        Err(clap::Error::raw(ErrorKind::ArgumentConflict, message))
+        match collisions::find(command.get_arguments(), &named::<ProgramArgs>("dtq")) {
+            Some(name) => Err(collision(&name, &mount)),
+            None => Ok(mount),
+        }
     }
+}
+
+/// Refuses a flag of dtq that the program has consumed before the subcommand. clap does not show a subcommand the flags of its
+/// parents unless they are global, so this reads the command line of the process.
+fn check_earlier_flags(mount: &str, words: &[OsString]) -> Result<(), clap::Error> {
+    let all: Vec<_> = std::env::args_os().skip(1).collect();
+    // The program may have parsed another command line.
+    let own = all.strip_suffix(words).filter(|own| !words.is_empty() || own.iter().any(|word| word == mount));
+    match collisions::find_in_words(own.unwrap_or_default(), &named::<ProgramArgs>("dtq")) {
+        Some(name) => Err(collision(&name, mount)),
+        None => Ok(()),
+    }
+}
+
+fn collision(name: &str, mount: &str) -> clap::Error {
+    let message = format!(
+        "this program's `{name}` collides with the one of its `{mount}` commands: rename it, or define it only on the \
+         program's other subcommands\n"
+    );
+    clap::Error::raw(ErrorKind::ArgumentConflict, message)
 }
 
 impl Args for Cli {
@@ -176,9 +192,10 @@ impl FromArgMatches for Cli {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let path = std::env::args_os().next().unwrap_or_default();
         let executable = Path::new(&path).file_stem().unwrap_or_default().display();
-        let name = format!("{executable} {}", matches.get_one::<String>(MOUNT).map_or("", String::as_str));
-        let words = matches.get_many(WORDS).unwrap_or_default().cloned().collect();
-        Ok(Self { words, name, version: None })
+        let mount = matches.get_one::<String>(MOUNT).map_or("", String::as_str);
+        let words: Vec<_> = matches.get_many(WORDS).unwrap_or_default().cloned().collect();
+        check_earlier_flags(mount, &words)?;
+        Ok(Self { words, name: format!("{executable} {mount}"), version: None })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
