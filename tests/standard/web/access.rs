@@ -356,7 +356,8 @@ async fn a_submitter_does_not_learn_which_worker_died(w: &World) {
 
 #[dtq::task]
 async fn web_later(flow: &Flow) -> Result<u64, TaskError> {
-    Ok(flow.run(web_number::enqueue(1).delay(Duration::from_secs(3600))).await?)
+    let step = flow.run(web_number::enqueue(1).delay(Duration::from_secs(3600)));
+    step.await.map_err(|error| format!("no number ({})", error.message).into())
 }
 
 async fn a_submitter_does_not_see_the_reason_for_a_cancellation(w: &World) {

@@ -126,6 +126,28 @@ pub enum HistoryEventState {
 }
 
 impl HistoryEvent {
+    /// Returns the event without the application's data. Every field is named, so that a new one needs a decision.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_data(self) -> Self {
+        let Self {
+            kind,
+            name,
+            state,
+            started_at,
+            ended_at,
+            due_at,
+            task,
+            tasks,
+            ended,
+            failed,
+            error,
+            source,
+            value: _,
+        } = self;
+        Self { kind, name, state, started_at, ended_at, due_at, task, tasks, ended, failed, error, source, value: None }
+    }
+
     /// Returns its state in the words of its kind, such as `fired` for a timer.
     #[doc(hidden)]
     pub fn state_name(&self) -> &'static str {

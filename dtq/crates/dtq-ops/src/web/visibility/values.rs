@@ -1,8 +1,8 @@
 //! Removes values from what the store has returned, before it is shown.
 
 use bytes::Bytes;
-use dtq_core::types::{AuditAction, AuditEntry, ErrorKind, Failure, NonExhaustive, Record};
-use dtq_runtime::workflow::{HistoryEventKind, WorkflowHistory};
+use dtq_core::types::{AuditAction, AuditEntry, ErrorKind, Failure, NonExhaustive, Record, TaskSummary};
+use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, WorkflowHistory};
 
 use crate::diagnostics::Kind;
 use crate::web::Role;
@@ -13,7 +13,10 @@ pub(in crate::web) fn record(mut task: Record, role: Role) -> Record {
         Role::Operate => task,
         Role::Submit => {
             for attempt in &mut task.attempts {
-                attempt.failure = Failure::new(attempt.failure.kind, message_for_submitter(&attempt.failure));
+                // The error of a workflow may quote that of a step, which can be of any kind.
+                if task.policy.workflow || !is_about_the_task(attempt.failure.kind) {
+                    attempt.failure = Failure::new(attempt.failure.kind, "");
+                }
             }
             task
         }
@@ -53,28 +56,51 @@ pub(in crate::web) fn record(mut task: Record, role: Role) -> Record {
     }
 }
 
-/// Returns the message of a failure if it is about the task itself. Others have an operator's reason, or the name of a worker.
-fn message_for_submitter(failure: &Failure) -> &str {
+/// Returns false for failures whose message may have an operator's reason, or the name of a worker.
+fn is_about_the_task(kind: ErrorKind) -> bool {
     use ErrorKind::{Error, Expired, Permanent, RateLimited, Retry, Superseded, Timeout, Undecodable, Unencodable};
 
-    match failure.kind {
-        Error | Permanent | Retry | RateLimited | Timeout | Undecodable | Unencodable | Superseded | Expired => {
-            before_step_message(&failure.message).unwrap_or(&failure.message)
-        }
-        _ => "",
-    }
+    matches!(kind, Error | Permanent | Retry | RateLimited | Timeout | Undecodable | Unencodable | Superseded | Expired)
 }
 
-/// If a workflow has passed on a `StepError`, returns the text before the step's own message, which may be of any kind.
-fn before_step_message(message: &str) -> Option<&str> {
-    let step = message.find("step `")?;
-    Some(&message[..step + message[step..].find(": ")?])
+/// Returns listed tasks as a role sees them.
+pub(in crate::web) fn summaries(tasks: Vec<TaskSummary>, role: Role) -> Vec<TaskSummary> {
+    let restricted = |task: TaskSummary| TaskSummary {
+        id: task.id,
+        task: task.task,
+        status: task.status,
+        attempt: task.attempt,
+        max_attempts: task.max_attempts,
+        is_workflow: task.is_workflow,
+        priority: task.priority,
+        enqueued_at: task.enqueued_at,
+        status_since: task.status_since,
+        metadata: task.metadata,
+        group: task.group,
+        due_at: task.due_at,
+        waits_for: task.waits_for,
+        finished_at: task.finished_at,
+        last_failure: task.last_failure,
+        requeues: task.requeues,
+        requeued_at: task.requeued_at,
+        is_step: task.is_step,
+        cancel_requested: task.cancel_requested,
+
+        payload_preview: String::new(),
+        idempotency_key: None,
+        unique_key: None,
+        _non_exhaustive: NonExhaustive,
+    };
+    if role == Role::Operate { tasks } else { tasks.into_iter().map(restricted).collect() }
 }
 
 /// Returns the history of a workflow as a role sees it. A submitter owns the workflow, but not its steps.
 pub(in crate::web) fn history(mut history: WorkflowHistory, role: Role) -> WorkflowHistory {
     use HistoryEventKind::{Enqueue, OnFailure, Patch, Signal, Step, Timer};
 
+    if role != Role::Operate {
+        history.events = history.events.into_iter().map(HistoryEvent::without_data).collect();
+    }
     if role != Role::Submit {
         return history;
     }

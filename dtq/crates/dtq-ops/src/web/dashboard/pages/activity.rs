@@ -18,6 +18,7 @@ use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Severity, excerpt, or_notice, sentence};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
+use crate::web::visibility::values;
 
 /// The number of rows of each table.
 const ROWS: usize = 30;
@@ -71,7 +72,7 @@ async fn merged_actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Res
     });
     entries.sort_by_key(|entry| Reverse(entry.at));
     entries.truncate(rows);
-    Ok(entries)
+    Ok(entries.into_iter().map(|entry| values::audit_entry(entry, visit.access.role())).collect())
 }
 
 /// Describes an action without its actor: `paused emails: “provider is down”`. Leaves out filters, which can quote
@@ -110,7 +111,7 @@ fn action_table(visit: &Visit, entries: &[AuditEntry]) -> Markup {
                 tbody { @for entry in entries { tr {
                     td title=(absolute(entry.at)) { (minute(entry.at, visit.now())) }
                     td title=(entry.actor.name) { (entry.actor.name) }
-                    td title=[visit.is_operator().then_some(&entry.target)] { (describe(entry)) }
+                    td title=(entry.target) { (describe(entry)) }
                 } } }
             }
         }

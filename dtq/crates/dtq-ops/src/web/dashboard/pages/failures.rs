@@ -20,6 +20,7 @@ use crate::web::dashboard::parts::{Cell, Severity, heads, or_notice, sentence};
 use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
+use crate::web::visibility::values;
 
 /// The number of dead letters that the page reads, of all queues together.
 const EXAMINED: usize = 2000;
@@ -93,7 +94,7 @@ async fn errors_of<'a>(visit: &Visit, queue: &'a QueueState, most: usize) -> Res
     letters.retain(|letter| letter.finished_at <= Some(visit.now()));
     let unread = if is_all { 0 } else { queue.stats.dead_letters.saturating_sub(letters.len() as u64) };
     let mut errors = BTreeMap::new();
-    for letter in letters {
+    for letter in values::summaries(letters, visit.access.role()) {
         let (Some(at), Some(failure)) = (letter.finished_at, &letter.last_failure) else { continue };
         let kind = failure.kind;
         let pattern = ErrorGroup::pattern_of(&failure.message);

@@ -16,6 +16,7 @@ use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Cell, excerpt, heads, status};
 use crate::web::dashboard::visit::Visit;
 use crate::web::errors::HttpError;
+use crate::web::visibility::values;
 
 const ROWS: usize = 50;
 
@@ -79,7 +80,8 @@ async fn list(visit: &Visit, filter: &TaskFilter) -> Result<TaskPage, HttpError>
 
     let tasks = visit.client().tasks_matching(TaskFilter { queue: counts.keys().cloned().collect(), ..filter.clone() });
     let scan = Scan::start(&tasks, None).await?.with_counts(counts).latest_finished_first();
-    Ok(scan.resume(visit.fields.get("after"))?.page(ROWS).await?)
+    let page = scan.resume(visit.fields.get("after"))?.page(ROWS).await?;
+    Ok(TaskPage { tasks: values::summaries(page.tasks, visit.access.role()), ..page })
 }
 
 fn filter_form(visit: &Visit, rest: Markup) -> Markup {
@@ -197,8 +199,7 @@ fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
             (Cell::optional(has_started.then(|| format!("{}{limit}", task.attempt))))
             (Cell::age(task.enqueued_at, visit.now()).on_phones("old"))
             td.detail {
-                // Keys are built from arguments.
-                @if let Some(key) = task.key().filter(|_| visit.is_operator()) { code.task-key title="Key" { (excerpt(key)) } " " }
+                @if let Some(key) = task.key() { code.task-key title="Key" { (excerpt(key)) } " " }
                 @if task.cancel_requested {
                     "cancellation requested"
                 } @else if let Some(waits) = task.waits_for.as_ref().filter(|waits| !waits.is_empty()) {
@@ -208,7 +209,7 @@ fn task_row(visit: &Visit, task: &TaskSummary) -> Markup {
                     code { (excerpt(&failure.message)) }
                 } @else {
                     @if let Some(due) = task.due_at { "starts at " (minute(due, visit.now())) " " }
-                    @if visit.is_operator() { code.payload { (task.payload_preview) } }
+                    @if !task.payload_preview.is_empty() { code.payload { (task.payload_preview) } }
                 }
             }
         }

@@ -187,7 +187,7 @@ impl Waterfall<'_> {
     fn outcome(&self, event: &HistoryEvent) -> Markup {
         let counts = task_counts(event);
         let error = event.error.as_ref().filter(|error| !error.message.is_empty());
-        let value = event.value.as_ref().filter(|value| self.visit.is_operator() && *value != "null");
+        let value = event.value.as_ref().filter(|value| *value != "null");
         let is_obvious = event.kind == HistoryEventKind::Step
             && matches!(event.state_name(), "succeeded" | "failed")
             && (error.is_some() || value.is_some());

@@ -45,13 +45,15 @@ pub(in crate::web::dashboard) async fn requested(visit: &Visit) -> Result<Record
 pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpError> {
     let task = requested(&visit).await?;
     let (history, unreadable) = match visit.client().history(&task.id).await {
-        Ok(history) => (history, html! {}),
+        Ok(history) => (values::history(history, visit.access.role()), html! {}),
         Err(error) => (WorkflowHistory::default(), or_notice("The history", Err(error))),
     };
     let events = history::selected(&visit, &history)?;
     let parent = match &task.parent {
         // The link works without the name of the workflow.
-        Some(id) => visit.client().get(id).await.ok().flatten(),
+        Some(id) => {
+            visit.client().get(id).await.ok().flatten().map(|parent| values::record(parent, visit.access.role()))
+        }
         None => None,
     };
     let actions = manual_actions(&visit, &task).await;
