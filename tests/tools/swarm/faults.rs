@@ -15,6 +15,9 @@ use crate::servers::Servers;
 
 pub(crate) const STEP_BACK: Duration = Duration::from_secs(3600);
 
+/// The queues that get a poison task.
+pub(crate) const POISONED_QUEUES: [&str; 2] = ["main", "other"];
+
 /// The number of slow tasks that are enqueued with the poison task.
 const NEIGHBOURS: usize = 20;
 
@@ -103,11 +106,14 @@ impl Run {
         // The queue is paused meanwhile, so that one worker claims the tasks together.
         let queue = self.client.queue("main");
         eventually(async || queue.pause("poison").await).await?;
-        // The key prevents a second poison task if the call is repeated.
-        caller.submit("poison/worker_lost", || poison::enqueue().idempotency_key("poison")).await?;
         for n in 0..NEIGHBOURS {
             let key = format!("neighbour-{n}");
             caller.submit(&key, || simple::enqueue(key.clone(), 1000)).await?;
+        }
+        for name in POISONED_QUEUES {
+            // The key prevents a further poison task if the call is repeated.
+            let call = || poison::enqueue().queue(name).idempotency_key("poison");
+            caller.submit(&format!("poison-{name}/worker_lost"), call).await?;
         }
         eventually(async || queue.resume("poison").await.map(drop)).await
     }

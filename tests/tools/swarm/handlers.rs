@@ -180,7 +180,7 @@ async fn guarded_failed(ctx: &Context, #[state] ledger: &Ledger, failed: FailedT
 #[dtq::task(queue = "main", max_attempts = 100, retention = "24h")]
 async fn poison_failed(ctx: &Context, #[state] ledger: &Ledger, failed: FailedTask<poison>) {
     record_failure(ctx, ledger, &failed, ctx.meta(ITEM).map(str::to_owned));
-    ledger.done(format!("poison/{}", failed.error.kind));
+    ledger.done(format!("poison-{}/{}", failed.id.queue(), failed.error.kind));
 }
 
 fn record_failure<T: Task>(ctx: &Context, ledger: &Ledger, failed: &FailedTask<T>, key: Option<String>) {

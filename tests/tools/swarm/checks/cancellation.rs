@@ -12,6 +12,9 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
     for entry in &evidence.entries {
         let Event::Cancelled(id) = &entry.event else { continue };
         let Some(task) = evidence.accepted.iter().find(|task| task.id == *id) else { continue };
+        if evidence.rollback_between(task.between.0, entry.at).is_some() {
+            continue;
+        }
         let status = evidence.status(id);
         ensure!(status == Some(Status::Cancelled), "{id} was cancelled, but is {status:?}");
         // A worker that has lost its lease may still begin its attempt.
@@ -37,4 +40,7 @@ fn a_cancelled_task_neither_runs_nor_succeeds() {
     story(Status::Cancelled).attempt("a", 1, 1, 2, End::Failed).passes(check);
     story(Status::Cancelled).attempt("a", 1, 1, 6, End::Failed).fails(check, "ran after");
     story(Status::Succeeded).fails(check, "but is");
+    let with_failover = |at| story(Status::Succeeded).fault(crate::plan::Kind::Failover, "", at, at + 1);
+    with_failover(4).passes(check);
+    with_failover(6).fails(check, "but is");
 }

@@ -1,4 +1,4 @@
-//! The only dead letters are the poison task and the tasks that fail by design.
+//! The only dead letters are the poison tasks and the tasks that fail by design.
 
 use std::collections::HashSet;
 
@@ -6,6 +6,7 @@ use anyhow::ensure;
 use dtq::types::Status;
 
 use super::evidence::Evidence;
+use crate::faults::POISONED_QUEUES;
 use crate::ledger::{Event, Promise};
 use crate::plan::Kind;
 
@@ -22,15 +23,18 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
         ensure!(letter.task == "poison" || designed.contains(&letter.id), "a good task is a dead letter: {letter:?}");
     }
     let poison = letters().filter(|letter| letter.task == "poison").count();
-    ensure!(poison == usize::from(evidence.plan.injects(Kind::Poison)), "{poison} poison tasks are dead letters");
+    let expected = if evidence.plan.injects(Kind::Poison) { POISONED_QUEUES.len() } else { 0 };
+    ensure!(poison == expected, "{poison} poison tasks are dead letters");
     Ok(letters().count())
 }
 
 #[cfg(test)]
 #[test]
-fn the_poison_task_dies_alone() {
+fn the_poison_tasks_die_alone() {
     let poisoned = || super::story::Story::new().fault(Kind::Poison, "worker", 1, 1);
-    let dead = poisoned().stored(1, Status::DeadLettered).edited(1, |record| record.task = "poison".into());
+    let dead = (0..2).fold(poisoned(), |story, task| {
+        story.stored(task, Status::DeadLettered).edited(task, |record| record.task = "poison".into())
+    });
     dead.passes(check);
     dead.stored(2, Status::DeadLettered).fails(check, "a good task");
     poisoned().fails(check, "0 poison tasks");

@@ -157,8 +157,11 @@ impl Evidence {
 
     /// Returns the attempts of a task, or of the steps of a workflow.
     pub(super) fn attempts_of(&self, Accepted { key, id, .. }: &Accepted) -> Vec<&Attempt> {
-        let steps = self.attempts.range(format!("{key}/")..format!("{key}0")).flat_map(|(_, attempts)| attempts);
-        self.attempts_for(key).iter().filter(|attempt| attempt.task == *id).chain(steps).collect()
+        self.attempts_for(key).iter().filter(|attempt| attempt.task == *id).chain(self.attempts_of_steps(key)).collect()
+    }
+
+    fn attempts_of_steps<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a Attempt> + use<'a> {
+        self.attempts.range(format!("{key}/")..format!("{key}0")).flat_map(|(_, attempts)| attempts)
     }
 
     pub(super) fn record(&self, id: &TaskId) -> Option<&Record> {
@@ -198,18 +201,52 @@ impl Evidence {
 
     /// Returns the faults that affected an attempt before the store knew its end, but not after `until`.
     pub(super) fn faults_during(&self, attempt: &Attempt, until: Micros) -> impl Iterator<Item = Kind> {
-        // The effects of a fault last for the time limit of a call and the longest pause before its repetition.
-        let aftermath = if self.plan.defaults { 15 * SECOND } else { 3 * SECOND };
+        self.windows_during(attempt, until).map(|window| window.kind)
+    }
+
+    fn windows_during(&self, attempt: &Attempt, until: Micros) -> impl Iterator<Item = &Window> {
+        let aftermath = self.aftermath();
         let known = attempt.end.map_or(until, |(at, _)| until.min(at + SETTLEMENT));
         let affects = move |window: &&Window| {
             attempt.token.starts_with(&window.reach) && window.from <= known && attempt.began <= window.to + aftermath
         };
-        self.windows.iter().filter(affects).map(|window| window.kind)
+        self.windows.iter().filter(|window| window.kind.may_end_a_lease(self.plan.store)).filter(affects)
+    }
+
+    /// Returns a fault that may have undone a write between these times.
+    pub(super) fn rollback_between(&self, from: Micros, to: Micros) -> Option<Kind> {
+        let undoes = |window: &&Window| window.kind.rolls_back() && window.from <= to && from <= window.to;
+        self.windows.iter().find(undoes).map(|window| window.kind)
+    }
+
+    /// Returns the earliest time at which an attempt may have been claimed. A fault can delay its handler.
+    pub(super) fn earliest_claim(&self, attempt: &Attempt) -> Micros {
+        let faults = self.windows_during(attempt, attempt.began).map(|window| window.from);
+        faults.fold(attempt.began, Micros::min).saturating_sub(SETTLEMENT)
+    }
+
+    /// Returns a rollback between the enqueue of an item and the start of its last attempt. `key` may be that of a step.
+    pub(super) fn rollback_during(&self, key: &str) -> Option<Kind> {
+        let item = item_of(key);
+        let attempts = || self.attempts_for(item).iter().chain(self.attempts_of_steps(item));
+        let enqueues = self.accepted.iter().filter(|task| item_of(&task.key) == item).map(|task| task.between.0);
+        let from = enqueues.chain(attempts().map(|attempt| self.earliest_claim(attempt))).min()?;
+        // A call that was repeated after the rollback may have been applied before it, too.
+        self.rollback_between(from.saturating_sub(self.aftermath()), attempts().map(|attempt| attempt.began).max()?)
+    }
+
+    /// Returns how long the effects of a fault last: the time limit of a call, and the longest pause before its repetition.
+    fn aftermath(&self) -> Micros {
+        if self.plan.defaults { 15 * SECOND } else { 3 * SECOND }
     }
 
     pub(super) fn is_undisturbed(&self, attempt: &Attempt, until: Micros) -> bool {
         self.faults_during(attempt, until).next().is_none()
     }
+}
+
+fn item_of(key: &str) -> &str {
+    key.split_once('/').map_or(key, |(item, _)| item)
 }
 
 /// Returns true if the store may have lost a write that it confirmed between these times.

@@ -10,16 +10,19 @@ use crate::ledger::{Accepted, Promise};
 
 /// Returns the number of repeated calls.
 pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
-    let is_strict = !evidence.plan.may_roll_back();
-    let mut first_ids = HashMap::new();
+    let mut replies = HashMap::new();
     let mut repeated = 0;
-    for Accepted { key, id, is_new, promise, .. } in &evidence.accepted {
+    for accepted @ Accepted { key, id, is_new, promise, .. } in &evidence.accepted {
         if matches!(promise, Promise::Task(design) if !design.is_keyed) {
             continue;
         }
-        if let Some(first) = first_ids.insert(key, id) {
+        if let Some(first) = replies.insert(key, accepted) {
             repeated += 1;
-            ensure!(first == id && !is_new || evidence.plan.may_lose_accepted(), "{key} created {first} and then {id}");
+            ensure!(
+                first.id == *id && !is_new || evidence.may_be_lost(first),
+                "{key} created {} and then {id}",
+                first.id
+            );
         }
     }
 
@@ -27,11 +30,12 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
     for (key, attempts) in &evidence.attempts {
         let (item, step) = key.split_once('/').unzip();
         ensure!(items.contains(item.unwrap_or(key)), "{key} ran, and was never accepted");
-        let is_only_task = |id: &TaskId| attempts.iter().all(|attempt| attempt.task == *id);
-        if is_strict && let Some(id) = first_ids.get(key) {
+        let is_only_task =
+            |id: &TaskId| attempts.iter().all(|attempt| attempt.task == *id) || evidence.rollback_during(key).is_some();
+        if let Some(Accepted { id, .. }) = replies.get(key) {
             ensure!(is_only_task(id), "the idempotency key {key} created two tasks");
         }
-        if is_strict && step.is_some() {
+        if step.is_some() {
             ensure!(is_only_task(&attempts[0].task), "the step {key} has two tasks");
         }
     }
@@ -51,5 +55,9 @@ fn a_second_task_for_a_key_or_a_step_is_a_problem() {
     story(keyed).accepted("a", 2, keyed).fails(check, "and then");
     story(keyed).attempt("a", 2, 1, 10, Succeeded).fails(check, "two tasks");
     story(keyed).attempt("a/0", 2, 1, 10, Succeeded).attempt("a/0", 3, 1, 20, Succeeded).fails(check, "two tasks");
+    let with_failover =
+        |at| story(keyed).attempt("a", 2, 1, 10, Succeeded).fault(crate::plan::Kind::Failover, "", at, at);
+    with_failover(5).passes(check);
+    with_failover(20).fails(check, "two tasks");
     story(keyed).attempt("b", 2, 1, 10, Succeeded).fails(check, "never accepted");
 }

@@ -57,16 +57,9 @@ const CHECKS: [(&str, Check, &[Feature]); 16] = [
     ("coverage", coverage::check, &[]),
 ];
 
-/// Returns the checks whose promises do not hold under the faults of a plan.
+/// Returns the checks that compare the times of events, if a plan sets the store's clock back.
 fn skipped(plan: &Plan) -> &'static [&'static str] {
-    if plan.may_roll_back() {
-        // The store can lose cancellations and the declared limits.
-        &["cancellation", "round_robin", "rates"]
-    } else if plan.injects(Kind::ClockBack) {
-        &["round_robin", "rates"]
-    } else {
-        &[]
-    }
+    if plan.injects(Kind::ClockBack) { &["round_robin", "rates"] } else { &[] }
 }
 
 /// Runs all checks, and prints what they have examined. Returns the number of items.
@@ -79,7 +72,12 @@ pub(crate) async fn all(run: &Run) -> anyhow::Result<usize> {
     let mut examined = Vec::new();
     for (name, check, features) in CHECKS.iter().filter(|(name, ..)| !skipped.contains(name)) {
         let count = check(&evidence).context(*name)?;
-        ensure!(count > 0 || !features.iter().any(|feature| plan.has(*feature)), "{name}: nothing was examined");
+        // In a short run, every cancellation can coincide with a rollback.
+        let may_be_empty = *name == "cancellation" && plan.may_roll_back();
+        ensure!(
+            count > 0 || may_be_empty || !features.iter().any(|feature| plan.has(*feature)),
+            "{name}: nothing was examined"
+        );
         examined.extend((count > 0).then(|| format!("{name} {count}")));
     }
     logs_report_no_bug(&run.folder)?;

@@ -8,7 +8,7 @@ use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
 use super::evidence::may_be_lost;
-use crate::faults::STEP_BACK;
+use crate::faults::{POISONED_QUEUES, STEP_BACK};
 use crate::handlers::{SCHEDULES, simple, simple_plain};
 use crate::ledger::{Entry, Event, Promise};
 use crate::plan::{Feature, Kind, Plan, WORKERS};
@@ -24,8 +24,11 @@ pub(super) async fn await_all(run: &Run) -> anyhow::Result<()> {
     eventually(async || repeat_operator_actions(run).await).await?;
     if run.plan.injects(Kind::Poison) {
         // No worker exits from then on.
-        let is_dead = || run.ledger.select(|event| is_done(event, "poison/worker_lost").then_some(())).pop();
-        eventually(async || is_dead().context("the poison task is not a dead letter")).await?;
+        for queue in POISONED_QUEUES {
+            let key = format!("poison-{queue}/worker_lost");
+            let is_dead = || run.ledger.select(|event| is_done(event, &key).then_some(())).pop();
+            eventually(async || is_dead().context("a poison task is not a dead letter")).await?;
+        }
     }
     tokio::try_join!(every_worker_runs_new_work(run, "end"), every_schedule_fires(run))?;
 

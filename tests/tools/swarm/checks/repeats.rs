@@ -22,8 +22,7 @@ pub(super) fn causes(evidence: &Evidence) -> anyhow::Result<BTreeMap<String, usi
             // Without an idempotency key, a repeated enqueue creates another task, whose attempts are no repeats.
             let is_same = |earlier: &&Attempt| is_step || keyed.contains(key) || earlier.task == next.task;
             if let Some(earlier) = attempts[..index].iter().rfind(is_same) {
-                let cause =
-                    cause(evidence, earlier, next, is_step).with_context(|| format!("{key}: {attempts:?}\n"))?;
+                let cause = cause(evidence, key, earlier, next).with_context(|| format!("{key}: {attempts:?}\n"))?;
                 *causes.entry(cause).or_default() += 1;
             }
         }
@@ -31,7 +30,7 @@ pub(super) fn causes(evidence: &Evidence) -> anyhow::Result<BTreeMap<String, usi
     Ok(causes)
 }
 
-fn cause(evidence: &Evidence, earlier: &Attempt, next: &Attempt, is_step: bool) -> anyhow::Result<String> {
+fn cause(evidence: &Evidence, key: &str, earlier: &Attempt, next: &Attempt) -> anyhow::Result<String> {
     match earlier.end.filter(|(at, _)| *at <= next.began) {
         Some((_, End::Failed)) if next.number > earlier.number => return Ok("Retry".into()),
         // A worker may be killed after its claim and before the handler begins, so the ledger can skip a number.
@@ -41,15 +40,20 @@ fn cause(evidence: &Evidence, earlier: &Attempt, next: &Attempt, is_step: bool) 
     let mut faults: Vec<_> = evidence.faults_during(earlier, next.began).collect();
     // A frozen worker can begin its attempt after the next one.
     faults.extend(evidence.faults_during(next, next.began).filter(|_| next.number < earlier.number));
-    // After a rollback, a workflow can call a step again, and both tasks may wait long in another queue.
-    let rollbacks = evidence.windows.iter().filter(|window| window.kind.rolls_back() && window.from <= earlier.began);
-    faults.extend(rollbacks.filter(|_| is_step).map(|window| window.kind));
+    let rollback = if earlier.task == next.task {
+        let claimed = evidence.earliest_claim(earlier).min(evidence.earliest_claim(next));
+        evidence.rollback_between(claimed, earlier.end.map_or(next.began, |(at, _)| at))
+    } else {
+        // After a rollback, a workflow can call a step again, and both tasks may wait long in another queue.
+        evidence.rollback_during(key)
+    };
+    faults.extend(rollback);
 
     // A stall is often the effect of an injected fault, which is the better explanation.
     let fault = faults.iter().find(|kind| **kind != Kind::Stall).or(faults.first());
     let fault = fault.with_context(|| format!("nothing explains {}", next.token))?;
     // A shutdown returns a task without using an attempt.
-    let may_repeat_number = faults.contains(&Kind::Deploy) || evidence.plan.may_roll_back();
+    let may_repeat_number = faults.iter().any(|kind| *kind == Kind::Deploy || kind.rolls_back());
     ensure!(earlier.number != next.number || may_repeat_number, "attempt {} ran twice", next.number);
     Ok(format!("{fault:?}"))
 }
@@ -92,5 +96,14 @@ mod tests {
         repeated(End::Dropped, 1).fault(Kind::Deploy, "worker", 10, 11).passes(check);
         repeated(End::Dropped, 1).fault(Kind::Failover, "", 10, 11).passes(check);
         repeated(End::Dropped, 1).fault(Kind::Kill, "worker", 10, 11).fails(check, "attempt 1 ran twice");
+        let killed = repeated(End::Dropped, 1).fault(Kind::Kill, "worker", 10, 11);
+        killed.fault(Kind::Failover, "", 1, 2).fails(check, "attempt 1 ran twice");
+    }
+
+    #[test]
+    fn a_fault_that_ends_no_lease_explains_nothing() {
+        for kind in [Kind::ClockBack, Kind::Latency] {
+            repeated(End::Succeeded, 2).fault(kind, "", 10, 11).fails(check, "nothing explains");
+        }
     }
 }

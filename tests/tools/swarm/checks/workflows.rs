@@ -1,15 +1,15 @@
 //! Each workflow has the outcome that its scenario allows. `keys.rs` and `repeats.rs` check that no step is repeated.
 //!
-//! A rollback can undo a decision whose steps have run, so only runs without rollbacks check that decisions are final.
+//! A rollback can undo a decision whose steps have run, so decisions are final only if none occurred during the workflow.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use anyhow::{Context, bail, ensure};
 use dtq::types::event::EventKind;
 use dtq::types::{Record, Status, TaskId, Timestamp};
 use serde::de::DeserializeOwned;
 
-use super::evidence::{Attempt, Change, Evidence, Step};
+use super::evidence::{Attempt, Change, Evidence, Step, may_be_lost};
 use crate::ledger::{Accepted, End, Event, Micros, Promise};
 use crate::plan::Kind;
 use crate::workload::Scenario;
@@ -21,6 +21,7 @@ struct Workflow<'a> {
     record: &'a Record,
     steps: &'a [Step],
     is_strict: bool,
+    may_lose_signals: bool,
 }
 
 pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
@@ -34,8 +35,10 @@ pub(super) fn check(evidence: &Evidence) -> anyhow::Result<usize> {
             continue;
         };
         let steps = evidence.store.steps.get(id).map_or(&[][..], Vec::as_slice);
-        let is_strict = !evidence.plan.may_roll_back();
-        let workflow = Workflow { evidence, key: key.trim_end_matches("/twin"), record, steps, is_strict };
+        let is_strict = evidence.rollback_during(key).is_none();
+        let may_lose_signals = may_be_lost(&evidence.plan, &evidence.windows, (accepted.between.1, Micros::MAX));
+        let workflow =
+            Workflow { evidence, key: key.trim_end_matches("/twin"), record, steps, is_strict, may_lose_signals };
         let checked = workflow.no_step_starts_after_the_end(&last_starts).and_then(|()| workflow.check(scenario));
         checked
             .with_context(|| format!("{accepted:?}\n{record:?}\n{steps:?}\n{:?}\n", evidence.attempts_of(accepted)))?;
@@ -80,7 +83,7 @@ impl Workflow<'_> {
     /// On a cluster, a step can start until the transfer of its cancellation is applied.
     fn no_step_starts_after_the_end(&self, last_starts: &HashMap<&TaskId, i64>) -> anyhow::Result<()> {
         let plan = &self.evidence.plan;
-        if self.is_strict && plan.store.spans_queues() && !plan.injects(Kind::ClockBack) {
+        if plan.store.spans_queues() && !plan.injects(Kind::ClockBack) {
             let end = self.record.finished_at.map(Timestamp::as_millis);
             for step in self.steps.iter().filter_map(|step| step.task.as_ref()) {
                 ensure!(last_starts.get(step).copied() <= end, "{step} started after its workflow had ended");
@@ -91,14 +94,13 @@ impl Workflow<'_> {
 
     fn tally(&self, count: u32) -> anyhow::Result<()> {
         let (sent, received): (Vec<_>, Vec<u32>) = ((1..=count).collect(), self.result()?);
-        let is_repeated = |event: &Event| matches!(event, Event::SignalRepeated(id) if *id == self.record.id);
-        let is_complete = if self.evidence.events().any(is_repeated) {
-            sent.iter().all(|number| received.contains(number))
-        } else {
-            received == sent
-        };
+        let is_repeated = |event: &&Event| matches!(event, Event::SignalRepeated(id) if *id == self.record.id);
+        let repeats = self.evidence.events().filter(is_repeated).count();
+        let mut seen = HashSet::new();
+        let distinct: Vec<_> = received.iter().copied().filter(|number| seen.insert(*number)).collect();
+        let is_complete = distinct == sent || self.may_lose_signals && distinct.is_sorted();
         ensure!(
-            is_complete || self.evidence.plan.may_lose_accepted(),
+            is_complete && received.len() <= distinct.len() + repeats,
             "of {count} signals the workflow received {received:?}"
         );
         Ok(())
@@ -107,14 +109,14 @@ impl Workflow<'_> {
     fn booking(&self, scenario: Scenario) -> anyhow::Result<()> {
         let done: Vec<_> = self.steps.iter().filter(|step| step.is_done).map(|step| step.name.as_str()).collect();
         self.ensure_completed(&done)?;
-        if self.is_strict && !self.attempts("refund").is_empty() {
-            // The store does not learn of a success if a fault prevents its settlement.
-            let is_known =
-                |ship: &Attempt| ship.ended(End::Succeeded) && self.evidence.is_undisturbed(ship, Micros::MAX);
-            ensure!(
-                done.contains(&"refund") && !self.attempts("ship").iter().any(is_known),
-                "both `ship` and `refund` ran"
-            );
+        // The store does not learn of a success if a fault prevents its settlement.
+        let is_known =
+            |attempt: &Attempt| attempt.ended(End::Succeeded) && self.evidence.is_undisturbed(attempt, Micros::MAX);
+        let has_succeeded = |step| self.attempts(step).iter().any(is_known);
+        if self.is_strict {
+            let is_refunded = done.contains(&"refund") && !has_succeeded("ship");
+            ensure!(self.attempts("refund").is_empty() || is_refunded, "both `ship` and `refund` ran");
+            ensure!(done.contains(&"charge") || !has_succeeded("charge"), "the workflow has missed its `charge`");
         }
         match (self.record.status, &done[..], scenario) {
             (Status::Cancelled, ["charge", "refund"], _) => Ok(()),
@@ -203,6 +205,10 @@ mod tests {
     #[test]
     fn signals_arrive_once_and_in_order() {
         story(Scenario::Tally(2), &[]).succeeded(1, [1, 2]).passes(check);
+        let repeated = || story(Scenario::Tally(2), &[]).with(Event::SignalRepeated(id(1)));
+        repeated().succeeded(1, [1, 2, 1]).passes(check);
+        repeated().succeeded(1, [2, 1]).fails(check, "the workflow received");
+        repeated().succeeded(1, [1, 1, 2, 2]).fails(check, "the workflow received");
         for received in [&[1][..], &[2, 1], &[1, 1, 2]] {
             story(Scenario::Tally(2), &[]).succeeded(1, received).fails(check, "the workflow received");
         }
@@ -213,6 +219,7 @@ mod tests {
         let cancelled =
             |steps| story(Scenario::Booking, steps).with(Event::Cancelling(id(1))).stored(1, Status::Cancelled);
         cancelled(&["charge", "refund"]).passes(check);
+        cancelled(&[]).attempt("a/charge", 2, 1, 10, End::Succeeded).fails(check, "has missed");
         cancelled(&["charge"]).fails(check, "after the steps");
         cancelled(&["charge", "ship", "refund"]).fails(check, "both");
     }

@@ -14,7 +14,7 @@ pub(crate) enum Kind {
     Kill,
     /// SIGTERM for a worker
     Deploy,
-    /// A task that aborts its worker, among slow ones
+    /// Tasks in two queues that abort their worker, among slow ones
     Poison,
     /// SIGSTOP for a worker, for longer than its lease
     FrozenWorker,
@@ -89,6 +89,16 @@ impl Kind {
         matches!(self, Self::Kill | Self::Deploy | Self::Poison)
     }
 
+    /// Returns false if workers must keep their leases and settle their attempts despite the fault.
+    pub(crate) fn may_end_a_lease(self, store: Store) -> bool {
+        match self {
+            Self::ClockBack => false,
+            // There, a renewal takes several round trips.
+            Self::Latency => store == Store::Postgres,
+            _ => true,
+        }
+    }
+
     /// Returns true if the fault can undo the latest transitions of the store.
     pub(crate) fn rolls_back(self) -> bool {
         matches!(self, Self::PowerLoss | Self::Failover | Self::LossyFailover)
@@ -134,7 +144,7 @@ pub(crate) struct Fault {
 
 /// Returns one or two faults of each kind, a few seconds apart.
 pub(super) fn occasional(plan: &Plan, mut kinds: Vec<Kind>, rng: &mut Rng) -> Vec<Fault> {
-    // A run has only one poison task, because two would take attempts from each other.
+    // One fault enqueues all poison tasks.
     let repeated: Vec<_> = kinds.iter().copied().filter(|kind| *kind != Kind::Poison && rng.u8(..3) == 0).collect();
     kinds.extend(repeated);
     rng.shuffle(&mut kinds);

@@ -225,7 +225,12 @@ impl Plan {
     /// minutes to use that up.
     pub(crate) fn max_attempts(&self) -> u32 {
         let has_constant_faults = !self.span.is_zero() && self.soak.is_none();
-        if has_constant_faults && !self.injects(Kind::Poison) { 100 } else { self.faults.len() as u32 + 5 }
+        if has_constant_faults && !self.injects(Kind::Poison) { 100 } else { self.max_crashes() }
+    }
+
+    /// Returns how many attempts such a task may lose with its worker.
+    pub(crate) fn max_crashes(&self) -> u32 {
+        self.faults.len() as u32 + 5
     }
 
     /// Returns the queues that each worker reads.

@@ -111,8 +111,9 @@ impl Caller<'_> {
 
     /// Enqueues a task that must write `key` to the ledger.
     pub(crate) async fn submit<T: Task>(&self, key: &str, call: impl Fn() -> Call<T>) -> anyhow::Result<TaskId> {
-        let Reply { id, sent, .. } =
-            self.enqueue(key, || call().max_attempts(self.plan.max_attempts()).max_crashes(u32::MAX)).await?;
+        let Reply { id, sent, .. } = self
+            .enqueue(key, || call().max_attempts(self.plan.max_attempts()).max_crashes(self.plan.max_crashes()))
+            .await?;
         self.ledger.write(Event::Expected { key: key.to_owned(), sent });
         Ok(id)
     }
@@ -168,7 +169,9 @@ impl Run {
             Feature::Debounce => {
                 caller
                     .enqueue(&key, || {
-                        debounced::enqueue(key.clone(), 1).max_attempts(self.plan.max_attempts()).max_crashes(u32::MAX)
+                        debounced::enqueue(key.clone(), 1)
+                            .max_attempts(self.plan.max_attempts())
+                            .max_crashes(self.plan.max_crashes())
                     })
                     .await?;
                 caller.submit(&format!("{key}/2"), || debounced::enqueue(key.clone(), 2)).await?;
@@ -180,7 +183,7 @@ impl Run {
                             .unique(key.as_str())
                             .unique_mode(UniqueMode::UntilFinished)
                             .max_attempts(self.plan.max_attempts())
-                            .max_crashes(u32::MAX)
+                            .max_crashes(self.plan.max_crashes())
                     })
                     .await?;
                 caller.submit(&key, || task().unique(key.as_str()).unique_mode(UniqueMode::UntilFinished)).await?;
@@ -190,7 +193,10 @@ impl Run {
                 let call = work::enqueue(Job { key: key.clone(), millis, behavior: Behavior::Succeeds });
                 let mut tx = self.database.pool.begin().await?;
                 caller
-                    .label(&key, call.queue(queue).max_attempts(self.plan.max_attempts()).max_crashes(u32::MAX))
+                    .label(
+                        &key,
+                        call.queue(queue).max_attempts(self.plan.max_attempts()).max_crashes(self.plan.max_crashes()),
+                    )
                     .in_transaction(&mut tx)
                     .await?;
                 let is_committed = item.variant != 1;

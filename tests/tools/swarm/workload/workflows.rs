@@ -50,6 +50,7 @@ struct Steps {
     key: String,
     queue: String,
     max_attempts: u32,
+    max_crashes: u32,
     retention: Duration,
 }
 
@@ -59,7 +60,7 @@ impl Steps {
     }
 
     fn options<T: Task>(&self, call: Call<T>) -> Call<T> {
-        call.queue(&self.queue).max_attempts(self.max_attempts).max_crashes(u32::MAX).retention(self.retention)
+        call.queue(&self.queue).max_attempts(self.max_attempts).max_crashes(self.max_crashes).retention(self.retention)
     }
 
     fn behaving(&self, name: &str, behavior: Behavior) -> Call<work> {
@@ -221,7 +222,13 @@ impl Run {
 
     fn steps(&self, key: &str) -> Steps {
         let queue = self.random_queue(&format!("steps of {key}")).to_owned();
-        Steps { key: key.to_owned(), queue, max_attempts: self.plan.max_attempts(), retention: self.plan.retention() }
+        Steps {
+            key: key.to_owned(),
+            queue,
+            max_attempts: self.plan.max_attempts(),
+            max_crashes: self.plan.max_crashes(),
+            retention: self.plan.retention(),
+        }
     }
 
     async fn begin<T: Task>(
