@@ -26,6 +26,7 @@ CREATE TABLE queue_states (
     last_dead     INTEGER NOT NULL DEFAULT 0, -- the key of the newest dead letter
     events        INTEGER NOT NULL DEFAULT 0, -- the number of the newest event
     written_at    INTEGER NOT NULL DEFAULT 0, -- the time of a recent write, see clock_steps.rs
+    restart_after INTEGER,                    -- while claims restart its delays: the last tasks.seq that is done
     floors        BLOB    NOT NULL, -- where scans of its tasks begin, see floors.rs
     delayed       INTEGER NOT NULL DEFAULT 0, -- the first five are current counts, the others totals
     queued        INTEGER NOT NULL DEFAULT 0,

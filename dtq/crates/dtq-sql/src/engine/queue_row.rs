@@ -42,6 +42,7 @@ pub(crate) struct QueueState {
     pub(crate) counts: QueueStats,
     pub(crate) floors: Floors,
     pub(crate) suspects_from: i64,
+    pub(crate) restart_after: Option<i64>,
 }
 
 /// The columns of a [`QueueState`], in order.
@@ -49,12 +50,12 @@ macro_rules! state_columns {
     () => {
         "version, sequence, last_dead, events, resuming, tat, by_name, groups_first, schedules_at, retained, prune_from, written_at,
          delayed, queued, running, retrying, waiting, succeeded, failed, dead_lettered, cancelled, expired, retries, dead_letters, floors,
-         suspects_from"
+         suspects_from, restart_after"
     };
 }
 
 impl QueueState {
-    const COLUMNS: usize = 26;
+    const COLUMNS: usize = 27;
 
     fn read(row: &Row<'_>) -> JobResult<Self> {
         Ok(Self {
@@ -72,6 +73,7 @@ impl QueueState {
             written_at: Timestamp::from_millis(row.get(11)?),
             floors: Floors::read(&row.get::<Bytes>(24)?),
             suspects_from: row.get(25)?,
+            restart_after: row.get(26)?,
             counts: QueueStats {
                 delayed: row.get(12)?,
                 queued: row.get(13)?,
@@ -93,7 +95,7 @@ impl QueueState {
     /// Replaces the previous version.
     fn write(&self, conn: &Connection, queue: i64) -> JobResult<()> {
         let sql = concat!("UPDATE queue_states SET (", state_columns!(), ") = (?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21, ?22, ?23, ?24,
-             ?25, ?26, ?27)
+             ?25, ?26, ?27, ?28)
              WHERE queue = ?1 AND version = ?2 - 1");
         let counts = &self.counts;
         conn.execute(
@@ -125,7 +127,8 @@ impl QueueState {
                 counts.retries,
                 counts.dead_letters,
                 self.floors.write(),
-                self.suspects_from
+                self.suspects_from,
+                self.restart_after
             ],
         )
     }

@@ -64,7 +64,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
     let Deliveries { deliveries, more, over_quota, lost, .. } = claimed;
     Ok(ClaimReply {
         deliveries,
-        more,
+        more: more || queue_txn.queue.state.restart_after.is_some(),
         has_suspects,
         next_due,
         next_upkeep,

@@ -11,26 +11,44 @@ use crate::engine::values::params;
 use crate::errors::JobResult;
 use crate::task_format::{millis, status_code};
 
-/// Restarts the waits of a queue if the time of its last write is in the future.
+/// How many tasks of all queues one call examines to restart delays.
+const RESTART_BATCH: i64 = 2048;
+
+/// Restarts the waits of a queue if the time of its last write is in the future, or continues to do so.
 pub(super) fn recover(txn: &mut QueueTxn<'_>) -> JobResult<()> {
-    if txn.queue.state.written_at <= txn.now {
-        return Ok(());
+    if txn.queue.state.written_at > txn.now {
+        txn.queue.state.written_at = txn.now;
+        txn.queue.state.restart_after = Some(0);
+        txn.queue.wakes.all();
+        restart_leases(txn)?;
+        txn.restart_holds()?;
+        restart_schedules(txn)?;
     }
-    txn.queue.state.written_at = txn.now;
-    txn.queue.wakes.all();
-    restart_tasks(txn)?;
-    txn.restart_holds()?;
-    restart_schedules(txn)
+    restart_delays(txn)
 }
 
-/// Restarts delays and leases.
-fn restart_tasks(txn: &mut QueueTxn<'_>) -> JobResult<()> {
+fn restart_leases(txn: &mut QueueTxn<'_>) -> JobResult<()> {
     let sql = "UPDATE tasks SET wait_ms = key - started_at WHERE queue = ?1 AND status = ?2 AND wait_ms IS NULL";
     txn.conn.execute(sql, [txn.queue.id, status_code(Status::Running)])?;
 
     let sql = "UPDATE tasks SET key = ?3 + wait_ms WHERE queue = ?1 AND status = ?2 AND max(key, ?3) - ?3 > wait_ms";
-    for status in [Status::Delayed, Status::Retrying, Status::Waiting, Status::Running] {
-        txn.conn.execute(sql, [txn.queue.id, status_code(status), txn.now.as_millis()])?;
+    txn.queue.state.floors.reset(Status::Running);
+    txn.conn.execute(sql, [txn.queue.id, status_code(Status::Running), txn.now.as_millis()])
+}
+
+/// Restarts the delays of the next batch of tasks.
+fn restart_delays(txn: &mut QueueTxn<'_>) -> JobResult<()> {
+    let Some(after) = txn.queue.state.restart_after else { return Ok(()) };
+    let sql = "SELECT seq FROM tasks WHERE seq > ?1 ORDER BY seq LIMIT 1 OFFSET ?2";
+    let last = txn.conn.query_optional(sql, [after, RESTART_BATCH - 1], |row| row.get(0))?;
+    txn.queue.state.restart_after = last;
+
+    // The additions keep the planner from reading all tasks with the status.
+    let sql = "UPDATE tasks SET key = ?3 + wait_ms
+               WHERE seq > ?4 AND seq <= ?5 AND queue + 0 = ?1 AND status + 0 = ?2 AND max(key, ?3) - ?3 > wait_ms";
+    for status in [Status::Delayed, Status::Retrying, Status::Waiting] {
+        txn.conn
+            .execute(sql, [txn.queue.id, status_code(status), txn.now.as_millis(), after, last.unwrap_or(i64::MAX)])?;
         txn.queue.state.floors.reset(status);
     }
     Ok(())

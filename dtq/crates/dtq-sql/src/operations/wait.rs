@@ -102,7 +102,7 @@ fn next_task_work(view: &View<'_>, queue: &Queue, unknown: &[String]) -> JobResu
     if queue.paused {
         return Ok(None);
     }
-    if queue.state.written_at > view.now {
+    if queue.state.written_at > view.now || queue.state.restart_after.is_some() {
         // The clock was set back, so a claim must restart the waits.
         return Ok(Some(0));
     }

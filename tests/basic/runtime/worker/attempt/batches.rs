@@ -216,7 +216,24 @@ async fn a_concurrency_limit_counts_batches_across_workers(w: &World) {
     }
 }
 
+#[dtq::task(queue = "grouped-batches", group = "{tenant}", batch(size = 10, wait = "1h"))]
+async fn batch_of_group(tenant: u64, #[each] documents: Vec<u64>) -> (u64, usize) {
+    (tenant, documents.len())
+}
+
+async fn the_batches_of_many_groups_are_full(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let handles = batch_of_group::enqueue_many((0..200).map(|n| (n % 20, n))).on(&fixture.client).await.unwrap();
+    let config = WorkerFixture::config().queues([dtq_tests::queue("grouped-batches")]).concurrency(3);
+    let worker = fixture.worker_with(config).await;
+    for handle in &handles {
+        assert_eq!(handle.result(TIMEOUT).await.unwrap().1, 10);
+    }
+    worker.stop().await;
+}
+
 on_all_stores!(
+    the_batches_of_many_groups_are_full,
     a_concurrency_limit_counts_batches_across_workers,
     batches_that_wait_do_not_block_a_worker,
     a_cancelled_task_leaves_its_batch,
