@@ -45,7 +45,7 @@ async fn large_payloads_fill_a_claim_and_lose_no_place(w: &World) {
     w.declare_limit("limited", Some(100)).await;
     for new_task in [|| task("plain"), || task("limited"), || task("grouped").group("A")] {
         let mut ids = w.enqueue_many(20, new_task).await;
-        ids.extend(w.enqueue_many(5, || new_task().payload(large.clone())).await);
+        ids.extend(w.enqueue_new(vec![new_task().payload(large.clone()).build(); 5]).await);
         let mut held = w.claim(BATCH).await;
         assert!((21..25).contains(&held.len()), "{}", held.len());
         for _ in 0..4 {

@@ -282,8 +282,8 @@ async fn names_are_counted_apart_and_the_queue_over_all(w: &World) {
 }
 
 async fn a_long_row_of_them_is_skipped_in_bounded_steps(w: &World) {
-    w.set_limits(at_most(1)).await;
     w.enqueue_many(500, || task("a")).await;
+    w.set_limits(at_most(1)).await;
     let last = w.enqueue(task("b")).await;
     let mut claims = 0;
     let other = loop {

@@ -30,7 +30,9 @@ function backlog.add_entry(q, priority, name, payload, options, text)
     if not options.id then options.enqueued = q.now end
     entry = add_fields(q, add, priority, name, payload, options, cjson.encode(options))
   end
-  if is_parked then limits.park(q, { id = options.id or ready.first_id(entry), entry = entry, name = name, options = options }) end
+  if is_parked then
+    limits.park(q, { id = options.id or ready.first_id(entry), entry = entry, name = name, options = options })
+  end
   return entry
 end
 

@@ -45,8 +45,8 @@ local function oldest_parked(q, allowed, priority, count)
   return members, lane_of
 end
 
--- Takes the oldest parked tasks out of their lanes, and merges them with the older ones in the stream of the priority. Returns the
--- arguments of `delivery.start_members`, or nil if no parked task may start.
+-- Takes the oldest parked tasks out of their lanes, and merges them with the older ones in the stream of the priority. Returns
+-- the arguments of `delivery.start_members`, or nil if no parked task may start.
 local function take_oldest(q, claim, priority)
   local allowed = allowances(q, claim, has_own_lane)
   if not allowed then return nil end

@@ -46,7 +46,8 @@ end
 
 -- Returns how many parked tasks without a group wait for a limit instead of a worker. An unused rate delays none.
 function eligible.throttled(q, name)
-  local is_slowed = holds.name_until(q, name) > q.now or rate.is_in_use(q, config.counted_lane(q, name), config.rules(q, name).rate)
+  local is_slowed = holds.name_until(q, name) > q.now
+    or rate.is_in_use(q, config.counted_lane(q, name), config.rules(q, name).rate)
   return math.max(0, parked.count(q, name) - (is_slowed and eligible.allowance(q, name) or free_permits(q, name)))
 end
 

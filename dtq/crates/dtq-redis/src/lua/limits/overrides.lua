@@ -37,7 +37,8 @@ function overrides.limits_of(q, name, group)
   local rules = config.rules(q, name)
   local own = q.config.has_overrides and overrides.get(q, group)
   if not own then return rules.group_concurrency, rules.group_rate end
-  return own.paused and 0 or effective(own.concurrency, name, rules.group_concurrency), effective(own.rate, name, rules.group_rate)
+  local concurrency = own.paused and 0 or effective(own.concurrency, name, rules.group_concurrency)
+  return concurrency, effective(own.rate, name, rules.group_rate)
 end
 
 -- Stores the override of a group, or deletes it if it is empty.

@@ -15,8 +15,8 @@ local round_robin = require('limits/round_robin')
 local function largest_groups(q, name, count)
   local list = {}
   for group in pairs(round_robin.largest(q, name, count)) do
-    local held = holds.group_until(q, name, group)
-    list[#list + 1] = { group = group, queued = round_robin.size(q, name, group), rate_limited_until = held > q.now and held or nil }
+    local queued, held = round_robin.size(q, name, group), holds.group_until(q, name, group)
+    list[#list + 1] = { group = group, queued = queued, rate_limited_until = held > q.now and held or nil }
   end
   return list
 end
