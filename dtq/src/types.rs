@@ -31,7 +31,7 @@ pub use dtq_core::types::{
 
 // Parts of the store contract.
 #[doc(hidden)]
-pub use dtq_core::types::{Delivery, Lease, StepKind, WorkflowStep};
+pub use dtq_core::types::{CallOrigin, CallStamp, Delivery, Lease, RowPosition, StepKind, WorkflowStep};
 #[doc(hidden)]
 #[cfg(feature = "subscribers")]
 pub use dtq_core::types::{Incoming, header};

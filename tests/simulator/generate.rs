@@ -319,6 +319,14 @@ impl Generator {
                 }
                 [outage, vec![Heal, wait]].concat()
             },
+            // A direct call overtakes a row during an outage of the relays.
+            3 => {
+                let merging = self.scenario.functions.iter().find(|function| function.merges_calls());
+                let call = Call(merging.map_or(call.0, |function| function.id), call.1);
+                let without_relay = vec![Kill(1), Start(0, V1, vec![NoRelay]), wait.clone()];
+                let calls = vec![Commit(vec![call.clone()]), Enqueue(call), wait.clone(), self.action()];
+                [without_relay, calls, vec![Pause(self.pick(&[0, 90, 5 * HOUR])), self.start(0, V1), wait]].concat()
+            },
             1 => {
                 let add = Operate(AddSchedule(call, self.schedule()));
                 vec![add, wait.clone(), Operate(PauseSchedule(0)), Pause(90), Operate(ResumeSchedule(0)), wait]

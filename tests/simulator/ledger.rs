@@ -213,6 +213,13 @@ impl Ledger {
         replied.into_iter().chain(identified).chain(call.runs.first().copied()).min()
     }
 
+    /// Returns true if a call was stored or committed before another one began.
+    pub(crate) fn precedes(&self, label: &str, other: &CallEntry) -> bool {
+        let call = &self.calls[label];
+        let committed = call.reply.as_ref().filter(|_| call.origin == Origin::Outbox).map(|(at, _)| *at);
+        committed.or_else(|| self.stored_by(label)).is_some_and(|at| at < other.began)
+    }
+
     /// Returns a number that grows whenever the application gets further. Retries of stuck tasks do not count.
     pub(crate) fn progress(&self) -> usize {
         let ends = self.tasks.values().flat_map(TaskEntry::ends).count();

@@ -377,3 +377,28 @@ fn a_schedule_keeps_its_rhythm_during_an_outage() {
     let script = [ServiceOutage, Start(0, V1, vec![]), Wait(1200), Pause(5), Wait(1200), Pause(5), Wait(1200)];
     check(&Scenario::new([scheduled(0, false), scheduled(1, true)], script));
 }
+
+#[test]
+fn a_row_does_not_run_after_a_newer_direct_call() {
+    for outage in [0, 5 * 3600] {
+        let script = [Start(0, V1, vec![NoRelay]), Commit(vec![call(0)]), Enqueue(call(0)), Wait(1200), Pause(outage)];
+        check(&Scenario::new([task(0, [Unique(Latest)])], script));
+    }
+}
+
+#[test]
+fn a_dry_run_counts_one_requeue_for_each_idempotency_key() {
+    let cancel = || Operate(One(Cancel, Fitting(0)));
+    check(&Scenario::new(
+        [task(0, [IdempotencyKey { keep: 5 }])],
+        [
+            Enqueue(call(0)),
+            cancel(),
+            Pause(90),
+            Enqueue(call(0)),
+            cancel(),
+            Pause(90),
+            Operate(Bulk(Requeue, Everything)),
+        ],
+    ));
+}

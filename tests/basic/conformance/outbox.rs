@@ -187,7 +187,7 @@ async fn a_signal_beyond_the_limit_has_no_receipt(w: &World) {
 
 async fn the_time_in_the_outbox_counts_towards_the_time_to_live_until_a_requeue(w: &World) {
     let replaces = || task("a").latest("u");
-    let merged = w.enqueue(replaces()).await;
+    let merged = w.enqueue(replaces().ttl(MINUTE / 2)).await;
     let nearly = DAY - MINUTE;
     let rows =
         vec![aged("1", task("a"), nearly), aged("2", task("a").delay(DAY / 2), nearly), aged("3", replaces(), nearly)];

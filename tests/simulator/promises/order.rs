@@ -56,7 +56,7 @@ pub(super) fn check_replacements(_: &Run, ledger: &Ledger) -> Vec<Violation> {
     for (label, older) in calls.clone() {
         let is_newer = |call: &CallEntry| {
             (&call.names, call.queue, call.key) == (&older.names, older.queue, older.key)
-                && ledger.stored_by(label).is_some_and(|stored| stored < call.began)
+                && ledger.precedes(label, call)
         };
         let ran_earlier = |call: &CallEntry| call.runs.first().is_some_and(|first| older.runs.last() > Some(first));
         if let Some((newer, _)) = calls.clone().find(|(_, call)| is_newer(call) && ran_earlier(call)) {

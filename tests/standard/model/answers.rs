@@ -61,7 +61,7 @@ pub(super) enum Answer {
     /// How many were dropped.
     Purged(u64),
     ActionOutcome(ActionOutcome),
-    /// Not requeued, because this task holds the unique key.
+    /// Not requeued, because this task holds one of its keys.
     KeyConflict(usize),
     /// The task with the latest call, and whether the dead letter is discarded.
     Superseded(usize, bool),

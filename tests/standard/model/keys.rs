@@ -71,10 +71,8 @@ impl Model {
     pub(super) fn adopt_lifetime(&mut self, number: usize, call: &New) {
         let now = self.now;
         let task = self.task(number);
-        task.new.ttl = call.ttl;
         task.new.retention = task.new.retention.max(call.retention);
-        task.expires = call.ttl.map_or(Ticks::MAX, |ttl| now + ttl);
-        task.due = task.due.min(task.expires);
+        task.extend_ttl(call.ttl, call.ttl.map_or(Ticks::MAX, |ttl| now + ttl));
         if let Some(key) = call.key {
             self.idempotency.retain(|held| (held.queue, held.key) != (call.queue, key));
             let hold = Hold::Period(KEEP);

@@ -5,9 +5,21 @@ use dtq::types::{ErrorKind, Status};
 
 use super::answers::Why;
 use super::operations::{End, Hold, New, Ticks};
-use super::pure::Model;
+use super::pure::{Model, Task};
 
 pub(super) const SUPERSEDED: Why = (ErrorKind::Superseded, "");
+
+/// How long the latest call is remembered at least: ten minutes.
+const CALL_RETENTION: Ticks = 12;
+
+impl Task {
+    /// Takes another time to live if that ends later.
+    pub(super) fn extend_ttl(&mut self, ttl: Option<Ticks>, expires: Ticks) {
+        if expires >= self.expires {
+            (self.new.ttl, self.expires) = (ttl, expires);
+        }
+    }
+}
 
 impl Model {
     /// The unfinished tasks with the key of a call, oldest first.
@@ -41,6 +53,12 @@ impl Model {
         } else {
             own_due
         };
+        if self.task(number).status == Status::Retrying && self.task(number).payload != payload {
+            let failed_at = self.task(number).failed_at;
+            let limit = self.end_of_short_backoff(failed_at).max(due);
+            let task = self.task(number);
+            task.retry_at = task.retry_at.min(limit);
+        }
         let due = due.min(latest).max(self.now);
         self.adopt_lifetime(number, call);
         self.set_latest_call(number, call);
@@ -69,6 +87,12 @@ impl Model {
         Some(number)
     }
 
+    /// When changed arguments may run after a failure.
+    fn end_of_short_backoff(&mut self, failed_at: Ticks) -> Ticks {
+        self.has_short_backoff |= failed_at == self.now;
+        self.now.max(failed_at + 1)
+    }
+
     /// Ends a running task if it has a successor. Returns whether it did.
     pub(super) fn supersede(&mut self, number: usize, end: End, failure: Option<Why>) -> bool {
         let old = self.task(number).clone();
@@ -82,12 +106,18 @@ impl Model {
         new.new.priority = new.new.priority.max(old.new.priority);
         new.attempts.extend(failure.map(|failure| (old.attempt, failure)));
         new.crashes = old.crashes;
+        new.extend_ttl(old.new.ttl, old.expires);
+        if new.status == Status::Waiting {
+            new.due = new.expires;
+        }
         if failure.is_some_and(|(kind, _)| kind == ErrorKind::WorkerLost) && old.crashes > 1 {
             self.make_suspect(successor);
         } else if let End::Retry(delay) = end {
             new.attempt = old.attempt;
             new.new.max_attempts += old.attempt;
-            self.reschedule(successor, Status::Retrying, self.now + delay);
+            let limit = if new.payload == old.payload { Ticks::MAX } else { self.end_of_short_backoff(self.now) };
+            self.task(successor).failed_at = self.now;
+            self.reschedule(successor, Status::Retrying, limit.max(own_due).min(self.now + delay));
         } else {
             let due = self.now + if let End::Snooze(delay) = end { delay } else { 0 };
             if due < own_due {
@@ -111,8 +141,9 @@ impl Model {
     }
 
     pub(super) fn set_latest_call(&mut self, number: usize, call: &New) {
-        if let Some((latest, _)) = call.merge_key().and_then(|key| self.latest_calls.get_mut(&key)) {
-            *latest = number;
+        if let Some(key) = call.merge_key() {
+            let (latest, until) = self.latest_calls.entry(key).or_default();
+            (*latest, *until) = (number, (*until).max(self.now + CALL_RETENTION));
         }
     }
 

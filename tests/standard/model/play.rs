@@ -35,7 +35,7 @@ pub(super) fn play(operations: &[Operation], subject: &mut impl Subject) -> Resu
             played += 1;
             next = match (operation, step) {
                 (&Operation::Turn { end: Some(end), .. }, Step::Call(call)) => play.settle(call.grant, end),
-                _ => None,
+                _ => std::mem::take(&mut play.model.has_short_backoff).then_some(Step::Advance(2)),
             };
         }
     }

@@ -12,7 +12,7 @@ use super::operations::{Delay, End, New, QUEUES, Ticks};
 use super::workflows::{Flow, Link};
 
 /// How long dead letters are kept: 30 days.
-const DEAD_LETTER_RETENTION: Ticks = 30 * 24 * 3600 / 50;
+pub(super) const DEAD_LETTER_RETENTION: Ticks = 30 * 24 * 3600 / 50;
 
 #[derive(Debug, Clone)]
 pub(super) struct Task {
@@ -32,6 +32,8 @@ pub(super) struct Task {
     pub(super) crashes: u32,
     /// When its retry is due, even if it expires first.
     pub(super) retry_at: Ticks,
+    /// When its backoff began.
+    pub(super) failed_at: Ticks,
     /// When it was last reclaimed.
     pub(super) lost_at: Ticks,
     /// True while it runs after it was reclaimed, or waits for that as a resumption.
@@ -96,6 +98,8 @@ pub(super) struct Model {
     pub(super) unique: Vec<Held>,
     /// By queue and key: the task with the latest call, and until when that is known.
     pub(super) latest_calls: BTreeMap<(usize, usize), (usize, Ticks)>,
+    /// True if a retry is due within seconds. Real time could end that backoff, so the clock must be advanced next.
+    pub(super) has_short_backoff: bool,
 }
 
 impl Model {
@@ -177,6 +181,7 @@ impl Model {
             lost_at: 0,
             crashes: 0,
             retry_at: 0,
+            failed_at: 0,
             reclaimed: false,
             suspect: false,
             cancel_requested: false,

@@ -137,6 +137,7 @@ impl Model {
 
     fn delay_task(&mut self, number: usize, status: Status, delay: Ticks) -> Status {
         let due = self.now.saturating_add(delay);
+        self.task(number).failed_at = self.now;
         self.change(number, status);
         let task = self.task(number);
         task.due = due.min(task.expires);

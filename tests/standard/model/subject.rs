@@ -50,6 +50,8 @@ pub(super) struct Store<'r> {
     signals: usize,
     /// The tasks that may have a history, with its state before the latest entry of a worker.
     histories: BTreeMap<TaskId, History>,
+    /// By queue: true from the expiry of its dead letters until the store has deleted them, which it does a batch at a time.
+    counts_expired_letters: [bool; QUEUES.len()],
 }
 
 const TICK: Duration = Duration::from_secs(50);
@@ -71,6 +73,7 @@ impl<'r> Store<'r> {
             cursor: EventCursor::start(),
             signals: 0,
             histories: BTreeMap::new(),
+            counts_expired_letters: Default::default(),
         }
     }
 
@@ -202,6 +205,9 @@ impl<'r> Store<'r> {
             }
             Step::Advance(ticks) => {
                 self.world().advance(time(*ticks));
+                if *ticks >= super::pure::DEAD_LETTER_RETENTION {
+                    self.counts_expired_letters.fill(true);
+                }
                 Answer::Nothing
             }
             Step::Reopen => {
@@ -374,9 +380,11 @@ impl<'r> Store<'r> {
             try_join_all(queues.iter().map(letters_of)),
         )
         .await?;
-        for (stats, page) in stats.iter_mut().zip(&letters) {
-            // A store may still count dead letters whose retention is over.
-            stats.dead_letters = stats.dead_letters.min(page.tasks.len() as u64);
+        for ((stats, page), counts_expired) in stats.iter_mut().zip(&letters).zip(&mut self.counts_expired_letters) {
+            *counts_expired &= stats.dead_letters > page.tasks.len() as u64;
+            if *counts_expired {
+                stats.dead_letters = page.tasks.len() as u64;
+            }
         }
         let dead_letters = letters.into_iter().map(|letters| {
             let mut letters: Vec<_> = letters

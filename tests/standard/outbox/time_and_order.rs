@@ -155,7 +155,48 @@ async fn an_ordered_group_waits_for_its_invalid_row(w: &World) {
     worker.stop().await;
 }
 
+async fn the_newest_call_wins_by_either_route(w: &World) {
+    let fixture = Fixture::new(w).await;
+    let direct = async |page, version| render::enqueue(page, version).on(&fixture.client).await.unwrap();
+    // A row that is written in SQL has only its time.
+    fixture.db.insert_row("default", "render", r#"{"page":0,"version":1}"#, "{}").await;
+    w.advance(HOUR);
+    fixture.db.age_rows(HOUR).await;
+    fixture.commit(render::enqueue(1, 1)).await;
+    let handles = [direct(0, 2).await, direct(1, 2).await, direct(2, 1).await];
+    fixture.commit(render::enqueue(2, 2)).await;
+    fixture.relay().await;
+
+    let worker = fixture.worker().await;
+    for (page, handle) in (0..).zip(handles) {
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), (page, 2));
+    }
+    worker.stop().await;
+}
+
+async fn a_relay_accepts_the_delay_that_the_producer_has_accepted(w: &World) {
+    let fixture = Fixture::new(w).await;
+    let delay = 1000 * 24 * HOUR;
+    let producer = fixture.client.clone().with_limits(dtq::ClientLimits::new().max_delay(delay));
+    let mut tx = fixture.db.begin().await;
+    render::enqueue(1, 1).delay(delay).on(&producer).in_transaction(&mut tx).await.unwrap();
+    tx.commit().await.unwrap();
+    fixture.relay().await;
+    assert_eq!(w.stats().await.delayed, 1);
+}
+
+async fn a_row_with_an_unknown_policy_field_waits_for_a_newer_relay(w: &World) {
+    let fixture = Fixture::new(w).await;
+    fixture.commit(render::enqueue(1, 1)).await;
+    fixture.db.execute(r#"UPDATE dtq_outbox SET options = replace(options, '"policy":{', '"policy":{"new":1,')"#).await;
+    fixture.relay().await;
+    assert!(fixture.db.errors().await[0].contains("unknown field `new`"));
+}
+
 on_all_stores! {
+    the_newest_call_wins_by_either_route,
+    a_relay_accepts_the_delay_that_the_producer_has_accepted,
+    a_row_with_an_unknown_policy_field_waits_for_a_newer_relay,
     a_signal_counts_from_its_insert,
     a_signal_without_a_workflow_expires_visibly,
     an_outage_of_the_relay_makes_no_signal_expire,

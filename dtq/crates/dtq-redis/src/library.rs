@@ -44,6 +44,7 @@ const MODULES: &[(&str, &str)] = modules![
     "manifest",
     "registry",
     "keys",
+    "latest_calls",
     "limits/config",
     "limits/rate",
     "limits/holds",

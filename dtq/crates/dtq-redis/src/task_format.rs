@@ -445,6 +445,14 @@ struct EnqueueOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     max_wait: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    stamp: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    row_seq: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    min_age: Option<u64>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    uses_outbox: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
     previous: Option<(String, String)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     first_after_requeue: Option<u32>,
@@ -486,7 +494,23 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
         StepKind::Compensate => Some("compensate"),
     });
     let age = (task.policy.ttl.is_some() && !task.age.is_zero()).then(|| millis(task.age));
-    EnqueueOptions { delay, at, age, max_wait, previous, first_after_requeue, step_kind, transfer: false }
+    let origin = task.merge_key().map(|_| task.origin).unwrap_or_default();
+    let stamp = origin.stamp.map(|stamp| format!("{:x}:{}", stamp.sender, stamp.number));
+    let (row_seq, min_age) = origin.row.map(|row| (row.seq.to_string(), millis(row.min_age))).unzip();
+    EnqueueOptions {
+        delay,
+        at,
+        age,
+        max_wait,
+        stamp,
+        row_seq,
+        min_age,
+        uses_outbox: origin.uses_outbox,
+        previous,
+        first_after_requeue,
+        step_kind,
+        transfer: false,
+    }
 }
 
 /// Parses a failure, see `tasks.add_failure` in `lua/tasks.lua`. If it is damaged, all of it is the message.

@@ -159,14 +159,27 @@ CREATE TABLE group_order (
 CREATE INDEX group_order_by_position ON group_order (queue, name, grp, position) WHERE position IS NOT NULL;
 CREATE INDEX group_order_held ON group_order (queue, held_until) WHERE held_until IS NOT NULL;
 
--- The task with the latest call for a unique key that merges calls. A row lasts as long as the records of the finished tasks with
--- the key, so that a requeue cannot run outdated arguments.
+-- The task names whose merging calls have recently come through an outbox.
+CREATE TABLE outbox_names (
+    queue      INTEGER NOT NULL, -- these two as in `group_order`
+    name       TEXT    NOT NULL,
+    expires_at INTEGER NOT NULL,
+    PRIMARY KEY (queue, name)
+) STRICT, WITHOUT ROWID;
+
+-- The latest call for a unique key that merges calls, so that neither a requeue nor a row of an outbox can run outdated arguments.
+-- A row lasts at least as long as the records of the finished tasks with the key.
 CREATE TABLE latest_calls (
     queue      INTEGER NOT NULL, -- these three as in `group_order`
     name       TEXT    NOT NULL,
     grp        TEXT    NOT NULL,
-    task       TEXT    NOT NULL, -- its id
+    task       TEXT    NOT NULL, -- the id of its task
     expires_at INTEGER NOT NULL,
+    called_at  INTEGER,          -- NULL if only its task is still known
+    row_seq    INTEGER,          -- these three from its `CallOrigin`
+    sender     INTEGER,
+    number     INTEGER,
+    arguments  INTEGER,          -- their hash; NULL if they have secrets
     PRIMARY KEY (queue, name, grp)
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX latest_calls_by_expiry ON latest_calls (queue, expires_at) WHERE expires_at IS NOT NULL;

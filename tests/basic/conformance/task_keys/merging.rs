@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dtq::store::DeclaredLimits;
+use dtq::store::{DeclaredLimits, Transition};
 use dtq::types::limits::GroupLimits;
 use dtq::types::{Idempotency, Status, UniqueMode};
-use dtq_tests::{Reply, TaskBuilder, World, existing, in_progress, on_all_stores, task};
+use dtq_tests::{Reply, TaskBuilder, World, existing, failure, in_progress, on_all_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -57,12 +57,19 @@ async fn a_ready_task_gets_the_time_to_live_of_its_new_arguments_and_keeps_its_p
     w.assert_left(running.expires_at.map(|end| end.since(running.claimed_at)), 2 * MINUTE);
 }
 
-async fn a_shorter_time_to_live_applies_too(w: &World) {
-    let id = w.enqueue(replacing().delay(30 * MINUTE)).await;
-    w.enqueue_again(replacing().ttl(MINUTE)).await;
-    w.advance(2 * MINUTE);
-    assert!(w.claim(1).await.is_empty());
-    assert_eq!(w.status(&id).await, Status::Expired);
+async fn a_call_never_shortens_the_time_to_live(w: &World) {
+    for first in [replacing(), replacing().ttl(10 * MINUTE)] {
+        w.enqueue(first).await;
+        w.enqueue_again(replacing().ttl(MINUTE)).await;
+        w.advance(2 * MINUTE);
+        let running = w.claim_one().await;
+
+        let successor = w.enqueue(replacing().ttl(MINUTE)).await;
+        w.settle(&running, Transition::Retry { delay: 2 * MINUTE, failure: failure("down") }).await;
+        w.advance(2 * MINUTE);
+        w.succeed(&w.claim_one().await).await;
+        assert_eq!(w.status(&successor).await, Status::Succeeded);
+    }
 }
 
 async fn a_task_that_would_have_expired_gets_the_due_time_of_the_call(w: &World) {
@@ -93,7 +100,7 @@ on_all_stores! {
     a_merged_call_that_is_repeated_creates_no_second_task,
     each_debounced_call_restarts_the_time_to_live,
     a_ready_task_gets_the_time_to_live_of_its_new_arguments_and_keeps_its_place,
-    a_shorter_time_to_live_applies_too,
+    a_call_never_shortens_the_time_to_live,
     a_task_that_would_have_expired_gets_the_due_time_of_the_call,
     new_arguments_bring_their_group,
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::{SettleOutcome, TaskQuery, Transition};
+use dtq::types::limits::LimitChanges;
 use dtq::types::{Delivery, Record, Status, TaskId, UniqueMode};
 use dtq_tests::{LEASE, Reply, TaskBuilder, World, existing, failure, on_all_stores, queue, task};
 
@@ -118,7 +119,7 @@ async fn a_call_brings_the_policy_of_a_new_deployment(w: &World) {
 }
 
 async fn a_longer_time_to_live_does_not_shorten_a_backoff(w: &World) {
-    let first = w.running(call(1).ttl(10 * MINUTE)).await;
+    let first = w.running(call(2).ttl(10 * MINUTE)).await;
     w.retry(&first, 60 * MINUTE).await;
     w.enqueue_again(call(2)).await;
     w.advance(30 * MINUTE);
@@ -137,17 +138,17 @@ async fn an_expired_successor_is_not_revived(w: &World) {
     runs(w, &first.lease.task_id, 3).await;
 }
 
-async fn a_call_continues_a_backoff_and_gets_all_its_attempts(w: &World) {
+async fn an_equal_call_continues_a_backoff_and_gets_all_its_attempts(w: &World) {
     let old = w.running(call(1).max_attempts(3)).await;
-    let new = w.enqueue(call(2).max_attempts(3).delay(600 * MINUTE)).await;
+    let new = w.enqueue(call(1).max_attempts(3).delay(600 * MINUTE)).await;
     w.settle(&old, Transition::Retry { delay: 10 * MINUTE, failure: failure("down") }).await;
-    for (version, attempt) in [(3, 2), (4, 3)] {
-        assert_eq!(w.enqueue_again(call(version).max_attempts(3).priority(9)).await, existing(&new));
+    for attempt in [2, 3] {
+        assert_eq!(w.enqueue_again(call(1).max_attempts(3).priority(9)).await, existing(&new));
         assert_eq!(w.stats().await.retrying, 1);
         w.advance(9 * MINUTE);
         assert!(w.claim(10).await.is_empty());
         w.advance(MINUTE);
-        let running = runs(w, &new, version).await;
+        let running = runs(w, &new, 1).await;
         assert_eq!((running.lease.attempt, running.policy.max_attempts), (attempt, Some(attempt + 2)));
         w.retry(&running, 10 * MINUTE).await;
     }
@@ -202,7 +203,109 @@ async fn a_listing_shows_the_unique_key_of_a_task_with_both_keys(w: &World) {
     assert_eq!(listed[0].key(), record.unique_key.as_deref());
 }
 
+/// Returns the time from the last failure of a task to its retry, in seconds.
+async fn backoff(w: &World, id: &TaskId) -> u64 {
+    let record = w.record(id).await;
+    record.due_at.unwrap().since(record.attempts.last().unwrap().ended_at).as_secs()
+}
+
+async fn changed_arguments_get_a_short_backoff_that_still_grows(w: &World) {
+    let mut running = w.running(call(0)).await;
+    for (version, seconds) in (1..).zip([1, 2, 4, 8, 16, 32, 60, 60]) {
+        let successor = w.enqueue(call(version)).await;
+        w.settle(&running, Transition::Retry { delay: 60 * MINUTE, failure: failure("down") }).await;
+        assert_eq!(backoff(w, &successor).await, seconds);
+        w.advance(MINUTE);
+        running = runs(w, &successor, version).await;
+    }
+
+    let id = &running.lease.task_id;
+    w.retry(&running, 60 * MINUTE).await;
+    for (call, minutes) in [(call(8), 60), (call(9).delay(10 * MINUTE), 10), (call(10), 1), (call(11), 1)] {
+        w.enqueue_again(call).await;
+        assert_eq!(backoff(w, id).await / 60, minutes);
+    }
+    w.advance(MINUTE);
+    runs(w, id, 11).await;
+}
+
+pub(crate) fn secret(text: &str) -> String {
+    format!(r#"{{"token":{{"$secret":"k:{text}"}}}}"#)
+}
+
+async fn a_new_secret_is_tried_soon_and_keeps_the_checkpoint(w: &World) {
+    let first = w.running(call(0).payload(secret("AA"))).await;
+    w.report_everything(&first).await;
+    w.enqueue(call(0).payload(secret("BB"))).await;
+    w.retry(&first, 60 * MINUTE).await;
+    assert_eq!(w.record(&first.lease.task_id).await.payload, secret("BB"));
+
+    w.enqueue_again(call(0).payload(secret("CC"))).await;
+    w.advance(MINUTE);
+    let again = w.claim_one().await;
+    assert!(again.resumes && again.payload == secret("CC"));
+}
+
+async fn a_task_with_a_checkpoint_finishes_despite_equal_calls(w: &World) {
+    let mut running = w.running(call(1)).await;
+    let id = running.lease.task_id.clone();
+    w.report_everything(&running).await;
+    let successor = w.enqueue(call(1)).await;
+    let (delay, failure) = (MINUTE, || failure("down"));
+    for transition in [
+        Transition::Snooze { delay },
+        Transition::Retry { delay, failure: failure() },
+        Transition::RateLimited { delay, failure: failure() },
+        Transition::Release,
+    ] {
+        w.settle(&running, transition).await;
+        assert_eq!(w.enqueue_again(call(1)).await, existing(&successor));
+        w.advance(2 * delay);
+        running = runs(w, &id, 1).await;
+        assert!(running.resumes);
+    }
+    w.advance(2 * LEASE);
+    let [reclaimed] = w.sweep(10).await.try_into().unwrap();
+    assert!(reclaimed.resumes);
+
+    w.succeed(&reclaimed).await;
+    assert!(!runs(w, &successor, 1).await.resumes);
+}
+
+async fn only_changed_arguments_restart_a_task_that_snoozes_at_a_checkpoint(w: &World) {
+    let first = w.running(call(1)).await;
+    w.report_everything(&first).await;
+    w.settle(&first, Transition::Snooze { delay: 60 * MINUTE }).await;
+    w.set_limits(LimitChanges::new().depth(1)).await;
+    let successor = w.enqueue(call(1)).await;
+    assert!(w.claim(10).await.is_empty());
+
+    assert_eq!(w.enqueue_again(call(2)).await, existing(&successor));
+    assert!(!runs(w, &first.lease.task_id, 2).await.resumes);
+}
+
+async fn a_checkpoint_saves_no_task_that_is_outdated_or_cannot_run_again(w: &World) {
+    for (version, end) in
+        [(2, Some(Transition::Release)), (1, Some(Transition::Failed { failure: failure("no") })), (1, None)]
+    {
+        let old = w.running(call(1).max_attempts(1)).await;
+        w.report_everything(&old).await;
+        let new = w.enqueue(call(version)).await;
+        match end {
+            Some(transition) => assert_eq!(w.settle(&old, transition).await, SettleOutcome::Applied(Status::Cancelled)),
+            None => w.advance(2 * LEASE),
+        }
+        w.succeed(&w.sweep(1).await[0]).await;
+        assert_eq!(w.record(&old.lease.task_id).await.superseded_by(), Some(new));
+    }
+}
+
 on_all_stores! {
+    changed_arguments_get_a_short_backoff_that_still_grows,
+    a_new_secret_is_tried_soon_and_keeps_the_checkpoint,
+    a_task_with_a_checkpoint_finishes_despite_equal_calls,
+    only_changed_arguments_restart_a_task_that_snoozes_at_a_checkpoint,
+    a_checkpoint_saves_no_task_that_is_outdated_or_cannot_run_again,
     calls_during_a_run_cause_one_more_run_after_it,
     a_successor_that_becomes_due_still_waits_for_the_run,
     an_attempt_without_success_is_superseded,
@@ -211,7 +314,7 @@ on_all_stores! {
     a_call_brings_the_policy_of_a_new_deployment,
     a_longer_time_to_live_does_not_shorten_a_backoff,
     an_expired_successor_is_not_revived,
-    a_call_continues_a_backoff_and_gets_all_its_attempts,
+    an_equal_call_continues_a_backoff_and_gets_all_its_attempts,
     a_call_passes_on_its_priority_and_its_due_time,
     a_call_discards_the_checkpoint_of_the_old_arguments,
     a_cancelled_successor_supersedes_nothing,

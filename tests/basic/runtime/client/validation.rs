@@ -84,6 +84,7 @@ async fn an_invalid_call_of_many_is_named_by_its_index(w: &World) {
 async fn a_call_that_breaks_a_rule_is_not_sent(w: &World) {
     let fixture = WorkerFixture::new(w);
     let call = || takes_a_number::enqueue(1).on(&fixture.client);
+    let debounce = dtq::types::UniqueMode::debounce(Duration::from_secs(60));
     let refused = [
         (call().queue("a queue").await, "queue"),
         (call().queue("").await, "queue"),
@@ -92,6 +93,7 @@ async fn a_call_that_breaks_a_rule_is_not_sent(w: &World) {
         (call().timeout(Duration::ZERO).await, "timeout is invalid: it must be longer than zero"),
         (call().delay(Duration::from_secs(367 * 24 * 3600)).await, "a delay of 367d is longer than the limit of 366d"),
         (call().delay(Duration::from_secs(60)).ttl(Duration::from_secs(60)).await, "would expire before it is due"),
+        (call().unique("k").unique_mode(debounce).ttl(Duration::from_secs(60)).await, "debounce is invalid"),
         (call().delay(Duration::MAX).await, "longer than the limit"),
     ];
     for (answer, words) in refused {

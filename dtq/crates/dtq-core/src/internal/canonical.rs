@@ -18,6 +18,11 @@ pub fn text(json: &[u8]) -> Vec<u8> {
     Comparison::Exact.text(json)
 }
 
+/// Returns the text that equal calls share: the canonical [`text`] without what a [`Fingerprint`] ignores.
+pub fn call_text(json: &[u8]) -> Vec<u8> {
+    Comparison::SameCall.text(json)
+}
+
 /// Returns a hash of the canonical [`text`].
 pub fn text_hash(json: &[u8]) -> u64 {
     let mut hash = FnvHasher::default();
@@ -42,7 +47,7 @@ pub struct Fingerprint(FnvHasher);
 impl Fingerprint {
     /// Adds a JSON value.
     pub fn add(&mut self, json: &[u8]) {
-        self.0.write(&Comparison::SameCall.text(json));
+        self.0.write(&call_text(json));
         self.0.write(b"\n");
     }
 

@@ -28,7 +28,15 @@ pub trait OutboxStore: Send + Sync {
     /// [order key](OutboxRow::order_key) are treated like [`RowAction::Unknown`].
     ///
     /// A task with a unique key expires in this transition if its time to live has ended in the outbox. It neither takes the key nor
-    /// changes the task that holds it. It still counts as the key's latest call, and it needs the key if it is requeued.
+    /// changes the task that holds it. It needs the key if it is requeued.
+    ///
+    /// For a unique key that merges calls, the store remembers the [origin](crate::types::CallOrigin) and the time of the latest call.
+    /// A row is *outdated* if that call has the same sender and a higher number. Without a common sender, it is outdated if it was
+    /// certainly inserted before that time and, if that call was a row too, has a lower sequence number.
+    ///
+    /// An outdated row never becomes the latest call. Its transaction may have committed after that call ran, so it still causes a
+    /// run, but with the arguments, group, metadata and failure handling of that call's task. If that task was cancelled, or its
+    /// arguments are no longer stored, the row is skipped, unless its own arguments are equal and have no secrets.
     ///
     /// After an error, the first rows may have been applied.
     async fn relay(&self, queue: &QueueName, rows: Vec<OutboxRow>) -> Result<Vec<RelayOutcome>>;

@@ -37,10 +37,16 @@ pub trait TaskStore: Send + Sync {
     ///    - A *skipping* call returns the task that holds the key, and states whether its payload differs. A key whose task is
     ///      deleted or finished is free, unless it is held for a period.
     ///    - A *merging* call changes and returns the last unfinished task with the key, unless that is running or is a started
-    ///      workflow. The task gets the payload, group, metadata, policy and failure handler of the call, but the higher priority and
-    ///      the longer retention. It loses its checkpoint, and its limit of attempts rises so that the call gets all of its own. The call's
+    ///      workflow. The task gets the payload, group, metadata, policy and failure handler of the call, but the higher priority,
+    ///      the later expiry and the longer retention. Its limit of attempts rises so that the call gets all of its own. The call's
     ///      idempotency key refers to it for its retention from now. If there is no task to change, the new one is the *successor*
     ///      of the unfinished one: it is `waiting` instead of `queued` until that has finished.
+    ///
+    ///      Different arguments discard the task's checkpoint. They also cut its backoff to `2^(attempt - 1)` seconds, at most a minute,
+    ///      but not to before the call is due. So do arguments with secrets, which cannot be compared.
+    ///
+    ///      With equal arguments, a task that has a checkpoint *continues*: it keeps the checkpoint and its due time, and the call
+    ///      also creates a successor, even in a full queue. Later calls change both tasks while neither is running.
     /// 3. If the queue has reached its depth limit, the task is refused with [`Refusal::Full`]. The depth counts
     ///    the backlog. The limit does not apply to retries, requeues and tasks of schedules.
     /// 4. Otherwise the task is stored with its keys, as `queued`, or as `delayed` if it is not due. Event: `Queued`.
@@ -121,9 +127,11 @@ pub trait TaskStore: Send + Sync {
     /// event, unless the same settlement was applied before.
     ///
     /// If a task with a successor would fail or run again, here or after a reclaim, it is *superseded*: it ends as `cancelled`, and
-    /// the successor gets the higher priority and the earlier due time. After [`Transition::Retry`], the successor becomes `retrying`
-    /// with that attempt, failure and delay. The successor also gets the count of crashes, and becomes a suspect from the second
-    /// crash on. A task without crashes left is not superseded, and neither is a workflow with a history.
+    /// the successor gets the higher priority, the earlier due time and the later expiry. After [`Transition::Retry`], the successor
+    /// becomes `retrying` with that attempt, failure and delay, which its arguments may cut as in [`enqueue`](Self::enqueue).
+    /// The successor also gets the count of crashes, and becomes a suspect from the second
+    /// crash on. A task without crashes left is not superseded, and neither is a workflow with a history. A task that would
+    /// run again continues instead if it has a checkpoint and equal arguments. It takes the successor's payload, for its secrets.
     ///
     /// The caller of a declared task does not know whether it is a workflow. If the policy of the delivery says so after a failed
     /// attempt, the task gets the policy of a workflow.

@@ -2,6 +2,7 @@
 
 mod audit;
 pub mod binary;
+mod call_origin;
 mod counts;
 mod effect;
 pub mod event;
@@ -37,6 +38,7 @@ pub mod worker;
 mod workflow;
 
 pub use audit::{Actor, AuditAction, AuditEntry};
+pub use call_origin::{CallOrigin, CallStamp, RowPosition};
 pub use effect::{Effect, EffectKind};
 pub use event::*;
 pub use id::{ParseTaskIdError, TaskId};

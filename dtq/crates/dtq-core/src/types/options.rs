@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::NonExhaustive;
+use super::call_origin::CallOrigin;
 use super::keys::{Idempotency, Unique, UniqueMode};
 use super::metadata::Metadata;
 use super::name::{Priority, QueueName};
@@ -77,6 +78,9 @@ pub struct NewTask {
     /// How long the call has waited in an outbox. That counts towards its time to live, but not after a requeue.
     #[doc(hidden)]
     pub age: Duration,
+    /// Where the call comes from.
+    #[doc(hidden)]
+    pub origin: CallOrigin,
     /// The metadata. The client adds inherited pairs and those of its hook.
     pub metadata: Metadata,
     #[doc(hidden)]
@@ -102,6 +106,7 @@ impl NewTask {
             step: None,
             schedule: None,
             age: Duration::ZERO,
+            origin: CallOrigin::default(),
             metadata: Metadata::new(),
             _non_exhaustive: NonExhaustive,
         }

@@ -146,7 +146,8 @@ end
 local function follow_up(q, task, successor, outcome, delay, has_failed)
   if outcome == 'lost' then task.options.crashes = (task.options.crashes or 0) + 1 end
   local is_poison = outcome == 'lost' and crashes_left(task.options) <= 0
-  if successor and not is_poison then
+  local is_last = outcome == 'failed' or outcome == 'lost' and task.attempt >= tasks.max_attempts(task.options)
+  if successor and not is_poison and (is_last or not merging.continue_before(task, successor)) then
     merging.take_over(q, task, successor, outcome, delay, has_failed)
     return supersede(q, task, successor.id)
   end

@@ -3,6 +3,7 @@
 local backlog = require('backlog')
 local due = require('due')
 local keys = require('keys')
+local latest_calls = require('latest_calls')
 local merging = require('merging')
 local order = require('order')
 local queue = require('queue')
@@ -24,31 +25,32 @@ local function existing(word, holder, payload, options, id)
   return word .. (is_other and '_other ' or ' ') .. id
 end
 
--- Returns the reply if a call is merged into another task; nil otherwise.
+-- Returns the reply if a call is merged into another task. Otherwise returns nil, and true if that task needs a successor.
 local function merge(q, priority, name, payload, options, how)
-  local task = merging.target(q, name, options)
-  if not task then return nil end
-  merging.merge(q, task, {
+  local task, continues = merging.merge(q, name, {
     payload = payload, options = options, priority = tonumber(priority),
     time = due_time(q, how) or q.now, delay = how.delay, max_wait = how.max_wait,
   })
+  if not task or continues then return nil, continues end
   keys.merge(q, task.id, name, options)
-  keys.set_latest(q, task.id, name, options)
+  latest_calls.set(q, task.id, name, payload, options, how)
   return 'existing ' .. task.id
 end
 
 -- Returns the reply if another task has the idempotency key of the new task.
-local function duplicate(q, name, payload, options)
+function create.duplicate(q, name, payload, options)
   local task = options.idempotency_key and keys.owner(q, name, options)
   if not task then return nil end
   if not task.ended then workflows.join(q, task, options) end
   return existing(task.ended and 'existing' or 'in_progress', task, payload, options, task.id)
 end
 
--- Returns the reply if another task has the unique key of the new task. `tail`: see `order.tail`.
+-- Returns the reply if another task has the unique key of the new task. For a second result see `merge`.
+-- `tail`: see `order.tail`.
 local function conflict(q, priority, name, payload, options, how, tail)
-  if options.merges then return not tail.is_empty and merge(q, priority, name, payload, options, how) end
-  if options.unique_key then
+  if options.merges then
+    if not tail.is_empty then return merge(q, priority, name, payload, options, how) end
+  elseif options.unique_key then
     local holder, id = keys.holder(q, name, options)
     if holder then workflows.join(q, holder, options) end
     if id then return existing('existing', holder or tasks.find(q, id), payload, options, id) end
@@ -72,8 +74,10 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     text = cjson.encode(options)
   end
   local tail = order.applies(options) and order.tail(q, name, options)
-  local answer = duplicate(q, name, payload, options) or conflict(q, priority, name, payload, options, how, tail) or full
-  if answer then return answer end
+  local duplicate = create.duplicate(q, name, payload, options)
+  if duplicate then return duplicate end
+  local answer, needs_successor = conflict(q, priority, name, payload, options, how, tail)
+  if answer or full and not needs_successor then return answer or full end
   local time = due_time(q, how)
   local id
   if tail and order.must_wait(q, tail, name, options) and not (time and options.merges) then
@@ -91,7 +95,7 @@ function create.enqueue(q, priority, name, payload, options, text, how, full)
     id = ready.first_id(backlog.add_entry(q, priority, name, payload, options, text))
   end
   if tail then order.join(tail, id) end
-  if options.merges then keys.set_latest(q, id, name, options) end
+  if options.merges then latest_calls.set(q, id, name, payload, options, how) end
   keys.take(q, id, name, options)
   queue.event(q, 'queued', id, 1)
   return id, true, time
@@ -100,7 +104,7 @@ end
 -- Like `enqueue` for a task that expires on arrival, and so does not take its unique key. Returns the reply, and the task if it
 -- is new. The caller must finish that task.
 function create.expired(q, priority, name, payload, options)
-  local answer = duplicate(q, name, payload, options)
+  local answer = create.duplicate(q, name, payload, options)
   if answer then return answer end
   local task = create.reserve(q, tostring(priority), name, payload, options)
   keys.take_idempotency(q, task.id, name, options)

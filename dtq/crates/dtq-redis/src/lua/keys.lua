@@ -4,8 +4,6 @@
 --   idempotency:<name>/<key>   without TTL until the task finishes, then for `key_retention` ms. The key of a call that was
 --                              merged into the task has this TTL from the start.
 --   unique:<name>/<key>        a unique key that skips calls: until the task finishes, or for `unique_period` ms
---   latest:<name>/<key>        a unique key that merges calls: the task with the latest call. It exists while the record of a
---                              finished task with the key does, so that a requeue cannot run outdated arguments.
 --   keyed                      set: the names that have had a key
 --
 -- Options: idempotency_key, key_retention, unique_key, unique_period, merges, aliases. A task releases only keys that hold its
@@ -19,10 +17,10 @@ local keys = {}
 local function names_of(name, options)
   return options.aliases and { name, unpack(options.aliases) } or { name }
 end
+keys.names_of = names_of
 
 local function idempotency(q, name, key) return q.root .. 'idempotency:' .. name .. '/' .. key end
 local function unique(q, name, key) return q.root .. 'unique:' .. name .. '/' .. key end
-local function latest(q, name, key) return q.root .. 'latest:' .. name .. '/' .. key end
 
 -- Adds a name to `keyed`, once in each call.
 local function list_name(q, name)
@@ -64,28 +62,6 @@ function keys.take_idempotency(q, id, name, options, ...)
   for _, one in ipairs(names_of(name, options)) do
     redis.call('SET', idempotency(q, one, options.idempotency_key), id, ...)
     list_name(q, one)
-  end
-end
-
--- Records that a task has the latest call for its unique key.
-function keys.set_latest(q, id, name, options)
-  for _, one in ipairs(names_of(name, options)) do redis.call('SET', latest(q, one, options.unique_key), id, 'XX', 'KEEPTTL') end
-end
-
--- Remembers the latest call for the key of a task for at least `retention` ms. `last`: the key's last unfinished task.
-function keys.keep_latest(q, task, last, retention)
-  for _, name in ipairs(retention > 0 and names_of(task.name, task.options) or {}) do
-    local key, expiry = latest(q, name, task.options.unique_key), queue.digits(retention)
-    local is_new = redis.call('SET', key, last, 'NX', 'PX', expiry)
-    if not is_new and redis.call('PTTL', key) < retention then redis.call('PEXPIRE', key, expiry) end
-  end
-end
-
--- Returns the id of the task that has a later call than a finished one, or nil.
-function keys.later_call(q, task)
-  for _, name in ipairs(names_of(task.name, task.options)) do
-    local id = redis.call('GET', latest(q, name, task.options.unique_key))
-    if id and id ~= task.id then return id end
   end
 end
 

@@ -1,5 +1,5 @@
 -- merging.lua: unique keys that merge calls. Their tasks have the `merges` option, and form an ordered group (see order.lua) of
--- at most two: one that runs, and its *successor*. `TaskStore::enqueue` and `TaskStore::settle` state the rules.
+-- at most two: one that has started, and its *successor*. `TaskStore::enqueue` and `TaskStore::settle` state the rules.
 
 local backlog = require('backlog')
 local due = require('due')
@@ -11,6 +11,9 @@ local ready = require('ready')
 local reports = require('reports')
 local tasks = require('tasks')
 
+-- The longest backoff of a task whose arguments have changed since it failed, in ms.
+local MAX_CHANGED_BACKOFF = 60000
+
 local merging = {}
 
 -- Returns the task with an id if a call may change it.
@@ -20,17 +23,36 @@ local function find_changeable(q, id)
   return is_waiting and task.options.merges and task or nil
 end
 
--- Returns the task into which a call is merged, or nil if it needs a new one.
-function merging.target(q, name, options)
-  return find_changeable(q, order.members(q, name, options)[1])
-end
-
 -- Returns the task that supersedes a running one if its attempt does not succeed, or nil.
 function merging.successor(q, task)
   if not task.options.merges or flags.has(task, flags.WORKFLOW_KEYS) then return nil end
   local last = order.members(q, task.name, task.options)[1]
   local successor = last ~= task.id and find_changeable(q, last)
   return successor and successor.record.due and successor or nil
+end
+
+-- Returns whether a task has a checkpoint that is valid for the arguments of a call or a successor.
+local function continues(task, call)
+  return flags.has(task, flags.CHECKPOINT) and tasks.has_payload(task, call.payload, call.options)
+end
+
+-- Returns whether a task that would run again continues although it has a successor. It then gets the newer secrets.
+function merging.continue_before(task, successor)
+  if not continues(task, successor) then return false end
+  task.payload = successor.payload
+  return true
+end
+
+-- Returns the longest backoff after the failed attempt of a task, if the next one has the arguments of a call or a successor.
+local function max_backoff(task, call)
+  local may_differ = tasks.has_secrets(call.payload) or not tasks.has_payload(task, call.payload, call.options)
+  return may_differ and math.min(1000 * 2 ^ (task.attempt - 1), MAX_CHANGED_BACKOFF) or math.huge
+end
+
+-- Gives a task another time to live, if that ends later. Both arguments are nil for no limit.
+local function extend_ttl(task, ttl, deadline)
+  if (deadline or math.huge) < (tasks.deadline(task) or math.huge) then return end
+  task.options.ttl, task.options.ttl_from = ttl, ttl and deadline - ttl
 end
 
 local function raise_priority(task, priority)
@@ -61,10 +83,9 @@ end
 local function adopt(q, task, call)
   local own, new = task.options, call.options
   if task.entry then ready.record_size(q, task.entry, call.payload) end
-  reports.drop_checkpoint(q, task)
-  task.payload, own.payload_hash, own.group, own.checkpoint = call.payload, new.payload_hash, new.group, nil
+  task.payload, own.payload_hash, own.group = call.payload, new.payload_hash, new.group
   for _, name in ipairs(tasks.REPLACED) do own[name] = new[name] end
-  own.ttl_from = new.ttl and (new.ttl_from or q.now)
+  extend_ttl(task, new.ttl, new.ttl and new.ttl + (new.ttl_from or q.now))
   local retention = math.max(own.retention or tasks.RETENTION, new.retention or tasks.RETENTION)
   own.retention = retention ~= tasks.RETENTION and retention or nil
   raise_priority(task, call.priority)
@@ -79,11 +100,14 @@ local function merged_due_time(q, task, call)
   return time ~= own and time or nil
 end
 
--- Restores the due time of a retry that would have expired first, because the call may extend its time to live.
-local function restore_backoff(task)
+-- Cuts the backoff of a retrying task if a call changes its arguments.
+local function update_backoff(q, task, call)
   local record = task.record
-  if task.status ~= 'retrying' or record.due ~= tasks.deadline(task) then return end
-  record.due = (record.since or record.due) + (record.delay or 0)
+  -- The call may extend the time to live of a retry that would have expired first.
+  if record.due == tasks.deadline(task) then record.due = (record.since or record.due) + (record.delay or 0) end
+  local failed_at = math.min(record.since or q.now, q.now)
+  local time = math.max(failed_at + max_backoff(task, call), call.time)
+  if time < record.due then record.due, record.delay = time, time - failed_at end
 end
 
 -- Adds a withdrawn task to the suspects.
@@ -92,14 +116,18 @@ local function make_suspect(q, task)
   backlog.make_ready(q, task, ready.SUSPECTS)
 end
 
--- Merges a call into a task. The call has a `payload`, `options`, a `priority` and a due `time`, and may have the `delay` until
--- then and a `max_wait`.
-function merging.merge(q, task, call)
-  local time = merged_due_time(q, task, call)
+-- Merges a call into one task. Returns whether that continues from its checkpoint.
+local function merge_into(q, task, call)
+  local is_continued = continues(task, call)
+  local time = not is_continued and merged_due_time(q, task, call)
   local changes_lane = task.options.group ~= call.options.group or call.priority > tasks.own_priority(task)
   local moves = time or task.status == 'queued' and changes_lane
   if moves then backlog.withdraw(q, task) end
-  restore_backoff(task)
+  if task.status == 'retrying' then update_backoff(q, task, call) end
+  if not is_continued then
+    reports.drop_checkpoint(q, task)
+    task.options.checkpoint = nil
+  end
   adopt(q, task, call)
 
   if time then
@@ -115,10 +143,25 @@ function merging.merge(q, task, call)
     -- It may have missed its turn, because its time to live had ended.
     if task.status == 'waiting' then order.continue(q, task.name, task.options) end
   end
+  return is_continued
+end
+
+-- Merges a call into the tasks that wait with its key. Returns the last one, or nil if there are none, and whether it continues
+-- from its checkpoint, so that the call needs a successor. The call has a `payload`, `options`, a `priority` and a due `time`,
+-- and may have the `delay` until then and a `max_wait`.
+function merging.merge(q, name, call)
+  local members = order.members(q, name, call.options)
+  local last = find_changeable(q, members[1])
+  if not last then return nil end
+  local predecessor = find_changeable(q, members[2])
+  if predecessor and not flags.has(predecessor, flags.WORKFLOW_KEYS) then merge_into(q, predecessor, call) end
+  return last, merge_into(q, last, call)
 end
 
 -- Lets a successor take over from a task. See `attempt.close` for `outcome` and `delay`. `has_failed`: the attempt has an error.
 function merging.take_over(q, task, successor, outcome, delay, has_failed)
+  local own_due = own_due_time(q, successor)
+  extend_ttl(successor, task.options.ttl, tasks.deadline(task))
   raise_priority(successor, tasks.own_priority(task))
   successor.options.crashes = task.options.crashes
   if has_failed then successor.record.failures = { task.record.failures[#task.record.failures] } end
@@ -134,8 +177,9 @@ function merging.take_over(q, task, successor, outcome, delay, has_failed)
     successor.attempt = task.attempt
     tasks.allow_attempts(successor, task.attempt, tasks.max_attempts(successor.options))
     queue.count(q, 'retries', 1)
+    delay = math.min(delay, math.max(max_backoff(task, successor), own_due - q.now))
     reschedule(q, successor, 'retrying', q.now + delay, delay)
-  elseif q.now + delay < own_due_time(q, successor) then
+  elseif q.now + delay < own_due then
     backlog.withdraw(q, successor)
     reschedule(q, successor, 'delayed', q.now + delay, delay)
   else

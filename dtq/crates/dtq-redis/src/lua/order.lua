@@ -13,7 +13,7 @@
 
 local backlog = require('backlog')
 local due = require('due')
-local keys = require('keys')
+local latest_calls = require('latest_calls')
 local queue = require('queue')
 local tasks = require('tasks')
 
@@ -186,7 +186,7 @@ function order.finish(q, task, status, retention)
   local options = task.options
   if options.merges then
     local members = order.members(q, task.name, options)
-    keys.keep_latest(q, task, members[1] or task.id, retention)
+    latest_calls.keep(q, task, members[1] or task.id, retention)
     local is_alone = members[1] == task.id and not members[2] and not options.aliases
     if is_alone then return redis.call('DEL', key(q, task.name, options)) end
   end

@@ -75,8 +75,8 @@ local PAYLOAD_PREVIEW = 160
 local MAX_COUNT = 2 ^ 32 - 1
 
 -- The options that a merged call replaces, and all that it can change without giving the task a new entry.
-tasks.REPLACED = { 'meta', 'ttl', 'timeout', 'max_crashes', 'dead_letter', 'on_failure' }
-local MERGED = queue.extend({ 'ttl_from', 'retention', 'max_attempts', 'checkpoint' }, tasks.REPLACED)
+tasks.REPLACED = { 'meta', 'timeout', 'max_crashes', 'dead_letter', 'on_failure' }
+local MERGED = queue.extend({ 'ttl', 'ttl_from', 'retention', 'max_attempts', 'checkpoint' }, tasks.REPLACED)
 
 -- Returns the options of a new task from their JSON text.
 function tasks.decode(text)
@@ -232,6 +232,11 @@ end
 function tasks.has_payload(task, payload, options)
   if task.record.damaged then return true end
   return task.payload == payload or options.payload_hash ~= nil and options.payload_hash == task.options.payload_hash
+end
+
+-- Returns whether a payload has secrets, which its hash ignores.
+function tasks.has_secrets(payload)
+  return (string.find(payload, '{"$secret":"', 1, true) or string.find(payload, ',"$secret":"', 1, true)) ~= nil
 end
 
 -- Replaces the hash of a task's payload, if it has one.

@@ -14,10 +14,21 @@ use crate::registry::definition::Definition;
 /// A dry run of one action, over any number of calls.
 pub(super) struct DryRun {
     is_requeue: bool,
-    /// The requeued tasks that would hold a unique key by now, by queue, task name and key.
-    holders: BTreeMap<(QueueName, String, String), TaskId>,
+    /// The requeued tasks that would hold a key by now, by queue, task name and key.
+    holders: BTreeMap<(QueueName, String, Key), TaskId>,
     /// The name of the task that each alias stands for. A task shares its keys with its aliases.
     names: BTreeMap<String, String>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    Idempotency(String),
+    Unique(String),
+}
+
+/// Returns the keys of a task in the order in which the store checks them.
+fn keys(idempotency: Option<String>, unique: Option<String>) -> impl Iterator<Item = Key> {
+    idempotency.map(Key::Idempotency).into_iter().chain(unique.map(Key::Unique))
 }
 
 impl DryRun {
@@ -45,7 +56,8 @@ impl DryRun {
         let outcomes = outcomes(client, action, guard, targets.collect(), &tasks).await?;
         let mut applicable = Vec::new();
         for (task, outcome) in tasks.into_iter().zip(outcomes) {
-            match self.after_earlier_tasks(outcome, &task.id, &task.task, task.unique_key.as_deref()) {
+            let keys = keys(task.idempotency_key.clone(), task.unique_key.clone());
+            match self.after_earlier_tasks(outcome, &task.id, &task.task, keys) {
                 ActionOutcome::Done => applicable.push(task),
                 refusal => skipped.add(task.id, refusal),
             }
@@ -53,19 +65,24 @@ impl DryRun {
         Ok(applicable)
     }
 
-    /// Takes the outcome that a task would have alone. Returns a conflict instead if an earlier task would have taken its unique key.
+    /// Takes the outcome that a task would have alone. Returns a conflict instead if an earlier task would have taken one of its keys.
     fn after_earlier_tasks(
         &mut self,
         alone: ActionOutcome,
         id: &TaskId,
         name: &str,
-        key: Option<&str>,
+        keys: impl Iterator<Item = Key>,
     ) -> ActionOutcome {
-        let Some(key) = key.filter(|_| self.is_requeue && alone == ActionOutcome::Done) else { return alone };
+        if !self.is_requeue || alone != ActionOutcome::Done {
+            return alone;
+        }
         let name = self.names.get(name).map_or(name, String::as_str);
-        let holder =
-            self.holders.entry((id.queue().clone(), name.to_owned(), key.to_owned())).or_insert_with(|| id.clone());
-        if holder == id { alone } else { ActionOutcome::KeyConflict(holder.clone()) }
+        let keys: Vec<_> = keys.map(|key| (id.queue().clone(), name.to_owned(), key)).collect();
+        if let Some(holder) = keys.iter().filter_map(|key| self.holders.get(key)).find(|holder| *holder != id) {
+            return ActionOutcome::KeyConflict(holder.clone());
+        }
+        self.holders.extend(keys.into_iter().map(|key| (key, id.clone())));
+        alone
     }
 }
 
@@ -89,7 +106,8 @@ impl Client {
                 && outcome == ActionOutcome::Done
                 && let Some(task) = self.get(id).await?
             {
-                outcome = dry_run.after_earlier_tasks(outcome, id, &task.task, task.unique_key.as_deref());
+                outcome =
+                    dry_run.after_earlier_tasks(outcome, id, &task.task, keys(task.idempotency_key, task.unique_key));
             }
             all.insert(id.clone(), outcome);
         }

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::overrides::Overrides;
 use super::payloads::Payloads;
 use super::request::{Reply, Request, enqueue, handles, into_handle, into_handles};
+use super::stamps::{Route, stamp};
 use super::{Client, Encoder, EnqueueError, Handle, current};
 use crate::context::Context;
 use crate::task::arguments::Fields;
@@ -121,6 +122,7 @@ impl Options {
         let encoder = encoder.map_err(|detail| EnqueueError::Unencodable { task: self.def.name.to_owned(), detail })?;
         let mut tasks = encoder.with_secrets(|| self.tasks_of(calls, encoder.limits.max_payload))?;
         encoder.prepare(&mut tasks)?;
+        stamp(&mut tasks, Route::Outbox);
         if let Some(flag) = &encoder.needs_relay {
             flag.store(true, Ordering::Relaxed);
         }

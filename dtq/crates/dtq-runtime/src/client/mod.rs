@@ -21,6 +21,7 @@ mod queue;
 mod replies;
 mod request;
 mod schedules;
+mod stamps;
 pub mod validation;
 
 use std::fmt;
@@ -408,9 +409,10 @@ impl Client {
     #[doc(hidden)]
     pub async fn enqueue_checked(
         &self,
-        tasks: Vec<NewTask>,
+        mut tasks: Vec<NewTask>,
     ) -> Result<Vec<Result<Handle<serde_json::Value>, EnqueueError>>, EnqueueError> {
         failpoint::reach("enqueue", "before");
+        stamps::stamp(&mut tasks, stamps::Route::Direct);
         let count = tasks.len();
         let names = replies::Names::of(&tasks);
         let counters = enqueue_counts::Counters::of(&tasks);

@@ -145,14 +145,15 @@ impl ClientLimits {
     }
 }
 
-/// Rejects a `delay` that is not shorter than the `ttl`, and an `at` for a call that can be merged. An `at` beyond the `ttl` only
-/// logs a warning, because that comparison uses the client's clock.
+/// Rejects a `delay` or `debounce` that is not shorter than the `ttl`, and an `at` for a call that can be merged. An `at` beyond the
+/// `ttl` only logs a warning, because that comparison uses the client's clock.
 pub(crate) fn check_timing(task: &NewTask) -> Result<(), EnqueueError> {
     const RULE: &str =
         "the task would expire before it is due: shorten the delay, or raise the `ttl`, which counts from the enqueue";
-    match (task.delay, task.policy.ttl) {
+    match (task.delay(), task.policy.ttl) {
         (Delay::After(delay), Some(ttl)) if delay >= ttl => {
-            return Err(EnqueueError::Invalid { task: task.task.clone(), option: "delay", rule: RULE });
+            let option = if task.delay == Delay::None { "debounce" } else { "delay" };
+            return Err(EnqueueError::Invalid { task: task.task.clone(), option, rule: RULE });
         }
         (Delay::At(_), _) if task.merge_key().is_some() => {
             let rule = "calls with this unique key are merged, so it might not run at that time: set `at` on another task \

@@ -168,7 +168,7 @@ pub(super) fn deliver<'a>(
         let to_send = |row: &Prepared| match &row.action {
             Ok(action) if !row.precedes_workflow && obstacles.before(row).is_none() => OutboxRow {
                 token: row.state.token.clone(),
-                action: action.clone(),
+                action: with_position(action.clone(), &row.state),
                 order_key: row.waits_on().map(str::to_owned),
             },
             _ => OutboxRow { token: row.state.token.clone(), action: RowAction::Unknown, order_key: None },
@@ -178,6 +178,13 @@ pub(super) fn deliver<'a>(
         let mut answers = Answers { queue, registry, obstacles, without_workflow: HashSet::new() };
         Ok(rows.into_iter().zip(outcomes).map(|(row, outcome)| answers.next(row, outcome)).collect())
     })
+}
+
+fn with_position(mut action: RowAction, row: &RowState) -> RowAction {
+    if let RowAction::Enqueue(task) = &mut action {
+        task.origin.row = Some(row.position());
+    }
+    action
 }
 
 /// Returns the reply to each row. If the store rejects the batch, sends the rows one by one to find the cause.

@@ -80,7 +80,10 @@ impl<'a> Resolver<'a> {
         match Options::read(&options).map_err(invalid)? {
             Options::Resolved(Resolved::Task(stored)) => {
                 field_names("payload", &payload).map_err(invalid)?;
-                self.enqueue(stored.into_task(queue, &name, payload), age)
+                let task = stored.into_task(queue, &name, payload);
+                // The producer has applied its own `max_delay`.
+                self.client.limits().clone().max_delay(Duration::MAX).check(&task)?;
+                Ok(self.enqueue(task, age))
             }
             Options::Resolved(Resolved::SignalById(id)) => signal(queue, WorkflowRef::Id(id), name, &payload, age),
             Options::Resolved(Resolved::SignalByKey { names, key }) => {
@@ -88,7 +91,8 @@ impl<'a> Resolver<'a> {
             }
             Options::Call(overrides) => {
                 let task = self.complete_call(queue, NamedCall { task: name, payload, overrides: *overrides }).await?;
-                self.enqueue(task, age)
+                self.client.limits().check(&task)?;
+                Ok(self.enqueue(task, age))
             }
             Options::Signal(options) => {
                 let action = signal(queue, self.workflow(options).await?, name, &payload, age)?;
@@ -98,9 +102,8 @@ impl<'a> Resolver<'a> {
         }
     }
 
-    /// Checks a task, and lets its delay and its time to live count from the insert.
-    fn enqueue(&self, mut task: NewTask, age: Duration) -> Result<RowAction, ResolveError> {
-        self.client.limits().check(&task)?;
+    /// Lets the delay and the time to live of a task count from the insert.
+    fn enqueue(&self, mut task: NewTask, age: Duration) -> RowAction {
         if let Delay::After(delay) = &mut task.delay {
             *delay = delay.saturating_sub(age);
         }
@@ -108,7 +111,7 @@ impl<'a> Resolver<'a> {
         if self.registry.get(&task.task).is_none_or(|function| function.def.workflow) {
             expiry::record_delay(&mut task);
         }
-        Ok(RowAction::Enqueue(Box::new(task)))
+        RowAction::Enqueue(Box::new(task))
     }
 
     /// Gives a call the options and the keys of its task.

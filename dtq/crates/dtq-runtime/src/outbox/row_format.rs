@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use dtq_core::internal::codec::json;
 use dtq_core::types::{
-    Delay, FailureHandler, Idempotency, MAX_KEY_LEN, Metadata, NewTask, OnDeadLetter, Policy, Priority, QueueName,
-    TaskId, Timestamp, Unique, millis,
+    CallOrigin, CallStamp, Delay, FailureHandler, Idempotency, MAX_KEY_LEN, Metadata, NewTask, OnDeadLetter, Policy,
+    Priority, QueueName, TaskId, Timestamp, Unique, millis,
 };
-use serde::de::IgnoredAny;
-use serde::{Deserialize, Serialize};
+use serde::de::{DeserializeOwned, Error, IgnoredAny};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
 use crate::client::EnqueueError;
 use crate::client::overrides::Overrides;
@@ -60,6 +61,7 @@ pub(super) enum Resolved {
 #[serde(deny_unknown_fields)]
 pub(super) struct StoredTask {
     priority: Priority,
+    #[serde(deserialize_with = "strictly")]
     policy: Policy,
     #[serde(skip_serializing_if = "Option::is_none")]
     delay_ms: Option<u64>,
@@ -67,7 +69,7 @@ pub(super) struct StoredTask {
     at_ms: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     idempotency: Option<Idempotency>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "strictly", skip_serializing_if = "Option::is_none")]
     unique: Option<Unique>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     aliases: Vec<String>,
@@ -75,10 +77,30 @@ pub(super) struct StoredTask {
     group: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ordered: Option<OnDeadLetter>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "strictly", skip_serializing_if = "Option::is_none")]
     on_failure: Option<FailureHandler>,
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]
     meta: Metadata,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stamp: Option<CallStamp>,
+}
+
+/// Like `deny_unknown_fields`, for a type whose other readers must ignore such fields.
+fn strictly<'de, D: Deserializer<'de>, T: Serialize + DeserializeOwned>(deserializer: D) -> Result<T, D::Error> {
+    let stored = Value::deserialize(deserializer)?;
+    let value = T::deserialize(&stored).map_err(Error::custom)?;
+    match lost_field(&stored, &serde_json::to_value(&value).map_err(Error::custom)?) {
+        Some(name) => {
+            Err(Error::custom(format!("unknown field `{name}`; upgrade dtq in the programs that run a relay")))
+        }
+        None => Ok(value),
+    }
+}
+
+/// Returns a field at any depth that has a value in `stored`, and is missing from `decoded`.
+fn lost_field<'a>(stored: &'a Value, decoded: &Value) -> Option<&'a str> {
+    let mut fields = stored.as_object()?.iter().filter(|(_, value)| !value.is_null());
+    fields.find_map(|(name, value)| decoded.get(name).map_or(Some(name.as_str()), |known| lost_field(value, known)))
 }
 
 pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
@@ -97,6 +119,7 @@ pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
         ordered,
         on_failure,
         metadata,
+        origin,
         step: _,
         schedule: _,
         age: _,
@@ -119,6 +142,7 @@ pub(super) fn write_task(new: NewTask) -> Result<Columns, EnqueueError> {
         ordered,
         on_failure: on_failure.map(Arc::unwrap_or_clone),
         meta: metadata,
+        stamp: origin.stamp,
     };
 
     // JSON is always UTF-8.
@@ -178,6 +202,7 @@ impl StoredTask {
             ordered: self.ordered,
             on_failure: self.on_failure.map(Arc::new),
             metadata: self.meta,
+            origin: CallOrigin { stamp: self.stamp, ..CallOrigin::default() },
             ..NewTask::new(queue.clone(), name, payload)
         }
     }

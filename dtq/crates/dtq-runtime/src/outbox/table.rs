@@ -9,9 +9,10 @@ use std::time::Duration;
 use dtq_core::internal::codec::json;
 use dtq_core::store::BATCH;
 use dtq_core::store::outbox_sql::{Dialect, Statements};
-use dtq_core::types::{Backlog, DatabaseError, NonExhaustive, QueueName, cut};
+use dtq_core::types::{Backlog, DatabaseError, NonExhaustive, QueueName, RowPosition, cut};
 use serde::Deserialize;
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::built_in::StorePool;
 use super::drivers::{Database, DatabaseFuture};
@@ -28,6 +29,9 @@ const MAX_ERROR_LEN: usize = 1000;
 
 /// The number of inbox keys that one statement deletes.
 const EXPIRY_BATCH: usize = 1000;
+
+/// How much the age of a row may be too high, because the database and the store each round to milliseconds.
+const AGE_ROUNDING: Duration = Duration::from_millis(2);
 
 /// The tables of dtq in one database of the application.
 #[derive(Clone)]
@@ -61,6 +65,8 @@ pub(super) struct RowState {
     pub(super) may_wait: bool,
     /// The time since its insert, by the database's clock.
     pub(super) age: Duration,
+    /// When the relay received that age. `None` in a test, whose clock stands still.
+    pub(super) received_at: Option<Instant>,
     /// Why it could not be applied the last time.
     pub(super) error: Option<String>,
 }
@@ -244,6 +250,12 @@ impl fmt::Debug for Outbox {
 }
 
 impl RowState {
+    /// Returns the position of the row, for a request that is sent now.
+    pub(super) fn position(&self) -> RowPosition {
+        let age = self.age + self.received_at.map_or(Duration::ZERO, |at| at.elapsed());
+        RowPosition { seq: self.seq, min_age: age.saturating_sub(AGE_ROUNDING) }
+    }
+
     /// Returns the text for the `error` column. It has only printable ASCII characters, because a database may reject others, and
     /// the statement also updates other rows.
     pub(super) fn error_text(&self, reason: &str) -> String {
@@ -259,15 +271,16 @@ impl RowState {
 }
 
 fn read_batch(lines: &[String], max_payload: usize) -> Result<Batch, DatabaseError> {
+    let received_at = Instant::now();
     let lines: Option<Vec<_>> = lines.iter().map(|line| from_hex(line)).collect();
     let lines = lines.ok_or_else(|| unexpected("a row is not hexadecimal"))?;
 
     let is_full = lines.len() == BATCH || lines.iter().map(Vec::len).sum::<usize>() >= BATCH_SIZE;
-    let rows = lines.into_iter().map(|line| read_row(&line, max_payload)).collect::<Result<_, _>>()?;
+    let rows = lines.into_iter().map(|line| read_row(&line, max_payload, received_at)).collect::<Result<_, _>>()?;
     Ok(Batch { rows, is_full })
 }
 
-fn read_row(json: &[u8], max_payload: usize) -> Result<DueRow, DatabaseError> {
+fn read_row(json: &[u8], max_payload: usize, received_at: Instant) -> Result<DueRow, DatabaseError> {
     let Line { token, seq, may_wait, age, error, queue, name, payload, options } =
         serde_json::from_str(&String::from_utf8_lossy(json)).map_err(unexpected)?;
     let content = match name {
@@ -278,7 +291,9 @@ fn read_row(json: &[u8], max_payload: usize) -> Result<DueRow, DatabaseError> {
         Some(_) if str::from_utf8(json).is_err() => Err("it contains text that is not UTF-8".to_owned()),
         Some(name) => Ok(Content { name, payload, options }),
     };
-    Ok(DueRow { state: RowState { token, seq, may_wait: may_wait > 0, age: seconds(age), error }, queue, content })
+    let state =
+        RowState { token, seq, may_wait: may_wait > 0, age: seconds(age), received_at: Some(received_at), error };
+    Ok(DueRow { state, queue, content })
 }
 
 fn from_hex(digits: &str) -> Option<Vec<u8>> {

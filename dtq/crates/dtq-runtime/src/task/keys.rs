@@ -55,7 +55,7 @@ pub fn key_of_arguments(payload: &[u8]) -> String {
     if stored_secrets::any(payload) {
         return String::new();
     }
-    let text = canonical::text(payload);
+    let text = canonical::call_text(payload);
     if text.len() > MAX_KEY_LEN {
         return format!("sha256:{}", BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(text)));
     }
@@ -85,6 +85,11 @@ mod tests {
         let parts = ["", ":", "::", r"\", r"\:", r":\", "a"];
         let keys: std::collections::HashSet<_> = parts.iter().flat_map(|a| parts.iter().map(|b| of(a, b))).collect();
         assert_eq!(keys.len(), parts.len() * parts.len());
+    }
+
+    #[test]
+    fn equal_calls_have_equal_keys() {
+        assert_eq!(key_of_arguments(br#"{"scale":1.0,"added":null,"id":7}"#), r#"{"id":7,"scale":1}"#);
     }
 
     #[test]

@@ -21,11 +21,12 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const BACKLOG_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The rows besides tasks that expire: their table, their key, and a condition on the queue `?1` and the time `?2`.
-const EXPIRING: [(&str, &str, &str); 5] = [
+const EXPIRING: [(&str, &str, &str); 6] = [
     ("once", "seq", "queue = ?1 AND expires_at <= ?2"),
     ("receipts", "token", "queue = ?1 AND expires_at <= ?2"),
     ("keys", "seq", "orphaned = 1 AND queue = ?1 AND expires_at <= ?2"),
     ("latest_calls", "queue, name, grp", "queue = ?1 AND expires_at <= ?2"),
+    ("outbox_names", "queue, name", "queue = ?1 AND expires_at <= ?2"),
     // Claims delete these too, but only while a task of the queue has groups.
     ("round_robin", "queue, name, grp", "queue = ?1 AND parked = 0 AND tat <= ?2 * 1000"),
 ];

@@ -53,8 +53,8 @@ pub(super) fn within_depth(
     }
 }
 
-/// Returns the reply for a task if another task has one of its keys.
-pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<Option<EnqueueOutcome>> {
+/// Returns the reply for a task if another task has its idempotency key.
+pub(super) fn duplicate(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<Option<EnqueueOutcome>> {
     if let Some(idempotency) = &task.idempotency
         && let Some((holder, Some(head))) = txn.holder_for(task, Kind::Idempotency, &idempotency.key)?
     {
@@ -67,12 +67,17 @@ pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<O
             EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments })
         }));
     }
+    Ok(None)
+}
 
+/// Returns the reply for a task if another task has one of its keys.
+pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<Option<EnqueueOutcome>> {
+    if let Some(reply) = duplicate(txn, task)? {
+        return Ok(Some(reply));
+    }
     let Some(unique) = task.unique.as_ref().filter(|_| !task.expires_on_arrival()) else { return Ok(None) };
     if unique.mode.merges_calls() {
-        return Ok(txn
-            .merge(task)?
-            .map(|id| EnqueueOutcome::Existing { id: id.in_queue(&task.queue), other_arguments: false }));
+        return txn.merge(task);
     }
     let Some((holder, head)) = txn.holder_for(task, Kind::Unique, &unique.key)? else {
         return Ok(None);

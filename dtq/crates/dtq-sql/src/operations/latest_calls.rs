@@ -1,12 +1,56 @@
-//! Remembers which task has the latest call for a unique key, so that a requeue cannot run outdated arguments.
+//! Remembers the latest call for a unique key, so that neither a requeue nor a row of an outbox can run outdated arguments.
 
-use dtq_core::types::{NewTask, TaskId};
+use std::collections::BTreeSet;
+
+use dtq_core::internal::canonical;
+use dtq_core::types::{CallOrigin, CallStamp, NewTask, TaskId, Timestamp, stored_secrets};
 
 use super::order;
 use crate::engine::transaction::QueueTxn;
-use crate::engine::values::params;
+use crate::engine::values::{Row, params};
 use crate::errors::JobResult;
 use crate::task_format::{Head, LocalId};
+
+/// A row of `latest_calls`.
+pub(super) struct LatestCall {
+    pub(super) task: TaskId,
+    called_at: Timestamp,
+    row_seq: Option<i64>,
+    stamp: Option<CallStamp>,
+    arguments: Option<i64>,
+}
+
+impl LatestCall {
+    fn read(row: &Row<'_>) -> JobResult<Option<Self>> {
+        let (Ok(task), Some(called_at)) = (row.get::<String>(0)?.parse(), row.get(1)?) else { return Ok(None) };
+        let stamp = Option::zip(row.get(3)?, row.get(4)?).map(|(sender, number)| CallStamp { sender, number });
+        Ok(Some(Self {
+            task,
+            called_at: Timestamp::from_millis(called_at),
+            row_seq: row.get(2)?,
+            stamp,
+            arguments: row.get(5)?,
+        }))
+    }
+
+    /// Returns true if this call was certainly made after that of a row.
+    fn is_newer(&self, origin: &CallOrigin, now: Timestamp) -> bool {
+        let Some(row) = origin.row else { return false };
+        if let Some((own, other)) = self.stamp.zip(origin.stamp).filter(|(own, other)| own.sender == other.sender) {
+            return own.number > other.number;
+        }
+        // A time in the future proves nothing, because the clock was set back.
+        now.minus(row.min_age) < self.called_at && self.called_at <= now && self.row_seq.is_none_or(|seq| seq > row.seq)
+    }
+
+    pub(super) fn has_arguments_of(&self, call: &NewTask) -> bool {
+        self.arguments.is_some() && self.arguments == hash_of(call)
+    }
+}
+
+fn hash_of(call: &NewTask) -> Option<i64> {
+    (!stored_secrets::any(&call.payload)).then(|| canonical::payload_hash(&call.payload).cast_signed())
+}
 
 impl QueueTxn<'_> {
     fn id_text(&self, id: LocalId) -> String {
@@ -15,11 +59,81 @@ impl QueueTxn<'_> {
 
     /// Records that a task has the latest call.
     pub(super) fn set_latest_call(&self, id: LocalId, call: &NewTask) -> JobResult<()> {
-        let sql = "UPDATE latest_calls SET task = ?4 WHERE grp = ?3 AND queue = ?1 AND name = ?2";
+        let CallOrigin { stamp, row, uses_outbox: _ } = call.origin;
+        let latest = LatestCall {
+            task: id.in_queue(&self.queue.name),
+            called_at: row.map_or(self.now, |row| self.now.minus(row.min_age)),
+            row_seq: row.map(|row| row.seq),
+            stamp,
+            arguments: hash_of(call),
+        };
+        self.write_latest_call(call, &latest)
+    }
+
+    /// Stores the latest call under the key of `call`.
+    pub(super) fn write_latest_call(&self, call: &NewTask, latest: &LatestCall) -> JobResult<()> {
+        let sql = "INSERT INTO latest_calls (grp, queue, name, task, expires_at, called_at, row_seq, sender, number, arguments)
+                   VALUES (?3, ?1, ?2, ?4, ?5, ?6, ?7, ?8, ?9, ?10)
+                   ON CONFLICT (queue, name, grp) DO UPDATE SET task = excluded.task, called_at = excluded.called_at,
+                       row_seq = excluded.row_seq, sender = excluded.sender, number = excluded.number,
+                       arguments = excluded.arguments, expires_at = max(latest_calls.expires_at, excluded.expires_at)";
+        let retention = if self.uses_outbox(call)? { CallOrigin::RETENTION_WITH_OUTBOX } else { CallOrigin::RETENTION };
+        let (sender, number) = latest.stamp.map(|stamp| (stamp.sender, stamp.number)).unzip();
         for (name, key) in order::groups(call) {
-            self.conn.execute(sql, params![self.queue.id, name, key, self.id_text(id)])?;
+            self.conn.execute(
+                sql,
+                params![
+                    self.queue.id,
+                    name,
+                    key,
+                    latest.task.to_string(),
+                    self.now.plus(retention).as_millis(),
+                    latest.called_at.as_millis(),
+                    latest.row_seq,
+                    sender,
+                    number,
+                    latest.arguments
+                ],
+            )?;
         }
         Ok(())
+    }
+
+    /// Returns true if the task function of a call is also called through an outbox.
+    pub(super) fn uses_outbox(&self, call: &NewTask) -> JobResult<bool> {
+        if call.origin.uses_outbox || call.origin.row.is_some() {
+            return Ok(true);
+        }
+        let sql = "SELECT 1 FROM outbox_names WHERE name = ?2 AND queue = ?1 AND expires_at > ?3";
+        let found = self.conn.read_each(&Vec::from_iter(order::groups(call)), |(name, _)| {
+            self.conn.exists(sql, params![self.queue.id, name, self.now.as_millis()])
+        })?;
+        Ok(found.contains(&true))
+    }
+
+    /// Records that these calls have come through an outbox.
+    pub(super) fn add_outbox_names(&self, calls: &[&NewTask]) -> JobResult<()> {
+        let sql = "INSERT INTO outbox_names (name, queue, expires_at) VALUES (?2, ?1, ?3)
+                   ON CONFLICT (queue, name) DO UPDATE SET expires_at = excluded.expires_at";
+        let expires_at = self.now.plus(CallOrigin::OUTBOX_NAME_RETENTION).as_millis();
+        let groups = calls.iter().filter(|call| call.merge_key().is_some()).flat_map(|call| order::groups(call));
+        let names: BTreeSet<_> = groups.map(|(name, _)| name).collect();
+        names.iter().try_for_each(|name| self.conn.execute(sql, params![self.queue.id, name, expires_at]))
+    }
+
+    /// Returns the latest call for the key of a row, if the row is outdated.
+    pub(super) fn newer_call(&self, call: &NewTask) -> JobResult<Option<LatestCall>> {
+        if call.merge_key().is_none() || call.origin.row.is_none() {
+            return Ok(None);
+        }
+        // `coalesce` rules out the index by expiry.
+        let sql = "SELECT task, called_at, row_seq, sender, number, arguments FROM latest_calls
+                   WHERE grp = ?3 AND queue = ?1 AND name = ?2 AND coalesce(expires_at, 0) > ?4";
+        let found = self.conn.read_each(&Vec::from_iter(order::groups(call)), |(name, key)| {
+            self.conn.query_optional(sql, params![self.queue.id, name, *key, self.now.as_millis()], LatestCall::read)
+        })?;
+        let newer = found.into_iter().flatten().flatten().filter(|latest| latest.is_newer(&call.origin, self.now));
+        Ok(newer.max_by_key(|latest| latest.called_at))
     }
 
     /// Remembers the latest call for the key of a task that finishes, at least until its record is deleted.

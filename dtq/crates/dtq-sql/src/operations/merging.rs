@@ -1,28 +1,59 @@
-//! Unique keys that merge calls. Their tasks form an ordered group (see `order.rs`) of at most two: one that runs, and its
+//! Unique keys that merge calls. Their tasks form an ordered group (see `order.rs`) of at most two: one that has started, and its
 //! *successor*. `TaskStore::enqueue` and `TaskStore::settle` state the rules.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use dtq_core::internal::codec::json;
-use dtq_core::store::Transition;
-use dtq_core::types::{ErrorKind, EventKind, Failure, NewTask, Policy, Priority, Status, Timestamp, UniqueMode};
+use dtq_core::store::{EnqueueOutcome, Transition};
+use dtq_core::types::{
+    ErrorKind, EventKind, Failure, NewTask, Policy, Priority, Status, Timestamp, UniqueMode, stored_secrets,
+};
 
-use super::enqueue::{delay, due, has_other_group};
-use super::suspects;
+use super::enqueue::{delay, due, has_other_group, insert};
 use super::transitions::TaskEnd;
+use super::{order, suspects};
 use crate::engine::transaction::QueueTxn;
 use crate::engine::values::params;
 use crate::errors::JobResult;
-use crate::task_format::{Head, LocalId, TaskFlags, millis, stored_metadata};
+use crate::task_format::{Head, TaskFlags, millis, stored_metadata};
+
+/// The longest backoff of a task whose arguments have changed since it failed.
+const MAX_CHANGED_BACKOFF: Duration = Duration::from_secs(60);
 
 impl QueueTxn<'_> {
-    /// Merges a call into the task that waits with its key, and returns that task. Returns `None` if the call needs a new one.
-    pub(super) fn merge(&mut self, call: &NewTask) -> JobResult<Option<LocalId>> {
-        let Some(mut head) = self.last_in_order(call)?.filter(is_changeable) else { return Ok(None) };
-        let due = self.merged_due_time(&head, call);
+    /// Merges a call into the tasks that wait with its key. Returns `None` if there are none.
+    pub(super) fn merge(&mut self, call: &NewTask) -> JobResult<Option<EnqueueOutcome>> {
+        let Some(last) = self.last_in_order(call)?.filter(is_changeable) else { return Ok(None) };
+        if let Some(first) = self.predecessor(&last, call)? {
+            self.merge_into(first, call)?;
+        }
+        let id = last.id();
+        if self.merge_into(last, call)? {
+            return Ok(Some(EnqueueOutcome::New(insert(self, call)?)));
+        }
+        self.assign_merged_key(id, call)?;
+        self.set_latest_call(id, call)?;
+        Ok(Some(EnqueueOutcome::Existing { id: id.in_queue(&call.queue), other_arguments: false }))
+    }
+
+    /// Returns the task that a successor waits for, if a call may change it.
+    pub(super) fn predecessor(&self, last: &Head, call: &NewTask) -> JobResult<Option<Head>> {
+        if !matches!(last.status, Status::Waiting | Status::Delayed) {
+            return Ok(None);
+        }
+        let groups: Vec<_> = order::groups(call).map(|(name, key)| (name, key.to_owned())).collect();
+        let mut firsts = self.conn.read_each(&groups, |group| self.first_in_order(group))?.into_iter().flatten();
+        Ok(firsts.find(|first| first.seq != last.seq && is_changeable(first) && !first.flags.is_workflow()))
+    }
+
+    /// Merges a call into one task. Returns true if that continues from its checkpoint, so that the call needs a successor.
+    fn merge_into(&mut self, mut head: Head, call: &NewTask) -> JobResult<bool> {
+        let continues = self.continues(&head, &call.payload)?;
+        let due = self.merged_due_time(&head, call).filter(|_| !continues);
         let changes_group = has_other_group(self, &head, call)?;
         let changes_lane = changes_group || call.priority > head.priority;
-        let kept_due = self.full_due_time(&head)?;
+        let kept_due = self.update_backoff(&head, call)?;
         self.adopt_options(&mut head, call)?;
         if changes_group {
             self.change_group(&mut head, call.group.as_deref())?;
@@ -43,10 +74,39 @@ impl QueueTxn<'_> {
 
         let sql = "UPDATE tasks SET payload = ?2, meta = ?3 WHERE seq = ?1";
         self.conn.execute(sql, params![head.seq, &call.payload[..], stored_metadata(call)])?;
-        self.drop_checkpoint(&head)?;
-        self.assign_merged_key(head.id(), call)?;
-        self.set_latest_call(head.id(), call)?;
-        Ok(Some(head.id()))
+        if !continues {
+            self.drop_checkpoint(&head)?;
+        }
+        Ok(continues)
+    }
+
+    /// Returns true if a task has a checkpoint that is valid for these arguments.
+    fn continues(&self, head: &Head, payload: &[u8]) -> JobResult<bool> {
+        Ok(head.flags.has_checkpoint() && !self.differs(head.id(), payload)?)
+    }
+
+    /// Returns true if a task that would run again continues although it has a successor. It then gets the newer secrets.
+    pub(super) fn continue_before(&self, head: &Head, successor: &Head) -> JobResult<bool> {
+        if !head.flags.has_checkpoint() {
+            return Ok(false);
+        }
+        let payload = self.arguments_of(successor)?;
+        let continues = self.continues(head, &payload)?;
+        if continues {
+            self.conn.execute("UPDATE tasks SET payload = ?2 WHERE seq = ?1", params![head.seq, &payload[..]])?;
+        }
+        Ok(continues)
+    }
+
+    fn arguments_of(&self, head: &Head) -> JobResult<Bytes> {
+        self.conn.query_one("SELECT payload FROM tasks WHERE seq = ?1", [head.seq], |row| row.get(0))
+    }
+
+    /// Returns the longest backoff after the failed attempt of a task, if the next one has these arguments.
+    fn max_backoff(&self, failed: &Head, payload: &[u8]) -> JobResult<Option<Duration>> {
+        let may_differ = stored_secrets::any(payload) || self.differs(failed.id(), payload)?;
+        let backoff = Duration::from_secs(2_u64.saturating_pow(failed.attempt.saturating_sub(1)));
+        Ok(may_differ.then_some(backoff.min(MAX_CHANGED_BACKOFF)))
     }
 
     /// Gives a task another group. If it is ready, it leaves its lane, and the caller gives it a new place.
@@ -81,7 +141,10 @@ impl QueueTxn<'_> {
         transition: &Transition,
         settled: i64,
     ) -> JobResult<Status> {
+        let own_due = self.own_due_time(&successor);
         self.raise_priority(&mut successor, head.priority)?;
+        let ttl = head.policy.ttl.zip(head.expires_at()).map(|(ttl, end)| (ttl, end.minus(ttl)));
+        let is_extended = self.extend_ttl(&mut successor, ttl)?;
         let mut head = head.clone();
         if let Some(failure) = transition.failure() {
             self.add_attempt(&head, failure)?;
@@ -108,13 +171,36 @@ impl QueueTxn<'_> {
         } else if let Transition::Retry { .. } = transition {
             successor.attempt = head.attempt;
             self.allow_attempts(&successor, head.attempt, successor.policy.max_attempts)?;
-            self.reschedule(&successor, Status::Retrying, due, Some(delay))?;
-        } else if due < self.own_due_time(&successor) {
+            let limit = self.max_backoff(&head, &self.arguments_of(&successor)?)?;
+            let delay = limit.map_or(delay, |limit| delay.min(limit.max(own_due.since(self.now))));
+            self.reschedule(&successor, Status::Retrying, self.now.plus(delay), Some(delay))?;
+        } else if due < own_due {
             self.reschedule(&successor, Status::Delayed, due, Some(delay))?;
+        } else if is_extended && successor.status == Status::Waiting {
+            self.set_due(&successor, Timestamp::NEVER)?;
         }
 
         let failure = Failure::superseded(&successor.id().in_queue(&self.queue.name));
         self.finish(&head, &TaskEnd { settled, ..TaskEnd::by_store(&head, Status::Cancelled, Some(failure)) })
+    }
+
+    /// Cuts the backoff of a retrying task if a call changes its arguments. Returns the due time of the task, whatever its expiry.
+    fn update_backoff(&self, head: &Head, call: &NewTask) -> JobResult<Timestamp> {
+        let own = self.full_due_time(head)?;
+        if head.status == Status::Retrying
+            && let Some(limit) = self.max_backoff(head, &call.payload)?
+        {
+            let failed_at = head.started_at.min(self.now);
+            let due = failed_at.plus(limit).max(due(call.delay(), self.now).unwrap_or(self.now));
+            if due < own {
+                self.conn.execute(
+                    "UPDATE tasks SET wait_ms = ?2 WHERE seq = ?1",
+                    [head.seq, millis(due.since(failed_at))],
+                )?;
+                return Ok(due);
+            }
+        }
+        Ok(own)
     }
 
     /// Returns the due time of a task, even if it is a retry that would have expired first. A call may extend its time to live.
@@ -156,18 +242,28 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
+    /// Gives a task another time to live, with its start, if that ends later. Returns true if it does.
+    fn extend_ttl(&self, head: &mut Head, ttl: Option<(Duration, Timestamp)>) -> JobResult<bool> {
+        let is_later = head.expires_at().is_some_and(|own| ttl.is_none_or(|(ttl, from)| from.plus(ttl) >= own));
+        if is_later {
+            (head.policy.ttl, head.ttl_from) = ttl.unzip();
+            let sql = "UPDATE tasks SET ttl_ms = ?2, ttl_from = ?3 WHERE seq = ?1";
+            self.conn.execute(
+                sql,
+                params![head.seq, head.policy.ttl.map(millis), head.ttl_from.map(Timestamp::as_millis)],
+            )?;
+        }
+        Ok(is_later)
+    }
+
     fn adopt_options(&self, head: &mut Head, call: &NewTask) -> JobResult<()> {
-        let ttl_from = self.now.minus(call.age);
-        head.policy.ttl = call.policy.ttl;
-        head.ttl_from = Some(ttl_from);
-        let sql = "UPDATE tasks SET ttl_ms = ?2, ttl_from = ?3, retention_ms = max(retention_ms, ?4), timeout_ms = ?5,
-                       max_crashes = ?6, dead_letter = ?7, on_failure = ?8, flags = flags & ~?9 | ?10 WHERE seq = ?1";
+        self.extend_ttl(head, call.policy.ttl.map(|ttl| (ttl, self.now.minus(call.age))))?;
+        let sql = "UPDATE tasks SET retention_ms = max(retention_ms, ?2), timeout_ms = ?3, max_crashes = ?4, dead_letter = ?5,
+                       on_failure = ?6, flags = flags & ~?7 | ?8 WHERE seq = ?1";
         self.conn.execute(
             sql,
             params![
                 head.seq,
-                call.policy.ttl.map(millis),
-                ttl_from.as_millis(),
                 millis(call.policy.retention),
                 call.policy.timeout.map(millis),
                 call.policy.max_crashes,

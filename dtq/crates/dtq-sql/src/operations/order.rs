@@ -125,7 +125,7 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    fn first_in_order(&self, (name, group): &(String, String)) -> JobResult<Option<Head>> {
+    pub(super) fn first_in_order(&self, (name, group): &(String, String)) -> JobResult<Option<Head>> {
         let sql = concat!(
             "SELECT ",
             head!(),

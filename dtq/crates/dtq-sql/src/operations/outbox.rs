@@ -1,14 +1,16 @@
 //! The rows of outboxes with their receipts, and the reports of relays.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dtq_core::store::{
     EnqueueOutcome, OutboxRow, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction, SignalOutcome,
     SignalRequest, WorkflowRef,
 };
-use dtq_core::types::{NewTask, QueueName, Status, TaskId, Timestamp};
+use dtq_core::types::{NewTask, Policy, QueueName, Status, TaskId, Timestamp};
 
+use super::latest_calls::LatestCall;
 use super::task_keys::Kind;
 use super::transitions::TaskEnd;
 use super::{enqueue, workflows};
@@ -25,6 +27,10 @@ pub(super) fn relay(txn: &mut Txn<'_>, queue: &QueueName, rows: &[OutboxRow]) ->
         .collect();
     enqueue::prepare(txn, &tasks)?;
     txn.conn.prefetch(rows, |row| receipt_time(txn, &row.token))?;
+
+    if !tasks.is_empty() {
+        txn.queue_or_create(queue)?.add_outbox_names(&tasks)?;
+    }
 
     let mut refused = HashSet::new();
     let mut outcomes = Vec::with_capacity(rows.len());
@@ -57,6 +63,46 @@ fn relay_row(txn: &mut Txn<'_>, queue: &QueueName, token: &str, action: &RowActi
 }
 
 fn relay_task(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcome> {
+    let Some(mut newer) = txn.newer_call(task)? else { return add_task(txn, task) };
+    if let Some(outcome) = enqueue::duplicate(txn, task)? {
+        return Ok(outcome);
+    }
+    let Some(task) = with_newer_arguments(txn, task, &newer)? else {
+        return Ok(EnqueueOutcome::Existing { id: newer.task, other_arguments: true });
+    };
+    let outcome = add_task(txn, &task)?;
+    if !task.expires_on_arrival()
+        && let EnqueueOutcome::New(id) | EnqueueOutcome::Existing { id, .. } = &outcome
+    {
+        newer.task = id.clone();
+    }
+    // The newer call remains the latest one.
+    txn.write_latest_call(&task, &newer)?;
+    Ok(outcome)
+}
+
+/// Returns the call that an outdated row makes instead of its own, or `None` if it is skipped.
+fn with_newer_arguments(txn: &QueueTxn<'_>, row: &NewTask, newer: &LatestCall) -> JobResult<Option<NewTask>> {
+    let own = newer.has_arguments_of(row).then(|| row.clone());
+    let Some(head) = txn.find_task(&newer.task)? else { return Ok(own) };
+    let is_cancelled = head.status == Status::Cancelled || head.cancel_reason.is_some();
+    // A workflow replaces its arguments when it continues as new.
+    if is_cancelled || txn.is_pruned(head.seq)? || own.is_some() && head.flags.is_started_workflow() {
+        return Ok(own);
+    }
+    let (handler, payload, metadata) = enqueue::failure_handler_of(txn, &head)?;
+    let Policy { timeout, max_crashes, dead_letter, .. } = head.policy;
+    Ok(Some(NewTask {
+        payload,
+        metadata,
+        group: txn.conn.query_one("SELECT grp FROM tasks WHERE seq = ?1", [head.seq], |row| row.get(0))?,
+        on_failure: handler.and_then(|text| serde_json::from_str(&text).ok()).map(Arc::new),
+        policy: Policy { timeout, max_crashes, dead_letter, ..row.policy },
+        ..row.clone()
+    }))
+}
+
+fn add_task(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcome> {
     let outcome = enqueue::within_depth(txn, task, None)?;
     if task.expires_on_arrival()
         && let EnqueueOutcome::New(id) = &outcome

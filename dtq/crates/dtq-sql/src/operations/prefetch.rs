@@ -20,12 +20,16 @@ pub(super) fn new_task(txn: &QueueTxn<'_>, task: &NewTask) -> JobResult<()> {
         found.map_or(Ok(false), |(holder, _)| txn.differs(holder.task, &task.payload))
     };
     let last_in_order = || match txn.last_in_order(task)? {
-        Some(last) if task.merge_key().is_some() => has_other_group(txn, &last, task).and(moves(txn, &last)),
+        Some(last) if task.merge_key().is_some() => {
+            has_other_group(txn, &last, task).and(txn.predecessor(&last, task)).and(moves(txn, &last))
+        }
         _ => Ok(()),
     };
     let unique = task.unique.as_ref().filter(|unique| !unique.mode.merges_calls());
     holder(Kind::Idempotency, task.idempotency.as_ref().map(|idempotency| &idempotency.key))
         .and(holder(Kind::Unique, unique.map(|unique| &unique.key)))
+        .and(txn.newer_call(task))
+        .and(only_if(task.merge_key().is_some(), || txn.uses_outbox(task)))
         .and(only_if(task.group.is_some(), || txn.group_limits(&task.task)))
         .and(only_if(task.ordered.is_some() || task.merge_key().is_some(), last_in_order))
 }

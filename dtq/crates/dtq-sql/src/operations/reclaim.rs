@@ -49,11 +49,13 @@ fn end_attempt(txn: &mut QueueTxn<'_>, head: &Head, failure: Failure) -> JobResu
     txn.set_crashes(head.seq, head.crashes)?;
     let crashes_left =
         if head.policy.workflow { u32::MAX } else { head.policy.max_crashes.saturating_sub(head.crashes) };
-    if let Some(successor) = successor.filter(|_| crashes_left > 0) {
-        return txn.supersede(head, successor, &Transition::Failed { failure }, OPEN);
-    }
     let left =
         head.policy.max_attempts.map_or(crashes_left, |limit| crashes_left.min(limit.saturating_sub(head.attempt)));
+    if let Some(successor) = successor.filter(|_| crashes_left > 0)
+        && (left == 0 || !txn.continue_before(head, &successor)?)
+    {
+        return txn.supersede(head, successor, &Transition::Failed { failure }, OPEN);
+    }
     if left == 0 {
         return txn.finish(head, &TaskEnd::failed(head, failure, OPEN));
     }

@@ -53,7 +53,10 @@ fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobRes
     }
     let may_be_superseded =
         !matches!(transition, Transition::Succeeded { .. } | Transition::Cancelled { .. } | Transition::Suspend(_));
-    if may_be_superseded && let Some(successor) = txn.successor(head)? {
+    if may_be_superseded
+        && let Some(successor) = txn.successor(head)?
+        && (matches!(transition, Transition::Failed { .. }) || !txn.continue_before(head, &successor)?)
+    {
         if let Transition::RateLimited { delay, .. } = transition {
             txn.hold(head, *delay)?;
         }

@@ -255,7 +255,22 @@ async fn missed_runs_are_counted(w: &World) {
     }
 }
 
+async fn a_schedule_cannot_skip_runs_that_all_count(w: &World) {
+    let schedules = w.client().schedules();
+    let every_run = || {
+        let schedule = NewSchedule::new("all", Recurrence::every(MINUTE).unwrap(), &chimes::enqueue("x".into()));
+        schedule.unwrap().missed(MissedRunPolicy::All)
+    };
+    let not_added = schedules.add(every_run().overlap(OverlapPolicy::Skip)).await.unwrap_err();
+    schedules.add(every_run()).await.unwrap();
+    let not_changed = schedules.change(every_run().overlap(OverlapPolicy::Skip)).await.unwrap_err();
+    for error in [not_added, not_changed] {
+        assert!(error.to_string().contains("concurrency = 1"), "{error}");
+    }
+}
+
 on_all_stores! {
+    a_schedule_cannot_skip_runs_that_all_count,
     an_interval_continues_after_the_clock_was_ahead,
     a_cron_run_is_not_repeated_after_the_clock_was_set_back,
     each_run_creates_one_task_with_three_workers,

@@ -7,6 +7,7 @@
 --          delay or at   ms, or the time at which it becomes ready
 --          age           ms of its time to live that it has spent in an outbox
 --          max_wait      if it is debounced: how long its task waits after it was enqueued, at most
+--          stamp, ..     its origin, if it merges: see latest_calls.lua
 --          previous      queue and id of the failed task that runs again instead, for a step (see steps.lua)
 --          transfer      for a step: its queue may be on another node (see transfers.lua)
 -- Reply  a text. Its first line is `new` if the queue is new, else empty. Then follows a line for each task: its id, or
@@ -37,7 +38,7 @@ end
 -- Stores the tasks of a run one by one, and adds their lines to the reply.
 local function store_each(q, call, run, ARGV)
   for i = run.first, run.last do
-    local full = call.left == 0 and 'full ' .. call.depth .. ' ' .. config.read(q).depth
+    local full = call.left <= 0 and 'full ' .. call.depth .. ' ' .. config.read(q).depth
     local options = tasks.decode(run.text)
     local line, is_new, time = create.enqueue(q, run.priority, run.name, ARGV[i], options, run.text, run.how, full)
     if is_new then call.left, call.depth, call.is_ready = call.left - 1, call.depth + 1, call.is_ready or not time end

@@ -12,6 +12,7 @@
 local attempt = require('attempt')
 local create = require('create')
 local keys = require('keys')
+local latest_calls = require('latest_calls')
 local protocol = require('protocol')
 local queue = require('queue')
 local signals = require('signals')
@@ -26,24 +27,59 @@ local function find_workflow(q, workflow)
 end
 
 -- Stores a task that expires on arrival, and returns its outcome.
-local function add_expired(q, call, payload)
-  local line, task = create.expired(q, call.priority, call.name, payload, tasks.decode(call.options))
+local function add_expired(q, call, payload, options)
+  local line, task = create.expired(q, call.priority, call.name, payload, options)
   if not task then return line end
+  if options.merges then latest_calls.set(q, task.id, task.name, payload, options, tasks.decode(call.how)) end
   attempt.expire(q, task)
-  if task.options.merges then keys.set_latest(q, task.id, task.name, task.options) end
+  return line
+end
+
+-- Stores or merges the task of a row, and returns its outcome. `text`: the options as JSON.
+local function add_task(q, row, payload, options, text)
+  local call = row.task
+  if row.expires then return add_expired(q, call, payload, options) end
+  local line, is_new, due_time = create.enqueue(q, call.priority, call.name, payload, options, text, call.how)
+  if is_new and not due_time then queue.notify(q) end
+  return line
+end
+
+-- Returns the payload that an outdated row runs instead of its own, and changes its options to match. Returns nil if the row is
+-- skipped.
+local function with_newer_arguments(q, payload, options, newer)
+  local own = newer.hash == options.payload_hash and payload or nil
+  local task = tasks.find(q, newer.id)
+  if not task or task.defect or task.status == 'cancelled' or task.record.cancel or tasks.is_pruned(task) then return own end
+  -- A workflow replaces its arguments when it continues as new.
+  if own and tasks.is_started_workflow(task) then return own end
+  options.payload_hash, options.group = task.options.payload_hash, task.options.group
+  for _, name in ipairs(tasks.REPLACED) do options[name] = task.options[name] end
+  return task.payload
+end
+
+-- Like `add_task`, but a row never overwrites the arguments of a newer call.
+local function relay_task(q, row, payload)
+  local name, options = row.task.name, tasks.decode(row.task.options)
+  local how = options.merges and tasks.decode(row.task.how)
+  if how then latest_calls.add_outbox_names(q, name, options) end
+  local newer = how and latest_calls.newer_call(q, name, options, how)
+  if not newer then return add_task(q, row, payload, options, row.task.options) end
+
+  local duplicate = create.duplicate(q, name, payload, options)
+  if duplicate then return duplicate end
+  payload = with_newer_arguments(q, payload, options, newer)
+  if not payload then return 'existing_other ' .. newer.id end
+  local line = add_task(q, row, payload, options, cjson.encode(options))
+  if not row.expires then newer.id = string.match(line, '%S+$') end
+  latest_calls.write(q, newer, name, options, how) -- The newer call remains the latest one.
   return line
 end
 
 -- Applies a row. Returns its reply, and whether it is accepted.
 local function apply(q, row, attachments)
   local task, signal = row.task, row.signal
-  if row.expires then
-    return { task = add_expired(q, task, attachments[task.payload]) }, true
-  elseif task then
-    local line, is_new, due_time =
-      create.enqueue(q, task.priority, task.name, attachments[task.payload], tasks.decode(task.options), task.options, task.how)
-    if is_new and not due_time then queue.notify(q) end
-    return { task = line }, true
+  if task then
+    return { task = relay_task(q, row, attachments[task.payload]) }, true
   elseif signal then
     local outcome = signals.send(q, find_workflow(q, signal.workflow), attachments[signal.entry], math.max(0, q.now - signal.age))
     return { signal = outcome }, outcome ~= 'not_found' and outcome ~= 'too_many'

@@ -6,7 +6,7 @@
 local actions = require('actions')
 local cancellation = require('cancellation')
 local dead = require('dead')
-local keys = require('keys')
+local latest_calls = require('latest_calls')
 local protocol = require('protocol')
 local queue = require('queue')
 local tasks = require('tasks')
@@ -19,7 +19,7 @@ return protocol.operation(function(q, request, attachments)
   function action.refusal(task)
     local refusal = dead.refusal(task, statuses, request.may_be_discarded)
     if refusal then return refusal end
-    local later = task.options.merges and not request.cancel and keys.later_call(q, task)
+    local later = task.options.merges and not request.cancel and latest_calls.later_call(q, task)
     if later then
       local discards = task.record.dead and not changes.payload and not tasks.is_started_workflow(task)
       return discards and 'obsolete' or 'superseded', later

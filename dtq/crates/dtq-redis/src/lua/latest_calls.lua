@@ -1,0 +1,112 @@
+-- latest_calls.lua: remembers the latest call for a unique key that merges calls, so that neither a requeue nor a row of an
+-- outbox can run outdated arguments. `OutboxStore::relay` states the rules.
+--
+--   latest:<name>/<key>   string: `<id of its task> <time> <row_seq> <stamp> <hash of its arguments>`, with empty text for what
+--                         it lacks. It lasts at least as long as the records of the finished tasks with the key, and has only
+--                         the id if it had expired before one of them finished.
+--   relayed:<name>        string: exists if such calls of this name have recently come through an outbox
+--
+-- The `how` of a call has its `CallOrigin`: `stamp` (`<sender>:<number>`), `row_seq` (as text), `min_age` and `uses_outbox`.
+
+local keys = require('keys')
+local queue = require('queue')
+local tasks = require('tasks')
+
+-- As in `CallOrigin`.
+local RETENTION = 600000
+local RETENTION_WITH_OUTBOX = 86400000
+local OUTBOX_NAME_RETENTION = 30 * 86400000
+
+local latest_calls = {}
+
+local function key_of(q, name, options) return q.root .. 'latest:' .. name .. '/' .. options.unique_key end
+
+-- Sets a key if it does not exist, and keeps it for at least `retention` ms. Returns whether it is new.
+local function keep(key, text, retention)
+  local expiry = queue.digits(retention)
+  local is_new = redis.call('SET', key, text, 'NX', 'PX', expiry)
+  if not is_new and redis.call('PTTL', key) < retention then redis.call('PEXPIRE', key, expiry) end
+  return is_new
+end
+
+local function uses_outbox(q, names, how)
+  if how.uses_outbox or how.row_seq then return true end
+  for _, name in ipairs(names) do
+    if redis.call('EXISTS', q.root .. 'relayed:' .. name) == 1 then return true end
+  end
+  return false
+end
+
+-- Records that a call has come through an outbox.
+function latest_calls.add_outbox_names(q, name, options)
+  for _, one in ipairs(keys.names_of(name, options)) do
+    redis.call('SET', q.root .. 'relayed:' .. one, '1', 'PX', queue.digits(OUTBOX_NAME_RETENTION))
+  end
+end
+
+-- Stores the `latest` call under the key of another one.
+function latest_calls.write(q, latest, name, options, how)
+  local text = table.concat({ latest.id, latest.time, latest.row_seq, latest.stamp, latest.hash }, ' ')
+  local names = keys.names_of(name, options)
+  local retention = uses_outbox(q, names, how) and RETENTION_WITH_OUTBOX or RETENTION
+  for _, one in ipairs(names) do
+    local key = key_of(q, one, options)
+    if not keep(key, text, retention) then redis.call('SET', key, text, 'KEEPTTL') end
+  end
+end
+
+-- Records that a task has the latest call.
+function latest_calls.set(q, id, name, payload, options, how)
+  latest_calls.write(q, {
+    id = id, time = how.min_age and queue.digits(math.max(0, q.now - how.min_age)) or q.now_text,
+    row_seq = how.row_seq or '', stamp = how.stamp or '', hash = not tasks.has_secrets(payload) and options.payload_hash or '',
+  }, name, options, how)
+end
+
+-- Remembers the latest call for the key of a task for at least `retention` ms. `last`: the key's last unfinished task.
+function latest_calls.keep(q, task, last, retention)
+  if retention == 0 then return end
+  for _, name in ipairs(keys.names_of(task.name, task.options)) do keep(key_of(q, name, task.options), last, retention) end
+end
+
+-- Returns the id of the task that has a later call than a finished one, or nil.
+function latest_calls.later_call(q, task)
+  for _, name in ipairs(keys.names_of(task.name, task.options)) do
+    local id = string.match(redis.call('GET', key_of(q, name, task.options)) or '', '^%S+')
+    if id and id ~= task.id then return id end
+  end
+end
+
+local function read(key)
+  local id, time, row_seq, stamp, hash = string.match(redis.call('GET', key) or '', '^(%d%-%d+%-%d+) (%d+) (%S*) (%S*) (%S*)$')
+  return id and { id = id, time = time, row_seq = row_seq, stamp = stamp, hash = hash }
+end
+
+local function parse_stamp(stamp)
+  local sender, number = string.match(stamp or '', '^(%x+):(%d+)$')
+  return sender, tonumber(number)
+end
+
+-- Returns whether the latest call was certainly made after that of a row.
+local function is_newer(q, latest, how)
+  local sender, number = parse_stamp(latest.stamp)
+  local row_sender, row_number = parse_stamp(how.stamp)
+  if sender and sender == row_sender then return number > row_number end
+  -- A time in the future proves nothing, because the clock was set back.
+  local time = tonumber(latest.time)
+  return q.now - how.min_age < time and time <= q.now and (tonumber(latest.row_seq) or math.huge) > tonumber(how.row_seq)
+end
+
+-- Returns the latest call for the key of a row, if the row is outdated.
+function latest_calls.newer_call(q, name, options, how)
+  local newest
+  for _, one in ipairs(keys.names_of(name, options)) do
+    local latest = how.row_seq and read(key_of(q, one, options))
+    if latest and is_newer(q, latest, how) and tonumber(latest.time) >= tonumber(newest and newest.time or 0) then
+      newest = latest
+    end
+  end
+  return newest
+end
+
+return latest_calls

@@ -1,0 +1,42 @@
+//! Numbers the calls that replace each other, so that the store knows their order even if some of them wait in an outbox.
+
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{LazyLock, Mutex};
+
+use dtq_core::internal::lock;
+use dtq_core::types::{CallOrigin, CallStamp, NewTask};
+
+/// How a call reaches the store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Route {
+    Direct,
+    Outbox,
+}
+
+struct Sender {
+    latest: CallStamp,
+    /// The task names that this process has called in a transaction.
+    outbox_names: BTreeSet<String>,
+}
+
+// All clients of a process share it, because a call in a transaction may have none.
+static SENDER: LazyLock<Mutex<Sender>> = LazyLock::new(|| {
+    // The id has 53 bits, so that it survives any JSON tool. It must not use up a random number of a simulation.
+    let sender = (RandomState::new().hash_one(()) >> 11).cast_signed();
+    Mutex::new(Sender { latest: CallStamp { sender, number: 0 }, outbox_names: BTreeSet::new() })
+});
+
+/// Sets the origin of each task whose unique key merges calls.
+pub(super) fn stamp(tasks: &mut [NewTask], route: Route) {
+    for task in tasks.iter_mut().filter(|task| task.merge_key().is_some()) {
+        let mut sender = lock(&SENDER);
+        sender.latest.number += 1;
+        if route == Route::Outbox {
+            sender.outbox_names.insert(task.task.clone());
+        }
+        let uses_outbox =
+            std::iter::once(&task.task).chain(&task.aliases).any(|name| sender.outbox_names.contains(name));
+        task.origin = CallOrigin { stamp: Some(sender.latest), row: None, uses_outbox };
+    }
+}
