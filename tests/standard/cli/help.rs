@@ -3,7 +3,7 @@
 use super::*;
 
 /// All commands of both.
-const VERBS: [&[&str]; 34] = [
+const VERBS: [&[&str]; 35] = [
     &["enqueue"],
     &["get"],
     &["list"],
@@ -24,6 +24,7 @@ const VERBS: [&[&str]; 34] = [
     &["queue", "resume"],
     &["queue", "purge"],
     &["queue", "limits"],
+    &["queue", "overrides"],
     &["schedule"],
     &["schedule", "list"],
     &["schedule", "run"],

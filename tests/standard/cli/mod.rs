@@ -8,6 +8,7 @@ mod enqueue;
 mod escaping;
 mod events;
 mod get;
+mod groups;
 mod help;
 mod list;
 mod queue_actions;

@@ -70,7 +70,7 @@ async fn a_schedule_is_run_paused_and_changed(w: &World) {
 async fn neither_a_reader_nor_another_site_can_send_a_form(w: &World) {
     w.enqueue(task("a")).await;
     let page = open(w, "/queue?name=default").await;
-    for button in ["Pause default", "Purge default"] {
+    for button in ["Pause default", "Purge default", "Pause the group", "Limit the group"] {
         for (role, origin) in [(Role::Read, "http://example.com"), (Role::Operate, "http://other.example")] {
             let (path, form) = page.form(button, &[]);
             assert_eq!(send(&site(w, role), Request::post(path).header("origin", origin), form).await.status, 403);

@@ -10,7 +10,7 @@ use dtq_tests::{every, info, on_all_stores, task, with};
 use super::*;
 
 /// Moves the clock to the start of the next minute, and returns that minute.
-fn next_minute(w: &World) -> String {
+pub(super) fn next_minute(w: &World) -> String {
     w.advance(MINUTE - Duration::from_millis(w.now().as_millis() as u64 % 60_000));
     w.now().to_string()[11..16].to_owned()
 }

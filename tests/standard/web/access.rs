@@ -312,6 +312,10 @@ async fn each_role_lacks_exactly_the_fields_that_are_not_listed(w: &World) {
     w.fail(&w.running(task("y")).await).await;
     w.enqueue(task("z")).await;
     api.client.queue("default").pause("a test").await.unwrap();
+    let group = api.client.queue("default").group("7");
+    group.pause("a test").await.unwrap();
+    let limits = LimitChanges::new().concurrency(1).no_rate().task_concurrency("z", 2).no_task_rate("z");
+    group.set_limits(limits, "a test").await.unwrap();
     let hourly = Recurrence::every(Duration::from_secs(3600)).unwrap();
     api.client.schedules().add(NewSchedule::new("hourly", hourly, &web_number::enqueue(7)).unwrap()).await.unwrap();
 

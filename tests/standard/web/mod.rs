@@ -6,6 +6,7 @@ mod bulk;
 mod enqueue;
 mod events;
 mod fuzz;
+mod groups;
 mod requeue;
 mod routes;
 mod workflows;

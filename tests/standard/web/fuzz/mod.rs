@@ -93,6 +93,12 @@ fn valid_requests(now: &str) -> Vec<(&'static str, Value)> {
         ("POST /queues/{queue}/pause", reason.clone()),
         ("POST /queues/{queue}/resume", reason.clone()),
         ("PATCH /queues/{queue}/limits", limits),
+        ("POST /queues/{queue}/groups/pause", json!({ "group": "g", "reason": "r" })),
+        ("POST /queues/{queue}/groups/resume", json!({ "group": "g", "reason": "r" })),
+        (
+            "PATCH /queues/{queue}/groups/limits",
+            json!({ "group": "g", "concurrency": 4, "reset": true, "tasks": { "fuzz_echo": { "rate": "9/s" } } }),
+        ),
         ("POST /schedules", scheduled(json!({ "name": "n", "cron": "30 2 * * *", "tz": "UTC", "missed": "skip" }))),
         ("PUT /schedules/{schedule}", scheduled(json!({ "every": "12h", "overlap": "skip" }))),
         ("POST /schedules/{schedule}/pause", reason.clone()),
@@ -106,6 +112,7 @@ fn valid_forms(now: &str) -> Vec<(&'static str, Value)> {
     let payload = r#"{"number":1,"text":"a","any":[1]}"#;
     vec![
         ("POST /act", json!({ "action": "pause", "queue": "default", "reason": "r", "back": "queue?name=default" })),
+        ("POST /act", json!({ "action": "limit-group", "queue": "default", "group": "g", "rate": "9/s" })),
         (
             "POST /act",
             json!({ "action": "limits", "queue": "default", "concurrency": "4", "rate": "9/s", "depth": "500" }),

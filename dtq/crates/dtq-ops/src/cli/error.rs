@@ -1,5 +1,6 @@
 //! Errors of a command, with their exit codes.
 
+use dtq_core::store::StoreError;
 use dtq_core::types::task_error::BoxError;
 
 /// Exit codes. They are stable for scripts and supervisors, and [`super::args::EXIT_CODES`] documents them.
@@ -46,8 +47,11 @@ impl CliError {
     }
 }
 
-impl From<dtq_core::store::StoreError> for CliError {
-    fn from(error: dtq_core::store::StoreError) -> Self {
-        Self::failure(error)
+impl From<StoreError> for CliError {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::InvalidGroup { .. } => Self::usage(error),
+            _ => Self::failure(error),
+        }
     }
 }

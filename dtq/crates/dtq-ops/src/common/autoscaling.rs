@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use dtq_core::types::{AttemptCounts, QueueLimits, QueueStats, SeriesPoint};
 
+use super::groups::{GroupBacklogs, LimitedGroup, starts_per_second};
+
 /// The time in which the desired slots run all ready tasks, in seconds.
 const TARGET_SECONDS: f64 = 30.0;
 
@@ -18,25 +20,36 @@ pub(crate) fn desired_slots(
     stats: &QueueStats,
     next_due: Option<Duration>,
     limits: &QueueLimits,
+    groups: &GroupBacklogs,
     minutes: &[SeriesPoint],
 ) -> u64 {
     if limits.paused.is_some() {
         return stats.running;
     }
-    let slots = stats.running + for_ready_tasks(stats.queued, limits, minutes);
+    let slots = stats.running + for_ready_tasks(stats.queued, limits, groups, minutes);
     let slots = limits.concurrency.map_or(slots, |limit| slots.min(limit.into())).max(stats.running);
-    let needs_worker = stats.queued > 0 || next_due.is_some_and(|due| due <= LOOKAHEAD);
+    let needs_worker = stats.queued > groups.stopped() || next_due.is_some_and(|due| due <= LOOKAHEAD);
     slots.max(needs_worker.into())
 }
 
-fn for_ready_tasks(ready: u64, limits: &QueueLimits, minutes: &[SeriesPoint]) -> u64 {
-    let ready = ready.saturating_sub(limits.throttled()) as f64;
-    let permitted = limits.rate.map_or(ready, |rate| {
-        let [starts, seconds, _] = rate.parts().map(f64::from);
-        starts / seconds * TARGET_SECONDS
-    });
+fn for_ready_tasks(ready: u64, limits: &QueueLimits, groups: &GroupBacklogs, minutes: &[SeriesPoint]) -> u64 {
     // No task uses more than one slot.
-    (ready.min(permitted) * mean_seconds(minutes).min(TARGET_SECONDS) / TARGET_SECONDS).ceil() as u64
+    let task_seconds = mean_seconds(minutes).min(TARGET_SECONDS);
+    let throttled = limits.tasks.iter().map(|task| task.throttled);
+    let paused = groups.paused.iter().map(|group| group.queued);
+    let limited = groups.limited.iter().map(|group| over_limit(group, task_seconds));
+
+    let ready = ready.saturating_sub(throttled.chain(paused).chain(limited).sum()) as f64;
+    let permitted = starts_per_second(limits.rate) * TARGET_SECONDS;
+    (ready.min(permitted) * task_seconds / TARGET_SECONDS).ceil() as u64
+}
+
+/// Returns how many tasks of a group its limits keep from starting within the target time.
+fn over_limit(group: &LimitedGroup, task_seconds: f64) -> u64 {
+    let limits = group.limits();
+    let by_concurrency = limits.concurrency.map_or(f64::INFINITY, |max| f64::from(max) / task_seconds);
+    let permitted = by_concurrency.min(starts_per_second(limits.rate)) * TARGET_SECONDS;
+    group.queued.saturating_sub(permitted as u64)
 }
 
 /// Returns the mean duration of an attempt in the latest ten minutes that had attempts.

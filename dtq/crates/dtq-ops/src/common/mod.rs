@@ -3,6 +3,7 @@
 #[cfg(feature = "web")]
 pub(crate) mod autoscaling;
 pub(crate) mod events;
+pub(crate) mod groups;
 pub(crate) mod overview;
 pub(crate) mod queues;
 pub(crate) mod signals;

@@ -15,6 +15,7 @@ use futures_util::FutureExt;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
+use crate::common::groups::GroupBacklogs;
 use crate::common::unknown_tasks::{self, UnknownTasks};
 use crate::common::workflows::RetryingWorkflows;
 use crate::text::phrases::{count, duration, number};
@@ -61,6 +62,7 @@ pub(crate) struct QueueState {
     pub(crate) name: QueueName,
     pub(crate) stats: QueueStats,
     pub(crate) limits: QueueLimits,
+    pub(crate) groups: GroupBacklogs,
     /// How long the oldest ready task has waited; `None` if no task is ready.
     pub(crate) oldest: Option<Duration>,
     /// For how long the task that has been failing longest has done so.
@@ -86,7 +88,6 @@ impl QueueState {
     }
 
     /// Returns the attempts of the last complete minute.
-    #[cfg(feature = "web")]
     pub(crate) fn last_minute(&self) -> AttemptCounts {
         self.minutes.iter().nth_back(1).map(|point| point.counts.clone()).unwrap_or_default()
     }
@@ -148,12 +149,14 @@ impl Overview {
         let (QueueStatus { stats, oldest_ready, failing_since, next_due }, limits, minutes, schedules) =
             tokio::try_join!(client.store().queue_status(name), queue.limits(), minutes, queue.schedules())?;
         let oldest = oldest_ready.map(|at| self.now().since(at));
+        let groups = GroupBacklogs::read(&queue, &limits).await?;
         let unknown = unknown_tasks::find(client, name, &stats, &self.workers, self.sample_size).await?;
         let retrying_workflows = RetryingWorkflows::read(client, name, &stats, self.sample_size).await?;
         Ok(QueueState {
             name: name.clone(),
             stats,
             limits,
+            groups,
             oldest,
             failing_for: failing_since.map(|since| self.now().since(since)),
             next_due,

@@ -117,6 +117,7 @@ async fn check_all(
             format!("{count} in queue {queue:?}: run `{program} dlq group --queue {queue}` to see the errors");
         CheckResult::note("dead letters", message)
     }));
+    results.extend(queues.iter().filter_map(|queue| paused_groups(queue, program)));
     let healthy = queues
         .iter()
         .filter(|queue| findings.iter().all(|finding| finding.queue.as_ref() != Some(&queue.name)))
@@ -134,7 +135,7 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
         Kind::Settings => "settings",
         Kind::NoWorker | Kind::Failing | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => "queues",
         Kind::FailingTask | Kind::FailingForLong | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
-        Kind::HeldGroup => "groups",
+        Kind::HeldGroup | Kind::PausedGroup | Kind::StoppedGroup => "groups",
         Kind::MissingKey => "secrets",
         Kind::BlockedWorkflow | Kind::UnreadableSignal | Kind::StuckWorkflow => "workflows",
         Kind::Stalled | Kind::BlockedWorker | Kind::StalledWorker | Kind::MixedVersions => "workers",
@@ -151,6 +152,16 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
         message += &format!(" It began {} {} {}.", change.distance(incident.start), change.subject, change.predicate);
     }
     CheckResult::problem(check, message, finding.remedy(program))
+}
+
+/// Counts all paused groups. Only those with queued tasks are also problems.
+fn paused_groups(queue: &QueueState, program: &str) -> Option<CheckResult> {
+    let QueueState { name, limits, .. } = queue;
+    let paused = limits.paused_group_count;
+    (paused > 0).then(|| {
+        let message = format!("{paused} paused in queue {name:?}: run `{program} queue overrides {name}` for details");
+        CheckResult::note("groups", message)
+    })
 }
 
 /// Compares the clocks of the store and of this machine. Only log lines use the clock of this machine.

@@ -3,6 +3,7 @@
 
 mod change;
 pub(crate) mod doctor;
+mod groups;
 pub(crate) mod incident;
 #[cfg(feature = "cli")]
 pub(crate) mod incompatible_tasks;
@@ -20,6 +21,7 @@ use incident::{Cause, Incident};
 use workflows::FailedWorkflows;
 
 use crate::common::overview::{Overview, read_each};
+use crate::text::shell;
 
 /// The kinds of problems, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,6 +57,10 @@ pub(crate) enum Kind {
     Paused,
     /// The concurrency limit of a queue is zero.
     Stopped,
+    /// A paused group has queued tasks.
+    PausedGroup,
+    /// The concurrency limit of a group with queued tasks is zero.
+    StoppedGroup,
     /// A queue failed earlier, and dead letters are left.
     Failed,
     UnknownTask,
@@ -88,6 +94,8 @@ pub(crate) struct Finding {
     /// The task name, if the problem concerns only one.
     #[cfg_attr(not(feature = "web"), allow(dead_code, reason = "it selects a link of the dashboard"))]
     pub(crate) task: Option<String>,
+    /// The group, if the problem is its override.
+    pub(crate) group: Option<String>,
     /// What is wrong, such as `emails has been paused since 01:12`.
     pub(crate) headline: String,
     /// The text that follows the headline.
@@ -110,6 +118,7 @@ impl Finding {
             kind,
             queue: None,
             task: None,
+            group: None,
             headline: headline.into(),
             detail: detail.into(),
             reported_remedy: None,
@@ -127,6 +136,7 @@ impl Finding {
     /// Returns what to do. `program` is the name of the command.
     pub(crate) fn remedy(&self, program: &str) -> String {
         let queue = self.queue.as_ref().map_or("", QueueName::as_str);
+        let group = self.group.as_ref().map(|group| format!(" {}", shell::flag("group", group))).unwrap_or_default();
         let id = self.example.as_ref().map(TaskId::to_string).unwrap_or_default();
         let dead_letters = self.incident.as_ref().map_or(0, |incident| incident.dead_letters);
         let workflows = self.workflows.as_ref().map(|workflows| workflows.requeue_command(program));
@@ -143,7 +153,7 @@ impl Finding {
                 format!("{}; no committed row is lost", self.reported_remedy.as_deref().unwrap_or_default())
             }
             Kind::OutboxFailing => self.reported_remedy.clone().unwrap_or_default(),
-Kind::OutboxBehind => {
+            Kind::OutboxBehind => {
                 "if the relays report an error, fix its cause; otherwise wait for them to catch up".into()
             }
             Kind::OutboxSlow => {
@@ -193,11 +203,13 @@ Kind::OutboxBehind => {
                  seconds"
                     .into()
             }
-            Kind::Expiring | Kind::Behind => "start more workers, or raise the queue's limits".into(),
-            Kind::Paused => format!("{program} queue resume {queue}"),
-            Kind::Stopped => match &self.task {
-                Some(task) => format!("{program} queue limits {queue} --task-concurrency {task}=declared"),
-                None => format!("{program} queue limits {queue} --concurrency declared"),
+            Kind::Expiring | Kind::Behind => {
+                self.reported_remedy.as_deref().unwrap_or("start more workers, or raise the queue's limits").into()
+            }
+            Kind::Paused | Kind::PausedGroup => format!("{program} queue resume {queue}{group}"),
+            Kind::Stopped | Kind::StoppedGroup => match &self.task {
+                Some(task) => format!("{program} queue limits {queue}{group} --task-concurrency {task}=declared"),
+                None => format!("{program} queue limits {queue}{group} --concurrency declared"),
             },
             Kind::Failed => {
                 let since = self.incident.as_ref().map(Incident::dead_letters_since).unwrap_or_default();

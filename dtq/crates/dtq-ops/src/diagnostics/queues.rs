@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{
-    Actor, AttemptCounts, AuditAction, ErrorKind, HeldGroup, Limit, MissedRunPolicy, QueueLimits, SeriesPoint,
-    SeriesSpan, Status, TaskLimit, TaskSummary, Timestamp, WorkerInfo,
+    AttemptCounts, AuditAction, ErrorKind, HeldGroup, Limit, MissedRunPolicy, QueueLimits, SeriesPoint, SeriesSpan,
+    Status, TaskLimit, TaskSummary, Timestamp, WorkerInfo,
 };
 use dtq_runtime::client::Client;
 use dtq_runtime::secret::MISSING_KEY_DELAY;
@@ -13,9 +13,9 @@ use dtq_runtime::secret::MISSING_KEY_DELAY;
 use super::incident::{self, Cause, Incident, MIN_FAILURE_PERCENT, MIN_FAILURES};
 use super::recovery::{has_recovered, last_failure};
 use super::workflows::{self, FailedWorkflows};
-use super::{Finding, Kind};
+use super::{Finding, Kind, groups};
 use crate::common::overview::{Overview, QueueState};
-use crate::text::phrases::{count, count_are, duration, minute, number, percent};
+use crate::text::phrases::{by_actor, count, count_are, duration, minute, number, percent};
 
 /// Shorter waits and attempts are never reported.
 const MIN_REPORTED_WAIT: Duration = Duration::from_secs(60);
@@ -73,6 +73,7 @@ pub(super) async fn find(
     if found.is_empty() {
         found.extend(failing_for_long(queue));
     }
+    found.extend(groups::find(queue, now));
     found.extend(long_running(client, overview, queue).await?);
     found.extend(late_schedules(queue, now));
     Ok(found.into_iter().map(|finding| finding.in_queue(&queue.name)).collect())
@@ -123,13 +124,13 @@ async fn missing_key(client: &Client, overview: &Overview, queue: &QueueState) -
     }))
 }
 
-fn waiting(tasks: u64) -> String {
+pub(super) fn waiting(tasks: u64) -> String {
     format!("{} waiting.", count_are(tasks, "task"))
 }
 
 fn no_worker(overview: &Overview, queue: &QueueState) -> Option<Finding> {
     let name = &queue.name;
-    let tasks = queue.stats.unfinished();
+    let tasks = queue.stats.unfinished().saturating_sub(queue.groups.stopped());
     let is_unread =
         overview.fleet_error.is_none() && !overview.workers.iter().any(|worker| worker.queues.contains(name));
     (tasks > 0 && is_unread)
@@ -253,16 +254,23 @@ fn expiring(queue: &QueueState) -> Option<Finding> {
     let others: u64 = recent(queue).iter().map(|point| point.counts.succeeded + point.counts.failed).sum();
     (expired >= MIN_FAILURES && percent(expired, expired + others) >= MIN_FAILURE_PERCENT).then(|| {
         let detail = format!("{} did not start in time in the last {RECENT_MINUTES} min.", count(expired, "task"));
-        Finding::new(Kind::Expiring, format!("Tasks are expiring in {}.", queue.name), detail)
+        let of_groups =
+            "if the tasks are in a paused or limited group, lift its override; otherwise start more workers";
+        Finding {
+            reported_remedy: (queue.groups.held_back() > 0).then(|| of_groups.into()),
+            ..Finding::new(Kind::Expiring, format!("Tasks are expiring in {}.", queue.name), detail)
+        }
     })
 }
 
 fn paused(queue: &QueueState, now: Timestamp) -> Option<Finding> {
     let pause = queue.limits.paused.as_ref()?;
-    let Actor { name, reason, .. } = &pause.actor;
-    let reason = if reason.is_empty() { String::new() } else { format!(": “{reason}”") };
     let headline = format!("{} has been paused since {}", queue.name, minute(pause.since, now));
-    Some(Finding::new(Kind::Paused, headline, format!("by {name}{reason}. {}", waiting(queue.stats.backlog()))))
+    Some(Finding::new(
+        Kind::Paused,
+        headline,
+        format!("{}. {}", by_actor(&pause.actor), waiting(queue.stats.backlog())),
+    ))
 }
 
 async fn stopped(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
@@ -304,6 +312,11 @@ fn unknown(queue: &QueueState, now: Timestamp) -> Option<Finding> {
 /// Reports a queue whose wait has grown, unless its backlog is shrinking: the tasks of one large import get older, too.
 fn behind(queue: &QueueState) -> Option<Finding> {
     let oldest = queue.oldest.filter(|oldest| *oldest > MIN_REPORTED_WAIT)?;
+    // The oldest task may be held back on purpose, so the other tasks must amount to more than a minute of work.
+    let held_back = queue.groups.held_back();
+    if held_back > 0 && queue.stats.queued.saturating_sub(held_back) <= queue.last_minute().attempts() {
+        return None;
+    }
     // One minute may lack its sample.
     let before = queue.minutes.iter().rev().skip(RECENT_MINUTES).take(2).find_map(|point| point.sample)?;
     (before.queued > 0 && oldest > before.oldest + MIN_REPORTED_WAIT / 2 && queue.stats.queued >= before.queued).then(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub(crate) use dtq_core::internal::counts::{count, number};
-use dtq_core::types::{DeclaredQueueLimits, Timestamp};
+use dtq_core::types::{Actor, DeclaredQueueLimits, GroupOverride, Timestamp};
 
 use super::times::format_utc;
 
@@ -21,6 +21,20 @@ pub(crate) fn declared_limits(limits: &DeclaredQueueLimits) -> Option<String> {
     parts.extend(limits.rate.map(|rate| format!("rate {rate}")));
     parts.extend(limits.max_depth.map(|max| format!("depth {max}")));
     (!parts.is_empty()).then(|| parts.join(", "))
+}
+
+/// Describes the limits that an operator has set for a group, such as `concurrency 5, rate 1/s for charge`, if there are any.
+pub(crate) fn own_limits(own: &GroupOverride) -> Option<String> {
+    let mut parts = Vec::from_iter(own.concurrency.map(|max| format!("concurrency {max}")));
+    parts.extend(own.rate.map(|rate| format!("rate {rate}")));
+    parts.extend(own.task_concurrency.iter().map(|(task, max)| format!("concurrency {max} for {task}")));
+    parts.extend(own.task_rates.iter().map(|(task, rate)| format!("rate {rate} for {task}")));
+    (!parts.is_empty()).then(|| parts.join(", "))
+}
+
+/// Formats `by ann: “the bank is down”`.
+pub(crate) fn by_actor(Actor { name, reason, .. }: &Actor) -> String {
+    if reason.is_empty() { format!("by {name}") } else { format!("by {name}: “{reason}”") }
 }
 
 /// Returns a share in percent, rounded down, so that 100 means all.

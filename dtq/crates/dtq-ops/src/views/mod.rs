@@ -4,6 +4,7 @@
 
 mod actions;
 mod fleet;
+mod groups;
 mod history;
 mod queues;
 mod record;
@@ -15,6 +16,7 @@ mod tasks;
 pub(crate) use actions::*;
 use dtq_core::types::millis;
 pub(crate) use fleet::*;
+pub(crate) use groups::*;
 pub(crate) use history::*;
 pub(crate) use queues::*;
 pub(crate) use record::*;

@@ -1,7 +1,8 @@
 //! Views of queues and their limits.
 
 use dtq_core::types::{
-    HeldGroup, Limit, QueueLimits, QueueName, QueueStats, QueuedGroup, Status, TaskId, TaskLimit, Timestamp,
+    HeldGroup, Limit, PauseInfo, PausedGroup, QueueLimits, QueueName, QueueStats, QueuedGroup, Status, TaskId,
+    TaskLimit, Timestamp,
 };
 use serde::{Serialize, Serializer};
 
@@ -58,15 +59,41 @@ pub(crate) struct LimitsView {
     held_group_count: u64,
     /// The 20 groups that have been held the longest.
     held_groups: Vec<HeldGroupView>,
+    /// The number of groups that are paused or have their own limits.
+    overridden_group_count: u64,
+    paused_group_count: u64,
+    /// The 20 groups that have been paused the longest.
+    paused_groups: Vec<PausedGroupView>,
 }
 
-/// Who paused a queue, and why.
+/// Who paused a queue or a group, and why.
 #[derive(Serialize)]
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Pause))]
-struct PauseView {
+pub(super) struct PauseView {
     since: Timestamp,
     actor: String,
     reason: String,
+}
+
+impl PauseView {
+    pub(super) fn new(pause: &PauseInfo) -> Self {
+        Self { since: pause.since, actor: pause.actor.name.clone(), reason: pause.actor.reason.clone() }
+    }
+}
+
+/// A group in which no task starts until it is resumed.
+#[derive(Serialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = PausedGroup))]
+struct PausedGroupView {
+    group: String,
+    paused: PauseView,
+    queued: u64,
+}
+
+impl PausedGroupView {
+    fn new(group: &PausedGroup) -> Self {
+        Self { group: group.group.clone(), paused: PauseView::new(&group.pause), queued: group.queued }
+    }
 }
 
 /// The limits for one task name.
@@ -116,7 +143,7 @@ struct HeldGroupView {
 }
 
 /// A number, or `"none"` for no limit.
-pub(crate) struct LimitView(Limit);
+pub(crate) struct LimitView(pub(super) Limit);
 
 impl Serialize for LimitView {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -137,14 +164,9 @@ struct DeclaredView {
 
 impl LimitsView {
     pub(crate) fn new(queue: &QueueName, limits: &QueueLimits) -> Self {
-        let paused = limits.paused.as_ref().map(|pause| PauseView {
-            since: pause.since,
-            actor: pause.actor.name.clone(),
-            reason: pause.actor.reason.clone(),
-        });
         Self {
             queue: queue.clone(),
-            paused,
+            paused: limits.paused.as_ref().map(PauseView::new),
             depth: limits.depth,
             max_depth: limits.max_depth,
             declared: DeclaredView {
@@ -158,6 +180,9 @@ impl LimitsView {
             tasks: limits.tasks.iter().map(TaskLimitsView::new).collect(),
             held_group_count: limits.held_group_count,
             held_groups: limits.held_groups.iter().cloned().map(HeldGroupView::new).collect(),
+            overridden_group_count: limits.overridden_group_count,
+            paused_group_count: limits.paused_group_count,
+            paused_groups: limits.paused_groups.iter().map(PausedGroupView::new).collect(),
         }
     }
 }

@@ -204,6 +204,7 @@ impl From<StoreError> for HttpError {
         match error {
             error @ StoreError::InvalidCursor(_) => Self::invalid(format!("after: {error}")).at("after"),
             error @ StoreError::ClockBehind(_) => Self::unavailable(error.to_string()),
+            error @ StoreError::InvalidGroup { .. } => Self::invalid(error.to_string()).at("group"),
             StoreError::Name(error) => Self::invalid(error.to_string()),
             error @ StoreError::Refused { .. } => {
                 tracing::warn!(error = error.to_string(), "request failed: the store refused it");

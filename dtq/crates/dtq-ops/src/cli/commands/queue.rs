@@ -1,6 +1,7 @@
 //! The `queue` command: lists and manages queues.
 
 mod limits;
+mod overrides;
 mod pause;
 mod prune;
 
@@ -11,6 +12,7 @@ use crate::cli::error::CliResult;
 use crate::cli::output::{Cell, Style, Table, escape, instant, name_column, number_column, span};
 use crate::cli::session::Session;
 use crate::common::queues::list_stats;
+use crate::text::phrases::count_are;
 use crate::views;
 
 /// Commands for queues.
@@ -20,16 +22,18 @@ pub(in crate::cli) enum QueueCommand {
     List(List),
     /// Show task counts by status for each queue
     Stats(Stats),
-    /// Pause queues: running tasks finish, but no new tasks start
+    /// Pause queues, or one group: running tasks finish, but no new tasks start
     Pause(pause::Pause),
-    /// Resume paused queues
+    /// Resume paused queues, or one group
     Resume(pause::Pause),
     /// Delete the backlog of a queue (all unfinished tasks that are not running), after a confirmation
     Purge(super::actions::PurgeQueue),
     /// Delete the records of finished tasks, except dead letters, to free space, after a confirmation
     Prune(prune::Prune),
-    /// Show or change the limits of a queue
+    /// Show or change the limits of a queue, or of one group
     Limits(limits::Limits),
+    /// List the groups that are paused or have their own limits
+    Overrides(overrides::Overrides),
 }
 
 /// Output options.
@@ -71,6 +75,7 @@ impl QueueCommand {
             Self::Purge(command) => command.run(session).await,
             Self::Prune(command) => command.run(session).await,
             Self::Limits(command) => command.run(session).await,
+            Self::Overrides(command) => command.run(session).await,
         }
     }
 }
@@ -91,7 +96,7 @@ impl List {
     }
 }
 
-/// Prints why tasks wait: a line if the queue is paused, and one for each task whose calls a service refuses.
+/// Prints why tasks wait: a line if the queue or its groups are paused, and one for each task whose calls a service refuses.
 pub(super) fn print_pauses(
     session: &mut Session,
     queue: &QueueName,
@@ -101,6 +106,9 @@ pub(super) fn print_pauses(
     if let Some(pause) = &limits.paused {
         session.out.line(&format!("{queue:?} has been paused {}", since(pause, now)))?;
     }
+    if let Some(groups) = paused_groups(session, queue, limits) {
+        session.out.line(&format!("{queue}: {groups}"))?;
+    }
     for task in &limits.tasks {
         if task.busiest_groups.iter().any(|group| group.rate_limited_until > Some(now)) {
             let hint = format!("run `{} queue limits {queue}` for details", session.program);
@@ -108,6 +116,13 @@ pub(super) fn print_pauses(
         }
     }
     print_rate_limited(session, queue, limits, now)
+}
+
+/// Says how many groups are paused, if any are.
+fn paused_groups(session: &Session, queue: &QueueName, limits: &QueueLimits) -> Option<String> {
+    let groups = count_are(limits.paused_group_count, "group");
+    (limits.paused_group_count > 0)
+        .then(|| format!("{groups} paused; run `{} queue overrides {queue}` for details", session.program))
 }
 
 fn print_rate_limited(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> CliResult {

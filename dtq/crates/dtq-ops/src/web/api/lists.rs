@@ -47,6 +47,11 @@ impl<T> Page<T> {
         Self { unavailable: unavailable.names().into_iter().map(str::to_owned).collect(), ..self }
     }
 
+    /// Sets the cursor of the next page.
+    pub(super) fn followed_by(self, next: Option<String>) -> Self {
+        Self { next, ..self }
+    }
+
     /// Makes this a page of a list that a bulk action can follow.
     pub(super) fn at(self, next: Option<String>, now: Timestamp) -> Self {
         Self { next, now: Some(now), ..self }

@@ -13,6 +13,7 @@ mod events;
 mod fields;
 mod filters;
 mod fleet;
+mod groups;
 mod listing;
 mod lists;
 mod openapi;
@@ -49,6 +50,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .merge(for_readers(routes!(fleet::audit), visible::AUDIT))
         .merge(for_readers(routes!(queues::list), visible::QUEUES))
         .merge(for_readers(routes!(queues::one), visible::QUEUE))
+        .merge(for_readers(routes!(groups::overrides), visible::GROUP_OVERRIDES))
         .merge(for_readers(routes!(series::points), visible::SERIES))
         .merge(for_readers(routes!(series::scale), visible::SCALE))
         .merge(for_readers(routes!(listing::tasks), visible::TASKS))
@@ -78,6 +80,9 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .routes(routes!(queues::pause))
         .routes(routes!(queues::resume))
         .routes(routes!(queues::set_limits))
+        .routes(routes!(groups::pause))
+        .routes(routes!(groups::resume))
+        .routes(routes!(groups::set_limits))
         .routes(routes!(schedules::add))
         .routes(routes!(schedules::change))
         .routes(routes!(schedules::remove))

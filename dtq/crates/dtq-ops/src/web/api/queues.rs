@@ -135,8 +135,8 @@ pub(super) async fn set_limits(
     Body(body): Body,
 ) -> HandlerResult {
     let name = path.name()?;
-    let LimitsRequest { limits, reason } = body.into_request()?;
-    let changes = limits.into_changes()?;
+    let LimitsRequest { depth, limits, reason } = body.into_request()?;
+    let changes = LimitChanges { depth: depth.max_depth, ..limits.into_changes()? };
 
     let queue = site.client_for(&access).queue(&name);
     if !changes.is_empty() {
@@ -147,7 +147,8 @@ pub(super) async fn set_limits(
 
 request_body! {
     struct LimitsRequest {
-        limits: QueueLimitFields,
+        depth: DepthField,
+        limits: LimitFields,
         reason: Reason,
     }
 }
@@ -156,10 +157,15 @@ request_body! {
 type Change<T> = Option<Option<Limit<T>>>;
 
 #[derive(Deserialize, ToSchema)]
-struct QueueLimitFields {
+struct DepthField {
     #[serde(default, deserialize_with = "count_change")]
     #[schema(value_type = Option<LimitView>)]
     max_depth: Change<u32>,
+}
+
+/// The limits that both a queue and a group can have.
+#[derive(Deserialize, ToSchema)]
+pub(super) struct LimitFields {
     #[serde(default, deserialize_with = "count_change")]
     #[schema(value_type = Option<LimitView>)]
     concurrency: Change<u32>,
@@ -185,10 +191,9 @@ struct TaskLimitFields {
     rate: Change<Rate>,
 }
 
-impl QueueLimitFields {
-    fn into_changes(self) -> Result<LimitChanges, HttpError> {
+impl LimitFields {
+    pub(super) fn into_changes(self) -> Result<LimitChanges, HttpError> {
         let mut changes = LimitChanges::new();
-        changes.depth = self.max_depth;
         changes.concurrency = self.concurrency;
         changes.rate = self.rate;
 

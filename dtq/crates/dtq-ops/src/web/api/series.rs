@@ -9,6 +9,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use crate::common::autoscaling::desired_slots;
+use crate::common::groups::GroupBacklogs;
 use crate::views::{ScaleView, SeriesView};
 use crate::web::extract::{HandlerResult, PathParams, QueryParams, QueuePath, SiteState, parse_param};
 
@@ -58,6 +59,7 @@ pub(super) async fn scale(State(site): SiteState, PathParams(path): PathParams<Q
     let queue = site.client.queue(&name);
     let (QueueStatus { stats, next_due, .. }, limits, minutes) =
         tokio::try_join!(site.client.store().queue_status(&name), queue.limits(), queue.series(SeriesSpan::Hour))?;
-    let desired_slots = desired_slots(&stats, next_due, &limits, &minutes);
+    let groups = GroupBacklogs::read(&queue, &limits).await?;
+    let desired_slots = desired_slots(&stats, next_due, &limits, &groups, &minutes);
     Ok(Json(ScaleView { desired_slots, queued: stats.queued, running: stats.running }).into_response())
 }

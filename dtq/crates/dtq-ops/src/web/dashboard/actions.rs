@@ -10,9 +10,10 @@ use dtq_runtime::admin::{ActionOutcome, BulkReport};
 use dtq_runtime::client::{NewSchedule, ScheduleError};
 
 use super::bulk::Progress;
-use super::confirmation;
 use super::fields::{Fields, task_link};
 use super::visit::Visit;
+use super::{confirmation, groups};
+use crate::common::groups::{override_of, with_reset};
 use crate::common::signals;
 use crate::web::errors::HttpError;
 
@@ -21,6 +22,7 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
     let client = visit.client();
     let reason = fields.text("reason");
     let queue = || fields.required::<QueueName>("queue").map(|name| client.queue(name));
+    let group = groups::submitted(fields);
     let schedules = client.schedules().reason(reason);
     let schedule = || fields.required::<ScheduleId>("schedule");
     let mut back = fields.back();
@@ -28,6 +30,19 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         "pause" => _ = queue()?.pause(reason).await?,
         "resume" => _ = queue()?.resume(reason).await?,
         "limits" => queue()?.set_limits(changed_limits(fields)?, reason).await?,
+        "pause-group" => _ = queue()?.group(group).pause(reason).await?,
+        "resume-group" => _ = queue()?.group(group).resume(reason).await?,
+        "limit-group" => {
+            let changes = changed_limits(fields)?;
+            if changes.is_empty() {
+                return Err(HttpError::invalid("enter a concurrency limit or a rate limit"));
+            }
+            queue()?.group(group).set_limits(changes, reason).await?;
+        }
+        "reset-group" => {
+            let changes = with_reset(LimitChanges::new(), override_of(&queue()?, &group).await?);
+            queue()?.group(group).set_limits(changes, reason).await?;
+        }
         "run-schedule" => back = task_link(schedules.run_now(&schedule()?).await?.id()),
         "pause-schedule" => schedules.pause(&schedule()?).await?,
         "resume-schedule" => schedules.resume(&schedule()?).await?,

@@ -5,6 +5,7 @@ use maud::{Markup, html};
 
 use super::fields::{queue_link, task_link, tasks_link};
 use super::forms::{Form, pause_or_resume, requeue_all, requeue_workflows};
+use super::groups::GroupButtons;
 use super::parts::{Severity, excerpt, fact, next, sentence};
 use super::visit::Visit;
 use crate::diagnostics::incident::Incident;
@@ -36,7 +37,9 @@ pub(super) fn headline(visit: &Visit, finding: &Finding, buttons: Markup) -> Mar
         @if let Some(cause) = &finding.cause { (fact("Cause", html! { code { (cause.error) } " " span { "in " (cause.tasks) } })) }
         @if let Some(incident) = &finding.incident { (fact("Started", start(visit, incident))) }
         // The buttons of these kinds are their remedy.
-        @if !matches!(finding.kind, Kind::Paused | Kind::Failed) { (fact("Remedy", finding.remedy(visit.site.program))) }
+        @if !matches!(finding.kind, Kind::Paused | Kind::PausedGroup | Kind::Failed) {
+            (fact("Remedy", finding.remedy(visit.site.program)))
+        }
         (next(buttons))
     };
     sentence(severity(finding), &finding.headline, detail(visit, finding), facts)
@@ -91,6 +94,7 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
     let open = |link: &str, label: &str| html! { a.button href=(link) { (label) } };
     let queue = finding.queue.as_ref().and_then(|name| visit.queue(name));
     let latest = finding.cause.as_ref().map(|cause| &cause.latest);
+    let group = finding.group.as_deref().unwrap_or_default();
     match (finding.kind, queue, latest) {
         (Kind::BlockedWorkflow, Some(queue), _) => {
             let filter = format!("queue:{} status:retrying error_kind:blocked", queue.name);
@@ -101,6 +105,8 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
                 a.button.primary href=(task_link(&oldest.dead_letter)) { "Open dead letter" }
             }
         },
+        (Kind::PausedGroup, Some(queue), _) => GroupButtons::new(visit, &queue.name, group).resume(),
+        (Kind::StoppedGroup, Some(queue), _) => GroupButtons::new(visit, &queue.name, group).remove_limits(),
         (Kind::MissingKey, Some(queue), _) => {
             open(&tasks_link(&format!("queue:{} status:delayed error_kind:missing_key", queue.name)), "Open tasks")
         }
@@ -158,6 +164,8 @@ pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
         Kind::NoWorker => ("failing", "no worker", None),
         Kind::Stalled => ("failing", "stalled", None),
         Kind::Stopped => ("paused", "limit is 0", None),
+        Kind::PausedGroup => ("paused", "paused group", None),
+        Kind::StoppedGroup => ("paused", "stopped group", None),
         Kind::BlockedWorkflow => ("failing", "blocked workflows", None),
         Kind::HeldGroup => ("failing", "held groups", None),
         Kind::MissingKey => ("failing", "missing key", None),

@@ -12,6 +12,7 @@ mod confirmation;
 mod fields;
 mod findings;
 mod forms;
+mod groups;
 mod layout;
 mod login;
 mod pages;

@@ -115,9 +115,10 @@ fn queues(metrics: &mut Metrics, groups: &BTreeMap<&str, Group<'_>>) {
     sums(metrics.gauge("dtq_queue_paused", "Whether the queue is paused."), |state| {
         state.limits.paused.is_some().into()
     });
+    sums(metrics.gauge("dtq_queue_paused_groups", "Groups that are paused."), |state| state.limits.paused_group_count);
     let help = "Running tasks, plus the slots needed to run all ready tasks within 30 seconds.";
     sums(metrics.gauge("dtq_queue_desired_slots", help), |state| {
-        desired_slots(&state.stats, state.next_due, &state.limits, &state.minutes)
+        desired_slots(&state.stats, state.next_due, &state.limits, &state.groups, &state.minutes)
     });
     let longest = |metrics: &mut Metrics, value: fn(&QueueState) -> Option<Duration>| {
         for (queue, group) in groups {

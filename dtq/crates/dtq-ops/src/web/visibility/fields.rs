@@ -72,18 +72,26 @@ const TASK_LIMITS: Visible = Fields(
     ],
     &[("busiest_groups", scalars(&["group queued rate_limited_until"]))],
 );
+const PAUSE: Visible = scalars(&["since actor reason"]);
 const LIMITS: Visible = Fields(
-    &["queue depth max_depth running concurrency rate held_group_count"],
+    &["queue depth max_depth running concurrency rate held_group_count overridden_group_count paused_group_count"],
     &[
-        ("paused", scalars(&["since actor reason"])),
+        ("paused", PAUSE),
         ("declared", scalars(&["max_depth concurrency rate"])),
         ("tasks", TASK_LIMITS),
         ("held_groups", scalars(&["task group dead_letter since waiting"])),
+        ("paused_groups", Fields(&["group queued"], &[("paused", PAUSE)])),
     ],
 );
 pub(in crate::web) const QUEUE: Visible =
     Fields(&[COUNTS], &[("limits", LIMITS), ("next_ready", scalars(&["id enqueued_at"]))]);
 pub(in crate::web) const QUEUES: Visible = Fields(&[PAGE], &[("items", scalars(&[COUNTS]))]);
+
+const GROUP_OVERRIDE: Visible = Fields(
+    &["queue group queued concurrency rate"],
+    &[("paused", PAUSE), ("tasks", scalars(&["task concurrency rate"]))],
+);
+pub(in crate::web) const GROUP_OVERRIDES: Visible = Fields(&[PAGE], &[("items", GROUP_OVERRIDE)]);
 
 const POINT: Visible = scalars(&[
     "at succeeded retried failed other queued running oldest_queued_ms",
@@ -115,7 +123,7 @@ const POLICY: &str = "max_attempts max_crashes timeout_ms retention_ms ttl_ms de
 const DEFINITION: Visible = Fields(
     &[
         POLICY,
-        "name aliases queue priority concurrency backoff idempotency_key unique group ordered blocking batch",
+        "name aliases queue priority concurrency has_limits backoff idempotency_key unique group ordered blocking batch",
         "arguments argument_aliases secret_arguments schedule file line",
     ],
     &[("unique_mode", Everything), ("on_failure", scalars(&[POLICY, "task argument priority"]))],

@@ -155,6 +155,8 @@ pub(in crate::web) fn shows_details(kind: Kind, role: Role) -> bool {
                 | Kind::Behind
                 | Kind::Paused
                 | Kind::Stopped
+                | Kind::PausedGroup
+                | Kind::StoppedGroup
                 | Kind::Failed
                 | Kind::UnknownTask
                 | Kind::FailingForLong

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use dtq_core::types::{
-    HeldGroup, Limit, LimitChanges, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp,
+    HeldGroup, Limit, LimitChanges, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp,
 };
 
+use super::overrides;
 use crate::cli::error::CliResult;
 use crate::cli::output::{Cell, Style, Table, escape, name_column, number_column, span};
 use crate::cli::session::Session;
-use crate::text::phrases::{count, count_are, declared_limits};
+use crate::common::groups;
+use crate::text::phrases::{count, count_are, declared_limits, own_limits};
 use crate::views;
 
 /// The limits to show or to change.
@@ -19,6 +21,14 @@ pub(in crate::cli) struct Limits {
     /// The queue
     #[arg(value_name = "QUEUE")]
     queue: QueueName,
+
+    /// Show or change the limits of this group only; they replace `group_concurrency` and `group_rate`
+    #[arg(long, value_name = "GROUP")]
+    group: Option<String>,
+
+    /// Remove all of the group's own limits, except those that this command sets
+    #[arg(long, requires = "group")]
+    reset: bool,
 
     /// The depth limit: the maximum number of queued, delayed, retrying and waiting tasks
     #[arg(long, value_name = "N|none|declared", value_parser = change)]
@@ -87,6 +97,9 @@ impl Limits {
         for name in names.filter(|name| !name.is_empty()) {
             session.warn_about_task(name).await?;
         }
+        if let Some(group) = &self.group {
+            return self.on_group(session, group, changes).await;
+        }
         if !changes.is_empty() {
             session.client_with_actor().queue(&self.queue).set_limits(changes, &*self.reason).await?;
         }
@@ -95,8 +108,38 @@ impl Limits {
             session.out.json(&views::LimitsView::new(&self.queue, &limits))
         } else {
             let now = session.now().await?;
-            show(session, &self.queue, &limits, now)
+            show(session, &self.queue, &limits, now)?;
+            overrides::show_first(session, &self.queue, &limits, now).await
         }
+    }
+
+    async fn on_group(&self, session: &mut Session, group: &str, mut changes: LimitChanges) -> CliResult {
+        let queue = session.client_with_actor().queue(&self.queue);
+        let sets_limits = !changes.is_empty();
+        if self.reset {
+            changes = groups::with_reset(changes, groups::override_of(&queue, group).await?);
+        }
+        if !changes.is_empty() {
+            queue.group(group).set_limits(changes, &*self.reason).await?;
+        }
+
+        let own = groups::override_of(&queue, group).await?;
+        let limits = queue.limits().await?;
+        let queued = groups::queued_in(&limits, group);
+        if sets_limits {
+            overrides::warn_about_group(&self.queue, group, queued);
+        }
+        if self.json {
+            return session.out.json(&views::GroupOverrideView::new(&self.queue, &own, &limits));
+        }
+        let mut rows = vec![
+            ("queue", (&self.queue).into()),
+            ("group", group.into()),
+            ("paused", pause_cell(own.paused.as_ref(), session.now().await?)),
+            ("limits", own_limits(&own).unwrap_or_else(|| "as declared".into()).into()),
+        ];
+        rows.extend(queued.map(|queued| ("queued", queued.into())));
+        session.out.key_values(&rows)
     }
 
     pub(in crate::cli) fn changes(&self) -> LimitChanges {
@@ -106,18 +149,18 @@ impl Limits {
     }
 }
 
+fn pause_cell(pause: Option<&PauseInfo>, now: Timestamp) -> Cell {
+    pause.map_or_else(|| "no".into(), |pause| Cell::styled(super::since(pause, now), Style::Warning))
+}
+
 fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Timestamp) -> CliResult {
     let of = |count: u64, bound: Option<u32>| match bound {
         Some(bound) => format!("{count} of {bound}"),
         None => format!("{count}, no limit"),
     };
-    let paused = match &limits.paused {
-        None => Cell::from("no"),
-        Some(pause) => Cell::styled(super::since(pause, now), Style::Warning),
-    };
     let mut rows = vec![
         ("queue", queue.into()),
-        ("paused", paused),
+        ("paused", pause_cell(limits.paused.as_ref(), now)),
         ("depth", of(limits.depth, limits.max_depth).into()),
         ("running", of(limits.running, limits.concurrency).into()),
     ];

@@ -3,9 +3,13 @@
 use clap::Args;
 use dtq_core::types::QueueName;
 
+use super::overrides::warn_about_group;
 use crate::cli::error::CliResult;
+use crate::cli::output::note;
 use crate::cli::session::Session;
-use crate::views::PauseOutcomeView;
+use crate::common::groups::queued_in;
+use crate::text::phrases::count;
+use crate::views::{GroupPauseOutcomeView, PauseOutcomeView};
 
 /// The queues to pause or to resume.
 #[derive(Debug, Clone, Args)]
@@ -14,7 +18,11 @@ pub(in crate::cli) struct Pause {
     #[arg(required = true, value_name = "QUEUE")]
     queues: Vec<QueueName>,
 
-    /// The reason, shown with the paused queue and in the audit log
+    /// Only this group, such as a tenant
+    #[arg(long, value_name = "GROUP")]
+    group: Option<String>,
+
+    /// The reason, shown with the pause and in the audit log
     #[arg(long, value_name = "TEXT", default_value = "")]
     reason: String,
 
@@ -27,22 +35,59 @@ impl Pause {
     /// Pauses or resumes the queues.
     pub(super) async fn run(&self, session: &mut Session, pause: bool) -> CliResult {
         session.warn_about_queues(&self.queues).await?;
-        let client = session.client_with_actor();
         for name in &self.queues {
-            let queue = client.queue(name);
-            let changed = if pause { queue.pause(&*self.reason).await? } else { queue.resume(&*self.reason).await? };
-            let message = match (pause, changed) {
-                (true, true) => "paused: running tasks will finish, but no new tasks will start",
-                (true, false) => "nothing to do: it is already paused",
-                (false, true) => "resumed",
-                (false, false) => "nothing to do: it is not paused",
-            };
-            if self.json {
-                session.out.json(&PauseOutcomeView { queue: name.clone(), paused: pause, changed })?;
-            } else {
-                session.out.line(&format!("{name}: {message}"))?;
+            match &self.group {
+                Some(group) => self.on_group(session, name, group, pause).await?,
+                None => self.on_queue(session, name, pause).await?,
             }
         }
         Ok(())
+    }
+
+    async fn on_queue(&self, session: &mut Session, name: &QueueName, pause: bool) -> CliResult {
+        let queue = session.client_with_actor().queue(name);
+        let changed = if pause { queue.pause(&*self.reason).await? } else { queue.resume(&*self.reason).await? };
+        if self.json {
+            session.out.json(&PauseOutcomeView { queue: name.clone(), paused: pause, changed })?;
+        } else {
+            session.out.line(&format!("{name}: {}", outcome(pause, changed)))?;
+        }
+
+        if !pause && let Some(groups) = super::paused_groups(session, name, &queue.limits().await?) {
+            note(&format!("{name}: groups are resumed separately, and {groups}"));
+        }
+        Ok(())
+    }
+
+    async fn on_group(&self, session: &mut Session, name: &QueueName, group: &str, pause: bool) -> CliResult {
+        let queue = session.client_with_actor().queue(name);
+        let handle = queue.group(group);
+        let changed = if pause { handle.pause(&*self.reason).await? } else { handle.resume(&*self.reason).await? };
+        let limits = queue.limits().await?;
+        let queued = queued_in(&limits, group);
+        if self.json {
+            let view =
+                GroupPauseOutcomeView { queue: name.clone(), group: group.to_owned(), paused: pause, changed, queued };
+            session.out.json(&view)?;
+        } else {
+            let tasks = queued.map(|queued| format!(" ({})", count(queued, "queued task"))).unwrap_or_default();
+            session.out.line(&format!("{name}, group {group:?}{tasks}: {}", outcome(pause, changed)))?;
+        }
+
+        if pause {
+            warn_about_group(name, group, queued);
+        } else if limits.paused.is_some() {
+            note(&format!("the whole queue is still paused; run `{} queue resume {name}`", session.program));
+        }
+        Ok(())
+    }
+}
+
+fn outcome(pause: bool, changed: bool) -> &'static str {
+    match (pause, changed) {
+        (true, true) => "paused: running tasks will finish, but no new tasks will start",
+        (true, false) => "nothing to do: it is already paused",
+        (false, true) => "resumed",
+        (false, false) => "nothing to do: it is not paused",
     }
 }

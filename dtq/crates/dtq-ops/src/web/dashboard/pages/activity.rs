@@ -80,6 +80,7 @@ async fn merged_actions(visit: &Visit, queues: &[QueueName], rows: usize) -> Res
 pub(super) fn describe(entry: &AuditEntry) -> String {
     let AuditEntry { queue, target, .. } = entry;
     let on_tasks = |verb| format!("{verb} {} in {queue}", count(entry.tasks, "task"));
+    let queue_or_group = if target.starts_with("group ") { format!("{target} of {queue}") } else { queue.to_string() };
     let on_schedule = |verb| format!("{verb} the schedule {target}");
     let action = match entry.action {
         AuditAction::Cancel => on_tasks("cancelled"),
@@ -88,8 +89,8 @@ pub(super) fn describe(entry: &AuditEntry) -> String {
         AuditAction::Discard => on_tasks("discarded"),
         AuditAction::PurgeDeadLetters | AuditAction::PurgeBacklog => on_tasks("purged"),
         AuditAction::Prune => on_tasks("pruned the records of"),
-        AuditAction::Pause => format!("paused {queue}"),
-        AuditAction::Resume => format!("resumed {queue}"),
+        AuditAction::Pause => format!("paused {queue_or_group}"),
+        AuditAction::Resume => format!("resumed {queue_or_group}"),
         AuditAction::SetLimits => format!("changed the limits of {queue} ({target})"),
         AuditAction::AddSchedule => on_schedule("added"),
         AuditAction::ChangeSchedule => on_schedule("changed"),

@@ -12,12 +12,12 @@ use crate::common::overview::QueueState;
 use crate::text::phrases::{count, declared_limits, duration, number, percent, time_of_day};
 use crate::web::dashboard::charts::{Bars, Row, Series};
 use crate::web::dashboard::fields::{task_link, tasks_link};
-use crate::web::dashboard::findings;
 use crate::web::dashboard::forms::{Form, pause_or_resume};
 use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Cell, Severity, heads, next, or_notice, sentence};
 use crate::web::dashboard::timeline::{Timeline, chosen_span, row};
 use crate::web::dashboard::visit::Visit;
+use crate::web::dashboard::{findings, groups};
 use crate::web::errors::HttpError;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -32,13 +32,19 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
     let span = chosen_span(&visit, visit.findings_of(&name).next())?;
     let points = overview::points(&visit, queue, span).await;
     let tasks = tasks(&visit, queue).await;
+    let overrides = groups::overrides(&visit, queue).await;
     let actions = activity::actions(&visit, std::slice::from_ref(&name), 3).await;
     let main = html! {
         (head(&visit, queue))
         (or_notice("The charts", points.map(|points| charts(&visit, queue, span, &points))))
         div.two {
-            div { (or_notice("The tasks", tasks)) (or_notice("Manual actions", actions)) }
-            div { (held_groups(&visit, queue)) (groups(&visit, queue)) }
+            div {
+                (or_notice("The tasks", tasks))
+                (or_notice("Manual actions", actions))
+                (or_notice("The overridden groups", overrides))
+                (groups::forms_for_any(&visit, &name))
+            }
+            div { (held_groups(&visit, queue)) (groups::busiest(&visit, queue)) }
         }
     };
     Ok(Page::new("Overview", name.as_str(), main))
@@ -242,25 +248,6 @@ fn held_groups(visit: &Visit, queue: &QueueState) -> Markup {
                 tbody { @for held in groups { tr {
                     th title=(held.group) { a href=(task_link(&held.dead_letter)) { (held.group) } } td { (held.task) }
                     (Cell::number(held.waiting)) (Cell::time(Some(held.since), visit.now()))
-                } } }
-            }
-        }
-    }
-}
-
-/// Returns the table of the 20 groups with the most ready tasks.
-fn groups(visit: &Visit, queue: &QueueState) -> Markup {
-    let by_task = queue.limits.tasks.iter();
-    let mut groups: Vec<_> =
-        by_task.flat_map(|task| task.busiest_groups.iter().map(move |group| (task, group))).collect();
-    groups.sort_by_key(|(_, group)| Reverse(group.queued));
-    html! {
-        @if !groups.is_empty() {
-            table {
-                thead { tr { th { "Group" } th { "Task" } (heads(&["Queued", "Rate limited until"])) } }
-                tbody { @for (task, group) in groups.iter().take(20) { tr {
-                    th title=(group.group) { (group.group) } td { (task.task) }
-                    (Cell::number(group.queued)) (Cell::time(group.rate_limited_until, visit.now()))
                 } } }
             }
         }

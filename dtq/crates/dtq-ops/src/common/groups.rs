@@ -1,0 +1,156 @@
+//! The groups that an operator has paused or given their own limits.
+
+use std::cmp::Reverse;
+
+use dtq_core::store::StoreError;
+use dtq_core::types::{
+    GroupLimits, GroupOverride, LimitChanges, NonExhaustive, PausedGroup, QueueLimits, QueuedGroup, Rate, TaskLimit,
+};
+use dtq_runtime::{Group, Queue};
+
+use super::overview::read_each;
+
+const LISTED: usize = QueuedGroup::LISTED as usize;
+
+/// Returns a page of overrides, and the `after` of the next page if there is one.
+pub(crate) async fn page(
+    queue: &Queue,
+    after: Option<&str>,
+    limit: usize,
+) -> Result<(Vec<GroupOverride>, Option<String>), StoreError> {
+    let mut page = queue.group_overrides(after, limit.saturating_add(1)).await?;
+    let has_more = page.len() > limit;
+    page.truncate(limit);
+    let next = page.last().filter(|_| has_more).map(|last| last.group.clone());
+    Ok((page, next))
+}
+
+/// Returns the override of a group, which is empty if nothing is set.
+pub(crate) async fn override_of(queue: &Queue, group: &str) -> Result<GroupOverride, StoreError> {
+    let own = queue.group(group).overrides().await?;
+    Ok(own.unwrap_or_else(|| GroupOverride { group: group.to_owned(), ..GroupOverride::default() }))
+}
+
+/// Extends `changes` so that they also remove all other limits of a group.
+pub(crate) fn with_reset(mut changes: LimitChanges, own: GroupOverride) -> LimitChanges {
+    changes.concurrency.get_or_insert(None);
+    changes.rate.get_or_insert(None);
+    for task in own.task_concurrency.into_keys() {
+        changes.tasks.entry(task).or_insert(None);
+    }
+    for task in own.task_rates.into_keys() {
+        changes.rates.entry(task).or_insert(None);
+    }
+    changes
+}
+
+/// Returns the number of queued tasks in a group, or `None` if the lists in `limits` are too short to tell.
+pub(crate) fn queued_in(limits: &QueueLimits, group: &str) -> Option<u64> {
+    let of_task = |task: &TaskLimit| match task.busiest_groups.iter().find(|listed| listed.group == group) {
+        Some(listed) => Some(listed.queued),
+        None => (task.busiest_groups.len() < LISTED).then_some(0),
+    };
+    match limits.paused_groups.iter().find(|paused| paused.group == group) {
+        Some(paused) => Some(paused.queued),
+        None => limits.tasks.iter().map(of_task).sum(),
+    }
+}
+
+/// Returns the 20 groups with the most queued tasks of one name, largest first.
+pub(crate) fn busiest(limits: &QueueLimits) -> Vec<(&TaskLimit, &QueuedGroup)> {
+    let mut groups: Vec<_> =
+        limits.tasks.iter().flat_map(|task| task.busiest_groups.iter().map(move |group| (task, group))).collect();
+    groups.sort_by_key(|(_, group)| Reverse(group.queued));
+    groups.truncate(LISTED);
+    groups
+}
+
+/// The queued tasks that overrides apply to. Covers the busiest groups, and those that have been paused longest.
+pub(crate) struct GroupBacklogs {
+    pub(crate) paused: Vec<PausedGroup>,
+    pub(crate) limited: Vec<LimitedGroup>,
+}
+
+/// The queued tasks of one name, in a group that has its own limits and is not paused.
+pub(crate) struct LimitedGroup {
+    pub(crate) own: GroupOverride,
+    pub(crate) task: String,
+    pub(crate) queued: u64,
+    declared: GroupLimits,
+}
+
+impl GroupBacklogs {
+    pub(crate) async fn read(queue: &Queue, limits: &QueueLimits) -> Result<Self, StoreError> {
+        let mut backlogs = Self { paused: limits.paused_groups.clone(), limited: Vec::new() };
+        if limits.overridden_group_count == backlogs.paused.len() as u64 {
+            return Ok(backlogs);
+        }
+
+        let mut groups = busiest(limits);
+        groups.retain(|(_, listed)| !backlogs.is_paused(&listed.group));
+        let handles: Vec<_> = groups.iter().map(|(_, listed)| queue.group(&listed.group)).collect();
+        let overrides = read_each(&handles, Group::overrides).await;
+        for ((task, listed), own) in groups.into_iter().zip(overrides) {
+            if let Some(own) = own? {
+                backlogs.add(own, task, listed.queued);
+            }
+        }
+        Ok(backlogs)
+    }
+
+    fn add(&mut self, own: GroupOverride, task: &TaskLimit, queued: u64) {
+        if let Some(paused) = self.paused.iter_mut().find(|paused| paused.group == own.group) {
+            paused.queued += queued;
+        } else if let Some(pause) = own.paused {
+            self.paused.push(PausedGroup { group: own.group, pause, queued, _non_exhaustive: NonExhaustive });
+        } else {
+            let declared = task.groups.unwrap_or_default();
+            self.limited.push(LimitedGroup { own, task: task.task.clone(), queued, declared });
+        }
+    }
+
+    pub(crate) fn is_paused(&self, group: &str) -> bool {
+        self.paused.iter().any(|paused| paused.group == group)
+    }
+
+    /// Returns the number of tasks that cannot start until an operator acts.
+    pub(crate) fn stopped(&self) -> u64 {
+        self.paused_or(LimitedGroup::is_stopped)
+    }
+
+    /// Returns the number of tasks that an operator has stopped or slowed down.
+    pub(crate) fn held_back(&self) -> u64 {
+        self.paused_or(LimitedGroup::is_slowed)
+    }
+
+    fn paused_or(&self, counts: fn(&LimitedGroup) -> bool) -> u64 {
+        let limited = self.limited.iter().filter(|group| counts(group)).map(|group| group.queued);
+        self.paused.iter().map(|group| group.queued).chain(limited).sum()
+    }
+}
+
+impl LimitedGroup {
+    /// Returns the effective limits.
+    pub(crate) fn limits(&self) -> GroupLimits {
+        self.own.limits_of(&self.task, self.declared)
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.limits().concurrency == Some(0)
+    }
+
+    /// Returns true if a limit is stricter than the declared one.
+    fn is_slowed(&self) -> bool {
+        let limits = self.limits();
+        limits.concurrency.unwrap_or(u32::MAX) < self.declared.concurrency.unwrap_or(u32::MAX)
+            || starts_per_second(limits.rate) < starts_per_second(self.declared.rate)
+    }
+}
+
+/// Returns infinity for no limit.
+pub(super) fn starts_per_second(rate: Option<Rate>) -> f64 {
+    rate.map_or(f64::INFINITY, |rate| {
+        let [starts, seconds, _] = rate.parts().map(f64::from);
+        starts / seconds
+    })
+}

@@ -1,0 +1,140 @@
+//! The tables of a queue's groups, with the forms that pause or limit one group.
+
+use dtq_core::store::StoreError;
+use dtq_core::types::{GroupOverride, QueueName};
+use maud::{Markup, html};
+
+use super::fields::Fields;
+use super::forms::Form;
+use super::parts::{Cell, heads};
+use super::visit::Visit;
+use crate::common::groups;
+use crate::common::overview::QueueState;
+use crate::text::phrases::{by_actor, count, minute, number, own_limits};
+
+/// The number of overrides on a page.
+const ROWS: usize = 20;
+
+/// Returns the table of the groups with the most ready tasks.
+pub(super) fn busiest(visit: &Visit, queue: &QueueState) -> Markup {
+    let groups = groups::busiest(&queue.limits);
+    html! {
+        @if !groups.is_empty() {
+            table.overrides {
+                thead { tr { th { "Group" } th { "Task" } (heads(&["Queued", "Rate limited until"])) th {} } }
+                tbody { @for (task, group) in groups { tr {
+                    th title=(group.group) { (group.group) } td { (task.task) }
+                    (Cell::number(group.queued)) (Cell::time(group.rate_limited_until, visit.now()))
+                    td.n {
+                        @if queue.groups.is_paused(&group.group) {
+                            span.status.paused { "paused" }
+                        } @else {
+                            (GroupButtons::in_table(visit, &queue.name, &group.group).pause())
+                        }
+                    }
+                } } }
+            }
+        }
+    }
+}
+
+/// Returns a page of the groups that are paused or have their own limits.
+pub(super) async fn overrides(visit: &Visit, queue: &QueueState) -> Result<Markup, StoreError> {
+    let total = queue.limits.overridden_group_count;
+    if total == 0 {
+        return Ok(html! {});
+    }
+    let after = visit.fields.get("after").filter(|after| !after.is_empty());
+    let (page, next) = groups::page(&visit.client().queue(&queue.name), after, ROWS).await?;
+    Ok(html! {
+        table.overrides {
+            thead { tr { th { (count(total, "overridden group")) } th colspan="2" { "Override" } (heads(&["Queued"])) th {} } }
+            tbody { @for own in &page { (override_row(visit, queue, own)) } }
+        }
+        p.more {
+            @if after.is_some() { a href=(visit.link_with(&[("after", "")])) { "First groups" } " " }
+            @if let Some(next) = &next { a href=(visit.link_with(&[("after", next)])) { "Next groups" } }
+        }
+    })
+}
+
+fn override_row(visit: &Visit, queue: &QueueState, own: &GroupOverride) -> Markup {
+    let limits = own_limits(own);
+    let buttons = GroupButtons::in_table(visit, &queue.name, &own.group);
+    html! {
+        tr {
+            th title=(own.group) { (own.group) }
+            td colspan="2" {
+                @if let Some(pause) = &own.paused {
+                    div { "paused since " (minute(pause.since, visit.now())) " " (by_actor(&pause.actor)) }
+                }
+                @if let Some(limits) = &limits { div { (limits) } }
+            }
+            (Cell::optional(groups::queued_in(&queue.limits, &own.group).map(number)))
+            td.n {
+                @if own.paused.is_some() { (buttons.resume()) " " }
+                @if limits.is_some() { (buttons.remove_limits()) }
+            }
+        }
+    }
+}
+
+/// Returns the forms for a group whose name the visitor types.
+pub(super) fn forms_for_any(visit: &Visit, queue: &QueueName) -> Markup {
+    let form =
+        || Form::new(visit).hidden("queue", queue).with(html! { label { "Group" input name="group" required; } });
+    let pause_help = "Its running tasks and the other groups will continue.";
+    let limits = form().input("Concurrency limit", "concurrency", "").input("Rate limit, such as 50/s", "rate", "");
+    let limits_help = "Each task name is counted separately. Leave a field empty to keep its current limit.";
+    html! {
+        div.actions.more {
+            (form().ask("Pause a group", pause_help, &[("pause-group", "Pause the group")]))
+            (limits.ask("Limit a group", limits_help, &[("limit-group", "Limit the group")]))
+        }
+    }
+}
+
+/// Returns the group that a submitted form names. Spaces around it are part of its name.
+pub(super) fn submitted(fields: &Fields) -> String {
+    let listed = fields.get("group_json").and_then(|json| serde_json::from_str(json).ok());
+    listed.unwrap_or_else(|| fields.get("group").unwrap_or_default().to_owned())
+}
+
+/// The buttons for one group.
+pub(super) struct GroupButtons<'a> {
+    visit: &'a Visit,
+    queue: &'a QueueName,
+    group: &'a str,
+    class: &'static str,
+}
+
+impl<'a> GroupButtons<'a> {
+    pub(super) fn new(visit: &'a Visit, queue: &'a QueueName, group: &'a str) -> Self {
+        Self { visit, queue, group, class: "button" }
+    }
+
+    fn in_table(visit: &'a Visit, queue: &'a QueueName, group: &'a str) -> Self {
+        Self { visit, queue, group, class: "plain" }
+    }
+
+    fn pause(&self) -> Markup {
+        let effect = format!("The queued tasks of the group “{}” will wait until you resume it.", self.group);
+        self.form().ask("Pause", &effect, &[("pause-group", "Pause group")])
+    }
+
+    pub(super) fn resume(&self) -> Markup {
+        let effect = format!("The tasks of the group “{}” can start. It keeps its own limits.", self.group);
+        self.form().ask("Resume", &effect, &[("resume-group", "Resume group")])
+    }
+
+    pub(super) fn remove_limits(&self) -> Markup {
+        let effect = format!("The limits that the workers declare will apply to the group “{}”.", self.group);
+        self.form().ask("Remove limits", &effect, &[("reset-group", "Remove limits")])
+    }
+
+    fn form(&self) -> Form<'a> {
+        // A browser would rewrite the line breaks in a plain name.
+        let group = serde_json::Value::from(self.group);
+        Form::new(self.visit).class(self.class).hidden("queue", self.queue).hidden("group_json", group)
+    }
+}

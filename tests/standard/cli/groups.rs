@@ -1,0 +1,91 @@
+//! `queue pause`, `resume` and `limits` for one group, and `queue overrides`.
+
+use dtq_tests::task;
+use serde_json::json;
+
+use super::*;
+
+async fn one_group_is_paused_reported_and_resumed(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    w.enqueue_many(2, || task("a").group("a b")).await;
+    w.enqueue(task("a").group("other")).await;
+    let paused = fixture.dtq(&["queue", "pause", "default", "--group", "a b", "--reason", "it is down"]);
+    assert!(paused.out.starts_with("default, group \"a b\" (2 queued tasks): paused: "), "{paused:?}");
+    assert!(!paused.err.contains("check its name"), "{paused:?}");
+    assert_eq!(w.claim(9).await.len(), 1);
+
+    assert!(fixture.stdout(&["status"]).contains("default: 1 group is paused"));
+    assert!(fixture.dtq(&["queue", "resume", "default"]).err.contains("1 group is paused"));
+    let doctor = fixture.dtq(&["doctor", "--quiet"]).out;
+    assert!(doctor.contains("it is down") && doctor.contains("-> dtq queue resume default --group 'a b'"), "{doctor}");
+
+    assert_eq!(
+        fixture.json(&["queue", "resume", "default", "--group", "a b"]),
+        [json!({ "queue": "default", "group": "a b", "paused": false, "changed": true, "queued": 2 })]
+    );
+    assert_eq!(w.claim(9).await.len(), 2);
+}
+
+async fn a_group_without_tasks_gets_a_warning_and_an_empty_name_is_refused(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    w.enqueue(task("a").group("acme")).await;
+    let mistyped = fixture.dtq(&["queue", "pause", "default", "--group", "amce"]);
+    assert!(mistyped.code == Some(0) && mistyped.err.contains("\"amce\" has no queued tasks"), "{mistyped:?}");
+    assert_eq!(fixture.dtq(&["queue", "pause", "default", "--group", ""]).code, Some(2));
+    assert_eq!(w.claim(9).await.len(), 1);
+}
+
+async fn the_limits_of_a_group_are_set_shown_and_reset(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    w.enqueue(task("a").group("7")).await;
+    let limits = |flags: &[&str]| fixture.dtq(&[&["queue", "limits", "default", "--group", "7"], flags].concat());
+    limits(&["--concurrency", "5", "--rate", "none", "--task-concurrency", "a=0", "--rate", "a=1/m"]);
+    let all = "concurrency 5, rate none, concurrency 0 for a, rate 1/m for a";
+    assert!(limits(&[]).out.contains(all));
+    assert!(fixture.stdout(&["queue", "limits", "default"]).contains(all));
+    assert_eq!(w.limits().await.concurrency, None);
+    let doctor = fixture.dtq(&["doctor", "--quiet"]).out;
+    assert!(doctor.contains("-> dtq queue limits default --group 7 --task-concurrency a=declared"), "{doctor}");
+
+    let depth = limits(&["--max-depth", "9"]);
+    assert!(depth.code == Some(2) && depth.err.contains("a group has no depth limit"), "{depth:?}");
+    assert!(limits(&["--reset"]).out.contains("as declared"));
+    assert_eq!(w.limits().await.overridden_group_count, 0);
+}
+
+async fn overrides_are_listed_in_pages(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    w.enqueue(task("a")).await;
+    for n in 0..22 {
+        w.client().queue("default").group(format!("g{n:02}")).pause("").await.unwrap();
+    }
+    let first = fixture.dtq(&["queue", "limits", "default"]);
+    assert!(first.out.contains("22 groups are overridden") && first.out.contains("g19"), "{first:?}");
+    assert!(!first.out.contains("g20") && first.err.contains("dtq queue overrides default --after g19"), "{first:?}");
+    let rest = fixture.json(&["queue", "overrides", "default", "--after", "g19", "--limit", "2"]);
+    assert_eq!(Vec::from_iter(rest.iter().map(|own| &own["group"])), ["g20", "g21"]);
+}
+
+async fn a_group_name_cannot_control_the_terminal(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let group = "\u{1b}[2J";
+    w.enqueue(task("a").group(group)).await;
+    for command in [
+        &["queue", "pause", "default", "--group", group][..],
+        &["queue", "limits", "default", "--group", group],
+        &["queue", "overrides", "default"],
+        &["doctor"],
+        &["audit"],
+    ] {
+        let shown = fixture.dtq(command).out;
+        assert!(shown.contains(r"\u{1b}[2J") && !shown.contains('\u{1b}'), "{command:?}: {shown:?}");
+    }
+}
+
+on_all_stores! {
+    one_group_is_paused_reported_and_resumed,
+    a_group_without_tasks_gets_a_warning_and_an_empty_name_is_refused,
+    the_limits_of_a_group_are_set_shown_and_reset,
+    overrides_are_listed_in_pages,
+    a_group_name_cannot_control_the_terminal,
+}

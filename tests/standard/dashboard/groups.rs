@@ -1,0 +1,67 @@
+//! The buttons and the problems of paused and limited groups.
+
+use dtq::store::sampling::sample_queues;
+use dtq::types::limits::LimitChanges;
+use dtq_tests::{info, on_all_stores, task};
+
+use super::problems::{next_minute, problems};
+use super::*;
+
+const QUEUE_PAGE: &str = "/queue?name=default";
+
+async fn a_busy_group_is_paused_and_resumed(w: &World) {
+    w.enqueue(task("a").group(" <b>\"x\"\n")).await;
+    let page = open(w, QUEUE_PAGE).await.press("Pause group", &[("reason", "down")]).await;
+    page.shows("by ann: “down”. 1 task is waiting.").shows("paused group  <b>\"x\"\n of default");
+    assert!(w.claim(9).await.is_empty());
+    let as_reader = get(&site(w, Role::Read), QUEUE_PAGE).await;
+    assert!(!as_reader.shows("1 overridden group").html.contains("resume-group"));
+
+    open(w, "/overview").await.press("Resume group", &[]).await;
+    assert_eq!(w.claim(9).await.len(), 1);
+}
+
+async fn any_group_is_limited_and_reset(w: &World) {
+    w.enqueue(task("a").group("7")).await;
+    let page = open(w, QUEUE_PAGE).await;
+    assert_eq!(page.press("Limit the group", &[("group", "7")]).await.status, 422);
+    assert_eq!(page.press("Pause the group", &[]).await.status, 422);
+    let page = page.press("Limit the group", &[("group", "7"), ("concurrency", "0"), ("rate", "5/s")]).await;
+    assert_eq!(problems(w).await, ["The concurrency limit of the group \"7\" is 0 for a in default."]);
+
+    page.shows("concurrency 0, rate 5/s").press("Remove limits", &[]).await;
+    assert_eq!(w.limits().await.overridden_group_count, 0);
+}
+
+async fn the_last_of_many_paused_groups_is_listed_and_reported(w: &World) {
+    for n in 0..=20 {
+        client(w).queue("default").group(format!("g{n:02}")).pause("").await.unwrap();
+    }
+    w.enqueue(task("a").group("g20")).await;
+    let found = problems(w).await;
+    assert!(found.len() == 1 && found[0].starts_with("The group \"g20\" of default has been paused"), "{found:?}");
+
+    let first = open(w, QUEUE_PAGE).await;
+    let second = first.follow("Next groups").await;
+    assert_eq!([first, second].map(|page| page.html.matches("<div>paused since").count()), [20, 1]);
+}
+
+async fn workers_are_not_blamed_for_the_backlog_of_a_slowed_group(w: &World) {
+    w.heartbeat(with!(info("w1"), running = 1), ALIVE).await;
+    client(w).queue("default").group("7").set_limits(LimitChanges::new().concurrency(1), "").await.unwrap();
+    for (group, expected) in [("7", &[][..]), ("8", &["default is falling behind."][..])] {
+        for _ in 0..7 {
+            next_minute(w);
+            w.enqueue_many(10, || task("charge").group(group)).await;
+            sample_queues(&*w.store()).await.unwrap();
+        }
+        assert_eq!(problems(w).await, expected);
+    }
+}
+
+on_all_stores! {
+    a_busy_group_is_paused_and_resumed,
+    any_group_is_limited_and_reset,
+    the_last_of_many_paused_groups_is_listed_and_reported,
+    workers_are_not_blamed_for_the_backlog_of_a_slowed_group,
+}
