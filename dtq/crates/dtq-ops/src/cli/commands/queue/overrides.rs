@@ -1,4 +1,4 @@
-//! The command `queue overrides`, and what the other commands print about the override of a group.
+//! The `queue overrides` command, and the output about overrides that other commands share.
 
 use std::num::NonZeroUsize;
 
