@@ -81,6 +81,6 @@ fn every_form_is_what_it_says() {
         def::<channel>().needs_ack,
     ];
     assert_eq!(asks, [false, true, true, false, false]);
-    let names = [def::<sharded>().name, def::<pattern_that_only_listens>().name];
-    assert_eq!(names, ["sharded", "pattern_that_only_listens"]);
+    let names = [def::<sharded>().name, def::<pattern>().name];
+    assert_eq!(names, ["sharded", "pattern"]);
 }
