@@ -80,7 +80,7 @@ async fn the_steps_of_a_workflow_run_in_order(w: &World) {
 }
 
 async fn options_that_contradict_the_order_are_rejected(w: &World) {
-    let call = || in_order_at_gate::enqueue(1).on(&w.client());
+    let call = || in_order_at_gate::enqueue(1);
     for (call, remedy) in [
         (call().delay(Duration::from_secs(1)), "delay another task that enqueues this one"),
         (call().at(w.now()), "delay another task that enqueues this one"),
@@ -89,7 +89,7 @@ async fn options_that_contradict_the_order_are_rejected(w: &World) {
         (call().unique("u"), "set `unique_mode`"),
         (call().dead_letter(false), "keep dead letters"),
     ] {
-        let error = call.await.unwrap_err().to_string();
+        let error = call.on(&w.client()).await.unwrap_err().to_string();
         assert!(error.contains(remedy), "{error}");
     }
     let error = NewSchedule::new("hourly", Recurrence::every(Duration::from_secs(3600)).unwrap(), &call()).unwrap_err();
