@@ -1,4 +1,4 @@
--- The tables of dtq, in schema version 9.
+-- The tables of dtq, in schema version 10.
 
 DO $$ DECLARE shadowing text := (
     SELECT 'the schema dtq precedes another one in the search path of the role ' || role || ' (' || path || '), '
@@ -45,6 +45,7 @@ CREATE TABLE "dtq".queue_states (
     last_dead     bigint NOT NULL DEFAULT 0,
     events        bigint NOT NULL DEFAULT 0,
     written_at    bigint NOT NULL DEFAULT 0,
+    restart_after bigint,
     floors        bytea    NOT NULL,
     delayed       bigint NOT NULL DEFAULT 0,
     queued        bigint NOT NULL DEFAULT 0,
@@ -60,11 +61,12 @@ CREATE TABLE "dtq".queue_states (
     resuming      bigint NOT NULL DEFAULT 0,
     tat           bigint NOT NULL DEFAULT 0,
     by_name       bigint NOT NULL DEFAULT 0,
-    groups_first  bigint NOT NULL DEFAULT 1,
+    groups_first  bigint NOT NULL DEFAULT 1023,
     schedules_at  bigint,
     retained      bigint NOT NULL DEFAULT 0,
     prune_from    bigint NOT NULL DEFAULT 0,
     dead_letters  bigint NOT NULL DEFAULT 0,
+    suspects_from bigint NOT NULL DEFAULT 0,
     PRIMARY KEY (queue, version)
 ) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
         vacuum_index_cleanup = on, vacuum_truncate = off);
@@ -110,6 +112,7 @@ CREATE TABLE "dtq".tasks (
     max_crashes   bigint NOT NULL,
     crashes       bigint NOT NULL DEFAULT 0,
     raised_to     bigint,
+    schedule      text COLLATE "C",
     requeues      bigint NOT NULL DEFAULT 0,
     earlier       bigint NOT NULL DEFAULT 0,
     requeued_at   bigint NOT NULL DEFAULT 0,
@@ -170,12 +173,25 @@ CREATE TABLE "dtq".group_order (
 CREATE INDEX group_order_by_position ON "dtq".group_order (queue, name, grp, position) WHERE position IS NOT NULL;
 CREATE INDEX group_order_held ON "dtq".group_order (queue, held_until) WHERE held_until IS NOT NULL;
 
+CREATE TABLE "dtq".outbox_names (
+    queue      bigint NOT NULL,
+    name       text COLLATE "C"    NOT NULL,
+    expires_at bigint NOT NULL,
+    PRIMARY KEY (queue, name)
+) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
+        vacuum_index_cleanup = on, vacuum_truncate = off);
+
 CREATE TABLE "dtq".latest_calls (
     queue      bigint NOT NULL,
     name       text COLLATE "C"    NOT NULL,
     grp        text COLLATE "C"    NOT NULL,
     task       text COLLATE "C"    NOT NULL,
     expires_at bigint NOT NULL,
+    called_at  bigint,
+    row_seq    bigint,
+    sender     bigint,
+    number     bigint,
+    arguments  bigint,
     PRIMARY KEY (queue, name, grp)
 ) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
         vacuum_index_cleanup = on, vacuum_truncate = off);
@@ -304,6 +320,10 @@ CREATE TABLE "dtq".limits (
     rate          text COLLATE "C",
     tat           bigint NOT NULL DEFAULT 0,
     groups        text COLLATE "C",
+    batch_size    bigint,
+    counted_as    text COLLATE "C",
+    priorities    bigint NOT NULL DEFAULT 0,
+    rescore_after text COLLATE "C",
     held_until    bigint NOT NULL DEFAULT 0,
     held_ms       bigint NOT NULL DEFAULT 0,
     PRIMARY KEY (queue, name)
@@ -320,21 +340,51 @@ CREATE TABLE "dtq".parked (
         vacuum_index_cleanup = on, vacuum_truncate = off);
 
 CREATE TABLE "dtq".round_robin (
-    queue      bigint NOT NULL,
-    name       text COLLATE "C"    NOT NULL,
-    grp        text COLLATE "C"    NOT NULL,
-    parked     bigint NOT NULL,
-    sequence   bigint NOT NULL,
-    tat        bigint NOT NULL DEFAULT 0,
-    next_start bigint NOT NULL DEFAULT 0,
-    held_until bigint NOT NULL DEFAULT 0,
-    held_ms    bigint NOT NULL DEFAULT 0,
+    queue       bigint NOT NULL,
+    name        text COLLATE "C"    NOT NULL,
+    grp         text COLLATE "C"    NOT NULL,
+    priority    bigint NOT NULL,
+    parked      bigint NOT NULL,
+    next_start  bigint NOT NULL,
+    sequence    bigint NOT NULL,
+    turn_worker text COLLATE "C",
+    turn_left   bigint NOT NULL DEFAULT 0,
+    PRIMARY KEY (queue, name, grp, priority)
+) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
+        vacuum_index_cleanup = on, vacuum_truncate = off);
+CREATE INDEX round_robin_order ON "dtq".round_robin (queue, name, priority, next_start, sequence) WHERE next_start IS NOT NULL;
+CREATE INDEX round_robin_open ON "dtq".round_robin (queue, name, priority, turn_worker, next_start) WHERE turn_worker IS NOT NULL;
+
+CREATE TABLE "dtq".group_rates (
+    queue bigint NOT NULL,
+    name  text COLLATE "C"    NOT NULL,
+    grp   text COLLATE "C"    NOT NULL,
+    tat   bigint NOT NULL,
     PRIMARY KEY (queue, name, grp)
 ) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
         vacuum_index_cleanup = on, vacuum_truncate = off);
-CREATE INDEX round_robin_order ON "dtq".round_robin (queue, name, next_start, sequence) WHERE parked > 0;
-CREATE INDEX round_robin_by_start ON "dtq".round_robin (queue, next_start) WHERE next_start > 0;
-CREATE INDEX round_robin_unused ON "dtq".round_robin (queue, tat) WHERE parked = 0;
+CREATE INDEX group_rates_by_tat ON "dtq".group_rates (queue, tat) WHERE tat IS NOT NULL;
+
+CREATE TABLE "dtq".group_holds (
+    queue      bigint NOT NULL,
+    grp        text COLLATE "C"    NOT NULL,
+    name       text COLLATE "C"    NOT NULL,
+    held_until bigint NOT NULL,
+    held_ms    bigint NOT NULL,
+    PRIMARY KEY (queue, grp, name)
+) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
+        vacuum_index_cleanup = on, vacuum_truncate = off);
+CREATE INDEX group_holds_by_end ON "dtq".group_holds (queue, held_until) WHERE held_until IS NOT NULL;
+
+CREATE TABLE "dtq".group_overrides (
+    queue     bigint NOT NULL,
+    grp       text COLLATE "C"    NOT NULL,
+    json      text COLLATE "C"    NOT NULL,
+    paused_at bigint,
+    PRIMARY KEY (queue, grp)
+) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
+        vacuum_index_cleanup = on, vacuum_truncate = off);
+CREATE INDEX group_overrides_paused ON "dtq".group_overrides (queue, paused_at) WHERE paused_at IS NOT NULL;
 
 CREATE TABLE "dtq".schedules (
     seq            bigint GENERATED BY DEFAULT AS IDENTITY PRIMARY KEY,
@@ -398,6 +448,7 @@ CREATE TABLE "dtq".workers (
     hanging     bigint NOT NULL DEFAULT 0,
     stalled     text COLLATE "C",
     version     text COLLATE "C"    NOT NULL DEFAULT '',
+    manifest    text COLLATE "C"    NOT NULL DEFAULT '',
     longest     text COLLATE "C"    NOT NULL DEFAULT '[]',
     named_until bigint NOT NULL DEFAULT 0
 ) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
@@ -441,6 +492,15 @@ CREATE TABLE "dtq".declarations (
         vacuum_index_cleanup = on, vacuum_truncate = off);
 CREATE INDEX declarations_by_time ON "dtq".declarations (declared_at);
 
+CREATE TABLE "dtq".declared_limits (
+    queue       text COLLATE "C"    NOT NULL,
+    manifest    text COLLATE "C"    NOT NULL,
+    json        text COLLATE "C"    NOT NULL,
+    declared_at bigint NOT NULL,
+    PRIMARY KEY (queue, manifest)
+) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
+        vacuum_index_cleanup = on, vacuum_truncate = off);
+
 CREATE TABLE "dtq".definitions (
     name text COLLATE "C" NOT NULL PRIMARY KEY,
     json text COLLATE "C" NOT NULL
@@ -483,7 +543,7 @@ CREATE SEQUENCE "dtq".flushes;
 
 -- A program can use the tables if its own schema version is between these two.
 CREATE TABLE "dtq".schema_version (oldest bigint NOT NULL, newest bigint PRIMARY KEY);
-INSERT INTO "dtq".schema_version VALUES (9, 9);
+INSERT INTO "dtq".schema_version VALUES (10, 10);
 
 END IF;
 
