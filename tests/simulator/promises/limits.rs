@@ -128,7 +128,10 @@ impl LimitMonitor {
         if let (&[&version], Some(name)) = (&Vec::from_iter(&ledger.started_versions)[..], &ledger.tasks[id].name) {
             // No other version can have started the task. A depth limit applies only once a worker has declared it.
             let own = self::declared(run, &(version, scope.queue, name.clone()), scope);
-            declared.extend(own.map(|bounds| Bounds { depth: None, ..bounds }));
+            // In another queue than its own, the first claim of a task is released before it runs.
+            let task = function_named(name).and_then(|function| run.program(version).task(function));
+            let is_stray = scope.function.is_some() && task.is_some_and(|task| task.def.queue != scope.queue.name());
+            declared.extend(own.filter(|_| !is_stray).map(|bounds| Bounds { depth: None, ..bounds }));
         }
         let mut set = Vec::new();
         let mut replace = |bounds: &Bounds, applies: bool| {

@@ -96,7 +96,7 @@ async fn tasks_with_keys() {
 async fn grouped_tasks() {
     for groups in [1, 7, BATCH] {
         let counted = Counted::new().await;
-        counted.enqueue(5, |n| task("a").group((n % groups).to_string())).await;
+        counted.enqueue(6, |n| task("a").group((n % groups).to_string())).await;
         counted.run(6, 2).await;
     }
 }
@@ -105,10 +105,10 @@ async fn grouped_tasks() {
 async fn ordered_tasks() {
     let counted = Counted::new().await;
     for _ in 0..2 {
-        counted.enqueue(5, |n| task("a").ordered(&n.to_string(), OnDeadLetter::Hold)).await;
+        counted.enqueue(6, |n| task("a").ordered(&n.to_string(), OnDeadLetter::Hold)).await;
     }
     counted.run(7, 6).await;
-    counted.enqueue(4, |_| task("a").ordered("one", OnDeadLetter::Hold)).await;
+    counted.enqueue(5, |_| task("a").ordered("one", OnDeadLetter::Hold)).await;
 }
 
 #[tokio::test]
@@ -183,7 +183,7 @@ async fn failures_expiry_and_actions_on_every_kind() {
         };
         let claim = async |what| {
             counted
-                .at_most(2 * LIMIT, what, w.claim_with(Claim { sweep: true, ..claim_request(BATCH) }))
+                .at_most(2 * LIMIT + 2, what, w.claim_with(Claim { sweep: true, ..claim_request(BATCH) }))
                 .await
                 .deliveries
         };

@@ -69,7 +69,7 @@ async fn raw_keys_limits_hold_when_the_consumer_group_is_lost() {
     w.enqueue_many(6, || task("a")).await;
     let held = w.drain(claim_request(10)).await;
     assert_eq!(held.len(), 2);
-    let _: i64 = w.server().command(&["XGROUP", "DESTROY", "dtq:{default}:p5", "workers"]);
+    let _: i64 = w.server().command(&["XGROUP", "DESTROY", "dtq:{default}:p25", "workers"]);
     // Both are redelivered and keep their slots. The others are skipped again.
     let again = w.drain(Claim { worker: worker("w2"), sweep: true, ..claim_request(10) }).await;
     let ids = |all: &[dtq::types::Delivery]| all.iter().map(|one| one.lease.task_id.clone()).collect::<Vec<_>>();
@@ -95,7 +95,7 @@ async fn raw_keys_what_an_operator_removed_takes_no_place() {
         w.enqueue(task("a")).await;
     }
     let held = w.claim(10).await;
-    let stream = "dtq:{default}:p5";
+    let stream = "dtq:{default}:p25";
     let entries: Vec<(String, Vec<String>)> = w.server().command(&["XRANGE", stream, "-", "+"]);
     assert_eq!(entries.len(), 4);
     let _: i64 = w.server().command(&["XDEL", stream, &entries[1].0, &entries[2].0]);
@@ -118,7 +118,7 @@ async fn large_tasks_that_stayed_parked_are_claimed_a_few_at_a_time() {
 async fn raw_keys_tasks_return_to_a_lane_that_was_deleted() {
     let w = World::redis().await;
     w.enqueue_many(200, || task("a").group("A")).await;
-    assert_eq!(w.server().command::<u64>(&["DEL", "dtq:{default}:parked:a A"]), 1);
+    assert_eq!(w.server().command::<u64>(&["DEL", "dtq:{default}:parked:a 5 A"]), 1);
     assert!(w.claim(10).await.is_empty());
     assert_eq!(w.drain(Claim { sweep: true, ..claim_request(100) }).await.len(), 200);
 }

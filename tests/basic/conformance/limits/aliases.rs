@@ -1,8 +1,8 @@
 //! A task and its aliases share their limits.
 
-use dtq::store::DeclaredLimits;
-use dtq::types::limits::{GroupLimits, Rate};
-use dtq_tests::{TaskBuilder, World, on_all_stores, task};
+use dtq::store::{DeclaredLimits, ManifestPart};
+use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
+use dtq_tests::{DEFAULT, TaskBuilder, World, on_all_stores, task};
 
 /// Renames the task `old` to `new`.
 async fn rename(w: &World, limits: &DeclaredLimits) {
@@ -47,7 +47,25 @@ async fn they_share_their_rates(w: &World) {
     }
 }
 
+async fn the_strictest_declaration_and_an_override_apply_to_both_names(w: &World) {
+    for (name, concurrency) in [("old", Some(1)), ("new", Some(8))] {
+        w.declare_limits(
+            name,
+            DeclaredLimits { concurrency, counted_as: Some("new".into()), ..DeclaredLimits::default() },
+        )
+        .await;
+    }
+    let limits = async || Vec::from_iter(w.limits().await.tasks.iter().map(|task| task.concurrency().bound()));
+    assert_eq!(limits().await, [Some(1); 2]);
+
+    w.declare_part(ManifestPart::Definitions([("new".into(), r#"{"name":"new","aliases":["old"]}"#.into())].into()))
+        .await;
+    w.client().queue(DEFAULT).set_limits(LimitChanges::new().task_concurrency("new", 3), "a test").await.unwrap();
+    assert_eq!(limits().await, [Some(3); 2]);
+}
+
 on_all_stores! {
+    the_strictest_declaration_and_an_override_apply_to_both_names,
     they_share_the_concurrency_limit,
     they_share_the_concurrency_limit_of_a_group,
     they_share_their_rates,

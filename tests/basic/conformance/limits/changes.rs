@@ -48,7 +48,7 @@ impl Scope {
                 w.set_limits(changes).await;
             }
             Self::DeclaredName => {
-                w.declare_limits("a", DeclaredLimits { concurrency, rate, ..DeclaredLimits::default() }).await
+                w.declare_limits("a", DeclaredLimits { concurrency, rate, ..DeclaredLimits::default() }).await;
             }
             Self::Group => {
                 let groups = Some(GroupLimits::new(concurrency, rate));

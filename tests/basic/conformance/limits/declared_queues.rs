@@ -44,7 +44,13 @@ async fn an_override_outlasts_declarations_until_it_is_removed(w: &World) {
 async fn a_worker_that_only_names_the_queue_removes_limits_that_nobody_declares(w: &World) {
     declare(w, concurrency(1)).await;
     for expected in [Some(1), Some(1), None] {
-        w.declare_limit("a", None).await;
+        let (queue_limits, limits) = (Some(Default::default()), vec![("a".into(), Default::default())]);
+        w.declare_part(ManifestPart::Queue(QueueManifest {
+            queue_limits,
+            limits,
+            ..QueueManifest::new(queue("default"))
+        }))
+        .await;
         assert_eq!(w.limits().await.concurrency, expected);
         w.advance(DECLARATION_TTL);
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{SettleOutcome, Transition};
+use dtq::store::{RunOutcome, SettleOutcome, Transition};
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
 use dtq::types::{Delivery, ErrorKind, Failure, Status, Timestamp};
 use dtq_tests::{DEFAULT, NIGHTLY, World, due_run, every, on_all_stores, queue};
@@ -36,7 +36,7 @@ async fn a_due_run_supersedes_a_retrying_one(w: &World) {
 
     let second = start_next_run(w).await;
     assert_superseded(w, &first, &second).await;
-    assert_eq!((second.lease.attempt, second.policy.max_attempts), (2, Some(4)));
+    assert_eq!((second.lease.attempt, second.policy.max_attempts), (2, Some(3)));
     assert_eq!(failing_since(w).await, Some(since));
 
     w.succeed(&second).await;
@@ -78,7 +78,17 @@ async fn a_requeued_run_keeps_its_retries(w: &World) {
     assert_eq!(w.status(&first.lease.task_id).await, Status::Retrying);
 }
 
+async fn runs_do_not_pile_up_behind_a_rate_limited_one(w: &World) {
+    w.planned(every(60, NIGHTLY), MINUTE).await;
+    let failure = Failure::new(ErrorKind::RateLimited, "429");
+    w.settle(&start_next_run(w).await, Transition::RateLimited { delay: HOUR, failure }).await;
+    w.advance(MINUTE);
+    let outcome = w.store().run_schedule(due_run(&w.due_schedule().await, 1, MINUTE)).await.unwrap();
+    assert_eq!((outcome, w.stats().await.queued), (RunOutcome::Skipped, 1));
+}
+
 on_all_stores! {
+    runs_do_not_pile_up_behind_a_rate_limited_one,
     a_due_run_supersedes_a_retrying_one,
     a_run_that_fails_after_a_later_one_began_is_not_retried,
     every_run_is_retried_if_every_run_counts,

@@ -39,8 +39,7 @@ pub enum ManifestPart {
 pub struct QueueManifest {
     /// The queue.
     pub queue: QueueName,
-    /// The limits of the whole queue; `None` if the worker only knows its name. A worker with tasks in the queue then removes
-    /// limits that nobody declares any more.
+    /// The limits of the whole queue; `None` if the manifest does not mention them.
     pub queue_limits: Option<DeclaredQueueLimits>,
     /// The names of the tasks, each with its limits. Limits that were set by hand take precedence.
     pub limits: Vec<(String, DeclaredLimits)>,
@@ -78,7 +77,7 @@ pub struct DeclaredLimits {
     /// How many tasks of a group a worker gets in one turn, if more than one.
     pub batch_size: Option<u32>,
     /// The name under which the task and its aliases are counted together. It is the first of them in alphabetical order, so
-    /// that the versions before and after a rename agree.
+    /// that the versions before and after a rename agree. They all get the strictest of their declared limits.
     pub counted_as: Option<String>,
 }
 

@@ -29,9 +29,10 @@ pub trait ScheduleStore: Send + Sync {
     /// enqueued while the previous one is unfinished. The audit log records runs that were requested by hand.
     ///
     /// If the previous task is `retrying`, and both tasks [name the schedule](NewTask::schedule), the run *supersedes* it instead. It
-    /// ends as `cancelled`. The new task continues its attempt numbers and its time of failing, and gets all of its own attempts.
+    /// ends as `cancelled`. The new task continues its attempt numbers and its time of failing, and gets at least one attempt.
     /// An earlier task that is still running is superseded when it settles with [`Transition::Retry`](super::Transition::Retry).
-    /// A requeued task and a started workflow are never superseded.
+    /// A requeued task and a started workflow are never superseded. If such a previous task is `queued` instead, and a hold, a
+    /// pause or a limit of zero stops it, the run is skipped.
     async fn run_schedule(&self, run: ScheduleRun) -> Result<RunOutcome>;
 
     /// Returns a queue's schedules, sorted by name.

@@ -2,7 +2,7 @@
 --
 --   declared_limits   hash, by the hash of a manifest: JSON with
 --                       time         when it was last declared
---                       queue        the `depth`, `concurrency` and `rate` of the queue, unless the manifest only names it
+--                       queue        the `depth`, `concurrency` and `rate` of the queue, if the manifest mentions them
 --                       tasks        a list: each has its `task`, and its values for some fields of limits/config.lua
 --                       has_limits   true if claims with this manifest need its declaration
 --
@@ -52,8 +52,15 @@ end
 local function changes_for(declarations)
   local of_queue, of_tasks = nil, {}
   for _, declared in pairs(declarations) do
-    if declared.queue or declared.tasks[1] then of_queue = merge(OF_QUEUE, of_queue, declared.queue or {}) end
+    if declared.queue then of_queue = merge(OF_QUEUE, of_queue, declared.queue) end
     for _, own in ipairs(declared.tasks) do of_tasks[own.task] = merge(OF_TASK, of_tasks[own.task], own) end
+  end
+  local shared = {}
+  for name, own in pairs(of_tasks) do
+    if own.counted_as then
+      shared[own.counted_as] = merge(OF_TASK, shared[own.counted_as], own)
+      of_tasks[name] = shared[own.counted_as]
+    end
   end
 
   local changes = {}

@@ -82,7 +82,7 @@ function limit_changes.apply(q, changes)
   end
   if not effective[1] then return false end
 
-  if needs_backfill then permits.begin_backfill(q) end
+  if needs_backfill then permits.begin_backfill(q, true) end
   write(q, effective)
   return true
 end
@@ -108,7 +108,7 @@ function limit_changes.apply_to_group(q, group, changes)
     local field = OF_GROUP[change.field]
     if field and assign(own[field], change.task or '', change.limit) then
       has_changed = true
-      if field == 'concurrency' then permits.begin_backfill(q) end
+      if field == 'concurrency' then permits.begin_backfill(q, false) end
     end
   end
   if has_changed then write_override(q, group, own) end

@@ -44,7 +44,8 @@ impl Overrides {
         if task.has_limits && queue.as_str() != task.queue {
             return Err(invalid(
                 "queue",
-                "the task's limits are counted in its own queue: leave out this option, or set a priority instead",
+                "the limits of the task, or of its `on_failure` task, are counted in its own queue: \
+                 leave out this option, or set a priority instead",
             ));
         }
         if task.ordered.is_some() && priority.level() != task.priority {
@@ -65,7 +66,7 @@ impl Overrides {
             delay: self.delay,
             policy: self.policy(task.policy),
             ordered: task.ordered,
-            is_limited: task.has_limits,
+            is_limited: task.is_limited,
             on_failure: task.on_failure,
             metadata: self.metadata.clone(),
             ..NewTask::new(queue, task.name, Bytes::new())

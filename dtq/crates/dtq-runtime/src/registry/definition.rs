@@ -28,7 +28,7 @@ pub struct Definition {
     #[cfg_attr(feature = "web", schema(inline))]
     pub(crate) policy: Policy,
     pub(crate) concurrency: Option<u32>,
-    /// True if it has a concurrency limit or a rate of any kind. Its calls then cannot go to another queue.
+    /// True if it or its `on_failure` task has a concurrency limit or a rate. Its calls then cannot go to another queue.
     #[serde(default)]
     pub(crate) has_limits: bool,
     /// `null` for a workflow.
@@ -114,7 +114,7 @@ impl Definition {
             priority: def.priority,
             policy: def.stored_policy(),
             concurrency: def.concurrency,
-            has_limits: def.has_limits(),
+            has_limits: def.defaults().has_limits,
             backoff: backoff(def),
             idempotency_key: def.idempotency_key.map(str::to_owned),
             unique: def.unique.map(str::to_owned),
@@ -151,6 +151,7 @@ impl Definition {
             policy,
             ordered,
             has_limits: self.has_limits,
+            is_limited: self.signature.as_ref().is_some_and(|own| own.def.defaults().is_limited),
             has_unique_key: self.unique.is_some(),
             on_failure: self.on_failure.clone().map(Arc::new),
         }

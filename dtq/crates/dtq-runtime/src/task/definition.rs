@@ -322,7 +322,8 @@ impl TaskDef {
             priority,
             policy: self.stored_policy(),
             ordered,
-            has_limits: self.has_limits(),
+            has_limits: self.has_limits() || self.on_failure.is_some_and(Self::has_limits),
+            is_limited: self.concurrency.is_some() || self.rate.is_some(),
             has_unique_key: self.unique.is_some(),
             on_failure: self.failure_handler(),
         }
@@ -336,7 +337,10 @@ pub(crate) struct Defaults<'a> {
     pub(crate) priority: u8,
     pub(crate) policy: Policy,
     pub(crate) ordered: Option<OnDeadLetter>,
+    /// True if the task or its `on_failure` task has limits of any kind.
     pub(crate) has_limits: bool,
+    /// See `NewTask::is_limited`.
+    pub(crate) is_limited: bool,
     pub(crate) has_unique_key: bool,
     pub(crate) on_failure: Option<Arc<FailureHandler>>,
 }

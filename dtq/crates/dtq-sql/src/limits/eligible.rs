@@ -265,7 +265,7 @@ impl TaskLimits {
                 shares.push((rotation.rules, turn, self.allowance(rotation.rules, share)));
             } else if slots_left > 0 {
                 let share = at_most(slots_left, Some(turn.size.unwrap_or(1).into()));
-                slots_left -= share;
+                slots_left -= at_most(share, turn.parked.try_into().ok());
                 shares.push((rotation.rules, turn, share));
             }
         }

@@ -39,7 +39,7 @@ macro_rules! turns {
         concat!(
             "SELECT ",
             group_state!("round_robin.grp"),
-            ", grp, next_start, sequence, turn_left
+            ", grp, next_start, sequence, turn_left, parked
              FROM round_robin WHERE queue = ?1 AND name = ?2 AND priority = ?4 AND next_start < ?5"
         )
     };
@@ -85,6 +85,7 @@ pub(super) struct Turn {
     pub(super) state: GroupState,
     pub(super) next_start: Timestamp,
     pub(super) sequence: i64,
+    pub(super) parked: i64,
     /// How many tasks it may take, if they are for a batch.
     pub(super) size: Option<u32>,
 }
@@ -96,6 +97,7 @@ impl Turn {
             group: row.get(3)?,
             next_start: Timestamp::from_millis(row.get(4)?),
             sequence: row.get(5)?,
+            parked: row.get(7)?,
             size: rules.batch_size,
         })
     }

@@ -39,13 +39,16 @@ pub(super) fn set(txn: &mut Txn<'_>, queue: &QueueName, hash: &str, own: Option<
     let mut of_queue = None;
     let mut tasks: BTreeMap<String, DeclaredLimits> = BTreeMap::new();
     for manifest in current.into_iter().flatten() {
-        if manifest.queue_limits.is_some() || !manifest.limits.is_empty() {
-            of_queue = of_queue.strictest(Some(manifest.queue_limits.unwrap_or_default()));
-        }
+        of_queue = of_queue.strictest(manifest.queue_limits);
         for (name, limits) in manifest.limits {
             let merged = tasks.entry(name).or_default();
             *merged = std::mem::take(merged).strictest(limits);
         }
+    }
+    let with_aliases: Vec<_> = tasks.values().filter(|limits| limits.counted_as.is_some()).cloned().collect();
+    for own in tasks.values_mut() {
+        let shared = with_aliases.iter().filter(|other| other.counted_as == own.counted_as);
+        *own = shared.cloned().fold(own.clone(), Strictest::strictest);
     }
 
     // A declaration without limits does not create the queue.

@@ -1,8 +1,9 @@
 //! `may_start`: checks whether tasks that waited after their claim may still start.
 
 use dtq_core::store::override_text;
-use dtq_core::types::{Delivery, GroupLimits, Lease};
+use dtq_core::types::{Delivery, GroupLimits, Lease, Timestamp};
 
+use crate::engine::connection::Connection;
 use crate::engine::transaction::View;
 use crate::engine::values::params;
 use crate::errors::JobResult;
@@ -37,10 +38,15 @@ fn may_start(view: &View<'_>, lease: &Lease) -> JobResult<bool> {
     if !is_current || head.cancel_reason.is_some() || head.expired(view.now) {
         return Ok(false);
     }
-    view.conn.query_one(LIMITS, [head.seq, view.now.as_millis()], |row| {
+    Ok(!is_stopped(view.conn, view.now, &head)?)
+}
+
+/// Returns true if the name or the group of a task is held, paused or limited to zero.
+pub(super) fn is_stopped(conn: &Connection, now: Timestamp, head: &Head) -> JobResult<bool> {
+    conn.query_one(LIMITS, [head.seq, now.as_millis()], |row| {
         let (name, is_stopped): (String, bool) = (row.get(0)?, row.get(1)?);
         let own = row.get::<Option<String>>(2)?.map(|json| override_text::read(String::new(), &json));
         let is_paused = own.is_some_and(|own| own.limits_of(&name, GroupLimits::default()).concurrency == Some(0));
-        Ok(!is_stopped && !is_paused)
+        Ok(is_stopped || is_paused)
     })
 }

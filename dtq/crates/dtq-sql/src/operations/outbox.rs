@@ -87,7 +87,7 @@ fn with_newer_arguments(txn: &QueueTxn<'_>, row: &NewTask, newer: &LatestCall) -
     let Some(head) = txn.find_task(&newer.task)? else { return Ok(own) };
     let is_cancelled = head.status == Status::Cancelled || head.cancel_reason.is_some();
     // A workflow replaces its arguments when it continues as new.
-    if is_cancelled || txn.is_pruned(head.seq)? || own.is_some() && head.flags.is_started_workflow() {
+    if is_cancelled || txn.is_pruned(head.seq)? || head.flags.has_continued() {
         return Ok(own);
     }
     let (handler, payload, metadata) = enqueue::failure_handler_of(txn, &head)?;

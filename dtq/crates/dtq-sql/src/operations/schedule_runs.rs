@@ -6,6 +6,7 @@ use dtq_core::store::{
 use dtq_core::types::{AuditAction, Failure, OverlapPolicy, QueueName, Status, TaskId, Timestamp};
 
 use super::enqueue;
+use super::may_start;
 use super::schedules::StoredSchedule;
 use super::transitions::TaskEnd;
 use crate::engine::transaction::{QueueTxn, Txn};
@@ -55,7 +56,14 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
     let supersedes = run.tasks.first().is_some_and(|task| task.schedule.is_some());
     let retrying =
         previous.take_if(|head| supersedes && head.status == Status::Retrying && head.yields_to_later_runs());
-    let skipped = !run.tasks.is_empty() && run.requested_by.is_none() && previous.is_some() && skips(&stored, run);
+    let would_pile_up = match &previous {
+        Some(head) if supersedes && head.status == Status::Queued && head.yields_to_later_runs() => {
+            queue_txn.queue.concurrency == Some(0) || may_start::is_stopped(queue_txn.conn, queue_txn.now, head)?
+        }
+        _ => false,
+    };
+    let would_overlap = previous.is_some() && skips(&stored, run);
+    let skipped = !run.tasks.is_empty() && run.requested_by.is_none() && (would_overlap || would_pile_up);
     stored.skipped += i64::from(run.missed);
     let mut enqueued_ids = Vec::new();
     if skipped {
@@ -99,7 +107,7 @@ fn continue_attempts(txn: &QueueTxn<'_>, retrying: &Head, new: &TaskId) -> JobRe
     let Some(new) = txn.find_task(new)? else { return Ok(()) };
     let sql = "UPDATE tasks SET attempt = ?2 WHERE seq = ?1";
     txn.conn.execute(sql, params![new.seq, retrying.attempt.saturating_add(1)])?;
-    txn.allow_attempts(&new, retrying.attempt, new.policy.max_attempts)
+    txn.allow_attempts(&new, retrying.attempt, Some(1))
 }
 
 /// Returns the latest run of a task's schedule, if that supersedes the task's retries.

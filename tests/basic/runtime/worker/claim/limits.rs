@@ -6,8 +6,8 @@ use dtq::EnqueueError;
 use dtq::prelude::*;
 use dtq::store::{BATCH, ClaimKind, DECLARATION_TTL, ManifestPart, QueueManifest, WaitRequest};
 use dtq::types::Status;
-use dtq::types::limits::{Limit, LimitChanges};
-use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, eventually, on_all_stores, queue};
+use dtq::types::limits::{DeclaredQueueLimits, Limit, LimitChanges};
+use dtq_tests::{DEFAULT, Probe, TIMEOUT, WorkerFixture, World, eventually, on_all_stores, queue, with};
 
 /// The queue of the limited task. Only the workers of this test read it, so the limit affects no other test.
 const NARROW: &str = "narrow";
@@ -187,7 +187,34 @@ async fn a_full_worker_promotes_all_due_tasks_so_that_their_priorities_count(w: 
     worker.stop().await;
 }
 
+async fn a_worker_without_tasks_in_a_queue_ends_its_former_limits(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let queue_limits = Some(with!(DeclaredQueueLimits::default(), concurrency = Some(1)));
+    w.declare_part(ManifestPart::Queue(QueueManifest { queue_limits, ..QueueManifest::new(queue("former")) })).await;
+    w.advance(DECLARATION_TTL);
+    let worker = fixture.worker_with(WorkerFixture::config().queues([queue("former")])).await;
+    wide::enqueue().queue("former").on(&fixture.client).await.unwrap().result(TIMEOUT).await.unwrap();
+    w.advance(DECLARATION_TTL);
+    let limits = async || fixture.client.queue("former").limits().await.unwrap();
+    eventually("the limit has ended", || async { limits().await.concurrency.is_none().then_some(()) }).await;
+    worker.stop().await;
+}
+
+async fn a_limit_applies_to_tasks_that_an_earlier_version_left_in_another_queue(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    w.enqueue_new(vec![dtq_tests::task("narrow").payload("{}").build(); 6]).await;
+    let worker = fixture.worker().await;
+    fixture.probe.wait_for("narrow", 2).await;
+    assert_eq!(w.stats().await.running, 2);
+    fixture.probe.open(6);
+    fixture.probe.wait_for("narrow", 6).await;
+    assert_eq!(fixture.probe.most_inside(), 2);
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_limit_applies_to_tasks_that_an_earlier_version_left_in_another_queue,
+    a_worker_without_tasks_in_a_queue_ends_its_former_limits,
     the_last_worker_of_a_version_withdraws_its_limits,
     a_queue_that_only_calls_name_has_its_limits,
     a_limited_task_cannot_leave_its_queue,

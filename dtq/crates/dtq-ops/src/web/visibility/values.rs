@@ -14,7 +14,8 @@ pub(in crate::web) fn record(mut task: Record, role: Role) -> Record {
         Role::Submit => {
             for attempt in &mut task.attempts {
                 // The error of a workflow may quote that of a step, which can be of any kind.
-                if task.policy.workflow || !is_about_the_task(attempt.failure.kind) {
+                let may_quote_a_step = task.policy.workflow && attempt.failure.kind != ErrorKind::Superseded;
+                if may_quote_a_step || !is_about_the_task(attempt.failure.kind) {
                     attempt.failure = Failure::new(attempt.failure.kind, "");
                 }
             }

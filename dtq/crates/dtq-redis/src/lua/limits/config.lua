@@ -14,7 +14,7 @@
 --              has_overrides             see overrides.lua
 --              rescoring                 see round_robin.lua
 --              held                      see holds.lua
---              backfill                  see permits.lua
+--              backfill, backfill_blocks see permits.lua
 --              rebuilding                see ../consumer_groups.lua
 --              has_parked                tasks may be parked although their name has no limit: it had one or will get one, or
 --                                        a worker did not know them
@@ -22,7 +22,7 @@
 --
 -- State of a call: `q.config`, the decoded JSON, and `q.rules`, the effective limits by task name.
 
--- BY_NAME: the fields with a value for each task name.
+-- BY_NAME: the fields that make claims check a task name.
 local config = { BY_NAME = { 'declared', 'set', 'declared_rate', 'set_rate', 'held', 'groups', 'priorities' } }
 
 -- Decodes the value of `limits`, for a call that has read it together with other keys. Returns the configuration.
@@ -47,7 +47,7 @@ function config.write(q)
   redis.call('SET', q.root .. 'limits', cjson.encode(all))
 end
 
--- Returns the set of task names that have a limit or a hold.
+-- Returns the set of task names that have a limit, a hold or groups.
 function config.names(q)
   local names = {}
   for _, field in ipairs(config.BY_NAME) do
@@ -120,7 +120,7 @@ function config.set_priorities(q, name, priorities)
   config.write(q)
 end
 
--- Returns the lane of a group.
+-- Returns the lane of a group in a task name or in one of its rotations.
 function config.lane(name, group)
   return name .. ' ' .. group
 end

@@ -32,7 +32,7 @@ end
 local function free_permits(q, name)
   local rules = config.rules(q, name)
   local all = config.read(q)
-  if all.backfill and (rules.group_concurrency or all.has_overrides and rules.rotations[1]) then return 0 end
+  if all.backfill_blocks and (rules.group_concurrency or all.has_overrides and rules.rotations[1]) then return 0 end
   return permits.available(q, rules.counted_as or name, rules.concurrency)
 end
 

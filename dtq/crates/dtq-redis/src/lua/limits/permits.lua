@@ -6,7 +6,8 @@
 -- the queue has a limit. The queue needs no set, because its running tasks are the pending entries of its streams.
 --
 -- Tasks that are already running when a limit is added get their permits in batches. Meanwhile the `backfill` field of the
--- configuration is the stream and the entry at which the next batch begins, and no limited task starts.
+-- configuration is the stream and the entry at which the next batch begins. If `backfill_blocks` is set, no limited task starts
+-- until then. The new limit of a single group does not set it, so that many such changes cannot stop the other groups.
 --
 -- A call keeps no state. All lanes here are those of `config.counted_lane`.
 
@@ -31,7 +32,7 @@ end
 -- Returns the number of free permits of a lane. `limit`: its concurrency limit, or nil.
 function permits.available(q, lane, limit)
   if not limit then return math.huge end
-  return config.read(q).backfill and 0 or math.max(0, limit - permits.count(q, lane))
+  return config.read(q).backfill_blocks and 0 or math.max(0, limit - permits.count(q, lane))
 end
 
 -- Returns whether a task has a permit of its name.
@@ -67,8 +68,9 @@ function permits.clear(q, name)
 end
 
 -- Starts a backfill at the first stream. The caller writes the configuration.
-function permits.begin_backfill(q)
-  config.read(q).backfill = FIRST_STREAM .. ' -'
+function permits.begin_backfill(q, blocks)
+  local all = config.read(q)
+  all.backfill, all.backfill_blocks = FIRST_STREAM .. ' -', blocks or all.backfill_blocks
 end
 
 -- Gives permits to BATCH running tasks from a position. Returns the next position, or nil after the last task.
@@ -104,6 +106,7 @@ function permits.backfill(q)
   local all = config.read(q)
   local position, from = string.match(all.backfill, '^(%d+) (.+)$')
   all.backfill = backfill_from(q, tonumber(position), from)
+  if not all.backfill then all.backfill_blocks = nil end
   config.write(q)
   return not all.backfill
 end

@@ -336,7 +336,7 @@ function round_robin.continue_rescoring(q)
       local score = redis.call('ZSCORE', rotation_key(q, rotation), page[i])
       if not score or math.floor(score) > q.now then blocked[#blocked + 1] = page[i] end
     end
-    move_to_back(q, (config.parse_lane(rotation)), rotation, blocked, 'CH')
+    move_to_back(q, string.match(rotation, '^%S+'), rotation, blocked, 'CH')
     cursors[rotation], budget = next_cursor ~= '0' and next_cursor or nil, budget - #page / 2
     if budget <= 0 then break end
   end

@@ -49,8 +49,11 @@ return protocol.operation(function(q, request)
   reply.declared = all.queue_declared
   reply.depth, reply.running = ready.depth(q, redis.call('GET', q.root .. 'priorities') or '')
   reply.held_group_count, reply.held_groups = order.held_groups(q, request.groups)
-  reply.paused_group_count, reply.paused_groups = paused_groups(q, request.groups)
-  reply.overridden_group_count = overrides.count(q)
+  reply.paused_group_count, reply.overridden_group_count = 0, 0
+  if all.has_overrides then
+    reply.paused_group_count, reply.paused_groups = paused_groups(q, request.groups)
+    reply.overridden_group_count = overrides.count(q)
+  end
 
   local names = config.names(q)
   for name in pairs(eligible.names(q)) do names[name] = true end

@@ -51,7 +51,7 @@ local function with_newer_arguments(q, payload, options, newer)
   local task = tasks.find(q, newer.id)
   if not task or task.defect or task.status == 'cancelled' or task.record.cancel or tasks.is_pruned(task) then return own end
   -- A workflow replaces its arguments when it continues as new.
-  if own and tasks.is_started_workflow(task) then return own end
+  if redis.call('HEXISTS', q.root .. 'flow:' .. task.id, 'continued') == 1 then return own end
   options.payload_hash, options.group = task.options.payload_hash, task.options.group
   for _, name in ipairs(tasks.REPLACED) do options[name] = task.options[name] end
   return task.payload

@@ -6,6 +6,7 @@ local attempt = require('attempt')
 local backlog = require('backlog')
 local config = require('limits/config')
 local create = require('create')
+local limits = require('limits')
 local protocol = require('protocol')
 local queue = require('queue')
 local ready = require('ready')
@@ -17,7 +18,7 @@ local tasks = require('tasks')
 local function replace(q, retrying, call, payload)
   local task = create.reserve(q, tostring(call.priority), call.name, payload, tasks.decode(call.options))
   task.attempt = retrying.attempt + 1
-  tasks.allow_attempts(task, retrying.attempt, tasks.max_attempts(task.options))
+  tasks.allow_attempts(task, retrying.attempt, 1)
   backlog.make_ready(q, task, tasks.priority(task))
   queue.event(q, 'queued', task.id, 1)
 
@@ -54,7 +55,9 @@ return protocol.operation(function(q, request, attachments)
   local previous = task and schedule.last_task and tasks.find_unfinished(q, schedule.last_task)
   local supersedes = previous and previous.status == 'retrying' and schedules.yields_to_later_runs(previous)
     and tasks.decode(task.options).schedule
-  if previous and not supersedes and not is_manual and schedule.skips_overlaps then
+  local would_pile_up = previous and previous.status == 'queued' and schedules.yields_to_later_runs(previous)
+    and tasks.decode(task.options).schedule and limits.is_stopped(q, previous)
+  if previous and not supersedes and not is_manual and (schedule.skips_overlaps or would_pile_up) then
     reply.outcome, schedule.skipped = 'skipped', schedule.skipped + 1
   else
     reply.ids = task and enqueue(q, schedule, task, attachments[task.payload], request.count, supersedes and previous)

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Settlement, StoreError, Transition};
-use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, Lease, Metadata, TaskId};
+use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, GroupLimits, Lease, Metadata, TaskId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -312,13 +312,15 @@ impl Executor {
             if registration.def.batch.is_none() {
                 token.cancelled().await;
             }
-            Box::pin(self.has_lost_exclusive_lease(lease, &registration.def)).await
+            Box::pin(self.has_lost_exclusive_lease(lease, others, &registration.def)).await
         };
         let ended = tokio::select! {
-            biased;
-            true = must_stop_now => None,
-            ended = run_handler(worker, identity, &token, delivery.policy.timeout, grace, handler) => ended,
-        };
+                   biased;
+                   true = must_stop_now => {
+        token.cancel();
+        None }
+                   ended = run_handler(worker, identity, &token, delivery.policy.timeout, grace, handler) => ended,
+               };
         traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
         let has_failed = ended.as_ref().is_some_and(|ended| ended.failures().next().is_some());
         worker.counts.ran(delivery, registration.def.name, began.elapsed(), has_failed);
@@ -346,9 +348,12 @@ impl Executor {
 
     /// Waits until a lease is lost, and returns true if its task must run alone. Such a task gets no grace period, because the next
     /// one may be running already.
-    async fn has_lost_exclusive_lease(&self, lease: &Lease, def: &TaskDef) -> bool {
-        self.worker.leases.wait_until_lost(lease).await;
-        self.is_exclusive(&[&lease.task_id], def).await
+    async fn has_lost_exclusive_lease(&self, first: &Lease, others: &[Member], def: &TaskDef) -> bool {
+        let mut leases = vec![first];
+        leases.extend(others.iter().map(|member| &member.delivery.lease));
+        self.worker.leases.wait_until_one_is_lost(&leases).await;
+        let ids: Vec<_> = leases.iter().map(|lease| &lease.task_id).collect();
+        self.is_exclusive(&ids, def).await
     }
 
     /// Returns true if any of the tasks must run alone.
@@ -386,7 +391,14 @@ impl Executor {
             }
         }
         for id in ids {
-            if store.get(id).await?.is_some_and(|record| record.unique_key.is_some()) {
+            let Some(record) = store.get(id).await? else { continue };
+            if record.unique_key.is_some() {
+                return Ok(true);
+            }
+            if let Some(group) = record.group
+                && let Some(own) = self.worker.client.queue(id.queue().as_str()).group(group).overrides().await?
+                && own.limits_of(&record.task, GroupLimits::default()).concurrency == Some(1)
+            {
                 return Ok(true);
             }
         }

@@ -19,8 +19,9 @@ const MIN_PAUSE: Duration = Duration::from_millis(100);
 const PROMOTION_PAUSE: Duration = Duration::from_millis(1);
 
 impl ClaimLoop {
-    /// Checks the schedules of the queues that no round has reached lately, for example because there is no capacity.
-    pub(super) async fn watch_schedules(&self) {
+    /// Checks the schedules of the queues that no round has reached lately, for example because there is no capacity, and
+    /// promotes the due tasks that a claim has left.
+    pub(super) async fn watch_due_work(&self) {
         loop {
             let positions = 0..self.queues.len();
             let overdue: Vec<_> = positions.filter(|&position| self.queues[position].take_schedule_check()).collect();

@@ -106,7 +106,7 @@ impl ClaimLoop {
     pub(crate) async fn run(&self) {
         let WorkerState { stopping, can_renew, .. } = self.worker();
         let Some(()) = stopping.run_until_cancelled(can_renew.cancelled()).await else { return };
-        let schedules = OptionFuture::from(self.claims_tasks().then(|| boxed(self.watch_schedules())));
+        let schedules = OptionFuture::from(self.claims_tasks().then(|| boxed(self.watch_due_work())));
         tokio::join!(boxed(self.claim_tasks()), stopping.run_until_cancelled(schedules));
     }
 

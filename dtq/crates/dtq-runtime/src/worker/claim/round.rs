@@ -180,6 +180,7 @@ impl ClaimLoop {
             manifest: part.and_then(Part::hash_if_limited),
             ..Claim::new(queue.name.clone(), worker.id.clone(), max, worker.config.lease)
         };
+        let strays = worker.manifest.strays.get(&queue.name).filter(|part| self.claims_tasks() && !part.is_declared());
         let claimed = worker
             .store()
             .claim(claim)
@@ -199,6 +200,9 @@ impl ClaimLoop {
                 if redeliver {
                     queue.redelivered(Instant::now());
                 }
+                if let Some(part) = part.filter(|_| !claimed.deliveries.is_empty()) {
+                    part.mark_in_use();
+                }
                 if let Some(part) = part.filter(|_| claimed.needs_manifest) {
                     part.mark_undeclared();
                 }
@@ -206,7 +210,16 @@ impl ClaimLoop {
             Err(error) if error.may_be_applied() => queue.reply_lost(worker.config.lease, Instant::now()),
             Err(_) => {}
         }
-        claimed
+
+        let mut claimed = claimed?;
+        if let Some(strays) = strays
+            && let Err(error) = strays.release_unlimited(worker.store(), &mut claimed).await
+        {
+            tracing::debug!(queue = %queue.name, %error, "tasks could not be released; they are delivered again");
+            strays.mark_undeclared();
+            queue.reply_lost(worker.config.lease, Instant::now());
+        }
+        Ok(claimed)
     }
 
     /// Sorts the queues of a round.

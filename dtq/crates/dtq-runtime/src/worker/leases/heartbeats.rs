@@ -114,7 +114,8 @@ impl Sender<'_> {
         let manifest = &self.worker.manifest;
         let of_queues = self.scope.queues().iter().filter_map(|queue| manifest.queues.get(queue));
         let has_registry = !matches!(self.scope, Scope::Queue(_));
-        of_queues.chain(has_registry.then_some(&manifest.definitions))
+        let strays = self.scope.queues().iter().filter_map(|queue| manifest.strays.get(queue));
+        of_queues.chain(strays.filter(|part| part.is_declared())).chain(has_registry.then_some(&manifest.definitions))
     }
 
     /// Declares the manifest whenever it is needed. This is a separate loop, so that many queues cannot delay a heartbeat.
@@ -125,7 +126,7 @@ impl Sender<'_> {
         loop {
             let parts: Vec<_> = tokio::select! {
                 biased;
-                () = self.manifest_needed.notified() => self.parts().collect(),
+                () = self.manifest_needed.notified() => self.parts().filter(|part| part.is_worth_declaring()).collect(),
                 Some(()) = OptionFuture::from(retry.take().map(sleep)) => failed,
             };
             failed = Vec::new();

@@ -188,10 +188,10 @@ impl HeldLeases {
         }
     }
 
-    /// Waits until the lease of a running handler is lost or superseded.
-    pub(crate) async fn wait_until_lost(&self, lease: &Lease) {
+    /// Waits until a lease of a running handler is lost or superseded.
+    pub(crate) async fn wait_until_one_is_lost(&self, leases: &[&Lease]) {
         let mut changes = self.cancellations();
-        while lock(&self.state).get(lease).is_some() {
+        while leases.iter().all(|lease| lock(&self.state).get(lease).is_some()) {
             let _ = changes.changed().await;
         }
     }

@@ -7,8 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 
 use dtq_core::internal::{join_boxed, lock};
-use dtq_core::store::{Declaration, DeclareOutcome, DeclaredLimits, ManifestPart, QueueManifest, Result, Store};
-use dtq_core::types::{GroupLimits, NonExhaustive, QueueName, Rate, ScheduleId, Timestamp};
+use dtq_core::store::{
+    ClaimReply, Declaration, DeclareOutcome, DeclaredLimits, ManifestPart, QueueManifest, Result, Settlement, Store,
+    Transition,
+};
+use dtq_core::types::{Delivery, GroupLimits, NonExhaustive, QueueName, Rate, ScheduleId, Timestamp};
 use fnv::FnvHasher;
 
 use crate::registry::Registry;
@@ -19,8 +22,11 @@ pub(crate) struct Manifest {
     /// Equal for workers with the same code and the same queues.
     pub(crate) hash: String,
     pub(crate) definitions: Part,
-    /// The queues that the worker claims from, except those about which its code says nothing.
+    /// The queues that the worker claims from.
     pub(crate) queues: BTreeMap<QueueName, Part>,
+    /// For each of these queues, the limited tasks that belong in other ones. Another version may still have sent them there. A part is
+    /// declared only once its queue has delivered such a task.
+    pub(crate) strays: BTreeMap<QueueName, Part>,
 }
 
 impl Manifest {
@@ -31,16 +37,17 @@ impl Manifest {
         for queue in names {
             let schedules = all_schedules.iter().filter(|spec| spec.id.queue() == queue).cloned().collect();
             let manifest = QueueManifest { schedules, ..limits_in(registry, queue) };
-            if manifest.queue_limits.is_some() || !manifest.limits.is_empty() {
-                queues.insert(queue.clone(), ManifestPart::Queue(manifest));
-            }
+            queues.insert(queue.clone(), ManifestPart::Queue(manifest));
         }
 
         // The format need not be stable: if equal manifests get two hashes, the store only asks for both.
         let mut hasher = FnvHasher::default();
         hasher.write(format!("{definitions:?} {queues:?}").as_bytes());
         let hash = format!("{:016x}", hasher.finish());
+        let strays = names.iter().map(|queue| strays_in(registry, queue)).filter(QueueManifest::has_limits);
+        let strays_hash = format!("{hash} strays");
         Self {
+            strays: strays.map(|own| (own.queue.clone(), Part::new(&strays_hash, ManifestPart::Queue(own)))).collect(),
             definitions: Part::new(&hash, ManifestPart::Definitions(definitions)),
             queues: queues.into_iter().map(|(queue, content)| (queue, Part::new(&hash, content))).collect(),
             hash,
@@ -54,7 +61,8 @@ impl Manifest {
         if store.fleet().await?.workers.iter().any(|other| other.manifest == self.hash) {
             return Ok(());
         }
-        let parts = self.queues.values().chain([&self.definitions]);
+        let strays = self.strays.values().filter(|part| part.is_declared());
+        let parts = self.queues.values().filter(|part| !part.is_empty).chain(strays).chain([&self.definitions]);
         let calls: Vec<_> = parts.map(|part| store.withdraw(part.declaration())).collect();
         join_boxed(calls).await.into_iter().collect()
     }
@@ -67,6 +75,10 @@ pub(crate) struct Part {
     hash: String,
     content: ManifestPart,
     has_limits: bool,
+    /// True for a queue about which the code says nothing. Its declaration only ends the limits of an earlier version.
+    is_empty: bool,
+    /// True if the queue has delivered tasks since the last declaration.
+    is_in_use: AtomicBool,
     stamp: OnceLock<Timestamp>,
     is_declared: AtomicBool,
     /// The schedules whose rejection was logged.
@@ -80,9 +92,12 @@ impl Part {
     }
 
     pub(crate) fn new(hash: &str, content: ManifestPart) -> Self {
+        let has_limits = matches!(&content, ManifestPart::Queue(queue) if queue.has_limits());
         Self {
             hash: hash.to_owned(),
-            has_limits: matches!(&content, ManifestPart::Queue(queue) if queue.has_limits()),
+            has_limits,
+            is_empty: !has_limits && matches!(&content, ManifestPart::Queue(queue) if queue.limits.is_empty()),
+            is_in_use: AtomicBool::new(false),
             content,
             stamp: OnceLock::new(),
             is_declared: AtomicBool::new(false),
@@ -90,9 +105,18 @@ impl Part {
         }
     }
 
-    /// Returns true if a declaration has succeeded, and the store is not known to have lost it.
+    /// Returns true if claims need no declaration first: one has succeeded, and the store is not known to have lost it.
     pub(crate) fn is_declared(&self) -> bool {
-        self.is_declared.load(Ordering::Acquire)
+        self.is_empty || self.is_declared.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn mark_in_use(&self) {
+        self.is_in_use.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns false for an empty part whose queue is idle, because a worker may serve thousands of those.
+    pub(crate) fn is_worth_declaring(&self) -> bool {
+        !self.is_empty || self.is_in_use.load(Ordering::Relaxed)
     }
 
     pub(crate) fn mark_undeclared(&self) {
@@ -110,12 +134,27 @@ impl Part {
 
     pub(crate) async fn declare(&self, store: &dyn Store) -> Result<()> {
         let reply = store.declare(self.declaration()).await?;
+        self.is_in_use.store(false, Ordering::Relaxed);
         self.stamp.get_or_init(|| reply.stamp);
         self.is_declared.store(true, Ordering::Release);
         if let ManifestPart::Queue(queue) = &self.content {
             for (spec, outcome) in queue.schedules.iter().zip(reply.outcomes) {
                 self.log_rejection(&spec.id, outcome);
             }
+        }
+        Ok(())
+    }
+
+    /// Releases those claimed tasks that this part limits, after declaring it, because their claim has not applied its limits.
+    pub(crate) async fn release_unlimited(&self, store: &dyn Store, claimed: &mut ClaimReply) -> Result<()> {
+        let ManifestPart::Queue(queue) = &self.content else { return Ok(()) };
+        let is_limited = |delivery: &mut Delivery| queue.limits.iter().any(|(name, _)| *name == delivery.task);
+        let release = |delivery| Settlement { delivery, transition: Transition::Release };
+        let released: Vec<_> = claimed.deliveries.extract_if(.., is_limited).map(release).collect();
+        if !released.is_empty() {
+            self.declare(store).await?;
+            store.settle(released).await?;
+            claimed.more = true;
         }
         Ok(())
     }
@@ -139,18 +178,21 @@ impl Part {
 
 /// Returns the manifest of a queue, without its schedules.
 fn limits_in(registry: &Registry, queue: &QueueName) -> QueueManifest {
-    let mut limits = BTreeMap::new();
-    for own in registry.iter().map(|task| &task.def).filter(|def| def.queue == queue.as_str()) {
-        // An `on_failure` task runs in the queue of the task that failed.
-        for def in std::iter::once(own).chain(own.on_failure) {
-            limits.extend(def.names().map(|name| (name.to_owned(), limits_of(def))));
-        }
-    }
+    let tasks = registry.iter().map(|task| &task.def).filter(|def| def.queue == queue.as_str());
     QueueManifest {
-        queue_limits: registry.queue_limits().remove(queue.as_str()),
-        limits: limits.into_iter().collect(),
+        queue_limits: Some(registry.queue_limits().remove(queue.as_str()).unwrap_or_default()),
+        limits: limits_by_name(tasks),
         ..QueueManifest::new(queue.clone())
     }
+}
+
+fn strays_in(registry: &Registry, queue: &QueueName) -> QueueManifest {
+    let tasks = registry.iter().map(|task| &task.def).filter(|def| def.has_limits() && def.queue != queue.as_str());
+    QueueManifest { limits: limits_by_name(tasks), ..QueueManifest::new(queue.clone()) }
+}
+
+fn limits_by_name<'a>(tasks: impl Iterator<Item = &'a TaskDef>) -> Vec<(String, DeclaredLimits)> {
+    tasks.flat_map(|def| def.names().map(|name| (name.to_owned(), limits_of(def)))).collect()
 }
 
 fn limits_of(def: &TaskDef) -> DeclaredLimits {
