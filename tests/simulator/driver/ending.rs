@@ -214,6 +214,8 @@ impl Driver<'_> {
                 self.listing.iter().find(|task| remedy.contains(&format!("{}`", task.id))).map(|task| task.id.clone());
 
             match (queue, named) {
+                // A depth limit does not keep accepted tasks from finishing.
+                _ if says("--max-depth") => continue,
                 (Some(queue), _) if says("queue resume") && says("--group") => {
                     let group = u8::from(says("--group 1"));
                     self.operate(&Operation::ResumeGroup(queue, group)).await?;

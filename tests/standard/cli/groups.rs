@@ -40,7 +40,7 @@ async fn the_limits_of_a_group_are_set_shown_and_reset(w: &World) {
     w.enqueue(task("a").group("7")).await;
     let limits = |flags: &[&str]| fixture.dtq(&[&["queue", "limits", "default", "--group", "7"], flags].concat());
     limits(&["--concurrency", "5", "--rate", "none", "--task-concurrency", "a=0", "--rate", "a=1/m"]);
-    let all = "concurrency 5, rate none, concurrency 0 for a, rate 1/m for a";
+    let all = "concurrency 5, no rate limit, concurrency 0 for a, rate 1/m for a";
     assert!(limits(&[]).out.contains(all));
     assert!(fixture.stdout(&["queue", "limits", "default"]).contains(all));
     assert_eq!(w.limits().await.concurrency, None);
@@ -82,10 +82,41 @@ async fn a_group_name_cannot_control_the_terminal(w: &World) {
     }
 }
 
+async fn a_queue_that_a_paused_group_has_filled_is_reported(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let id = w.enqueue(task("a").group("ctl ")).await;
+    fixture.dtq(&["queue", "pause", "default", "--group", "ctl "]);
+    assert!(fixture.stdout(&["queue", "overrides", "default"]).contains("\"ctl \""));
+    assert!(fixture.stdout(&["get", &id.to_string()]).contains("queued, its group is paused"));
+
+    for (limit, is_full) in [("2", false), ("1", true)] {
+        fixture.dtq(&["queue", "limits", "default", "--max-depth", limit]);
+        assert_eq!(fixture.stdout(&["status"]).contains("default is full"), is_full);
+        let doctor = fixture.dtq(&["doctor", "--quiet"]).out;
+        assert_eq!(doctor.contains("The paused group \"ctl \" has 1 queued task."), is_full, "{doctor}");
+    }
+}
+
+async fn a_group_is_shown_with_everything_that_limits_it(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    w.enqueue(task("a").group("7")).await;
+    fixture.dtq(&["queue", "pause", "default"]);
+    fixture.dtq(&["queue", "limits", "default", "--concurrency", "2", "--rate", "9/s"]);
+    let shown = fixture.dtq(&["queue", "limits", "default", "--group", "7", "--concurrency", "5", "--rate", "1/s"]).out;
+    let shown = Vec::from_iter(shown.split_whitespace()).join(" ");
+    for expected in ["queue paused: since", "a 5 no limit 1/s no limit", "queue's lower concurrency limit of 2"] {
+        assert!(shown.contains(expected), "{expected}: {shown}");
+    }
+    assert!(!shown.contains("lower rate limit"), "{shown}");
+    assert!(fixture.stdout(&["status"]).contains("default: 1 group is overridden"));
+}
+
 on_all_stores! {
     one_group_is_paused_reported_and_resumed,
     a_group_without_tasks_gets_a_warning_and_an_empty_name_is_refused,
     the_limits_of_a_group_are_set_shown_and_reset,
     overrides_are_listed_in_pages,
     a_group_name_cannot_control_the_terminal,
+    a_queue_that_a_paused_group_has_filled_is_reported,
+    a_group_is_shown_with_everything_that_limits_it,
 }

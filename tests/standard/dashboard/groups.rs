@@ -12,7 +12,7 @@ const QUEUE_PAGE: &str = "/queue?name=default";
 async fn a_busy_group_is_paused_and_resumed(w: &World) {
     w.enqueue(task("a").group(" <b>\"x\"\n")).await;
     let page = open(w, QUEUE_PAGE).await.press("Pause group", &[("reason", "down")]).await;
-    page.shows("by ann: “down”. 1 task is waiting.").shows("paused group  <b>\"x\"\n of default");
+    page.shows("by ann: “down”. 1 task is queued.").shows("paused group  <b>\"x\"\n of default");
     assert!(w.claim(9).await.is_empty());
     let as_reader = get(&site(w, Role::Read), QUEUE_PAGE).await;
     assert!(!as_reader.shows("1 overridden group").html.contains("resume-group"));
@@ -59,9 +59,30 @@ async fn workers_are_not_blamed_for_the_backlog_of_a_slowed_group(w: &World) {
     }
 }
 
+async fn a_mistyped_group_and_the_effects_of_a_pause_are_shown(w: &World) {
+    let id = w.enqueue(task("a").group("ctl")).await;
+    let page = open(w, QUEUE_PAGE).await.press("Pause the group", &[("group", "ctl ")]).await;
+    page.shows("\"ctl \"").shows("no queued tasks; check its name");
+    let task_page = format!("/task?id={id}");
+    open(w, &task_page).await.shows("It is ready for a worker.");
+
+    page.press("Pause the group", &[("group", "ctl")]).await;
+    open(w, &task_page).await.shows("Its group is paused.");
+    w.set_limits(LimitChanges::new().depth(1)).await;
+    open(w, "/overview").await.shows("default is full and rejects new tasks.");
+}
+
+async fn one_task_of_a_group_is_limited(w: &World) {
+    w.enqueue(task("a").group("7")).await;
+    let typed = [("group", "7"), ("task", "a"), ("concurrency", "2"), ("rate", "5/s")];
+    open(w, QUEUE_PAGE).await.press("Limit the group", &typed).await.shows("concurrency 2 for a, rate 5/s for a");
+}
+
 on_all_stores! {
     a_busy_group_is_paused_and_resumed,
     any_group_is_limited_and_reset,
     the_last_of_many_paused_groups_is_listed_and_reported,
     workers_are_not_blamed_for_the_backlog_of_a_slowed_group,
+    a_mistyped_group_and_the_effects_of_a_pause_are_shown,
+    one_task_of_a_group_is_limited,
 }

@@ -61,8 +61,23 @@ async fn a_group_needs_no_more_slots_than_its_override_allows(w: &World) {
     }
 }
 
+async fn actions_reject_a_group_in_the_query(w: &World) {
+    let api = Api::new(w).await;
+    let id = w.enqueue(task("x").group("other")).await;
+    for (route, body) in [
+        ("POST /queues/default/pause", json!({})),
+        ("PATCH /queues/default/limits", json!({ "concurrency": 0 })),
+        (&format!("POST /tasks/{id}/cancel"), json!({})),
+    ] {
+        let problem = api.expect(422, &format!("{route}?group=7"), body).await;
+        assert!(problem["detail"].as_str().unwrap().contains("unknown query parameter"), "{problem}");
+    }
+    assert_eq!(w.claim(9).await.len(), 1);
+}
+
 on_all_stores! {
     one_group_is_paused_and_resumed,
     the_limits_of_groups_are_set_listed_and_reset,
     a_group_needs_no_more_slots_than_its_override_allows,
+    actions_reject_a_group_in_the_query,
 }

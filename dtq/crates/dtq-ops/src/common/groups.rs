@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 
 use dtq_core::store::StoreError;
 use dtq_core::types::{
-    GroupLimits, GroupOverride, LimitChanges, NonExhaustive, PausedGroup, QueueLimits, QueuedGroup, Rate, TaskLimit,
+    GroupLimits, GroupOverride, LimitChanges, NonExhaustive, PausedGroup, QueueLimits, QueuedGroup, Rate, Record,
+    Status, TaskLimit,
 };
-use dtq_runtime::{Group, Queue};
+use dtq_runtime::{Client, Group, Queue};
 
 use super::overview::read_each;
 
@@ -29,6 +30,16 @@ pub(crate) async fn page(
 pub(crate) async fn override_of(queue: &Queue, group: &str) -> Result<GroupOverride, StoreError> {
     let own = queue.group(group).overrides().await?;
     Ok(own.unwrap_or_else(|| GroupOverride { group: group.to_owned(), ..GroupOverride::default() }))
+}
+
+/// Returns true if a task is queued in a paused group.
+pub(crate) async fn is_in_paused_group(client: &Client, task: &Record) -> Result<bool, StoreError> {
+    let Some(group) = task.group.as_ref().filter(|_| task.status == Status::Queued) else { return Ok(false) };
+    match override_of(&client.queue(task.id.queue()), group).await {
+        // A group with such a name cannot be paused.
+        Err(StoreError::InvalidGroup { .. }) => Ok(false),
+        own => Ok(own?.paused.is_some()),
+    }
 }
 
 /// Extends `changes` so that they also remove all other limits of a group.
@@ -148,7 +159,7 @@ impl LimitedGroup {
 }
 
 /// Returns infinity for no limit.
-pub(super) fn starts_per_second(rate: Option<Rate>) -> f64 {
+pub(crate) fn starts_per_second(rate: Option<Rate>) -> f64 {
     rate.map_or(f64::INFINITY, |rate| {
         let [starts, seconds, _] = rate.parts().map(f64::from);
         starts / seconds

@@ -87,6 +87,11 @@ impl QueueState {
         self.task_counts.get_or_try_init(|| async { client.queue(&self.name).task_counts().await }).await
     }
 
+    /// Returns the depth limit if the backlog has reached it.
+    pub(crate) fn reached_depth_limit(&self) -> Option<u64> {
+        self.limits.max_depth.map(u64::from).filter(|limit| self.limits.depth >= *limit)
+    }
+
     /// Returns the attempts of the last complete minute.
     pub(crate) fn last_minute(&self) -> AttemptCounts {
         self.minutes.iter().nth_back(1).map(|point| point.counts.clone()).unwrap_or_default()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{ProgramVersion, Record, SeriesSpan, Status, TaskId, Timestamp, WorkerId};
+use dtq_core::types::{AuditAction, ProgramVersion, Record, SeriesSpan, Status, TaskId, Timestamp, WorkerId};
 use dtq_runtime::admin::ErrorGroup;
 use dtq_runtime::client::Client;
 
@@ -67,7 +67,13 @@ pub(super) async fn find(
     Ok(before.max_by_key(|entry| entry.at).map(|entry| Change {
         at: entry.at,
         subject: format!("the action “{}”", entry.action.as_str().replace('_', " ")),
-        predicate: format!("by {}", entry.actor.name),
+        predicate: match entry.action {
+            AuditAction::Pause | AuditAction::Resume | AuditAction::SetLimits => {
+                format!("by {} ({})", entry.actor.name, entry.target)
+            }
+            // The target may be a filter with values that not every role can see.
+            _ => format!("by {}", entry.actor.name),
+        },
         is_version: false,
     }))
 }

@@ -133,7 +133,9 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
         Kind::RejectedWrites => "writes",
         Kind::Unavailable | Kind::Unreadable | Kind::Memory => "store",
         Kind::Settings => "settings",
-        Kind::NoWorker | Kind::Failing | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => "queues",
+        Kind::NoWorker | Kind::Failing | Kind::Full | Kind::Behind | Kind::Paused | Kind::Stopped | Kind::Failed => {
+            "queues"
+        }
         Kind::FailingTask | Kind::FailingForLong | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
         Kind::HeldGroup | Kind::PausedGroup | Kind::StoppedGroup => "groups",
         Kind::MissingKey => "secrets",

@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 
 use dtq_core::types::{PausedGroup, Timestamp};
 
-use super::queues::waiting;
+use super::queues::still_queued;
 use super::{Finding, Kind};
-use crate::common::groups::LimitedGroup;
+use crate::common::groups::{LimitedGroup, busiest, queued_in};
 use crate::common::overview::QueueState;
-use crate::text::phrases::{by_actor, minute};
+use crate::text::phrases::{by_actor, count, minute};
 
 /// How many groups of a queue are reported for each kind of problem.
 const MAX_REPORTED: usize = 3;
@@ -24,9 +24,20 @@ pub(super) fn find(queue: &QueueState, now: Timestamp) -> Vec<Finding> {
     found
 }
 
+/// Names the group with the most queued tasks, among the paused and the busiest ones.
+pub(super) fn describe_largest(queue: &QueueState) -> Option<String> {
+    let paused = queue.groups.paused.iter().map(|paused| (paused.queued, &paused.group));
+    let busy = busiest(&queue.limits)
+        .into_iter()
+        .map(|(_, listed)| (queued_in(&queue.limits, &listed.group).unwrap_or(listed.queued), &listed.group));
+    let (queued, group) = paused.chain(busy).max().filter(|(queued, _)| *queued > 0)?;
+    let kind = if queue.groups.is_paused(group) { "paused group" } else { "group" };
+    Some(format!("The {kind} {group:?} has {}.", count(queued, "queued task")))
+}
+
 fn paused(queue: &QueueState, PausedGroup { group, pause, queued, .. }: &PausedGroup, now: Timestamp) -> Finding {
     let headline = format!("The group {group:?} of {} has been paused since {}", queue.name, minute(pause.since, now));
-    let detail = format!("{}. {}", by_actor(&pause.actor), waiting(*queued));
+    let detail = format!("{}. {}", by_actor(&pause.actor), still_queued(*queued));
     Finding { group: Some(group.clone()), ..Finding::new(Kind::PausedGroup, headline, detail) }
 }
 
@@ -35,6 +46,6 @@ fn stopped(queue: &QueueState, LimitedGroup { own, task, queued, .. }: &LimitedG
     Finding {
         group: Some(own.group.clone()),
         task: own.task_concurrency.contains_key(task).then(|| task.clone()),
-        ..Finding::new(Kind::StoppedGroup, headline, waiting(*queued))
+        ..Finding::new(Kind::StoppedGroup, headline, still_queued(*queued))
     }
 }

@@ -52,6 +52,8 @@ pub(crate) enum Kind {
     OutboxFailing,
     /// Rows of an outbox wait for their first delivery.
     OutboxBehind,
+    /// A queue is at its depth limit.
+    Full,
     Expiring,
     Behind,
     Paused,
@@ -203,6 +205,9 @@ impl Finding {
                  seconds"
                     .into()
             }
+            Kind::Full => format!(
+                "let the backlog drain, or raise the limit if the store has room: {program} queue limits {queue} --max-depth N"
+            ),
             Kind::Expiring | Kind::Behind => {
                 self.reported_remedy.as_deref().unwrap_or("start more workers, or raise the queue's limits").into()
             }

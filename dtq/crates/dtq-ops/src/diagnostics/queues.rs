@@ -73,10 +73,18 @@ pub(super) async fn find(
     if found.is_empty() {
         found.extend(failing_for_long(queue));
     }
+    found.extend(full(queue));
     found.extend(groups::find(queue, now));
     found.extend(long_running(client, overview, queue).await?);
     found.extend(late_schedules(queue, now));
     Ok(found.into_iter().map(|finding| finding.in_queue(&queue.name)).collect())
+}
+
+fn full(queue: &QueueState) -> Option<Finding> {
+    let limit = number(queue.reached_depth_limit()?);
+    let mut sentences = vec![format!("Its backlog is {} and its depth limit is {limit}.", number(queue.limits.depth))];
+    sentences.extend(groups::describe_largest(queue));
+    Some(Finding::new(Kind::Full, format!("{} is full and rejects new tasks.", queue.name), sentences.join(" ")))
 }
 
 /// Reports ordered groups that dead letters hold.
@@ -124,7 +132,11 @@ async fn missing_key(client: &Client, overview: &Overview, queue: &QueueState) -
     }))
 }
 
-pub(super) fn waiting(tasks: u64) -> String {
+pub(super) fn still_queued(tasks: u64) -> String {
+    format!("{} queued.", count_are(tasks, "task"))
+}
+
+fn waiting(tasks: u64) -> String {
     format!("{} waiting.", count_are(tasks, "task"))
 }
 
@@ -276,7 +288,7 @@ fn paused(queue: &QueueState, now: Timestamp) -> Option<Finding> {
 async fn stopped(client: &Client, overview: &Overview, queue: &QueueState) -> Result<Option<Finding>, StoreError> {
     if queue.limits.concurrency == Some(0) && queue.stats.queued > 0 {
         let headline = format!("The concurrency limit of {} is 0.", queue.name);
-        return Ok(Some(Finding::new(Kind::Stopped, headline, waiting(queue.stats.queued))));
+        return Ok(Some(Finding::new(Kind::Stopped, headline, still_queued(queue.stats.queued))));
     }
     let stopped: Vec<_> = queue.limits.tasks.iter().filter(|limit| limit.concurrency() == Limit::AtMost(0)).collect();
     if stopped.is_empty() {

@@ -1,9 +1,10 @@
 //! Numbers and times as they stand in sentences and on pages. Times are in UTC.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 pub(crate) use dtq_core::internal::counts::{count, number};
-use dtq_core::types::{Actor, DeclaredQueueLimits, GroupOverride, Timestamp};
+use dtq_core::types::{Actor, DeclaredQueueLimits, GroupOverride, Limit, Timestamp};
 
 use super::times::format_utc;
 
@@ -25,11 +26,20 @@ pub(crate) fn declared_limits(limits: &DeclaredQueueLimits) -> Option<String> {
 
 /// Describes the limits that an operator has set for a group, such as `concurrency 5, rate 1/s for charge`, if there are any.
 pub(crate) fn own_limits(own: &GroupOverride) -> Option<String> {
-    let mut parts = Vec::from_iter(own.concurrency.map(|max| format!("concurrency {max}")));
-    parts.extend(own.rate.map(|rate| format!("rate {rate}")));
-    parts.extend(own.task_concurrency.iter().map(|(task, max)| format!("concurrency {max} for {task}")));
-    parts.extend(own.task_rates.iter().map(|(task, rate)| format!("rate {rate} for {task}")));
+    let mut parts = Vec::from_iter(own.concurrency.map(|max| limit("concurrency", &max)));
+    parts.extend(own.rate.map(|rate| limit("rate", &rate)));
+    parts.extend(own.task_concurrency.iter().map(|(task, max)| format!("{} for {task}", limit("concurrency", max))));
+    parts.extend(own.task_rates.iter().map(|(task, rate)| format!("{} for {task}", limit("rate", rate))));
     (!parts.is_empty()).then(|| parts.join(", "))
+}
+
+fn limit(kind: &str, limit: &Limit<impl Display>) -> String {
+    if let Limit::AtMost(bound) = limit { format!("{kind} {bound}") } else { format!("no {kind} limit") }
+}
+
+/// Formats the name of a group for a table. It is quoted if it begins or ends with whitespace.
+pub(crate) fn group_name(group: &str) -> String {
+    if group.trim() == group { group.to_owned() } else { format!("{group:?}") }
 }
 
 /// Formats `by ann: “the bank is down”`.

@@ -29,6 +29,14 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T>
     }
 }
 
+/// Rejects the query of an action that reads its body. Ignoring a parameter such as `group` would widen the action.
+pub(super) fn reject_query(request: &Parts) -> Result<(), HttpError> {
+    match form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes()).next() {
+        Some((name, _)) => Err(HttpError::invalid(format!("unknown query parameter {name:?}: this route takes none"))),
+        None => Ok(()),
+    }
+}
+
 /// A part of the path. An application may have parameters of its own before it.
 pub(super) struct PathParams<T>(pub(super) T);
 

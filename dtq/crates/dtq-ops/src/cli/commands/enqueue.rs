@@ -63,9 +63,12 @@ impl Enqueue {
         let results = session.client.enqueue_raw(vec![task]).await;
         let handles: Result<Vec<_>, _> = results.and_then(|results| results.into_iter().collect());
         let handles = handles.map_err(|error| match error {
-            EnqueueError::Store { .. } | EnqueueError::InProgress { .. } | EnqueueError::QueueFull { .. } => {
-                CliError::failure(error)
-            }
+            EnqueueError::QueueFull { queue, depth, limit, .. } => CliError::failure(format!(
+                "queue {queue:?} is full: its backlog is {depth} and its depth limit is {limit}; try again later, or \
+                 raise the limit with `{} queue limits {queue} --max-depth N`",
+                session.program
+            )),
+            EnqueueError::Store { .. } | EnqueueError::InProgress { .. } => CliError::failure(error),
             // The client rejected the task before sending it.
             error => CliError::usage(error),
         })?;

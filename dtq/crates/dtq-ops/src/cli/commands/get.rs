@@ -14,8 +14,9 @@ use crate::cli::output::{
     Cell, Output, Style, Table, ago, instant, name_column, note, number_column, span, text_column,
 };
 use crate::cli::session::Session;
+use crate::common::groups::is_in_paused_group;
 use crate::common::workflows::task_counts;
-use crate::text::phrases::count;
+use crate::text::phrases::{count, group_name};
 use crate::text::times::absolute;
 use crate::views::{HistoryView, RecordView};
 
@@ -87,7 +88,8 @@ impl Get {
                 // Read after the wait, so that all times in the record are in the past.
                 let now = session.now().await?;
                 session.out.write(if index > 0 { "\n" } else { "" })?;
-                show(&mut session.out, &record, history.round, now)?;
+                let is_group_paused = is_in_paused_group(&session.client, &record).await?;
+                show(&mut session.out, &record, history.round, is_group_paused, now)?;
                 show_history(&mut session.out, &record, &history.events, self.events.unwrap_or(SHOWN_EVENTS), now)?;
             }
         }
@@ -124,16 +126,17 @@ async fn export(session: &mut Session, record: &Record) -> CliResult<bool> {
 }
 
 /// `round`: how often a workflow has continued as new.
-fn show(out: &mut Output, record: &Record, round: u32, now: Timestamp) -> CliResult {
+fn show(out: &mut Output, record: &Record, round: u32, is_group_paused: bool, now: Timestamp) -> CliResult {
     let text = |bytes: &[u8]| Cell::from(redacted_text(bytes));
     let at = |at: Timestamp| Cell::from(instant(at, now));
     let cancellation = if record.cancel_requested { ", cancellation requested" } else { "" };
+    let pause = if is_group_paused { ", its group is paused" } else { "" };
     // Only a waiting task can expire.
     let ttl = record.policy.ttl.filter(|_| record.due_at.is_some() || precedes_attempt(record.status));
     let mut rows = vec![
         ("id", (&record.id).into()),
         ("task", (&record.task).into()),
-        ("status", Cell::styled(format!("{}{cancellation}", record.status), style(record.status))),
+        ("status", Cell::styled(format!("{}{pause}{cancellation}", record.status), style(record.status))),
         ("attempts", attempts(record).into()),
         ("priority", record.priority.into()),
         ("arguments", text(&record.payload)),
@@ -141,7 +144,7 @@ fn show(out: &mut Output, record: &Record, round: u32, now: Timestamp) -> CliRes
     rows.extend((!record.metadata.is_empty()).then(|| ("metadata", record.metadata.to_string().into())));
     rows.extend(record.idempotency_key.as_ref().map(|key| ("idempotency key", key.into())));
     rows.extend(record.unique_key.as_ref().map(|key| ("unique key", key.into())));
-    rows.extend(record.group.as_ref().map(|group| ("group", group.into())));
+    rows.extend(record.group.as_ref().map(|group| ("group", group_name(group).into())));
     rows.extend(record.parent.as_ref().map(|parent| ("step of", parent.into())));
     rows.push(("enqueued", at(record.enqueued_at)));
     rows.extend((round > 0).then(|| ("continued as new", count(round.into(), "time").into())));

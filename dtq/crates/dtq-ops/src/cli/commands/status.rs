@@ -82,19 +82,29 @@ impl Status {
             session.out.line("no queues yet: no task has been enqueued")?;
         } else {
             session.out.table(&queue_table(queues), "")?;
-            for QueueState { name: queue, limits, unknown: tasks, retrying_workflows, .. } in queues {
+            for state in queues {
+                let QueueState { name: queue, limits, unknown: tasks, retrying_workflows, .. } = state;
+                let program = session.program;
+                if state.reached_depth_limit().is_some() {
+                    session
+                        .out
+                        .line(&format!("{queue} is full and rejects new tasks; run `{program} doctor` to see why"))?;
+                }
                 queue::print_pauses(session, queue, limits, store.now)?;
+                if limits.overridden_group_count > limits.paused_group_count {
+                    let groups = count_are(limits.overridden_group_count, "group");
+                    let hint = format!("run `{program} queue overrides {queue}` for details");
+                    session.out.line(&format!("{queue}: {groups} overridden; {hint}"))?;
+                }
                 if let blocked @ 1.. = retrying_workflows.blocked.len() {
                     let at_least = if retrying_workflows.is_partial { "at least " } else { "" };
                     let workflows = count_are(blocked as u64, "workflow");
-                    let program = session.program;
                     session
                         .out
                         .line(&format!("{queue}: {at_least}{workflows} blocked; run `{program} doctor` to see why"))?;
                 }
                 if limits.held_group_count > 0 {
                     let groups = count_are(limits.held_group_count, "ordered group");
-                    let program = session.program;
                     session.out.line(&format!("{queue}: {groups} held; run `{program} doctor` to see why"))?;
                 }
                 if tasks.is_empty() {

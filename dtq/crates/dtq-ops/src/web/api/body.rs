@@ -12,6 +12,7 @@ use serde_json::value::RawValue;
 use super::fields::Fields;
 use crate::web::Site;
 use crate::web::errors::HttpError;
+use crate::web::extract::reject_query;
 
 /// A body that is a JSON object, `null` or empty. It may exceed the limit of a payload by `EXTRA` bytes.
 pub(super) struct Body<const EXTRA: usize = { 64 * 1024 }>(pub(super) Fields);
@@ -25,9 +26,10 @@ impl<const EXTRA: usize> FromRequest<Arc<Site>> for Body<EXTRA> {
     }
 }
 
-/// Returns the body with all its digits, or `None` if it is empty.
+/// Returns the body with all its digits, or `None` if it is empty. The request must not have a query.
 pub(super) async fn json(request: Request, limit: usize) -> Result<Option<Box<RawValue>>, HttpError> {
     let (head, body) = request.into_parts();
+    reject_query(&head)?;
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let mut chunks = body.into_data_stream();
     let mut bytes = Vec::new();

@@ -33,7 +33,11 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         "pause-group" => _ = queue()?.group(group).pause(reason).await?,
         "resume-group" => _ = queue()?.group(group).resume(reason).await?,
         "limit-group" => {
-            let changes = changed_limits(fields)?;
+            let mut changes = changed_limits(fields)?;
+            if let Some(task) = fields.optional::<String>("task")? {
+                changes.tasks.extend(changes.concurrency.take().map(|limit| (task.clone(), limit)));
+                changes.rates.extend(changes.rate.take().map(|rate| (task, rate)));
+            }
             if changes.is_empty() {
                 return Err(HttpError::invalid("enter a concurrency limit or a rate limit"));
             }

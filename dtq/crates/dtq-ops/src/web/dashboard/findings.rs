@@ -26,6 +26,7 @@ pub(super) fn severity(finding: &Finding) -> Severity {
         | Kind::BlockedWorkflow
         | Kind::HeldGroup
         | Kind::MissingKey
+        | Kind::Full
         | Kind::Failing => Severity::Bad,
         _ => Severity::Warning,
     }
@@ -148,7 +149,7 @@ pub(super) fn queue_step(visit: &Visit, finding: &Finding) -> Markup {
     match finding.kind {
         Kind::Failing if queue.limits.paused.is_none() => pause_or_resume(visit, queue),
         Kind::Paused => pause_or_resume(visit, queue),
-        Kind::Expiring | Kind::Behind | Kind::Stopped | Kind::HeldGroup => {
+        Kind::Full | Kind::Expiring | Kind::Behind | Kind::Stopped | Kind::HeldGroup => {
             html! { a.button href=(queue_link(&queue.name)) { "Open " (queue.name) } }
         }
         _ => html! {},
@@ -163,6 +164,7 @@ pub(super) fn hint(visit: &Visit, finding: &Finding) -> Markup {
         Kind::Paused => ("paused", "paused", pause.map(|pause| pause.since)),
         Kind::NoWorker => ("failing", "no worker", None),
         Kind::Stalled => ("failing", "stalled", None),
+        Kind::Full => ("failing", "full", None),
         Kind::Stopped => ("paused", "limit is 0", None),
         Kind::PausedGroup => ("paused", "paused group", None),
         Kind::StoppedGroup => ("paused", "stopped group", None),

@@ -10,7 +10,7 @@ use super::parts::{Cell, heads};
 use super::visit::Visit;
 use crate::common::groups;
 use crate::common::overview::QueueState;
-use crate::text::phrases::{by_actor, count, minute, number, own_limits};
+use crate::text::phrases::{by_actor, count, group_name, minute, number, own_limits};
 
 /// The number of overrides on a page.
 const ROWS: usize = 20;
@@ -23,7 +23,7 @@ pub(super) fn busiest(visit: &Visit, queue: &QueueState) -> Markup {
             table.overrides {
                 thead { tr { th { "Group" } th { "Task" } (heads(&["Queued", "Rate limited until"])) th {} } }
                 tbody { @for (task, group) in groups { tr {
-                    th title=(group.group) { (group.group) } td { (task.task) }
+                    th title=(group.group) { (group_name(&group.group)) } td { (task.task) }
                     (Cell::number(group.queued)) (Cell::time(group.rate_limited_until, visit.now()))
                     td.n {
                         @if queue.groups.is_paused(&group.group) {
@@ -60,17 +60,19 @@ pub(super) async fn overrides(visit: &Visit, queue: &QueueState) -> Result<Marku
 
 fn override_row(visit: &Visit, queue: &QueueState, own: &GroupOverride) -> Markup {
     let limits = own_limits(own);
+    let queued = groups::queued_in(&queue.limits, &own.group);
     let buttons = GroupButtons::in_table(visit, &queue.name, &own.group);
     html! {
         tr {
-            th title=(own.group) { (own.group) }
+            th title=(own.group) { (group_name(&own.group)) }
             td colspan="2" {
                 @if let Some(pause) = &own.paused {
                     div { "paused since " (minute(pause.since, visit.now())) " " (by_actor(&pause.actor)) }
                 }
                 @if let Some(limits) = &limits { div { (limits) } }
+                @if queued == Some(0) { div.zero { "no queued tasks; check its name if that is unexpected" } }
             }
-            (Cell::optional(groups::queued_in(&queue.limits, &own.group).map(number)))
+            (Cell::optional(queued.map(number)))
             td.n {
                 @if own.paused.is_some() { (buttons.resume()) " " }
                 @if limits.is_some() { (buttons.remove_limits()) }
@@ -84,8 +86,13 @@ pub(super) fn forms_for_any(visit: &Visit, queue: &QueueName) -> Markup {
     let form =
         || Form::new(visit).hidden("queue", queue).with(html! { label { "Group" input name="group" required; } });
     let pause_help = "Its running tasks and the other groups will continue.";
-    let limits = form().input("Concurrency limit", "concurrency", "").input("Rate limit, such as 50/s", "rate", "");
-    let limits_help = "Each task name is counted separately. Leave a field empty to keep its current limit.";
+    let limits = form().input("Task (optional)", "task", "").input("Concurrency limit", "concurrency", "").input(
+        "Rate limit, such as 50/s",
+        "rate",
+        "",
+    );
+    let limits_help = "Without a task, these limits replace the declared ones of every task, even if those are lower. \
+                       Each task name is counted separately. Leave a limit empty to keep it.";
     html! {
         div.actions.more {
             (form().ask("Pause a group", pause_help, &[("pause-group", "Pause the group")]))

@@ -14,6 +14,7 @@ use super::layout::Page;
 use crate::common::overview::{Overview, QueueState};
 use crate::diagnostics::Finding;
 use crate::web::errors::HttpError;
+use crate::web::extract::reject_query;
 use crate::web::snapshot::Snapshot;
 use crate::web::{Access, Role, Site};
 
@@ -53,6 +54,7 @@ impl FromRequest<Arc<Site>> for Visit {
         };
         access.require(if is_form { &[Role::Operate] } else { Role::READERS }).map_err(refuse)?;
         if is_form {
+            reject_query(&request).map_err(refuse)?;
             let form = axum::body::to_bytes(body, MAX_FORM).await;
             fields = Fields::read(
                 &form.map_err(|error| refuse(HttpError::invalid(format!("the form cannot be read: {error}"))))?,

@@ -152,6 +152,7 @@ pub(in crate::web) fn shows_details(kind: Kind, role: Role) -> bool {
                 | Kind::UnreadableSignal
                 | Kind::HeldGroup
                 | Kind::MissingKey
+                | Kind::Full
                 | Kind::Expiring
                 | Kind::Behind
                 | Kind::Paused

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use dtq_core::types::{
-    HeldGroup, Limit, LimitChanges, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate, TaskLimit, Timestamp,
+    GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, PauseInfo, QueueLimits, QueueName, QueuedGroup, Rate,
+    TaskLimit, Timestamp,
 };
 
 use super::overrides;
 use crate::cli::error::CliResult;
 use crate::cli::output::{Cell, Style, Table, escape, name_column, number_column, span};
 use crate::cli::session::Session;
-use crate::common::groups;
-use crate::text::phrases::{count, count_are, declared_limits, own_limits};
+use crate::common::groups::{self, starts_per_second};
+use crate::text::phrases::{count, count_are, declared_limits, group_name, own_limits};
 use crate::views;
 
 /// The limits to show or to change.
@@ -132,14 +133,17 @@ impl Limits {
         if self.json {
             return session.out.json(&views::GroupOverrideView::new(&self.queue, &own, &limits));
         }
+        let now = session.now().await?;
         let mut rows = vec![
             ("queue", (&self.queue).into()),
-            ("group", group.into()),
-            ("paused", pause_cell(own.paused.as_ref(), session.now().await?)),
+            ("group", group_name(group).into()),
+            ("paused", pause_cell(own.paused.as_ref(), now)),
             ("limits", own_limits(&own).unwrap_or_else(|| "as declared".into()).into()),
         ];
         rows.extend(queued.map(|queued| ("queued", queued.into())));
-        session.out.key_values(&rows)
+        rows.extend(limits.paused.as_ref().map(|pause| ("queue paused", pause_cell(Some(pause), now))));
+        session.out.key_values(&rows)?;
+        show_tasks_of_group(session, &own, &limits, now)
     }
 
     pub(in crate::cli) fn changes(&self) -> LimitChanges {
@@ -158,17 +162,78 @@ fn show(session: &mut Session, queue: &QueueName, limits: &QueueLimits, now: Tim
         Some(bound) => format!("{count} of {bound}"),
         None => format!("{count}, no limit"),
     };
+    let declared = &limits.declared;
+    let depth = of(limits.depth, limits.max_depth) + override_mark(limits.max_depth, declared.max_depth);
+    let running = of(limits.running, limits.concurrency) + override_mark(limits.concurrency, declared.concurrency);
     let mut rows = vec![
         ("queue", queue.into()),
         ("paused", pause_cell(limits.paused.as_ref(), now)),
-        ("depth", of(limits.depth, limits.max_depth).into()),
-        ("running", of(limits.running, limits.concurrency).into()),
+        ("depth", depth.into()),
+        ("running", running.into()),
     ];
-    rows.extend(limits.rate.map(|rate| ("rate", rate.to_string().into())));
+    if limits.rate.or(declared.rate).is_some() {
+        rows.push(("rate", (or_no_limit(limits.rate) + override_mark(limits.rate, declared.rate)).into()));
+    }
     rows.extend(declared_limits(&limits.declared).map(|text| ("declared", text.into())));
     session.out.key_values(&rows)?;
     show_task_limits(session, queue, limits, now)?;
     show_held_groups(session, limits, now)
+}
+
+fn override_mark<T: Copy + PartialEq>(effective: Option<T>, declared: Option<T>) -> &'static str {
+    if declared.is_some() && effective != declared { " (overrides the declared limit)" } else { "" }
+}
+
+fn or_no_limit(bound: Option<impl ToString>) -> String {
+    bound.map_or_else(|| "no limit".into(), |bound| bound.to_string())
+}
+
+/// Prints the effective and the declared limits of one group, for each task that has groups.
+fn show_tasks_of_group(session: &mut Session, own: &GroupOverride, limits: &QueueLimits, now: Timestamp) -> CliResult {
+    let mut table = Table::new(&[
+        name_column("task"),
+        number_column("concurrency"),
+        number_column("declared"),
+        number_column("rate"),
+        number_column("declared"),
+        name_column("rate limited for"),
+    ]);
+    let mut notes = Vec::new();
+    for task in limits.tasks.iter().filter(|task| task.groups.is_some() || task.queued_groups > 0) {
+        let declared = task.groups.unwrap_or_default();
+        let effective = own.limits_of(&task.task, declared);
+        let listed = task.busiest_groups.iter().find(|listed| listed.group == own.group);
+        let held_until = listed.and_then(|listed| listed.rate_limited_until).max(task.rate_limited_until);
+        table.row([
+            (&task.task).into(),
+            or_no_limit(effective.concurrency).into(),
+            or_no_limit(declared.concurrency).into(),
+            or_no_limit(effective.rate).into(),
+            or_no_limit(declared.rate).into(),
+            held_until.filter(|until| *until > now).map(|until| span(until.since(now))).unwrap_or_default().into(),
+        ]);
+        notes.extend(lower_limits(limits, task, effective));
+    }
+    table.hide_if_empty("rate limited for");
+    session.out.write("\n")?;
+    session.out.table(&table, "no task of this queue is known to have groups")?;
+    notes.iter().try_for_each(|note| session.out.line(note))
+}
+
+/// Describes the limits of a queue and of a task that keep a group from reaching its own.
+fn lower_limits(queue: &QueueLimits, task: &TaskLimit, group: GroupLimits) -> Vec<String> {
+    let name = &task.task;
+    let scopes = [("queue", queue.concurrency, queue.rate), ("task", task.concurrency().bound(), task.rate().bound())];
+    let mut notes = Vec::new();
+    for (scope, concurrency, rate) in scopes {
+        if let Some(max) = concurrency.filter(|max| group.concurrency.is_none_or(|own| *max < own)) {
+            notes.push(format!("{name}: the {scope}'s lower concurrency limit of {max} also applies"));
+        }
+        if let Some(rate) = rate.filter(|_| starts_per_second(rate) < starts_per_second(group.rate)) {
+            notes.push(format!("{name}: the {scope}'s lower rate limit of {rate} also applies"));
+        }
+    }
+    notes
 }
 
 /// Prints the limits by task, if there are any.
@@ -227,7 +292,13 @@ fn show_held_groups(session: &mut Session, limits: &QueueLimits, now: Timestamp)
     ];
     let mut table = Table::new(&headings);
     for HeldGroup { task, group, dead_letter, since, waiting, .. } in &limits.held_groups {
-        table.row([task.into(), group.into(), dead_letter.into(), span(now.since(*since)).into(), (*waiting).into()]);
+        table.row([
+            task.into(),
+            group_name(group).into(),
+            dead_letter.into(),
+            span(now.since(*since)).into(),
+            (*waiting).into(),
+        ]);
     }
     session.out.write(&format!("\n{} held by dead letters\n", count_are(limits.held_group_count, "ordered group")))?;
     session.out.table(&table, "")
@@ -238,7 +309,7 @@ fn show_groups(session: &mut Session, task: &TaskLimit, now: Timestamp) -> CliRe
     let mut table = Table::new(&[name_column("group"), number_column("queued"), name_column("rate limited for")]);
     for QueuedGroup { group, queued, rate_limited_until: held_until, .. } in &task.busiest_groups {
         let held = held_until.map(|until| span(until.since(now))).unwrap_or_default();
-        table.row([group.into(), (*queued).into(), held.into()]);
+        table.row([group_name(group).into(), (*queued).into(), held.into()]);
     }
     let groups = count(task.queued_groups, "group");
     session.out.write(&format!("\n{} has {groups} with queued tasks\n", escape(&task.task)))?;

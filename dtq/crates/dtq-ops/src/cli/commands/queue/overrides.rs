@@ -9,7 +9,7 @@ use crate::cli::error::CliResult;
 use crate::cli::output::{Table, name_column, note, number_column, text_column};
 use crate::cli::session::Session;
 use crate::common::groups::{self, queued_in};
-use crate::text::phrases::{count_are, own_limits};
+use crate::text::phrases::{count_are, group_name, own_limits};
 use crate::text::shell;
 use crate::views::GroupOverrideView;
 
@@ -75,7 +75,7 @@ fn table(page: &[GroupOverride], limits: &QueueLimits, now: Timestamp) -> Table 
         Table::new(&[name_column("group"), number_column("queued"), name_column("limits"), text_column("paused")]);
     for own in page {
         table.row([
-            (&own.group).into(),
+            group_name(&own.group).into(),
             queued_in(limits, &own.group).map(|queued| queued.to_string()).unwrap_or_default().into(),
             own_limits(own).unwrap_or_else(|| "as declared".into()).into(),
             own.paused.as_ref().map(|pause| super::since(pause, now)).unwrap_or_default().into(),

@@ -54,7 +54,7 @@ impl Pause {
         }
 
         if !pause && let Some(groups) = super::paused_groups(session, name, &queue.limits().await?) {
-            note(&format!("{name}: groups are resumed separately, and {groups}"));
+            note(&format!("{name}: this ends the wait of groups after a 429 response, but not their pause: {groups}"));
         }
         Ok(())
     }

@@ -180,7 +180,7 @@ fn queue_row(visit: &Visit, timeline: &Timeline, queue: &QueueState, points: &[S
     let dead_letters = Cell::number(stats.dead_letters).red_if(has_failed);
     let cells = html! {
         (Cell::number(queue.last_minute().succeeded))
-        (Cell::number(stats.queued).amber_if(has(&[Kind::Paused, Kind::Stopped, Kind::NoWorker])).on_phones("queued"))
+        (Cell::number(stats.queued).amber_if(has(&[Kind::Full, Kind::Paused, Kind::Stopped, Kind::NoWorker])).on_phones("queued"))
         (Cell::text(queue.oldest.map_or("0".into(), duration)).amber_if(has(&[Kind::Behind])))
         @match limits.concurrency {
             Some(limit) => (Cell::text(format!("{} of {}", number(stats.running), number(limit.into())))),

@@ -99,7 +99,7 @@ fn limits_form(visit: &Visit, queue: &QueueState) -> Markup {
         Some(declared) => format!("The workers declare {declared}. Leave a field empty to use what they declare."),
         None => "Leave a field empty for no limit.".to_owned(),
     };
-    form.ask("Limits", &help, &[("limits", "Change limits")])
+    form.ask("Queue limits", &help, &[("limits", "Change limits")])
 }
 
 fn purge_form(visit: &Visit, queue: &QueueState) -> Markup {
@@ -107,7 +107,7 @@ fn purge_form(visit: &Visit, queue: &QueueState) -> Markup {
     let tasks = count(queue.stats.backlog(), "task");
     let effect = format!("Deletes the backlog of {tasks}, as of {}. Running tasks continue.", time_of_day(visit.now()));
     let form = Form::bulk(visit, &format!("queue:{name} status:backlog"), queue.stats.backlog(), name);
-    form.ask("Purge", &effect, &[("purge-backlog", &format!("Purge {name}"))])
+    form.ask("Purge queue", &effect, &[("purge-backlog", &format!("Purge {name}"))])
 }
 
 /// One chart of the queue with its numbers.

@@ -18,6 +18,7 @@ use dtq_runtime::workflow::{HistoryEventKind, HistoryEventState, WorkflowHistory
 use maud::{Markup, html};
 
 use super::activity::describe;
+use crate::common::groups::is_in_paused_group;
 use crate::text::phrases::{count, duration, minute, number, time_of_day};
 use crate::text::times::absolute;
 use crate::web::Role;
@@ -57,8 +58,9 @@ pub(in crate::web::dashboard) async fn show(visit: Visit) -> Result<Page, HttpEr
         None => None,
     };
     let actions = manual_actions(&visit, &task).await;
+    let is_group_paused = is_in_paused_group(&visit.client(), &task).await?;
     let main = html! {
-        (head(&visit, &task, parent.as_ref(), &history))
+        (head(&visit, &task, parent.as_ref(), &history, is_group_paused))
         (unreadable)
         (history::waterfall(&visit, &task, &history, events))
         // The attempts of a workflow say something only if they have failed.
@@ -88,8 +90,14 @@ fn stored_json(task: &Record) -> impl Iterator<Item = (&'static str, Cow<'_, [u8
     parts.into_iter().filter_map(|(name, json)| Some((name, redact(json?))))
 }
 
-fn head(visit: &Visit, task: &Record, parent: Option<&Record>, history: &WorkflowHistory) -> Markup {
-    let (severity, state, detail) = state(task, visit.now());
+fn head(
+    visit: &Visit,
+    task: &Record,
+    parent: Option<&Record>,
+    history: &WorkflowHistory,
+    is_group_paused: bool,
+) -> Markup {
+    let (severity, state, detail) = state(task, is_group_paused, visit.now());
     let queue = task.id.queue();
     let facts = html! {
         @if let Some(failure) = task.last_failure().filter(|_| !matches!(task.status, Status::Succeeded | Status::Waiting)) {
@@ -116,7 +124,7 @@ fn head(visit: &Visit, task: &Record, parent: Option<&Record>, history: &Workflo
 }
 
 /// Returns the status in words, and a second sentence.
-fn state(task: &Record, now: Timestamp) -> (Severity, String, String) {
+fn state(task: &Record, is_group_paused: bool, now: Timestamp) -> (Severity, String, String) {
     let time = |at: Option<Timestamp>| at.map(|at| minute(at, now) + &time_of_day(at)[5..]).unwrap_or_default();
     let due = time(task.due_at);
     let finished = time(task.finished_at);
@@ -135,6 +143,7 @@ fn state(task: &Record, now: Timestamp) -> (Severity, String, String) {
         (Status::Delayed, _) => plain("is delayed", &format!("It starts at {due}.")),
         (Status::Waiting, None | Some("")) => plain("is waiting", &format!("It continues at {due}.")),
         (Status::Waiting, Some(waits)) => plain(&format!("is waiting for {waits}"), ""),
+        (Status::Queued, _) if is_group_paused => plain("is queued", "Its group is paused."),
         (Status::Queued, _) => plain("is queued", "It is ready for a worker."),
         (Status::Running, _) if task.cancel_requested => plain("is running", "Its cancellation was requested."),
         (Status::Running, _) => plain("is running", &format!("This is attempt {}{limit}.", task.attempt)),
