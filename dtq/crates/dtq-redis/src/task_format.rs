@@ -453,7 +453,7 @@ struct EnqueueOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     row_seq: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    min_age: Option<u64>,
+    inserted_at: Option<i64>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     uses_outbox: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -500,7 +500,7 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
     let age = (task.policy.ttl.is_some() && !task.age.is_zero()).then(|| millis(task.age));
     let origin = task.merge_key().map(|_| task.origin).unwrap_or_default();
     let stamp = origin.stamp.map(|stamp| format!("{:x}:{}", stamp.sender, stamp.number));
-    let (row_seq, min_age) = origin.row.map(|row| (row.seq.to_string(), millis(row.min_age))).unzip();
+    let (row_seq, inserted_at) = origin.row.map(|row| (row.seq.to_string(), row.inserted_at.as_millis())).unzip();
     EnqueueOptions {
         delay,
         at,
@@ -508,7 +508,7 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
         max_wait,
         stamp,
         row_seq,
-        min_age,
+        inserted_at,
         uses_outbox: origin.uses_outbox,
         previous,
         first_after_requeue,

@@ -344,6 +344,7 @@ CREATE TABLE round_robin (
     PRIMARY KEY (queue, name, grp, priority)
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX round_robin_order ON round_robin (queue, name, priority, next_start, sequence) WHERE next_start IS NOT NULL;
+CREATE INDEX round_robin_by_size ON round_robin (queue, name, parked, grp) WHERE parked > 0;
 CREATE INDEX round_robin_open ON round_robin (queue, name, priority, turn_worker, next_start) WHERE turn_worker IS NOT NULL;
 
 -- The groups whose recent starts still count towards their rate.

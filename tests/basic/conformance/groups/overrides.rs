@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use dtq::store::BATCH;
+use dtq::store::{BATCH, DeclaredLimits};
 use dtq::types::limits::{Limit, LimitChanges, Rate};
 use dtq::{Group, StoreError};
 use dtq_tests::{DEFAULT, LEASE, World, claim_request, on_all_stores, task};
@@ -144,7 +144,16 @@ async fn an_invalid_change_is_refused(w: &World) {
     assert!(error.to_string().contains("the whole queue"), "{error}");
 }
 
+async fn a_concurrency_limit_leaves_room_for_whole_batches(w: &World) {
+    let limits = DeclaredLimits { groups: Some(Default::default()), batch_size: Some(5), ..DeclaredLimits::default() };
+    w.declare_limits("a", limits).await;
+    group(w, "A").set_limits(LimitChanges::new().concurrency(2), "it is slow").await.unwrap();
+    w.enqueue_many(20, || task("a").group("A")).await;
+    assert_eq!(w.claim(20).await.len(), 10);
+}
+
 on_all_stores! {
+    a_concurrency_limit_leaves_room_for_whole_batches,
     a_paused_group_starts_no_task_of_any_name_or_priority,
     a_pause_stops_claimed_retried_and_reclaimed_tasks,
     resuming_a_group_ends_only_its_own_hold,

@@ -17,7 +17,7 @@ fn stamped(call: TaskBuilder, sender: i64, number: i64) -> NewTask {
 
 /// Relays a row, and returns the task that it has created or found.
 async fn relay(w: &World, mut task: NewTask, seq: i64, age: Duration) -> TaskId {
-    (task.age, task.origin.row) = (age, Some(RowPosition { seq, min_age: age }));
+    (task.age, task.origin.row) = (age, Some(RowPosition { seq, inserted_at: w.now().minus(age) }));
     let row = OutboxRow { token: seq.to_string(), order_key: None, action: RowAction::Enqueue(Box::new(task)) };
     match w.store().relay(&queue(DEFAULT), vec![row]).await.unwrap().remove(0) {
         RelayOutcome::Enqueue(EnqueueOutcome::New(id) | EnqueueOutcome::Existing { id, .. }) => id,

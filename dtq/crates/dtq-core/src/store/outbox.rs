@@ -32,7 +32,7 @@ pub trait OutboxStore: Send + Sync {
     ///
     /// For a unique key that merges calls, the store remembers the [origin](crate::types::CallOrigin) and the time of the latest call.
     /// A row is *outdated* if that call has the same sender and a higher number. Without a common sender, it is outdated if it was
-    /// certainly inserted before that time and, if that call was a row too, has a lower sequence number.
+    /// inserted before that time and, if that call was a row too, has a lower sequence number.
     ///
     /// An outdated row never becomes the latest call. Its transaction may have committed after that call ran, so it still causes a
     /// run, but with the arguments, group, metadata and failure handling of that call's task. If that task was cancelled, or its

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::Timestamp;
+
 /// Where a call comes from, if its unique key merges calls. See [`OutboxStore::relay`](crate::store::OutboxStore::relay).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CallOrigin {
@@ -41,6 +43,6 @@ pub struct CallStamp {
 pub struct RowPosition {
     /// Its sequence number. A database may use that again after the row is deleted.
     pub seq: i64,
-    /// A lower bound of its age when it reaches the store.
-    pub min_age: Duration,
+    /// By the store's clock.
+    pub inserted_at: Timestamp,
 }

@@ -359,7 +359,8 @@ pub struct TaskLimit {
     pub rate_override: Option<Limit<Rate>>,
     /// The limits of each of its groups, if it has any.
     pub groups: Option<GroupLimits>,
-    /// The number of its groups with queued tasks. A group counts once for each priority of these tasks.
+    /// The number of its groups with queued tasks. A group counts once for each priority of these tasks. The SQL stores
+    /// stop counting at 100,000.
     pub queued_groups: u64,
     /// The groups with the most queued tasks, 20 at most.
     pub busiest_groups: Vec<QueuedGroup>,

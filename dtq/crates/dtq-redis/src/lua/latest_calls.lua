@@ -6,7 +6,7 @@
 --                         the id if it had expired before one of them finished.
 --   relayed:<name>        string: exists if such calls of this name have recently come through an outbox
 --
--- The `how` of a call has its `CallOrigin`: `stamp` (`<sender>:<number>`), `row_seq` (as text), `min_age` and `uses_outbox`.
+-- The `how` of a call has its `CallOrigin`: `stamp` (`<sender>:<number>`), `row_seq` (as text), `inserted_at` and `uses_outbox`.
 
 local keys = require('keys')
 local queue = require('queue')
@@ -31,8 +31,10 @@ end
 
 local function uses_outbox(q, names, how)
   if how.uses_outbox or how.row_seq then return true end
+  q.relayed = q.relayed or {} -- A call reads each name once.
   for _, name in ipairs(names) do
-    if redis.call('EXISTS', q.root .. 'relayed:' .. name) == 1 then return true end
+    q.relayed[name] = q.relayed[name] or redis.call('EXISTS', q.root .. 'relayed:' .. name)
+    if q.relayed[name] == 1 then return true end
   end
   return false
 end
@@ -49,6 +51,8 @@ function latest_calls.write(q, latest, name, options, how)
   local text = table.concat({ latest.id, latest.time, latest.row_seq, latest.stamp, latest.hash }, ' ')
   local names = keys.names_of(name, options)
   local retention = uses_outbox(q, names, how) and RETENTION_WITH_OUTBOX or RETENTION
+  -- Then a task that finishes soon need not extend it.
+  retention = math.max(retention, (options.retention or tasks.RETENTION) + RETENTION)
   for _, one in ipairs(names) do
     local key = key_of(q, one, options)
     if not keep(key, text, retention) then redis.call('SET', key, text, 'KEEPTTL') end
@@ -58,7 +62,7 @@ end
 -- Records that a task has the latest call.
 function latest_calls.set(q, id, name, payload, options, how)
   latest_calls.write(q, {
-    id = id, time = how.min_age and queue.digits(math.max(0, q.now - how.min_age)) or q.now_text,
+    id = id, time = how.inserted_at and queue.digits(math.min(how.inserted_at, q.now)) or q.now_text,
     row_seq = how.row_seq or '', stamp = how.stamp or '', hash = not tasks.has_secrets(payload) and options.payload_hash or '',
   }, name, options, how)
 end
@@ -66,7 +70,10 @@ end
 -- Remembers the latest call for the key of a task for at least `retention` ms. `last`: the key's last unfinished task.
 function latest_calls.keep(q, task, last, retention)
   if retention == 0 then return end
-  for _, name in ipairs(keys.names_of(task.name, task.options)) do keep(key_of(q, name, task.options), last, retention) end
+  for _, name in ipairs(keys.names_of(task.name, task.options)) do
+    local key = key_of(q, name, task.options)
+    if redis.call('PTTL', key) < retention then keep(key, last, retention) end
+  end
 end
 
 -- Returns the id of the task that has a later call than a finished one, or nil.
@@ -87,14 +94,14 @@ local function parse_stamp(stamp)
   return sender, tonumber(number)
 end
 
--- Returns whether the latest call was certainly made after that of a row.
+-- Returns whether the latest call was made after that of a row.
 local function is_newer(q, latest, how)
   local sender, number = parse_stamp(latest.stamp)
   local row_sender, row_number = parse_stamp(how.stamp)
   if sender and sender == row_sender then return number > row_number end
   -- A time in the future proves nothing, because the clock was set back.
   local time = tonumber(latest.time)
-  return q.now - how.min_age < time and time <= q.now and (tonumber(latest.row_seq) or math.huge) > tonumber(how.row_seq)
+  return how.inserted_at < time and time <= q.now and (tonumber(latest.row_seq) or math.huge) > tonumber(how.row_seq)
 end
 
 -- Returns the latest call for the key of a row, if the row is outdated.

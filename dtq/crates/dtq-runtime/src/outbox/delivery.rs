@@ -11,6 +11,7 @@ use dtq_core::store::{
 use dtq_core::types::{DatabaseError, QueueName};
 use futures_util::future::BoxFuture;
 
+use super::clocks::Reading;
 use super::expiry::SIGNAL_TTL;
 use super::order::Order;
 use super::resolve::{ResolveError, Resolver};
@@ -164,11 +165,15 @@ pub(super) fn deliver<'a>(
         let mut obstacles = Obstacles::read(outbox, &rows).await?;
         rows.iter().filter(|row| row.action.is_err()).for_each(|row| obstacles.add(row));
 
+        let merges = |row: &Prepared| matches!(&row.action, Ok(RowAction::Enqueue(task)) if task.merge_key().is_some());
+        let clock =
+            if rows.iter().any(merges) { Some(Reading::of_queue(&**client.store(), queue).await?) } else { None };
+
         // A row that must not be applied now may still have a receipt: from its first delivery, or from another relay.
         let to_send = |row: &Prepared| match &row.action {
             Ok(action) if !row.precedes_workflow && obstacles.before(row).is_none() => OutboxRow {
                 token: row.state.token.clone(),
-                action: with_position(action.clone(), &row.state),
+                action: with_position(action.clone(), &row.state, clock),
                 order_key: row.waits_on().map(str::to_owned),
             },
             _ => OutboxRow { token: row.state.token.clone(), action: RowAction::Unknown, order_key: None },
@@ -180,9 +185,9 @@ pub(super) fn deliver<'a>(
     })
 }
 
-fn with_position(mut action: RowAction, row: &RowState) -> RowAction {
+fn with_position(mut action: RowAction, row: &RowState, clock: Option<Reading>) -> RowAction {
     if let RowAction::Enqueue(task) = &mut action {
-        task.origin.row = Some(row.position());
+        task.origin.row = clock.map(|clock| row.position(clock));
     }
     action
 }

@@ -40,6 +40,7 @@ mod insert;
 mod row_format;
 
 // The relay.
+mod clocks;
 mod delivery;
 mod expiry;
 mod in_flight;

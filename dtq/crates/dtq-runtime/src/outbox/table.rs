@@ -9,12 +9,13 @@ use std::time::Duration;
 use dtq_core::internal::codec::json;
 use dtq_core::store::BATCH;
 use dtq_core::store::outbox_sql::{Dialect, Statements};
-use dtq_core::types::{Backlog, DatabaseError, NonExhaustive, QueueName, RowPosition, cut};
+use dtq_core::types::{Backlog, DatabaseError, NonExhaustive, QueueName, RowPosition, Timestamp, cut};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::built_in::StorePool;
+use super::clocks::Reading;
 use super::drivers::{Database, DatabaseFuture};
 use crate::client::Client;
 
@@ -29,9 +30,6 @@ const MAX_ERROR_LEN: usize = 1000;
 
 /// The number of inbox keys that one statement deletes.
 const EXPIRY_BATCH: usize = 1000;
-
-/// How much the age of a row may be too high, because the database and the store each round to milliseconds.
-const AGE_ROUNDING: Duration = Duration::from_millis(2);
 
 /// The tables of dtq in one database of the application.
 #[derive(Clone)]
@@ -65,8 +63,8 @@ pub(super) struct RowState {
     pub(super) may_wait: bool,
     /// The time since its insert, by the database's clock.
     pub(super) age: Duration,
-    /// When the relay received that age. `None` in a test, whose clock stands still.
-    pub(super) received_at: Option<Instant>,
+    /// The database's clock at that age. `None` in a test, whose clock stands still.
+    pub(super) clock: Option<Reading>,
     /// Why it could not be applied the last time.
     pub(super) error: Option<String>,
 }
@@ -118,6 +116,7 @@ struct Line {
     seq: i64,
     may_wait: u8,
     age: f64,
+    now: f64,
     error: Option<String>,
     queue: String,
     #[serde(default)]
@@ -161,17 +160,19 @@ impl Outbox {
 
     /// Returns the first due rows, except for the omitted ones. It does not load rows that far exceed `max_payload` bytes.
     pub(super) async fn read_due(&self, omit: &Omit<'_>, max_payload: usize) -> Result<Batch, DatabaseError> {
+        let sent_at = Instant::now();
         let tokens: BTreeMap<_, _> = omit.tokens.iter().map(|token| (token, ())).collect();
         let row_size = max_payload.saturating_add(MAX_OVERHEAD);
         let parameter =
             json!({ "queues": omit.queues, "tokens": tokens, "row_size": row_size, "batch_size": BATCH_SIZE });
-        read_batch(&self.query(|sql| sql.read_due, parameter.to_string()).await?, max_payload)
+        read_batch(&self.query(|sql| sql.read_due, parameter.to_string()).await?, max_payload, sent_at)
     }
 
     /// Returns the next rows after a sequence number that the store has not accepted, whether they are due or not.
     pub(super) async fn read_waiting(&self, after: i64, max_payload: usize) -> Result<Vec<DueRow>, DatabaseError> {
         let parameter = json!({ "after": after, "row_size": max_payload.saturating_add(MAX_OVERHEAD) });
-        Ok(read_batch(&self.query(|sql| sql.read_waiting, parameter.to_string()).await?, max_payload)?.rows)
+        Ok(read_batch(&self.query(|sql| sql.read_waiting, parameter.to_string()).await?, max_payload, Instant::now())?
+            .rows)
     }
 
     /// Returns the order key, the sequence number and the token of the first failing row with each key. Ignores some tokens.
@@ -250,10 +251,15 @@ impl fmt::Debug for Outbox {
 }
 
 impl RowState {
-    /// Returns the position of the row, for a request that is sent now.
-    pub(super) fn position(&self) -> RowPosition {
-        let age = self.age + self.received_at.map_or(Duration::ZERO, |at| at.elapsed());
-        RowPosition { seq: self.seq, min_age: age.saturating_sub(AGE_ROUNDING) }
+    /// Returns the position of the row, given a later reading of the store's clock.
+    pub(super) fn position(&self, store: Reading) -> RowPosition {
+        let read_at = self.clock.map_or(store.time, |database| database.on_clock_of(store));
+        // A whole millisecond may be a little too low as a floating-point number.
+        let inserted_at = read_at.saturating_sub(self.age) + Duration::from_micros(100);
+        RowPosition {
+            seq: self.seq,
+            inserted_at: Timestamp::from_millis(inserted_at.as_millis().try_into().unwrap_or(0)),
+        }
     }
 
     /// Returns the text for the `error` column. It has only printable ASCII characters, because a database may reject others, and
@@ -270,18 +276,19 @@ impl RowState {
     }
 }
 
-fn read_batch(lines: &[String], max_payload: usize) -> Result<Batch, DatabaseError> {
+fn read_batch(lines: &[String], max_payload: usize, sent_at: Instant) -> Result<Batch, DatabaseError> {
     let received_at = Instant::now();
     let lines: Option<Vec<_>> = lines.iter().map(|line| from_hex(line)).collect();
     let lines = lines.ok_or_else(|| unexpected("a row is not hexadecimal"))?;
 
     let is_full = lines.len() == BATCH || lines.iter().map(Vec::len).sum::<usize>() >= BATCH_SIZE;
-    let rows = lines.into_iter().map(|line| read_row(&line, max_payload, received_at)).collect::<Result<_, _>>()?;
+    let rows =
+        lines.into_iter().map(|line| read_row(&line, max_payload, sent_at, received_at)).collect::<Result<_, _>>()?;
     Ok(Batch { rows, is_full })
 }
 
-fn read_row(json: &[u8], max_payload: usize, received_at: Instant) -> Result<DueRow, DatabaseError> {
-    let Line { token, seq, may_wait, age, error, queue, name, payload, options } =
+fn read_row(json: &[u8], max_payload: usize, sent_at: Instant, received_at: Instant) -> Result<DueRow, DatabaseError> {
+    let Line { token, seq, may_wait, age, now, error, queue, name, payload, options } =
         serde_json::from_str(&String::from_utf8_lossy(json)).map_err(unexpected)?;
     let content = match name {
         None => Err(format!(
@@ -291,8 +298,14 @@ fn read_row(json: &[u8], max_payload: usize, received_at: Instant) -> Result<Due
         Some(_) if str::from_utf8(json).is_err() => Err("it contains text that is not UTF-8".to_owned()),
         Some(name) => Ok(Content { name, payload, options }),
     };
-    let state =
-        RowState { token, seq, may_wait: may_wait > 0, age: seconds(age), received_at: Some(received_at), error };
+    let state = RowState {
+        token,
+        seq,
+        may_wait: may_wait > 0,
+        age: seconds(age),
+        clock: Some(Reading { time: seconds(now), sent_at, received_at }),
+        error,
+    };
     Ok(DueRow { state, queue, content })
 }
 

@@ -64,7 +64,11 @@ impl GroupState {
         let declared = rules.groups.unwrap_or_default();
         let own = row.get::<Option<String>>(0)?.map(|json| override_text::read(String::new(), &json));
         Ok(Self {
-            limits: own.map_or(declared, |own| own.limits_of(&rules.name, declared)),
+            limits: own.map_or(declared, |own| {
+                let GroupLimits { concurrency, rate, .. } = own.limits_of(&rules.name, declared);
+                // An operator's limit counts whole batches.
+                GroupLimits::new(concurrency.map(|max| max.saturating_mul(rules.batch_size.unwrap_or(1))), rate)
+            }),
             tat: row.get::<Option<i64>>(1)?.unwrap_or(0),
             held_until: Timestamp::from_millis(row.get::<Option<i64>>(2)?.unwrap_or(0)),
         })

@@ -33,14 +33,14 @@ impl LatestCall {
         }))
     }
 
-    /// Returns true if this call was certainly made after that of a row.
+    /// Returns true if this call was made after that of a row.
     fn is_newer(&self, origin: &CallOrigin, now: Timestamp) -> bool {
         let Some(row) = origin.row else { return false };
         if let Some((own, other)) = self.stamp.zip(origin.stamp).filter(|(own, other)| own.sender == other.sender) {
             return own.number > other.number;
         }
         // A time in the future proves nothing, because the clock was set back.
-        now.minus(row.min_age) < self.called_at && self.called_at <= now && self.row_seq.is_none_or(|seq| seq > row.seq)
+        row.inserted_at < self.called_at && self.called_at <= now && self.row_seq.is_none_or(|seq| seq > row.seq)
     }
 
     pub(super) fn has_arguments_of(&self, call: &NewTask) -> bool {
@@ -62,7 +62,7 @@ impl QueueTxn<'_> {
         let CallOrigin { stamp, row, uses_outbox: _ } = call.origin;
         let latest = LatestCall {
             task: id.in_queue(&self.queue.name),
-            called_at: row.map_or(self.now, |row| self.now.minus(row.min_age)),
+            called_at: row.map_or(self.now, |row| row.inserted_at.min(self.now)),
             row_seq: row.map(|row| row.seq),
             stamp,
             arguments: hash_of(call),

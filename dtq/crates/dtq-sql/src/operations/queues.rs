@@ -141,13 +141,16 @@ fn tasks(view: &View<'_>, queue: i64, in_use: &TaskLimits) -> JobResult<Vec<Task
 
 /// Returns the number of groups with queued tasks, and those of them with the most.
 fn queued_groups(view: &View<'_>, queue: i64, name: &str) -> JobResult<(u64, Vec<QueuedGroup>)> {
-    let waiting = "FROM round_robin WHERE queue = ?1 AND name = ?2";
-    let count = view.conn.query_one(&format!("SELECT count(*) {waiting}"), params![queue, name], |row| row.get(0))?;
-    let sql = format!(
-        "SELECT grp, CAST(sum(parked) AS BIGINT) AS total,
-             coalesce((SELECT held_until FROM group_holds WHERE queue = ?1 AND name = ?2 AND grp = round_robin.grp), 0)
-         {waiting} GROUP BY grp ORDER BY total DESC, grp DESC LIMIT ?3"
-    );
+    const MAX_COUNTED: u32 = 100_000;
+    let sql = "SELECT count(*) FROM (SELECT 1 FROM round_robin WHERE queue = ?1 AND name = ?2 LIMIT ?3) AS found";
+    let count = view.conn.query_one(sql, params![queue, name, MAX_COUNTED], |row| row.get(0))?;
+    // A group has up to ten rows, one for each priority.
+    let sql = "SELECT DISTINCT grp,
+            (SELECT CAST(sum(parked) AS BIGINT) FROM round_robin WHERE queue = ?1 AND name = ?2 AND grp = largest.grp) AS total,
+            coalesce((SELECT held_until FROM group_holds WHERE queue = ?1 AND name = ?2 AND grp = largest.grp), 0)
+        FROM (SELECT grp FROM round_robin WHERE queue = ?1 AND name = ?2 AND parked > 0
+              ORDER BY parked DESC, grp DESC LIMIT 10 * ?3) AS largest
+        ORDER BY total DESC, grp DESC LIMIT ?3";
     let read = |row: &Row<'_>| {
         let held_until = Some(Timestamp::from_millis(row.get(2)?)).filter(|time| *time > view.now);
         Ok(QueuedGroup {
@@ -157,5 +160,5 @@ fn queued_groups(view: &View<'_>, queue: i64, name: &str) -> JobResult<(u64, Vec
             _non_exhaustive: NonExhaustive,
         })
     };
-    Ok((count, view.conn.query_all(&sql, params![queue, name, QueuedGroup::LISTED], read)?))
+    Ok((count, view.conn.query_all(sql, params![queue, name, QueuedGroup::LISTED], read)?))
 }

@@ -52,7 +52,8 @@ pub struct Statements {
     pub insert: &'static str,
     /// Takes `{queues: [name], tokens: {token: null}, row_size, batch_size}`. Returns the first due rows, except for
     /// these queues and tokens, until there are 128 or they have `batch_size` bytes. Each is
-    /// `[token, seq, whether any row has an order key, age, error, queue, task, payload, options]`, without the last three if it
+    /// `[token, seq, whether any row has an order key, age, current Unix time, error, queue, task, payload, options]`,
+    /// without the last three if it
     /// exceeds `row_size` bytes. The result is hexadecimal, because some databases accept text that is not UTF-8, and a driver
     /// would reject the whole batch for it.
     pub read_due: &'static str,
@@ -103,8 +104,10 @@ const POSTGRES: Statements = Statements {
                 (SELECT min(order_key) FROM dtq_outbox WHERE order_key IS NOT NULL) IS NOT NULL AS may_wait FROM due
         )
         SELECT encode(pg_catalog.convert_to(
-            CASE WHEN fits THEN pg_catalog.json_build_array(token, seq, may_wait::int, age, error, left(queue, 100), task, payload, options)
-                ELSE pg_catalog.json_build_array(token, seq, may_wait::int, age, error, left(queue, 100)) END::text,
+            CASE WHEN fits THEN pg_catalog.json_build_array(token, seq, may_wait::int, age, extract(epoch FROM now()),
+                    error, left(queue, 100), task, payload, options)
+                ELSE pg_catalog.json_build_array(token, seq, may_wait::int, age, extract(epoch FROM now()),
+                    error, left(queue, 100)) END::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - (size * fits::int)::numeric AS bytes_before FROM sized) AS batch
         WHERE bytes_before < (SELECT ($1::text::jsonb ->> text 'batch_size')::numeric)
@@ -180,8 +183,8 @@ const SQLITE: Statements = Statements {
         ), batch AS (
             SELECT seq, fits, may_wait, sum(size * fits) OVER (ORDER BY due_at, seq) - size * fits AS bytes_before FROM sized
         )
-        SELECT hex(CASE WHEN fits THEN json_array(token, seq, may_wait, age, error, substr(queue, 1, 100), task, payload, options)
-            ELSE json_array(token, seq, may_wait, age, error, substr(queue, 1, 100)) END)
+        SELECT hex(CASE WHEN fits THEN json_array(token, seq, may_wait, age, " NOW ", error, substr(queue, 1, 100), task, payload, options)
+            ELSE json_array(token, seq, may_wait, age, " NOW ", error, substr(queue, 1, 100)) END)
         FROM batch CROSS JOIN (SELECT *, min(max(" NOW "- created_at, 0), 1e10) AS age FROM dtq_outbox) USING (seq)
         WHERE bytes_before < ?1 ->> 'batch_size'
         ORDER BY due_at, seq"

@@ -32,13 +32,15 @@ local function effective(by_task, name, declared)
   return limit ~= -1 and limit
 end
 
--- Returns the concurrency limit and the rate of a task name in one group. A pause is a concurrency limit of zero.
+-- Returns the concurrency limit and the rate of a task name in one group. A pause is a concurrency limit of zero. An operator's
+-- limit counts whole batches.
 function overrides.limits_of(q, name, group)
   local rules = config.rules(q, name)
   local own = q.config.has_overrides and overrides.get(q, group)
   if not own then return rules.group_concurrency, rules.group_rate end
   local concurrency = own.paused and 0 or effective(own.concurrency, name, rules.group_concurrency)
-  return concurrency, effective(own.rate, name, rules.group_rate)
+  local batch_size = q.config.batch_size and q.config.batch_size[name] or 1
+  return concurrency and concurrency * batch_size, effective(own.rate, name, rules.group_rate)
 end
 
 -- Stores the override of a group, or deletes it if it is empty.
