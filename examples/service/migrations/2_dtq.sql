@@ -353,6 +353,7 @@ CREATE TABLE "dtq".round_robin (
 ) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
         vacuum_index_cleanup = on, vacuum_truncate = off);
 CREATE INDEX round_robin_order ON "dtq".round_robin (queue, name, priority, next_start, sequence) WHERE next_start IS NOT NULL;
+CREATE INDEX round_robin_by_size ON "dtq".round_robin (queue, name, parked, grp) WHERE parked > 0;
 CREATE INDEX round_robin_open ON "dtq".round_robin (queue, name, priority, turn_worker, next_start) WHERE turn_worker IS NOT NULL;
 
 CREATE TABLE "dtq".group_rates (
