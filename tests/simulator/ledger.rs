@@ -94,7 +94,7 @@ pub(crate) struct TaskEntry {
     pub(crate) label: Option<Label>,
     /// Its name, if its record or one of its attempts was seen.
     pub(crate) name: Option<String>,
-    /// True if a producer or a task was told that its call has created it.
+    /// True if the reply to a direct call said that it created this task.
     pub(crate) is_created_directly: bool,
     /// When it was first seen with that label.
     pub(crate) identified: Option<Tick>,

@@ -107,7 +107,7 @@ async fn ordered_tasks() {
     for _ in 0..2 {
         counted.enqueue(6, |n| task("a").ordered(&n.to_string(), OnDeadLetter::Hold)).await;
     }
-    counted.run(7, 6).await;
+    counted.run(7, 7).await;
     counted.enqueue(5, |_| task("a").ordered("one", OnDeadLetter::Hold)).await;
 }
 

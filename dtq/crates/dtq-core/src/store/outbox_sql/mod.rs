@@ -112,7 +112,7 @@ const POSTGRES: Statements = Statements {
         FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - (size * fits::int)::numeric AS bytes_before FROM sized) AS batch
         WHERE bytes_before < (SELECT ($1::text::jsonb ->> text 'batch_size')::numeric)
         ORDER BY due_at, seq",
-    read_waiting: "SELECT encode(pg_catalog.convert_to(pg_catalog.json_build_array(token, seq, 0, 0, error, left(queue, 100), task, payload, options)::text,
+    read_waiting: "SELECT encode(pg_catalog.convert_to(pg_catalog.json_build_array(token, seq, 0, 0, 0, error, left(queue, 100), task, payload, options)::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT * FROM dtq_outbox WHERE seq > ($1::text::jsonb ->> text 'after')::bigint AND (due_at = '-infinity' OR error IS NOT NULL)
                 AND (octet_length(task)::bigint + octet_length(payload) + octet_length(options))::numeric
@@ -189,7 +189,7 @@ const SQLITE: Statements = Statements {
         WHERE bytes_before < ?1 ->> 'batch_size'
         ORDER BY due_at, seq"
     ),
-    read_waiting: "SELECT hex(json_array(token, seq, 0, 0, error, substr(queue, 1, 100), task, payload, options)) FROM dtq_outbox
+    read_waiting: "SELECT hex(json_array(token, seq, 0, 0, 0, error, substr(queue, 1, 100), task, payload, options)) FROM dtq_outbox
         WHERE seq > ?1 ->> 'after' AND (due_at = 0 OR error IS NOT NULL)
             AND length(CAST(task || payload || options AS BLOB)) <= ?1 ->> 'row_size'
         ORDER BY seq LIMIT 128",
