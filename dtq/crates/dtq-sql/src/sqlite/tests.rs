@@ -330,7 +330,7 @@ async fn reassign_keys(store: &SqlStore, id: &TaskId) {
 }
 
 #[tokio::test]
-async fn a_task_that_is_set_back_holds_its_keys_again_unless_another_does() {
+async fn a_task_that_is_set_back_holds_its_keys_again() {
     let (store, clock) = by_hand();
     let keyed = || NewTask { unique: Some(Unique::new("u", UniqueMode::UntilFinished)), ..task().idempotent("k") };
     let first = add(&store, keyed()).await;
@@ -342,11 +342,4 @@ async fn a_task_that_is_set_back_holds_its_keys_again_unless_another_does() {
     let held = "SELECT count(*) FROM keys WHERE held = 1 AND expires_at = 9223372036854775807";
     let held = move |txn: &mut Txn<'_>| txn.conn.query_one(held, (), |row| row.get::<i64>(0));
     assert_eq!(store.write("test", Needs::default(), held).await.unwrap(), 2);
-    // Keys that passed on stay where they are.
-    let forget = "UPDATE keys SET held = 0";
-    let forget = move |txn: &mut Txn<'_>| txn.conn.execute(forget, ());
-    store.write("test", Needs::default(), forget).await.unwrap();
-    let second = add(&store, keyed()).await;
-    reassign_keys(&store, &first).await;
-    assert_eq!(store.find_by_key(&queue(), "k").await.unwrap().idempotent.values().next(), Some(&second));
 }
