@@ -42,7 +42,7 @@ fn own_options_override_those_of_the_policy() {
 #[test]
 fn a_key_without_a_template_has_all_arguments() {
     let key = |text: &str, number| shared_inherits::enqueue(text.into(), number).args().unique().unwrap();
-    assert_eq!([key("x", None), key("x", Some(1))], [r#"{"a":null,"b":"x"}"#, r#"{"a":1,"b":"x"}"#]);
+    assert_eq!([key("x", None), key("x", Some(1))], [r#"{"b":"x"}"#, r#"{"a":1,"b":"x"}"#]);
     let long = "x".repeat(1000);
     assert!(key(&long, None).len() < 100 && key(&long, None) != key(&long, Some(1)));
 }
