@@ -87,6 +87,7 @@ pub(crate) struct Part {
 
 impl Part {
     /// Returns the limits of a queue for the test kit. They replace those that it has declared before.
+    #[cfg(feature = "sqlite")]
     pub(crate) fn for_tests(registry: &Registry, queue: &QueueName) -> Self {
         Self::new("test", ManifestPart::Queue(limits_in(registry, queue)))
     }
