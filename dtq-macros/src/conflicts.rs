@@ -211,14 +211,23 @@ fn check_schedule(params: &[Param], settings: &[Entry], errors: &mut Errors) {
             errors.at(&entry.key, format!("`{option}` requires a schedule: add `cron = \"..\"`"));
         }
     }
-    if cron.or(every).is_none() {
-        return;
-    }
+    let Some(schedule) = cron.or(every) else { return };
     let set_to = |option, word| {
         find(settings, option).filter(|entry| matches!(&entry.value, Value::Set(value) if values::is_word(value, word)))
     };
-    if let Some(overlap) = set_to("missed", "all").and(set_to("overlap", "skip")) {
-        errors.at(&overlap.key, "`missed = \"all\"` says that no run may be skipped: write `concurrency = 1` instead");
+    match (set_to("missed", "all"), set_to("overlap", "skip"), params::is_workflow(params)) {
+        (Some(_), Some(overlap), true) => {
+            errors.at(&overlap.key, "`missed = \"all\"` says that no run may be skipped: keep only one of the two options");
+        }
+        (Some(_), Some(overlap), false) => {
+            errors.at(&overlap.key, "`missed = \"all\"` says that no run may be skipped: write `concurrency = 1` instead");
+        }
+        (None, None, true) => errors.at(
+            &schedule.key,
+            "the runs of a workflow would pile up while a step fails: write `overlap = \"skip\"`, or `missed = \"all\"` if every \
+             run counts",
+        ),
+        _ => {}
     }
     if let Some(aliases) = find(settings, "aliases") {
         errors.at(

@@ -27,7 +27,10 @@ groups:
           summary: "Tasks are waiting, and no worker is running."
 
       - alert: DtqTasksWait
-        expr: dtq_queue_oldest_queued_seconds > 300 unless dtq_queue_paused > 0
+        expr: >-
+          dtq_queue_oldest_queued_seconds > 300
+          unless dtq_queue_paused > 0
+          unless min_over_time(dtq_queue_unpaused_tasks[5m]) == 0
         for: 1m
         labels:
           severity: warning

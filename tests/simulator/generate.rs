@@ -323,6 +323,12 @@ impl Generator {
                 }
                 [outage, vec![Heal, wait]].concat()
             },
+            // A schedule meets an outage.
+            1 => {
+                let mut outage = vec![Operate(AddSchedule(call, self.schedule())), ServiceOutage];
+                outage.extend(self.several(4..=8, |_| Wait(4000)));
+                [outage, vec![Heal, wait]].concat()
+            },
             // A direct call overtakes a row during an outage of the relays.
             3 => {
                 let merging = self.scenario.functions.iter().find(|function| function.merges_calls());

@@ -408,6 +408,8 @@ impl Function {
             has!(GroupConcurrency(_) | GroupRatePerMinute(_) | Ordered { .. }) && !has!(Grouped),
             has!(Scheduled(_)) && (self.has_key() || has!(Grouped) || is_batch),
             has!(Scheduled(Schedule { missed: Missed::RunAll, may_overlap: false, .. })),
+            self.is_workflow()
+                && has!(Scheduled(Schedule { missed: Missed::SkipAll | Missed::RunOnce, may_overlap: true, .. })),
             !is_batch && has!(SingleBatch),
             is_batch && has!(Concurrency(_) | GroupConcurrency(_) | Ordered { .. }),
             has!(Ordered { .. }) && (has!(GroupConcurrency(_)) || self.merges_calls()),

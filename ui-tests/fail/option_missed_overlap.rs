@@ -14,4 +14,7 @@ async fn overlap_alone() {}
 #[dtq::task(every = "1m", missed = "all", overlap = "skip")]
 async fn skips_runs_that_count() {}
 
+#[dtq::task(every = "1m")]
+async fn workflows_pile_up(_flow: &dtq::Flow) {}
+
 fn main() {}

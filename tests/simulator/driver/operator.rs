@@ -143,7 +143,13 @@ impl Driver<'_> {
                 return self.requeue(self.select_for(Verb::Requeue, *target), &["--restart"]).await;
             }
             Operation::RequeueAndCancel(target) => {
-                return self.requeue(self.select_for(Verb::Requeue, *target), &["--cancel"]).await;
+                let id = self.select_for(Verb::Requeue, *target);
+                let answer = self.requeue(id.clone(), &["--cancel"]).await?;
+                // The listing would not show this for a discarded dead letter.
+                if let Some(id) = id.filter(|_| answer.changed == Some(1)) {
+                    self.run.ledger().task(&id).is_cancelled_on_purpose = true;
+                }
+                return Ok(answer);
             }
             Operation::RequeueSucceeded(target) => {
                 let id = self.select(*target, |task| task.status == Status::Succeeded);

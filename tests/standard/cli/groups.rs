@@ -23,6 +23,8 @@ async fn one_group_is_paused_reported_and_resumed(w: &World) {
         fixture.json(&["queue", "resume", "default", "--group", "a b"]),
         [json!({ "queue": "default", "group": "a b", "paused": false, "changed": true, "queued": 2 })]
     );
+    // On SQLite, the command has used its own clock, which may be ahead.
+    w.advance(std::time::Duration::from_secs(60));
     assert_eq!(w.claim(9).await.len(), 2);
 }
 

@@ -263,7 +263,26 @@ async fn a_damaged_history_spoils_only_its_workflow(w: &World) {
     worker.stop().await;
 }
 
+async fn a_damaged_override_pauses_its_group_until_it_is_resumed(w: &World) {
+    let group = w.client().queue(DEFAULT).group("A");
+    for text in ["{", r#"{"concurrency":7}"#] {
+        group.pause("it is down").await.unwrap();
+        if w.is_redis() {
+            w.server().command::<()>(&["HSET", "dtq:{default}:overrides", "A", text]);
+        } else {
+            w.tables().execute(&format!("UPDATE group_overrides SET json = '{text}'"));
+        }
+        w.enqueue(task("a").group("A")).await;
+        w.running(task("a").group("B")).await;
+        assert!(w.claim(10).await.is_empty());
+        assert_eq!(w.limits().await.paused_groups[0].pause.actor.reason, "its stored override is damaged");
+        assert!(group.resume("repaired").await.unwrap());
+        w.claim_one().await;
+    }
+}
+
 on_all_stores! {
+    a_damaged_override_pauses_its_group_until_it_is_resumed,
     a_damaged_task_spoils_only_itself,
     an_unreadable_delayed_task_is_one_dead_letter,
     an_unreadable_task_holds_its_ordered_group,

@@ -23,6 +23,7 @@ impl Model {
         if self.paused[request.queue] {
             return Answer::Claimed { delivered: vec![], more: false, later: false, paused: true };
         }
+        self.expire_ready(request.queue);
         self.promote(request.queue);
         let mut lost = self.fail_exhausted(request.queue);
         lost.retain(|&number| !self.set_aside(number));
@@ -42,8 +43,27 @@ impl Model {
         let waiting = [Status::Delayed, Status::Retrying, Status::Waiting]
             .map(|status| self.of_status(request.queue, status))
             .concat();
-        let later = waiting.into_iter().any(|number| self.task(number).due < Ticks::MAX);
+        let later = waiting.into_iter().any(|number| self.task(number).due < Ticks::MAX)
+            || !self.expiring(request.queue).is_empty();
         Answer::Claimed { delivered, more: ready.len() > chosen.len(), later, paused: false }
+    }
+
+    /// Returns the queued tasks to which a time to live applies.
+    fn expiring(&mut self, queue: usize) -> Vec<usize> {
+        let mut tasks = self.of_status(queue, Status::Queued);
+        tasks.retain(|&number| {
+            let task = self.task(number);
+            task.expires < Ticks::MAX && !task.reclaimed && !task.has_started()
+        });
+        tasks
+    }
+
+    fn expire_ready(&mut self, queue: usize) {
+        for number in self.expiring(queue) {
+            if self.is_overdue(number) {
+                self.finish(number, Status::Expired, None);
+            }
+        }
     }
 
     fn promote(&mut self, queue: usize) {

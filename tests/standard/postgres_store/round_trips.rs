@@ -214,7 +214,7 @@ async fn a_claim_of_large_payloads_leaves_the_rest_for_the_next_one() {
     let counted = Counted::new().await;
     counted.w.enqueue_all(vec![task("a").payload(vec![b'1'; 1 << 20]).build(); 6]).await;
     for (count, more) in [(4, true), (2, false)] {
-        let claimed = counted.at_most(3 + count, "claim", counted.w.claim_with(claim_request(BATCH))).await;
+        let claimed = counted.at_most(4 + count, "claim", counted.w.claim_with(claim_request(BATCH))).await;
         let sizes: Vec<_> = claimed.deliveries.iter().map(|delivery| delivery.payload.len()).collect();
         assert_eq!((sizes, claimed.more), (vec![1 << 20; count], more));
     }

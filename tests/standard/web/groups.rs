@@ -24,6 +24,7 @@ async fn one_group_is_paused_and_resumed(w: &World) {
     assert_eq!([&pause["actor"], &pause["reason"]], ["ann", "down"]);
     let metrics = http::get(&api.address, "/dtq/metrics/fleet", &OPERATOR).await.text;
     assert!(metrics.contains(r#"dtq_queue_paused_groups{queue="default"} 1"#), "{metrics}");
+    assert!(metrics.contains(r#"dtq_queue_unpaused_tasks{queue="default"} 0"#), "{metrics}");
 
     api.expect(200, RESUME, request).await;
     assert_eq!(w.claim(9).await.len(), 2);

@@ -105,6 +105,10 @@ CREATE TABLE tasks (
     requeued_at   INTEGER NOT NULL DEFAULT 0, -- time of the latest requeue, from which the time to live counts
     discarded_at  INTEGER                     -- of a discarded dead letter
 ) STRICT;
+-- The ready tasks that can expire, by the end of their time to live: see expiry.rs.
+CREATE INDEX tasks_by_expiry ON tasks
+    (queue, (coalesce(ttl_from, CASE WHEN requeued_at > enqueued_at THEN requeued_at ELSE enqueued_at END) + ttl_ms), seq)
+    WHERE ttl_ms < 99999999999999 AND coalesce(status, 0) = 3 AND flags & 640 = 0;
 
 -- Failed attempts, the latest of each task.
 CREATE TABLE attempts (
@@ -176,15 +180,16 @@ CREATE TABLE latest_calls (
     name       TEXT    NOT NULL,
     grp        TEXT    NOT NULL,
     task       TEXT    NOT NULL, -- the id of its task
+    is_open    INTEGER NOT NULL DEFAULT 1, -- 1: the key has unfinished tasks, so the row does not expire
     expires_at INTEGER NOT NULL,
-    called_at  INTEGER,          -- NULL if only its task is still known
+    called_at  INTEGER NOT NULL,
     row_seq    INTEGER,          -- these three from its `CallOrigin`
     sender     INTEGER,
     number     INTEGER,
     arguments  INTEGER,          -- their hash; NULL if they have secrets
     PRIMARY KEY (queue, name, grp)
 ) STRICT, WITHOUT ROWID;
-CREATE INDEX latest_calls_by_expiry ON latest_calls (queue, expires_at) WHERE expires_at IS NOT NULL;
+CREATE INDEX latest_calls_by_expiry ON latest_calls (queue, expires_at) WHERE is_open = 0;
 
 -- The reported data of each task.
 CREATE TABLE reports (
@@ -313,6 +318,7 @@ CREATE TABLE limits (
     groups        TEXT,             -- of each group, by workers: concurrency (0: no limit) and rate (three zeros: none)
     batch_size    INTEGER,          -- these two: see `DeclaredLimits` in store/manifest.rs
     counted_as    TEXT,
+    aliases       TEXT,             -- the other names with the same counted_as, separated by spaces
     priorities    INTEGER NOT NULL DEFAULT 0, -- a bit for each priority at which it may have groups with parked tasks
     rescore_after TEXT,             -- while claims compute `round_robin.next_start` again: the last group that is done
     held_until    INTEGER NOT NULL DEFAULT 0, -- until when no task starts, because a service refused a call
@@ -350,7 +356,7 @@ CREATE INDEX round_robin_open ON round_robin (queue, name, priority, turn_worker
 -- The groups whose recent starts still count towards their rate.
 CREATE TABLE group_rates (
     queue INTEGER NOT NULL, -- queues.id
-    name  TEXT    NOT NULL, -- the one under which their task is counted
+    name  TEXT    NOT NULL,
     grp   TEXT    NOT NULL,
     tat   INTEGER NOT NULL, -- as in `queue_states`
     PRIMARY KEY (queue, name, grp)

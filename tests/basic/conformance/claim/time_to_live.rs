@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::store::Transition;
 use dtq::types::Status;
 use dtq::types::event::EventKind;
-use dtq_tests::{LEASE, World, claim_request, failure, on_all_stores, task};
+use dtq_tests::{DEFAULT, LEASE, World, claim_request, failure, on_all_stores, task};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const SECOND: Duration = Duration::from_secs(1);
@@ -127,7 +127,31 @@ async fn an_expired_task_is_forgotten_after_its_retention(w: &World) {
     assert_eq!(w.get(&id).await, None);
 }
 
+async fn a_task_expires_in_a_paused_group_and_behind_other_tasks(w: &World) {
+    w.client().queue(DEFAULT).group("A").pause("it is down").await.unwrap();
+    w.enqueue_many(2, || task("a").group("A")).await;
+    w.enqueue_many(5, || task("a")).await;
+    w.enqueue(task("a").group("A").ttl(MINUTE)).await;
+    w.enqueue(task("a").ttl(MINUTE)).await;
+    w.assert_left(w.claim_with(claim_request(1)).await.next_due, MINUTE);
+    w.advance(MINUTE + SECOND);
+    assert_eq!(w.claim_with(claim_request(1)).await.next_due, None);
+    assert_eq!(w.stats().await.expired, 2);
+}
+
+async fn a_merged_call_postpones_the_expiry_of_a_queued_task(w: &World) {
+    let id = w.enqueue(task("a").latest("k").ttl(MINUTE)).await;
+    w.store().enqueue(vec![task("a").latest("k").ttl(3 * MINUTE).build()]).await.unwrap();
+    for status in [Status::Queued, Status::Expired] {
+        w.advance(2 * MINUTE);
+        w.claim(0).await;
+        assert_eq!(w.status(&id).await, status);
+    }
+}
+
 on_all_stores! {
+    a_task_expires_in_a_paused_group_and_behind_other_tasks,
+    a_merged_call_postpones_the_expiry_of_a_queued_task,
     a_queued_task_past_its_time_expires_and_is_not_delivered,
     a_task_within_its_time_is_delivered,
     a_running_task_does_not_expire,

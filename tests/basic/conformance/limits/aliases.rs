@@ -1,8 +1,12 @@
 //! A task and its aliases share their limits.
 
-use dtq::store::{DeclaredLimits, ManifestPart};
+use std::time::Duration;
+
+use dtq::store::{DeclaredLimits, Transition};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
-use dtq_tests::{DEFAULT, TaskBuilder, World, on_all_stores, task};
+use dtq_tests::{DEFAULT, TaskBuilder, World, claim_request, failure, on_all_stores, task};
+
+const HOUR: Duration = Duration::from_secs(3600);
 
 /// Renames the task `old` to `new`.
 async fn rename(w: &World, limits: &DeclaredLimits) {
@@ -58,13 +62,76 @@ async fn the_strictest_declaration_and_an_override_apply_to_both_names(w: &World
     let limits = async || Vec::from_iter(w.limits().await.tasks.iter().map(|task| task.concurrency().bound()));
     assert_eq!(limits().await, [Some(1); 2]);
 
-    w.declare_part(ManifestPart::Definitions([("new".into(), r#"{"name":"new","aliases":["old"]}"#.into())].into()))
-        .await;
     w.client().queue(DEFAULT).set_limits(LimitChanges::new().task_concurrency("new", 3), "a test").await.unwrap();
     assert_eq!(limits().await, [Some(3); 2]);
 }
 
+/// Renames the task, and checks that a call of its new name does not start.
+async fn stays_stopped(w: &World, limits: &DeclaredLimits, new: TaskBuilder) {
+    w.enqueue(new).await;
+    rename(w, limits).await;
+    let claimed = w.drain(claim_request(10)).await;
+    assert!(claimed.is_empty(), "{claimed:?}");
+}
+
+async fn an_override_outlasts_the_rename_and_the_alias(w: &World) {
+    w.set_limits(LimitChanges::new().task_concurrency("old", 0)).await;
+    stays_stopped(w, &DeclaredLimits::default(), task("new")).await;
+    w.declare_limits("new", DeclaredLimits::default()).await;
+    assert!(w.claim(10).await.is_empty());
+}
+
+async fn the_override_of_a_group_outlasts_the_rename(w: &World) {
+    let group = w.client().queue(DEFAULT).group("A");
+    group.set_limits(LimitChanges::new().task_concurrency("old", 0), "a test").await.unwrap();
+    stays_stopped(w, &DeclaredLimits::default(), task("new").group("A")).await;
+    group.set_limits(LimitChanges::new().task_concurrency_as_declared("new"), "a test").await.unwrap();
+    assert_eq!((w.claim(10).await.len(), group.overrides().await.unwrap()), (1, None));
+}
+
+async fn hold_and_rename(w: &World, new_task: fn(&str) -> TaskBuilder) {
+    let hold = || Transition::RateLimited { delay: HOUR, failure: failure("429") };
+    w.settle(&w.running(new_task("old")).await, hold()).await;
+    stays_stopped(w, &DeclaredLimits::default(), new_task("new")).await;
+    w.advance(2 * HOUR);
+    w.settle(&w.claim(1).await[0], hold()).await;
+    assert!(w.claim(10).await.is_empty());
+    w.resume(DEFAULT).await;
+    assert_eq!(w.claim(10).await.len(), 2);
+}
+
+async fn they_share_a_hold(w: &World) {
+    hold_and_rename(w, task).await;
+}
+
+async fn they_share_the_hold_of_a_group(w: &World) {
+    hold_and_rename(w, |name| task(name).group("A")).await;
+}
+
+async fn start_and_rename(w: &World, limits: DeclaredLimits) {
+    w.declare_limits("old", limits.clone()).await;
+    w.succeed(&w.running(task("old").group("A")).await).await;
+    stays_stopped(w, &limits, task("new").group("A")).await;
+    w.advance(25 * HOUR);
+    assert_eq!(w.claim(10).await.len(), 1);
+}
+
+async fn a_start_before_the_rename_counts_towards_the_rate(w: &World) {
+    start_and_rename(w, DeclaredLimits { rate: Some(Rate::per_day(1)), ..DeclaredLimits::default() }).await;
+}
+
+async fn it_counts_towards_the_rate_of_its_group(w: &World) {
+    let groups = Some(GroupLimits::new(None, Some(Rate::per_day(1))));
+    start_and_rename(w, DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
+}
+
 on_all_stores! {
+    an_override_outlasts_the_rename_and_the_alias,
+    the_override_of_a_group_outlasts_the_rename,
+    they_share_a_hold,
+    they_share_the_hold_of_a_group,
+    a_start_before_the_rename_counts_towards_the_rate,
+    it_counts_towards_the_rate_of_its_group,
     the_strictest_declaration_and_an_override_apply_to_both_names,
     they_share_the_concurrency_limit,
     they_share_the_concurrency_limit_of_a_group,

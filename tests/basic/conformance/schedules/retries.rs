@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dtq::store::{RunOutcome, SettleOutcome, Transition};
+use dtq::types::limits::LimitChanges;
 use dtq::types::schedule::{MissedRunPolicy, OverlapPolicy};
 use dtq::types::{Delivery, ErrorKind, Failure, Status, Timestamp};
 use dtq_tests::{DEFAULT, NIGHTLY, World, due_run, every, on_all_stores, queue};
@@ -87,7 +88,20 @@ async fn runs_do_not_pile_up_behind_a_rate_limited_one(w: &World) {
     assert_eq!((outcome, w.stats().await.queued), (RunOutcome::Skipped, 1));
 }
 
+async fn runs_do_not_pile_up_behind_a_concurrency_limit(w: &World) {
+    let spec = every(60, NIGHTLY);
+    w.set_limits(LimitChanges::new().task_concurrency(&spec.task, 1)).await;
+    w.planned(spec, MINUTE).await;
+    start_next_run(w).await;
+    for _ in 0..3 {
+        w.advance(MINUTE);
+        w.store().run_schedule(due_run(&w.due_schedule().await, 1, MINUTE)).await.unwrap();
+        assert_eq!(w.stats().await.queued, 1);
+    }
+}
+
 on_all_stores! {
+    runs_do_not_pile_up_behind_a_concurrency_limit,
     runs_do_not_pile_up_behind_a_rate_limited_one,
     a_due_run_supersedes_a_retrying_one,
     a_run_that_fails_after_a_later_one_began_is_not_retried,

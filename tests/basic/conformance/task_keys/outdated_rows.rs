@@ -102,7 +102,17 @@ async fn an_expired_row_does_not_supersede_a_newer_dead_letter(w: &World) {
     w.requeue(&newest.lease.task_id).await;
 }
 
+async fn the_latest_call_is_remembered_while_its_task_is_unfinished(w: &World) {
+    let first = w.running(call(1)).await;
+    let id = w.enqueue(call(3)).await;
+    w.succeed(&first).await;
+    w.advance(48 * HOUR);
+    relay(w, call(2).build(), 1, 49 * HOUR).await;
+    runs(w, &id, 3).await;
+}
+
 on_all_stores! {
+    the_latest_call_is_remembered_while_its_task_is_unfinished,
     the_calls_of_one_sender_are_ordered_without_a_clock,
     the_calls_of_different_senders_are_ordered_by_time,
     a_row_yields_to_another_only_if_time_and_sequence_agree,

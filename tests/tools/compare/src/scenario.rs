@@ -26,6 +26,8 @@ pub(crate) enum Scenario {
     Delayed,
     /// Tasks that succeed in their third attempt
     Failing,
+    /// Workflows that run ten steps, one after another. Each step counts as a task
+    Chains,
     /// 200 tasks a second, one at a time, for an idle worker
     Single,
     /// One task in each of many queues, each after the previous one has run

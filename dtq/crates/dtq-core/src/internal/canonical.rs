@@ -18,9 +18,10 @@ pub fn text(json: &[u8]) -> Vec<u8> {
     Comparison::Exact.text(json)
 }
 
-/// Returns the text that equal calls share: the canonical [`text`] without what a [`Fingerprint`] ignores.
+/// Returns the text that equal calls share: the canonical [`text`] without `null` arguments, and with one spelling of each number.
+/// A `null` within an argument counts, because it may be the entry of a map.
 pub fn call_text(json: &[u8]) -> Vec<u8> {
-    Comparison::SameCall.text(json)
+    Comparison::SameKey.text(json)
 }
 
 /// Returns a hash of the canonical [`text`].
@@ -47,7 +48,7 @@ pub struct Fingerprint(FnvHasher);
 impl Fingerprint {
     /// Adds a JSON value.
     pub fn add(&mut self, json: &[u8]) {
-        self.0.write(&call_text(json));
+        self.0.write(&Comparison::SameCall.text(json));
         self.0.write(b"\n");
     }
 
@@ -60,6 +61,7 @@ impl Fingerprint {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Comparison {
     Exact,
+    SameKey,
     SameCall,
 }
 
@@ -78,7 +80,10 @@ impl Comparison {
             b'{' => {
                 let levels = levels.checked_sub(1)?;
                 let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).ok()?;
-                fields.retain(|_, value| self == Self::Exact || value.get() != "null");
+                let are_arguments = levels == MAX_DEPTH;
+                if self == Self::SameCall || self == Self::SameKey && are_arguments {
+                    fields.retain(|_, value| value.get() != "null");
+                }
                 to.push('{');
                 for (index, (name, value)) in fields.into_iter().enumerate() {
                     to.extend([if index > 0 { "," } else { "" }, &json(&name), ":"]);
@@ -97,7 +102,7 @@ impl Comparison {
                 to.push(']');
             }
             b'"' if text.contains('\\') => to.push_str(&json(&serde_json::from_str::<String>(text).ok()?)),
-            b'-' | b'0'..=b'9' if self == Self::SameCall && text.contains(['.', 'e', 'E']) => {
+            b'-' | b'0'..=b'9' if self != Self::Exact && text.contains(['.', 'e', 'E']) => {
                 to.push_str(&float_text(serde_json::from_str(text).ok()?));
             }
             _ => to.push_str(text),

@@ -46,9 +46,12 @@ pub fn write(own: &GroupOverride) -> String {
     serde_json::json!(Stored { paused, concurrency, rate }).to_string()
 }
 
-/// Decodes the override of a group. A damaged text overrides nothing.
+/// Decodes the override of a group. A damaged text pauses the group until an operator resumes it, because it may have been a pause.
 pub fn read(group: String, text: &str) -> GroupOverride {
-    let stored: Stored = serde_json::from_str(text).unwrap_or_default();
+    let stored: Stored = serde_json::from_str(text).unwrap_or_else(|_| {
+        let pause = Pause { since: 0, actor: "dtq".into(), reason: "its stored override is damaged".into() };
+        Stored { paused: Some(pause), ..Stored::default() }
+    });
     let mut task_concurrency = read_limits(stored.concurrency, |max| max);
     let mut task_rates = read_limits(stored.rate, Rate::of_parts);
     GroupOverride {

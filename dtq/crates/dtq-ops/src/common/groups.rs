@@ -42,8 +42,22 @@ pub(crate) async fn is_in_paused_group(client: &Client, task: &Record) -> Result
     }
 }
 
+/// Changes the limits of a group. `reset`: also removes those that `changes` does not mention.
+pub(crate) async fn set_limits(
+    queue: &Queue,
+    group: &str,
+    mut changes: LimitChanges,
+    reset: bool,
+    reason: impl Into<String>,
+) -> Result<(), StoreError> {
+    if reset {
+        changes = with_reset(changes, override_of(queue, group).await?);
+    }
+    if changes.is_empty() { Ok(()) } else { queue.group(group).set_limits(changes, reason).await }
+}
+
 /// Extends `changes` so that they also remove all other limits of a group.
-pub(crate) fn with_reset(mut changes: LimitChanges, own: GroupOverride) -> LimitChanges {
+fn with_reset(mut changes: LimitChanges, own: GroupOverride) -> LimitChanges {
     changes.concurrency.get_or_insert(None);
     changes.rate.get_or_insert(None);
     for task in own.task_concurrency.into_keys() {

@@ -30,8 +30,12 @@ function backlog.add_entry(q, priority, name, payload, options, text)
     if not options.id then options.enqueued = q.now end
     entry = add_fields(q, add, priority, name, payload, options, cjson.encode(options))
   end
-  if is_parked then
-    limits.park(q, { id = options.id or ready.first_id(entry), entry = entry, name = name, options = options })
+  if not is_parked and not options.ttl then return entry end
+
+  local task = { id = options.id or ready.first_id(entry), entry = entry, name = name, options = options, record = {} }
+  if is_parked then limits.park(q, task) end
+  if options.ttl and not options.reclaimed and tonumber(priority) < ready.RESUMED then
+    due.add_expiry(q, task.id, tasks.deadline(task))
   end
   return entry
 end
@@ -62,6 +66,7 @@ end
 -- Takes a task that is not running out of the backlog.
 function backlog.withdraw(q, task)
   if task.status ~= 'queued' then return due.remove_task(q, task) end
+  if task.options.ttl then due.set_expiry(q, task.id, nil) end
   limits.withdraw(q, task)
   ready.remove(q, task.entry)
   ready.forget_size(q, task.entry, task.payload)
@@ -76,6 +81,21 @@ function backlog.promote(q, task)
   if is_retry or is_workflow then task.from = task.record.from end
   backlog.make_ready(q, task, tasks.priority(task))
   queue.event(q, is_retry and 'retried' or 'queued', task.id, task.attempt)
+end
+
+-- Withdraws ready tasks whose time to live has ended, up to a batch and a number of bytes. Calls `expire(q, task)` for each.
+function backlog.expire_ready(q, expire)
+  local bytes = 0
+  due.take_expiries(q, function(id)
+    local task = tasks.find_unfinished(q, id)
+    if task and task.status == 'queued' and not task.defect and tasks.is_expired(q, task) then
+      backlog.withdraw(q, task)
+      expire(q, task)
+      bytes = bytes + #task.payload
+    end
+    return bytes < ready.BYTES
+  end)
+  if q.ended then queue.flush(q) end -- This claim must not read their entries.
 end
 
 -- Calls `promote(task)` for due tasks, up to a batch and a number of bytes. For `others` see `due.take`.

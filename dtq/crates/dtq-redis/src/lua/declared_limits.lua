@@ -11,6 +11,7 @@
 local config = require('limits/config')
 local limit_changes = require('limit_changes')
 local manifest = require('manifest')
+local parse = require('parse')
 local queue = require('queue')
 local round_robin = require('limits/round_robin')
 
@@ -73,19 +74,14 @@ local function changes_for(declarations)
   return changes
 end
 
-local function decode(text)
-  local is_json, declared = pcall(cjson.decode, text)
-  return is_json and type(declared) == 'table' and declared.time and declared.tasks and declared or nil
-end
-
 -- Returns the current declarations of the other manifests by hash, and deletes the rest. Those from before a step back of the
 -- clock begin again.
 local function read_others(q, key, own_hash)
   local texts, current = queue.read_hash(key), {}
-  local previous = decode(texts[own_hash])
+  local previous = parse.declaration(texts[own_hash])
   local expired_until = math.min(previous and previous.time or q.now, q.now) - manifest.TTL
   for hash, text in pairs(texts) do
-    local declared = hash ~= own_hash and decode(text)
+    local declared = hash ~= own_hash and parse.declaration(text)
     if not declared or declared.time <= expired_until then
       redis.call('HDEL', key, hash)
     else
@@ -112,7 +108,7 @@ function declared_limits.set(q, hash, own)
   local all = config.read(q)
   all.manifests = {}
   for other, declared in pairs(declarations) do all.manifests[other] = declared.has_limits or nil end
-  if not limit_changes.apply(q, changes_for(declarations)) then config.write(q) end
+  if limit_changes.apply(q, changes_for(declarations)) then limit_changes.inherit(q) else config.write(q) end
   for name in pairs(config.names(q)) do round_robin.remove_unused(q, name) end
 end
 

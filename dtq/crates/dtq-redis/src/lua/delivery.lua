@@ -53,6 +53,7 @@ local function drop_if_unusable(q, task)
 
   ready.remove(q, task.entry)
   ready.forget_size(q, task.entry, task.payload)
+  if task.options.ttl and not is_duplicate then due.set_expiry(q, task.id, nil) end
   if is_duplicate then
     queue.event(q, 'duplicate_absorbed', task.id, task.attempt)
   elseif task.defect and task.record.cancel then
@@ -97,6 +98,7 @@ local function try_start(q, claim, entry, fields, lane)
     return false
   end
 
+  if task.options.ttl then due.set_expiry(q, task.id, nil) end
   if is_limited then limits.start(q, task) end
   if is_limited and not lane then
     claim.rechecks = true

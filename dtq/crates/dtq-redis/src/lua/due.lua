@@ -1,6 +1,7 @@
 -- due.lua: the times at which a claim has work. backlog.lua stores the tasks that wait for them.
 --
 --   due:<status>   sorted set, by time (ms): the ids of the delayed, retrying or waiting tasks
+--   due:expiry     the same for the ready tasks with a time to live, by its end
 --   due            the same for the times of schedules, limits and holds
 --   next           the first of all these times. A claim reads only this string while nothing is due.
 --   timers         sorted set: the started workflows in these sets that have a time, for the claims of resumptions. The score is
@@ -14,9 +15,10 @@ local queue = require('queue')
 -- NEVER: the due time of a workflow without a timer, as `Timestamp::NEVER`.
 local due = { NEVER = 99999999999999 }
 
-local OTHERS = 'due'
-local SETS = { OTHERS, 'due:delayed', 'due:retrying', 'due:waiting' }
-local OF_STATUS = { delayed = SETS[2], retrying = SETS[3], waiting = SETS[4] }
+local OTHERS, EXPIRY = 'due', 'due:expiry'
+local OF_STATUS = { delayed = 'due:delayed', retrying = 'due:retrying', waiting = 'due:waiting' }
+local TASK_SETS = { OF_STATUS.delayed, OF_STATUS.retrying, OF_STATUS.waiting }
+local SETS = queue.extend({ OTHERS, EXPIRY }, TASK_SETS)
 
 -- The kinds of members that are not tasks, by their first character.
 local KINDS = { ['@'] = 'schedule', ['~'] = 'limit', ['!'] = 'hold' }
@@ -110,6 +112,12 @@ function due.remove_task(q, task) change(q, OF_STATUS[task.status], task.id, tas
 -- Removes a waiting task that has no due time.
 function due.remove_waiting(q, id) change(q, OF_STATUS.waiting, id, due.NEVER, false) end
 
+-- Adds the time at which a task that becomes ready expires.
+function due.add_expiry(q, id, time) change(q, EXPIRY, id, due.NEVER, time) end
+
+-- Changes that time, or removes it if `time` is nil.
+function due.set_expiry(q, id, time) change(q, EXPIRY, id, 0, time or false) end
+
 -- Makes a member of any set due now, if it has a time.
 function due.hasten(q, member)
   for _, set in ipairs(SETS) do redis.call('ZADD', q.root .. set, 'XX', 'LT', q.now_text, member) end
@@ -140,11 +148,11 @@ end
 -- Returns the ids of up to BATCH due tasks of each status, earliest first, and the set of each by id.
 local function due_tasks(q)
   local ids, set_of, pages = {}, {}, {}
-  for i = 2, #SETS do
-    local page = read_due(q, SETS[i])
+  for _, set in ipairs(TASK_SETS) do
+    local page = read_due(q, set)
     if page[1] then pages[#pages + 1] = page end
     for _, id in ipairs(page) do
-      if not set_of[id] then ids[#ids + 1], set_of[id] = id, SETS[i] end
+      if not set_of[id] then ids[#ids + 1], set_of[id] = id, set end
     end
   end
   if not pages[2] then return ids, set_of end
@@ -157,6 +165,15 @@ local function due_tasks(q)
   end
   table.sort(ids, function(one, other) return time_of[one] < time_of[other] end)
   return ids, set_of
+end
+
+-- Removes a batch of the ready tasks whose expiry is due. Calls `take_task(id)` for each until it returns false.
+function due.take_expiries(q, take_task)
+  for _, id in ipairs(read_due(q, EXPIRY)) do
+    due.set_expiry(q, id, nil)
+    if not take_task(id) then break end
+  end
+  due.flush(q)
 end
 
 -- Removes a batch of due members. Calls `take_task(id)` for each task until it returns false, and `others[kind](name)` for the

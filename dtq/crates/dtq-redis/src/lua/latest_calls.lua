@@ -1,9 +1,9 @@
 -- latest_calls.lua: remembers the latest call for a unique key that merges calls, so that neither a requeue nor a row of an
 -- outbox can run outdated arguments. `OutboxStore::relay` states the rules.
 --
---   latest:<name>/<key>   string: `<id of its task> <time> <row_seq> <stamp> <hash of its arguments>`, with empty text for what
---                         it lacks. It lasts at least as long as the records of the finished tasks with the key, and has only
---                         the id if it had expired before one of them finished.
+--   latest:<name>/<key>   string: `<kept until> <id of its task> <time> <row_seq> <stamp> <hash of its arguments>`, with empty
+--                         text for what it lacks. It does not expire while the key has unfinished tasks, and is then kept at
+--                         least as long as their records.
 --   relayed:<name>        string: exists if such calls of this name have recently come through an outbox
 --
 -- The `how` of a call has its `CallOrigin`: `stamp` (`<sender>:<number>`), `row_seq` (as text), `inserted_at` and `uses_outbox`.
@@ -21,12 +21,10 @@ local latest_calls = {}
 
 local function key_of(q, name, options) return q.root .. 'latest:' .. name .. '/' .. options.unique_key end
 
--- Sets a key if it does not exist, and keeps it for at least `retention` ms. Returns whether it is new.
-local function keep(key, text, retention)
-  local expiry = queue.digits(retention)
-  local is_new = redis.call('SET', key, text, 'NX', 'PX', expiry)
-  if not is_new and redis.call('PTTL', key) < retention then redis.call('PEXPIRE', key, expiry) end
-  return is_new
+-- Returns until when a stored text is kept, and the rest of it.
+local function split(text)
+  local kept_until, rest = string.match(text or '', '^(%d+) ()')
+  return kept_until or '0', rest and string.sub(text, rest)
 end
 
 local function uses_outbox(q, names, how)
@@ -46,46 +44,60 @@ function latest_calls.add_outbox_names(q, name, options)
   end
 end
 
--- Stores the `latest` call under the key of another one.
-function latest_calls.write(q, latest, name, options, how)
-  local text = table.concat({ latest.id, latest.time, latest.row_seq, latest.stamp, latest.hash }, ' ')
+-- Stores the text of the latest call for a key that has an unfinished task.
+local function write(q, text, name, options, how)
   local names = keys.names_of(name, options)
   local retention = uses_outbox(q, names, how) and RETENTION_WITH_OUTBOX or RETENTION
   -- Then a task that finishes soon need not extend it.
-  retention = math.max(retention, (options.retention or tasks.RETENTION) + RETENTION)
-  for _, one in ipairs(names) do
-    local key = key_of(q, one, options)
-    if not keep(key, text, retention) then redis.call('SET', key, text, 'KEEPTTL') end
+  local time = q.now + math.max(retention, (options.retention or tasks.RETENTION) + RETENTION)
+  for i = 1, #names do
+    local key = key_of(q, names[i], options)
+    local before = redis.call('SET', key, queue.digits(time) .. ' ' .. text, 'GET')
+    local kept_until = before and split(before)
+    if kept_until and tonumber(kept_until) > time then redis.call('SET', key, kept_until .. ' ' .. text) end
   end
 end
 
 -- Records that a task has the latest call.
 function latest_calls.set(q, id, name, payload, options, how)
-  latest_calls.write(q, {
-    id = id, time = how.inserted_at and queue.digits(math.min(how.inserted_at, q.now)) or q.now_text,
-    row_seq = how.row_seq or '', stamp = how.stamp or '', hash = not tasks.has_secrets(payload) and options.payload_hash or '',
-  }, name, options, how)
+  local time = how.inserted_at and queue.digits(math.min(how.inserted_at, q.now)) or q.now_text
+  local hash = not tasks.has_secrets(payload) and options.payload_hash or ''
+  write(q, id .. ' ' .. time .. ' ' .. (how.row_seq or '') .. ' ' .. (how.stamp or '') .. ' ' .. hash, name, options, how)
 end
 
--- Remembers the latest call for the key of a task for at least `retention` ms. `last`: the key's last unfinished task.
-function latest_calls.keep(q, task, last, retention)
-  if retention == 0 then return end
-  for _, name in ipairs(keys.names_of(task.name, task.options)) do
-    local key = key_of(q, name, task.options)
-    if redis.call('PTTL', key) < retention then keep(key, last, retention) end
+-- Makes a result of `newer_call` the latest call again.
+function latest_calls.restore(q, newer, name, options, how)
+  write(q, table.concat({ newer.id, newer.time, newer.row_seq, newer.stamp, newer.hash }, ' '), name, options, how)
+end
+
+-- Called for each name of a task that finishes. Keeps the latest call for at least `retention` ms. `is_last`: the key has no
+-- other unfinished task.
+function latest_calls.finish(q, task, name, retention, is_last)
+  local key = key_of(q, name, task.options)
+  local kept_until, text = split(redis.call('GET', key))
+  if tonumber(kept_until) < q.now + retention then
+    kept_until = queue.digits(q.now + retention)
+    redis.call('SET', key, kept_until .. ' ' .. (text or task.id))
   end
+  if is_last then redis.pcall('PEXPIREAT', key, kept_until) end
+end
+
+-- Called when a task is requeued.
+function latest_calls.reopen(q, task)
+  for _, name in ipairs(keys.names_of(task.name, task.options)) do redis.call('PERSIST', key_of(q, name, task.options)) end
 end
 
 -- Returns the id of the task that has a later call than a finished one, or nil.
 function latest_calls.later_call(q, task)
   for _, name in ipairs(keys.names_of(task.name, task.options)) do
-    local id = string.match(redis.call('GET', key_of(q, name, task.options)) or '', '^%S+')
+    local id = string.match(redis.call('GET', key_of(q, name, task.options)) or '', '^%d+ (%S+)')
     if id and id ~= task.id then return id end
   end
 end
 
 local function read(key)
-  local id, time, row_seq, stamp, hash = string.match(redis.call('GET', key) or '', '^(%d%-%d+%-%d+) (%d+) (%S*) (%S*) (%S*)$')
+  local id, time, row_seq, stamp, hash =
+    string.match(redis.call('GET', key) or '', '^%d+ (%d%-%d+%-%d+) (%d+) (%S*) (%S*) (%S*)$')
   return id and { id = id, time = time, row_seq = row_seq, stamp = stamp, hash = hash }
 end
 

@@ -87,6 +87,36 @@ function limit_changes.apply(q, changes)
   return true
 end
 
+-- Gives each name of a task the overrides that it lacks and another one has, and the longest hold.
+function limit_changes.inherit(q)
+  local all, changes = config.read(q), {}
+  for name in pairs(all.counted_as or {}) do
+    for _, other in ipairs(config.names_of(q, name)) do
+      for _, field in ipairs({ 'set', 'set_rate' }) do
+        local set = all[field] or {}
+        if set[other] and not set[name] then changes[#changes + 1] = { field = field, task = name, limit = set[other] } end
+      end
+      local held_until = holds.name_until(q, other)
+      if held_until > math.max(q.now, holds.name_until(q, name)) then holds.hold_name(q, name, held_until - q.now) end
+    end
+  end
+  limit_changes.apply(q, changes)
+end
+
+-- Returns an operator's changes, with a copy for each other name of their tasks that has no such change itself.
+function limit_changes.for_all_names(q, changes)
+  local all, is_listed = {}, {}
+  for i, change in ipairs(changes) do all[i], is_listed[change.field .. ' ' .. (change.task or '')] = change, true end
+  for _, change in ipairs(changes) do
+    for _, name in ipairs(change.task and config.names_of(q, change.task) or {}) do
+      if not is_listed[change.field .. ' ' .. name] then
+        all[#all + 1] = { field = change.field, task = name, limit = change.limit }
+      end
+    end
+  end
+  return all
+end
+
 local function write_override(q, group, own)
   overrides.write(q, group, own)
   limits.catch_up(q)

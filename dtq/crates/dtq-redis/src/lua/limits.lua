@@ -37,14 +37,15 @@ local limits = {}
 function limits.parks(q, name)
   if not next(config.read(q)) then return false end
   local rules = config.rules(q, name)
-  return rules.concurrency or rules.rate or q.limited_name == name or holds.name_until(q, name) > 0
+  if rules.parks == nil then rules.parks = rules.concurrency or rules.rate or holds.name_until(q, name) > 0 end
+  return rules.parks
 end
 
 -- Lets the call park the next tasks with a name, because their producer knows that a worker will declare a limit.
 function limits.expect(q, name)
   if limits.parks(q, name) then return end
-  q.limited_name = name
   config.set_has_parked(q, true)
+  config.rules(q, name).parks = true
 end
 
 -- Parks an entry. It must not stay on the pending list. `priority`: that of its task, as a digit.
@@ -91,9 +92,9 @@ end
 -- Counts a task that starts towards the limits of its name and its group.
 function limits.start(q, task)
   local rules, group = config.rules(q, task.name), task.options.group
-  if rules.rate then rate.count_starts(q, rules.counted_as or task.name, rules.rate, 1) end
+  if rules.rate then rate.count_starts(q, rules.names, rules.rate, 1) end
   local group_rate = group and select(2, overrides.limits_of(q, task.name, group))
-  if group_rate then rate.count_starts(q, config.counted_lane(q, task.name, group), group_rate, 1) end
+  if group_rate then rate.count_starts(q, config.lanes(q, task.name, group), group_rate, 1) end
   permits.acquire(q, task)
 end
 
@@ -145,6 +146,16 @@ function limits.start_time(q, task)
   return math.max(eligible.name_start_time(q, task.name), by_group)
 end
 
+-- Returns whether a ready task waits for a limit, a hold or a pause instead of a worker.
+function limits.is_blocked(q, task)
+  local all = config.read(q)
+  if all.concurrency then
+    local _, running = ready.count(q, (ready.split(redis.call('GET', q.root .. 'priorities') or '')))
+    if running >= all.concurrency then return true end
+  end
+  return rate.available(q, rate.QUEUE, all.rate) == 0 or (limits.start_time(q, task) or math.huge) > q.now
+end
+
 -- Called after a task has started that was not taken from its lane. The next task of its group may have to wait longer.
 function limits.started_out_of_turn(q, task)
   limits.withdraw(q, task) -- A new consumer group delivers parked tasks, too.
@@ -152,23 +163,28 @@ function limits.started_out_of_turn(q, task)
   eligible.invalidate(q, task.name)
 end
 
--- Lets no task of the same lane start for `delay` ms.
-function limits.hold(q, task, delay)
-  local group = task.options.group
-  eligible.invalidate(q, task.name)
-  if not group then return holds.hold_name(q, task.name, delay) end
+local function hold_lane(q, name, group, delay)
+  eligible.invalidate(q, name)
+  if not group then return holds.hold_name(q, name, delay) end
 
-  if not holds.hold_group(q, task.name, group, delay) then return end
-  local _, group_rate = overrides.limits_of(q, task.name, group)
-  rate.defer(q, config.counted_lane(q, task.name, group), group_rate, q.now + delay)
-  round_robin.rescore(q, task.name, group)
+  if not holds.hold_group(q, name, group, delay) then return end
+  local _, group_rate = overrides.limits_of(q, name, group)
+  rate.defer(q, config.lanes(q, name, group), group_rate, q.now + delay)
+  round_robin.rescore(q, name, group)
+end
+
+-- Lets no task of the same lane start for `delay` ms, under any name of the task.
+function limits.hold(q, task, delay)
+  for _, name in ipairs(config.names_of(q, task.name)) do hold_lane(q, name, task.options.group, delay) end
 end
 
 -- Releases all holds. The caller writes the configuration.
 function limits.release_holds(q)
-  for name in pairs(config.names(q)) do
-    if holds.release_groups(q, name) then round_robin.begin_rescoring(q, name) end
+  local names = config.names(q)
+  for name in pairs(names) do
+    if holds.has_groups(q, name) then round_robin.begin_rescoring(q, name) end
   end
+  for name in pairs(names) do holds.release_groups(q, name) end
   for name in pairs(holds.release_names(q)) do eligible.invalidate(q, name) end
 end
 

@@ -122,6 +122,7 @@ local function merge_into(q, task, call)
   local time = not is_continued and merged_due_time(q, task, call)
   local changes_lane = task.options.group ~= call.options.group or call.priority > tasks.own_priority(task)
   local moves = time or task.status == 'queued' and changes_lane
+  local has_expiry = task.options.ttl and not task.options.reclaimed
   if moves then backlog.withdraw(q, task) end
   if task.status == 'retrying' then update_backoff(q, task, call) end
   if not is_continued then
@@ -138,6 +139,7 @@ local function merge_into(q, task, call)
     backlog.make_ready(q, task, tasks.priority(task))
   elseif task.status == 'queued' then
     tasks.update_merged(q, task)
+    if has_expiry then due.set_expiry(q, task.id, tasks.deadline(task)) end
   else
     rewrite(q, task)
     -- It may have missed its turn, because its time to live had ended.

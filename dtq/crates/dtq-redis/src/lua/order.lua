@@ -13,6 +13,7 @@
 
 local backlog = require('backlog')
 local due = require('due')
+local keys = require('keys')
 local latest_calls = require('latest_calls')
 local queue = require('queue')
 local tasks = require('tasks')
@@ -181,15 +182,23 @@ local function end_hold(q, id)
   return cjson.decode(text)
 end
 
+-- Like `leave`, for a task whose key merges calls. It is usually alone.
+local function finish_merged(q, task, retention)
+  local has_others = false
+  for _, name in ipairs(keys.names_of(task.name, task.options)) do
+    local group_key = key(q, name, task.options)
+    redis.call('ZREM', group_key, task.id)
+    local is_last = redis.call('EXISTS', group_key) == 0
+    latest_calls.finish(q, task, name, retention, is_last)
+    has_others = has_others or not is_last
+  end
+  if has_others then order.continue(q, task.name, task.options) end
+end
+
 -- Called when a task finishes. `retention`: for how many ms its record is kept.
 function order.finish(q, task, status, retention)
   local options = task.options
-  if options.merges then
-    local members = order.members(q, task.name, options)
-    latest_calls.keep(q, task, members[1] or task.id, retention)
-    local is_alone = members[1] == task.id and not members[2] and not options.aliases
-    if is_alone then return redis.call('DEL', key(q, task.name, options)) end
-  end
+  if options.merges then return finish_merged(q, task, retention) end
   if status ~= 'dead_lettered' or options.ordered ~= 'hold' then return leave(q, task.id, task.name, options) end
   hold(q, task.id, task.name, options)
 end
@@ -203,6 +212,7 @@ end
 -- Returns a requeued task to its group: to the front if it held the group, else to the end. Returns whether it may start.
 function order.rejoin(q, task)
   end_hold(q, task.id)
+  if task.options.merges then latest_calls.reopen(q, task) end
   order.join(order.tail(q, task.name, task.options), task.id)
   return order.is_first(q, task.id, task.name, task.options)
 end

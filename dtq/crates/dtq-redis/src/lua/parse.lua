@@ -171,4 +171,38 @@ function parse.schedule(text)
   if is_complete then return state, definition end
 end
 
+local function is_rate(rate)
+  return type(rate) == 'table' and #rate == 3 and is_period(rate[1]) and is_period(rate[2]) and is_period(rate[3])
+end
+
+-- Returns the check for limits by task name, each of which is -1 or passes `is_limit`.
+local function limits_by_task(is_limit)
+  return function(limits)
+    if type(limits) ~= 'table' then return false end
+    for _, limit in pairs(limits) do
+      if limit ~= -1 and not is_limit(limit) then return false end
+    end
+    return true
+  end
+end
+
+local OVERRIDE = {
+  paused = function(pause)
+    return type(pause) == 'table' and is_below(pause.since, MILLIS) and is_text(pause.actor) and is_text(pause.reason)
+  end,
+  concurrency = limits_by_task(function(limit) return is_below(limit, COUNT) end),
+  rate = limits_by_task(is_rate),
+}
+
+-- Returns the override of a group, see limits/overrides.lua.
+function parse.override(text)
+  return (decode(text, OVERRIDE))
+end
+
+-- Returns the limits of a manifest, see declared_limits.lua.
+function parse.declaration(text)
+  local declared = decode(text, { time = MILLIS })
+  return declared and declared.time and type(declared.tasks) == 'table' and declared or nil
+end
+
 return parse

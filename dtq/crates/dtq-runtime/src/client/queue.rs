@@ -7,7 +7,6 @@ use dtq_core::store::{AuditQuery, PruneReport, PruneRequest, QueueChange, QueueR
 use dtq_core::types::{
     AuditEntry, LimitChanges, NameError, QueueLimits, QueueName, QueueStats, TaskId, check_task_name,
 };
-use serde::Deserialize;
 
 use super::{Client, ScheduleInfo};
 
@@ -80,39 +79,14 @@ impl Queue {
     pub(super) async fn change(
         &self,
         group: Option<String>,
-        mut change: QueueChange,
+        change: QueueChange,
         reason: String,
     ) -> Result<bool, StoreError> {
-        if let QueueChange::Limits(changes) = &mut change {
+        if let QueueChange::Limits(changes) = &change {
             changes.task_names().try_for_each(check_task_name)?;
-            self.extend_to_aliases(changes).await?;
         }
         let request = QueueRequest { queue: self.name()?.clone(), group, change, actor: self.client.actor(reason) };
         self.client.store().change_queue(request).await
-    }
-
-    /// Gives all names of a task the changes of one of them, because their starts are counted together.
-    async fn extend_to_aliases(&self, changes: &mut LimitChanges) -> Result<(), StoreError> {
-        #[derive(Deserialize)]
-        struct Names {
-            name: String,
-            aliases: Vec<String>,
-        }
-
-        let tasks: BTreeSet<_> = changes.task_names().map(str::to_owned).collect();
-        for task in tasks {
-            let Some(definition) = self.client.store().definitions(Some(&task)).await?.remove(&task) else { continue };
-            let Ok(Names { name, aliases }) = serde_json::from_str(&definition) else { continue };
-            for other in aliases.into_iter().chain([name]) {
-                if let Some(&limit) = changes.tasks.get(&task) {
-                    changes.tasks.entry(other.clone()).or_insert(limit);
-                }
-                if let Some(&rate) = changes.rates.get(&task) {
-                    changes.rates.entry(other).or_insert(rate);
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Returns the number of tasks by status.

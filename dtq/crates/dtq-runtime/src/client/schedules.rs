@@ -237,6 +237,11 @@ impl Schedules {
                         and give the task `concurrency = 1`";
             return Err(EnqueueError::Invalid { task: spec.task.clone(), option: "overlap", rule });
         }
+        if spec.policy.workflow && spec.missed != MissedRunPolicy::All && spec.overlap != OverlapPolicy::Skip {
+            let rule = "the runs of a workflow would pile up while a step fails: set `overlap` to skip, or `missed` to all if \
+                        every run counts";
+            return Err(EnqueueError::Invalid { task: spec.task.clone(), option: "overlap", rule });
+        }
         self.client.limits().check(&spec.new_task())
     }
 

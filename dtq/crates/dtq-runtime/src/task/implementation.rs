@@ -2,6 +2,8 @@
 
 use std::future::Future;
 
+use dtq_core::types::{MissedRunPolicy, OverlapPolicy};
+
 use super::definition::{Task, TaskDef, is_same_text};
 use super::outcome::{AttemptOutcome, not_ready};
 use super::shared_options::limits_attempts;
@@ -110,6 +112,15 @@ pub const fn implementation_conflict(def: &TaskDef, arguments: usize, each: Opti
         Some(
             "a workflow cannot have `timeout`, `max_attempts`, `max_crashes`, `concurrency`, `rate`, `group` or `batch`: \
              move these options from its declaration to its steps",
+        )
+    } else if def.workflow
+        && (def.cron.is_some() || def.every.is_some())
+        && !matches!(def.missed, MissedRunPolicy::All)
+        && !matches!(def.overlap, OverlapPolicy::Skip)
+    {
+        Some(
+            "the runs of a workflow would pile up while a step fails: declare it with `overlap = \"skip\"`, or with \
+             `missed = \"all\"` if every run counts",
         )
     } else {
         None

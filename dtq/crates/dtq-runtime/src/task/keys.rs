@@ -90,6 +90,7 @@ mod tests {
     #[test]
     fn equal_calls_have_equal_keys() {
         assert_eq!(key_of_arguments(br#"{"scale":1.0,"added":null,"id":7}"#), r#"{"id":7,"scale":1}"#);
+        assert_ne!(key_of_arguments(br#"{"patch":{"phone":null}}"#), key_of_arguments(br#"{"patch":{}}"#));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 pub(crate) mod connection;
 pub(crate) mod event_log;
+mod expiry;
 pub(crate) mod floors;
 pub(crate) mod job;
 pub(crate) mod needs;

@@ -262,8 +262,9 @@ impl Queue {
 
     /// Returns the due time of the first delayed, retrying or waiting task.
     pub(crate) fn first_due(&self, conn: &Connection) -> JobResult<Option<i64>> {
-        let keys = conn.read_each(&self.statuses_with_due_time(), |&status| self.first_key(conn, status))?;
-        Ok(keys.into_iter().flatten().min())
+        let keys = || conn.read_each(&self.statuses_with_due_time(), |&status| self.first_key(conn, status));
+        conn.prefetch_together(|| (keys(), self.first_expiry(conn)))?;
+        Ok(keys()?.into_iter().flatten().chain(self.first_expiry(conn)?).min())
     }
 
     /// Returns the next number, which is used for the order of ready tasks and for grants.

@@ -2,8 +2,11 @@
 //!
 //! `queue_states.by_name` is set while any name has a limit, a hold or parked tasks. Other claims skip all of `limits/`.
 
+use std::sync::LazyLock;
+
 use dtq_core::types::{GroupLimits, Priority, Rate, Timestamp};
 
+use crate::engine::connection::Connection;
 use crate::engine::transaction::QueueTxn;
 use crate::engine::values::{Row, ToValue, params};
 use crate::errors::JobResult;
@@ -13,8 +16,10 @@ use crate::limit_format::{effective_limit, rate_at, read_groups};
 #[derive(Default)]
 pub(super) struct Rules {
     pub(super) name: String,
-    /// The name under which its permits and starts are counted.
+    /// The name under which its permits are counted.
     pub(super) counted_as: String,
+    /// The other names of the task, see `aliases.rs`.
+    pub(super) aliases: Vec<String>,
     pub(super) concurrency: Option<u32>,
     pub(super) rate: Option<Rate>,
     pub(super) held_until: Timestamp,
@@ -28,7 +33,7 @@ pub(super) struct Rules {
 impl Rules {
     pub(super) const COLUMNS: &str =
         "name, coalesce(counted_as, name), declared, setting, coalesce(rate, declared_rate),
-        held_until, groups, batch_size, priorities";
+        held_until, groups, batch_size, priorities, coalesce(aliases, '')";
 
     pub(super) fn read(row: &Row<'_>) -> JobResult<Self> {
         Ok(Self {
@@ -40,12 +45,24 @@ impl Rules {
             groups: row.get::<Option<String>>(6)?.as_deref().and_then(read_groups),
             batch_size: row.get(7)?,
             priorities: row.get(8)?,
+            aliases: row.get::<String>(9)?.split_whitespace().map(str::to_owned).collect(),
         })
+    }
+
+    pub(super) fn load(conn: &Connection, queue: i64, name: &str) -> JobResult<Self> {
+        static SQL: LazyLock<String> =
+            LazyLock::new(|| format!("SELECT {} FROM limits WHERE name = ?2 AND queue = ?1", Rules::COLUMNS));
+        Ok(conn.query_optional(&SQL, params![queue, name], Self::read)?.unwrap_or_else(|| Self::none(name)))
     }
 
     /// Returns the rules of a name that has no row.
     pub(super) fn none(name: &str) -> Self {
         Self { name: name.to_owned(), counted_as: name.to_owned(), ..Self::default() }
+    }
+
+    /// Returns this name, followed by the other names of the task.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> + Clone {
+        std::iter::once(&self.name).chain(&self.aliases).map(String::as_str)
     }
 
     /// Returns true if the name itself has a limit or a hold.
@@ -66,7 +83,7 @@ pub(super) fn priorities(bits: i64) -> Vec<Priority> {
 
 impl QueueTxn<'_> {
     /// Returns true if a column of a task name's limits has a value.
-    pub(crate) fn has_limit(&self, name: &str, column: &str, value: &dyn ToValue) -> JobResult<bool> {
+    fn has_limit(&self, name: &str, column: &str, value: &dyn ToValue) -> JobResult<bool> {
         let sql =
             format!("SELECT ?3 IS NOT DISTINCT FROM (SELECT {column} FROM limits WHERE name = ?2 AND queue = ?1)");
         self.conn.query_one(&sql, params![self.queue.id, name, value], |row| row.get(0))
@@ -86,11 +103,12 @@ impl QueueTxn<'_> {
     }
 
     pub(super) fn rules(&self, name: &str) -> JobResult<Rules> {
-        let sql = format!("SELECT {} FROM limits WHERE name = ?2 AND queue = ?1", Rules::COLUMNS);
-        Ok(self
-            .conn
-            .query_optional(&sql, params![self.queue.id, name], Rules::read)?
-            .unwrap_or_else(|| Rules::none(name)))
+        Rules::load(self.conn, self.queue.id, name)
+    }
+
+    /// Returns true if a task name has a row.
+    pub(crate) fn has_name(&self, name: &str) -> JobResult<bool> {
+        self.conn.exists("SELECT 1 FROM limits WHERE name = ?2 AND queue = ?1", params![self.queue.id, name])
     }
 
     /// Returns the rules of the names that may have groups with parked tasks.
@@ -118,11 +136,11 @@ impl QueueTxn<'_> {
         Ok(())
     }
 
-    /// Deletes the rows of names without limits, holds and parked tasks. Recent starts keep a row, because they count
+    /// Deletes the rows of names without limits, aliases, holds and parked tasks. Recent starts keep a row, because they count
     /// if the name gets a rate again.
     fn delete_unused_limits(&self) -> JobResult<()> {
         let sql = "DELETE FROM limits WHERE queue = ?1 AND coalesce(declared, setting) IS NULL
-                   AND coalesce(declared_rate, rate, groups) IS NULL AND held_until <= ?2 AND tat <= ?2 * 1000
+                   AND coalesce(declared_rate, rate, groups, counted_as) IS NULL AND held_until <= ?2 AND tat <= ?2 * 1000
                    AND priorities = 0 AND NOT EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name)";
         self.conn.execute(sql, [self.queue.id, self.now.as_millis()])
     }

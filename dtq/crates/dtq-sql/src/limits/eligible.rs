@@ -14,7 +14,7 @@ use crate::engine::queue_row::Queue;
 use crate::engine::transaction::QueueTxn;
 use crate::engine::values::Row;
 use crate::errors::JobResult;
-use crate::task_format::{Body, SEQUENCE_MASK, place};
+use crate::task_format::{Body, Head, SEQUENCE_MASK, head_and_body, place};
 
 /// A task name that has limits or parked tasks.
 struct NameState {
@@ -58,14 +58,15 @@ impl TaskLimits {
             Rules::COLUMNS
         );
         let read = |row: &Row<'_>| {
-            let state = NameState { rules: Rules::read(row)?, has_parked: row.get(9)?, rescore_after: row.get(10)? };
-            Ok((state, row.get::<i64>(11)?, row.get::<bool>(12)?))
+            let state = NameState { rules: Rules::read(row)?, has_parked: row.get(10)?, rescore_after: row.get(11)? };
+            Ok((state, row.get::<i64>(12)?, row.get::<bool>(13)?))
         };
         let mut has_permits = false;
         for (state, tat, has_overrides) in conn.query_all(&sql, [queue.id], read)? {
-            let Rules { name, concurrency, groups, .. } = &state.rules;
+            let Rules { counted_as, concurrency, groups, .. } = &state.rules;
             has_permits |= has_overrides || concurrency.or(groups.unwrap_or_default().concurrency).is_some();
-            limits.tats.insert(name.clone(), tat);
+            let latest = limits.tats.entry(counted_as.clone()).or_default();
+            *latest = tat.max(*latest);
             limits.names.push(state);
         }
         if has_permits {
@@ -328,7 +329,7 @@ impl TaskLimits {
         };
         self.permits.acquire(&rules.counted_as, task.group.as_deref(), 1);
         if let Some(rate) = rules.rate {
-            let tat = txn.count_name_start(&rules.counted_as, rate, self.tat(rules))?;
+            let tat = txn.count_name_start(rules, rate, self.tat(rules))?;
             self.tats.insert(rules.counted_as.clone(), tat);
         }
         let Some(group) = &task.group else { return Ok(()) };
@@ -336,7 +337,7 @@ impl TaskLimits {
         let mut state = self.group_state(txn.conn, rules, group)?;
         if let Some(rate) = state.limits.rate {
             state.tat = rate.start(state.tat, self.now, 1);
-            txn.set_group_tat(&rules.counted_as, group, state.tat)?;
+            txn.set_group_tat(rules, group, state.tat)?;
             self.tats.insert(lane(&rules.counted_as, group), state.tat);
         }
 
@@ -347,6 +348,32 @@ impl TaskLimits {
             open_turn = (*left > 0 && next_start == self.now).then_some((worker, *left));
         }
         txn.move_to_back(Rotation { queue: self.queue, rules, priority }, group, next_start, open_turn)
+    }
+}
+
+/// Returns true if the name or the group of a task is held, paused or limited to zero.
+pub(crate) fn is_stopped(conn: &Connection, now: Timestamp, head: &Head) -> JobResult<bool> {
+    let sql = "SELECT queue, name, grp FROM tasks WHERE seq = ?1";
+    let (queue, name, group): (i64, String, Option<String>) =
+        conn.query_one(sql, [head.seq], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;
+    let rules = Rules::load(conn, queue, &name)?;
+    if rules.concurrency == Some(0) || rules.held_until > now {
+        return Ok(true);
+    }
+    let Some(group) = group else { return Ok(false) };
+    let state = GroupState::load(conn, queue, &rules, &group)?;
+    Ok(state.limits.concurrency == Some(0) || state.held_until > now)
+}
+
+impl QueueTxn<'_> {
+    /// Returns true if a ready task waits for a limit, a hold or a pause instead of a worker.
+    pub(crate) fn is_blocked(&self, head: &Head) -> JobResult<bool> {
+        if self.queue.free_permits() == Some(0) || self.available_by_rate() == Some(0) {
+            return Ok(true);
+        }
+        let sql = concat!("SELECT ", head_and_body!(), " FROM tasks WHERE seq = ?1");
+        let task = self.conn.query_one(sql, [head.seq], Candidate::read)?;
+        Ok(!TaskLimits::load(self.conn, self.now, self.queue)?.may_start(self.conn, &task)?)
     }
 }
 

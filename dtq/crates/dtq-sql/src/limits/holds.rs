@@ -18,8 +18,8 @@ impl QueueTxn<'_> {
     /// of several holds applies.
     pub(crate) fn hold(&mut self, head: &Head, delay: Duration) -> JobResult<()> {
         let Lane { name, group, .. } = self.lane_of(head)?;
-        let Some(group) = group else { return self.hold_name(&name, delay) };
         let rules = self.rules(&name)?;
+        let Some(group) = group else { return rules.names().try_for_each(|name| self.hold_name(name, delay)) };
         let state = self.group_state(&rules, &group)?;
         let until = self.now.plus(delay);
         if until <= state.held_until {
@@ -28,10 +28,12 @@ impl QueueTxn<'_> {
 
         let sql = "INSERT INTO group_holds (grp, queue, name, held_until, held_ms) VALUES (?3, ?1, ?2, ?4, ?5)
                    ON CONFLICT (queue, grp, name) DO UPDATE SET held_until = excluded.held_until, held_ms = excluded.held_ms";
-        self.conn.execute(sql, params![self.queue.id, name, group, until.as_millis(), millis(delay)])?;
+        for name in rules.names() {
+            self.conn.execute(sql, params![self.queue.id, name, group, until.as_millis(), millis(delay)])?;
+        }
         if let Some(rate) = state.limits.rate {
             // After that time, its tasks start at the even rate.
-            self.set_group_tat(&rules.counted_as, &group, state.tat.max(rate.used_until_for(until)))?;
+            self.set_group_tat(&rules, &group, state.tat.max(rate.used_until_for(until)))?;
         }
         self.rescore(&rules, &group)
     }

@@ -4,6 +4,7 @@
 //! start is *parked* in its lane, so that it blocks no other task. A task with a group or a limit is parked as soon as it is
 //! ready.
 
+mod aliases;
 mod config;
 pub(super) mod eligible;
 mod holds;

@@ -80,6 +80,7 @@ impl QueueTxn<'_> {
                 was_held = self.release_held_group(group)?;
             }
             QueueChange::Limits(changes) => {
+                let changes = self.for_all_names(changes)?;
                 own.concurrency = changes.concurrency.unwrap_or(own.concurrency);
                 own.rate = changes.rate.unwrap_or(own.rate);
                 apply(&mut own.task_concurrency, &changes.tasks);

@@ -6,6 +6,7 @@
 
 use dtq_core::types::{Rate, Timestamp};
 
+use super::config::Rules;
 use crate::engine::transaction::QueueTxn;
 use crate::engine::values::params;
 use crate::errors::JobResult;
@@ -29,17 +30,17 @@ impl QueueTxn<'_> {
     }
 
     /// Counts one start towards the rate of a task name. Returns its new TAT.
-    pub(super) fn count_name_start(&self, name: &str, rate: Rate, tat: i64) -> JobResult<i64> {
+    pub(super) fn count_name_start(&self, rules: &Rules, rate: Rate, tat: i64) -> JobResult<i64> {
         let tat = rate.start(tat, self.now, 1);
         let sql = "UPDATE limits SET tat = ?3 WHERE queue = ?1 AND name = ?2";
-        self.conn.execute(sql, params![self.queue.id, name, tat])?;
+        rules.names().try_for_each(|name| self.conn.execute(sql, params![self.queue.id, name, tat]))?;
         Ok(tat)
     }
 
     /// Stores the TAT of a group.
-    pub(super) fn set_group_tat(&self, counted_as: &str, group: &str, tat: i64) -> JobResult<()> {
+    pub(super) fn set_group_tat(&self, rules: &Rules, group: &str, tat: i64) -> JobResult<()> {
         let sql = "INSERT INTO group_rates (grp, queue, name, tat) VALUES (?3, ?1, ?2, ?4)
                    ON CONFLICT (queue, name, grp) DO UPDATE SET tat = excluded.tat";
-        self.conn.execute(sql, params![self.queue.id, counted_as, group, tat])
+        rules.names().try_for_each(|name| self.conn.execute(sql, params![self.queue.id, name, group, tat]))
     }
 }

@@ -16,14 +16,14 @@ use crate::engine::transaction::QueueTxn;
 use crate::engine::values::{Row, params};
 use crate::errors::JobResult;
 
-/// The columns of a [`GroupState`], given the queue `?1`, the name `?2`, and the name `?3` under which it is counted.
+/// The columns of a [`GroupState`], given the queue `?1` and the name `?2`.
 macro_rules! group_state {
     ($group:literal) => {
         concat!(
             "(SELECT json FROM group_overrides WHERE queue = ?1 AND grp = ",
             $group,
             "),
-             (SELECT tat FROM group_rates WHERE queue = ?1 AND name = ?3 AND grp = ",
+             (SELECT tat FROM group_rates WHERE queue = ?1 AND name = ?2 AND grp = ",
             $group,
             "),
              (SELECT held_until FROM group_holds WHERE queue = ?1 AND name = ?2 AND grp = ",
@@ -33,14 +33,14 @@ macro_rules! group_state {
     };
 }
 
-/// Selects each [`Turn`] of the priority `?4` whose time is before `?5`.
+/// Selects each [`Turn`] of the priority `?3` whose time is before `?4`.
 macro_rules! turns {
     () => {
         concat!(
             "SELECT ",
             group_state!("round_robin.grp"),
             ", grp, next_start, sequence, turn_left, parked
-             FROM round_robin WHERE queue = ?1 AND name = ?2 AND priority = ?4 AND next_start < ?5"
+             FROM round_robin WHERE queue = ?1 AND name = ?2 AND priority = ?3 AND next_start < ?4"
         )
     };
 }
@@ -56,8 +56,23 @@ pub(super) struct GroupState {
 
 impl GroupState {
     pub(super) fn load(conn: &Connection, queue: i64, rules: &Rules, group: &str) -> JobResult<Self> {
-        let params = params![queue, rules.name, rules.counted_as, group];
-        conn.query_one(concat!("SELECT ", group_state!("?4")), params, |row| Self::read(row, rules))
+        Self::under_name(conn, queue, rules, &rules.name, group)?.with_aliases(conn, queue, rules, group)
+    }
+
+    fn under_name(conn: &Connection, queue: i64, rules: &Rules, name: &str, group: &str) -> JobResult<Self> {
+        conn.query_one(concat!("SELECT ", group_state!("?3")), params![queue, name, group], |row| {
+            Self::read(row, rules)
+        })
+    }
+
+    /// Adds the starts and the hold under the other names of the task.
+    fn with_aliases(mut self, conn: &Connection, queue: i64, rules: &Rules, group: &str) -> JobResult<Self> {
+        for alias in &rules.aliases {
+            let other = Self::under_name(conn, queue, rules, alias, group)?;
+            self.tat = self.tat.max(other.tat);
+            self.held_until = self.held_until.max(other.held_until);
+        }
+        Ok(self)
     }
 
     fn read(row: &Row<'_>, rules: &Rules) -> JobResult<Self> {
@@ -65,7 +80,7 @@ impl GroupState {
         let own = row.get::<Option<String>>(0)?.map(|json| override_text::read(String::new(), &json));
         Ok(Self {
             limits: own.map_or(declared, |own| {
-                let GroupLimits { concurrency, rate, .. } = own.limits_of(&rules.name, declared);
+                let GroupLimits { concurrency, rate, .. } = own.limits_of_any(&rules.names(), declared);
                 // An operator's limit counts whole batches.
                 GroupLimits::new(concurrency.map(|max| max.saturating_mul(rules.batch_size.unwrap_or(1))), rate)
             }),
@@ -119,21 +134,26 @@ impl Rotation<'_> {
     /// Returns the first groups that are not paused.
     pub(super) fn first_turns(self, conn: &Connection, count: usize) -> JobResult<Vec<Turn>> {
         let Self { queue, rules, priority } = self;
-        let sql = concat!(turns!(), " ORDER BY next_start, sequence LIMIT ?6");
-        let params =
-            params![queue, rules.name, rules.counted_as, priority.level(), Timestamp::NEVER.as_millis(), count];
-        conn.query_all(sql, params, |row| Turn::read(row, rules))
+        let sql = concat!(turns!(), " ORDER BY next_start, sequence LIMIT ?5");
+        let params = params![queue, rules.name, priority.level(), Timestamp::NEVER.as_millis(), count];
+        self.with_aliases(conn, conn.query_all(sql, params, |row| Turn::read(row, rules))?)
+    }
+
+    fn with_aliases(self, conn: &Connection, turns: Vec<Turn>) -> JobResult<Vec<Turn>> {
+        let states =
+            conn.read_each(&turns, |turn| turn.state.with_aliases(conn, self.queue, self.rules, &turn.group))?;
+        Ok(turns.into_iter().zip(states).map(|(turn, state)| Turn { state, ..turn }).collect())
     }
 
     /// Returns the rest of a turn that a worker had too few slots for.
     pub(super) fn open_turn(self, conn: &Connection, worker: &WorkerId, now: Timestamp) -> JobResult<Option<Turn>> {
         let Self { queue, rules, priority } = self;
-        let sql = concat!(turns!(), " AND turn_worker = ?6 LIMIT 1");
-        let params =
-            params![queue, rules.name, rules.counted_as, priority.level(), now.as_millis() + 1, worker.as_str()];
-        conn.query_optional(sql, params, |row| {
+        let sql = concat!(turns!(), " AND turn_worker = ?5 LIMIT 1");
+        let params = params![queue, rules.name, priority.level(), now.as_millis() + 1, worker.as_str()];
+        let turns = conn.query_all(sql, params, |row| {
             Ok(Turn { size: Some(row.get::<u32>(6)?.max(1)), ..Turn::read(row, rules)? })
-        })
+        })?;
+        Ok(self.with_aliases(conn, turns)?.pop())
     }
 }
 
@@ -173,7 +193,9 @@ impl QueueTxn<'_> {
     pub(super) fn rescore(&self, rules: &Rules, group: &str) -> JobResult<()> {
         let next_start = self.group_state(rules, group)?.start_time(self.now);
         let sql = "UPDATE round_robin SET next_start = ?4 WHERE grp = ?3 AND queue = ?1 AND name = ?2 AND max(next_start, ?4) > ?5";
-        self.conn.execute(sql, params![self.queue.id, rules.name, group, next_start.as_millis(), self.now.as_millis()])
+        rules.names().try_for_each(|name| {
+            self.conn.execute(sql, params![self.queue.id, name, group, next_start.as_millis(), self.now.as_millis()])
+        })
     }
 
     /// Lets claims [rescore](Self::rescore) all groups of a name.
@@ -187,7 +209,9 @@ impl QueueTxn<'_> {
         let sql = "SELECT grp FROM round_robin WHERE queue = ?1 AND name = ?2 AND grp > ?3 ORDER BY grp LIMIT ?4";
         let groups: Vec<String> =
             self.conn.query_all(sql, params![self.queue.id, rules.name, after, BATCH], |row| row.get(0))?;
-        groups.iter().try_for_each(|group| self.restart_group_hold(&rules.name, group))?;
+        for name in rules.names() {
+            groups.iter().try_for_each(|group| self.restart_group_hold(name, group))?;
+        }
         self.conn.prefetch(&groups, |group| self.group_state(rules, group))?;
         groups.iter().try_for_each(|group| self.rescore(rules, group))?;
         self.set_limit(&rules.name, "rescore_after", &groups.get(BATCH - 1).cloned()).map(drop)

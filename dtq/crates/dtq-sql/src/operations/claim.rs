@@ -44,9 +44,11 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
         });
     }
 
-    queue_txn
-        .conn
-        .prefetch_together(|| (queue_txn.expired_holds(), due(&queue_txn), prefetch_starts(&queue_txn, &claimed)))?;
+    queue_txn.conn.prefetch_together(|| {
+        let expired = queue_txn.queue.expired_tasks(queue_txn.conn, queue_txn.now);
+        (expired, queue_txn.expired_holds(), due(&queue_txn), prefetch_starts(&queue_txn, &claimed))
+    })?;
+    expire_ready(&mut queue_txn)?;
     queue_txn.release_expired_holds()?;
     if promote(&mut queue_txn)? {
         queue_txn.conn.prefetch_together(|| prefetch_starts(&queue_txn, &claimed))?;
@@ -108,6 +110,16 @@ fn start_tasks(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResul
         txn.queue.wakes.one();
     }
     Ok(has_suspects)
+}
+
+/// Ends a batch of the ready tasks whose time to live is over, wherever they wait.
+fn expire_ready(txn: &mut QueueTxn<'_>) -> JobResult<()> {
+    let expired = txn.queue.expired_tasks(txn.conn, txn.now)?;
+    txn.conn.prefetch(&expired, |head| prefetch::changes(txn, head))?;
+    for head in &expired {
+        txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None))?;
+    }
+    Ok(())
 }
 
 /// Promotes due tasks, earliest first. Returns false if there were none.

@@ -25,7 +25,7 @@ const EXPIRING: [(&str, &str, &str); 7] = [
     ("once", "seq", "queue = ?1 AND expires_at <= ?2"),
     ("receipts", "token", "queue = ?1 AND expires_at <= ?2"),
     ("keys", "seq", "orphaned = 1 AND queue = ?1 AND expires_at <= ?2"),
-    ("latest_calls", "queue, name, grp", "queue = ?1 AND expires_at <= ?2"),
+    ("latest_calls", "queue, name, grp", "is_open = 0 AND queue = ?1 AND expires_at <= ?2"),
     ("group_rates", "queue, name, grp", "queue = ?1 AND tat <= ?2 * 1000"),
     ("group_holds", "queue, grp, name", "queue = ?1 AND held_until <= ?2"),
     ("outbox_names", "queue, name", "queue = ?1 AND expires_at <= ?2"),

@@ -88,6 +88,9 @@ fn apply(
         }
         changed = true;
     }
+    if changed {
+        txn.link_aliases()?;
+    }
     changed |= txn.remove_unused_priorities()?;
     if changed { txn.limits_changed() } else { Ok(()) }
 }

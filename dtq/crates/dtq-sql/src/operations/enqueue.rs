@@ -105,7 +105,7 @@ fn prepare_lane(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<bool> {
     if task.group.is_some() || txn.parks(&task.task)? {
         return Ok(true);
     }
-    if task.is_limited && !txn.has_limit(&task.task, "name", &task.task)? {
+    if task.is_limited && !txn.has_name(&task.task)? {
         txn.add_name(&task.task)?;
     }
     txn.queue.state.by_name |= task.is_limited;

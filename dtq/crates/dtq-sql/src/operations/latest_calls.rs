@@ -22,11 +22,11 @@ pub(super) struct LatestCall {
 
 impl LatestCall {
     fn read(row: &Row<'_>) -> JobResult<Option<Self>> {
-        let (Ok(task), Some(called_at)) = (row.get::<String>(0)?.parse(), row.get(1)?) else { return Ok(None) };
+        let Ok(task) = row.get::<String>(0)?.parse() else { return Ok(None) };
         let stamp = Option::zip(row.get(3)?, row.get(4)?).map(|(sender, number)| CallStamp { sender, number });
         Ok(Some(Self {
             task,
-            called_at: Timestamp::from_millis(called_at),
+            called_at: Timestamp::from_millis(row.get(1)?),
             row_seq: row.get(2)?,
             stamp,
             arguments: row.get(5)?,
@@ -46,6 +46,11 @@ impl LatestCall {
     pub(super) fn has_arguments_of(&self, call: &NewTask) -> bool {
         self.arguments.is_some() && self.arguments == hash_of(call)
     }
+}
+
+/// Returns those ordered groups that stand for a unique key.
+fn merge_keys(groups: &[(String, String)]) -> impl Iterator<Item = &(String, String)> {
+    groups.iter().filter(|(name, _)| name.ends_with('/'))
 }
 
 fn hash_of(call: &NewTask) -> Option<i64> {
@@ -76,7 +81,8 @@ impl QueueTxn<'_> {
                    VALUES (?3, ?1, ?2, ?4, ?5, ?6, ?7, ?8, ?9, ?10)
                    ON CONFLICT (queue, name, grp) DO UPDATE SET task = excluded.task, called_at = excluded.called_at,
                        row_seq = excluded.row_seq, sender = excluded.sender, number = excluded.number,
-                       arguments = excluded.arguments, expires_at = max(latest_calls.expires_at, excluded.expires_at)";
+                       arguments = excluded.arguments, is_open = 1,
+                       expires_at = max(latest_calls.expires_at, excluded.expires_at)";
         let retention = if self.uses_outbox(call)? { CallOrigin::RETENTION_WITH_OUTBOX } else { CallOrigin::RETENTION };
         let (sender, number) = latest.stamp.map(|stamp| (stamp.sender, stamp.number)).unzip();
         for (name, key) in order::groups(call) {
@@ -126,9 +132,8 @@ impl QueueTxn<'_> {
         if call.merge_key().is_none() || call.origin.row.is_none() {
             return Ok(None);
         }
-        // `coalesce` rules out the index by expiry.
         let sql = "SELECT task, called_at, row_seq, sender, number, arguments FROM latest_calls
-                   WHERE grp = ?3 AND queue = ?1 AND name = ?2 AND coalesce(expires_at, 0) > ?4";
+                   WHERE grp = ?3 AND queue = ?1 AND name = ?2 AND (is_open = 1 OR expires_at > ?4)";
         let found = self.conn.read_each(&Vec::from_iter(order::groups(call)), |(name, key)| {
             self.conn.query_optional(sql, params![self.queue.id, name, *key, self.now.as_millis()], LatestCall::read)
         })?;
@@ -136,19 +141,20 @@ impl QueueTxn<'_> {
         Ok(newer.max_by_key(|latest| latest.called_at))
     }
 
-    /// Remembers the latest call for the key of a task that finishes, at least until its record is deleted.
-    pub(super) fn keep_latest_call(&self, head: &Head, delete_at: i64) -> JobResult<()> {
-        let last = self.last_in_order_of(head)?.map_or(head.id(), |last| last.id());
-        // `coalesce` rules out the index by expiry.
-        let delete =
-            "DELETE FROM latest_calls WHERE grp = ?3 AND queue = ?1 AND name = ?2 AND coalesce(expires_at, 0) <= ?4";
-        let keep = "INSERT INTO latest_calls (grp, queue, name, task, expires_at) VALUES (?3, ?1, ?2, ?4, ?5)
-                    ON CONFLICT (queue, name, grp) DO UPDATE SET expires_at = max(latest_calls.expires_at, excluded.expires_at)";
-        for (name, key) in self.groups_of(head.seq)? {
-            self.conn.execute(delete, params![self.queue.id, name, key, self.now.as_millis()])?;
-            self.conn.execute(keep, params![self.queue.id, name, key, self.id_text(last), delete_at])?;
-        }
-        Ok(())
+    /// Keeps the latest call for the key of a task until `keep_until`, and while the key has unfinished tasks. Called when the task
+    /// has left its ordered group.
+    pub(super) fn keep_latest_call(&self, groups: &[(String, String)], keep_until: i64) -> JobResult<()> {
+        let sql = "UPDATE latest_calls SET expires_at = max(expires_at, ?4), is_open = min(1,
+                       (SELECT count(*) FROM group_order WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND position IS NOT NULL))
+                   WHERE grp = ?3 AND queue = ?1 AND name = ?2";
+        merge_keys(groups)
+            .try_for_each(|(name, key)| self.conn.execute(sql, params![self.queue.id, name, key, keep_until]))
+    }
+
+    /// Keeps the latest call while a requeued task is unfinished.
+    pub(super) fn reopen_latest_call(&self, groups: &[(String, String)]) -> JobResult<()> {
+        let sql = "UPDATE latest_calls SET is_open = 1 WHERE grp = ?3 AND queue = ?1 AND name = ?2";
+        merge_keys(groups).try_for_each(|(name, key)| self.conn.execute(sql, params![self.queue.id, name, key]))
     }
 
     /// Returns the task that has a later call than a finished one.

@@ -1,13 +1,12 @@
 //! `may_start`: checks whether tasks that waited after their claim may still start.
 
-use dtq_core::store::override_text;
-use dtq_core::types::{Delivery, GroupLimits, Lease, Timestamp};
+use dtq_core::types::{Delivery, Lease};
 
-use crate::engine::connection::Connection;
 use crate::engine::transaction::View;
 use crate::engine::values::params;
 use crate::errors::JobResult;
 use crate::lease_token::Token;
+use crate::limits::eligible::is_stopped;
 use crate::task_format::{Head, LocalId, head};
 
 /// Selects a task if its queue is neither paused nor limited to zero.
@@ -17,13 +16,6 @@ const TASK: &str = concat!(
     " FROM tasks WHERE seq = ?1
       AND ?2 = (SELECT name FROM queues WHERE id = queue AND paused_at IS NULL AND concurrency IS DISTINCT FROM 0)"
 );
-
-/// Selects the name of a task, whether it has a concurrency limit of zero or a hold, and the override of its group.
-const LIMITS: &str = "SELECT name,
-        EXISTS (SELECT 1 FROM limits WHERE queue = tasks.queue AND name = tasks.name AND (setting = 0 OR held_until > ?2))
-        OR EXISTS (SELECT 1 FROM group_holds WHERE queue = tasks.queue AND grp = tasks.grp AND name = tasks.name AND held_until > ?2),
-        (SELECT json FROM group_overrides WHERE queue = tasks.queue AND grp = tasks.grp)
-    FROM tasks WHERE seq = ?1";
 
 pub(super) fn run(view: &View<'_>, deliveries: &[Delivery]) -> JobResult<Vec<bool>> {
     view.conn.read_each(deliveries, |delivery| may_start(view, &delivery.lease))
@@ -39,14 +31,4 @@ fn may_start(view: &View<'_>, lease: &Lease) -> JobResult<bool> {
         return Ok(false);
     }
     Ok(!is_stopped(view.conn, view.now, &head)?)
-}
-
-/// Returns true if the name or the group of a task is held, paused or limited to zero.
-pub(super) fn is_stopped(conn: &Connection, now: Timestamp, head: &Head) -> JobResult<bool> {
-    conn.query_one(LIMITS, [head.seq, now.as_millis()], |row| {
-        let (name, is_stopped): (String, bool) = (row.get(0)?, row.get(1)?);
-        let own = row.get::<Option<String>>(2)?.map(|json| override_text::read(String::new(), &json));
-        let is_paused = own.is_some_and(|own| own.limits_of(&name, GroupLimits::default()).concurrency == Some(0));
-        Ok(is_stopped || is_paused)
-    })
 }

@@ -77,10 +77,12 @@ impl QueueTxn<'_> {
         let position = self.queue.next_sequence();
         let sql =
             "UPDATE group_order SET position = coalesce(position, ?3), held_until = NULL WHERE task = ?1 AND grp = ?2";
-        for group in self.groups_of(seq)? {
-            self.conn.execute(sql, params![seq, group.1, position])?;
-            self.queue.occupied_groups.insert(group);
+        let groups = self.groups_of(seq)?;
+        for (_, group) in &groups {
+            self.conn.execute(sql, params![seq, group, position])?;
         }
+        self.reopen_latest_call(&groups)?;
+        self.queue.occupied_groups.extend(groups);
         Ok(())
     }
 
@@ -102,10 +104,13 @@ impl QueueTxn<'_> {
     /// Called when an ordered task finishes. `delete_at` is the end of its retention.
     pub(super) fn finish_in_order(&mut self, head: &Head, status: Status, delete_at: Option<i64>) -> JobResult<()> {
         if status == Status::DeadLettered && head.flags.holds_group() {
-            self.conn.execute("UPDATE group_order SET held_until = ?2 WHERE task = ?1", params![head.seq, delete_at])
-        } else {
-            self.leave_order(head.seq)
+            return self
+                .conn
+                .execute("UPDATE group_order SET held_until = ?2 WHERE task = ?1", params![head.seq, delete_at]);
         }
+        let groups = self.groups_of(head.seq)?;
+        self.leave_order(head.seq)?;
+        self.keep_latest_call(&groups, delete_at.unwrap_or(0))
     }
 
     /// Returns the columns `name` and `grp` of the groups to which a task belongs or has belonged.

@@ -70,7 +70,7 @@ fn relay_task(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcom
     let Some(task) = with_newer_arguments(txn, task, &newer)? else {
         return Ok(EnqueueOutcome::Existing { id: newer.task, other_arguments: true });
     };
-    let outcome = add_task(txn, &task)?;
+    let outcome = enqueue::within_depth(txn, &task, None)?;
     if !task.expires_on_arrival()
         && let EnqueueOutcome::New(id) | EnqueueOutcome::Existing { id, .. } = &outcome
     {
@@ -78,6 +78,7 @@ fn relay_task(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcom
     }
     // The newer call remains the latest one.
     txn.write_latest_call(&task, &newer)?;
+    expire_on_arrival(txn, &task, &outcome)?;
     Ok(outcome)
 }
 
@@ -95,7 +96,7 @@ fn with_newer_arguments(txn: &QueueTxn<'_>, row: &NewTask, newer: &LatestCall) -
     Ok(Some(NewTask {
         payload,
         metadata,
-        group: txn.conn.query_one("SELECT grp FROM tasks WHERE seq = ?1", [head.seq], |row| row.get(0))?,
+        group: txn.lane_of(&head)?.group,
         on_failure: handler.and_then(|text| serde_json::from_str(&text).ok()).map(Arc::new),
         policy: Policy { timeout, max_crashes, dead_letter, ..row.policy },
         ..row.clone()
@@ -104,13 +105,19 @@ fn with_newer_arguments(txn: &QueueTxn<'_>, row: &NewTask, newer: &LatestCall) -
 
 fn add_task(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcome> {
     let outcome = enqueue::within_depth(txn, task, None)?;
+    expire_on_arrival(txn, task, &outcome)?;
+    Ok(outcome)
+}
+
+/// Ends a new task if its time to live has ended in the outbox.
+fn expire_on_arrival(txn: &mut QueueTxn<'_>, task: &NewTask, outcome: &EnqueueOutcome) -> JobResult<()> {
     if task.expires_on_arrival()
-        && let EnqueueOutcome::New(id) = &outcome
+        && let EnqueueOutcome::New(id) = outcome
         && let Some(head) = txn.find_task(id)?
     {
         txn.finish(&head, &TaskEnd::by_store(&head, Status::Expired, None))?;
     }
-    Ok(outcome)
+    Ok(())
 }
 
 /// Sends a signal, unless an earlier copy of the call has done so.

@@ -6,7 +6,6 @@ use dtq_core::store::{
 use dtq_core::types::{AuditAction, Failure, OverlapPolicy, QueueName, Status, TaskId, Timestamp};
 
 use super::enqueue;
-use super::may_start;
 use super::schedules::StoredSchedule;
 use super::transitions::TaskEnd;
 use crate::engine::transaction::{QueueTxn, Txn};
@@ -58,7 +57,7 @@ pub(super) fn run_schedule(txn: &mut Txn<'_>, run: &ScheduleRun) -> JobResult<Ru
         previous.take_if(|head| supersedes && head.status == Status::Retrying && head.yields_to_later_runs());
     let would_pile_up = match &previous {
         Some(head) if supersedes && head.status == Status::Queued && head.yields_to_later_runs() => {
-            queue_txn.queue.concurrency == Some(0) || may_start::is_stopped(queue_txn.conn, queue_txn.now, head)?
+            head.enqueued_at.as_millis() >= stored.since && queue_txn.is_blocked(head)?
         }
         _ => false,
     };

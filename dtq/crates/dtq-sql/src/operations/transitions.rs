@@ -233,9 +233,6 @@ impl QueueTxn<'_> {
         self.queue.event(end.event(), head.attempt, head.id());
 
         let delete_at = self.retain(head, end.status)?;
-        if let Some(delete_at) = delete_at.filter(|_| head.flags.merges_calls()) {
-            self.keep_latest_call(head, delete_at)?;
-        }
         if head.flags.is_ordered() {
             self.finish_in_order(head, end.status, delete_at)?;
         }

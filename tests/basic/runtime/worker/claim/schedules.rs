@@ -269,7 +269,40 @@ async fn a_schedule_cannot_skip_runs_that_all_count(w: &World) {
     }
 }
 
+#[dtq::task]
+async fn chimes_late(ctx: &dtq::Context, #[state] probe: &Probe) -> Result<(), dtq::TaskError> {
+    probe.note("tries");
+    if ctx.attempt() == 1 { Err(dtq::TaskError::retry_after(600 * MINUTE, "it is down")) } else { Ok(()) }
+}
+
+#[dtq::task]
+async fn chimes_nested(flow: &dtq::Flow, depth: u32) -> Result<(), dtq::StepError> {
+    match depth {
+        0 => flow.run(chimes_late::enqueue()).await,
+        _ => flow.run(chimes_nested::enqueue(depth - 1)).await,
+    }
+}
+
+async fn a_due_run_retries_the_steps_of_an_unfinished_workflow(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let recurrence = Recurrence::every(MINUTE * 10).unwrap();
+    let schedule = NewSchedule::new("chimes", recurrence, &chimes_nested::enqueue(1)).unwrap();
+    let refusal = fixture.client.schedules().add(schedule.clone()).await.unwrap_err();
+    assert!(refusal.to_string().contains("would pile up"), "{refusal}");
+
+    let id = add_schedule(&fixture, schedule.overlap(OverlapPolicy::Skip)).await;
+    comes_to(&fixture, &id, Duration::from_millis(5)).await;
+    let waits = || async { Some(w.stats().await).filter(|stats| (stats.retrying, stats.waiting) == (1, 2)) };
+    eventually("the step waits for its retry", waits).await;
+    comes_to(&fixture, &id, Duration::from_millis(5)).await;
+    fixture.probe.wait_for("tries", 2).await;
+    assert_eq!(schedule_info(&fixture, &id).await.schedule.enqueued, 1);
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_due_run_retries_the_steps_of_an_unfinished_workflow,
     a_schedule_cannot_skip_runs_that_all_count,
     an_interval_continues_after_the_clock_was_ahead,
     a_cron_run_is_not_repeated_after_the_clock_was_set_back,

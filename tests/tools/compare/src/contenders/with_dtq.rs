@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use anyhow::Context;
 use dtq::types::QueueName;
-use dtq::{App, Client, RunningWorker, TaskError, Worker, WorkerConfig};
+use dtq::{App, Client, Flow, RunningWorker, TaskError, Worker, WorkerConfig};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{BATCH, Contender, checkpoint, count_run, mixed, note, wait_for_runs};
 use crate::scenario::Scenario;
 
+const CHAIN_STEPS: usize = 10;
 const SMALL_SHOP: usize = 1_000_000;
 static SMALL_SHOP_STARTED: Notify = Notify::const_new();
 
@@ -42,6 +43,14 @@ async fn refresh(order: usize, note: String) {
 async fn charge_in_order(shop: usize, note: String) {
     let _ = (shop, note);
     count_run();
+}
+
+#[dtq::task(queue = "high")]
+async fn charge_each(flow: &Flow, orders: Range<usize>) -> Result<(), TaskError> {
+    for order in orders {
+        flow.run(charge::enqueue(order, note())).await?;
+    }
+    Ok(())
 }
 
 /// Never enqueued. Its limits make the queue a shared one.
@@ -130,6 +139,10 @@ impl Contender for Dtq {
             Scenario::Ordered => drop(charge_in_order::enqueue_many(in_shops(1_000)).on(client).await?),
             Scenario::Delayed => drop(charge::enqueue_many(calls).delay(Duration::from_millis(1)).on(client).await?),
             Scenario::Failing => drop(charge_with_retries::enqueue_many(calls).on(client).await?),
+            Scenario::Chains => {
+                let chain = |first| first..numbers.end.min(first + CHAIN_STEPS);
+                charge_each::enqueue_many(numbers.clone().step_by(CHAIN_STEPS).map(chain)).on(client).await?;
+            }
             Scenario::Single => drop(charge::enqueue(first, note()).on(client).await?),
             Scenario::Queues => drop(charge::enqueue(first, note()).queue(queue_name(first)).on(client).await?),
         }

@@ -122,15 +122,10 @@ pub(super) async fn set_limits(
     let name = path.name()?;
     let GroupLimitsRequest { group: GroupField { group }, limits, reset: ResetField { reset }, reason } =
         body.into_request()?;
-    let mut changes = limits.into_changes()?;
+    let changes = limits.into_changes()?;
 
     let queue = site.client_for(&access).queue(&name);
-    if reset == Some(true) {
-        changes = groups::with_reset(changes, groups::override_of(&queue, &group).await?);
-    }
-    if !changes.is_empty() {
-        queue.group(&group).set_limits(changes, reason).await?;
-    }
+    groups::set_limits(&queue, &group, changes, reset == Some(true), reason).await?;
     let own = groups::override_of(&queue, &group).await?;
     Ok(Json(GroupOverrideView::new(&name, &own, &queue.limits().await?)).into_response())
 }

@@ -13,7 +13,7 @@ use super::bulk::Progress;
 use super::fields::{Fields, task_link};
 use super::visit::Visit;
 use super::{confirmation, groups};
-use crate::common::groups::{override_of, with_reset};
+use crate::common::groups::set_limits;
 use crate::common::signals;
 use crate::web::errors::HttpError;
 
@@ -43,10 +43,7 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
             }
             queue()?.group(group).set_limits(changes, reason).await?;
         }
-        "reset-group" => {
-            let changes = with_reset(LimitChanges::new(), override_of(&queue()?, &group).await?);
-            queue()?.group(group).set_limits(changes, reason).await?;
-        }
+        "reset-group" => set_limits(&queue()?, &group, LimitChanges::new(), true, reason).await?,
         "run-schedule" => back = task_link(schedules.run_now(&schedule()?).await?.id()),
         "pause-schedule" => schedules.pause(&schedule()?).await?,
         "resume-schedule" => schedules.resume(&schedule()?).await?,

@@ -116,6 +116,9 @@ fn queues(metrics: &mut Metrics, groups: &BTreeMap<&str, Group<'_>>) {
         state.limits.paused.is_some().into()
     });
     sums(metrics.gauge("dtq_queue_paused_groups", "Groups that are paused."), |state| state.limits.paused_group_count);
+    sums(metrics.gauge("dtq_queue_unpaused_tasks", "Queued tasks, except those of paused groups."), |state| {
+        state.stats.queued.saturating_sub(state.groups.stopped())
+    });
     let help = "Running tasks, plus the slots needed to run all ready tasks within 30 seconds.";
     sums(metrics.gauge("dtq_queue_desired_slots", help), |state| {
         desired_slots(&state.stats, state.next_due, &state.limits, &state.groups, &state.minutes)

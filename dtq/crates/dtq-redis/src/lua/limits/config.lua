@@ -81,6 +81,17 @@ function config.concurrency_of(q, name)
   return effective(all.set, all.declared, name)
 end
 
+-- Returns a task name, followed by the other names of that task. Holds, starts and overrides are written under all of them, and
+-- count under any, so that they outlast the addition and the removal of an alias.
+function config.names_of(q, name)
+  local names, counted_as = { name }, config.read(q).counted_as
+  if not (counted_as and counted_as[name]) then return names end
+  for other, counted in pairs(counted_as) do
+    if counted == counted_as[name] and other ~= name then names[#names + 1] = other end
+  end
+  return names
+end
+
 -- Returns the effective limits of a task name and of each of its groups. They are cached until the configuration is written.
 -- `rotations` lists the rotations of the name, see round_robin.lua.
 function config.rules(q, name)
@@ -93,6 +104,7 @@ function config.rules(q, name)
   rules = {
     concurrency = config.concurrency_of(q, name),
     rate = effective(all.set_rate, all.declared_rate, name),
+    names = config.names_of(q, name),
     counted_as = all.counted_as and all.counted_as[name],
     priorities = all.priorities and all.priorities[name] or '',
     rotations = {},
@@ -125,10 +137,18 @@ function config.lane(name, group)
   return name .. ' ' .. group
 end
 
--- Returns the lane in which the permits and the starts of a task name, or of one of its groups, are counted.
+-- Returns the lane in which the permits of a task name, or of one of its groups, are counted.
 function config.counted_lane(q, name, group)
   name = config.rules(q, name).counted_as or name
   return group and name .. ' ' .. group or name
+end
+
+-- Returns the lanes of a task, or of one of its groups, under all of its names.
+function config.lanes(q, name, group)
+  local names, lanes = config.rules(q, name).names, {}
+  if not group then return names end
+  for i = 1, #names do lanes[i] = config.lane(names[i], group) end
+  return lanes
 end
 
 -- Returns the task name of a lane, and its group if it has one.

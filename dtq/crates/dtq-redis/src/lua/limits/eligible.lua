@@ -26,7 +26,7 @@ local function key(q) return q.root .. 'eligible' end
 -- Returns the time from which the rate and the hold of a task name permit a start.
 function eligible.name_start_time(q, name)
   local rules = config.rules(q, name)
-  return math.ceil(math.max(holds.name_until(q, name), rate.next_start(q, rules.counted_as or name, rules.rate)))
+  return math.ceil(math.max(holds.name_until(q, name), rate.next_start(q, rules.names, rules.rate)))
 end
 
 local function free_permits(q, name)
@@ -41,13 +41,13 @@ function eligible.allowance(q, name)
   local count = free_permits(q, name)
   if count == 0 or eligible.name_start_time(q, name) > q.now then return 0 end
   local rules = config.rules(q, name)
-  return math.min(count, math.max(1, rate.available(q, rules.counted_as or name, rules.rate)))
+  return math.min(count, math.max(1, rate.available(q, rules.names, rules.rate)))
 end
 
 -- Returns how many parked tasks without a group wait for a limit instead of a worker. An unused rate delays none.
 function eligible.throttled(q, name)
   local is_slowed = holds.name_until(q, name) > q.now
-    or rate.is_in_use(q, config.counted_lane(q, name), config.rules(q, name).rate)
+    or rate.is_in_use(q, config.lanes(q, name), config.rules(q, name).rate)
   return math.max(0, parked.count(q, name) - (is_slowed and eligible.allowance(q, name) or free_permits(q, name)))
 end
 

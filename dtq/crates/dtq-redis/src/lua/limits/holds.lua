@@ -21,9 +21,20 @@ function holds.name_until(q, name)
   return held and held[name] or 0
 end
 
+local function stored_until(q, name, group)
+  return tonumber(redis.call('ZSCORE', groups_key(q, name), group) or 0)
+end
+
+-- Returns the latest time that `read(q, name, group)` finds under any name of a task.
+local function latest(q, name, group, read)
+  local time = 0
+  for _, one in ipairs(config.rules(q, name).names) do time = math.max(time, read(q, one, group)) end
+  return time
+end
+
 -- Returns the end of a group's hold, or 0.
 function holds.group_until(q, name, group)
-  return tonumber(redis.call('ZSCORE', groups_key(q, name), group) or 0)
+  return latest(q, name, group, stored_until)
 end
 
 -- Returns the end of a lane's hold, which begins again if it began in the future.
@@ -34,15 +45,22 @@ end
 
 -- Returns whether a task name has held groups.
 function holds.has_groups(q, name)
-  return redis.call('EXISTS', groups_key(q, name)) == 1
+  for _, one in ipairs(config.rules(q, name).names) do
+    if redis.call('EXISTS', groups_key(q, one)) == 1 then return true end
+  end
+  return false
+end
+
+local function restart_stored(q, name, group)
+  local stored = stored_until(q, name, group)
+  local time = stored > q.now and restarted(q, config.lane(name, group), stored) or stored
+  if time < stored then redis.call('ZADD', groups_key(q, name), time, group) end
+  return time
 end
 
 -- Like `group_until`, but first restarts the hold if the clock was set back.
 function holds.restart_group(q, name, group)
-  local stored = holds.group_until(q, name, group)
-  local time = stored > q.now and restarted(q, config.lane(name, group), stored) or stored
-  if time < stored then redis.call('ZADD', groups_key(q, name), time, group) end
-  return time
+  return latest(q, name, group, restart_stored)
 end
 
 local function write_length(q, lane, delay)
@@ -70,7 +88,7 @@ end
 
 -- Holds a group for `delay` ms. Returns false if it is already held for that long.
 function holds.hold_group(q, name, group, delay)
-  if q.now + delay <= holds.group_until(q, name, group) then return false end
+  if q.now + delay <= stored_until(q, name, group) then return false end
   write_length(q, config.lane(name, group), delay)
   redis.call('ZREMRANGEBYSCORE', groups_key(q, name), '-inf', q.now)
   redis.call('ZADD', groups_key(q, name), q.now + delay, group)
@@ -124,14 +142,16 @@ function holds.release_names(q)
   return released
 end
 
--- Releases the held groups of a task name. Returns false if there were none.
+-- Releases the held groups of a task name.
 function holds.release_groups(q, name)
-  return redis.call('UNLINK', groups_key(q, name)) == 1
+  for _, one in ipairs(config.rules(q, name).names) do redis.call('UNLINK', groups_key(q, one)) end
 end
 
 -- Releases one group. Returns false if it was not held.
 function holds.release_group(q, name, group)
-  return holds.group_until(q, name, group) > q.now and redis.call('ZREM', groups_key(q, name), group) == 1
+  if holds.group_until(q, name, group) <= q.now then return false end
+  for _, one in ipairs(config.rules(q, name).names) do redis.call('ZREM', groups_key(q, one), group) end
+  return true
 end
 
 -- Restarts the holds of task names after the clock was set back.

@@ -8,15 +8,15 @@
 -- State of a call: `q.overrides`, the overrides that it has read, or false for a group without one.
 
 local config = require('limits/config')
+local parse = require('parse')
 
 local overrides = {}
 
 local function key(q) return q.root .. 'overrides' end
 
+-- A damaged override pauses its group, as in override_text.rs.
 local function decode(text)
-  if not text then return false end
-  local is_json, own = pcall(cjson.decode, text)
-  return is_json and type(own) == 'table' and own
+  return text and (parse.override(text) or { paused = { since = 0, actor = 'dtq', reason = 'its stored override is damaged' } })
 end
 
 -- Returns the override of a group, or false.
@@ -27,8 +27,11 @@ function overrides.get(q, group)
   return q.overrides[group]
 end
 
-local function effective(by_task, name, declared)
-  local limit = by_task and (by_task[name] or by_task['']) or declared
+local function effective(by_task, names, declared)
+  if not by_task then return declared end
+  local limit
+  for i = 1, #names do limit = limit or by_task[names[i]] end
+  limit = limit or by_task[''] or declared
   return limit ~= -1 and limit
 end
 
@@ -38,15 +41,15 @@ function overrides.limits_of(q, name, group)
   local rules = config.rules(q, name)
   local own = q.config.has_overrides and overrides.get(q, group)
   if not own then return rules.group_concurrency, rules.group_rate end
-  local concurrency = own.paused and 0 or effective(own.concurrency, name, rules.group_concurrency)
+  local concurrency = own.paused and 0 or effective(own.concurrency, rules.names, rules.group_concurrency)
   local batch_size = q.config.batch_size and q.config.batch_size[name] or 1
-  return concurrency and concurrency * batch_size, effective(own.rate, name, rules.group_rate)
+  return concurrency and concurrency * batch_size, effective(own.rate, rules.names, rules.group_rate)
 end
 
 -- Stores the override of a group, or deletes it if it is empty.
 function overrides.write(q, group, own)
   for field, value in pairs(own) do
-    if not next(value) then own[field] = nil end
+    if type(value) == 'table' and not next(value) then own[field] = nil end
   end
   if next(own) then
     redis.call('HSET', key(q), group, cjson.encode(own))

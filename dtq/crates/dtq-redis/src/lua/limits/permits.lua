@@ -43,8 +43,7 @@ end
 -- Gives a running task its permits.
 function permits.acquire(q, task)
   local rules, group = config.rules(q, task.name), task.options.group
-  local name = rules.counted_as or task.name
-  local lane = group and config.lane(name, group) or name
+  local name, lane = config.counted_lane(q, task.name), config.counted_lane(q, task.name, group)
   local is_group_limited = group and overrides.limits_of(q, task.name, group)
   if rules.concurrency then redis.call('SADD', key(q, name), task.entry) end
   if is_group_limited then redis.call('SADD', key(q, lane), task.entry) end

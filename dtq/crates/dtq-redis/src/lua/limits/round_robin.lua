@@ -49,7 +49,7 @@ function round_robin.start_time(q, name, group, held_until)
   local concurrency, limit = overrides.limits_of(q, name, group)
   if concurrency == 0 then return nil end
   if not limit then return held_until end
-  return math.max(held_until, math.ceil(rate.next_start(q, config.counted_lane(q, name, group), limit)))
+  return math.max(held_until, math.ceil(rate.next_start(q, config.lanes(q, name, group), limit)))
 end
 
 -- Returns the number of free permits of a group.
@@ -219,10 +219,12 @@ local function take(q, turn, count)
   local concurrency, limit = overrides.limits_of(q, turn.name, turn.group)
   if concurrency or limit then
     local lane = config.counted_lane(q, turn.name, turn.group)
-    local by_rate = rate.available(q, lane, limit)
+    local by_rate = limit and rate.available(q, config.lanes(q, turn.name, turn.group), limit) or math.huge
     turn.permits, turn.moves, turn.is_limited = permits.available(q, lane, concurrency), by_rate == 0, true
     count = math.min(count, turn.permits, by_rate)
   end
+  -- The group may have joined the rotation before the store knew that its task has another name.
+  if q.config.counted_as and holds.group_until(q, turn.name, turn.group) > q.now then count, turn.moves = 0, true end
 
   turn.members = count > 0 and parked.pop(q, turn.lane, count) or {}
   if count > 0 and not turn.members[1] then

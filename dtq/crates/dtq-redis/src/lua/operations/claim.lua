@@ -144,6 +144,7 @@ local function promote_and_reclaim(q, claim, state)
 
   local is_due = state.next_due and state.next_due <= q.now
   if is_due then
+    backlog.expire_ready(q, attempt.expire)
     claim.schedules = {}
     backlog.promote_due(q, function(task) promote(q, task) end, {
       schedule = function(name) schedules.claim(q, name, claim.schedules) end,

@@ -76,8 +76,7 @@ end
 -- The fast path: stores a run of simple tasks without decoding their options. Returns false if it has stored none.
 local function store_simple(q, call, run, ARGV)
   local count, before = run.last - run.first + 1, #call.lines
-  if call.parks[run.name] == nil then call.parks[run.name] = limits.parks(q, run.name) end
-  local add = (run.group or call.parks[run.name]) and add_parked or add_unparked
+  local add = (run.group or limits.parks(q, run.name)) and add_parked or add_unparked
   if run.how ~= 'simple' or count > call.left or not add(q, call, run, ARGV, tasks.head(run.name, run.text)) then return false end
 
   call.left, call.depth, call.is_ready = call.left - count, call.depth + count, true
@@ -91,7 +90,7 @@ end
 
 -- Stores the tasks of the call. Returns the lines of the reply as one text, and whether a task is ready.
 local function store_all(q, ARGV, priorities)
-  local call = { left = math.huge, depth = 0, is_ready = false, lines = {}, parks = {} }
+  local call = { left = math.huge, depth = 0, is_ready = false, lines = {} }
   local limit = config.read(q).depth
   if limit then call.left, call.depth = free_depth(q, priorities or '', limit) end
 
@@ -104,7 +103,6 @@ local function store_all(q, ARGV, priorities)
     if limited then
       run.how = limited
       limits.expect(q, run.name)
-      call.parks[run.name] = true
     end
     run.group = run.how ~= 'simple' and string.match(run.how, '^simple (.*)$')
     if run.group then run.how = 'simple' end

@@ -26,11 +26,15 @@ local function find_workflow(q, workflow)
   end
 end
 
--- Stores a task that expires on arrival, and returns its outcome.
-local function add_expired(q, call, payload, options)
+-- Stores a task that expires on arrival, and returns its outcome. `newer`: the call that outdates it, if any.
+local function add_expired(q, call, payload, options, newer)
   local line, task = create.expired(q, call.priority, call.name, payload, options)
   if not task then return line end
-  if options.merges then latest_calls.set(q, task.id, task.name, payload, options, tasks.decode(call.how)) end
+  if newer then
+    latest_calls.restore(q, newer, task.name, options, tasks.decode(call.how))
+  elseif options.merges then
+    latest_calls.set(q, task.id, task.name, payload, options, tasks.decode(call.how))
+  end
   attempt.expire(q, task)
   return line
 end
@@ -69,9 +73,10 @@ local function relay_task(q, row, payload)
   if duplicate then return duplicate end
   payload = with_newer_arguments(q, payload, options, newer)
   if not payload then return 'existing_other ' .. newer.id end
+  if row.expires then return add_expired(q, row.task, payload, options, newer) end
   local line = add_task(q, row, payload, options, cjson.encode(options))
-  if not row.expires then newer.id = string.match(line, '%S+$') end
-  latest_calls.write(q, newer, name, options, how) -- The newer call remains the latest one.
+  newer.id = string.match(line, '%S+$')
+  latest_calls.restore(q, newer, name, options, how)
   return line
 end
 

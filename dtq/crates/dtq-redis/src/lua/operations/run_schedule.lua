@@ -53,10 +53,10 @@ return protocol.operation(function(q, request, attachments)
   local reply = { outcome = 'done' }
   local task = request.task
   local previous = task and schedule.last_task and tasks.find_unfinished(q, schedule.last_task)
-  local supersedes = previous and previous.status == 'retrying' and schedules.yields_to_later_runs(previous)
-    and tasks.decode(task.options).schedule
-  local would_pile_up = previous and previous.status == 'queued' and schedules.yields_to_later_runs(previous)
-    and tasks.decode(task.options).schedule and limits.is_stopped(q, previous)
+  local is_replaceable = previous and schedules.yields_to_later_runs(previous) and tasks.decode(task.options).schedule
+  local supersedes = is_replaceable and previous.status == 'retrying'
+  local would_pile_up = is_replaceable and previous.status == 'queued' and tasks.enqueued_at(previous) >= schedule.since
+    and limits.is_blocked(q, previous)
   if previous and not supersedes and not is_manual and (schedule.skips_overlaps or would_pile_up) then
     reply.outcome, schedule.skipped = 'skipped', schedule.skipped + 1
   else

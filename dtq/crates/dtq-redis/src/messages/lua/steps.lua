@@ -15,7 +15,9 @@ if fence == 'pending' then
   local held = redis.pcall('XPENDING', KEYS[1], group, id, id, 1, consumer)
   if held.err or #held == 0 then return 0 end
   -- If an ACL forbids the acknowledgement, this fails before the copy is written, which each repeated call would add again.
-  if not (redis.acl_check_cmd and redis.acl_check_cmd('XACK', KEYS[1], group, id)) then redis.call('XACK', KEYS[1], group, '0-0') end
+  if not (redis.acl_check_cmd and redis.acl_check_cmd('XACK', KEYS[1], group, id)) then
+    redis.call('XACK', KEYS[1], group, '0-0')
+  end
 elseif fence == 'delivered' then
   local id, value = take(), take()
   if redis.call('HEXISTS', KEYS[1], id) == 0 then return 0 end

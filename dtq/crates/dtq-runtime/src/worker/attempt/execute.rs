@@ -315,12 +315,13 @@ impl Executor {
             Box::pin(self.has_lost_exclusive_lease(lease, others, &registration.def)).await
         };
         let ended = tokio::select! {
-                   biased;
-                   true = must_stop_now => {
-        token.cancel();
-        None }
-                   ended = run_handler(worker, identity, &token, delivery.policy.timeout, grace, handler) => ended,
-               };
+            biased;
+            true = must_stop_now => {
+                token.cancel();
+                None
+            }
+            ended = run_handler(worker, identity, &token, delivery.policy.timeout, grace, handler) => ended,
+        };
         traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
         let has_failed = ended.as_ref().is_some_and(|ended| ended.failures().next().is_some());
         worker.counts.ran(delivery, registration.def.name, began.elapsed(), has_failed);

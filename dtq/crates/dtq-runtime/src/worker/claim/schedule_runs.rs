@@ -1,12 +1,17 @@
 //! Starts the runs of schedules that are due, and computes the next run.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Mutex;
 
-use dtq_core::internal::{failpoint, lock};
+use dtq_core::internal::{failpoint, join_boxed, lock};
 use dtq_core::schedule::{Due, Recurrence, RecurrenceError, due, first_run};
-use dtq_core::store::{DueSchedule, RunOutcome, ScheduleRun, Store};
-use dtq_core::types::{MissedRunPolicy, ScheduleId, ScheduleSpec, Timestamp};
+use dtq_core::store::{
+    ActionRequest, BATCH, DueSchedule, RunOutcome, ScheduleRun, Store, StoreError, Target, TaskAction,
+};
+use dtq_core::types::{Actor, MissedRunPolicy, QueueName, ScheduleId, ScheduleSpec, Status, TaskId, Timestamp};
+
+/// How many unfinished steps of the previous run are checked when a run is skipped.
+const MAX_CHECKED_STEPS: usize = 1024;
 
 /// Schedules whose last run failed to start. The failure is logged once.
 pub(crate) type FailedRuns = Mutex<HashSet<ScheduleId>>;
@@ -40,8 +45,44 @@ async fn try_start(store: &dyn Store, due: &DueSchedule) -> Result<(), String> {
         }
         RunOutcome::Skipped => {
             tracing::warn!(schedule = %id, "scheduled run skipped: the previous run has not finished");
+            if let Some(previous) = due.schedule.last_task_id.clone()
+                && let Err(error) = retry_steps_now(store, previous).await
+            {
+                tracing::warn!(schedule = %id, %error, "the steps of the previous run could not be retried early");
+            }
         }
         RunOutcome::Applied(_) | RunOutcome::Stale => {}
+    }
+    Ok(())
+}
+
+/// Ends the backoff of a workflow's steps, and of those of its children. Their retries stand in for the run that was skipped, so
+/// the schedule works again within one interval after an outage.
+async fn retry_steps_now(store: &dyn Store, workflow: TaskId) -> Result<(), StoreError> {
+    let mut seen = BTreeSet::new();
+    let mut workflows = vec![workflow];
+    while let Some(workflow) = workflows.pop() {
+        let steps = store.unfinished_steps(&workflow).await?.into_iter().map(|(_, id)| id);
+        let budget = MAX_CHECKED_STEPS - seen.len();
+        let steps: Vec<_> = steps.filter(|id| seen.insert(id.clone())).take(budget).collect();
+        for steps in steps.chunks(BATCH) {
+            let mut retrying: BTreeMap<QueueName, Vec<Target>> = BTreeMap::new();
+            for step in join_boxed(steps.iter().map(|id| store.get(id)).collect::<Vec<_>>()).await {
+                let Some(step) = step? else { continue };
+                if step.policy.workflow {
+                    workflows.push(step.id);
+                } else if step.status == Status::Retrying {
+                    retrying.entry(step.id.queue().clone()).or_default().push(step.id.into());
+                }
+            }
+            for (queue, targets) in retrying {
+                // Without an actor, this stays out of the audit log.
+                let (action, actor) = (TaskAction::RunNow, Actor::new("", ""));
+                store
+                    .act(ActionRequest { queue, targets, action, description: String::new(), actor, dry_run: false })
+                    .await?;
+            }
+        }
     }
     Ok(())
 }

@@ -205,12 +205,11 @@ fn limits_of(def: &TaskDef) -> DeclaredLimits {
     });
     // Workers limit the batches themselves. The store only keeps them from claiming more than the next batch in advance.
     let in_batches = def.batch.and_then(|batch| Some(batch.concurrency?.saturating_add(1).saturating_mul(batch.size)));
-    let shares_limits = (def.has_limits() || groups.is_some()) && !def.aliases.is_empty();
     DeclaredLimits {
         concurrency: def.concurrency.or(in_batches),
         rate: def.rate.map(with_burst),
         groups,
         batch_size: groups.and(def.batch).map(|batch| batch.size),
-        counted_as: if shares_limits { def.names().min().map(str::to_owned) } else { None },
+        counted_as: if def.aliases.is_empty() { None } else { def.names().min().map(str::to_owned) },
     }
 }

@@ -114,15 +114,10 @@ impl Limits {
         }
     }
 
-    async fn on_group(&self, session: &mut Session, group: &str, mut changes: LimitChanges) -> CliResult {
+    async fn on_group(&self, session: &mut Session, group: &str, changes: LimitChanges) -> CliResult {
         let queue = session.client_with_actor().queue(&self.queue);
         let sets_limits = !changes.is_empty();
-        if self.reset {
-            changes = groups::with_reset(changes, groups::override_of(&queue, group).await?);
-        }
-        if !changes.is_empty() {
-            queue.group(group).set_limits(changes, &*self.reason).await?;
-        }
+        groups::set_limits(&queue, group, changes, self.reset, &self.reason).await?;
 
         let own = groups::override_of(&queue, group).await?;
         let limits = queue.limits().await?;
