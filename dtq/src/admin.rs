@@ -17,6 +17,6 @@
 //! ```
 
 pub use dtq_runtime::admin::{
-    ActionOutcome, BulkError, BulkReport, ErrorGroup, ErrorGroups, KeyConflict, ParseFilterError, RefusedWorkflow,
-    Requeue, RequeueError, TaskFilter, TaskPage, Tasks, TimeBound,
+    ActionOutcome, BulkError, BulkReport, ErrorGroup, ErrorGroups, KeyConflict, ParseFilterError, RefusedTask, Requeue,
+    RequeueError, TaskFilter, TaskPage, Tasks, TimeBound,
 };

@@ -33,23 +33,15 @@ impl Plan {
 /// If a payment fails permanently, the subscription becomes a dead letter. A requeue repeats the payment and continues from there.
 #[dtq::task(idempotency_key = "{user}", retention = "30d")]
 pub(crate) async fn subscription(flow: &Flow, user: u64, month: u32, plan: Plan) -> Result<(), TaskError> {
-    let receipt = flow.run(charge::enqueue(user, month, plan.cents())).await?;
     let paid_until = flow.now().plus(MONTH);
-    let paid_month = async {
-        // The first version sent no invoices. Without the patch, workflows that it started would be blocked on replay.
-        if flow.patched("invoice") {
-            flow.run(send_invoice::enqueue(user, receipt.clone())).await?;
-        }
-        Ok::<_, TaskError>(next_plan(flow, plan, paid_until).await)
-    };
-
-    dtq::select! {
-        plan = paid_month => flow.continue_as_new(subscription::enqueue(user, month + 1, plan?)).await,
-        () = flow.cancelled() => {
-            let cents = plan.cents() * paid_until.since(flow.now()).as_secs() / MONTH.as_secs();
-            Ok(flow.run(refund::enqueue(receipt.clone(), cents)).await?)
-        }
+    let undo = move |receipt| refund::enqueue(receipt, plan, paid_until);
+    let receipt = flow.run(charge::enqueue(user, month, plan.cents())).compensate_with(undo).await?;
+    // The first version sent no invoices. Without the patch, workflows that it started would be blocked on replay.
+    if flow.patched("invoice") {
+        flow.enqueue(send_invoice::enqueue(user, receipt));
     }
+    let plan = next_plan(flow, plan, paid_until).await;
+    flow.continue_as_new(subscription::enqueue(user, month + 1, plan)).await
 }
 
 /// Waits for the end of the month, and returns the plan that the user chose most recently.
@@ -74,7 +66,10 @@ pub(crate) async fn send_invoice(user: u64, receipt: String) {
     println!("user {user}: sending the invoice for {receipt}");
 }
 
+/// Refunds the rest of the month, and returns that amount in cents.
 #[dtq::task(max_attempts = 10)]
-pub(crate) async fn refund(receipt: String, cents: u64) {
+pub(crate) async fn refund(ctx: &Context, receipt: String, plan: Plan, paid_until: Timestamp) -> u64 {
+    let cents = plan.cents() * paid_until.since(ctx.enqueued_at()).as_secs() / MONTH.as_secs();
     println!("{receipt}: refunding {cents} cents");
+    cents
 }

@@ -11,15 +11,11 @@ use crate::tasks::{CHANGE_PLAN, MONTH, Plan, charge, next_plan, refund, send_inv
 /// The workflow before it sent invoices.
 #[dtq::task]
 async fn first_version(flow: &Flow, user: u64, month: u32, plan: Plan) -> Result<(), TaskError> {
-    let receipt = flow.run(charge::enqueue(user, month, plan.cents())).await?;
     let paid_until = flow.now().plus(MONTH);
-    dtq::select! {
-        plan = next_plan(flow, plan, paid_until) => flow.continue_as_new(subscription::enqueue(user, month + 1, plan)).await,
-        () = flow.cancelled() => {
-            let cents = plan.cents() * paid_until.since(flow.now()).as_secs() / MONTH.as_secs();
-            Ok(flow.run(refund::enqueue(receipt, cents)).await?)
-        }
-    }
+    let undo = move |receipt| refund::enqueue(receipt, plan, paid_until);
+    flow.run(charge::enqueue(user, month, plan.cents())).compensate_with(undo).await?;
+    let plan = next_plan(flow, plan, paid_until).await;
+    flow.continue_as_new(subscription::enqueue(user, month + 1, plan)).await
 }
 
 /// The successful payments: month and cents.
@@ -73,8 +69,8 @@ async fn a_customer_is_billed_for_ten_years(t: &TestApp) {
     // The customer cancels in the middle of month 120, and gets half of it back.
     t.advance(MONTH / 2).await;
     subscription::by_key("17").cancel("moved abroad").await.unwrap();
-    t.run_to_end().await.assert_ran::<refund>(1).assert_ran::<charge>(0);
-    t.assert_enqueued::<refund>(|call| call.receipt == "receipt-120" && call.cents == 450);
+    assert_eq!(t.run_to_end().await.results::<refund>(), [450]);
+    t.assert_enqueued::<refund>(|call| call.receipt == "receipt-120");
     assert_eq!(handle.status().await.unwrap(), Some(Status::Cancelled));
 
     let price = |month| if (25..=61).contains(&month) { 2900 } else { 900 };
@@ -82,9 +78,9 @@ async fn a_customer_is_billed_for_ten_years(t: &TestApp) {
     let invoices: Vec<_> = t.enqueued::<send_invoice>().iter().map(|call| call.receipt.clone()).collect();
     assert_eq!(invoices, Vec::from_iter((25..=120).map(|month| format!("receipt-{month}"))));
 
-    // The history has only the last month: the payment, the invoice and the refund.
+    // The history has only the last month.
     let history = t.client().history(handle.id()).await.unwrap();
-    assert_eq!((history.round, history.steps().count()), (119, 3));
+    assert_eq!((history.round, history.steps().count()), (119, 1));
 }
 
 #[dtq::test]
@@ -92,8 +88,7 @@ async fn a_cancelled_subscription_rejects_signals(t: &TestApp) {
     let handle = subscription::enqueue(18, 1, Plan::Basic).await.unwrap();
     t.drain().await.assert_ran::<charge>(1);
     handle.cancel("subscribed by mistake").await.unwrap();
-    t.drain().await.assert_ran::<refund>(1);
-    t.assert_enqueued::<refund>(|call| call.cents == 900);
+    assert_eq!(t.drain().await.results::<refund>(), [900]);
 
     let sent = subscription::by_key("18").signal(CHANGE_PLAN, Plan::Team).await;
     assert!(matches!(sent, Err(SignalError::Finished { status: Status::Cancelled, .. })), "{sent:?}");
@@ -117,7 +112,7 @@ async fn a_failed_refund_is_repeated_by_a_requeue(t: &TestApp) {
     t.drain().await.assert_ran::<refund>(1);
     assert_eq!(handle.status().await.unwrap(), Some(Status::DeadLettered));
 
-    t.mock::<refund>(|_| Ok(()));
+    t.mock::<refund>(|_| Ok(900));
     t.client().requeue([handle.id().clone()]).send("the bank is open").await.unwrap();
     t.run_to_end().await.assert_ran::<refund>(1).assert_ran::<charge>(0);
     assert_eq!(handle.status().await.unwrap(), Some(Status::Cancelled));

@@ -20,36 +20,20 @@ pub(crate) const APPROVED: Signal<Approval> = Signal::new("approved");
 /// Handles one order, from payment to delivery. It may take days. Returns the parcel number.
 #[dtq::task(queue = "orders", idempotency_key = "order-{order}", retention = "30d")]
 pub(crate) async fn fulfill(flow: &Flow, order: u64, cents: u64) -> Result<String, TaskError> {
-    let receipt = flow.run(charge::enqueue(order, cents)).await?;
-    let deliver_or_refund = async {
-        let parcel = deliver(flow, order, cents, &receipt).await;
-        if parcel.is_err() {
-            flow.run(refund::enqueue(receipt.clone())).await?;
-        }
-        parcel
-    };
-    // A cancellation stops every open step, even the refund above, so the `select!` covers everything after the payment.
-    dtq::select! {
-        parcel = deliver_or_refund => parcel,
-        () = flow.cancelled() => {
-            flow.run(refund::enqueue(receipt.clone())).await?;
-            Err(TaskError::permanent("the order was cancelled"))
-        }
-    }
-}
-
-/// Ships a paid order. A workflow may call plain `async` functions like this one, if they are deterministic too.
-async fn deliver(flow: &Flow, order: u64, cents: u64, receipt: &str) -> Result<String, TaskError> {
+    // Until the parcel is shipped, any failure or cancellation refunds the payment.
+    let receipt = flow.run(charge::enqueue(order, cents)).compensate_with(refund::enqueue).await?;
     if cents > LARGE {
+        flow.progress(0.3, "waiting for approval");
         dtq::select! {
             approval = flow.signal(APPROVED) => flow.log(format!("approved by {}", approval.by)),
             () = flow.sleep(3 * DAY) => return Err(TaskError::permanent("no approval within three days")),
         }
     }
+    flow.progress(0.6, "being shipped");
     // Both steps start together.
     let label = flow.run(print_label::enqueue(order));
-    let invoice = flow.run(write_invoice::enqueue(order, receipt.to_owned()));
-    Ok(flow.run(ship::enqueue(order, label.await?, invoice.await?)).await?)
+    let invoice = flow.run(write_invoice::enqueue(order, receipt));
+    Ok(flow.run(ship::enqueue(order, label.await?, invoice.await?)).pivot().await?)
 }
 
 /// Charges an order and returns the receipt. A real task would send the order number as an idempotency key.

@@ -13,15 +13,19 @@ pub(crate) async fn sample_charge(order: u32) -> Result<String, TaskError> {
     if order >= 100 { Err(format!("card {order} was declined").into()) } else { Ok(format!("receipt-{order}")) }
 }
 
+#[dtq::task]
+async fn sample_slow_refund() -> Result<(), TaskError> {
+    Err(TaskError::snooze(Duration::from_secs(86_400)))
+}
+
 /// Charges an order, and waits a day for its approval. Orders from 100 on fail. A cancellation compensates without an end.
 #[dtq::task(idempotency_key = "order-{order}")]
 pub(crate) async fn sample_order(flow: &Flow, order: u32) -> Result<String, TaskError> {
-    flow.run(sample_charge::enqueue(order)).await?;
+    flow.run(sample_charge::enqueue(order)).compensate_with(|_| sample_slow_refund::enqueue()).await?;
     let deadline = flow.sleep(Duration::from_secs(86_400));
     dtq::select! {
         approver = flow.signal(APPROVED) => Ok(approver),
         () = deadline => Err("not approved".into()),
-        () = flow.cancelled() => Ok(flow.signal(Signal::new("refunded")).await),
     }
 }
 

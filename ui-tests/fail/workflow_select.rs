@@ -1,7 +1,7 @@
 #[dtq::task]
 async fn approval(flow: &dtq::Flow) {
     dtq::select! {
-        () = flow.cancelled() => tokio::select! {
+        () = flow.signal(dtq::Signal::new("go")) => tokio::select! {
             () = flow.sleep(std::time::Duration::from_secs(1)) => {}
         }
     }

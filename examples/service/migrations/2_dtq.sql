@@ -1,4 +1,4 @@
--- The tables of dtq, in schema version 10.
+-- The tables of dtq, in schema version 11.
 
 DO $$ DECLARE shadowing text := (
     SELECT 'the schema dtq precedes another one in the search path of the role ' || role || ' (' || path || '), '
@@ -119,6 +119,9 @@ CREATE TABLE "dtq".tasks (
     discarded_at  bigint
 ) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
         vacuum_index_cleanup = on, vacuum_truncate = off);
+CREATE INDEX tasks_by_expiry ON "dtq".tasks
+    (queue, (coalesce(ttl_from, CASE WHEN requeued_at > enqueued_at THEN requeued_at ELSE enqueued_at END) + ttl_ms), seq)
+    WHERE ttl_ms < 99999999999999 AND coalesce(status, 0) = 3 AND flags & 640 = 0;
 
 CREATE TABLE "dtq".attempts (
     task       bigint NOT NULL,
@@ -186,8 +189,9 @@ CREATE TABLE "dtq".latest_calls (
     name       text COLLATE "C"    NOT NULL,
     grp        text COLLATE "C"    NOT NULL,
     task       text COLLATE "C"    NOT NULL,
+    is_open    bigint NOT NULL DEFAULT 1,
     expires_at bigint NOT NULL,
-    called_at  bigint,
+    called_at  bigint NOT NULL,
     row_seq    bigint,
     sender     bigint,
     number     bigint,
@@ -195,7 +199,7 @@ CREATE TABLE "dtq".latest_calls (
     PRIMARY KEY (queue, name, grp)
 ) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
         vacuum_index_cleanup = on, vacuum_truncate = off);
-CREATE INDEX latest_calls_by_expiry ON "dtq".latest_calls (queue, expires_at) WHERE expires_at IS NOT NULL;
+CREATE INDEX latest_calls_by_expiry ON "dtq".latest_calls (queue, expires_at) WHERE is_open = 0;
 
 CREATE TABLE "dtq".reports (
     task       bigint PRIMARY KEY,
@@ -252,6 +256,7 @@ CREATE TABLE "dtq".steps (
     part     bigint,
     task     bigint NOT NULL,
     shared   bigint NOT NULL,
+    pivot    bigint NOT NULL,
     dropped  bigint NOT NULL DEFAULT 0
 ) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000, autovacuum_vacuum_cost_delay = 0,
         vacuum_index_cleanup = on, vacuum_truncate = off);
@@ -322,6 +327,7 @@ CREATE TABLE "dtq".limits (
     groups        text COLLATE "C",
     batch_size    bigint,
     counted_as    text COLLATE "C",
+    aliases       text COLLATE "C",
     priorities    bigint NOT NULL DEFAULT 0,
     rescore_after text COLLATE "C",
     held_until    bigint NOT NULL DEFAULT 0,
@@ -544,7 +550,7 @@ CREATE SEQUENCE "dtq".flushes;
 
 -- A program can use the tables if its own schema version is between these two.
 CREATE TABLE "dtq".schema_version (oldest bigint NOT NULL, newest bigint PRIMARY KEY);
-INSERT INTO "dtq".schema_version VALUES (10, 10);
+INSERT INTO "dtq".schema_version VALUES (11, 11);
 
 END IF;
 

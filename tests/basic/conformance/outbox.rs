@@ -318,7 +318,18 @@ async fn a_row_can_have_every_kind_of_task(w: &World) {
     }
 }
 
+async fn a_signal_finds_the_running_workflow_by_its_unique_key(w: &World) {
+    for (key, mode) in [("1", UniqueMode::Latest), ("2", UniqueMode::UntilFinished)] {
+        let call = || task("order").unique_as(key, mode);
+        let running = w.running(call()).await.lease.task_id;
+        w.enqueue_all(vec![call().build()]).await;
+        assert_eq!(relay(w, &signal_row(key, by_key(key))).await, STORED);
+        assert_eq!(w.store().history(&running, &HistoryCursor::default()).await.unwrap().signals, 1);
+    }
+}
+
 on_all_stores! {
+    a_signal_finds_the_running_workflow_by_its_unique_key,
     a_row_can_have_every_kind_of_task,
     a_repeated_row_has_no_effect_after_its_task_and_its_keys_are_gone,
     a_repeated_row_does_not_change_the_holder_of_its_key_again,

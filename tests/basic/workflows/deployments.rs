@@ -314,9 +314,10 @@ async fn a_requeue_that_meets_another_version_is_blocked_until_the_right_one_sta
 }
 
 version!(Refunding, |flow| {
-    flow.run(step_note::enqueue("charge".into()).queue("unread")).await.unwrap();
-    flow.cancelled().await;
-    note(flow, "refund").await;
+    flow.run(step_note::enqueue("charge".into()).queue("unread"))
+        .compensate_with(|_| step_note::enqueue("refund".into()))
+        .await
+        .unwrap();
 });
 
 async fn a_blocked_workflow_is_not_cancelled_while_it_may_have_to_compensate(w: &World) {
@@ -365,7 +366,30 @@ async fn new_options_are_checked_only_for_steps_that_are_not_enqueued_yet(w: &Wo
     worker.stop().await;
 }
 
+version!(DetachedNote, |flow| {
+    flow.enqueue(step_note::enqueue("once".into()));
+    flow.signal(GO).await;
+});
+
+async fn a_detached_task_that_has_become_a_step_is_named(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = deploy::<DetachedNote>(&fixture).await;
+    let handle = Call::new(DetachedNote).on(&fixture.client).await.unwrap();
+    waits_for(&handle, "signal go").await;
+    worker.stop().await;
+
+    let worker = deploy::<PlainStep>(&fixture).await;
+    handle.signal(GO, ()).await.unwrap();
+    let reason = blocked(&handle).await;
+    assert!(
+        reason.contains("has the detached task `step_note`") && reason.contains("issued the step `step_note`"),
+        "{reason}"
+    );
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_detached_task_that_has_become_a_step_is_named,
     new_options_are_checked_only_for_steps_that_are_not_enqueued_yet,
     a_requeue_that_meets_another_version_is_blocked_until_the_right_one_starts,
     an_old_worker_does_not_add_what_a_patch_has_removed,

@@ -7,6 +7,7 @@ mod determinism;
 mod requeue;
 mod resumptions;
 mod retention;
+mod sagas;
 mod shared_steps;
 mod signals;
 mod steps;

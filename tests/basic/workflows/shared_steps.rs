@@ -62,10 +62,12 @@ async fn a_shared_step_is_cancelled_only_with_its_last_owner(w: &World) {
 /// Drops its step at a signal or at its cancellation, and calls it again.
 #[dtq::task]
 async fn flow_close_again(flow: &Flow, valve: u32, hangs: bool) -> Result<u32, TaskError> {
+    if !hangs {
+        flow.compensate(step_close::enqueue(valve, false));
+    }
     dtq::select! {
         closed = flow.run(step_close::enqueue(valve, hangs)) => return Ok(closed?),
         () = flow.signal(GO) => {}
-        () = flow.cancelled() => {}
     }
     Ok(flow.run(step_close::enqueue(valve, hangs)).await?)
 }
@@ -80,7 +82,7 @@ async fn a_dropped_step_releases_its_key(w: &World) {
     dropped.signal(GO, ()).await.unwrap();
     cancelled.cancel("").await.unwrap();
     waits_for(&dropped, "step_close").await;
-    waits_for(&cancelled, "step_close").await;
+    waits_for(&cancelled, "the compensation step_close").await;
 
     let closer = worker_for(&fixture, &["other"]).await;
     assert_eq!(dropped.result(TIMEOUT).await.unwrap(), 1);
@@ -112,17 +114,19 @@ async fn a_dropped_step_that_is_needed_again_runs_again_unless_an_operator_cance
     }
 }
 
-/// After its cancellation, it waits for a signal.
+#[dtq::task]
+async fn step_linger(#[state] probe: &Probe) {
+    probe.gate().await;
+}
+
+/// It ends only when the test opens the gate.
 #[dtq::task(idempotency_key = "{valve}")]
 async fn flow_keyed_close(flow: &Flow, valve: u32, compensates: bool) -> Result<u32, TaskError> {
-    dtq::select! {
-        closed = flow.run(step_close::enqueue(valve, false)) => return Ok(closed?),
-        () = flow.cancelled() => flow.signal(GO).await,
-    }
     if compensates {
-        flow.enqueue(step_note::enqueue("refund".into()));
+        flow.compensate(step_note::enqueue("refund".into()));
     }
-    Ok(0)
+    flow.finally(step_linger::enqueue());
+    Ok(flow.run(step_close::enqueue(valve, false)).await?)
 }
 
 #[dtq::task]
@@ -144,8 +148,8 @@ async fn a_dropped_child_starts_again_unless_it_has_compensated(w: &World) {
         waits_for(&child, "step_close").await;
         parent.signal(GO, ()).await.unwrap();
         waits_for(&parent, "flow_keyed_close").await;
-        waits_for(&child, "signal go").await;
-        child.signal(GO, ()).await.unwrap();
+        waits_for(&child, "the final step step_linger").await;
+        fixture.probe.open(if compensates { 1 } else { 2 });
 
         let closer = worker_for(&fixture, &["other"]).await;
         assert_eq!(parent.result(TIMEOUT).await.unwrap(), (!compensates).then_some(valve));
@@ -176,7 +180,7 @@ async fn a_dropped_child_keeps_its_key_if_its_own_child_has_compensated(w: &Worl
         waits_for(&child, "flow_keyed_close").await;
         let grandchild = fixture.client.handle::<u32>(task_of_step(&fixture, child.id(), 0).await);
         waits_for(&grandchild, "step_close").await;
-        grandchild.signal(GO, ()).await.unwrap();
+        fixture.probe.open(1);
         cancel(&fixture, &root).await;
 
         let again = flow_keyed_wrapper::enqueue(valve, compensates).on(&fixture.client).await.unwrap();

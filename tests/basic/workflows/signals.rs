@@ -199,7 +199,7 @@ async fn signals_are_bounded_and_errors_say_why(w: &World) {
     let unknown = "default:5-1796025140123-77".parse().unwrap();
     assert!(matches!(fixture.client.signal(&unknown, GO, ()).await, Err(SignalError::NotFound { .. })));
     let by_key = flow_collector::by_key("nobody").on(&fixture.client).signal(NUMBER, 1).await.unwrap_err();
-    assert!(by_key.to_string().contains("`flow_collector` with the idempotency key \"nobody\""), "{by_key}");
+    assert!(by_key.to_string().contains("`flow_collector` with the key \"nobody\""), "{by_key}");
 
     let worker = fixture.worker().await;
     waits_for(&handle, "signal number").await;
@@ -223,7 +223,21 @@ async fn a_signal_does_not_keep_a_queued_workflow_from_being_replaced(w: &World)
     worker.stop().await;
 }
 
+async fn a_signal_by_key_reaches_the_running_workflow_before_its_successor(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let running = flow_draft::enqueue(1).on(&fixture.client).await.unwrap();
+    fixture.reaches(&running, Status::Waiting).await;
+    let successor = flow_draft::enqueue(2).on(&fixture.client).await.unwrap();
+    for (handle, version, name) in [(running, 1, "ann"), (successor, 2, "bob")] {
+        flow_draft::by_key("draft").on(&fixture.client).signal(APPROVED, name.into()).await.unwrap();
+        assert_eq!(handle.result(TIMEOUT).await.unwrap(), (version, name.into()));
+    }
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_signal_by_key_reaches_the_running_workflow_before_its_successor,
     a_signal_does_not_keep_a_queued_workflow_from_being_replaced,
     a_signal_or_a_time_resumes,
     an_early_signal_and_a_limit_keep_the_history,

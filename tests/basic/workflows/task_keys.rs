@@ -139,7 +139,32 @@ async fn a_fixed_time_for_a_merging_task_fails_the_workflow(w: &World) {
     worker.stop().await;
 }
 
+#[dtq::task(idempotency_key = "mail-{user}")]
+async fn step_mail(user: u32, text: String) {
+    drop((user, text));
+}
+
+#[dtq::task]
+async fn flow_mails(flow: &Flow) {
+    for text in ["welcome", "welcome", "goodbye"] {
+        flow.enqueue(step_mail::enqueue(7, text.into()));
+    }
+}
+
+async fn the_refusal_of_a_detached_task_is_in_the_history_and_the_log(w: &World) {
+    use HistoryEventState::{Done, Failed};
+
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = flow_mails::enqueue().on(&fixture.client).await.unwrap();
+    handle.result(TIMEOUT).await.unwrap();
+    assert_eq!(states(&fixture, &handle, HistoryEventKind::Enqueue).await, [Done, Done, Failed]);
+    assert!(log(&handle).await.concat().starts_with("the detached task `step_mail` was not enqueued, because task"));
+    worker.stop().await;
+}
+
 on_all_stores! {
+    the_refusal_of_a_detached_task_is_in_the_history_and_the_log,
     a_fixed_time_for_a_merging_task_fails_the_workflow,
     a_step_that_another_task_has_done_ends_as_that_task_did,
     a_step_waits_for_the_holder_of_its_key_and_never_cancels_it,

@@ -33,10 +33,8 @@ const STOP: Signal<()> = Signal::new("stop");
 #[dtq::task(queue = "b")]
 async fn books_elsewhere(flow: &Flow, count: u32) -> Result<(), TaskError> {
     let steps = counts_elsewhere::enqueue_many(100..100 + count).delay(Duration::from_secs(86_400));
-    dtq::select! {
-        _ = flow.run_many(steps) => {}
-        () = flow.cancelled() => drop(flow.run(gated_anywhere::enqueue("refund".into()).queue("a")).await?),
-    }
+    flow.compensate(gated_anywhere::enqueue("refund".into()).queue("a"));
+    flow.run_many(steps).await;
     Ok(())
 }
 

@@ -59,7 +59,7 @@ async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
     let before = first_step();
     let requested = fixture.stdout(&["cancel", &id, "--yes"]);
     assert!(requested.contains("cancellation requested; a worker will cancel the workflow's steps"), "{requested}");
-    run_until(w, order.id(), "refunded").await;
+    run_until(w, order.id(), "the compensation").await;
     fixture.stdout(&["cancel", "--key", "order-7", "--force", "--yes"]);
     run_until(w, order.id(), "cancelled").await;
 

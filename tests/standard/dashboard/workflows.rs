@@ -120,7 +120,7 @@ async fn the_overview_leads_to_an_unreadable_signal(w: &World) {
 async fn a_cancellation_is_requested_and_then_forced(w: &World) {
     let order = started_order(w, 7).await;
     assert_eq!(open(w, "/tasks").await.press("Cancel all", &[]).await.headline(), "Cancellation requested for 1.");
-    run_until(w, order.id(), "refunded").await;
+    run_until(w, order.id(), "the compensation").await;
     open(w, "/tasks").await.shows("order-7 cancellation requested");
 
     open(w, &path(order.id())).await.shows("sample_order is being cancelled.").press("Force cancellation", &[]).await;

@@ -422,7 +422,7 @@ impl<'r> Store<'r> {
         match *entry {
             HistoryEntry::Worker(_) => Entry::Worker,
             HistoryEntry::OnFailure { .. } | HistoryEntry::DropSignals => unreachable!("no operation writes {entry:?}"),
-            HistoryEntry::Step(StepEnd { number, part, ref task, shared, status, ref value }) => {
+            HistoryEntry::Step(StepEnd { number, part, ref task, shared, status, ref value, .. }) => {
                 let task = task.as_ref().map_or(usize::MAX, |id| self.number(id));
                 let value = match serde_json::from_str::<String>(value.get()) {
                     Ok(message) if message.starts_with(REFUSED) => REFUSED.to_owned(),

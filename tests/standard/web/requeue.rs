@@ -85,7 +85,7 @@ async fn a_refused_requeue_lists_the_effects_to_confirm(w: &World) {
         api.expect(200, "POST /dead-letters/requeue", json!({ "filter": { "queue": ["default"] }, "confirm": confirm }))
             .await
     };
-    assert_eq!(all(&[]).await["refused_workflows"][0]["effects"], effects);
+    assert_eq!(all(&[]).await["refused"][0]["effects"], effects);
     assert_eq!(all(&["ran:sample_refund"]).await["done"], 1);
 }
 

@@ -133,6 +133,8 @@ pub(crate) struct Options {
     #[serde(skip_serializing_if = "Option::is_none")]
     step: Option<Step>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    step_kind: Option<StepKind>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     was_step: Option<Step>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ordered: Option<OnDeadLetter>,
@@ -266,6 +268,7 @@ impl Options {
                 requeued: None,
                 schedule: None,
                 step: None,
+                step_kind: None,
                 was_step: None,
             }
         )
@@ -278,7 +281,8 @@ impl Options {
             aliases: if task.uses_aliases() { task.aliases.clone() } else { Vec::new() },
             group: task.group.clone(),
             schedule: task.schedule.clone(),
-            step: task.step.as_ref().map(Step::of),
+            step: task.awaited_step().map(Step::of),
+            step_kind: task.awaited_step().map(|step| step.kind).filter(|kind| *kind != StepKind::Run),
             ordered: task.ordered,
             on_failure: task.on_failure.as_deref().map(Handler::of),
             meta: task.metadata.clone(),
@@ -461,7 +465,7 @@ struct EnqueueOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     first_after_requeue: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    step_kind: Option<&'static str>,
+    detached: Option<Step>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     transfer: bool,
 }
@@ -493,10 +497,7 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
     let step = task.step.as_ref();
     let previous = step.and_then(|step| step.previous.as_ref()).map(|id| (id.queue().to_string(), place(id)));
     let first_after_requeue = step.map(|step| step.first_after_requeue).filter(|&number| number > 0);
-    let step_kind = step.and_then(|step| match step.kind {
-        StepKind::Run => None,
-        StepKind::Compensate => Some("compensate"),
-    });
+    let detached = step.filter(|step| step.kind == StepKind::Detached && task.idempotency.is_some()).map(Step::of);
     let age = (task.policy.ttl.is_some() && !task.age.is_zero()).then(|| millis(task.age));
     let origin = task.merge_key().map(|_| task.origin).unwrap_or_default();
     let stamp = origin.stamp.map(|stamp| format!("{:x}:{}", stamp.sender, stamp.number));
@@ -512,7 +513,7 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
         uses_outbox: origin.uses_outbox,
         previous,
         first_after_requeue,
-        step_kind,
+        detached,
         transfer: false,
     }
 }
@@ -597,6 +598,7 @@ impl Description {
             waits_for,
             parent: options.step.as_ref().or(options.was_step.as_ref()).and_then(Step::workflow),
             is_shared: self.has_waiters,
+            is_undoable: options.step_kind == Some(StepKind::Undoable),
             started_at: instant(self.started).filter(|_| self.worker.is_some()),
             worker: self.worker.map(WorkerId::named),
             finished_at: instant(self.ended),

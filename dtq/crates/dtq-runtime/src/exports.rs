@@ -42,5 +42,5 @@ pub use crate::worker::{
 };
 pub use crate::workflow::{
     Flow, FlowFuture, HistoryEvent, HistoryEventKind, HistoryEventState, HistoryExport, ReplayError, Signal,
-    SignalCall, SignalError, StepError, WorkflowHistory,
+    SignalCall, SignalError, Step, StepError, Steps, WorkflowHistory,
 };

@@ -248,6 +248,7 @@ CREATE TABLE steps (
     part     INTEGER,          -- the position of one of many tasks
     task     INTEGER NOT NULL, -- tasks.seq
     shared   INTEGER NOT NULL, -- 1: the step did not create the task, but waits for it
+    pivot    INTEGER NOT NULL, -- 1: its success commits the workflow
     dropped  INTEGER NOT NULL DEFAULT 0 -- 1: the step has dropped the task, and waits for its cancellation
 ) STRICT;
 CREATE INDEX steps_of_workflow ON steps (workflow, number);

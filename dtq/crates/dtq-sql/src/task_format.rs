@@ -7,10 +7,10 @@ use dtq_core::internal::codec::json;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq_core::store::{Report, Transition};
+use dtq_core::store::{ActionOutcome, Report, Transition};
 use dtq_core::types::{
-    Delivery, Lease, Metadata, NewTask, NonExhaustive, OnDeadLetter, Policy, Priority, QueueName, Status, TaskId,
-    Timestamp, WorkerId,
+    Delivery, Lease, Metadata, NewTask, NonExhaustive, OnDeadLetter, Policy, Priority, QueueName, Status, StepKind,
+    TaskId, Timestamp, WorkerId,
 };
 
 use super::errors::{JobError, JobResult};
@@ -43,6 +43,9 @@ pub(crate) const HEAD_AND_BODY: usize = HEAD + 4;
 
 /// A bit in the key of a queued task that waits in a lane. It is higher than all other bits, so parked tasks sort last.
 pub(crate) const PARKED: i64 = 1 << 46;
+
+/// The default of the column `worker`.
+const NO_WORKER: i64 = 1 << 31;
 
 /// The id of a task without its queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,6 +129,12 @@ impl TaskFlags {
     pub(crate) const GROUPED: i64 = 1 << 22;
     /// The task has a value in the column `schedule`.
     const SCHEDULED: i64 = 1 << 23;
+    /// These three are the [`StepKind`] of the step that created the task.
+    const UNDOABLE: i64 = 1 << 24;
+    const PIVOT: i64 = 1 << 25;
+    const CLEANUP: i64 = 1 << 26;
+    /// The workflow has [committed](dtq_core::store::Milestone::Committed).
+    pub(crate) const COMMITTED: i64 = 1 << 27;
     /// The bits that apply to one attempt.
     pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT | Self::RESUMING | Self::INTERRUPTED;
 
@@ -146,6 +155,25 @@ impl TaskFlags {
         let grouped = if task.group.is_some() { Self::GROUPED } else { 0 };
         let scheduled = if task.schedule.is_some() { Self::SCHEDULED } else { 0 };
         Self(order | workflow | grouped | scheduled | if task.on_failure.is_some() { Self::ON_FAILURE } else { 0 })
+    }
+
+    /// Returns the bits of a task that a step creates.
+    pub(crate) const fn of_step(kind: StepKind) -> i64 {
+        let kind = match kind {
+            StepKind::Undoable => Self::UNDOABLE,
+            StepKind::Pivot => Self::PIVOT,
+            StepKind::Cleanup => Self::CLEANUP,
+            StepKind::Run | StepKind::Detached => 0,
+        };
+        Self::STEP | Self::ONLY_FOR_STEPS | kind
+    }
+
+    pub(crate) const fn is_undoable(self) -> bool {
+        self.0 & Self::UNDOABLE != 0
+    }
+
+    pub(crate) const fn has_committed(self) -> bool {
+        self.0 & Self::COMMITTED != 0
     }
 
     pub(crate) const fn has_group(self) -> bool {
@@ -368,6 +396,23 @@ impl Head {
     /// Returns true if a later run of the task's schedule supersedes its retries.
     pub(crate) fn yields_to_later_runs(&self) -> bool {
         self.flags.0 & TaskFlags::SCHEDULED != 0 && !self.was_requeued() && !self.flags.is_started_workflow()
+    }
+
+    /// Returns true if a worker has ever claimed the task.
+    pub(crate) fn has_started(&self) -> bool {
+        self.worker != NO_WORKER
+    }
+
+    /// Returns why only force cancels the task, if that is so.
+    pub(crate) fn protection(&self) -> Option<ActionOutcome> {
+        let has = |bit| self.flags.0 & bit != 0;
+        if self.flags.has_committed() {
+            Some(ActionOutcome::TooLate)
+        } else if has(TaskFlags::CLEANUP) || has(TaskFlags::PIVOT) && self.has_started() {
+            Some(ActionOutcome::Protected)
+        } else {
+            None
+        }
     }
 
     /// Returns true if the task was requeued by hand.

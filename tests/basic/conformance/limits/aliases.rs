@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use dtq::store::{DeclaredLimits, Transition};
+use dtq::store::{Declaration, DeclaredLimits, ManifestPart, QueueManifest, Transition};
 use dtq::types::limits::{GroupLimits, LimitChanges, Rate};
-use dtq_tests::{DEFAULT, TaskBuilder, World, claim_request, failure, on_all_stores, task};
+use dtq_tests::{DEFAULT, TaskBuilder, World, claim_request, failure, on_all_stores, queue, task};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -125,7 +125,26 @@ async fn it_counts_towards_the_rate_of_its_group(w: &World) {
     start_and_rename(w, DeclaredLimits { groups, ..DeclaredLimits::default() }).await;
 }
 
+async fn the_names_stay_linked_until_both_are_tasks_of_their_own(w: &World) {
+    let declare = async |names: &[&str], counted_as: Option<&str>| {
+        let own = DeclaredLimits { counted_as: counted_as.map(str::to_owned), ..DeclaredLimits::default() };
+        let limits = names.iter().map(|name| (name.to_string(), own.clone())).collect();
+        let part = ManifestPart::Queue(QueueManifest { limits, ..QueueManifest::new(queue(DEFAULT)) });
+        w.store().declare(Declaration { manifest: "program".into(), part, stamp: None }).await.unwrap();
+    };
+    let set = async |limit| {
+        w.set_limits(LimitChanges::new().task_concurrency("old", limit)).await;
+        Vec::from_iter(w.limits().await.tasks.iter().map(|task| task.concurrency().bound()))
+    };
+    declare(&["new", "old"], Some("new")).await;
+    declare(&["old"], None).await;
+    assert_eq!(set(1).await, [Some(1); 2]);
+    declare(&["new", "old"], None).await;
+    assert_eq!(set(2).await, [Some(1), Some(2)]);
+}
+
 on_all_stores! {
+    the_names_stay_linked_until_both_are_tasks_of_their_own,
     an_override_outlasts_the_rename_and_the_alias,
     the_override_of_a_group_outlasts_the_rename,
     they_share_a_hold,

@@ -53,7 +53,7 @@ async fn a_refund_must_be_confirmed_wherever_it_ran(w: &World) {
         assert_eq!(handle.record().await.unwrap(), Some(before));
     }
     let letters = fixture.client.queue("default").dead_letters();
-    assert_eq!(letters.requeue("").await.unwrap().refused_workflows.len(), 3);
+    assert_eq!(letters.requeue("").await.unwrap().refused.len(), 3);
     assert_eq!(fixture.client.queue("default").audit(None, 10).await.unwrap(), []);
 
     fixture.probe.wait_for("refund", 3).await;
@@ -207,8 +207,9 @@ async fn a_restart_does_not_take_earlier_rounds_for_harmless(w: &World) {
 
 #[dtq::task]
 async fn flow_with_failing_refund(flow: &Flow) -> Result<u32, TaskError> {
-    flow.cancelled().await;
-    Ok(flow.run(step_gated::enqueue(1)).await?)
+    flow.compensate(step_gated::enqueue(1));
+    flow.signal(GO).await;
+    Ok(0)
 }
 
 #[dtq::task]
@@ -228,7 +229,7 @@ async fn a_failed_compensation_is_requeued_by_itself_and_not_through_its_parent(
     fixture.reaches(&child, Status::Waiting).await;
     parent.cancel("").await.unwrap();
     fixture.reaches(&parent, Status::Cancelled).await;
-    assert_eq!(unconfirmed(requeue_of(&fixture, &parent)).await, ["unknown:flow_with_failing_refund"]);
+    assert!(outcome(requeue_of(&fixture, &parent)).await.to_string().contains("cannot resume"));
 
     fixture.probe.note("opened");
     assert_eq!(fixture.client.queue("default").dead_letters().requeue("").await.unwrap().done, 1);
@@ -242,7 +243,9 @@ async fn flow_with_own_error(flow: &Flow, depth: u32, is_saga: bool) -> Result<(
     if depth > 0 {
         return Ok(flow.run(flow_with_own_error::enqueue(depth - 1, is_saga)).await?);
     }
-    let _cancellation = is_saga.then(|| flow.cancelled());
+    if is_saga {
+        flow.compensate(step_note::enqueue("refund".into()));
+    }
     flow.run(step_gated::enqueue(2)).await?;
     Err("rejected".into())
 }
@@ -250,35 +253,37 @@ async fn flow_with_own_error(flow: &Flow, depth: u32, is_saga: bool) -> Result<(
 async fn giving_up_never_creates_a_new_dead_letter(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
-    let plain = flow_with_own_error::enqueue(1, false).on(&fixture.client).await.unwrap();
-    dead_letter(&fixture, &plain).await;
-    assert_eq!(outcome(requeue_of(&fixture, &plain).cancel()).await, ActionOutcome::Done);
-    fixture.reaches(&plain, Status::Cancelled).await;
-    assert_eq!(w.status(&task_of_step(&fixture, plain.id(), 0).await).await, Status::Cancelled);
-
-    let saga = flow_with_own_error::enqueue(1, true).on(&fixture.client).await.unwrap();
-    dead_letter(&fixture, &saga).await;
-    assert!(outcome(requeue_of(&fixture, &saga).cancel()).await.to_string().contains("returns its own error"));
+    for (depth, is_saga) in [(1, false), (0, true)] {
+        let handle = flow_with_own_error::enqueue(depth, is_saga).on(&fixture.client).await.unwrap();
+        dead_letter(&fixture, &handle).await;
+        assert_eq!(
+            outcome(requeue_of(&fixture, &handle).cancel().confirm(["ran:step_note"])).await,
+            ActionOutcome::Done
+        );
+        fixture.reaches(&handle, Status::Cancelled).await;
+        assert_eq!(fixture.probe.count("refund"), usize::from(is_saga));
+    }
     worker.stop().await;
+}
+
+#[dtq::task(max_attempts = 1, on_failure = plain_refund)]
+async fn plain_shipment() -> Result<(), TaskError> {
+    Err("no parcel".into())
 }
 
 #[dtq::task]
-async fn flow_detached_refund(flow: &Flow) {
-    dtq::select! {
-        () = flow.signal(GO) => {}
-        () = flow.cancelled() => flow.enqueue(step_note::enqueue("refund".into())),
-    }
-}
+async fn plain_refund(_failed: FailedTask<plain_shipment>) {}
 
-async fn a_detached_compensation_must_be_confirmed(w: &World) {
+async fn the_failure_handler_of_a_plain_task_must_be_confirmed(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
-    let handle = flow_detached_refund::enqueue().on(&fixture.client).await.unwrap();
-    waits_for(&handle, "signal go").await;
-    handle.cancel("").await.unwrap();
-    fixture.reaches(&handle, Status::Cancelled).await;
-    assert_eq!(unconfirmed(requeue_of(&fixture, &handle)).await, ["ran:step_note"]);
+    let handle = plain_shipment::enqueue().on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
     worker.stop().await;
+    let report = fixture.client.queue("default").dead_letters().requeue("").await.unwrap();
+    assert_eq!((report.done, report.refused.len()), (0, 1));
+    assert_eq!(unconfirmed(requeue_of(&fixture, &handle)).await, ["ran:plain_refund"]);
+    assert_eq!(outcome(requeue_of(&fixture, &handle).confirm(["ran:plain_refund"])).await, ActionOutcome::Done);
 }
 
 on_all_stores! {
@@ -292,5 +297,5 @@ on_all_stores! {
     a_confirmation_applies_to_one_requeue,
     on_failure_tasks_are_in_the_history_and_must_be_confirmed,
     a_requeue_that_cannot_help_is_refused_and_a_lost_history_is_not_taken_for_harmless,
-    a_detached_compensation_must_be_confirmed,
+    the_failure_handler_of_a_plain_task_must_be_confirmed,
 }

@@ -2,7 +2,6 @@
 
 use dtq::store::ActionOutcome;
 
-use crate::cancel::charged_order;
 use crate::task_keys::flow_pay_all;
 use crate::*;
 
@@ -486,21 +485,6 @@ async fn a_requeue_and_a_restart_repeat_a_failed_step_that_holds_its_key(w: &Wor
     worker.stop().await;
 }
 
-async fn a_failed_compensation_is_a_dead_letter_that_a_requeue_completes(w: &World) {
-    let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker().await;
-    let handle = charged_order(&fixture).await;
-    handle.cancel("").await.unwrap();
-    assert_eq!(dead_letter(&fixture, &handle).await, "step `step_gated` failed: not yet");
-
-    fixture.probe.note("opened");
-    handle.signal(GO, ()).await.unwrap();
-    requeue(&fixture).await;
-    fixture.reaches(&handle, Status::Cancelled).await;
-    assert_eq!(["refund", "gated 1", "ship"].map(|note| fixture.probe.count(note)), [1, 2, 0]);
-    worker.stop().await;
-}
-
 on_all_stores! {
     a_child_that_has_continued_as_new_is_not_rewound,
     a_handled_failure_with_a_detached_task_stays_closed_if_something_else_ended_the_workflow,
@@ -522,5 +506,4 @@ on_all_stores! {
     a_requeue_repeats_no_detached_task_that_followed_later,
     a_succeeded_workflow_runs_from_the_beginning,
     a_requeue_and_a_restart_repeat_a_failed_step_that_holds_its_key,
-    a_failed_compensation_is_a_dead_letter_that_a_requeue_completes,
 }

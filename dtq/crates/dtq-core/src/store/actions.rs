@@ -148,6 +148,10 @@ pub enum ActionOutcome {
     Done,
     /// The task is running, or is a workflow that has started. Its cancellation was requested.
     Requested,
+    /// The workflow was not cancelled: its pivot has succeeded, or its function has returned its result. It only goes forward.
+    TooLate,
+    /// The step was not cancelled: it is a compensation, a final step, or a pivot that has started. Only force stops it.
+    Protected,
     /// Nothing changed: the action does not apply to a task with this status.
     InvalidStatus(Status),
     /// Nothing changed: the task is a discarded dead letter.
@@ -166,7 +170,7 @@ pub enum ActionOutcome {
     },
     /// The workflow was not requeued: some of its steps have not ended.
     HasSteps,
-    /// The workflow or step was not requeued, because not all of these effects were
+    /// The task was not requeued, because not all of these effects were
     /// [confirmed].
     ///
     /// [confirmed]: https://docs.rs/dtq/latest/dtq/admin/struct.Requeue.html#method.confirm
@@ -202,6 +206,14 @@ impl fmt::Display for ActionOutcome {
         match self {
             Self::Done => f.write_str("done"),
             Self::Requested => f.write_str("cancellation requested"),
+            Self::TooLate => f.write_str(
+                "not cancelled: it is too late, because the workflow has passed its pivot or has returned; a forced cancellation \
+                 would stop it without undoing anything",
+            ),
+            Self::Protected => f.write_str(
+                "not cancelled: it is a compensation, a final step or a started pivot of a workflow; only a forced cancellation \
+                 stops it",
+            ),
             Self::InvalidStatus(status) => write!(f, "nothing changed: its status is {status}"),
             Self::Discarded => f.write_str("nothing changed: its dead letter was discarded"),
             Self::Changed => f.write_str("nothing changed: it has since run and finished again"),
@@ -246,6 +258,8 @@ impl fmt::Display for ActionOutcome {
 pub enum OutcomeName {
     Done,
     Requested,
+    TooLate,
+    Protected,
     InvalidStatus,
     Discarded,
     Changed,
@@ -265,6 +279,8 @@ impl From<&ActionOutcome> for OutcomeName {
         match outcome {
             ActionOutcome::Done => Self::Done,
             ActionOutcome::Requested => Self::Requested,
+            ActionOutcome::TooLate => Self::TooLate,
+            ActionOutcome::Protected => Self::Protected,
             ActionOutcome::InvalidStatus(_) => Self::InvalidStatus,
             ActionOutcome::Discarded => Self::Discarded,
             ActionOutcome::Changed => Self::Changed,

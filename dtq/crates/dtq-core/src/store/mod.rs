@@ -73,7 +73,7 @@ pub use telemetry::{EventQuery, Measurement, QueueStatus, SeriesQuery, SeriesSel
 pub use workers::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, WorkerStore, read_relay};
 pub use workflows::{
     AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, KeptStep, MAX_UNREAD_SIGNALS,
-    MAX_WAITING_STEPS, Replacement, SignalOutcome, SignalRequest, StepEnd, Suspension, WorkflowStore,
+    MAX_WAITING_STEPS, Milestone, Replacement, SignalOutcome, SignalRequest, StepEnd, Suspension, WorkflowStore,
 };
 
 use crate::types::Timestamp;

@@ -30,11 +30,11 @@ pub trait WorkflowStore: Send + Sync {
     /// Adds a worker's entry to the history and enqueues tasks, in one transition. A depth limit does not apply to them.
     ///
     /// Returns false, and changes nothing, if the lease is not current, if the history has lost entries that the worker knows,
-    /// or if the workflow was cancelled before it started.
+    /// if the workflow was cancelled before it started, or because of [`AdvanceRequest::unless_cancelled`].
     ///
     /// The end of a step, whatever the cause, adds a [`HistoryEntry::Step`]. It resumes the workflow unless another task with the
     /// same number is unfinished. If another task holds a key of the step, the step waits for that task and ends as it does. The
-    /// step fails instead if that task has other arguments, or if its conflict rule is `Error`.
+    /// step fails instead if that task has other arguments, or if either of the two is [undoable](crate::types::StepKind::Undoable).
     async fn advance(&self, advance: AdvanceRequest) -> Result<bool>;
 
     /// Returns the unfinished steps of a workflow: the number of the step, and its task. On a cluster, a step is left out until
@@ -48,6 +48,9 @@ pub trait WorkflowStore: Send + Sync {
     /// dropped task ends as cancelled, it releases its idempotency key. If a new call has joined it meanwhile, it runs again
     /// instead. Neither applies once an operator has cancelled it too, or if it is a workflow that has compensated: a second run would
     /// skip its steps with keys, although they were undone.
+    ///
+    /// Unless it is forced, this leaves a task alone that only force cancels. A pivot and an undoable step keep waiting for a task that
+    /// someone else needs, because their workflow must learn its outcome.
     ///
     /// Changes nothing if the lease is not current, because the steps may then belong to a later attempt.
     async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()>;
@@ -180,10 +183,36 @@ pub struct StepEnd {
     pub task: Option<TaskId>,
     /// True if the step did not create the task, or has left it to other callers.
     pub shared: bool,
+    /// True if the step got no task, or is undoable and no worker has claimed its task.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_started: bool,
+    /// True if the task is a workflow that had [committed](Milestone::Committed), but has not succeeded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub had_committed: bool,
     /// The final status.
     pub status: Status,
     /// The result if the task has succeeded, and otherwise its last error message as a JSON string.
     pub value: Box<RawValue>,
+}
+
+impl StepEnd {
+    /// Returns true if this end of a pivot commits its workflow.
+    pub fn commits(&self) -> bool {
+        self.status == Status::Succeeded || self.had_committed
+    }
+}
+
+/// A point in the life of a workflow from which the store treats it differently.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Milestone {
+    /// It undoes nothing any more, so a cancellation is [too late](super::ActionOutcome::TooLate). This lasts until it is restarted
+    /// or continues as new.
+    Committed,
+    /// It has begun to undo its steps, and no longer counts as [dropped](WorkflowStore::cancel_steps).
+    Compensating,
+    /// It cannot finish its compensations or final steps, so its failure makes a dead letter whatever its policy says.
+    CleanupFailed,
 }
 
 /// A request to store the progress of a workflow.
@@ -199,11 +228,13 @@ pub struct AdvanceRequest {
     pub handled_signals: u64,
     /// True if a worker could not decode or decrypt one of the unread signals.
     pub has_unreadable_signals: bool,
-    /// True if the workflow has begun to undo its steps. It then no longer counts as [dropped](WorkflowStore::cancel_steps).
-    pub compensates: bool,
+    /// True if the worker knows of no cancellation, so that one which was requested meanwhile refuses this request.
+    pub unless_cancelled: bool,
+    /// What the workflow reaches with this entry.
+    pub milestone: Option<Milestone>,
     /// The content of the new [`HistoryEntry::Worker`].
     pub entry: Box<RawValue>,
-    /// The tasks to enqueue, at most [`BATCH`](super::BATCH). Those without [`NewTask::step`] are detached.
+    /// The tasks to enqueue, at most [`BATCH`](super::BATCH).
     pub tasks: Vec<NewTask>,
     /// Set if the entry begins a new history.
     pub replace: Option<Replacement>,

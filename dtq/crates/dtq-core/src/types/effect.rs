@@ -1,10 +1,10 @@
-//! What an operator must know before requeuing a workflow.
+//! What an operator must know before requeuing a task.
 
 use std::fmt;
 
 use serde::Serialize;
 
-/// Something that may make the requeue of a [workflow] unsafe, and that must therefore be
+/// Something that may make the requeue of a [workflow], or of a task with `on_failure`, unsafe, and that must therefore be
 /// [confirmed].
 ///
 /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html

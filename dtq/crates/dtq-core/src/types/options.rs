@@ -91,6 +91,12 @@ pub struct NewTask {
 }
 
 impl NewTask {
+    /// Returns its step, unless the task is detached.
+    #[doc(hidden)]
+    pub fn awaited_step(&self) -> Option<&WorkflowStep> {
+        self.step.as_ref().filter(|step| step.kind != super::StepKind::Detached)
+    }
+
     /// Creates a task with the default priority and policy that is ready at once. Set the other fields as needed.
     pub fn new(queue: QueueName, task: impl Into<String>, payload: impl Into<Bytes>) -> Self {
         Self {

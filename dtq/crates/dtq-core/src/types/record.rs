@@ -285,6 +285,8 @@ pub struct Record {
     pub parent: Option<TaskId>,
     /// True if a step that did not create this task has waited for it or received its failure, because they have the same key.
     pub is_shared: bool,
+    /// True for a step whose workflow has declared a compensation for it.
+    pub is_undoable: bool,
     /// The task that the store enqueues if this one fails permanently.
     pub on_failure: Option<FailureHandler>,
     /// When the attempt that is running or that succeeded was claimed. [`Record::attempts`] has the other attempts.
@@ -337,6 +339,7 @@ impl fmt::Debug for Record {
             .field("waits_for", &self.waits_for)
             .field("parent", &self.parent)
             .field("is_shared", &self.is_shared)
+            .field("is_undoable", &self.is_undoable)
             .field("on_failure", &self.on_failure)
             .field("started_at", &self.started_at)
             .field("worker", &self.worker)
@@ -403,6 +406,7 @@ impl Record {
             waits_for: None,
             parent: None,
             is_shared: false,
+            is_undoable: false,
             on_failure: None,
             started_at: None,
             worker: None,

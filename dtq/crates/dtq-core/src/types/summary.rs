@@ -53,6 +53,8 @@ pub struct TaskSummary {
     pub requeued_at: Option<Timestamp>,
     /// True for a step of a workflow. Always false in a summary that was made from a [`Record`].
     pub is_step: bool,
+    /// True if it has an `on_failure` task.
+    pub has_on_failure: bool,
     /// True when the cancellation of a running task or of a workflow was requested.
     pub cancel_requested: bool,
     #[doc(hidden)]
@@ -100,6 +102,7 @@ impl From<&Record> for TaskSummary {
             requeues: record.requeued.as_ref().map_or(0, |requeued| requeued.times),
             requeued_at: record.requeued.map(|requeued| requeued.at),
             is_step: false,
+            has_on_failure: record.on_failure.is_some(),
             cancel_requested: record.cancel_requested,
             _non_exhaustive: NonExhaustive,
         }

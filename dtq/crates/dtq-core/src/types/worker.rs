@@ -136,7 +136,6 @@ pub struct RunningTask {
     /// The task's name.
     pub task: String,
     /// When the attempt began.
-    #[serde(deserialize_with = "Timestamp::deserialize")]
     pub since: Timestamp,
     #[doc(hidden)]
     #[serde(skip)]

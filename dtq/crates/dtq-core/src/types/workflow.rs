@@ -1,5 +1,7 @@
 //! The place of a task in a workflow.
 
+use serde::{Deserialize, Serialize};
+
 use super::id::TaskId;
 
 /// The step of a workflow that a task performs. When the task ends, the workflow learns of it.
@@ -16,20 +18,28 @@ pub struct WorkflowStep {
     /// new. Otherwise the step gets a new task.
     pub previous: Option<TaskId>,
     /// The first number that the workflow used after its latest requeue. Its failed tasks with a lower number give up their
-    /// keys to this one.
+    /// keys to this one. For an undoable step and a cleanup, so do those that have succeeded.
     pub first_after_requeue: u32,
     /// What the workflow wants from the task.
     pub kind: StepKind,
 }
 
 /// What a workflow wants from the task of a [`WorkflowStep`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum StepKind {
     /// Its result.
     Run,
-    /// The compensation of the [previous](WorkflowStep::previous) task. If that is a failed workflow, it is requeued and cancelled.
-    /// The step never gets a new task, and ends as `cancelled` instead.
-    Compensate,
+    /// Its result, and the right to undo it. Such a step neither shares the holder of its key nor is shared, because its
+    /// compensation would undo the work of another caller.
+    Undoable,
+    /// Its success, which [commits](crate::store::Milestone::Committed) the workflow. Once the task has started, only force
+    /// cancels it.
+    Pivot,
+    /// A compensation or a final step. Only force cancels it.
+    Cleanup,
+    /// Nothing. The history gets the end of this step only if another task has its idempotency key and other arguments.
+    Detached,
 }
 
 impl WorkflowStep {

@@ -4,7 +4,7 @@ use dtq_core::store::StoreError;
 use dtq_core::types::{ErrorKind, QueueName, QueueStats, Status, TaskSummary};
 use dtq_runtime::client::Client;
 use dtq_runtime::workflow::attempt::QUICK_RETRIES;
-use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind};
+use dtq_runtime::workflow::{HistoryEvent, HistoryEventState};
 
 use crate::text::phrases::{count, number};
 
@@ -50,11 +50,11 @@ impl RetryingWorkflows {
 
 /// Describes the tasks of a step with many, such as `40 of 50 tasks ended, 2 without success`.
 pub(crate) fn task_counts(event: &HistoryEvent) -> Option<String> {
-    if event.kind != HistoryEventKind::Step || event.tasks == 1 {
+    if !event.kind.is_step() || event.tasks == 1 {
         return None;
     }
     let mut text = count(event.tasks.into(), "task");
-    if event.ended < event.tasks {
+    if event.ended < event.tasks && event.state != HistoryEventState::Pending {
         text = format!("{} of {text} ended", number(event.ended.into()));
     }
     if event.failed > 0 {

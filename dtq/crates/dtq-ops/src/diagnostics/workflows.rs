@@ -199,7 +199,7 @@ async fn failed_step(client: &Client, workflow: &TaskId) -> Result<Option<StepEr
     for _ in 0..MAX_DEPTH {
         let Some(id) = next else { break };
         let events = client.history(&id).await?.events;
-        let step = events.into_iter().rfind(|event| event.state == HistoryEventState::Failed);
+        let step = events.into_iter().rfind(|event| event.kind.is_step() && event.state == HistoryEventState::Failed);
         let Some(error) = step.and_then(|step| step.error) else { break };
         next = error.id.clone();
         found = Some(error);

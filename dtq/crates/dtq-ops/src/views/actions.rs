@@ -53,6 +53,8 @@ pub(crate) struct BulkReportView {
     done: u64,
     /// The number of running tasks and workflows whose cancellation was requested.
     requested: u64,
+    /// The number of tasks that only force cancels: workflows after their pivot, compensations, final steps and started pivots.
+    need_force: u64,
     /// The number of tasks that the action no longer applied to, usually because their status had changed.
     skipped: u64,
     /// The number of workflow steps that were not requeued. Requeue their workflows instead, which rerun the steps they
@@ -64,9 +66,9 @@ pub(crate) struct BulkReportView {
     discarded: u64,
     /// The tasks that were not requeued because another task holds one of their keys.
     key_conflicts: Vec<KeyConflictView>,
-    /// The workflows that were not requeued because they have unconfirmed effects, or could not continue.
+    /// The tasks that were not requeued because they have unconfirmed effects, or could not continue.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    refused_workflows: Vec<ActionView>,
+    refused: Vec<ActionView>,
 }
 
 /// A task that was not requeued because another task holds one of its keys.
@@ -84,27 +86,28 @@ impl From<BulkReport> for BulkReportView {
         BulkReport {
             done,
             requested,
+            need_force,
             skipped,
             skipped_steps,
             superseded,
             discarded,
             key_conflicts,
-            refused_workflows,
+            refused,
             ..
         }: BulkReport,
     ) -> Self {
         let conflicts = key_conflicts.into_iter().map(|task| KeyConflictView { id: task.id, holder: task.holder });
-        let refused =
-            refused_workflows.iter().map(|refused| ActionView::new(&refused.id, Action::Requeue, &refused.outcome));
+        let refused = refused.iter().map(|refused| ActionView::new(&refused.id, Action::Requeue, &refused.outcome));
         Self {
             done,
             requested,
+            need_force,
             skipped,
             skipped_steps,
             superseded,
             discarded,
             key_conflicts: conflicts.collect(),
-            refused_workflows: refused.collect(),
+            refused: refused.collect(),
         }
     }
 }

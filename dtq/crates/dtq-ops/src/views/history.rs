@@ -25,6 +25,8 @@ struct HistoryEventView {
     kind: HistoryEventKind,
     /// The name of the step, task, timer, signal or patch, or the reason for a cancellation. It may be empty.
     name: String,
+    /// For a compensation: the name of the step that it undoes.
+    undoes: Option<String>,
     state: HistoryEventState,
     started_at: Timestamp,
     ended_at: Option<Timestamp>,
@@ -65,6 +67,7 @@ impl HistoryEventView {
             number,
             kind: event.kind,
             name: event.name,
+            undoes: event.undoes,
             state: event.state,
             started_at: event.started_at,
             ended_at: event.ended_at,

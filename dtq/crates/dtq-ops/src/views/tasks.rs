@@ -131,7 +131,8 @@ impl EnqueuedView {
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema), schema(as = Cancellation))]
 pub(crate) struct CancellationView {
     id: TaskId,
-    /// `cancelled`, `requested`, `already_finished` or `not_found`.
+    /// `cancelled`, `requested`, `already_finished` or `not_found`. Only force cancels a workflow after its pivot (`too_late`), and a
+    /// compensation, a final step or a started pivot (`protected`).
     outcome: &'static str,
     /// The status of a task that was already finished.
     status: Option<Status>,
@@ -142,6 +143,8 @@ impl CancellationView {
         let (outcome, status) = match outcome {
             ActionOutcome::Done => ("cancelled", None),
             ActionOutcome::Requested => ("requested", None),
+            ActionOutcome::TooLate => ("too_late", None),
+            ActionOutcome::Protected => ("protected", None),
             ActionOutcome::InvalidStatus(status) => ("already_finished", Some(*status)),
             _ => ("not_found", None),
         };

@@ -47,7 +47,7 @@ end
 local function revive(q, task, reason)
   workflows.leave(q, task, task.record.dropped, reason)
   task.record.cancel, task.record.dropped = nil, nil
-  if tasks.is_started_workflow(task) then workflows.append(q, task.id, cjson.encode({ requeue = { restart = true } })) end
+  if tasks.is_started_workflow(task) then workflows.requeue(q, task.id, true) end
   backlog.make_ready(q, task, tasks.priority(task))
   queue.event(q, 'released', task.id, task.attempt)
   return 'queued'
@@ -63,9 +63,9 @@ end
 
 -- Finishes a task that failed permanently, and returns its status.
 function attempt.fail(q, task)
-  -- The parent of a cancelled workflow may no longer wait for it, so a failed compensation would go unnoticed.
-  local is_compensation = (task.options.step or task.options.was_step) and task.record.cancel and tasks.is_started_workflow(task)
-  local is_kept = task.options.dead_letter ~= false or is_compensation or flags.has(task, flags.WANTS_DEAD_LETTER)
+  -- The parent of a cancelled workflow may no longer wait for it, so its failure would go unnoticed.
+  local is_abandoned = (task.options.step or task.options.was_step) and task.record.cancel and tasks.is_started_workflow(task)
+  local is_kept = task.options.dead_letter ~= false or is_abandoned or flags.has(task, flags.WANTS_DEAD_LETTER)
   local status = is_kept and 'dead_lettered' or 'failed'
   attempt.finish(q, task, status)
   if task.options.on_failure then on_failure(q, task, tasks.last_failure(task)) end
@@ -172,6 +172,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
     attempt.finish(q, task, 'succeeded', text)
     return 'succeeded'
   end
+  if task.options.step then flags.set(task, flags.ATTEMPTED) end
   -- A workflow decides itself when it ends as cancelled.
   local is_workflow = tasks.is_started_workflow(task)
   if reason and not is_workflow or outcome == 'cancelled' then return attempt.cancel(q, task, reason or text) end

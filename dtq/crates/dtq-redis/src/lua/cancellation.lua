@@ -52,6 +52,7 @@ local function request_of_workflow(q, task, reason, force)
 
   if not is_first and not force then return 'requested_before' end
   workflows.append(q, task.id, cancel_entry(task.record.cancel, force), true)
+  redis.call('HSET', (workflows.keys(q, task.id)), 'cancelled', '1')
   return 'requested'
 end
 

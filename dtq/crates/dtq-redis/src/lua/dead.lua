@@ -80,7 +80,7 @@ function dead.requeue(q, task, changes)
   local restart = changes.restart or task.status == 'succeeded'
   if restart or changes.payload then reports.drop_checkpoint(q, task) end
   if tasks.is_started_workflow(task) then
-    workflows.append(q, task.id, cjson.encode({ requeue = { restart = restart } }), false)
+    workflows.requeue(q, task.id, restart)
     if redis.call('HGET', (workflows.keys(q, task.id)), 'unreadable') == '1' then
       redis.call('ZADD', q.root .. 'unreadable', q.now, task.id)
     end

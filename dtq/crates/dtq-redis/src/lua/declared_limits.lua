@@ -49,8 +49,17 @@ local function merge(fields, merged, limits)
   return merged
 end
 
+-- Returns the stored `counted_as` of a task that declares no alias. The names stay linked, because a deployment may have been
+-- rolled back, unless the other name is now a task of its own.
+local function former_link(q, name, of_tasks)
+  for _, other in ipairs(config.names_of(q, name)) do
+    if other ~= name and of_tasks[other] then return nil end
+  end
+  return (config.read(q).counted_as or {})[name]
+end
+
 -- Returns the changes that lead to the strictest limits of some declarations.
-local function changes_for(declarations)
+local function changes_for(q, declarations)
   local of_queue, of_tasks = nil, {}
   for _, declared in pairs(declarations) do
     if declared.queue then of_queue = merge(OF_QUEUE, of_queue, declared.queue) end
@@ -69,6 +78,7 @@ local function changes_for(declarations)
     changes[#changes + 1] = { field = field, limit = of_queue[field], is_declared = true }
   end
   for name, limits in pairs(of_tasks) do
+    limits.counted_as = limits.counted_as or former_link(q, name, of_tasks)
     for field in pairs(OF_TASK) do changes[#changes + 1] = { field = field, task = name, limit = limits[field] } end
   end
   return changes
@@ -108,7 +118,7 @@ function declared_limits.set(q, hash, own)
   local all = config.read(q)
   all.manifests = {}
   for other, declared in pairs(declarations) do all.manifests[other] = declared.has_limits or nil end
-  if limit_changes.apply(q, changes_for(declarations)) then limit_changes.inherit(q) else config.write(q) end
+  if limit_changes.apply(q, changes_for(q, declarations)) then limit_changes.inherit(q) else config.write(q) end
   for name in pairs(config.names(q)) do round_robin.remove_unused(q, name) end
 end
 

@@ -9,11 +9,12 @@ local flags = {
   WAITERS = 'w', -- Steps wait for the task, although they did not create it.
 
   STARTED_WORKFLOW = 'h',
+  ATTEMPTED = 'a', -- An attempt of a step has ended without success.
 
   -- Who needs the task of a step, see `WorkflowStore::cancel_steps`.
   CREATOR_LEFT = 'x', -- The step that created it no longer does.
   JOINED = 'o', -- A caller outside of a step does.
-  WANTS_DEAD_LETTER = 'd', -- That caller wants a dead letter.
+  WANTS_DEAD_LETTER = 'd', -- That caller wants a dead letter, or a cleanup of the workflow has failed.
 }
 
 function flags.has(task, flag)

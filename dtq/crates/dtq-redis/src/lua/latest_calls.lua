@@ -55,6 +55,10 @@ local function write(q, text, name, options, how)
     local before = redis.call('SET', key, queue.digits(time) .. ' ' .. text, 'GET')
     local kept_until = before and split(before)
     if kept_until and tonumber(kept_until) > time then redis.call('SET', key, kept_until .. ' ' .. text) end
+    -- A call can be merged into a task that lacks one of its names.
+    if names[2] and redis.call('EXISTS', q.root .. 'order:' .. names[i] .. '/' .. options.unique_key) == 0 then
+      redis.call('PEXPIREAT', key, queue.digits(math.max(time, kept_until or 0)))
+    end
   end
 end
 

@@ -12,14 +12,15 @@ local workflows = require('workflows')
 
 local steps = {}
 
--- Why a step of the kind `StepKind::Compensate` is cancelled.
-local GIVEN_UP = 'its workflow was cancelled'
+-- Why a step gets no task, each after the id of the task that holds its key.
+local OTHER_ARGUMENTS = 'has the same key but other arguments: use another key, or pass the same arguments'
+local NOT_SHAREABLE = 'has the same key, and a step with a compensation cannot be shared: give each call its own key'
 
 -- Returns the end of a step that gets no task because of another one.
 local function refuse(q, step, id, reason)
   local link = { queue = queue.name(q), id = id, shared = true }
   local message = 'not enqueued, because task ' .. link.queue .. ':' .. id .. ' ' .. reason
-  return nil, workflows.step_entry(step, link, 'failed', cjson.encode(message))
+  return nil, workflows.step_entry(step, link, 'failed', cjson.encode(message), 'never_started')
 end
 
 -- Returns the link of a step that has its own task.
@@ -32,7 +33,8 @@ local function share(q, step, task)
   local link = { queue = queue.name(q), id = task.id, shared = true }
   if task.ended then
     if task.status ~= 'succeeded' then workflows.mark(q, task, flags.WAITERS) end
-    return nil, workflows.step_entry(step, link, task.status, workflows.value_of(task, task.status, task.result))
+    local value = workflows.value_of(task, task.status, task.result)
+    return nil, workflows.step_entry(step, link, task.status, value, workflows.mark_of(q, task, task.status))
   end
   if workflows.add_waiter(q, task, step) then return link end
   return refuse(q, step, task.id, 'holds its key, and ' .. workflows.MAX_WAITERS .. ' steps already wait for that task')
@@ -58,12 +60,10 @@ end
 -- Continues a reopened step with its previous task, see `WorkflowStep::previous`. Returns nothing if it needs a new task.
 local function continue_previous(q, call, step, how)
   local to, id = workflows.queue(q, how.previous[1]), how.previous[2]
-  local compensates = how.step_kind == 'compensate'
   local task = tasks.find(to, id)
   if not task then return end
   if not has_failed(task) then return share(to, step, task) end
   if not tasks.is_started_workflow(task) or has_lost_key(to, task, call) then return end
-  if compensates and task.status == 'cancelled' then return end
   local has_continued = redis.call('HEXISTS', (workflows.keys(to, id)), 'continued') == 1
   if not has_continued and not accepts_arguments(task, call) then return end
 
@@ -74,14 +74,14 @@ local function continue_previous(q, call, step, how)
 
   local payload = not has_continued and call.payload or nil
   dead.requeue(to, task, { payload = payload, payload_hash = call.options.payload_hash, step = step })
-  if compensates then steps.cancel_task(to, step, id, { GIVEN_UP, false }) end
   return own(to, id)
 end
 
 -- Returns whether a task gives up its keys to a step, see `WorkflowStep::first_after_requeue`.
-local function gives_up_keys(task, step, how)
+local function gives_up_keys(task, step, kind, how)
   local old = task.options.step or task.options.was_step
-  return has_failed(task) and old and old[1] == step[1] and old[2] == step[2] and old[3] < (how.first_after_requeue or 0)
+  local is_repeated = has_failed(task) or task.ended and (kind == 'undoable' or kind == 'cleanup')
+  return is_repeated and old and old[1] == step[1] and old[2] == step[2] and old[3] < (how.first_after_requeue or 0)
 end
 
 local function create_task(q, call)
@@ -97,46 +97,55 @@ local function create_step(q, call, step, how)
   local word, id = string.match(reply, '^(%S+) (%S+)$')
   local holder = tasks.find(q, id)
   if not holder then return refuse(q, step, id, 'holds its unique key, and its record is deleted') end
-  if gives_up_keys(holder, step, how) and keys.release_idempotency(q, holder) then return create_step(q, call, step, how) end
-  if string.find(word, '_other$') then
-    return refuse(q, step, id, 'has the same key but other arguments: use another key, or pass the same arguments')
+  local kind = call.options.step_kind
+  if gives_up_keys(holder, step, kind, how) and keys.release_idempotency(q, holder) then
+    return create_step(q, call, step, how)
   end
-  -- A failover has lost the call of the workflow, but not its task.
-  if not holder.ended and workflows.performs(holder, step) and not flags.has(holder, flags.CREATOR_LEFT) then
-    return own(q, id)
+  if string.find(word, '_other$') then return refuse(q, step, id, OTHER_ARGUMENTS) end
+  if workflows.performs(holder, step) then
+    -- A failover has lost the call of the workflow, but not its task.
+    if not holder.ended and not flags.has(holder, flags.CREATOR_LEFT) then return own(q, id) end
+  elseif kind == 'undoable' or holder.options.step_kind == 'undoable' then
+    return refuse(q, step, id, NOT_SHAREABLE)
   end
   return share(q, step, holder)
 end
 
--- Enqueues a task of a workflow in the queue `name`. For the other arguments see enqueue.lua. Returns nothing for a task without
--- a step. Otherwise returns the step, and then its link, or nil and its entry if it has already ended.
-function steps.enqueue(q, name, priority, task_name, payload, text, how_text)
-  local options = tasks.decode(text)
-  local call = { priority = priority, name = task_name, payload = payload, options = options, text = text, how = how_text }
-  local step = options.step
-  if not step then
-    create_task(workflows.queue(q, name), call)
-    return
-  end
+-- `step`: the one that ends if the call is refused, or nil if it has no idempotency key.
+local function create_detached(q, call, step)
+  local duplicate = step and create.duplicate(q, call.name, call.payload, call.options)
+  local other = duplicate and string.match(duplicate, '_other (%S+)$')
+  if other then return step, refuse(q, step, other, OTHER_ARGUMENTS) end
+  create_task(q, call)
+end
 
-  local how = tasks.decode(how_text)
+-- Enqueues a task of a workflow in the queue `name`. `call` has the arguments of `create.enqueue`. Returns the step, and then its
+-- link, or nil and its entry if it has already ended. Returns nothing for a detached task, unless it is refused.
+function steps.enqueue(q, name, call)
+  local step, how = call.options.step, tasks.decode(call.how)
+  if not step then return create_detached(workflows.queue(q, name), call, how.detached) end
+
   if how.previous then
     local link, entry = continue_previous(q, call, step, how)
     if link or entry then return step, link, entry end
   end
-  if how.step_kind == 'compensate' then return step, nil, workflows.step_entry(step, nil, 'cancelled', cjson.encode(GIVEN_UP)) end
   return step, create_step(workflows.queue(q, name), call, step, how)
 end
 
 -- Cancels a step whose task is in the queue `q`. It drops the task, unless somebody else needs that task or has already dropped
--- it. `cancel`: the reason, and whether it is forced.
+-- it. `cancel`: the reason, whether it is forced, and whether the step is a pivot.
 function steps.cancel_task(q, step, id, cancel)
   local task = tasks.find_unfinished(q, id)
   if not task then return end
   local has_dropped = cjson.encode(task.record.dropped) == cjson.encode(step)
-  if not has_dropped and workflows.has_other_owner(q, task, step) then return workflows.leave(q, task, step, cancel[1]) end
+  local reason, force, is_pivot = unpack(cancel)
+  if not has_dropped and workflows.has_other_owner(q, task, step) then
+    if force or not is_pivot and task.options.step_kind ~= 'undoable' then workflows.leave(q, task, step, reason) end
+    return
+  end
+  if not force and (workflows.protection(q, task) or is_pivot and workflows.has_started(task)) then return end
   if not task.record.cancel then task.record.dropped = step end
-  cancellation.apply(q, task, cancel[1], cancel[2])
+  cancellation.apply(q, task, reason, force)
 end
 
 -- Cancels an orphan of the queue `q`, see transfers.lua. One with a key continues if it has started.
@@ -150,6 +159,7 @@ end
 
 -- Cancels an unfinished step of a workflow in the queue `q`.
 function steps.cancel(q, step, link, cancel)
+  cancel = { cancel[1], cancel[2], link.pivot }
   if not link.transfer then
     steps.cancel_task(workflows.queue(q, link.queue), step, link.id, cancel)
   else

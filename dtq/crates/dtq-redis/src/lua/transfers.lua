@@ -21,7 +21,8 @@
 --   enqueue, priority, name, options, how        the arguments
 --   enqueued, step, link, whether it has a key
 --   ended, step, task id                         the entry for the history
---   cancel, step, task id, reason and force
+--   refused, step                                the same for a detached task
+--   cancel, step, task id, the arguments of `steps.cancel_task`
 --   cancel_orphan, step, task id
 --
 -- If the step ends at once, there is no `enqueued`, and `ended` has the id of the first transfer in place of a task id.

@@ -5,15 +5,17 @@
 --   flow:<id>       hash: the counters `writes`, `wakes` and `signals` of `History`; `handled`, how many signals were read;
 --                   `last_write`, a digest of the latest write; `generation`, how often the history was replaced; `continued`,
 --                   set once it has continued as new; `open:<number>`, how many tasks of a step with many are unfinished;
---                   `orphans`, see transfers.lua; `unreadable`, 1 if it has signals that a worker could not read
+--                   `orphans`, see transfers.lua; `unreadable`, 1 if it has signals that a worker could not read;
+--                   `cancelled`, set if its cancellation was requested; `committed`, see `Milestone`
 --   unreadable      sorted set: the unfinished workflows that have such signals
 --   steps:<id>      hash: a *link* for each unfinished task of a step, by `<number>` or `<number>/<position>`
 --   waiters:<id>    set: the steps that wait for this task although they did not create it
 --   kept_steps      sorted set: the finished steps that a requeue of their workflow may need, by the time of their next check.
 --                   See `KeptStep` in workflows.rs.
 --
--- A link is a JSON object with the `queue` and the `id` of the task, and `shared` if the step only waits for it. On a cluster
--- it may also have `transfer`, the id of the transfer that enqueues the task, and `cancel`, the arguments of its cancellation.
+-- A link is a JSON object with the `queue` and the `id` of the task, and `shared` if the step only waits for it. That of a
+-- pivot has `pivot`. On a cluster it may also have `transfer`, the id of the transfer that enqueues the task, and `cancel`, the
+-- arguments of its cancellation.
 --
 -- A *step* is a list: queue and id of the workflow, number of the step, and the position of one of many tasks. The task that a
 -- step creates stores this list in its `step` option. The flags of a task say which of the keys above exist, and who needs it.
@@ -71,6 +73,31 @@ function workflows.append(q, id, entry, resumes, at)
   if task.record.suspended then workflows.resume(q, task) elseif task.defect then due.hasten(q, id) end
 end
 
+-- Records that a started workflow runs again.
+function workflows.requeue(q, id, restart)
+  local counters = workflows.keys(q, id)
+  workflows.append(q, id, cjson.encode({ requeue = { restart = restart } }), false)
+  redis.call('HDEL', counters, 'cancelled')
+  if restart then redis.call('HDEL', counters, 'committed') end
+end
+
+-- Returns whether a task is a workflow that has committed.
+function workflows.has_committed(q, task)
+  return tasks.is_started_workflow(task) and redis.call('HEXISTS', (workflows.keys(q, task.id)), 'committed') == 1
+end
+
+-- Returns whether a worker has ever claimed the task of a step that has not succeeded.
+function workflows.has_started(task)
+  return task.status == 'running' or flags.has(task, flags.ATTEMPTED) or task.record.damaged
+end
+
+-- Returns why only force cancels a task, or nil.
+function workflows.protection(q, task)
+  if workflows.has_committed(q, task) then return 'too_late' end
+  local kind = task.options.step_kind
+  if kind == 'cleanup' or kind == 'pivot' and workflows.has_started(task) then return 'protected' end
+end
+
 -- Adds an entry with this time to the beginning of a history.
 function workflows.prepend(q, id, entry, at)
   local _, history = workflows.keys(q, id)
@@ -126,11 +153,12 @@ function workflows.set_link(q, step, link)
 end
 
 -- Returns the entry for the end of a step. `link`: its task, or nil if there is none. `value`: JSON, the result or the error
--- message.
-function workflows.step_entry(step, link, status, value)
+-- message. `mark`: `never_started`, `had_committed` or nil, see `StepEnd`.
+function workflows.step_entry(step, link, status, value, mark)
   local task = link and '"' .. link.queue .. ':' .. link.id .. '"' or 'null'
   return '{"step":{"number":' .. step[3] .. ',"part":' .. (step[4] or 'null') .. ',"task":' .. task
-    .. ',"shared":' .. tostring(link ~= nil and link.shared == true) .. ',"status":"' .. status .. '","value":' .. value .. '}}'
+    .. ',"shared":' .. tostring(link ~= nil and link.shared == true) .. (mark and ',"' .. mark .. '":true' or '')
+    .. ',"status":"' .. status .. '","value":' .. value .. '}}'
 end
 
 -- Returns the value of a step entry for a task that has ended.
@@ -140,9 +168,26 @@ function workflows.value_of(task, status, result)
   return cjson.encode(message or '')
 end
 
+-- Returns the mark of a step entry for a task of the queue `q` that has ended.
+function workflows.mark_of(q, task, status)
+  if status == 'succeeded' then return nil end
+  if workflows.has_committed(q, task) then return 'had_committed' end
+  if task.options.step_kind == 'undoable' and not workflows.has_started(task) then return 'never_started' end
+end
+
+-- Commits the workflow of a pivot if this entry says so, like `StepEnd::commits`.
+function workflows.end_pivot(q, step, entry)
+  local fields = string.match(entry, '^(.-),"value":') -- The value may be large.
+  if string.find(fields, '"status":"succeeded"', 1, true) or string.find(fields, '"had_committed"', 1, true) then
+    redis.call('HSET', (workflows.keys(q, step[2])), 'committed', '1')
+  end
+end
+
 -- Ends a step with an entry, unless it has ended before.
 function workflows.end_step(q, step, entry)
-  if redis.call('HEXISTS', field(q, step)) == 0 then return end
+  local link = redis.call('HGET', field(q, step))
+  if not link then return end
+  if string.find(link, '"pivot":true', 1, true) then workflows.end_pivot(q, step, entry) end
   local counters = q.root .. 'flow:' .. step[2]
   local open = step[4] and 'open:' .. step[3]
   local is_last = not open or redis.call('HGET', counters, open) == '1'
@@ -182,6 +227,7 @@ end
 -- Records that a call outside of a step relies on the unfinished holder of its key. `options`: those of the call.
 function workflows.join(q, holder, options)
   if options.step or not (holder.options.step or holder.options.was_step) then return end
+  if holder.options.step_kind == 'undoable' then return end
   workflows.mark(q, holder, flags.JOINED)
   if options.dead_letter ~= false then workflows.mark(q, holder, flags.WANTS_DEAD_LETTER) end
 end
@@ -200,8 +246,8 @@ function workflows.has_other_owner(q, task, step)
 end
 
 -- Tells a workflow in any queue that a task of the queue `q` has ended.
-local function report_end(q, step, link, status, value)
-  local entry = workflows.step_entry(step, link, status, value)
+local function report_end(q, step, link, status, value, mark)
+  local entry = workflows.step_entry(step, link, status, value, mark)
   local name = step[1]
   if name ~= link.queue and transfers.is_peer(q, name) then
     transfers.add(q, name, { 'ended', step, link.id }, entry)
@@ -225,14 +271,14 @@ function workflows.task_ended(q, task, status, result)
   end
   local has_waiters = flags.has(task, flags.WAITERS)
   if not task.options.step and not has_waiters then return end
-  local value = workflows.value_of(task, status, result)
+  local value, mark = workflows.value_of(task, status, result), workflows.mark_of(q, task, status)
   local name = queue.name(q)
-  if task.options.step then report_end(q, task.options.step, { queue = name, id = task.id }, status, value) end
+  if task.options.step then report_end(q, task.options.step, { queue = name, id = task.id }, status, value, mark) end
   if not has_waiters then return end
 
   local waiters = q.root .. 'waiters:' .. task.id
   for _, step in ipairs(redis.call('SMEMBERS', waiters)) do
-    report_end(q, cjson.decode(step), { queue = name, id = task.id, shared = true }, status, value)
+    report_end(q, cjson.decode(step), { queue = name, id = task.id, shared = true }, status, value, mark)
   end
   redis.call('DEL', waiters)
 end

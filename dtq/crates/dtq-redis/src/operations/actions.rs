@@ -81,6 +81,8 @@ fn outcome(queue: &QueueName, fields: Fields<'_>) -> Option<ActionOutcome> {
         }
         "done" => ActionOutcome::Done,
         "requested" | "requested_before" => ActionOutcome::Requested,
+        "too_late" => ActionOutcome::TooLate,
+        "protected" => ActionOutcome::Protected,
         "not_found" => ActionOutcome::NotFound,
         "changed" => ActionOutcome::Changed,
         "discarded" => ActionOutcome::Discarded,

@@ -137,6 +137,8 @@ pub struct BulkReport {
     pub done: u64,
     /// The number of running tasks and of workflows whose cancellation was requested.
     pub requested: u64,
+    /// The number of tasks that only force cancels: see [`ActionOutcome::TooLate`] and [`ActionOutcome::Protected`].
+    pub need_force: u64,
     /// The number of tasks that the action no longer applied to, usually because their status had changed.
     pub skipped: u64,
     /// The number of workflow steps that were not requeued. Requeue their workflows, which repeat the steps that they
@@ -148,15 +150,15 @@ pub struct BulkReport {
     pub discarded: u64,
     /// The tasks that were not requeued because another task holds one of their keys.
     pub key_conflicts: Vec<KeyConflict>,
-    /// The workflows that were not requeued because they have unconfirmed effects, or could not continue.
-    pub refused_workflows: Vec<RefusedWorkflow>,
+    /// The tasks that were not requeued because they have unconfirmed effects, or could not continue.
+    pub refused: Vec<RefusedTask>,
 }
 
-/// A workflow that was not requeued.
+/// A task that was not requeued.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct RefusedWorkflow {
-    /// The workflow.
+pub struct RefusedTask {
+    /// The task.
     pub id: TaskId,
     /// [`ActionOutcome::Unconfirmed`] or [`ActionOutcome::CannotContinue`].
     pub outcome: ActionOutcome,
@@ -178,13 +180,14 @@ impl BulkReport {
         match outcome {
             ActionOutcome::Done => self.done += 1,
             ActionOutcome::Requested => self.requested += 1,
+            ActionOutcome::TooLate | ActionOutcome::Protected => self.need_force += 1,
             ActionOutcome::Superseded { discarded, .. } => {
                 self.superseded += 1;
                 self.discarded += u64::from(discarded);
             }
             ActionOutcome::KeyConflict(holder) => self.key_conflicts.push(KeyConflict { id, holder }),
             ActionOutcome::Unconfirmed(_) | ActionOutcome::CannotContinue(_) => {
-                self.refused_workflows.push(RefusedWorkflow { id, outcome });
+                self.refused.push(RefusedTask { id, outcome });
             }
             _ => self.skipped += 1,
         }
@@ -196,6 +199,12 @@ impl BulkReport {
         let mut parts = vec![format!("{} {}", self.done, action.past_participle())];
         if self.requested > 0 {
             parts.push(format!("cancellation requested for {}", self.requested));
+        }
+        if self.need_force > 0 {
+            parts.push(format!(
+                "{} left to finish (compensations, final steps, and work from a pivot on)",
+                self.need_force
+            ));
         }
         if self.skipped > 0 {
             parts.push(format!("{} skipped", self.skipped));
@@ -212,8 +221,8 @@ impl BulkReport {
         if !self.key_conflicts.is_empty() {
             parts.push(format!("{} skipped (key in use)", self.key_conflicts.len()));
         }
-        if !self.refused_workflows.is_empty() {
-            parts.push(format!("{} refused", count(self.refused_workflows.len() as u64, "workflow")));
+        if !self.refused.is_empty() {
+            parts.push(format!("{} refused", self.refused.len()));
         }
         parts.join(", ")
     }
@@ -311,8 +320,13 @@ impl BulkAction {
         let mut scan = self.scan().await?.resume(after)?;
         loop {
             let tasks = self.next_page(&mut scan).await?.unwrap_or_default();
+            let need_force = report.need_force;
             if self.apply(tasks, reason, &mut report).await? > 0 && self.needs_repeating() {
                 passes.extend();
+            }
+            if passes.current > 0 {
+                // These tasks stay in the selection, and the first pass has counted them.
+                report.need_force = need_force;
             }
             if scan.cursor().is_none() {
                 if !passes.advance() {
@@ -401,8 +415,8 @@ impl BulkAction {
         Ok(removed)
     }
 
-    /// Returns true for a step that is a dead letter, although its workflow has not failed: it is a failed compensation, or another
-    /// caller has joined it.
+    /// Returns true for a step that is a dead letter, although its workflow has not failed: it is a child whose compensation
+    /// has failed, or another caller has joined it.
     async fn stands_alone(&self, step: &TaskSummary) -> Result<bool, StoreError> {
         if step.status != Status::DeadLettered || !step.is_workflow && step.key().is_none() {
             return Ok(false);

@@ -14,7 +14,7 @@ mod series;
 mod tasks;
 pub mod unavailable;
 
-pub use bulk::{BulkError, BulkReport, KeyConflict, RefusedWorkflow};
+pub use bulk::{BulkError, BulkReport, KeyConflict, RefusedTask};
 pub use by_id::{Requeue, RequeueError};
 pub use dtq_core::internal::times::TimeBound;
 pub use dtq_core::store::ActionOutcome;

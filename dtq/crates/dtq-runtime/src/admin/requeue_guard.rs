@@ -1,4 +1,4 @@
-//! Refuses the requeue of a workflow or a step, unless the workflow can continue and the operator has confirmed its effects.
+//! Refuses the requeue of a task, unless it can continue and the operator has confirmed its effects.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -41,7 +41,9 @@ impl RequeueGuard {
         let TaskAction::Requeue { ref payload, restart, cancel, .. } = request.action else {
             return client.store().act(request).await;
         };
-        let ordinary = listed.iter().filter(|task| !task.is_step && task.key().is_none() && !task.is_workflow);
+        let ordinary = listed
+            .iter()
+            .filter(|task| !task.is_step && task.key().is_none() && !task.is_workflow && !task.has_on_failure);
         let ordinary: BTreeSet<&TaskId> = ordinary.map(|task| &task.id).collect();
         let needs_review = |target: &Target| !ordinary.contains(&target.id);
         let review =
@@ -98,7 +100,7 @@ impl Review<'_> {
         if !task.status.is_terminal() {
             return Ok(Err(ActionOutcome::InvalidStatus(task.status)));
         }
-        if task.parent.is_none() && !task.is_shared && !task.policy.workflow {
+        if task.parent.is_none() && !task.is_shared && !task.policy.workflow && task.on_failure.is_none() {
             return Ok(Ok(target));
         }
 
@@ -123,13 +125,13 @@ impl Review<'_> {
             (false, true) => RequeueMode::Cancel,
             (false, false) => RequeueMode::Continue,
         };
-        let Survey { effects, has_unfinished_steps, failed_holder, cannot_compensate } =
+        let Survey { effects, has_unfinished_steps, failed_holder, compensated } =
             Survey::read(store, task, mode).await?;
         if has_unfinished_steps {
             return Ok(Some(ActionOutcome::HasSteps));
         }
-        if let Some(workflow) = cannot_compensate {
-            return Ok(Some(ActionOutcome::CannotContinue(no_compensation(&workflow))));
+        if let Some(workflow) = compensated {
+            return Ok(Some(ActionOutcome::CannotContinue(never_resumes(&task.id, &workflow))));
         }
         // Other arguments may give the step another key.
         if let Some(Record { id, task, parent, .. }) = failed_holder.filter(|_| self.payload.is_none()) {
@@ -164,7 +166,6 @@ impl Review<'_> {
         };
 
         Ok(match self.client.scope(function.replay(history, runtime)).await {
-            Ok(forecast) if self.cancel => forecast.fails.then(|| no_compensation(&task.id)),
             Ok(forecast) => forecast.fails.then(|| {
                 "its function would fail again before running any step; correct its arguments, requeue it with a version of the \
                  program that fixes the cause, or restart it"
@@ -176,9 +177,12 @@ impl Review<'_> {
     }
 }
 
-fn no_compensation(workflow: &TaskId) -> String {
+fn never_resumes(requeued: &TaskId, compensated: &TaskId) -> String {
+    if requeued == compensated {
+        return "it has undone its steps, so it cannot resume; restart it to run it from the beginning".to_owned();
+    }
     format!(
-        "workflow {workflow} returns its own error before it can receive a cancellation; undo its steps with separate tasks, or \
-         deploy a version that compensates for that error, and requeue without cancelling"
+        "its child workflow {compensated} has compensated, so that cannot resume; restart the child and requeue this workflow \
+         when it has succeeded, or restart this workflow"
     )
 }

@@ -289,7 +289,7 @@ impl Tasks {
     }
 
     /// Confirms effects for [`Tasks::requeue`], like [`Requeue::confirm`](super::Requeue::confirm). Workflows with other effects are
-    /// [refused](BulkReport::refused_workflows).
+    /// [refused](BulkReport::refused).
     pub fn confirm(mut self, effects: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.guard.confirmed.extend(effects.into_iter().map(Into::into));
         self

@@ -40,12 +40,6 @@ pub struct KeyLookup<T: Task> {
     task: PhantomData<fn() -> T>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum KeyKind {
-    Idempotency,
-    Unique,
-}
-
 /// A lookup without the type of its task.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyQuery {
@@ -53,8 +47,8 @@ pub(crate) struct KeyQuery {
     pub(crate) key: String,
     pub(crate) queue: String,
     pub(crate) client: Option<Client>,
-    /// The kind of the key, or `None` for both.
-    pub(crate) kind: Option<KeyKind>,
+    /// True if an equal idempotency key does not count.
+    is_unique: bool,
 }
 
 impl<T: Task> KeyLookup<T> {
@@ -65,7 +59,7 @@ impl<T: Task> KeyLookup<T> {
             key: key.into(),
             queue: T::DEF.queue.to_owned(),
             client: None,
-            kind: None,
+            is_unique: false,
         };
         Self { query, lookup: None, task: PhantomData }
     }
@@ -74,7 +68,7 @@ impl<T: Task> KeyLookup<T> {
     #[doc(hidden)]
     pub fn of_call(call: &T) -> Self {
         let mut lookup = Self::new(call.unique().unwrap_or_default());
-        lookup.query.kind = Some(KeyKind::Unique);
+        lookup.query.is_unique = true;
         lookup
     }
 
@@ -98,8 +92,7 @@ impl<T: Task> KeyLookup<T> {
 impl KeyQuery {
     /// Names the task and the key, for error messages.
     pub(crate) fn describe(&self) -> String {
-        let kind = if self.kind == Some(KeyKind::Idempotency) { "idempotency key" } else { "key" };
-        format!("`{}` with the {kind} {:?}", self.def.name, self.key)
+        format!("`{}` with the key {:?}", self.def.name, self.key)
     }
 
     /// Returns the tasks with the key, newest first.
@@ -109,9 +102,9 @@ impl KeyQuery {
             let mut found = client.store().find_by_key(client.queue(self.queue).name()?, &self.key).await?;
             let idempotent = self.def.names().find_map(|name| found.idempotent.remove(name));
             let unique = self.def.names().filter_map(|name| found.unique.remove(name)).max_by_key(Vec::len);
-            let ids = match (self.kind, idempotent) {
-                (Some(KeyKind::Unique), _) | (None, None) => unique.unwrap_or_default(),
-                (_, id) => Vec::from_iter(id),
+            let ids = match idempotent {
+                Some(id) if !self.is_unique => vec![id],
+                _ => unique.unwrap_or_default(),
             };
             Ok(ids.into_iter().map(|id| client.handle(id)).collect())
         })

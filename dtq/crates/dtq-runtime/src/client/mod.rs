@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use batching::Batcher;
 pub use by_key::KeyLookup;
-pub(crate) use by_key::{KeyKind, KeyQuery};
+pub(crate) use by_key::KeyQuery;
 pub use call::{Call, CallMany};
 use completion::CompletionWatcher;
 pub use current::ClientScope;
@@ -466,6 +466,10 @@ impl Client {
     ///
     /// The outcome is [`Done`](ActionOutcome::Done), [`Requested`](ActionOutcome::Requested), [`NotFound`](ActionOutcome::NotFound), or
     /// [`InvalidStatus`](ActionOutcome::InvalidStatus) if the task has already finished.
+    ///
+    /// A workflow whose cancellation is `Requested` starts nothing more and [undoes its steps](crate::Step), unless a pivot that has
+    /// already started succeeds. After that the outcome is [`TooLate`](ActionOutcome::TooLate). Such a pivot, a compensation and a
+    /// final step are [`Protected`](ActionOutcome::Protected).
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.

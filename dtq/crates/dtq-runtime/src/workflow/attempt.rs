@@ -1,14 +1,14 @@
 //! One attempt of a workflow: reads its history, runs an execution, and stores the progress.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::store::{
-    AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Replacement, Store, StoreError,
-    Suspension,
+    AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Milestone, Replacement, Store,
+    StoreError, Suspension,
 };
 use dtq_core::types::{ErrorKind, Failure, Lease, NewTask, Record, Timestamp};
 
@@ -18,6 +18,7 @@ use super::function::{EntryPoint, Program};
 use super::journal::{Entry, Journal, Number, Progress, Requeue};
 use super::relay_progress::Watermark;
 use super::runtime::Runtime;
+use super::saga::Ending;
 use super::{effects, requeue};
 use crate::client::Client;
 use crate::context::Context;
@@ -89,6 +90,7 @@ impl Attempt<'_> {
     async fn outcome(&self) -> AttemptOutcome {
         let outcome = match self.run().await {
             Err(Abort::Stop(Stop::Blocked(reason))) => self.blocked(reason).await,
+            Err(Abort::Stop(Stop::Failed(reason))) => self.abort(reason).await,
             other => other,
         };
         outcome.unwrap_or_else(|abort| match abort {
@@ -188,38 +190,36 @@ impl Attempt<'_> {
             return self.write(&mut journal, &begin, Vec::new(), Some(Replacement { kept, payload: None })).await;
         }
         let (program, whole) = (self.program.clone(), journal.clone());
-        let reopening = self.runtime.run(&self.program, move || requeue::plan(&program, &whole)).await?;
-        self.write(&mut journal, &Entry::Reopen(reopening), Vec::new(), None).await
+        let entry = self.runtime.run(&self.program, move || requeue::plan(&program, whole)).await?;
+        self.write(&mut journal, &entry, Vec::new(), None).await
     }
 
     /// Stores the new turns of an execution, cancels and enqueues steps, and returns how the attempt ends.
     async fn store_progress(&self, mut execution: Box<Execution>, next: Next) -> Result<AttemptOutcome, Abort> {
-        let next = match next {
-            Next::End(outcome) => Next::End(final_outcome(outcome)?),
-            next => next,
-        };
         let keyed: Vec<_> = execution.keyed_workflow_calls().map(|(task, waits)| (task.clone(), waits)).collect();
         self.check_keys(keyed).await?;
 
         // The turns are stored before a step is cancelled, so that a race stays decided. New steps start after that.
         let mut progress = execution.take_progress();
-        let abandoned = execution.take_abandoned();
-        let cancels_all = execution.take_cancellation();
+        let to_cancel = execution.take_steps_to_cancel();
         let mut must_write = false;
-        if cancels_all || !abandoned.is_empty() {
+        if !to_cancel.is_empty() {
             if !progress.is_empty() {
                 self.write(&mut execution.journal, &Entry::Progress(take(&mut progress)), Vec::new(), None).await?;
             }
-            self.cancel_steps((!cancels_all).then_some(abandoned), false).await?;
+            self.cancel_steps(Some(to_cancel), false).await?;
             // The suspension notices lost writes, so a write after the cancellation reveals a failover that has lost it.
             must_write = matches!(next, Next::Wait(..));
         }
         if matches!(next, Next::End(AttemptOutcome::Drop(_))) && self.must_keep_key().await? {
-            execution.journal.compensates = true;
-            must_write = true;
+            execution.journal.milestone = Some(Milestone::Compensating);
         }
-        self.write_batches(&mut execution, progress, matches!(next, Next::Wait(..)), must_write).await?;
+        must_write |= execution.journal.milestone.is_some();
+        self.write_batches(&mut execution, progress, must_write).await?;
         execution.take_lines().into_iter().for_each(|line| self.ctx.log(line));
+        if let Some((fraction, message)) = execution.take_report() {
+            self.ctx.progress(fraction, message);
+        }
 
         match next {
             Next::Wait(until, waits_for) => {
@@ -254,13 +254,11 @@ impl Attempt<'_> {
         Some(journal.now.plus(journal.now.since(latest.at).clamp(Duration::from_secs(1), MAX_RETRY_DELAY)))
     }
 
-    /// Writes `progress` and enqueues the new steps, a batch at a time. `suspends`: the workflow waits afterwards. `must_write`:
-    /// writes once even if there is no progress.
+    /// Writes `progress` and enqueues the new steps, a batch at a time. `must_write`: writes once even if there is no progress.
     async fn write_batches(
         &self,
         execution: &mut Execution,
         mut progress: Progress,
-        suspends: bool,
         mut must_write: bool,
     ) -> Result<(), Abort> {
         let mut seen = execution.journal.cursor.clone();
@@ -269,34 +267,65 @@ impl Attempt<'_> {
             if !take(&mut must_write) && progress.is_empty() {
                 return Ok(());
             }
+            let keyed_detached =
+                tasks.iter().filter(|task| task.idempotency.is_some() && task.awaited_step().is_none());
+            let names: BTreeMap<_, _> =
+                keyed_detached.filter_map(|task| Some((task.step.as_ref()?.number, task.task.clone()))).collect();
             self.write(&mut execution.journal, &Entry::Progress(take(&mut progress)), tasks, None).await?;
-
-            // A wide step takes many batches. If the workflow is cancelled meanwhile, its suspension makes it resume at once.
-            if suspends && execution.has_pending_tasks() && self.is_cancelled(&mut seen).await? {
-                return Ok(());
+            if !names.is_empty() {
+                self.report_refusals(&names, &mut seen).await?;
             }
         }
     }
 
-    /// Returns true if a cancellation follows a cursor, which moves to the end of the history.
-    async fn is_cancelled(&self, after: &mut HistoryCursor) -> Result<bool, StoreError> {
+    /// Logs the detached tasks that the store has refused, because the function never learns of them. `names` has them by
+    /// number. The cursor moves to the end of the history.
+    async fn report_refusals(
+        &self,
+        names: &BTreeMap<Number, String>,
+        after: &mut HistoryCursor,
+    ) -> Result<(), StoreError> {
         let history = self.store.history(&self.program.id, after).await?;
         *after = history.end;
-        Ok(history.entries.iter().any(|(_, entry)| matches!(entry, HistoryEntry::Cancel { .. })))
+        for (_, entry) in history.entries {
+            if let HistoryEntry::Step(end) = entry
+                && let Some(name) = names.get(&end.number)
+            {
+                let reason: String = serde_json::from_str(end.value.get()).unwrap_or_default();
+                tracing::warn!(detached = name, reason, "detached task refused");
+                self.ctx.log(format!("the detached task `{name}` was {reason}"));
+            }
+        }
+        Ok(())
     }
 
     async fn continue_as_new(&self, journal: &mut Journal, payload: Bytes) -> Result<AttemptOutcome, Abort> {
         self.cancel_steps(None, false).await?;
         // The store keeps the entries after the cursor, so the cursor must be past the turns of this attempt.
         let history = self.store.history(&self.program.id, &journal.cursor).await?;
-        if !journal.catch_up(history) || journal.cancellation.is_some() {
+        if !journal.catch_up(history) || journal.is_being_cancelled() {
             return Err(Abort::Refused);
         }
 
         let (begin, kept) = journal.new_history(journal.first_after_requeue, journal.round.saturating_add(1));
         self.write(journal, &begin, Vec::new(), Some(Replacement { kept, payload: Some(payload) })).await?;
-        let Journal { now, wakes, writes, .. } = *journal;
-        Ok(AttemptOutcome::Suspend(Suspension { until: Some(now), wakes, writes, waits_for: String::new() }))
+        Ok(resume_at_once(journal))
+    }
+
+    /// Fails a workflow that cannot continue, after its cleanups if they can still run.
+    async fn abort(&self, reason: String) -> Result<AttemptOutcome, Abort> {
+        let mut journal = Journal::new(self.read_history().await?)?;
+        if journal.has_cleanups_left() {
+            journal.milestone = Some(Milestone::CleanupFailed);
+            self.write(&mut journal, &Entry::Progress(Progress::default()), Vec::new(), None).await?;
+            return Err(Stop::Failed(journal.describe_unfinished_cleanups(&reason)).into());
+        }
+        if journal.saga.cleanups.is_empty() || journal.saga.ending.is_some() || journal.requeue.is_some() {
+            return Err(Stop::Failed(reason).into());
+        }
+        let progress = Progress { ending: Some(Ending::Aborted(reason)), ..Progress::default() };
+        self.write(&mut journal, &Entry::Progress(progress), Vec::new(), None).await?;
+        Ok(resume_at_once(&journal))
     }
 
     /// Ends a blocked workflow whose cancellation was requested, unless it may have to compensate.
@@ -306,13 +335,16 @@ impl Attempt<'_> {
             return self.end_by_force(reason).await;
         }
         let journal = Journal::new(history)?;
-        let Some(request) = &journal.cancellation else { return Err(Stop::Blocked(reason).into()) };
-        if !journal.may_compensate() {
+        let Some(request) = journal.cancellation.as_ref().filter(|_| !journal.saga.has_passed_pivot) else {
+            return Err(Stop::Blocked(reason).into());
+        };
+        if !journal.may_need_cleanup() {
             return Ok(AttemptOutcome::Drop(request.reason.clone()));
         }
 
-        if journal.cancellation_turn().is_none() {
-            self.cancel_steps(None, false).await?;
+        let steps = Vec::from_iter(journal.steps_to_cancel());
+        if !steps.is_empty() {
+            self.cancel_steps(Some(steps), false).await?;
         }
         Err(Stop::Blocked(format!("{reason}; to cancel it without compensation, use `--force`")).into())
     }
@@ -353,13 +385,15 @@ impl Attempt<'_> {
     ) -> Result<(), Abort> {
         complete_metadata(&mut tasks)?;
         let (entry, writes) = journal.prepare_write(entry)?;
+        let milestone = journal.milestone.take();
         let request = AdvanceRequest {
             lease: self.ctx.lease().clone(),
             read: journal.cursor.clone(),
             writes,
             handled_signals: journal.handled_signals(),
             has_unreadable_signals: journal.unreadable_signals().next().is_some(),
-            compensates: journal.compensates,
+            unless_cancelled: journal.cancellation.is_none(),
+            milestone,
             entry,
             tasks,
             replace,
@@ -385,6 +419,10 @@ impl Attempt<'_> {
             self.ctx.log(format!("ended with unread signals: {names}"));
         }
     }
+}
+
+fn resume_at_once(&Journal { now, wakes, writes, .. }: &Journal) -> AttemptOutcome {
+    AttemptOutcome::Suspend(Suspension { until: Some(now), wakes, writes, waits_for: String::new() })
 }
 
 /// Gives the tasks of a workflow the metadata that they inherit.
@@ -422,19 +460,6 @@ fn holds_key(holder: &Record, call: &NewTask) -> bool {
         && *holder.id.queue() == call.queue
         && (idempotency.is_some() && idempotency == holder.idempotency_key.as_ref()
             || unique.is_some() && unique == holder.unique_key.as_ref())
-}
-
-/// A returned error is final, because a replay would return it again.
-fn final_outcome(returned: AttemptOutcome) -> Result<AttemptOutcome, Stop> {
-    match returned {
-        AttemptOutcome::Retry { failure, .. } | AttemptOutcome::RateLimited { failure, .. } => {
-            Ok(AttemptOutcome::Failed(failure))
-        }
-        AttemptOutcome::Snooze(_) => {
-            Err(Stop::Blocked("a workflow cannot snooze: wait with `flow.sleep(..)`".to_owned()))
-        }
-        returned => Ok(returned),
-    }
 }
 
 fn retry(kind: ErrorKind, message: String, after: Option<Duration>) -> AttemptOutcome {

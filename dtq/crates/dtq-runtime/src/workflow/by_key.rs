@@ -8,22 +8,18 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::signals::{Recipient, Signal, SignalCall};
-use crate::client::{KeyKind, KeyLookup, KeyQuery, ResultError};
+use crate::client::{KeyLookup, ResultError};
 use crate::task::definition::Task;
 
 impl<T: Task> KeyLookup<T> {
-    /// Sends a signal to the workflow with this idempotency key. See [`Client::signal`](crate::Client::signal). A unique key does
-    /// not name a recipient, because two workflows may have it.
+    /// Sends a signal to the workflow with this key. See [`Client::signal`](crate::Client::signal). If a unique workflow has a
+    /// successor, the running one gets the signal.
     ///
     /// # Errors
     /// Awaiting the call returns [`SignalError::NotFound`](crate::SignalError::NotFound) if no task has the key, and
     /// otherwise the errors of [`Client::signal`](crate::Client::signal).
     pub fn signal<V: Serialize>(self, signal: Signal<V>, value: V) -> SignalCall<V> {
-        SignalCall::new(
-            Recipient::Key(KeyQuery { kind: Some(KeyKind::Idempotency), ..self.query().clone() }),
-            signal,
-            value,
-        )
+        SignalCall::new(Recipient::Key(self.query().clone()), signal, value)
     }
 
     /// Cancels the task with this key. For a unique key, it cancels both the waiting and the running task, and returns the outcome

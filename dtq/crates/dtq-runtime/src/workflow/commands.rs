@@ -8,7 +8,7 @@ use std::time::Duration;
 use dtq_core::internal::canonical::Fingerprint;
 use dtq_core::internal::codec::json;
 use dtq_core::internal::counts;
-use dtq_core::types::{NewTask, Timestamp, stored_secrets};
+use dtq_core::types::{NewTask, StepKind, Timestamp, stored_secrets};
 use fnv::FnvHasher;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -26,10 +26,21 @@ pub(super) enum Command {
     Timer(Timer),
     /// A wait for a signal with this name.
     Signal(String),
-    /// A wait for the cancellation of the workflow.
-    Cancellation,
+    /// A compensation that belongs to no step. A replay does not compare its arguments.
+    Compensation(Invocation),
+    /// The same for a final step.
+    Finally(Invocation),
     /// A patch marker.
     Patch(String),
+}
+
+/// The part that a step plays in a saga.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Role {
+    UndoneIfStarted,
+    UndoneIfSucceeded,
+    Pivot,
 }
 
 /// The call of a task, as far as a replay compares it.
@@ -51,6 +62,8 @@ pub(super) struct Invocation {
     /// The number of tasks, for a step with many.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) parts: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) role: Option<Role>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -71,6 +84,7 @@ pub(super) enum Length {
 }
 
 impl Command {
+    /// Returns the call of a command that enqueues tasks at once.
     pub(super) fn invocation(&self) -> Option<&Invocation> {
         match self {
             Self::Step(invocation) | Self::Enqueue(invocation) => Some(invocation),
@@ -82,6 +96,25 @@ impl Command {
         matches!(self, Self::Step(_))
     }
 
+    pub(super) fn role(&self) -> Option<Role> {
+        self.invocation()?.role
+    }
+
+    /// Returns true if both are the same method of `Flow`, with the same role.
+    pub(super) fn is_same_kind(&self, other: &Self) -> bool {
+        std::mem::discriminant(self) == std::mem::discriminant(other) && self.role() == other.role()
+    }
+
+    /// Returns what the store must know about the tasks of the command.
+    pub(super) fn step_kind(&self) -> StepKind {
+        match self.role() {
+            Some(Role::UndoneIfStarted | Role::UndoneIfSucceeded) => StepKind::Undoable,
+            Some(Role::Pivot) => StepKind::Pivot,
+            None if self.is_step() => StepKind::Run,
+            None => StepKind::Detached,
+        }
+    }
+
     pub(super) fn timer(&self) -> Option<&Timer> {
         if let Self::Timer(timer) = self { Some(timer) } else { None }
     }
@@ -89,9 +122,10 @@ impl Command {
     /// Returns true if an issued command reproduces this recorded one, although they are not equal.
     fn is_reproduced_by(&self, issued: &Self) -> bool {
         match (self, issued) {
-            (Self::Step(recorded), Self::Step(issued)) | (Self::Enqueue(recorded), Self::Enqueue(issued)) => {
-                recorded.is_reproduced_by(issued)
-            }
+            (Self::Step(recorded), Self::Step(issued))
+            | (Self::Enqueue(recorded), Self::Enqueue(issued))
+            | (Self::Compensation(recorded), Self::Compensation(issued))
+            | (Self::Finally(recorded), Self::Finally(issued)) => recorded.is_reproduced_by(issued),
             (Self::Timer(recorded), Self::Timer(issued)) => recorded.name.is_none() || issued.name.is_none(),
             _ => false,
         }
@@ -101,12 +135,18 @@ impl Command {
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Step(invocation) => write!(f, "the step {invocation}"),
+            Self::Step(invocation) => match invocation.role {
+                None => write!(f, "the step {invocation}"),
+                Some(Role::Pivot) => write!(f, "the pivot {invocation}"),
+                Some(Role::UndoneIfStarted) => write!(f, "the step {invocation} with `compensate`"),
+                Some(Role::UndoneIfSucceeded) => write!(f, "the step {invocation} with `compensate_with`"),
+            },
             Self::Enqueue(invocation) => write!(f, "the detached task {invocation}"),
             Self::Timer(Timer { name: Some(name), .. }) => write!(f, "the timer `{name}`"),
             Self::Timer(_) => f.write_str("a timer"),
             Self::Signal(name) => write!(f, "a wait for the signal `{name}`"),
-            Self::Cancellation => f.write_str("a wait for its cancellation"),
+            Self::Compensation(invocation) => write!(f, "the compensation {invocation}"),
+            Self::Finally(invocation) => write!(f, "the final step {invocation}"),
             Self::Patch(name) => write!(f, "the patch `{name}`"),
         }
     }
@@ -129,7 +169,7 @@ impl Invocation {
         let (secret_args, args) = args.partition(|(name, _)| secret_names.contains(name));
         let aliases = def.aliases.iter().map(ToString::to_string).collect();
         let options = tasks.first().map_or(0, options_fingerprint);
-        Self { task: def.name.to_owned(), aliases, name: None, args, secret_args, options, parts }
+        Self { task: def.name.to_owned(), aliases, name: None, args, secret_args, options, parts, role: None }
     }
 
     /// Returns the name of the step, by default that of its task.
@@ -151,6 +191,7 @@ impl Invocation {
 
     fn is_reproduced_by(&self, issued: &Self) -> bool {
         self.has_same_tasks(issued)
+            && self.role == issued.role
             && match &issued.name {
                 Some(name) => self.name() == name,
                 None => self.changed_arguments(issued).next().is_none(),

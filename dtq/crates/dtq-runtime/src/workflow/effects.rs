@@ -1,5 +1,5 @@
-//! Lists what an operator must confirm before a workflow or a step is requeued. This reads the histories of its children and its
-//! ancestors, and needs none of their functions.
+//! Lists what an operator must confirm before a task is requeued. For a workflow or a step, this reads the histories of its
+//! children and its ancestors, and needs none of their functions.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -26,15 +26,21 @@ pub(crate) struct Survey {
     pub(crate) has_unfinished_steps: bool,
     /// A failed task outside of the tree whose failure a step would share again.
     pub(crate) failed_holder: Option<Record>,
-    /// A workflow that has a compensation, but no failure at which a cancellation could reach it.
-    pub(crate) cannot_compensate: Option<TaskId>,
+    /// A workflow that would have to go forward, but has compensated.
+    pub(crate) compensated: Option<TaskId>,
 }
 
 impl Survey {
     pub(crate) async fn read(store: &dyn Store, task: &Record, mode: RequeueMode) -> Result<Self, StoreError> {
         let mut reader = Reader { store, mode, survey: Self::default(), children: Vec::new(), keyed: BTreeSet::new() };
         let journal = reader.journal(task).await?;
-        reader.add_workflow(task, &journal);
+        // Nothing that the function or an ancestor has done makes it wrong to finish the cleanups.
+        let only_cleans_up = mode != RequeueMode::Restart && journal.has_cleanups_left();
+        if only_cleans_up {
+            reader.add_cleanups(&journal);
+        } else {
+            reader.add_workflow(task, &journal);
+        }
 
         let mut seen = BTreeSet::from([task.id.clone()]);
         while let Some(child) = reader.children.pop() {
@@ -43,22 +49,21 @@ impl Survey {
             }
         }
         reader.add_keyed(&seen).await?;
-        // Nothing that an ancestor has done makes it wrong to finish a compensation.
-        if mode == RequeueMode::Restart || !Rewind::new(&journal).keeps_cancellation() {
+        if !only_cleans_up {
             reader.add_ancestors(task).await?;
         }
         Ok(reader.survey)
     }
 }
 
-/// Returns true if a workflow, or a descendant that has not succeeded, has started a task after its cancellation. A damaged history
-/// may hide such a task, so it counts too.
+/// Returns true if a workflow, or a descendant that has not succeeded, has begun a compensation. A damaged history may hide one,
+/// so it counts too.
 pub(super) async fn has_compensated(store: &dyn Store, workflow: &TaskId) -> Result<bool, StoreError> {
     let mut seen = BTreeSet::new();
     let mut unread = vec![workflow.clone()];
     while let Some(id) = unread.pop() {
         let Ok(journal) = Journal::new(store.history(&id, &HistoryCursor::default()).await?) else { return Ok(true) };
-        if journal.cancellation_turn().is_some_and(|turn| started_from(&journal, turn).next().is_some()) {
+        if journal.saga.has_compensated() {
             return Ok(true);
         }
         let steps = journal.commands().filter(|step| step.calls_workflow);
@@ -98,8 +103,21 @@ impl Reader<'_> {
         Ok(Journal::new(history).inspect_err(|_| self.add(EffectKind::Unknown, &task.task)).unwrap_or_default())
     }
 
-    /// Adds a workflow that the requeue continues or restarts.
+    /// Adds the `on_failure` tasks that may have done the work of the cleanups that are left, and the children among these.
+    fn add_cleanups(&mut self, journal: &Journal) {
+        journal.failure_tasks.iter().for_each(|task| self.add(EffectKind::Ran, &task.name));
+        for step in journal.saga.runs() {
+            let Some(tasks) = journal.tasks.get(&step.number).filter(|tasks| !tasks.has_succeeded()) else { continue };
+            self.add_failure_task(step, tasks);
+            self.add_children(step, tasks, |status| status != Status::Succeeded);
+        }
+    }
+
+    /// Adds a task that the requeue continues or restarts.
     fn add_workflow(&mut self, workflow: &Record, journal: &Journal) {
+        if self.mode == RequeueMode::Continue && journal.saga.has_compensated() {
+            self.survey.compensated.get_or_insert_with(|| workflow.id.clone());
+        }
         let rewind = Rewind::new(journal);
         let started = match self.mode {
             RequeueMode::Continue => rewind.started_since(),
@@ -107,9 +125,9 @@ impl Reader<'_> {
             RequeueMode::Restart | RequeueMode::Cancel => rewind.started_since_first_failure(),
         };
         self.add_started(journal, started.into_iter());
-        // A workflow that ends before it has started has no history that names its `on_failure` task.
+        // Only a workflow that has started has a history that names its `on_failure` task.
         let has_failed = matches!(workflow.status, Status::Failed | Status::DeadLettered | Status::Expired);
-        if let Some(handler) = workflow.on_failure.as_ref().filter(|_| has_failed && workflow.policy.workflow) {
+        if let Some(handler) = workflow.on_failure.as_ref().filter(|_| has_failed) {
             self.add(EffectKind::Ran, &handler.task);
         }
         for (step, tasks) in rewind.steps() {
@@ -118,22 +136,8 @@ impl Reader<'_> {
             let failed = tasks.ends.values().filter(|end| step.has_key && end.status != Status::Succeeded);
             self.keyed.extend(failed.filter_map(|end| end.task.clone()));
         }
-        match self.mode {
-            RequeueMode::Continue if workflow.status == Status::Cancelled => self.add_failed_compensations(journal),
-            RequeueMode::Cancel if rewind.has_no_failure() && journal.has_compensation() => {
-                self.survey.cannot_compensate = Some(workflow.id.clone());
-            }
-            RequeueMode::Restart => self.add_restart(workflow, journal),
-            _ => {}
-        }
-    }
-
-    /// Adds the children that are dead letters. The function may have taken such a failure for an ordinary one.
-    fn add_failed_compensations(&mut self, journal: &Journal) {
-        let has_dead_letter = |tasks: &Tasks| tasks.ends.values().any(|end| end.status == Status::DeadLettered);
-        let children = journal.commands().filter(|step| step.calls_workflow);
-        for step in children.filter(|step| journal.tasks.get(&step.number).is_some_and(has_dead_letter)) {
-            step.command.invocation().into_iter().for_each(|call| self.add(EffectKind::Unknown, &call.task));
+        if self.mode == RequeueMode::Restart {
+            self.add_restart(workflow, journal);
         }
     }
 
@@ -171,14 +175,16 @@ impl Reader<'_> {
             self.add_failure_task(recorded, tasks);
             let has_result =
                 !recorded.command.is_step() || tasks.ends.values().any(|end| end.status == Status::Succeeded);
-            self.add(if recorded.keeps_key && has_result { EffectKind::Skipped } else { EffectKind::Ran }, &call.task);
-            self.add_children(recorded, tasks, |status| !recorded.keeps_key || status != Status::Succeeded);
+            // An undoable step takes its key over.
+            let keeps_key = recorded.keeps_key && recorded.cleanup.is_none();
+            self.add(if keeps_key && has_result { EffectKind::Skipped } else { EffectKind::Ran }, &call.task);
+            self.add_children(recorded, tasks, |status| !keeps_key || status != Status::Succeeded);
         }
     }
 
-    /// Adds the tasks of some commands, the workflow's `on_failure` tasks, and what earlier requeues have left in effect.
+    /// Adds the tasks of some commands, the workflow's cleanups and `on_failure` tasks, and what earlier requeues have left in effect.
     fn add_started<'j>(&mut self, journal: &'j Journal, commands: impl Iterator<Item = &'j Recorded>) {
-        let commands = commands.chain(journal.rewound.iter().map(|(_, recorded)| recorded));
+        let commands = commands.chain(journal.saga.runs()).chain(journal.rewound.iter().map(|(_, recorded)| recorded));
         let names = commands.filter_map(|recorded| Some(&recorded.command.invocation()?.task));
         names
             .chain(journal.failure_tasks.iter().map(|task| &task.name))
@@ -244,8 +250,10 @@ impl Reader<'_> {
                 break;
             };
             let journal = self.journal(&record).await?;
-            let mut steps =
-                journal.commands().filter_map(|recorded| Some((recorded, journal.tasks.get(&recorded.number)?)));
+            let mut steps = journal
+                .commands()
+                .chain(journal.saga.runs())
+                .filter_map(|recorded| Some((recorded, journal.tasks.get(&recorded.number)?)));
             let found = steps
                 .find(|(_, tasks)| tasks.ends.values().any(|end| !end.shared && end.task.as_ref() == Some(&child)));
             if found.is_none() || !record.status.is_terminal() {
@@ -261,10 +269,7 @@ impl Reader<'_> {
     }
 }
 
-/// Returns the position of the turn in which a step ended for the function, or was cancelled with the workflow.
+/// Returns the position of the turn in which a step ended for the function.
 fn given_up_at(journal: &Journal, step: &Recorded) -> usize {
-    let issued = journal.turns.iter().position(|turn| turn.commands.iter().any(|other| other.number == step.number));
-    let closed = journal.turns.iter().position(|turn| turn.closed().any(|number| number == step.number));
-    let cancelled = journal.cancellation_turn().filter(|&turn| Some(turn) > issued);
-    closed.into_iter().chain(cancelled).min().unwrap_or(usize::MAX)
+    journal.turns.iter().position(|turn| turn.closed().any(|number| number == step.number)).unwrap_or(usize::MAX)
 }

@@ -92,7 +92,7 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
         .map(|error| error.to_string());
     match journal.requeue {
         Some(Requeue::Restart) => return Ok(Forecast { fails: false, unreadable: unreadable_secret }),
-        Some(Requeue::Reopen) => journal.reopen(journal.now, requeue::plan(program, &journal)?),
+        Some(Requeue::Reopen) => journal.apply(journal.now, requeue::plan(program, journal.clone())?),
         None => {}
     }
 

@@ -20,7 +20,9 @@ use super::Flow;
 use super::commands::{Command, Matching};
 use super::determinism::Trace;
 use super::errors::{StepError, Stop};
+use super::step::CleanupCalls;
 use crate::client::ClientLimits;
+use crate::client::validation::check_timing;
 use crate::secret::decoding;
 use crate::task::definition::TaskDef;
 
@@ -35,12 +37,14 @@ pub(super) struct Issued {
     pub(super) tasks: Vec<NewTask>,
     /// True if the tasks may be workflows.
     pub(super) calls_workflow: bool,
+    /// The cleanup that the command declares.
+    pub(super) cleanup: Option<CleanupCalls>,
 }
 
 impl Issued {
     #[track_caller]
     pub(super) fn new(command: Command) -> Self {
-        Self { id: 0, command, source: Location::caller(), tasks: Vec::new(), calls_workflow: false }
+        Self { id: 0, command, source: Location::caller(), tasks: Vec::new(), calls_workflow: false, cleanup: None }
     }
 
     #[track_caller]
@@ -48,36 +52,45 @@ impl Issued {
         Self { tasks, calls_workflow: def.workflow || def.is_declaration, ..Self::new(command) }
     }
 
+    /// Returns why a new command is invalid, as far as [`Self::into_tasks`] would not. A step must not start if its compensation
+    /// could not.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let cleanup = if let Some(CleanupCalls::Fixed(_, tasks)) = &self.cleanup { &tasks[..] } else { &[] };
+        cleanup.iter().try_for_each(|task| check_task(task, true))?;
+        self.tasks.iter().chain(cleanup).try_for_each(check_timing).map_err(|error| error.to_string())
+    }
+
     /// Returns the tasks to enqueue, or the reason why the call is invalid.
     pub(super) fn into_tasks(mut self) -> Result<Vec<NewTask>, String> {
-        let limits = ClientLimits::default();
+        let is_step = self.command.is_step();
         for task in &mut self.tasks {
-            limits.check_storable(task).map_err(|error| error.to_string())?;
-            if !self.command.is_step() {
-                continue;
-            }
-            if task.merge_key().is_some() {
-                return Err(format!(
-                    "`{}` cannot be a step, because its unique key merges calls, and its result \
-                     could belong to a call with different arguments: enqueue it with `flow.enqueue(..)`, or use \
-                     `UniqueMode::UntilFinished`",
-                    task.task
-                ));
-            }
+            check_task(task, is_step)?;
             // The workflow gets the error instead.
-            task.policy.dead_letter = false;
+            task.policy.dead_letter &= !is_step;
         }
         Ok(self.tasks)
     }
 
     pub(super) fn has_future(&self) -> bool {
-        !matches!(self.command, Command::Enqueue(_) | Command::Patch(_))
+        matches!(self.command, Command::Step(_) | Command::Timer(_) | Command::Signal(_))
     }
 
     /// Returns the file and the line.
     pub(super) fn source_line(&self) -> String {
         format!("{}:{}", self.source.file(), self.source.line())
     }
+}
+
+fn check_task(task: &NewTask, is_step: bool) -> Result<(), String> {
+    ClientLimits::default().check_storable(task).map_err(|error| error.to_string())?;
+    if is_step && task.merge_key().is_some() {
+        return Err(format!(
+            "`{}` cannot be a step, because its unique key merges calls, and its result could belong to a call with different \
+             arguments: enqueue it with `flow.enqueue(..)`, or use `UniqueMode::UntilFinished`",
+            task.task
+        ));
+    }
+    Ok(())
 }
 
 /// What the execution offers to a future.
@@ -120,6 +133,8 @@ pub(super) struct Shared {
     pub(super) awaited: Vec<FutureId>,
     pub(super) dropped: Vec<FutureId>,
     pub(super) lines: Vec<String>,
+    /// The latest arguments of [`Flow::progress`].
+    pub(super) report: Option<(f64, String)>,
     pub(super) stopped: Option<Stop>,
     /// The arguments with which the workflow continues as new.
     pub(super) continuation: Option<Bytes>,
@@ -143,6 +158,11 @@ impl Shared {
         issued.retain(|issued| self.has_effect(issued));
         self.trace.end_turn(&issued);
         issued
+    }
+
+    /// Returns the command of a future that was created in this turn.
+    pub(super) fn issued_mut(&mut self, id: FutureId) -> Option<&mut Issued> {
+        self.issued.iter_mut().rfind(|issued| issued.id == id)
     }
 
     fn has_effect(&self, issued: &Issued) -> bool {
@@ -204,13 +224,13 @@ impl Shared {
 /// How a future reads its value. Returns an error if the value has another type.
 pub(super) type Read<T> = fn(Value) -> Result<T, String>;
 
-/// A future for a step, a timer, a signal or the cancellation of a workflow, returned by the methods of [`Flow`].
+/// A future for a step, a timer or a signal, returned by the methods of [`Flow`] and [`Step`](super::Step).
 ///
 /// Dropping the future of a step cancels the step.
 #[must_use = "a workflow waits only for futures that it awaits"]
 pub struct FlowFuture<T> {
-    flow: Flow,
-    id: FutureId,
+    pub(super) flow: Flow,
+    pub(super) id: FutureId,
     read: Read<T>,
 }
 
@@ -226,7 +246,7 @@ impl<T> FlowFuture<T> {
     /// position are. The history shows the name.
     pub fn named(self, name: impl Into<String>) -> Self {
         let mut shared = self.flow.shared();
-        match shared.issued.iter_mut().rfind(|issued| issued.id == self.id).map(|issued| &mut issued.command) {
+        match shared.issued_mut(self.id).map(|issued| &mut issued.command) {
             Some(Command::Step(invocation)) => invocation.name = Some(name.into()),
             Some(Command::Timer(timer)) => timer.name = Some(name.into()),
             _ => {

@@ -8,9 +8,10 @@ use dtq_core::types::stored_secrets::redacted_text;
 use dtq_core::types::{Status, TaskId, Timestamp};
 use serde::Serialize;
 
-use super::commands::{Command, Invocation};
+use super::commands::{Command, Invocation, Role};
 use super::errors::StepError;
-use super::journal::{Journal, Number, Received, Recorded, Tasks, result_of};
+use super::journal::{Cancellation, Journal, Number, Received, Recorded, Tasks};
+use super::saga::{Cleanup, CleanupState};
 use crate::client::Client;
 
 /// What a workflow has done since it started, or since it last continued as new.
@@ -20,14 +21,15 @@ pub struct WorkflowHistory {
     /// How often the workflow has continued as new.
     pub round: u32,
     /// Its steps, timers, signals and other events, in the order in which they began. A step that ran again after a
-    /// requeue has the outcome of its latest task.
+    /// requeue has the outcome of its latest task. Pending compensations and final steps come last, in the order in which they
+    /// would run.
     pub events: Vec<HistoryEvent>,
 }
 
 impl WorkflowHistory {
-    /// Returns the steps, in the order of their calls.
+    /// Returns the steps, including pivots, in the order of their calls.
     pub fn steps(&self) -> impl Iterator<Item = &HistoryEvent> {
-        self.events.iter().filter(|event| event.kind == HistoryEventKind::Step)
+        self.events.iter().filter(|event| matches!(event.kind, HistoryEventKind::Step | HistoryEventKind::Pivot))
     }
 }
 
@@ -39,9 +41,11 @@ pub struct HistoryEvent {
     pub kind: HistoryEventKind,
     /// The name of the step, task, timer, signal or patch, or the reason for a cancellation. It may be empty.
     pub name: String,
+    /// For a compensation: the name of the step that it undoes.
+    pub undoes: Option<String>,
     /// The state of the event.
     pub state: HistoryEventState,
-    /// When it began.
+    /// When it began, or when it was declared if it is pending.
     pub started_at: Timestamp,
     /// When it ended.
     pub ended_at: Option<Timestamp>,
@@ -72,6 +76,12 @@ pub struct HistoryEvent {
 pub enum HistoryEventKind {
     /// [`Flow::run`](crate::Flow::run) or [`Flow::run_many`](crate::Flow::run_many).
     Step,
+    /// A step that is a [pivot](crate::Step::pivot).
+    Pivot,
+    /// A [compensation](crate::Step::compensate). One that does not apply is left out.
+    Compensation,
+    /// [`Flow::finally`](crate::Flow::finally).
+    Finally,
     /// A detached task of [`Flow::enqueue`](crate::Flow::enqueue).
     Enqueue,
     /// [`Flow::sleep`](crate::Flow::sleep) or [`Flow::sleep_until`](crate::Flow::sleep_until).
@@ -89,10 +99,18 @@ pub enum HistoryEventKind {
 }
 
 impl HistoryEventKind {
+    /// Returns true if the workflow awaits the tasks of such an event.
+    pub const fn is_step(self) -> bool {
+        matches!(self, Self::Step | Self::Pivot | Self::Compensation | Self::Finally)
+    }
+
     /// Returns its name in JSON, such as `on_failure`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Step => "step",
+            Self::Pivot => "pivot",
+            Self::Compensation => "compensation",
+            Self::Finally => "finally",
             Self::Enqueue => "enqueue",
             Self::Timer => "timer",
             Self::Signal => "signal",
@@ -110,11 +128,13 @@ impl HistoryEventKind {
 #[non_exhaustive]
 #[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
 pub enum HistoryEventState {
+    /// The final step has not begun, or the compensation is to run if the workflow fails or is cancelled.
+    Pending,
     /// It has not ended.
     Open,
     /// The step has succeeded, the timer has fired, or the signal was received. Events without a duration always have this state.
     Done,
-    /// A task of the step has failed or expired.
+    /// A task of the step has failed or expired, the detached task was refused, or the cancellation came too late.
     Failed,
     /// The step was cancelled, a cancellation kept the detached task from starting, or the function stopped waiting for the timer
     /// or the signal.
@@ -133,6 +153,7 @@ impl HistoryEvent {
         let Self {
             kind,
             name,
+            undoes,
             state,
             started_at,
             ended_at,
@@ -145,7 +166,22 @@ impl HistoryEvent {
             source,
             value: _,
         } = self;
-        Self { kind, name, state, started_at, ended_at, due_at, task, tasks, ended, failed, error, source, value: None }
+        Self {
+            kind,
+            name,
+            undoes,
+            state,
+            started_at,
+            ended_at,
+            due_at,
+            task,
+            tasks,
+            ended,
+            failed,
+            error,
+            source,
+            value: None,
+        }
     }
 
     /// Returns its state in the words of its kind, such as `fired` for a timer.
@@ -155,18 +191,21 @@ impl HistoryEvent {
         use HistoryEventState as State;
 
         match (self.kind, self.state) {
-            (Kind::Step, State::Open) => "unfinished",
+            (_, State::Pending) => "pending",
+            (kind, State::Open) if kind.is_step() => "unfinished",
             (_, State::Open) => "waiting",
-            (Kind::Step, State::Done) => "succeeded",
+            (Kind::Step | Kind::Pivot | Kind::Compensation | Kind::Finally, State::Done) => "succeeded",
             (Kind::Timer, State::Done) => "fired",
             (Kind::Signal, State::Done) => "received",
             (Kind::Enqueue | Kind::OnFailure, State::Done) => "enqueued",
             (Kind::Patch, State::Done) => "applied",
             (Kind::Cancellation | Kind::Requeue, State::Done) => "requested",
+            (Kind::Enqueue, State::Failed) => "refused",
+            (Kind::Cancellation, State::Failed) => "too late",
             (_, State::Failed) if self.error.as_ref().is_some_and(|error| error.status == Status::Expired) => "expired",
             (_, State::Failed) => "failed",
-            (Kind::Step | Kind::Enqueue, State::Cancelled) => "cancelled",
-            (_, State::Cancelled) => "abandoned",
+            (Kind::Timer | Kind::Signal, State::Cancelled) => "abandoned",
+            (_, State::Cancelled) => "cancelled",
             (_, State::Unread) => "unread",
             (_, State::Skipped) => "skipped (unreadable)",
         }
@@ -177,6 +216,7 @@ impl HistoryEvent {
         Self {
             kind,
             name: name.to_owned(),
+            undoes: None,
             state: HistoryEventState::Done,
             started_at: at,
             ended_at: Some(at),
@@ -189,6 +229,12 @@ impl HistoryEvent {
             error: None,
             source: None,
         }
+    }
+
+    /// Turns the event of a step into that of a cleanup.
+    fn of_cleanup(self, cleanup: &Cleanup) -> Self {
+        let kind = if cleanup.is_final() { HistoryEventKind::Finally } else { HistoryEventKind::Compensation };
+        Self { kind, undoes: cleanup.undoes().map(str::to_owned), ..self }
     }
 
     fn end(&mut self, end: Option<(HistoryEventState, Timestamp)>) {
@@ -216,12 +262,11 @@ impl<'a> Events<'a> {
             received.extend(turn.received.map(|result| (result.command, (result, at))));
             dropped.extend(turn.dropped.iter().map(|&number| (number, at)));
         }
-        // A cancellation ends what is open when the function receives it. A forced one also ends the compensation.
-        let received_at =
-            journal.cancellation_turn().map(|turn| (turn, Timestamp::from_millis(journal.turns[turn].at)));
-        let requested = journal.cancellation.as_ref().filter(|request| request.force || received_at.is_none());
-        for (turns, at) in received_at.into_iter().chain(requested.map(|request| (usize::MAX, request.at))) {
-            for Recorded { number, command, .. } in journal.turns.iter().take(turns).flat_map(|turn| &turn.commands) {
+        // A cancellation ends what is open, and so does the first cleanup.
+        let request = journal.cancellation.as_ref().filter(|request| request.force || !journal.saga.has_passed_pivot);
+        let cleanups = journal.saga.cleanups.values().filter_map(|cleanup| Some(cleanup.run.as_ref()?.0));
+        if let Some(at) = cleanups.chain(request.map(|request| request.at)).min() {
+            for Recorded { number, command, .. } in journal.commands() {
                 if !(command.is_step() && journal.tasks.get(number).is_some_and(Tasks::is_running)) {
                     dropped.entry(*number).or_insert(at);
                 }
@@ -234,18 +279,33 @@ impl<'a> Events<'a> {
         let journal = self.journal;
         let mut events = Vec::new();
         events.extend(journal.requeued_at.iter().map(|&at| HistoryEvent::instant(HistoryEventKind::Requeue, "", at)));
-        for request in journal.earlier_cancellations.iter().chain(&journal.cancellation) {
-            events.push(HistoryEvent::instant(HistoryEventKind::Cancellation, &request.reason, request.at));
+        let requested =
+            |request: &Cancellation| HistoryEvent::instant(HistoryEventKind::Cancellation, &request.reason, request.at);
+        events.extend(journal.earlier_cancellations.iter().map(requested));
+        if let Some(request) = &journal.cancellation {
+            let is_too_late = journal.saga.has_passed_pivot && !request.force;
+            let state = if is_too_late { HistoryEventState::Failed } else { HistoryEventState::Done };
+            events.push(HistoryEvent { state, ..requested(request) });
         }
+        let mut declared_at = HashMap::new();
         let current = journal
             .turns
             .iter()
             .flat_map(|turn| turn.commands.iter().map(|recorded| (Timestamp::from_millis(turn.at), recorded)));
         for (at, recorded) in current.chain(journal.rewound.iter().map(|(at, recorded)| (*at, recorded))) {
             events.extend(self.command(recorded, at));
+            declared_at.insert(recorded.number, at);
             let tasks = journal.tasks.get(&recorded.number).filter(|_| recorded.command.is_step());
             if let Some((name, failed_at)) = recorded.on_failure.as_ref().zip(tasks.and_then(|tasks| tasks.failed_at)) {
                 events.push(HistoryEvent::instant(HistoryEventKind::OnFailure, name, failed_at));
+            }
+        }
+        let mut pending = Vec::new();
+        for (cleanup, state) in journal.cleanups() {
+            if let Some((at, step)) = &cleanup.run {
+                events.extend(self.command(step, *at).map(|event| event.of_cleanup(cleanup)));
+            } else if state == CleanupState::Pending {
+                pending.extend(declared_at.get(&cleanup.declared_by.number).map(|&at| self.pending(cleanup, at)));
             }
         }
         events.extend(journal.failure_tasks.iter().map(|task| HistoryEvent {
@@ -262,7 +322,18 @@ impl<'a> Events<'a> {
             ..HistoryEvent::instant(HistoryEventKind::Signal, &signal.name, signal.at)
         }));
         events.sort_by_key(|event| event.started_at);
+        events.extend(pending);
         events
+    }
+
+    fn pending(&self, cleanup: &Cleanup, declared_at: Timestamp) -> HistoryEvent {
+        HistoryEvent {
+            state: HistoryEventState::Pending,
+            ended_at: None,
+            tasks: u32::try_from(self.journal.parts_to_undo(cleanup).len()).unwrap_or(u32::MAX),
+            source: Some(cleanup.declared_by.source.clone()),
+            ..HistoryEvent::instant(HistoryEventKind::Step, &cleanup.task, declared_at).of_cleanup(cleanup)
+        }
     }
 
     fn command(&self, Recorded { number, command, source, .. }: &Recorded, at: Timestamp) -> Option<HistoryEvent> {
@@ -275,7 +346,8 @@ impl<'a> Events<'a> {
         let mut event;
         match command {
             Command::Step(invocation) => {
-                event = new(HistoryEventKind::Step, invocation.name());
+                let is_pivot = invocation.role == Some(Role::Pivot);
+                event = new(if is_pivot { HistoryEventKind::Pivot } else { HistoryEventKind::Step }, invocation.name());
                 event.end(end.map(|(_, at)| (HistoryEventState::Cancelled, at)));
                 self.add_tasks(&mut event, invocation, self.journal.tasks.get(number)?);
             }
@@ -292,19 +364,23 @@ impl<'a> Events<'a> {
             }
             Command::Enqueue(invocation) => {
                 event = new(HistoryEventKind::Enqueue, &invocation.task);
-                if !self.journal.tasks.get(number)?.has_started() {
+                let tasks = self.journal.tasks.get(number)?;
+                event.error = tasks.results(&invocation.task).find_map(Result::err);
+                if event.error.is_some() {
+                    event.state = HistoryEventState::Failed;
+                } else if !tasks.has_started() {
                     event.end(dropped);
                 }
             }
             Command::Patch(name) => event = new(HistoryEventKind::Patch, name),
-            Command::Cancellation => return None,
+            Command::Compensation(_) | Command::Finally(_) => return None,
         }
         Some(event)
     }
 
     fn add_tasks(&self, event: &mut HistoryEvent, invocation: &Invocation, tasks: &Tasks) {
         let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
-        let results = || tasks.ends.values().map(|end| result_of(&invocation.task, end));
+        let results = || tasks.results(&invocation.task);
         event.tasks = tasks.count;
         event.ended = count(tasks.ends.len());
         event.failed = count(tasks.ends.values().filter(|end| end.status != Status::Succeeded).count());

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::mem::take;
 
 use dtq_core::internal::codec;
-use dtq_core::store::{History, HistoryCursor, HistoryEntry, StepEnd};
+use dtq_core::store::{History, HistoryCursor, HistoryEntry, Milestone, StepEnd};
 use dtq_core::types::{NewTask, Status, TaskId, Timestamp, UniqueMode, stored_secrets};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -13,7 +13,7 @@ use super::commands::Command;
 use super::errors::{StepError, Stop};
 use super::futures::Issued;
 use super::relay_progress::Horizon;
-use crate::client::validation::check_timing;
+use super::saga::{Ending, Saga};
 use crate::secret::{Secret, decoding};
 
 /// The number of a command. A workflow never uses one twice, not even after it has continued as new.
@@ -38,6 +38,8 @@ pub(super) enum Entry {
     Progress(Progress),
     /// Carries out a requeue.
     Reopen(Reopening),
+    /// Carries out the requeue of a workflow that does not go forward: its failed cleanups run again.
+    RetryCleanups,
 }
 
 /// Returns the number of the first command in a history. Lower numbers belong to the histories that it has replaced.
@@ -66,12 +68,23 @@ pub(super) struct Progress {
     /// See [`Journal::has_concluded`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) concludes: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ending: Option<Ending>,
+    /// A cleanup that begins: the number of the command that has declared it, and its step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) cleanup: Option<(Number, Recorded)>,
 }
 
 impl Progress {
     pub(super) fn is_empty(&self) -> bool {
-        let Self { turns, enqueued, unreadable, dropped_signals, concludes } = self;
-        turns.is_empty() && enqueued.is_empty() && unreadable.is_empty() && dropped_signals.is_none() && !concludes
+        let Self { turns, enqueued, unreadable, dropped_signals, concludes, ending, cleanup } = self;
+        turns.is_empty()
+            && enqueued.is_empty()
+            && unreadable.is_empty()
+            && dropped_signals.is_none()
+            && !concludes
+            && ending.is_none()
+            && cleanup.is_none()
     }
 }
 
@@ -119,6 +132,9 @@ pub(super) struct Recorded {
     /// The fingerprints of the arguments that have secrets, as a stored secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) secrets: Option<Box<RawValue>>,
+    /// The task of the cleanup that it declares.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) cleanup: Option<String>,
 
     // What a requeue must know about the tasks, even after their records have expired.
     /// True if they may be workflows.
@@ -139,7 +155,7 @@ impl Recorded {
     /// Records a command. A timer starts at `now`.
     pub(super) fn new(number: Number, issued: &Issued, now: Timestamp) -> Result<Self, Stop> {
         // Not checked in a replay, because the options of a task may have changed since its call was recorded.
-        issued.tasks.iter().try_for_each(check_timing).map_err(|error| Stop::Failed(error.to_string()))?;
+        issued.check().map_err(Stop::Failed)?;
         let mut command = issued.command.clone();
         if let Command::Timer(timer) = &mut command {
             timer.start(now);
@@ -154,6 +170,7 @@ impl Recorded {
             source: issued.source_line(),
             extension: 0,
             secrets,
+            cleanup: issued.cleanup.as_ref().map(|calls| calls.task_name().to_owned()),
             calls_workflow: issued.calls_workflow,
             has_key: task.is_some_and(NewTask::has_keys),
             keeps_key: task.is_some_and(|task| task.idempotency.is_some())
@@ -204,6 +221,8 @@ pub(super) struct Reopening {
 pub(super) struct Tasks {
     /// The number that the store knows. It differs from that of the command once the step is reopened.
     pub(super) number: Number,
+    /// False for a detached call and for a cleanup.
+    pub(super) is_forward_step: bool,
     pub(super) count: u32,
     /// The tasks before this position are enqueued.
     pub(super) enqueued: u32,
@@ -212,6 +231,8 @@ pub(super) struct Tasks {
     pub(super) last_end: (Position, Timestamp),
     /// The failed tasks from before a requeue.
     pub(super) previous: BTreeMap<u32, TaskId>,
+    /// The positions of those that had started.
+    started_before: BTreeSet<u32>,
     /// When one of them first failed or expired. A requeue does not reset it.
     pub(super) failed_at: Option<Timestamp>,
 }
@@ -220,6 +241,12 @@ impl Tasks {
     /// Returns true if a task was ever enqueued.
     pub(super) fn has_started(&self) -> bool {
         self.enqueued > 0 || !self.ends.is_empty() || !self.previous.is_empty()
+    }
+
+    /// Returns false if no worker has ever claimed the task at a position, or will.
+    pub(super) fn may_have_started(&self, part: u32) -> bool {
+        self.started_before.contains(&part)
+            || self.ends.get(&part).map_or(part < self.enqueued, |end| !end.never_started)
     }
 
     pub(super) fn are_enqueued(&self) -> bool {
@@ -239,18 +266,13 @@ impl Tasks {
         self.ends.range(..self.enqueued).count() < self.enqueued as usize
     }
 
-    /// Returns the result or the error of each task. A task that has not ended was never enqueued, because the workflow was
-    /// cancelled.
+    /// Returns the result or the error of each task that has ended.
     pub(super) fn results<'a>(&'a self, task: &'a str) -> impl Iterator<Item = Result<&'a RawValue, StepError>> {
-        (0..self.count).map(move |part| match self.ends.get(&part) {
-            Some(end) => result_of(task, end),
-            None => {
-                Err(StepError { task: task.to_owned(), id: None, status: Status::Cancelled, message: String::new() })
-            }
-        })
+        self.ends.values().map(move |end| result_of(task, end))
     }
 
     fn reopen(&mut self, number: Number) {
+        self.started_before = (0..self.count).filter(|&part| self.may_have_started(part)).collect();
         let (succeeded, failed) =
             take(&mut self.ends).into_iter().partition(|(_, end)| end.status == Status::Succeeded);
         self.ends = succeeded;
@@ -262,7 +284,7 @@ impl Tasks {
 }
 
 /// Returns the result or the error of one task.
-pub(super) fn result_of<'a>(task: &str, end: &'a StepEnd) -> Result<&'a RawValue, StepError> {
+fn result_of<'a>(task: &str, end: &'a StepEnd) -> Result<&'a RawValue, StepError> {
     if end.status == Status::Succeeded {
         return Ok(&end.value);
     }
@@ -327,10 +349,11 @@ pub(super) struct Journal {
     /// A requeue that no worker has carried out yet.
     pub(super) requeue: Option<Requeue>,
     pub(super) requeued_at: Vec<Timestamp>,
-    /// True if the function itself has ended the workflow: it has returned, or has finished its compensation.
+    /// True if the function has ended the workflow by returning.
     pub(super) has_concluded: bool,
-    /// True once the workflow or a descendant has enqueued a task of its compensation. It is not read from the history.
-    pub(super) compensates: bool,
+    pub(super) saga: Saga,
+    /// What the next write tells the store. It is not read from the history.
+    pub(super) milestone: Option<Milestone>,
     pub(super) failure_tasks: Vec<FailureTask>,
     /// The commands that requeues have removed from the turns although their tasks had started, each with its time.
     pub(super) rewound: Vec<(Timestamp, Recorded)>,
@@ -362,7 +385,7 @@ impl Journal {
     pub(super) fn catch_up(&mut self, history: History) -> bool {
         let only_appends = |entry: &Entry| match entry {
             Entry::Progress(progress) => progress.turns.iter().all(|turn| turn.received.is_some()),
-            Entry::Begin { .. } | Entry::Reopen(_) => false,
+            Entry::Begin { .. } | Entry::Reopen(_) | Entry::RetryCleanups => false,
         };
         history.start() == self.cursor.position
             && self.read(history, only_appends).unwrap_or(false)
@@ -404,6 +427,7 @@ impl Journal {
                 let Some(tasks) = self.tasks.get_mut(&command).filter(|tasks| tasks.number == end.number) else {
                     return;
                 };
+                self.saga.has_passed_pivot |= self.saga.pivots.contains(&command) && end.commits();
                 self.value_bytes += end.value.get().len();
                 if matches!(end.status, Status::Failed | Status::DeadLettered | Status::Expired) {
                     tasks.failed_at.get_or_insert(at);
@@ -428,7 +452,7 @@ impl Journal {
         }
     }
 
-    fn apply(&mut self, at: Timestamp, entry: Entry) {
+    pub(super) fn apply(&mut self, at: Timestamp, entry: Entry) {
         match entry {
             Entry::Begin { next_number, first_after_requeue, round, unreadable } => {
                 self.next_number = next_number;
@@ -436,9 +460,15 @@ impl Journal {
                 self.round = round;
                 self.unreadable.extend(unreadable);
             }
-            Entry::Progress(Progress { turns, enqueued, unreadable, dropped_signals, concludes }) => {
+            Entry::Progress(Progress { turns, enqueued, unreadable, dropped_signals, concludes, ending, cleanup }) => {
                 self.has_concluded = concludes || self.has_concluded && turns.is_empty();
                 turns.into_iter().for_each(|turn| self.add_turn(turn));
+                if ending.is_some() {
+                    self.saga.ending = ending;
+                }
+                if let Some((declared_by, step)) = cleanup {
+                    self.begin_cleanup(declared_by, at, step);
+                }
                 for (number, count) in enqueued {
                     let Some(tasks) = self.tasks.get_mut(&number) else { continue };
                     tasks.enqueued = count;
@@ -450,6 +480,7 @@ impl Journal {
                 }
             }
             Entry::Reopen(reopening) => self.reopen(at, reopening),
+            Entry::RetryCleanups => self.retry_cleanups(),
         }
     }
 
@@ -465,23 +496,43 @@ impl Journal {
     }
 
     /// Uses up the number of a command, and starts to track its tasks.
-    pub(super) fn add_command(&mut self, &Recorded { number, ref command, .. }: &Recorded) {
+    pub(super) fn add_command(&mut self, recorded: &Recorded) {
+        self.saga.add(recorded);
+        self.add_tasks(recorded, recorded.command.is_step());
+    }
+
+    /// The same for the step of a cleanup.
+    pub(super) fn begin_cleanup(&mut self, declared_by: Number, at: Timestamp, step: Recorded) {
+        self.add_tasks(&step, false);
+        self.saga.cleanups.entry(declared_by).and_modify(|cleanup| cleanup.run = Some((at, step)));
+    }
+
+    /// Frees what is stored about a step that has ended and whose future is gone.
+    pub(super) fn forget_step(&mut self, number: Number) {
+        if !self.saga.needs_outcome(number) {
+            self.tasks.remove(&number);
+        }
+    }
+
+    fn add_tasks(&mut self, &Recorded { number, ref command, .. }: &Recorded, is_forward_step: bool) {
         self.next_number = self.next_number.max(number.saturating_add(1));
         let Some(invocation) = command.invocation() else { return };
         let tasks = Tasks {
             number,
+            is_forward_step,
             count: invocation.count(),
             enqueued: 0,
             ends: BTreeMap::new(),
             last_end: Default::default(),
             previous: BTreeMap::new(),
+            started_before: BTreeSet::new(),
             failed_at: None,
         };
         self.tasks.insert(number, tasks);
     }
 
     /// Applies the changes of a requeue.
-    pub(super) fn reopen(&mut self, at: Timestamp, Reopening { turns, commands, steps, timers }: Reopening) {
+    fn reopen(&mut self, at: Timestamp, Reopening { turns, commands, steps, timers }: Reopening) {
         self.requeue = None;
         self.has_concluded = false;
         self.first_after_requeue = self.next_number;
@@ -502,12 +553,32 @@ impl Journal {
             }
             self.turns.extend((!is_removed).then_some(turn));
         }
-        for &command in steps.keys() {
-            let number = self.next_number;
-            self.next_number = number.saturating_add(1);
-            self.reopened.insert(number, command);
-            self.tasks.entry(command).and_modify(|tasks| tasks.reopen(number));
+        steps.keys().for_each(|&command| self.reopen_step(command));
+
+        // No compensation has begun, and the final steps run again at the next end.
+        let old = take(&mut self.saga);
+        self.saga.has_passed_pivot = old.has_passed_pivot;
+        self.rewound.extend(old.cleanups.into_values().filter_map(|cleanup| cleanup.run));
+        self.turns.iter().flat_map(|turn| &turn.commands).for_each(|recorded| self.saga.add(recorded));
+    }
+
+    fn retry_cleanups(&mut self) {
+        self.requeue = None;
+        self.saga.was_requeued = true;
+        self.first_after_requeue = self.next_number;
+        for step in Vec::from_iter(self.saga.runs().map(|step| step.number)) {
+            if !self.tasks.get(&step).is_some_and(Tasks::has_succeeded) {
+                self.reopen_step(step);
+            }
         }
+    }
+
+    /// Lets the unsuccessful tasks of a step run again, under a new number.
+    fn reopen_step(&mut self, command: Number) {
+        let number = self.next_number;
+        self.next_number = number.saturating_add(1);
+        self.reopened.insert(number, command);
+        self.tasks.entry(command).and_modify(|tasks| tasks.reopen(number));
     }
 
     /// Encodes an entry that the caller is about to write, and returns it with the number of earlier writes. A later read skips
@@ -562,31 +633,14 @@ impl Journal {
         (Entry::Begin { next_number: self.next_number, first_after_requeue, round, unreadable }, kept)
     }
 
-    /// Returns true if the function has waited for its cancellation.
-    pub(super) fn has_compensation(&self) -> bool {
-        self.commands().any(|recorded| recorded.command == Command::Cancellation)
-    }
-
-    /// Returns true if the function may still compensate: it has waited for its cancellation, or a step may succeed or has
-    /// succeeded without its knowledge.
-    pub(super) fn may_compensate(&self) -> bool {
+    /// Returns true if the workflow has a cleanup to run, or may still declare one, because a step may succeed or has succeeded without
+    /// the function's knowledge.
+    pub(super) fn may_need_cleanup(&self) -> bool {
         let closed: BTreeSet<_> = self.turns.iter().flat_map(Turn::closed).collect();
-        let may_succeed =
-            |tasks: &Tasks| tasks.is_running() || tasks.ends.values().any(|end| end.status == Status::Succeeded);
-        // A requeue may reopen child workflows, which have their own compensation.
-        self.requeue.is_some()
-            || self.commands().any(|Recorded { number, command, .. }| match command {
-                Command::Cancellation => true,
-                Command::Step(_) => !closed.contains(number) && self.tasks.get(number).is_some_and(may_succeed),
-                _ => false,
-            })
-    }
-
-    /// Returns the position of the first turn in which the function received its cancellation.
-    pub(super) fn cancellation_turn(&self) -> Option<usize> {
-        let waits = self.commands().filter(|recorded| recorded.command == Command::Cancellation);
-        let waits: BTreeSet<_> = waits.map(|wait| wait.number).collect();
-        self.turns.iter().position(|turn| turn.received.is_some_and(|received| waits.contains(&received.command)))
+        let mut open = self.commands().filter(|recorded| !closed.contains(&recorded.number));
+        self.unfinished_cleanups().next().is_some()
+            || !self.running_steps().is_empty()
+            || open.any(|step| self.tasks.get(&step.number).is_some_and(Tasks::has_succeeded))
     }
 
     /// Returns the recorded commands of the turns that are not consumed.

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use dtq_core::types::{Status, Timestamp};
+use dtq_core::types::Timestamp;
 
 use super::commands::{Command, Length};
 use super::futures::FutureId;
@@ -15,22 +15,17 @@ use super::journal::{Journal, Number, Position, Received, Recorded, Tasks};
 pub(super) struct Open {
     pub(super) future: FutureId,
     pub(super) recorded: Recorded,
-    /// True if it was open when the function received the cancellation of the workflow.
-    pub(super) is_cancelled: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Mailbox {
     open: BTreeMap<Number, Open>,
     by_future: HashMap<FutureId, Number>,
-    /// The cancelled steps that the function awaits.
-    cancelled_steps: BTreeSet<Number>,
-    /// The other open commands that the function awaits. The fields below index them.
+    /// The open commands that the function awaits. The fields below index them.
     awaited: BTreeSet<Number>,
     complete_steps: BTreeSet<(Position, Number)>,
     timers: BTreeSet<(Timestamp, Number)>,
     signal_waits: BTreeSet<(String, Number)>,
-    cancellation_waits: BTreeSet<Number>,
     /// The signals that this version of the function cannot decode or decrypt.
     pub(super) skipped: BTreeSet<Position>,
 }
@@ -38,7 +33,7 @@ pub(super) struct Mailbox {
 impl Mailbox {
     pub(super) fn add(&mut self, future: FutureId, recorded: Recorded) {
         self.by_future.insert(future, recorded.number);
-        self.open.insert(recorded.number, Open { future, recorded, is_cancelled: false });
+        self.open.insert(recorded.number, Open { future, recorded });
     }
 
     pub(super) fn remove(&mut self, number: Number, journal: &Journal) -> Option<Open> {
@@ -66,7 +61,7 @@ impl Mailbox {
 
     /// Returns the number of awaited steps and signals.
     pub(super) fn count_awaited_messages(&self) -> usize {
-        self.awaited.len() - self.timers.len() - self.cancellation_waits.len()
+        self.awaited.len() - self.timers.len()
     }
 
     pub(super) fn awaited(&self) -> impl Iterator<Item = &Recorded> {
@@ -84,9 +79,6 @@ impl Mailbox {
         }
 
         let Some(open) = self.open.get(&number) else { return };
-        if open.is_cancelled {
-            return set(&mut self.cancelled_steps, number, is_awaited && open.recorded.command.is_step());
-        }
         set(&mut self.awaited, number, is_awaited);
         match &open.recorded.command {
             Command::Step(_) => {
@@ -96,8 +88,7 @@ impl Mailbox {
             }
             Command::Timer(timer) => set(&mut self.timers, (timer.due(), number), is_awaited),
             Command::Signal(name) => set(&mut self.signal_waits, (name.clone(), number), is_awaited),
-            Command::Cancellation => set(&mut self.cancellation_waits, number, is_awaited),
-            Command::Enqueue(_) | Command::Patch(_) => {}
+            Command::Enqueue(_) | Command::Patch(_) | Command::Compensation(_) | Command::Finally(_) => {}
         }
     }
 
@@ -106,31 +97,6 @@ impl Mailbox {
         if self.awaited.contains(&number) {
             self.set_awaited(number, true, journal);
         }
-    }
-
-    /// Marks the open steps, timers and waits for signals as cancelled. Of these, only the steps still get a result.
-    pub(super) fn cancel_all(&mut self, journal: &Journal) {
-        let open = self.open.iter().filter(|(_, open)| open.recorded.command != Command::Cancellation);
-        for number in Vec::from_iter(open.map(|(&number, _)| number)) {
-            let is_awaited = self.awaited.contains(&number);
-            self.set_awaited(number, false, journal);
-            self.open.entry(number).and_modify(|open| open.is_cancelled = true);
-            self.set_awaited(number, is_awaited, journal);
-        }
-    }
-
-    /// Returns the first cancelled step once the function awaits nothing else. Its error could otherwise win a race against the
-    /// compensation.
-    pub(super) fn next_cancelled_step(&self) -> Option<Received> {
-        let &command = self.cancelled_steps.first().filter(|_| self.awaited.is_empty())?;
-        Some(Received { command, signal: None })
-    }
-
-    /// Returns true if a cancellation has to wait for an open step: it has unfinished tasks, or tasks from before a requeue that
-    /// may have to compensate.
-    pub(super) fn has_running_steps(&self, journal: &Journal) -> bool {
-        let is_running = |tasks: &Tasks| tasks.is_running() || !tasks.previous.is_empty() && !tasks.is_complete();
-        self.open.keys().any(|number| journal.tasks.get(number).is_some_and(is_running))
     }
 
     /// Returns when the first timer can fire.
@@ -142,11 +108,6 @@ impl Mailbox {
     pub(super) fn waits_for_relay(&self, journal: &Journal) -> Option<Timestamp> {
         let (horizon, &(due, _)) = journal.horizon.zip(self.timers.first())?;
         (!self.signal_waits.is_empty() && horizon.until < due && due <= journal.now).then_some(horizon.next_check)
-    }
-
-    /// Returns the first awaited `flow.cancelled()`.
-    pub(super) fn cancellation(&self) -> Option<Received> {
-        self.cancellation_waits.first().map(|&command| Received { command, signal: None })
     }
 
     /// Returns the result that occurred first.
@@ -179,16 +140,11 @@ impl Mailbox {
         message.map(|(_, received)| received).or(timer.map(|(_, command)| Received { command, signal: None }))
     }
 
-    /// Returns the first step that has ended although the workflow is being cancelled. A step that a requeue has reopened counts
-    /// only if it has succeeded, so that a child which fails again does not keep its parent from compensating.
-    pub(super) fn next_despite_cancellation(&self, journal: &Journal) -> Option<Received> {
-        let counts = |tasks: &Tasks| {
-            tasks.has_succeeded()
-                || tasks.previous.is_empty() && tasks.ends.values().all(|end| end.status != Status::Cancelled)
-        };
+    /// Returns the first awaited step that has succeeded.
+    pub(super) fn next_success(&self, journal: &Journal) -> Option<Received> {
         let mut steps = self.complete_steps.iter().map(|&(_, number)| number);
         steps
-            .find(|number| journal.tasks.get(number).is_some_and(counts))
+            .find(|number| journal.tasks.get(number).is_some_and(Tasks::has_succeeded))
             .map(|command| Received { command, signal: None })
     }
 }

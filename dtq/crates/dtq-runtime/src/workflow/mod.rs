@@ -10,6 +10,7 @@
 //! | `journal.rs` | what workers write to a history, and the state that a history adds up to |
 //! | `futures.rs`, `function.rs` | the futures of a [`Flow`], and the polling of the function |
 //! | `execution/` | one execution of the function: replays recorded turns and takes new ones |
+//! | `step.rs`, `saga.rs` | how a function declares compensations and pivots, and which of them apply |
 //! | `mailbox.rs` | which result the function receives next |
 //! | `determinism.rs` | `select!`, and the check that a replay takes no branch by chance |
 //! | `relay_progress.rs` | how long a deadline waits for signals in an outbox |
@@ -34,7 +35,9 @@ mod mailbox;
 pub(crate) mod relay_progress;
 mod requeue;
 pub mod runtime;
+mod saga;
 pub(crate) mod signals;
+mod step;
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -54,6 +57,8 @@ pub use history::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHis
 pub(crate) use journal::first_number;
 use serde::de::DeserializeOwned;
 pub use signals::{Signal, SignalCall};
+use step::CleanupCalls;
+pub use step::{Step, Steps};
 
 use crate::client::{Call, CallMany, Calls, ClientLimits};
 use crate::task::definition::{StepTask, Task, TaskDef};
@@ -105,8 +110,9 @@ use crate::task::definition::{StepTask, Task, TaskDef};
 ///
 /// # Failures
 /// Steps are retried individually, so options such as `timeout` and `max_attempts` belong on the steps. A workflow that
-/// returns an error becomes a dead letter at once, and a [requeue](crate::Client::requeue) continues it from the
-/// failure. The "Workflows" chapter of the dtq book covers requeues, compensation and versioning in depth.
+/// returns an error becomes a dead letter, and a [requeue](crate::Client::requeue) continues it from the failure. To undo
+/// its steps instead when it fails or is cancelled, declare their compensations: see [`Step`]. The "Workflows" and "Sagas"
+/// chapters of the dtq book have the details.
 #[derive(Clone)]
 pub struct Flow {
     id: TaskId,
@@ -125,7 +131,7 @@ impl Flow {
     ///
     /// The step starts at the function's next `.await`, so steps that are created together run in parallel. The options
     /// of the call apply. If another task holds the call's idempotency key or unique key, the step waits for that task
-    /// and shares its outcome.
+    /// and shares its outcome. The methods of [`Step`] declare how to undo it.
     ///
     /// # Errors
     /// The future returns a [`StepError`] if the step fails permanently, expires or is cancelled. The step does not
@@ -136,11 +142,11 @@ impl Flow {
     /// may still succeed, and the workflow does not see that result. A task with a key continues while another caller
     /// needs it.
     #[track_caller]
-    pub fn run<T: StepTask>(&self, call: Call<T>) -> FlowFuture<Result<T::Output, StepError>>
+    pub fn run<T: StepTask>(&self, call: Call<T>) -> Step<T::Output>
     where
         T::Output: DeserializeOwned,
     {
-        self.step(call.def(), self.tasks(&call), None, futures::step)
+        Step(self.step(call.def(), self.tasks(&call), None, futures::step))
     }
 
     /// Runs many tasks in parallel as one step (fan-out), and returns their results in order once all have finished.
@@ -148,17 +154,18 @@ impl Flow {
     /// Each result is like that of [`Flow::run`], and one failure does not cancel the other tasks. Dropping the future
     /// cancels the step.
     #[track_caller]
-    pub fn run_many<T: StepTask>(&self, calls: CallMany<T>) -> FlowFuture<Vec<Result<T::Output, StepError>>>
+    pub fn run_many<T: StepTask>(&self, calls: CallMany<T>) -> Steps<T::Output>
     where
         T::Output: DeserializeOwned,
     {
-        self.step(calls.def(), self.tasks(&calls), Some(u32::try_from(calls.len()).unwrap_or(u32::MAX)), futures::steps)
+        let parts = u32::try_from(calls.len()).unwrap_or(u32::MAX);
+        Steps { future: self.step(calls.def(), self.tasks(&calls), Some(parts), futures::steps), count: calls.len() }
     }
 
     /// Enqueues a detached task, which the workflow neither waits for nor cancels. A replay does not enqueue it again.
     ///
-    /// Like a step, the task does not start once the workflow is cancelled, unless it is part of the
-    /// [compensation](Flow::cancelled), or the function returns before it receives the cancellation.
+    /// Like a step, the task does not start once the workflow is cancelled. If another task holds its idempotency key
+    /// with other arguments, it is refused, which the workflow's history shows.
     #[track_caller]
     pub fn enqueue<T: Task>(&self, call: Call<T>) {
         let tasks = self.tasks(&call);
@@ -193,37 +200,45 @@ impl Flow {
         self.wait(Issued::new(Command::Timer(Timer::at(instant.into()))), futures::unit)
     }
 
-    /// Waits until the workflow is cancelled, so that it can compensate for the steps that have succeeded.
+    /// Declares a *final step*, which runs however the workflow ends, or when it [continues as new](Flow::continue_as_new).
     ///
-    /// A cancellation first cancels the open steps and waits for them to end. The function still receives the results
-    /// of those that succeed meanwhile, but starts no new task. If it then awaits this future, the future completes,
-    /// and the function may start tasks again. Timers and waits for signals from before never complete.
-    ///
-    /// When it returns, the workflow ends as `cancelled`; if it returns an error
-    /// after one of these steps has failed, the workflow becomes a dead letter. A [forced](crate::Client::force_cancel)
-    /// cancellation skips all of this.
+    /// It starts when all other steps have ended. Final steps and [compensations](Step::compensate) run in the reverse order
+    /// of their declarations, and only a [forced cancellation](crate::Client::force_cancel) stops them. If it fails
+    /// permanently, the workflow becomes a dead letter, whose requeue repeats it.
     ///
     /// ```
     /// # use dtq::prelude::*;
-    /// # #[dtq::task]
-    /// # async fn charge(order: u64) {}
-    /// # #[dtq::task]
-    /// # async fn refund(order: u64) {}
-    /// # #[dtq::task]
-    /// # async fn ship(order: u64) {}
+    /// # use std::time::Duration;
+    /// # #[dtq::task] async fn open_valve() {}
+    /// # #[dtq::task] async fn close_valve() {}
     /// #[dtq::task]
-    /// async fn fulfill(flow: &Flow, order: u64) -> Result<(), TaskError> {
-    ///     flow.run(charge::enqueue(order)).await?;
-    ///     dtq::select! {
-    ///         shipped = flow.run(ship::enqueue(order)) => shipped?,
-    ///         () = flow.cancelled() => flow.run(refund::enqueue(order)).await?,
-    ///     }
+    /// async fn water(flow: &Flow) -> Result<(), TaskError> {
+    ///     // Declared first, because a step that fails may still have opened the valve.
+    ///     flow.finally(close_valve::enqueue());
+    ///     flow.run(open_valve::enqueue()).await?;
+    ///     flow.sleep(Duration::from_secs(60)).await;
     ///     Ok(())
     /// }
     /// ```
     #[track_caller]
-    pub fn cancelled(&self) -> FlowFuture<()> {
-        self.wait(Issued::new(Command::Cancellation), futures::unit)
+    pub fn finally<T: StepTask>(&self, call: Call<T>) {
+        self.declare(Command::Finally, call.def(), self.tasks(&call));
+    }
+
+    /// Declares a [compensation](Step::compensate) that belongs to no step. It runs if the workflow fails or is cancelled
+    /// before its pivot.
+    ///
+    /// Use it for work that was done before the workflow [continued as new](Flow::continue_as_new). Each round runs up to its first
+    /// `.await` even if it is already cancelled, so a compensation that is declared there leaves no gap between two rounds.
+    #[track_caller]
+    pub fn compensate<T: StepTask>(&self, call: Call<T>) {
+        self.declare(Command::Compensation, call.def(), self.tasks(&call));
+    }
+
+    #[track_caller]
+    fn declare(&self, command: fn(Invocation) -> Command, def: &'static TaskDef, tasks: Vec<NewTask>) {
+        let issued = Issued::new(command(Invocation::new(def, &[], None)));
+        self.shared().issue(Issued { cleanup: Some(CleanupCalls::Fixed(def, tasks)), ..issued });
     }
 
     /// Returns false for workflows that passed this point before the patch was deployed, and true for all others.
@@ -255,7 +270,10 @@ impl Flow {
     ///
     /// The workflow keeps its id, options, keys, parent and unread signals. Its open steps are cancelled. `call` must
     /// be a call of the workflow's own task without options, or the workflow fails. A workflow
-    /// that loops forever needs this, because a history holds at most 50,000 results. A cancelled workflow begins no new round.
+    /// that loops forever needs this, because a history holds at most 50,000 results.
+    ///
+    /// The round ends like a success: its final steps run, and its compensations and its pivot are forgotten. A cancellation either
+    /// undoes this round, or ends the next one before it starts anything.
     ///
     /// ```
     /// # use dtq::prelude::*;
@@ -324,6 +342,14 @@ impl Flow {
         self.shared().log(line.into());
     }
 
+    /// Reports progress as a fraction from 0.0 to 1.0 and a message, such as `"waiting for approval"`.
+    ///
+    /// It is stored when the workflow next waits or ends, and clients read it with [`Handle::progress`](crate::Handle::progress).
+    /// The fraction is clamped, and the message is truncated to 256 bytes. A deployment may add or change such calls freely.
+    pub fn progress(&self, fraction: f64, message: impl Into<String>) {
+        self.shared().report = Some((fraction, message.into()));
+    }
+
     #[track_caller]
     fn wait<T>(&self, issued: Issued, read: Read<T>) -> FlowFuture<T> {
         let id = self.shared().issue(issued);
@@ -339,16 +365,21 @@ impl Flow {
 
     /// Returns the tasks of a call. Arguments that cannot be encoded stop the execution.
     fn tasks(&self, calls: &impl Calls) -> Vec<NewTask> {
-        let mut tasks = Vec::new();
-        if let Err(error) = calls.add_to(&mut tasks, ClientLimits::default().max_payload) {
-            self.shared().stop(Stop::Failed(error.to_string()));
-        }
-        tasks
+        tasks_of(calls).unwrap_or_else(|stop| {
+            self.shared().stop(stop);
+            Vec::new()
+        })
     }
 
     fn shared(&self) -> MutexGuard<'_, Shared> {
         lock(&self.shared)
     }
+}
+
+fn tasks_of(calls: &impl Calls) -> Result<Vec<NewTask>, Stop> {
+    let mut tasks = Vec::new();
+    calls.add_to(&mut tasks, ClientLimits::default().max_payload).map_err(|error| Stop::Failed(error.to_string()))?;
+    Ok(tasks)
 }
 
 impl fmt::Debug for Flow {

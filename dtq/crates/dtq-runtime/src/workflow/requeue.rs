@@ -1,13 +1,15 @@
 //! What a requeue takes back.
 //!
 //! The rule: **a requeue takes back the workflow's last failure, together with the unhandled failures of steps that ran in parallel
-//! with it.** A *failure* is the error of a step, a deadline that has passed, or the cancellation. It is *unhandled* if the function
+//! with it.** A *failure* is the error of a step, or a deadline that has passed. It is *unhandled* if the function
 //! issued no command in response.
 //!
 //! The rule needs only the history, so any client can show its consequences (`effects.rs`). The worker then removes the turns that
 //! received these failures, and everything that the function no longer reproduces without them. The open steps that have not
 //! succeeded run again, and the open timers start again. If a new version of the function can continue where the old one failed,
 //! the worker keeps the turns, so that it repeats nothing.
+//!
+//! Nothing is taken back if the workflow has compensated, has cleanups left, or is cancelled.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -17,7 +19,7 @@ use super::commands::Command;
 use super::errors::Stop;
 use super::execution::Execution;
 use super::function::Program;
-use super::journal::{Journal, Number, Recorded, Reopening, Tasks, Turn};
+use super::journal::{Entry, Journal, Number, Recorded, Reopening, Tasks, Turn};
 
 /// The failures that a requeue takes back in a whole journal.
 pub(super) struct Rewind<'a> {
@@ -66,16 +68,6 @@ impl<'a> Rewind<'a> {
             Some((recorded, journal.tasks.get(&recorded.number).filter(|tasks| !tasks.has_succeeded())?))
         })
     }
-
-    /// Returns true if the function has ended the workflow without having received a failure.
-    pub(super) const fn has_no_failure(&self) -> bool {
-        self.journal.has_concluded && self.first_failure.is_none()
-    }
-
-    /// Returns true if the workflow continues its compensation.
-    pub(super) fn keeps_cancellation(&self) -> bool {
-        self.journal.cancellation_turn().is_some_and(|turn| !self.turns.contains(&turn))
-    }
 }
 
 /// Returns the commands from a turn on whose tasks have started.
@@ -92,8 +84,6 @@ fn failures(journal: &Journal) -> (Option<usize>, BTreeSet<usize>) {
     // A new section begins whenever the function starts a task while no step is open.
     let mut section = 0;
     let mut failures = Vec::new();
-    let mut cancellations = BTreeSet::new();
-    let mut first = None;
 
     for (index, turn) in journal.turns.iter().enumerate() {
         match turn.received.and_then(|received| Some((received.command, commands.get(&received.command)?))) {
@@ -103,16 +93,8 @@ fn failures(journal: &Journal) -> (Option<usize>, BTreeSet<usize>) {
                 failures.push((index, section));
             }
             Some((_, Command::Timer(_))) if turn.dropped.iter().any(is_work) => failures.push((index, section)),
-            Some((_, Command::Cancellation)) => {
-                if cancellations.is_empty() {
-                    open_steps.clear();
-                    failures.clear();
-                }
-                cancellations.insert(index);
-            }
             _ => {}
         }
-        first = first.or((!failures.is_empty() || !cancellations.is_empty()).then_some(index));
         turn.closed().for_each(|number| _ = open_steps.remove(&number));
         if open_steps.is_empty() && turn.commands.iter().any(|recorded| recorded.command.invocation().is_some()) {
             section += 1;
@@ -120,13 +102,23 @@ fn failures(journal: &Journal) -> (Option<usize>, BTreeSet<usize>) {
         open_steps.extend(turn.commands.iter().filter(|recorded| recorded.command.is_step()).map(|step| step.number));
     }
 
-    let Some((last, last_section)) = failures.pop() else { return (first, cancellations) };
+    let first = failures.first().map(|&(turn, _)| turn);
+    let Some((last, last_section)) = failures.pop() else { return (None, BTreeSet::new()) };
     let parallel = failures.into_iter().filter(|&(_, section)| section == last_section).map(|(turn, _)| turn);
     (first, parallel.filter(|&turn| journal.turns[turn].commands.is_empty()).chain([last]).collect())
 }
 
-/// Returns how a requeue changes a whole journal. Blocks the workflow if the function does not reproduce the history.
-pub(super) fn plan(program: &Program, journal: &Journal) -> Result<Reopening, Stop> {
+/// Returns the entry that carries out a requeue in a whole journal. Blocks the workflow if the function does not reproduce the
+/// history.
+pub(super) fn plan(program: &Program, mut journal: Journal) -> Result<Entry, Stop> {
+    if journal.has_cleanups_left() || journal.saga.has_compensated() || journal.cancellation.is_some() {
+        return Ok(Entry::RetryCleanups);
+    }
+    journal.saga.ending = None;
+    reopening(program, &journal).map(Entry::Reopen)
+}
+
+fn reopening(program: &Program, journal: &Journal) -> Result<Reopening, Stop> {
     let mut rewind = Rewind::new(journal);
     let steps: HashMap<_, _> = rewind.steps().map(|(recorded, tasks)| (recorded.number, tasks)).collect();
     let may_correct =
@@ -146,7 +138,7 @@ pub(super) fn plan(program: &Program, journal: &Journal) -> Result<Reopening, St
     let mut execution = Execution::new(program.clone(), journal.clone());
     let mut reopening = Reopening { turns: rewind.turns, ..Reopening::default() };
     let corrected = replay_without(&mut execution, journal, &mut reopening, may_correct)?;
-    for open in execution.mailbox.open().filter(|open| !open.is_cancelled) {
+    for open in execution.mailbox.open() {
         let number = open.recorded.number;
         reopening.steps.extend(steps.contains_key(&number).then(|| (number, open.recorded.clone())));
         reopening.timers.extend(open.recorded.command.timer().map(|_| number));

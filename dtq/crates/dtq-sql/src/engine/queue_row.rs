@@ -260,7 +260,7 @@ impl Queue {
         }
     }
 
-    /// Returns the due time of the first delayed, retrying or waiting task.
+    /// Returns the earliest time at which a task is due or expires.
     pub(crate) fn first_due(&self, conn: &Connection) -> JobResult<Option<i64>> {
         let keys = || conn.read_each(&self.statuses_with_due_time(), |&status| self.first_key(conn, status));
         conn.prefetch_together(|| (keys(), self.first_expiry(conn)))?;

@@ -147,7 +147,11 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
 fn refusal(txn: &QueueTxn<'_>, head: &Head, action: &TaskAction, target: &Target) -> JobResult<Option<ActionOutcome>> {
     let applies = match action {
         TaskAction::Cancel { statuses, .. } | TaskAction::PurgeBacklog { statuses } => {
-            !head.status.is_terminal() && (statuses.is_empty() || statuses.contains(&head.status))
+            let is_selected = !head.status.is_terminal() && (statuses.is_empty() || statuses.contains(&head.status));
+            if is_selected && !matches!(action, TaskAction::Cancel { force: true, .. }) {
+                return Ok(head.protection());
+            }
+            is_selected
         }
         TaskAction::DropSignals if head.status.is_terminal() => false,
         TaskAction::DropSignals => {
@@ -185,6 +189,9 @@ fn refusal_of_finished(
         }));
     }
     let TaskAction::Requeue { cancel, payload, .. } = action else { return Ok(None) };
+    if *cancel && head.flags.has_committed() {
+        return Ok(Some(ActionOutcome::TooLate));
+    }
     if !cancel && let Some(by) = txn.later_call(head)? {
         let is_dead_letter = head.status == Status::DeadLettered && !head.discarded;
         let discarded = is_dead_letter && payload.is_none() && !head.flags.is_started_workflow();
@@ -219,12 +226,13 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
                    flags = flags & ~?6, wait_ms = NULL, ttl_from = NULL
                WHERE seq = ?1";
     let now = txn.now.as_millis();
-    let cleared = TaskFlags::OF_ATTEMPT | TaskFlags::ONLY_FOR_STEPS | TaskFlags::DROPPED;
+    let restart = restart || head.status == Status::Succeeded;
+    let committed = if restart { TaskFlags::COMMITTED } else { 0 };
+    let cleared = TaskFlags::OF_ATTEMPT | TaskFlags::ONLY_FOR_STEPS | TaskFlags::DROPPED | committed;
     txn.conn.execute(sql, [head.seq, status_code(Status::Queued), key, OPEN, now, cleared])?;
     if let Some(payload) = payload {
         txn.conn.execute("UPDATE tasks SET payload = ?2 WHERE seq = ?1", params![head.seq, payload])?;
     }
-    let restart = restart || head.status == Status::Succeeded;
     if restart || payload.is_some() {
         txn.drop_checkpoint(head)?;
     }

@@ -71,9 +71,11 @@ fn apply(
     let stored =
         txn.conn.read_each(tasks, |(name, _)| txn.conn.query_optional(sql, params![txn.queue.id, name], read))?;
 
-    for ((name, new), old) in tasks.iter().zip(stored) {
-        let old = old.unwrap_or_default();
-        if *new == old {
+    for ((name, new), old) in tasks.iter().zip(&stored) {
+        let old = old.clone().unwrap_or_default();
+        let new =
+            DeclaredLimits { counted_as: new.counted_as.clone().or_else(|| former_link(&old, &stored)), ..new.clone() };
+        if new == old {
             continue;
         }
         let sql = "INSERT INTO limits (name, queue, declared, declared_rate, groups, batch_size, counted_as)
@@ -93,6 +95,13 @@ fn apply(
     }
     changed |= txn.remove_unused_priorities()?;
     if changed { txn.limits_changed() } else { Ok(()) }
+}
+
+/// Returns the stored `counted_as` of a task that declares no alias. The names stay linked, because a deployment may have been rolled
+/// back, unless the other name is now a task of its own. `all` has the stored limits of the declared names.
+fn former_link(own: &DeclaredLimits, all: &[Option<DeclaredLimits>]) -> Option<String> {
+    let linked = all.iter().flatten().filter(|other| other.counted_as == own.counted_as);
+    own.counted_as.clone().filter(|_| linked.count() == 1)
 }
 
 fn read(row: &Row<'_>) -> JobResult<DeclaredLimits> {

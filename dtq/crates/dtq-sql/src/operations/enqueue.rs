@@ -139,11 +139,11 @@ pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId
     if task.has_keys() {
         txn.assign_keys(id, task)?;
     }
-    if merges {
-        txn.set_latest_call(id, task)?;
-    }
     if task.ordered.is_some() || merges {
         txn.join_order(seq, task)?;
+    }
+    if merges {
+        txn.set_latest_call(id, task)?;
     }
     txn.queue.record_key(status, key);
     txn.queue.count_transition(None, status);

@@ -102,7 +102,11 @@ impl QueueTxn<'_> {
                 ],
             )?;
         }
-        Ok(())
+        if call.aliases.is_empty() {
+            return Ok(());
+        }
+        // A call can be merged into a task that lacks one of its names.
+        self.keep_latest_call(&Vec::from_iter(order::groups(call).map(|(name, key)| (name, key.to_owned()))), 0)
     }
 
     /// Returns true if the task function of a call is also called through an outbox.

@@ -153,6 +153,7 @@ fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: &Head) -> Jo
         requeues: count_at(row, HEAD + 2)?,
         requeued_at: head.was_requeued().then_some(head.requeued_at),
         is_step: head.flags.is_step(),
+        has_on_failure: head.flags.has_failure_handler(),
         cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
         _non_exhaustive: NonExhaustive,
     })

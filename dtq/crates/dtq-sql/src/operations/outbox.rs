@@ -161,7 +161,14 @@ fn find(txn: &mut Txn<'_>, queue: &QueueName, workflow: &WorkflowRef) -> JobResu
         WorkflowRef::Key { names, key } => (names, key),
     };
     let Some(txn) = txn.queue(queue)? else { return Ok(None) };
-    Ok(txn.holder_among(names, Kind::Idempotency, key)?.map(|(holder, _)| holder.task.in_queue(queue)))
+    for kind in [Kind::Idempotency, Kind::Unique] {
+        if let Some((holder, _)) = txn.holder_among(names, kind, key)? {
+            return Ok(Some(holder.task.in_queue(queue)));
+        }
+    }
+    // A successor must not take the signal that the running workflow waits for.
+    let firsts = txn.conn.read_each(names, |name| txn.first_in_order(&(format!("{name}/"), key.clone())))?;
+    Ok(firsts.iter().flatten().min_by_key(|head| head.seq).map(|head| head.id().in_queue(queue)))
 }
 
 pub(super) fn release_receipts(txn: &mut Txn<'_>, tokens: &[String]) -> JobResult<()> {

@@ -16,8 +16,10 @@ use crate::engine::values::{Row, params};
 use crate::errors::{JobError, JobResult};
 use crate::task_format::{Head, LocalId, TaskFlags, queue_name, status_of};
 
-/// Why a step of the kind [`StepKind::Compensate`] is cancelled.
-const GIVEN_UP: &str = "its workflow was cancelled";
+/// Why a step gets no task, each after the id of the task that holds its key.
+const OTHER_ARGUMENTS: &str = "has the same key but other arguments: use another key, or pass the same arguments";
+const NOT_SHAREABLE: &str =
+    "has the same key, and a step with a compensation cannot be shared: give each call its own key";
 
 /// A row of the table `steps`, without its task.
 #[derive(Clone)]
@@ -31,6 +33,7 @@ pub(super) struct Link {
     number: u32,
     part: Option<u32>,
     shared: bool,
+    is_pivot: bool,
 }
 
 impl Link {
@@ -43,10 +46,16 @@ impl Link {
             number: step.number,
             part: step.part,
             shared,
+            is_pivot: step.kind == StepKind::Pivot,
         }
     }
 
-    /// Reads the columns workflow, number, part, shared, origin, seq and dropped.
+    fn end(&self, task: TaskId, status: Status, value: Box<RawValue>) -> StepEnd {
+        let &Self { number, part, shared, .. } = self;
+        StepEnd { number, part, task: Some(task), shared, never_started: false, had_committed: false, status, value }
+    }
+
+    /// Reads the columns workflow, number, part, shared, origin, seq, dropped and pivot.
     fn read(row: &Row<'_>) -> JobResult<Self> {
         Ok(Self {
             workflow: row.get(0)?,
@@ -56,14 +65,15 @@ impl Link {
             origin: queue_name(&row.get::<String>(4)?)?,
             row: row.get(5)?,
             has_dropped: row.get(6)?,
+            is_pivot: row.get(7)?,
         })
     }
 }
 
 /// Enqueues a task of a workflow.
 pub(super) fn enqueue(txn: &mut Txn<'_>, task: &NewTask) -> JobResult<()> {
-    let Some(step) = &task.step else {
-        return enqueue::within_depth(&mut txn.queue_or_create(&task.queue)?, task, None).map(drop);
+    let Some(step) = task.awaited_step() else {
+        return txn.queue_or_create(&task.queue)?.create_detached(task);
     };
 
     if let Some(previous) = &step.previous
@@ -73,11 +83,7 @@ pub(super) fn enqueue(txn: &mut Txn<'_>, task: &NewTask) -> JobResult<()> {
     {
         return Ok(());
     }
-    let mut queue_txn = txn.queue_or_create(&task.queue)?;
-    if step.kind == StepKind::Compensate {
-        return queue_txn.end_step(&Link::new(step, false), None, Status::Cancelled, message_value(GIVEN_UP)?);
-    }
-    queue_txn.create_step(task, step)
+    txn.queue_or_create(&task.queue)?.create_step(task, step)
 }
 
 /// Wakes the workflows that have a step whose last task has ended.
@@ -152,7 +158,7 @@ pub(super) fn cancel(txn: &mut Txn<'_>, lease: &Lease, rows: &[StepRow], reason:
     for StepRow { row, task, .. } in rows {
         let mut queue_txn = txn.queue_or_create(task.queue())?;
         let is_step = |link: &Link| (link.row, link.workflow) == (*row, workflow);
-        if queue_txn.drop_step(LocalId::of(task).seq, is_step, reason)? {
+        if queue_txn.drop_step(LocalId::of(task).seq, is_step, reason, force)? {
             dropped.push(task);
         }
     }
@@ -192,13 +198,18 @@ fn end_value(status: Status, result: Option<&[u8]>, message: Option<&str>) -> Jo
 impl QueueTxn<'_> {
     /// Cancels one of the steps that wait for a task. The step drops the task, unless somebody else needs it or has already dropped it.
     /// Returns true if the caller must now cancel the task.
-    fn drop_step(&mut self, task: i64, is_step: impl Fn(&Link) -> bool, reason: &str) -> JobResult<bool> {
+    fn drop_step(&mut self, task: i64, is_step: impl Fn(&Link) -> bool, reason: &str, force: bool) -> JobResult<bool> {
         let links = self.links_of(task)?;
         let Some((head, link)) = self.by_row(task)?.zip(links.iter().find(|link| is_step(link))) else {
             return Ok(false);
         };
         if !link.has_dropped && (links.len() > 1 || head.flags.is_dropped() || !head.flags.is_only_for_steps()) {
-            self.leave(link, &head, reason)?;
+            if force || !link.is_pivot && !head.flags.is_undoable() {
+                self.leave(link, &head, reason)?;
+            }
+            return Ok(false);
+        }
+        if !force && (head.protection().is_some() || link.is_pivot && head.has_started()) {
             return Ok(false);
         }
         if head.cancel_reason.is_none() {
@@ -216,17 +227,13 @@ impl QueueTxn<'_> {
     /// Ends a step as cancelled, while its task continues.
     fn leave(&mut self, link: &Link, head: &Head, reason: &str) -> JobResult<()> {
         self.conn.execute("DELETE FROM steps WHERE task = ?1 AND seq = ?2", [head.seq, link.row])?;
-        self.end_step(
-            &Link { shared: true, ..link.clone() },
-            Some(head.id()),
-            Status::Cancelled,
-            message_value(reason)?,
-        )
+        let end = link.end(head.id().in_queue(&self.queue.name), Status::Cancelled, message_value(reason)?);
+        self.end_step(link, StepEnd { shared: true, ..end })
     }
 
     /// Records that a call outside of a step relies on the unfinished holder of its key.
     pub(super) fn join(&self, holder: &Head, call: &NewTask) -> JobResult<()> {
-        if call.step.is_none() && holder.flags.is_step() {
+        if call.awaited_step().is_none() && holder.flags.is_step() && !holder.flags.is_undoable() {
             let sql = "UPDATE tasks SET flags = flags & ~?2, dead_letter = max(dead_letter, ?3) WHERE seq = ?1";
             self.conn.execute(sql, params![holder.seq, TaskFlags::ONLY_FOR_STEPS, call.policy.dead_letter])?;
         }
@@ -244,7 +251,7 @@ impl QueueTxn<'_> {
             self.leave(link, head, head.cancel_reason.as_deref().unwrap_or_default())?;
         }
         let sql = "UPDATE tasks SET cancel_reason = NULL, flags = flags & ~?2 WHERE seq = ?1";
-        self.conn.execute(sql, [head.seq, TaskFlags::DROPPED])?;
+        self.conn.execute(sql, [head.seq, TaskFlags::DROPPED | TaskFlags::COMMITTED])?;
         if head.flags.is_started_workflow() {
             self.append(head.seq, &HistoryEntry::Requeue { restart: true })?;
         }
@@ -258,7 +265,6 @@ impl QueueTxn<'_> {
         if !head.status.is_unsuccessful() {
             self.share(step, head)?;
         } else if !head.flags.is_started_workflow()
-            || step.kind == StepKind::Compensate && head.status == Status::Cancelled
             || self.has_lost_key(head, call)?
             || self.is_pruned(head.seq)?
             || payload.is_some() && !self.accepts_arguments(head, call)?
@@ -271,9 +277,6 @@ impl QueueTxn<'_> {
         } else {
             actions::requeue(self, head, payload, false)?;
             self.own(step, head.seq)?;
-            if step.kind == StepKind::Compensate && self.drop_step(head.seq, |_| true, GIVEN_UP)? {
-                self.cancel_dropped(head.seq, GIVEN_UP, false)?;
-            }
         }
         Ok(true)
     }
@@ -299,16 +302,24 @@ impl QueueTxn<'_> {
             && !enqueue::has_other_group(self, head, call)?)
     }
 
+    fn create_detached(&mut self, call: &NewTask) -> JobResult<()> {
+        if let Some(step) = &call.step
+            && let Some(
+                EnqueueOutcome::Existing { id, other_arguments: true }
+                | EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments: true }),
+            ) = enqueue::duplicate(self, call)?
+        {
+            return self.refuse(step, LocalId::of(&id), OTHER_ARGUMENTS);
+        }
+        enqueue::within_depth(self, call, None).map(drop)
+    }
+
     fn create_step(&mut self, call: &NewTask, step: &WorkflowStep) -> JobResult<()> {
-        let (holder, refusal) = match enqueue::task_of_key(self, call)? {
+        let (holder, other_arguments) = match enqueue::task_of_key(self, call)? {
             Some(
                 EnqueueOutcome::Existing { id, other_arguments }
                 | EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments }),
-            ) => (
-                id,
-                other_arguments
-                    .then_some("has the same key but other arguments: use another key, or pass the same arguments"),
-            ),
+            ) => (id, other_arguments),
             _ => {
                 let id = enqueue::insert(self, call)?;
                 return self.own(step, LocalId::of(&id).seq);
@@ -321,16 +332,21 @@ impl QueueTxn<'_> {
         if self.gives_up_keys(&head, step)? && self.release_idempotency(&head)? {
             return self.create_step(call, step);
         }
-        match refusal {
-            Some(reason) => self.refuse(step, head.id(), reason),
-            None => self.share(step, &head),
+        if other_arguments {
+            self.refuse(step, head.id(), OTHER_ARGUMENTS)
+        } else if step.kind == StepKind::Undoable || head.flags.is_undoable() {
+            self.refuse(step, head.id(), NOT_SHAREABLE)
+        } else {
+            self.share(step, &head)
         }
     }
 
     /// See [`WorkflowStep::first_after_requeue`].
     fn gives_up_keys(&self, head: &Head, step: &WorkflowStep) -> JobResult<bool> {
         let is_earlier = |(workflow, number)| workflow == step.workflow && number < step.first_after_requeue;
-        Ok(head.status.is_unsuccessful() && parent(self.conn, head)?.is_some_and(is_earlier))
+        let repeats_successes = matches!(step.kind, StepKind::Undoable | StepKind::Cleanup);
+        let is_repeated = head.status.is_unsuccessful() || repeats_successes && head.status == Status::Succeeded;
+        Ok(is_repeated && parent(self.conn, head)?.is_some_and(is_earlier))
     }
 
     /// Releases the idempotency key of a finished task. Returns false if the task did not hold one.
@@ -344,14 +360,16 @@ impl QueueTxn<'_> {
         let insert = "INSERT INTO parents (task, queue, workflow, number) VALUES (?1, ?2, ?3, ?4)
                       ON CONFLICT (task) DO UPDATE SET workflow = excluded.workflow, number = excluded.number, check_at = NULL";
         self.conn.execute(insert, params![task, self.queue.id, step.workflow.to_string(), step.number])?;
-        self.link(&Link::new(step, false), task, TaskFlags::STEP | TaskFlags::ONLY_FOR_STEPS)
+        self.link(&Link::new(step, false), task, TaskFlags::of_step(step.kind))
     }
 
     fn link(&self, link: &Link, task: i64, flags: i64) -> JobResult<()> {
         self.set_flags(task, flags)?;
-        let insert = "INSERT INTO steps (task, workflow, number, part, shared, origin) VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
-        self.conn
-            .execute(insert, params![task, link.workflow, link.number, link.part, link.shared, link.origin.as_str()])
+        let insert = "INSERT INTO steps (task, workflow, number, part, shared, origin, pivot) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
+        self.conn.execute(
+            insert,
+            params![task, link.workflow, link.number, link.part, link.shared, link.origin.as_str(), link.is_pivot],
+        )
     }
 
     /// Lets a step end as another task does.
@@ -366,7 +384,7 @@ impl QueueTxn<'_> {
             let (result, message): (Option<Bytes>, Option<String>) =
                 self.conn.query_one(sql, [head.seq], |row| Ok((row.get(0)?, row.get(1)?)))?;
             let value = end_value(head.status, result.as_deref(), message.as_deref())?;
-            return self.end_step(&link, Some(head.id()), head.status, value);
+            return self.end_with_task(&link, head, head.status, value);
         }
 
         let count = "SELECT count(*) FROM steps WHERE task = ?1";
@@ -380,23 +398,35 @@ impl QueueTxn<'_> {
 
     /// Fails a step that gets no task because of another one.
     fn refuse(&mut self, step: &WorkflowStep, other: LocalId, reason: &str) -> JobResult<()> {
-        let message = format!("not enqueued, because task {} {reason}", other.in_queue(&self.queue.name));
-        self.end_step(&Link::new(step, true), Some(other), Status::Failed, message_value(&message)?)
+        let (link, other) = (Link::new(step, true), other.in_queue(&self.queue.name));
+        let message = message_value(&format!("not enqueued, because task {other} {reason}"))?;
+        self.end_step(&link, StepEnd { never_started: true, ..link.end(other, Status::Failed, message) })
+    }
+
+    /// Ends a step as its task has ended.
+    fn end_with_task(&mut self, link: &Link, head: &Head, status: Status, value: Box<RawValue>) -> JobResult<()> {
+        let end = StepEnd {
+            never_started: head.flags.is_undoable() && !head.has_started(),
+            had_committed: head.flags.has_committed() && status != Status::Succeeded,
+            ..link.end(head.id().in_queue(&self.queue.name), status, value)
+        };
+        self.end_step(link, end)
     }
 
     /// Tells a workflow how a task of its step ended. The step has no row in `steps` for this task any more.
-    fn end_step(&mut self, link: &Link, task: Option<LocalId>, status: Status, value: Box<RawValue>) -> JobResult<()> {
-        let &Link { ref origin, workflow, number, part, shared, .. } = link;
-        self.conn.require(Lock::Queue(origin.clone()))?;
-        let task = task.map(|task| task.in_queue(&self.queue.name));
-        self.append(workflow, &HistoryEntry::Step(StepEnd { number, part, task, shared, status, value }))?;
-        self.follow_ups.ended_steps.insert((origin.clone(), workflow, number));
+    fn end_step(&mut self, link: &Link, end: StepEnd) -> JobResult<()> {
+        self.conn.require(Lock::Queue(link.origin.clone()))?;
+        if link.is_pivot && end.commits() {
+            self.set_flags(link.workflow, TaskFlags::COMMITTED)?;
+        }
+        self.append(link.workflow, &HistoryEntry::Step(end))?;
+        self.follow_ups.ended_steps.insert((link.origin.clone(), link.workflow, link.number));
         Ok(())
     }
 
     /// Returns the steps that wait for a task.
     pub(super) fn links_of(&self, task: i64) -> JobResult<Vec<Link>> {
-        let sql = "SELECT workflow, number, part, shared, origin, seq, dropped FROM steps WHERE task = ?1 ORDER BY seq";
+        let sql = "SELECT workflow, number, part, shared, origin, seq, dropped, pivot FROM steps WHERE task = ?1 ORDER BY seq";
         self.conn.query_all(sql, [task], Link::read)
     }
 
@@ -410,7 +440,7 @@ impl QueueTxn<'_> {
             None => None,
         };
         for link in links {
-            self.end_step(&link, Some(head.id()), end.status, end_value(end.status, end.result, message.as_deref())?)?;
+            self.end_with_task(&link, head, end.status, end_value(end.status, end.result, message.as_deref())?)?;
         }
         Ok(())
     }

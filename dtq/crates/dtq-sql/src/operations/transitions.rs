@@ -34,9 +34,9 @@ impl TaskEnd<'_> {
 
     /// A permanent failure: `dead_lettered`, or `failed` if the policy disables dead letters.
     pub(super) fn failed(head: &Head, failure: Failure, settled: i64) -> Self {
-        // The parent of a cancelled workflow may no longer wait for it, so a failed compensation would go unnoticed.
-        let is_compensation = head.flags.is_step() && head.flags.is_started_workflow() && head.cancel_reason.is_some();
-        let status = if head.policy.dead_letter || is_compensation { Status::DeadLettered } else { Status::Failed };
+        // The parent of a cancelled workflow may no longer wait for it, so its failure would go unnoticed.
+        let is_abandoned = head.flags.is_step() && head.flags.is_started_workflow() && head.cancel_reason.is_some();
+        let status = if head.policy.dead_letter || is_abandoned { Status::DeadLettered } else { Status::Failed };
         Self { status, failure: Some(failure), result: None, settled }
     }
 

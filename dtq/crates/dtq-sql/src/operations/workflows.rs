@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dtq_core::store::{
-    AdvanceRequest, History, HistoryCursor, HistoryEntry, MAX_UNREAD_SIGNALS, Replacement, SignalOutcome, Suspension,
+    AdvanceRequest, History, HistoryCursor, HistoryEntry, MAX_UNREAD_SIGNALS, Milestone, Replacement, SignalOutcome,
+    Suspension,
 };
 use dtq_core::types::{EventKind, QueueName, Record, Status, TaskId, Timestamp};
 use serde_json::value::RawValue;
@@ -96,14 +97,20 @@ pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<
     if counters.writes < advance.writes || cursor()? != advance.read {
         return Ok(false);
     }
-    if !head.flags.is_started_workflow() {
-        if head.cancel_reason.is_some() {
-            return Ok(false);
-        }
+    let has_started = head.flags.is_started_workflow();
+    if head.cancel_reason.is_some() && (advance.unless_cancelled || !has_started) {
+        return Ok(false);
+    }
+    if !has_started {
         queue_txn.create_workflow(&head, TaskFlags::STARTED)?;
     }
-    if advance.compensates {
-        queue_txn.clear_flags(head.seq, TaskFlags::DROPPED)?;
+    match advance.milestone {
+        Some(Milestone::Committed) => queue_txn.set_flags(head.seq, TaskFlags::COMMITTED)?,
+        Some(Milestone::Compensating) => queue_txn.clear_flags(head.seq, TaskFlags::DROPPED)?,
+        Some(Milestone::CleanupFailed) => {
+            conn.execute("UPDATE tasks SET dead_letter = 1 WHERE seq = ?1", [head.seq])?;
+        }
+        None => {}
     }
 
     let handled = i64::try_from(advance.handled_signals).unwrap_or(i64::MAX);
@@ -189,6 +196,7 @@ impl QueueTxn<'_> {
             self.append_at(workflow, *at, entry)?;
         }
 
+        self.clear_flags(workflow, TaskFlags::COMMITTED)?;
         if let Some(payload) = &new.payload {
             self.conn.execute("UPDATE tasks SET payload = ?2 WHERE seq = ?1", params![workflow, &payload[..]])?;
             self.set_flags(workflow, TaskFlags::CONTINUED)?;

@@ -166,7 +166,7 @@ impl ActionOptions {
         }
         if self.dry_run {
             if !self.json {
-                note_refused_workflows(&preview.skipped);
+                note_refusals(&preview.skipped);
             }
             return self.print_dry_run(session, action, preview.counts.values().sum(), preview.skipped.discarded);
         }
@@ -201,14 +201,14 @@ impl ActionOptions {
 
     /// Prints the result of a bulk action. The exit code is 1 if a task could not be requeued.
     fn print_report(&self, session: &mut Session, action: Action, report: BulkReport) -> CliResult {
-        let has_refusals = !report.key_conflicts.is_empty() || !report.refused_workflows.is_empty();
+        let has_refusals = !report.key_conflicts.is_empty() || !report.refused.is_empty();
         if self.json {
             session.out.json(&BulkReportView::from(report))?;
         } else {
             for conflict in &report.key_conflicts {
                 note(&format!("{}: {}", conflict.id, ActionOutcome::KeyConflict(conflict.holder.clone())));
             }
-            note_refused_workflows(&report);
+            note_refusals(&report);
             if !self.quiet {
                 session.out.line(&report.summary(action))?;
             }
@@ -228,7 +228,8 @@ impl ActionOptions {
         let mut all_succeeded = true;
         for (id, outcome) in ids.iter().zip(outcomes) {
             let view = ActionView::new(id, action, outcome);
-            let succeeded = outcome.is_applied() || action == Action::Cancel && *outcome != ActionOutcome::NotFound;
+            let succeeded =
+                outcome.is_applied() || action == Action::Cancel && matches!(outcome, ActionOutcome::InvalidStatus(_));
             all_succeeded &= succeeded;
 
             if self.json && action == Action::Cancel {
@@ -258,30 +259,27 @@ fn note_refusal(subject: &str, action: Action, outcome: &ActionOutcome) {
 }
 
 /// Explains each distinct refusal of a bulk requeue once.
-fn note_refused_workflows(report: &BulkReport) {
+fn note_refusals(report: &BulkReport) {
     let mut groups = BTreeMap::new();
-    for refused in &report.refused_workflows {
+    for refused in &report.refused {
         groups.entry(refused.outcome.to_string()).or_insert((refused, 0)).1 += 1;
     }
-    for (first, workflows) in groups.into_values() {
-        let others = if workflows > 1 { format!(" and {} more", workflows - 1) } else { String::new() };
+    for (first, tasks) in groups.into_values() {
+        let others = if tasks > 1 { format!(" and {} more", tasks - 1) } else { String::new() };
         note_refusal(&format!("{}{others}", first.id), Action::Requeue, &first.outcome);
     }
 }
 
 /// Explains what a cancellation means for a workflow. Returns nothing for other tasks.
 async fn workflow_hint(session: &Session, id: &TaskId, outcome: &ActionOutcome) -> &'static str {
-    let hint = match outcome {
-        ActionOutcome::Requested => "; a worker will cancel the workflow's steps and end it",
-        ActionOutcome::InvalidStatus(Status::DeadLettered) => {
-            "; to let the workflow compensate, use `requeue --cancel`"
-        }
-        _ => return "",
-    };
     // An error of this read is not an error of the command.
-    match session.client.get(id).await {
-        Ok(Some(task)) if task.policy.workflow => hint,
-        _ => "",
+    if *outcome == ActionOutcome::Requested
+        && let Ok(Some(task)) = session.client.get(id).await
+        && task.policy.workflow
+    {
+        "; a worker will cancel the workflow's steps and run its compensations, unless a running pivot succeeds"
+    } else {
+        ""
     }
 }
 

@@ -211,13 +211,17 @@ fn show_history(out: &mut Output, record: &Record, events: &[HistoryEvent], limi
             HistoryEventState::Open | HistoryEventState::Unread => Style::Warning,
             _ => Style::Plain,
         };
+        let (started, duration) = match event.state {
+            HistoryEventState::Pending => Default::default(),
+            _ => (absolute(event.started_at), span(end.since(event.started_at))),
+        };
         table.row([
             number.into(),
             event.kind.as_str().into(),
             (&event.name).into(),
             Cell::styled(event.state_name(), style),
-            absolute(event.started_at).into(),
-            span(end.since(event.started_at)).into(),
+            started.into(),
+            duration.into(),
             event.task.as_ref().map(ToString::to_string).unwrap_or_default().into(),
             outcome(event, now).into(),
         ]);
@@ -239,7 +243,8 @@ fn outcome(event: &HistoryEvent, now: Timestamp) -> String {
     let value = event.value.clone().filter(|value| value != "null");
     let due = event.due_at.filter(|_| event.state == HistoryEventState::Open);
     let due = due.map(|due| format!("due {}", instant(due, now)));
-    let parts: Vec<_> = task_counts(event).into_iter().chain(error.or(value).or(due)).collect();
+    let undoes = event.undoes.as_ref().map(|step| format!("undoes {step}"));
+    let parts: Vec<_> = undoes.into_iter().chain(task_counts(event)).chain(error.or(value).or(due)).collect();
     parts.join(": ")
 }
 

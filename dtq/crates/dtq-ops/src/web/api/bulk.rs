@@ -60,7 +60,7 @@ struct TaskNameField {
 
 #[derive(Deserialize, ToSchema)]
 struct ConfirmField {
-    /// Requeue workflows despite these effects, such as `ran:alert`. Those with others are in `refused_workflows`.
+    /// Requeue workflows despite these effects, such as `ran:alert`. Those with others are in `refused`.
     confirm: Option<Vec<String>>,
 }
 

@@ -38,6 +38,7 @@ struct CancelRequest {
     responses(
         (status = 200, body = CancellationView, description = "The task is finished."),
         (status = 202, body = CancellationView, description = "The cancellation was requested. A running task ends with its attempt, and a workflow once its steps have ended."),
+        (status = 409, body = CancellationView, description = "Only a forced cancellation stops the task."),
     )
 )]
 pub(super) async fn cancel(
@@ -58,6 +59,7 @@ pub(super) async fn cancel(
     let status = match outcome {
         ActionOutcome::NotFound => return Err(HttpError::task_not_found()),
         ActionOutcome::Requested => StatusCode::ACCEPTED,
+        ActionOutcome::TooLate | ActionOutcome::Protected => StatusCode::CONFLICT,
         _ => StatusCode::OK,
     };
     Ok((status, Json(CancellationView::new(&id, &outcome))).into_response())

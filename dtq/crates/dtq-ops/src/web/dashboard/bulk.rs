@@ -86,9 +86,10 @@ impl Progress {
         self.requested += report.requested;
         self.discarded += report.discarded;
         self.skipped += report.skipped
+            + report.need_force
             + report.superseded.saturating_sub(report.discarded)
             + report.skipped_steps
-            + (report.key_conflicts.len() + report.refused_workflows.len()) as u64;
+            + (report.key_conflicts.len() + report.refused.len()) as u64;
         self.unconfirmed.add(report);
     }
 

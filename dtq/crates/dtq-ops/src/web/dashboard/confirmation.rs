@@ -32,7 +32,7 @@ impl Unconfirmed {
     }
 
     pub(super) fn add(&mut self, report: &BulkReport) {
-        let effects = report.refused_workflows.iter().flat_map(|refused| refused.outcome.unconfirmed_effects());
+        let effects = report.refused.iter().flat_map(|refused| refused.outcome.unconfirmed_effects());
         self.0.extend(effects.map(|effect| (effect.confirmation(), effect.to_string())));
     }
 

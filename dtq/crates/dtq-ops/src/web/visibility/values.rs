@@ -35,6 +35,7 @@ pub(in crate::web) fn record(mut task: Record, role: Role) -> Record {
             waits_for: task.waits_for,
             parent: task.parent,
             is_shared: task.is_shared,
+            is_undoable: task.is_undoable,
             on_failure: task.on_failure,
             started_at: task.started_at,
             worker: task.worker,
@@ -85,6 +86,7 @@ pub(in crate::web) fn summaries(tasks: Vec<TaskSummary>, role: Role) -> Vec<Task
         requeues: task.requeues,
         requeued_at: task.requeued_at,
         is_step: task.is_step,
+        has_on_failure: task.has_on_failure,
         cancel_requested: task.cancel_requested,
 
         payload_preview: String::new(),
@@ -97,7 +99,7 @@ pub(in crate::web) fn summaries(tasks: Vec<TaskSummary>, role: Role) -> Vec<Task
 
 /// Returns the history of a workflow as a role sees it. A submitter owns the workflow, but not its steps.
 pub(in crate::web) fn history(mut history: WorkflowHistory, role: Role) -> WorkflowHistory {
-    use HistoryEventKind::{Enqueue, OnFailure, Patch, Signal, Step, Timer};
+    use HistoryEventKind::{Enqueue, OnFailure, Patch, Signal, Timer};
 
     if role != Role::Operate {
         history.events = history.events.into_iter().map(HistoryEvent::without_data).collect();
@@ -107,7 +109,7 @@ pub(in crate::web) fn history(mut history: WorkflowHistory, role: Role) -> Workf
     }
     for event in &mut history.events {
         // The name of a cancellation is its reason.
-        if !matches!(event.kind, Step | Enqueue | Timer | Signal | Patch | OnFailure) {
+        if !event.kind.is_step() && !matches!(event.kind, Enqueue | Timer | Signal | Patch | OnFailure) {
             event.name.clear();
         }
         if let Some(error) = &mut event.error {

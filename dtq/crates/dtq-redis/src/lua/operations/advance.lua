@@ -1,7 +1,7 @@
 -- advance.lua: adds a worker's entry to the history of a workflow, and enqueues tasks. See `AdvanceRequest` in workflows.rs.
--- Request  lease, cursor (position, fingerprint), writes, handled_signals, has_unreadable_signals, compensates, entry (attached);
---          then either steps: each with its queue and task; or replacement: payload (attached), payload_hash, and kept: each with
---          its time and entry (attached)
+-- Request  lease, cursor (position, fingerprint), writes, handled_signals, has_unreadable_signals, unless_cancelled, milestone,
+--          entry (attached); then either steps: each with its queue and task; or replacement: payload (attached), payload_hash,
+--          and kept: each with its time and entry (attached)
 -- Reply    is_applied
 
 local flags = require('flags')
@@ -14,14 +14,25 @@ local transfers = require('transfers')
 local workflows = require('workflows')
 
 local function enqueue(q, queue_name, task, payload)
+  local options = tasks.decode(task.options)
   local step, link, entry
   if tasks.decode(task.how).transfer then
     local transfer = transfers.add(q, queue_name, { 'enqueue', task.priority, task.name, task.options, task.how }, payload)
-    step, link = tasks.decode(task.options).step, { queue = queue_name, transfer = transfer }
+    step, link = options.step, { queue = queue_name, transfer = transfer }
   else
-    step, link, entry = steps.enqueue(q, queue_name, task.priority, task.name, payload, task.options, task.how)
+    step, link, entry = steps.enqueue(q, queue_name, {
+      priority = task.priority, name = task.name, payload = payload, options = options, text = task.options, how = task.how,
+    })
   end
-  if entry then workflows.append(q, step[2], entry, true) elseif step then workflows.set_link(q, step, link) end
+
+  local is_pivot = options.step_kind == 'pivot' or nil
+  if entry then
+    if is_pivot then workflows.end_pivot(q, step, entry) end
+    workflows.append(q, step[2], entry, true)
+  elseif step then
+    link.pivot = is_pivot
+    workflows.set_link(q, step, link)
+  end
 end
 
 local function replace(q, task, request, attachments)
@@ -31,6 +42,7 @@ local function replace(q, task, request, attachments)
   for i = #new.kept, 1, -1 do workflows.prepend(q, task.id, attachments[new.kept[i].entry], new.kept[i].time) end
   workflows.prepend(q, task.id, attachments[request.entry], q.now)
   redis.call('HINCRBY', counters, 'generation', 1)
+  redis.call('HDEL', counters, 'committed')
   if not new.payload then return end
 
   redis.call('HSET', counters, 'continued', 1)
@@ -40,11 +52,15 @@ end
 
 -- Reads and updates the record if the request concerns it. Returns false if the workflow was cancelled before it started.
 local function update_record(q, task, request)
-  if request.writes == 0 or request.compensates or request.replacement then tasks.attach(task, tasks.text(q, task.id)) end
-  if request.compensates and task.record.dropped then
+  local is_compensating, has_failed = request.milestone == 'compensating', request.milestone == 'cleanup_failed'
+  if request.writes == 0 or is_compensating or has_failed or request.replacement then
+    tasks.attach(task, tasks.text(q, task.id))
+  end
+  if is_compensating and task.record.dropped then
     task.record.dropped = nil
     tasks.update(q, task)
   end
+  if has_failed then workflows.mark(q, task, flags.WANTS_DEAD_LETTER) end
   if request.writes > 0 then return true end
   if task.record.cancel then return false end
   flags.set(task, flags.WORKFLOW_KEYS)
@@ -58,8 +74,8 @@ return protocol.operation(function(q, request, attachments)
   if not leases.is_held(q, lease) then return { is_applied = false } end
 
   local counters, history = workflows.keys(q, lease.id)
-  local stored, generation, last_write, had_unreadable =
-    unpack(redis.call('HMGET', counters, 'writes', 'generation', 'last_write', 'unreadable'))
+  local stored, generation, last_write, had_unreadable, is_cancelled =
+    unpack(redis.call('HMGET', counters, 'writes', 'generation', 'last_write', 'unreadable', 'cancelled'))
   local writes, cursor = request.writes, request.cursor
   local digest = redis.sha1hex(writes .. entry)
   -- This is a repeated call, unless a failover has given the attempt to two workers and the other one has written.
@@ -67,8 +83,10 @@ return protocol.operation(function(q, request, attachments)
   local last_read = cursor.position > 0 and redis.call('LINDEX', history, cursor.position - 1)
   local has_lost_entries = tonumber(stored or 0) < writes or workflows.fingerprint(generation, last_read) ~= cursor.fingerprint
   local task = { entry = lease.entry, id = lease.id, record = {} }
-  if has_lost_entries or not update_record(q, task, request) then return { is_applied = false } end
+  if has_lost_entries or is_cancelled and request.unless_cancelled then return { is_applied = false } end
+  if not update_record(q, task, request) then return { is_applied = false } end
 
+  if request.milestone == 'committed' then redis.call('HSET', counters, 'committed', '1') end
   redis.call('HSET', counters, 'writes', writes + 1, 'last_write', digest, 'handled', request.handled_signals,
     'unreadable', request.has_unreadable_signals and '1' or '0')
   if request.has_unreadable_signals then

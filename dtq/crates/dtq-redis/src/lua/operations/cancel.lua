@@ -1,7 +1,7 @@
 -- cancel.lua: cancels tasks, see ../cancellation.lua.
 -- Request  see ../actions.lua; reason, statuses (empty for all unfinished ones), force (workflows end without compensation),
 --          delete (the tasks that end at once)
--- Reply    the outcomes `done`, `requested` and `requested_before`
+-- Reply    the outcomes `done`, `requested`, `requested_before`, `too_late` and `protected`
 
 local actions = require('actions')
 local cancellation = require('cancellation')
@@ -15,6 +15,7 @@ return protocol.operation(function(q, request)
 
   function action.refusal(task)
     if task.ended or next(statuses) and not statuses[task.status] then return task.status end
+    if not request.force then return workflows.protection(q, task) end
   end
 
   function action.apply(task)

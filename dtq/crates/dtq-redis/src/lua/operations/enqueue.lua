@@ -9,6 +9,7 @@
 --          max_wait      if it is debounced: how long its task waits after it was enqueued, at most
 --          stamp, ..     its origin, if it merges: see latest_calls.lua
 --          previous      queue and id of the failed task that runs again instead, for a step (see steps.lua)
+--          detached      for a detached task with an idempotency key: the step that ends if it is refused
 --          transfer      for a step: its queue may be on another node (see transfers.lua)
 --        The word `limited` and a space come first if a worker will declare a limit for their name.
 -- Reply  a text. Its first line is `new` if the queue is new, else empty. Then follows a line for each task: its id, or

@@ -27,11 +27,12 @@ local apply = {}
 function apply.rewind() end
 
 function apply.enqueue(q, peer, id, payload, priority, task_name, text, how)
-  local step, link, entry = steps.enqueue(q, queue.name(q), priority, task_name, payload, text, how)
+  local options = tasks.decode(text)
+  local call = { priority = priority, name = task_name, payload = payload, options = options, text = text, how = how }
+  local step, link, entry = steps.enqueue(q, queue.name(q), call)
   if entry then
-    transfers.add(q, peer, { 'ended', step, id }, entry)
+    transfers.add(q, peer, { options.step and 'ended' or 'refused', step, id }, entry)
   elseif step then
-    local options = tasks.decode(text)
     link.transfer = id
     transfers.add(q, peer, { 'enqueued', step, link, (options.idempotency_key or options.unique_key) ~= nil }, '')
   end
@@ -40,7 +41,7 @@ end
 function apply.enqueued(q, peer, _, _, step, link, has_key)
   local old = link_of(q, peer, step, link.transfer)
   if old then
-    link.cancel = old.cancel
+    link.cancel, link.pivot = old.cancel, old.pivot
     workflows.set_link(q, step, link)
     if link.cancel then steps.cancel(q, step, link, link.cancel) end
   elseif not link.shared then
@@ -52,6 +53,11 @@ end
 
 function apply.ended(q, peer, _, entry, step, task_or_transfer)
   if link_of(q, peer, step, task_or_transfer) then workflows.end_step(q, step, entry) end
+end
+
+-- The end of a detached task that was not enqueued. Its workflow may be gone by now.
+function apply.refused(q, _, _, entry, step)
+  if tasks.find(q, step[2]) then workflows.append(q, step[2], entry, false) end
 end
 
 -- The task must have finished before a later transfer looks for the holder of its key.

@@ -13,6 +13,7 @@ local attempt = require('attempt')
 local create = require('create')
 local keys = require('keys')
 local latest_calls = require('latest_calls')
+local order = require('order')
 local protocol = require('protocol')
 local queue = require('queue')
 local signals = require('signals')
@@ -24,6 +25,11 @@ local function find_workflow(q, workflow)
     local task = keys.find(q, name, workflow.key)
     if task then return task end
   end
+  local options = { unique_key = workflow.key, merges = true, aliases = { unpack(workflow.names, 2) } }
+  local _, id = keys.holder(q, workflow.names[1], options)
+  -- A successor must not take the signal that the running workflow waits for.
+  id = id or table.remove(order.members(q, workflow.names[1], options))
+  return id and tasks.find(q, id)
 end
 
 -- Stores a task that expires on arrival, and returns its outcome. `newer`: the call that outdates it, if any.

@@ -59,7 +59,7 @@ local function close(q, settlement, fields, record)
   local may_be_superseded = task.options.merges or task.options.schedule
   local may_differ = (task.record.cancel or task.defect or may_be_superseded) and settlement.outcome ~= 'succeeded'
   local status = attempt.close(q, task, settlement.outcome, settlement.delay, settlement.kind, settlement.text)
-  return may_differ and status
+  return (may_differ or status == 'dead_lettered' and task.options.dead_letter == false) and status
 end
 
 -- Sets `is_held` of each settlement. The first `sorted` settlements are ordered by entry, so consecutive ones with the same

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Settlement, StoreError, Transition};
-use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, GroupLimits, Lease, Metadata, TaskId};
+use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, GroupLimits, Lease, Metadata, Status, TaskId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -314,13 +314,14 @@ impl Executor {
             }
             Box::pin(self.has_lost_exclusive_lease(lease, others, &registration.def)).await
         };
+        let may_be_dropped = async { Box::pin(self.wait_while_outcome_is_needed(lease)).await };
         let ended = tokio::select! {
             biased;
             true = must_stop_now => {
                 token.cancel();
                 None
             }
-            ended = run_handler(worker, identity, &token, delivery.policy.timeout, grace, handler) => ended,
+            ended = run_handler(worker, identity, &token, delivery.policy.timeout, grace, may_be_dropped, handler) => ended,
         };
         traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
         let has_failed = ended.as_ref().is_some_and(|ended| ended.failures().next().is_some());
@@ -345,6 +346,26 @@ impl Executor {
         // The store rejects reports of a settled attempt.
         ctx.reports_written().await;
         ended
+    }
+
+    /// Lets the cancelled attempt of an undoable step run on until its workflow ends. Otherwise its effect could follow its
+    /// compensation, or its result could be lost.
+    async fn wait_while_outcome_is_needed(&self, lease: &Lease) {
+        const INTERVAL: Duration = Duration::from_secs(5);
+        if self.worker.leases.cancellation(lease).is_none() {
+            return;
+        }
+        let store = self.worker.store();
+        let is_needed = || async {
+            let step =
+                store.get(&lease.task_id).await?.filter(|task| task.is_undoable && task.status == Status::Running);
+            let Some(workflow) = step.and_then(|step| step.parent) else { return Ok(false) };
+            Ok(store.get(&workflow).await?.is_some_and(|workflow| !workflow.status.is_terminal()))
+        };
+        let mut outage = self.worker.outage("check whether a cancelled step may be stopped");
+        while outage.until_answered(is_needed).await.unwrap_or(false) {
+            tokio::time::sleep(INTERVAL).await;
+        }
     }
 
     /// Waits until a lease is lost, and returns true if its task must run alone. Such a task gets no grace period, because the next

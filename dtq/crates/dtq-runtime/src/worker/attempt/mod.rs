@@ -21,7 +21,8 @@ use crate::handler::panics;
 use crate::task::outcome::AttemptOutcome;
 
 /// Runs the handler of a task or message with timeout, cancellation, shutdown and panic handling. `token`
-/// requests the handler to stop. `grace` is the time that middleware gets after the timeout.
+/// requests the handler to stop. `grace` is the time that middleware gets after the timeout. `may_be_dropped` is awaited
+/// after `cancel_grace`, and extends it.
 ///
 /// Returns how the handler ended. A panic or a timeout counts as a failure. Returns `None` if the handler was
 /// dropped: it did not stop within `cancel_grace`, or the drain timeout was over.
@@ -31,11 +32,13 @@ pub(crate) async fn run_handler<F: Future<Output = AttemptOutcome>>(
     token: &CancellationToken,
     timeout: Option<Duration>,
     grace: Duration,
+    may_be_dropped: impl Future<Output = ()>,
     handler: impl FnOnce() -> F,
 ) -> Option<AttemptOutcome> {
     let stopped = async {
         token.cancelled().await;
         tokio::time::sleep(worker.config.cancel_grace).await;
+        may_be_dropped.await;
     };
     let timed_out = async {
         match timeout {

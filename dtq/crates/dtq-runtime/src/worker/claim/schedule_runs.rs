@@ -61,7 +61,7 @@ async fn try_start(store: &dyn Store, due: &DueSchedule) -> Result<(), String> {
 async fn retry_steps_now(store: &dyn Store, workflow: TaskId) -> Result<(), StoreError> {
     let mut seen = BTreeSet::new();
     let mut workflows = vec![workflow];
-    while let Some(workflow) = workflows.pop() {
+    while let Some(workflow) = workflows.pop().filter(|_| seen.len() < MAX_CHECKED_STEPS) {
         let steps = store.unfinished_steps(&workflow).await?.into_iter().map(|(_, id)| id);
         let budget = MAX_CHECKED_STEPS - seen.len();
         let steps: Vec<_> = steps.filter(|id| seen.insert(id.clone())).take(budget).collect();

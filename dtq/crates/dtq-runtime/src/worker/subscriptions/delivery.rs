@@ -124,7 +124,8 @@ impl Subscription {
             id: &message.id().unwrap_or_default(),
             metadata: &Metadata::new(),
         };
-        let ended = run_handler(&self.worker, identity, token, self.def().timeout, Duration::ZERO, handler).await;
+        let ended =
+            run_handler(&self.worker, identity, token, self.def().timeout, Duration::ZERO, async {}, handler).await;
 
         let ending = match ended {
             Some(ended) => self.decide(message, ended),

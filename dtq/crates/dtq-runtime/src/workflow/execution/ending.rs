@@ -1,77 +1,86 @@
 //! What a workflow does once its function has no further result to receive.
 
-use dtq_core::types::{ErrorKind, Failure};
+use bytes::Bytes;
+use dtq_core::internal::codec;
+use dtq_core::store::Milestone;
 
 use super::{Execution, Next};
 use crate::task::outcome::AttemptOutcome;
 use crate::workflow::commands::Command;
 use crate::workflow::errors::Stop;
+use crate::workflow::saga::{Cleanup, Ending};
 
 impl Execution {
     pub(super) fn next(&mut self) -> Result<Next, Stop> {
         self.remove_done();
-        if self.withholds_tasks() {
-            return Ok(self.next_while_being_cancelled());
+        if let Some(ending) = self.journal.saga.ending.clone() {
+            return self.clean_up(ending);
         }
 
-        let is_waiting = !self.has_ended() && self.mailbox.awaited().next().is_some();
-        if is_waiting {
-            return Ok(Next::Wait(self.mailbox.first_timer(&self.journal), self.waits_for()));
+        let next =
+            if self.journal.is_being_cancelled() { self.next_after_cancellation() } else { self.next_of_function()? };
+        let Some(ending) = self.ending_for(&next)? else { return Ok(next) };
+        self.progress.ending = Some(ending.clone());
+        self.journal.saga.ending = Some(ending.clone());
+        self.clean_up(ending)
+    }
+
+    fn next_after_cancellation(&mut self) -> Next {
+        if let Some(wait) = self.wait_for_running_steps() {
+            return wait;
         }
-        let continuation = self.function.flow.shared().continuation.clone();
-        let outcome = match (self.function.returned.clone(), continuation) {
-            (Some(failed), _) if self.failed_compensation.is_some() && failed.failure().is_some() => failed,
-            (Some(_), _) | (_, Some(_)) if self.is_compensating => self.cancelled(),
-            (Some(failed), _) if failed.failure().is_some() && self.is_given_up() => self.cancelled(),
-            (Some(outcome), _) => outcome,
-            (None, Some(payload)) => return Ok(Next::Continue(payload)),
-            (None, None) if self.was_continuing || self.mailbox.open().any(|open| open.is_cancelled) => {
-                self.interrupted()
+        self.progress.concludes = self.has_failed();
+        let reason = self.journal.cancellation.as_ref().map(|request| request.reason.clone());
+        Next::End(AttemptOutcome::Drop(reason.unwrap_or_default()))
+    }
+
+    fn next_of_function(&mut self) -> Result<Next, Stop> {
+        if let Some(returned) = self.function.returned.clone() {
+            self.progress.concludes = true;
+            if !self.has_failed() {
+                self.journal.milestone = Some(Milestone::Committed);
             }
-            (None, None) => {
-                return Err(Stop::Blocked(
-                    "it awaits something that `flow` did not return: move this work into a task, and call it with \
-                     `flow.run(..)`"
-                        .to_owned(),
-                ));
+            return final_outcome(returned).map(Next::End);
+        }
+        if let Some(arguments) = self.function.flow.shared().continuation.clone() {
+            return Ok(Next::Continue(arguments));
+        }
+        if self.mailbox.awaited().next().is_none() {
+            return Err(Stop::Blocked(
+                "it awaits something that `flow` did not return: move this work into a task, and call it with `flow.run(..)`"
+                    .to_owned(),
+            ));
+        }
+        Ok(Next::Wait(self.mailbox.first_timer(&self.journal), self.waits_for()))
+    }
+
+    /// Returns the ending to record if cleanups may have to run first.
+    fn ending_for(&self, next: &Next) -> Result<Option<Ending>, Stop> {
+        let cleanups = &self.journal.saga.cleanups;
+        let has_final_step = || cleanups.values().any(Cleanup::is_final);
+        let json = |bytes: &Bytes| codec::decode(bytes).map_err(Stop::Failed);
+        Ok(match next {
+            _ if cleanups.is_empty() => None,
+            Next::Wait(..) => None,
+            Next::End(AttemptOutcome::Succeeded(_)) | Next::Continue(_) if !has_final_step() => None,
+            Next::End(AttemptOutcome::Succeeded(result)) => {
+                Some(Ending::Succeeded(result.as_ref().map(json).transpose()?))
             }
-        };
-        Ok(self.conclude(outcome))
+            Next::Continue(arguments) => Some(Ending::Continued(json(arguments)?)),
+            Next::End(AttemptOutcome::Drop(reason)) if self.journal.is_being_cancelled() => {
+                Some(Ending::Cancelled(reason.clone()))
+            }
+            Next::End(_) => Some(Ending::Failed),
+        })
     }
 
-    fn next_while_being_cancelled(&self) -> Next {
-        if self.mailbox.has_running_steps(&self.journal) {
-            Next::Wait(None, "its cancelled steps to end".to_owned())
-        } else {
-            Next::End(self.cancelled())
+    /// Returns `None` if all steps have ended.
+    pub(super) fn wait_for_running_steps(&self) -> Option<Next> {
+        if self.journal.running_steps().is_empty() {
+            return None;
         }
-    }
-
-    /// Returns true if the function had already returned when an operator requeued the workflow in order to cancel it.
-    fn is_given_up(&self) -> bool {
-        self.is_being_cancelled() && !self.journal.requeued_at.is_empty() && self.progress.turns.is_empty()
-    }
-
-    fn conclude(&mut self, outcome: AttemptOutcome) -> Next {
-        self.progress.concludes = true;
-        Next::End(outcome)
-    }
-
-    fn cancelled(&self) -> AttemptOutcome {
-        let reason = self.journal.cancellation.as_ref().map(|request| request.reason.as_str());
-        AttemptOutcome::Drop(reason.unwrap_or("its compensation was completed after a requeue").to_owned())
-    }
-
-    /// Returns the outcome of a function that has compensated, but cannot return because it awaits something that was cancelled.
-    fn interrupted(&self) -> AttemptOutcome {
-        if let Some(open) = self.mailbox.open().find(|open| open.is_cancelled) {
-            let (command, source) = (&open.recorded.command, &open.recorded.source);
-            self.function.flow.log(format!("ended without returning, because {command} ({source}) was cancelled"));
-        }
-        match &self.failed_compensation {
-            Some(error) => AttemptOutcome::Failed(Failure::new(ErrorKind::Error, error.to_string())),
-            None => self.cancelled(),
-        }
+        let steps = if self.journal.running_pivots().is_empty() { "cancelled steps" } else { "pivot" };
+        Some(Next::Wait(None, format!("its {steps} to end")))
     }
 
     /// Names the first of the awaited steps and signals.
@@ -86,5 +95,18 @@ impl Execution {
         let others = self.mailbox.count_awaited_messages() - shown.len();
         shown.extend(self.mailbox.waits_for_relay(&self.journal).map(|_| "the outbox relay".to_owned()));
         if others == 0 { shown.join(", ") } else { format!("{} and {others} more", shown.join(", ")) }
+    }
+}
+
+/// A returned error is final, because a replay would return it again.
+pub(super) fn final_outcome(returned: AttemptOutcome) -> Result<AttemptOutcome, Stop> {
+    match returned {
+        AttemptOutcome::Retry { failure, .. } | AttemptOutcome::RateLimited { failure, .. } => {
+            Ok(AttemptOutcome::Failed(failure))
+        }
+        AttemptOutcome::Snooze(_) => {
+            Err(Stop::Blocked("a workflow cannot snooze: wait with `flow.sleep(..)`".to_owned()))
+        }
+        returned => Ok(returned),
     }
 }

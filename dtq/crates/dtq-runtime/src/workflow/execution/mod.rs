@@ -1,5 +1,6 @@
 //! One execution of a workflow function: it replays the recorded turns, and then takes new ones.
 
+mod cleanups;
 mod ending;
 mod output;
 mod replay;
@@ -13,11 +14,12 @@ use output::Pending;
 
 use super::commands::Command;
 use super::determinism;
-use super::errors::{StepError, Stop};
+use super::errors::Stop;
 use super::function::{self, Function, Program};
 use super::futures::{FutureId, Issued, Phase, Value};
 use super::journal::{Journal, Number, Position, Progress, Received, Recorded, Turn};
 use super::mailbox::Mailbox;
+use super::step::CleanupCalls;
 use crate::task::outcome::AttemptOutcome;
 
 /// The maximum number of turns in a history. A worker without the cached execution replays all of them.
@@ -58,14 +60,10 @@ pub(super) struct Execution {
     /// The new turns that are not written yet.
     progress: Progress,
 
-    /// True once the steps were cancelled because of a cancellation request.
-    has_cancelled_steps: bool,
-    /// True once the function has received the cancellation.
-    pub(super) is_compensating: bool,
-    /// True if the function was about to continue as new when it received the cancellation.
-    was_continuing: bool,
-    /// The error of the latest step that has failed during the compensation.
-    failed_compensation: Option<StepError>,
+    /// The store's numbers of the steps that this execution has cancelled.
+    cancelled: BTreeSet<Number>,
+    /// By the number of the command that has declared them.
+    cleanup_calls: BTreeMap<Number, CleanupCalls>,
 }
 
 impl Execution {
@@ -78,10 +76,8 @@ impl Execution {
             pending: BTreeMap::new(),
             abandoned: BTreeSet::new(),
             progress: Progress::default(),
-            has_cancelled_steps: false,
-            is_compensating: false,
-            was_continuing: false,
-            failed_compensation: None,
+            cancelled: BTreeSet::new(),
+            cleanup_calls: BTreeMap::new(),
         }
     }
 
@@ -92,19 +88,21 @@ impl Execution {
     /// Estimates the size of the arguments, results, signals and open commands that the execution may hold, in bytes.
     pub(super) fn data_size(&self) -> usize {
         const OPEN_COMMAND_SIZE: usize = 1024;
-        self.program().payload.len() + self.journal.value_bytes + self.mailbox.len() * OPEN_COMMAND_SIZE
+        self.program().payload.len()
+            + self.journal.value_bytes
+            + (self.mailbox.len() + self.cleanup_calls.len()) * OPEN_COMMAND_SIZE
     }
 
-    /// Returns true if the function has returned or continues as new. A cancellation prevents the new round.
+    /// Returns true if the function takes no further turn: it has returned or continues as new, or its ending is recorded.
     pub(super) fn has_ended(&self) -> bool {
         self.function.returned.is_some()
-            || self.function.flow.shared().continuation.is_some() && !self.is_being_cancelled()
+            || self.function.flow.shared().continuation.is_some()
+            || self.journal.saga.ending.is_some()
     }
 
-    /// Returns true if the function has returned an error, or has received its cancellation.
+    /// Returns true if the function has returned an error.
     pub(super) fn has_failed(&self) -> bool {
-        let has_failed = |outcome: &AttemptOutcome| !matches!(outcome, AttemptOutcome::Succeeded(_));
-        self.is_compensating || self.function.returned.as_ref().is_some_and(has_failed)
+        self.function.returned.as_ref().is_some_and(|outcome| !matches!(outcome, AttemptOutcome::Succeeded(_)))
     }
 
     /// Returns true if nothing may be written before the function is [verified](Self::verify). `is_check`: see
@@ -146,26 +144,14 @@ impl Execution {
         self.next()
     }
 
-    /// Returns true between a cancellation request and the turn in which the function receives it.
-    fn is_being_cancelled(&self) -> bool {
-        self.journal.cancellation.is_some() && !self.is_compensating
-    }
-
-    /// Returns true if a cancellation keeps the workflow from starting tasks. It comes too late for a function that returns.
-    fn withholds_tasks(&self) -> bool {
-        self.is_being_cancelled() && self.function.returned.is_none()
-    }
-
     fn next_result(&self) -> Option<Received> {
-        let Self { mailbox, journal, .. } = self;
-        if self.is_being_cancelled() {
-            // The function must know which steps have succeeded before it compensates for them.
-            let cancellation = || mailbox.cancellation().filter(|_| !mailbox.has_running_steps(journal));
-            mailbox.next_despite_cancellation(journal).or_else(cancellation)
-        } else if self.is_compensating {
-            mailbox.cancellation().or_else(|| mailbox.next(journal)).or_else(|| mailbox.next_cancelled_step())
+        if !self.journal.is_being_cancelled() {
+            self.mailbox.next(&self.journal)
+        } else if self.journal.running_pivots().is_empty() {
+            // The function starts nothing, but may declare a cleanup that needs such a result.
+            self.mailbox.next_success(&self.journal)
         } else {
-            mailbox.next(journal)
+            None
         }
     }
 
@@ -225,9 +211,6 @@ impl Execution {
             let Some(waker) = flow.shared().take_waker(future) else { return Ok(Delivery::Ignored) };
             flow.shared().offer = Some((future, value));
             waker.wake();
-            if self.mailbox.get(received.command).is_some_and(|open| open.recorded.command == Command::Cancellation) {
-                self.was_continuing |= flow.shared().continuation.take().is_some();
-            }
         }
 
         let before = std::mem::replace(&mut flow.shared().now, now);
@@ -263,25 +246,12 @@ impl Execution {
 
     /// Closes a command whose result the function has received.
     fn consume(&mut self, received: Received) {
-        let Some(open) = self.mailbox.remove(received.command, &self.journal) else { return };
+        self.mailbox.remove(received.command, &self.journal);
         if let Some(position) = received.signal {
             self.journal.signals.remove(&position);
         }
-        if let Some((tasks, call)) =
-            self.journal.tasks.remove(&received.command).zip(open.recorded.command.invocation())
-            && self.is_compensating
-            && !open.is_cancelled
-            && let Some(error) = tasks.results(&call.task).find_map(Result::err)
-        {
-            self.failed_compensation = Some(error);
-        }
+        self.journal.forget_step(received.command);
         self.pending.remove(&received.command);
-
-        if open.recorded.command == Command::Cancellation && !self.is_compensating {
-            self.is_compensating = true;
-            self.mailbox.cancel_all(&self.journal);
-            self.pending.clear();
-        }
     }
 
     /// Adds a new turn.
@@ -309,16 +279,17 @@ impl Execution {
 
     /// Fails if the command has invalid tasks. Tasks that are already enqueued are not checked, because their options may have
     /// changed since then.
-    fn open(&mut self, issued: Issued, recorded: Recorded) -> Result<(), String> {
+    fn open(&mut self, mut issued: Issued, recorded: Recorded) -> Result<(), String> {
         let number = recorded.number;
         let is_step = recorded.command.is_step();
-        let is_workflow = issued.calls_workflow;
+        let kind = recorded.command.step_kind();
+        self.cleanup_calls.extend(issued.cleanup.take().map(|calls| (number, calls)));
         if issued.has_future() {
             self.mailbox.add(issued.id, recorded);
         }
         match self.journal.tasks.get(&number) {
             Some(tasks) if !tasks.are_enqueued() => {
-                self.pending.insert(number, Pending { tasks: issued.into_tasks()?, is_step, is_workflow });
+                self.pending.insert(number, Pending::new(issued, kind)?);
             }
             _ if !is_step => drop(self.journal.tasks.remove(&number)),
             _ => {}

@@ -6,16 +6,29 @@ use dtq_core::store::BATCH;
 use dtq_core::types::{NewTask, Status, StepKind, WorkflowStep};
 
 use super::Execution;
+use crate::workflow::futures::Issued;
 use crate::workflow::journal::{Number, Progress, Tasks};
+use crate::workflow::saga::Ending;
 
 /// The size of the arguments that one transition enqueues, in bytes.
 const BATCH_BYTES: usize = 512 << 10;
 
 /// Tasks that the function has called, and that may not all be enqueued.
 pub(super) struct Pending {
-    pub(super) tasks: Vec<NewTask>,
-    pub(super) is_step: bool,
-    pub(super) is_workflow: bool,
+    tasks: Vec<NewTask>,
+    kind: StepKind,
+    is_workflow: bool,
+}
+
+impl Pending {
+    /// Fails if the command has invalid tasks.
+    pub(super) fn new(issued: Issued, kind: StepKind) -> Result<Self, String> {
+        Ok(Self { kind, is_workflow: issued.calls_workflow, tasks: issued.into_tasks()? })
+    }
+
+    fn is_step(&self) -> bool {
+        self.kind != StepKind::Detached
+    }
 }
 
 impl Execution {
@@ -29,22 +42,30 @@ impl Execution {
         take(&mut self.function.flow.shared().lines)
     }
 
-    /// Returns the store's numbers of the unfinished steps that the function has dropped.
-    pub(in crate::workflow) fn take_abandoned(&mut self) -> Vec<Number> {
-        let tasks = take(&mut self.abandoned).into_iter().filter_map(|number| self.journal.tasks.remove(&number));
-        tasks.filter(Tasks::is_running).map(|tasks| tasks.number).collect()
+    /// Returns the fraction and the message that the function has reported last, unless they were taken before.
+    pub(in crate::workflow) fn take_report(&mut self) -> Option<(f64, String)> {
+        self.function.flow.shared().report.take()
     }
 
-    /// Returns true, only once, if all steps must be cancelled because of a cancellation request.
-    pub(in crate::workflow) fn take_cancellation(&mut self) -> bool {
-        self.is_being_cancelled() && !std::mem::replace(&mut self.has_cancelled_steps, true)
+    /// Returns the store's numbers of the unfinished steps that the function has dropped, or that its end cancels. Returns each
+    /// only once.
+    pub(in crate::workflow) fn take_steps_to_cancel(&mut self) -> Vec<Number> {
+        let mut steps = self.journal.steps_to_cancel();
+        for number in take(&mut self.abandoned) {
+            match self.journal.tasks.get(&number) {
+                Some(tasks) if tasks.is_running() => drop(steps.insert(tasks.number)),
+                _ => self.journal.forget_step(number),
+            }
+        }
+        steps.into_iter().filter(|&number| self.cancelled.insert(number)).collect()
     }
 
     /// Returns the workflows with keys among the tasks to enqueue, and whether this workflow may wait for each.
     pub(in crate::workflow) fn keyed_workflow_calls(&self) -> impl Iterator<Item = (&NewTask, bool)> {
         let workflows = self.pending.values().filter(|pending| pending.is_workflow);
-        workflows
-            .flat_map(|pending| pending.tasks.iter().filter(|task| task.has_keys()).map(|task| (task, pending.is_step)))
+        workflows.flat_map(|pending| {
+            pending.tasks.iter().filter(|task| task.has_keys()).map(|task| (task, pending.is_step()))
+        })
     }
 
     pub(in crate::workflow) fn has_pending_tasks(&self) -> bool {
@@ -55,7 +76,7 @@ impl Execution {
     pub(super) fn remove_done(&mut self) {
         self.pending.retain(|number, pending| {
             let is_done = self.journal.tasks.get(number).is_none_or(Tasks::are_enqueued);
-            if is_done && !pending.is_step {
+            if is_done && !pending.is_step() {
                 self.journal.tasks.remove(number);
             }
             !is_done
@@ -63,25 +84,22 @@ impl Execution {
     }
 
     /// Returns the next tasks to enqueue in one transition, in the order of their calls, and notes them in `progress`.
-    ///
-    /// No step starts after the function has ended. While the workflow is being cancelled, nothing starts except the compensation of
-    /// child workflows that a requeue has reopened.
     pub(in crate::workflow) fn take_batch(&mut self, progress: &mut Progress) -> Vec<NewTask> {
-        let withholds_tasks = self.withholds_tasks();
+        let is_interrupted = self.journal.is_being_cancelled()
+            || matches!(self.journal.saga.ending, Some(Ending::Cancelled(_) | Ending::Aborted(_)));
         let has_ended = self.has_ended();
+        let may_start = |kind| match kind {
+            StepKind::Cleanup => true,
+            StepKind::Detached => !is_interrupted,
+            StepKind::Run | StepKind::Undoable | StepKind::Pivot => !is_interrupted && !has_ended,
+        };
         let workflow = &self.function.program.id;
         let first_after_requeue = self.journal.first_after_requeue;
         let mut batch = Vec::new();
         let mut bytes = 0;
 
-        for (&command, pending) in self.pending.iter().filter(|(_, pending)| !(has_ended && pending.is_step)) {
+        for (&command, pending) in self.pending.iter().filter(|(_, pending)| may_start(pending.kind)) {
             let Some(stored) = self.journal.tasks.get_mut(&command) else { continue };
-            let kind = match (withholds_tasks, pending.is_step) {
-                (true, _) if stored.previous.is_empty() => continue,
-                (true, _) => Some(StepKind::Compensate),
-                (false, true) => Some(StepKind::Run),
-                (false, false) => None,
-            };
             let before = stored.enqueued;
             while let Some(task) =
                 pending.tasks.get(stored.enqueued as usize).filter(|_| batch.len() < BATCH && bytes < BATCH_BYTES)
@@ -92,8 +110,8 @@ impl Execution {
                 if stored.ends.get(&part).is_some_and(|end| end.status == Status::Succeeded) {
                     continue;
                 }
-                let step = kind.map(|kind| WorkflowStep {
-                    kind,
+                let step = Some(WorkflowStep {
+                    kind: pending.kind,
                     part: (stored.count > 1).then_some(part),
                     previous: stored.previous.get(&part).cloned(),
                     first_after_requeue,
@@ -109,7 +127,6 @@ impl Execution {
             }
         }
         self.remove_done();
-        self.journal.compensates |= self.is_compensating && !batch.is_empty();
         batch
     }
 }

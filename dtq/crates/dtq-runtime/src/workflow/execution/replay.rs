@@ -45,7 +45,7 @@ impl Execution {
                 return Err(Stop::Blocked(self.describe(&turn, &differences)));
             }
 
-            if differences.extra.is_empty() {
+            if differences.extra.is_empty() || self.journal.saga.ending.is_some() {
                 self.observe();
             } else {
                 self.function.flow.shared().trace.difference_accepted();
@@ -110,7 +110,9 @@ impl Execution {
         }
         for (recorded, slot) in recorded.iter().zip(&mut found) {
             if let (Command::Step(old), None, true) = (&recorded.command, *slot, may_correct(recorded.number)) {
-                *slot = matching.take(|issued| matches!(issued, Command::Step(new) if old.has_same_tasks(new)));
+                *slot = matching.take(
+                    |issued| matches!(issued, Command::Step(new) if old.has_same_tasks(new) && old.role == new.role),
+                );
                 differences.corrected.extend(slot.map(|_| recorded.number));
             }
         }
@@ -146,7 +148,7 @@ impl Execution {
                 Some(failure) => format!("failed with {:?}", failure.message),
                 None => "returned".to_owned(),
             },
-            _ if self.has_ended() => "continued as new".to_owned(),
+            _ if self.function.flow.shared().continuation.is_some() => "continued as new".to_owned(),
             (None, None, Some(awaited)) if missing.is_empty() => format!("awaits {}", with_source(awaited)),
             _ => "did not issue it".to_owned(),
         };
@@ -159,7 +161,9 @@ impl Execution {
         };
 
         let old = missing.first().and_then(|recorded| recorded.command.invocation());
-        let mut new = extra.iter().filter_map(|issued| issued.command.invocation());
+        let is_same_kind =
+            |issued: &&Issued| missing.first().is_some_and(|old| old.command.is_same_kind(&issued.command));
+        let mut new = extra.iter().filter(is_same_kind).filter_map(|issued| issued.command.invocation());
         match old.and_then(|old| Some((old, new.find(|new| old.has_same_tasks(new) && new.name.is_none())?))) {
             Some((old, new)) => format!(
                 "the history has {expected}, but the function called it with different arguments ({}): deploy the \

@@ -136,19 +136,19 @@ impl Waterfall<'_> {
         let name = if event.kind == HistoryEventKind::Cancellation { "" } else { &event.name };
         let head = html! {
             span.status.(self.shape(event)) title=[&event.source] {
-                @match (&event.task, event.kind) {
-                    (Some(id), _) => a href=(task_link(id)) { (excerpt(name)) },
-                    (None, HistoryEventKind::Step) => (excerpt(name)),
-                    (None, _) => { span.kind { (kind) } " " (excerpt(name)) },
-                }
+                @if event.kind != HistoryEventKind::Step { span.kind { (kind) } " " }
+                @if let Some(id) = &event.task { a href=(task_link(id)) { (excerpt(name)) } } @else { (excerpt(name)) }
             }
         };
         let end = event.ended_at.unwrap_or(self.now);
-        let has_duration =
-            matches!(event.kind, HistoryEventKind::Step | HistoryEventKind::Timer | HistoryEventKind::Signal)
-                && !matches!(event.state, HistoryEventState::Unread | HistoryEventState::Skipped);
+        let has_duration = (event.kind.is_step()
+            || matches!(event.kind, HistoryEventKind::Timer | HistoryEventKind::Signal))
+            && !matches!(
+                event.state,
+                HistoryEventState::Pending | HistoryEventState::Unread | HistoryEventState::Skipped
+            );
         let cells = html! {
-            (self.started(event.started_at))
+            @if event.state == HistoryEventState::Pending { (Cell::text(NONE)) } @else { (self.started(event.started_at)) }
             @if has_duration { (Cell::text(duration(end.since(event.started_at))).on_phones("")) } @else { (Cell::text(NONE)) }
             td.note.outcome colspan="4" { (self.outcome(event)) }
         };
@@ -159,7 +159,7 @@ impl Waterfall<'_> {
     fn shape(&self, event: &HistoryEvent) -> &'static str {
         match event.state {
             HistoryEventState::Open if self.task.status.is_terminal() => "cancelled",
-            HistoryEventState::Open if event.kind == HistoryEventKind::Step => "running",
+            HistoryEventState::Open if event.kind.is_step() => "running",
             HistoryEventState::Done => "succeeded",
             HistoryEventState::Failed | HistoryEventState::Skipped => "failed",
             HistoryEventState::Cancelled => "cancelled",
@@ -171,9 +171,10 @@ impl Waterfall<'_> {
     fn bars(&self, event: &HistoryEvent, end: Timestamp) -> Vec<Path> {
         let line = |y| self.timeline.line(event.started_at, end, y);
         let mut paths = vec![match (event.kind, event.state) {
-            (HistoryEventKind::Step, HistoryEventState::Failed) => ("step failed", line(BAR_Y)),
-            (HistoryEventKind::Step, HistoryEventState::Open) => ("step task", line(BAR_Y)),
-            (HistoryEventKind::Step, HistoryEventState::Cancelled) => ("step wait", line(BAR_Y)),
+            (_, HistoryEventState::Pending) => return Vec::new(),
+            (kind, HistoryEventState::Failed) if kind.is_step() => ("step failed", line(BAR_Y)),
+            (kind, HistoryEventState::Open) if kind.is_step() => ("step task", line(BAR_Y)),
+            (kind, HistoryEventState::Cancelled) if kind.is_step() => ("step wait", line(BAR_Y)),
             (_, HistoryEventState::Unread | HistoryEventState::Skipped) => ("step", line(BAR_Y)),
             (HistoryEventKind::Timer | HistoryEventKind::Signal, _) => ("wait", line(LINE_Y)),
             _ => ("step", line(BAR_Y)),
@@ -192,8 +193,9 @@ impl Waterfall<'_> {
             && matches!(event.state_name(), "succeeded" | "failed")
             && (error.is_some() || value.is_some());
         html! {
+            @if let Some(step) = &event.undoes { span { "undoes " (excerpt(step)) ":" } " " }
             @if let Some(counts) = counts {
-                span { (counts) } " "
+                span { (counts) @if event.state == HistoryEventState::Pending { " pending" } } " "
             } @else if !is_obvious {
                 span {
                     (event.state_name())

@@ -137,9 +137,10 @@ fn state(task: &Record, is_group_paused: bool, now: Timestamp) -> (Severity, Str
             let cancellation = if task.cancel_requested { " Its cancellation was requested." } else { "" };
             (Severity::Bad, "is blocked".into(), format!("A worker will retry it at {due}.{cancellation}"))
         }
-        _ if task.cancel_requested && task.policy.workflow => {
-            plain("is being cancelled", "It will end once its steps and any compensation have finished.")
-        }
+        _ if task.cancel_requested && task.policy.workflow => plain(
+            "is being cancelled",
+            "It will end once its steps and compensations have finished, unless its pivot succeeds.",
+        ),
         (Status::Delayed, _) => plain("is delayed", &format!("It starts at {due}.")),
         (Status::Waiting, None | Some("")) => plain("is waiting", &format!("It continues at {due}.")),
         (Status::Waiting, Some(waits)) => plain(&format!("is waiting for {waits}"), ""),
@@ -174,7 +175,7 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
                     @let effect = "No later version of the workflow will receive the signals that it could not read.";
                     (form().ask("Drop unreadable signals", effect, &[("drop-signals", "Drop signals")]))
                 }
-                @let effect = "Its steps are cancelled, and it may compensate before it ends. \
+                @let effect = "Its steps are cancelled, and its compensations run. \
                                A forced cancellation neither compensates nor waits for the steps.";
                 (form().ask("Cancel", effect, &[("cancel", "Cancel workflow"), ("force-cancel", "Force cancellation")]))
             } @else {
@@ -195,7 +196,7 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
                                unless they still hold a key.";
                 (form().ask("Restart", effect, &[("restart", "Restart workflow")]))
                 @if is_dead_letter {
-                    @let effect = "The workflow and its failed children are cancelled at their failure, and may compensate.";
+                    @let effect = "The workflow runs its pending compensations, and ends as cancelled.";
                     (form().ask("Give up", effect, &[("compensate", "Cancel and compensate")]))
                     (signal_form(form(), task, history))
                 }

@@ -1,0 +1,109 @@
+//! Runs the cleanups of a workflow whose ending is recorded. `saga.rs` decides which of them apply.
+
+use bytes::Bytes;
+use dtq_core::store::Milestone;
+use dtq_core::types::{ErrorKind, Failure, StepKind};
+use serde_json::value::RawValue;
+
+use super::ending::final_outcome;
+use super::output::Pending;
+use super::{Execution, Next};
+use crate::task::outcome::AttemptOutcome;
+use crate::workflow::commands::{Command, Invocation};
+use crate::workflow::errors::Stop;
+use crate::workflow::futures::Issued;
+use crate::workflow::journal::{Recorded, Tasks};
+use crate::workflow::saga::{Cleanup, CleanupState, Ending};
+use crate::workflow::step::CleanupCalls;
+
+impl Execution {
+    /// Waits for the steps, then starts or awaits the current cleanup, and finally ends the workflow.
+    pub(super) fn clean_up(&mut self, ending: Ending) -> Result<Next, Stop> {
+        if let Some(wait) = self.wait_for_running_steps() {
+            return Ok(wait);
+        }
+        if let Some(cleanup) = self.journal.current_cleanup().cloned() {
+            self.start(&cleanup)?;
+            return Ok(Next::Wait(None, format!("the {} {}", cleanup.kind(), cleanup.task)));
+        }
+
+        let failure = self.journal.cleanups().find_map(|(_, state)| match state {
+            CleanupState::Failed(error) => Some(error),
+            _ => None,
+        });
+        let Some(error) = failure else { return self.end_as(ending) };
+        self.journal.milestone = Some(Milestone::CleanupFailed);
+        Ok(failed(ErrorKind::Error, self.journal.describe_unfinished_cleanups(&error.to_string())))
+    }
+
+    /// Records the step of a cleanup, and prepares its tasks, as far as that has not happened yet.
+    fn start(&mut self, cleanup: &Cleanup) -> Result<(), Stop> {
+        let number = cleanup.run.as_ref().map_or(self.journal.next_number, |(_, step)| step.number);
+        if self.journal.tasks.get(&number).is_some_and(Tasks::are_enqueued) || self.pending.contains_key(&number) {
+            return Ok(());
+        }
+
+        let issued = self.issue(cleanup)?;
+        if cleanup.run.is_none() {
+            let source = cleanup.declared_by.source.clone();
+            let step = Recorded { source, ..Recorded::new(number, &issued, self.journal.now)? };
+            self.progress.cleanup = Some((cleanup.declared_by.number, step.clone()));
+            self.journal.begin_cleanup(cleanup.declared_by.number, self.journal.now, step);
+        }
+        if !cleanup.is_final() {
+            self.journal.milestone = Some(Milestone::Compensating);
+        }
+        self.pending.insert(number, Pending::new(issued, StepKind::Cleanup).map_err(Stop::Failed)?);
+        Ok(())
+    }
+
+    /// Builds the step of a cleanup from the calls that the function has declared.
+    fn issue(&mut self, cleanup: &Cleanup) -> Result<Issued, Stop> {
+        let Recorded { number, command, source, .. } = &cleanup.declared_by;
+        let parts = self.journal.parts_to_undo(cleanup);
+        let (def, tasks) = match self.cleanup_calls.remove(number) {
+            Some(CleanupCalls::Fixed(def, tasks)) => {
+                (def, parts.iter().filter_map(|&part| tasks.get(part as usize).cloned()).collect())
+            }
+            Some(CleanupCalls::FromResults(_, build)) => {
+                let result = |part| Some(&*self.journal.tasks.get(number)?.ends.get(part)?.value);
+                build(parts.iter().filter_map(result).collect())?
+            }
+            None => {
+                return Err(Stop::Blocked(format!(
+                    "its function no longer declares the {} `{}` ({source}): deploy the previous version",
+                    cleanup.kind(),
+                    cleanup.task
+                )));
+            }
+        };
+        let has_many = command.invocation().is_some_and(|step| step.parts.is_some());
+        let count = has_many.then(|| u32::try_from(tasks.len()).unwrap_or(u32::MAX));
+        Ok(Issued::with_tasks(Command::Step(Invocation::new(def, &tasks, count)), def, tasks))
+    }
+
+    /// Ends a workflow whose cleanups have all succeeded.
+    fn end_as(&self, ending: Ending) -> Result<Next, Stop> {
+        let bytes = |json: Box<RawValue>| Bytes::copy_from_slice(json.get().as_bytes());
+        let saga = &self.journal.saga;
+        // An operator has already seen its failure, and nothing is left to repair.
+        let is_given_up = saga.was_requeued && (saga.has_compensated() || self.journal.cancellation.is_some());
+        Ok(match ending {
+            Ending::Succeeded(result) => Next::End(AttemptOutcome::Succeeded(result.map(bytes))),
+            Ending::Continued(arguments) => Next::Continue(bytes(arguments)),
+            Ending::Cancelled(reason) => Next::End(AttemptOutcome::Drop(reason)),
+            Ending::Failed | Ending::Aborted(_) if is_given_up => {
+                Next::End(AttemptOutcome::Drop("it had failed, and was undone after a requeue".to_owned()))
+            }
+            Ending::Aborted(reason) => failed(ErrorKind::Permanent, reason),
+            Ending::Failed => match self.function.returned.clone().filter(|_| self.has_failed()) {
+                Some(error) => Next::End(final_outcome(error)?),
+                None => failed(ErrorKind::Error, "an earlier version of its function has returned an error".to_owned()),
+            },
+        })
+    }
+}
+
+fn failed(kind: ErrorKind, message: String) -> Next {
+    Next::End(AttemptOutcome::Failed(Failure::new(kind, message)))
+}

@@ -1,0 +1,218 @@
+//! What a workflow must undo or finish before it ends (Garcia-Molina and Salem, "Sagas", SIGMOD 1987).
+//!
+//! A *cleanup* is a compensation or a final step. The function declares cleanups, and never sees them run. Once it has returned or
+//! was cancelled, the history records an [`Ending`]. When all steps have ended, the cleanups that apply run one after another, the
+//! latest first. This file derives their state from the history alone, so any client can show it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dtq_core::types::{Status, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::commands::{Command, Role};
+use super::errors::StepError;
+use super::journal::{Journal, Number, Recorded};
+
+/// How a workflow ends after its cleanups. It is recorded before the first of them, and the function then takes no further turn.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Ending {
+    /// With this result.
+    Succeeded(Option<Box<RawValue>>),
+    /// It continues as new with these arguments.
+    Continued(Box<RawValue>),
+    /// The function has returned an error. A replay provides it, because its message may have to be redacted.
+    Failed,
+    /// The worker has ended it for this reason, such as an invalid call.
+    Aborted(String),
+    /// It was cancelled for this reason.
+    Cancelled(String),
+}
+
+/// The cleanups and the pivots of a workflow.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Saga {
+    /// By the number of the command that has declared each.
+    pub(super) cleanups: BTreeMap<Number, Cleanup>,
+    pub(super) pivots: BTreeSet<Number>,
+    pub(super) has_passed_pivot: bool,
+    pub(super) ending: Option<Ending>,
+    /// True if a requeue has continued the cleanups.
+    pub(super) was_requeued: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Cleanup {
+    /// The name of its task.
+    pub(super) task: String,
+    /// The step that it undoes, or its own command.
+    pub(super) declared_by: Recorded,
+    /// When it began, and the step that performs it.
+    pub(super) run: Option<(Timestamp, Recorded)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum CleanupState {
+    /// There is nothing to undo, or the workflow keeps what it has done.
+    NotNeeded,
+    Pending,
+    Running,
+    Succeeded,
+    Failed(StepError),
+}
+
+impl Cleanup {
+    pub(super) fn is_final(&self) -> bool {
+        matches!(self.declared_by.command, Command::Finally(_))
+    }
+
+    /// Returns the name of the step that it undoes.
+    pub(super) fn undoes(&self) -> Option<&str> {
+        Some(self.declared_by.command.invocation()?.name())
+    }
+
+    pub(super) fn kind(&self) -> &'static str {
+        if self.is_final() { "final step" } else { "compensation" }
+    }
+}
+
+impl Saga {
+    /// Notes the cleanup or the pivot that a command declares.
+    pub(super) fn add(&mut self, recorded: &Recorded) {
+        if recorded.command.role() == Some(Role::Pivot) {
+            self.pivots.insert(recorded.number);
+        }
+        if let Some(task) = recorded.cleanup.clone() {
+            self.cleanups.insert(recorded.number, Cleanup { task, declared_by: recorded.clone(), run: None });
+        }
+    }
+
+    /// Returns true if the outcome of a step still matters after the function has received or dropped it.
+    pub(super) fn needs_outcome(&self, step: Number) -> bool {
+        self.cleanups.contains_key(&step) || self.pivots.contains(&step)
+    }
+
+    /// Returns the steps of the cleanups that have begun.
+    pub(super) fn runs(&self) -> impl Iterator<Item = &Recorded> {
+        self.cleanups.values().filter_map(|cleanup| cleanup.run.as_ref()).map(|(_, step)| step)
+    }
+
+    /// Returns true once a compensation has begun. The workflow then never goes forward again.
+    pub(super) fn has_compensated(&self) -> bool {
+        self.cleanups.values().any(|cleanup| cleanup.run.is_some() && !cleanup.is_final())
+    }
+}
+
+impl Journal {
+    /// Returns true if a cancellation keeps the function from starting tasks, and the ending is not recorded yet.
+    pub(super) fn is_being_cancelled(&self) -> bool {
+        self.cancellation.is_some() && !self.saga.has_passed_pivot && self.saga.ending.is_none()
+    }
+
+    /// Returns the store's numbers of the unfinished steps, including dropped ones, but without cleanups.
+    pub(super) fn running_steps(&self) -> BTreeSet<Number> {
+        self.tasks
+            .values()
+            .filter(|tasks| tasks.is_forward_step && tasks.is_running())
+            .map(|tasks| tasks.number)
+            .collect()
+    }
+
+    /// The same for the pivots.
+    pub(super) fn running_pivots(&self) -> BTreeSet<Number> {
+        let pivots = self.saga.pivots.iter().filter_map(|number| self.tasks.get(number));
+        pivots.filter(|tasks| tasks.is_running()).map(|tasks| tasks.number).collect()
+    }
+
+    /// Returns the store's numbers of the steps that the end of the workflow cancels. A cancellation spares the other steps
+    /// until the pivots have ended, because it may turn out to be too late.
+    pub(super) fn steps_to_cancel(&self) -> BTreeSet<Number> {
+        if self.is_being_cancelled() {
+            let pivots = self.running_pivots();
+            if pivots.is_empty() { self.running_steps() } else { pivots }
+        } else if self.saga.ending.is_some() {
+            self.running_steps()
+        } else {
+            BTreeSet::new()
+        }
+    }
+
+    /// Returns the positions of the tasks of a step that its compensation undoes. A cleanup without a step has one position.
+    pub(super) fn parts_to_undo(&self, cleanup: &Cleanup) -> Vec<u32> {
+        let step = &cleanup.declared_by;
+        let Some(tasks) = self.tasks.get(&step.number) else { return vec![0] };
+        let applies = |part: &u32| match step.command.role() {
+            Some(Role::UndoneIfSucceeded) => tasks.ends.get(part).is_some_and(|end| end.status == Status::Succeeded),
+            _ => tasks.may_have_started(*part),
+        };
+        (0..tasks.count).filter(applies).collect()
+    }
+
+    fn state_of(&self, cleanup: &Cleanup) -> CleanupState {
+        if let Some((_, step)) = &cleanup.run {
+            let Some(tasks) = self.tasks.get(&step.number).filter(|tasks| tasks.is_complete()) else {
+                return CleanupState::Running;
+            };
+            let error = tasks.results(&cleanup.task).find_map(Result::err);
+            return error.map_or(CleanupState::Succeeded, CleanupState::Failed);
+        }
+        let has_succeeded = match self.saga.ending {
+            Some(Ending::Succeeded(_) | Ending::Continued(_)) => true,
+            Some(Ending::Failed | Ending::Aborted(_) | Ending::Cancelled(_)) => false,
+            // Without a final step, a success records no ending.
+            None => self.has_concluded,
+        };
+        let keeps_steps = has_succeeded || self.saga.has_passed_pivot;
+        if cleanup.is_final() || !keeps_steps && !self.parts_to_undo(cleanup).is_empty() {
+            CleanupState::Pending
+        } else {
+            CleanupState::NotNeeded
+        }
+    }
+
+    /// Returns the cleanups in the order in which they run.
+    pub(super) fn cleanups(&self) -> impl Iterator<Item = (&Cleanup, CleanupState)> {
+        self.saga.cleanups.values().rev().map(|cleanup| (cleanup, self.state_of(cleanup)))
+    }
+
+    /// Returns the cleanups that apply and have not succeeded.
+    pub(super) fn unfinished_cleanups(&self) -> impl Iterator<Item = (&Cleanup, CleanupState)> {
+        self.cleanups().filter(|(_, state)| !matches!(state, CleanupState::NotNeeded | CleanupState::Succeeded))
+    }
+
+    /// Returns the cleanup that runs now. A failed compensation holds back the remaining ones, but no final step.
+    pub(super) fn current_cleanup(&self) -> Option<&Cleanup> {
+        let mut has_failed_compensation = false;
+        for (cleanup, state) in self.unfinished_cleanups() {
+            if let CleanupState::Failed(_) = state {
+                has_failed_compensation |= !cleanup.is_final();
+            } else if cleanup.is_final() || !has_failed_compensation {
+                return Some(cleanup);
+            }
+        }
+        None
+    }
+
+    /// Returns true if the workflow has begun to end, and a requeue continues with its cleanups.
+    pub(super) fn has_cleanups_left(&self) -> bool {
+        self.saga.ending.is_some() && self.unfinished_cleanups().next().is_some()
+    }
+
+    /// Returns the error of a workflow that cannot finish its cleanups.
+    pub(super) fn describe_unfinished_cleanups(&self, cause: &str) -> String {
+        const SHOWN: usize = 5;
+        let describe = |cleanup: &Cleanup| match cleanup.undoes() {
+            Some(step) => format!("undo `{step}` with `{}`", cleanup.task),
+            None => format!("run `{}`", cleanup.task),
+        };
+        let mut left = self.unfinished_cleanups().map(|(cleanup, _)| cleanup);
+        let mut list: Vec<_> = left.by_ref().take(SHOWN).map(describe).collect();
+        let others = left.count();
+        if others > 0 {
+            list.push(format!("and {others} more"));
+        }
+        // The cause comes last, because a long message is truncated.
+        format!("it still has to {}; requeue it to continue once this is fixed: {cause}", list.join(", "))
+    }
+}

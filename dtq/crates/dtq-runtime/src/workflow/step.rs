@@ -1,0 +1,227 @@
+//! The futures of steps, on which a workflow declares compensations and pivots.
+
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use dtq_core::internal::codec;
+use dtq_core::types::NewTask;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+
+use super::commands::{Command, Role};
+use super::errors::{StepError, Stop};
+use super::futures::FlowFuture;
+use crate::client::{Call, CallMany};
+use crate::secret::decoding;
+use crate::task::definition::{StepTask, TaskDef};
+
+/// A step of a workflow, returned by [`Flow::run`](crate::Flow::run). Await it for its result; dropping it cancels the step.
+///
+/// # Sagas
+/// Before you await a step, you can declare how to undo it, or that it is the point of no return. The workflow is then a *saga*
+/// (Garcia-Molina and Salem, 1987):
+///
+/// ```
+/// # use dtq::prelude::*;
+/// # #[dtq::task] async fn reserve(order: u64) {}
+/// # #[dtq::task] async fn release(order: u64) {}
+/// # #[dtq::task] async fn charge(order: u64) -> String { String::new() }
+/// # #[dtq::task] async fn refund(receipt: String) {}
+/// # #[dtq::task] async fn ship(order: u64) {}
+/// # #[dtq::task] async fn send_receipt(order: u64) {}
+/// #[dtq::task]
+/// async fn fulfill(flow: &Flow, order: u64) -> Result<(), TaskError> {
+///     flow.run(reserve::enqueue(order)).compensate(release::enqueue(order)).await?;
+///     flow.run(charge::enqueue(order)).compensate_with(refund::enqueue).await?;
+///     flow.run(ship::enqueue(order)).pivot().await?;
+///     flow.run(send_receipt::enqueue(order)).await?;
+///     Ok(())
+/// }
+/// ```
+///
+/// If the workflow fails or is cancelled, it starts nothing more, cancels its open steps and waits for them to end. Then the
+/// compensations run one after another, in the reverse order of the calls, each with its own retries. This includes steps that
+/// ran in parallel or lost a race. A workflow that succeeds or [continues as new](crate::Flow::continue_as_new) undoes nothing.
+///
+/// Only a [forced cancellation](crate::Client::force_cancel) stops a compensation. If one fails permanently, the workflow becomes a
+/// dead letter that lists what is left, and its requeue continues the undoing. A compensated workflow never resumes.
+///
+/// A step with a compensation belongs to one workflow: it fails if another task holds its key, and so does any other step that
+/// finds it by that key. When it is cancelled, its running attempt may finish, however long that takes.
+#[must_use = "dropping a step cancels it"]
+pub struct Step<T>(pub(super) FlowFuture<Result<T, StepError>>);
+
+impl<T> Step<T> {
+    /// Names the step. See [`FlowFuture::named`].
+    pub fn named(self, name: impl Into<String>) -> Self {
+        Self(self.0.named(name))
+    }
+
+    /// Runs `call` if the workflow fails or is cancelled, provided that this step has ever **started**.
+    ///
+    /// A step that has failed, timed out or lost its worker may still have had its effect, so this is the form that leaves nothing
+    /// behind. The compensation must succeed if there is nothing to undo.
+    pub fn compensate<C: StepTask>(self, call: Call<C>) -> FlowFuture<Result<T, StepError>> {
+        let calls = CleanupCalls::Fixed(call.def(), self.0.flow.tasks(&call));
+        self.0.with_role(Role::UndoneIfStarted, Some(calls))
+    }
+
+    /// Runs the call that `undo` builds from the result, if the workflow fails or is cancelled, provided that this step has
+    /// **succeeded**. That includes a success after the cancellation, which the function never acts on.
+    ///
+    /// An attempt that has its effect and then fails has no result to undo. Prefer [`compensate`](Self::compensate) if the
+    /// compensation can find that effect by an id of your own.
+    pub fn compensate_with<C: StepTask>(
+        self,
+        undo: impl FnOnce(T) -> Call<C> + Send + 'static,
+    ) -> FlowFuture<Result<T, StepError>>
+    where
+        T: DeserializeOwned,
+    {
+        let calls = CleanupCalls::from_results(|mut results: Vec<T>| Vec::from_iter(results.pop().map(undo)));
+        self.0.with_role(Role::UndoneIfSucceeded, Some(calls))
+    }
+
+    /// Makes this step the point of no return.
+    ///
+    /// Once it has started, a cancellation waits for its outcome, including its retries. If it fails, the workflow can still be
+    /// undone. After it has succeeded, no compensation runs, a cancellation returns
+    /// [`TooLate`](dtq_core::store::ActionOutcome::TooLate), and a failure makes a dead letter whose requeue goes forward. A child
+    /// workflow counts as succeeded here if it has passed its own pivot.
+    pub fn pivot(self) -> FlowFuture<Result<T, StepError>> {
+        self.0.with_role(Role::Pivot, None)
+    }
+}
+
+/// A [`Step`] with many tasks, returned by [`Flow::run_many`](crate::Flow::run_many). Its compensation has a task for each one
+/// that must be undone, and these run in parallel.
+#[must_use = "dropping a step cancels it"]
+pub struct Steps<T> {
+    pub(super) future: FlowFuture<Vec<Result<T, StepError>>>,
+    pub(super) count: usize,
+}
+
+impl<T> Steps<T> {
+    /// Names the step. See [`FlowFuture::named`].
+    pub fn named(self, name: impl Into<String>) -> Self {
+        Self { future: self.future.named(name), count: self.count }
+    }
+
+    /// Like [`Step::compensate`]: each call undoes the task at the same position, if that has started. The workflow fails unless
+    /// there is one call for each task.
+    pub fn compensate<C: StepTask>(self, calls: CallMany<C>) -> FlowFuture<Vec<Result<T, StepError>>> {
+        let flow = &self.future.flow;
+        if calls.len() != self.count {
+            let (tasks, calls) = (self.count, calls.len());
+            flow.shared().stop(Stop::Failed(format!(
+                "`compensate` needs one call for each task of `run_many`: it got {calls}, but the step has {tasks}"
+            )));
+        }
+        let calls = CleanupCalls::Fixed(calls.def(), flow.tasks(&calls));
+        self.future.with_role(Role::UndoneIfStarted, Some(calls))
+    }
+
+    /// Like [`Step::compensate_with`], for each task that has succeeded.
+    pub fn compensate_with<C: StepTask>(
+        self,
+        undo: impl FnMut(T) -> Call<C> + Send + 'static,
+    ) -> FlowFuture<Vec<Result<T, StepError>>>
+    where
+        T: DeserializeOwned,
+    {
+        let calls = CleanupCalls::from_results(|results: Vec<T>| results.into_iter().map(undo).collect());
+        self.future.with_role(Role::UndoneIfSucceeded, Some(calls))
+    }
+}
+
+impl<T> FlowFuture<T> {
+    fn with_role(self, role: Role, cleanup: Option<CleanupCalls>) -> Self {
+        let mut shared = self.flow.shared();
+        if let Some(issued) = shared.issued_mut(self.id)
+            && let Command::Step(invocation) = &mut issued.command
+        {
+            invocation.role = Some(role);
+            issued.cleanup = cleanup;
+        } else {
+            let reason =
+                "a compensation or a pivot was declared after its step had started: move it before the next `.await`";
+            shared.stop(Stop::Blocked(reason.to_owned()));
+        }
+        drop(shared);
+        self
+    }
+}
+
+/// The definition and the tasks of some calls.
+pub(super) type BuiltCalls = (&'static TaskDef, Vec<NewTask>);
+
+type BuildCalls = Box<dyn FnOnce(Vec<&RawValue>) -> Result<BuiltCalls, Stop> + Send>;
+
+/// The calls of a cleanup. The history has only their name, because each replay declares them again.
+pub(super) enum CleanupCalls {
+    /// One for each task of the step.
+    Fixed(&'static TaskDef, Vec<NewTask>),
+    /// One for each result of the step.
+    FromResults(&'static TaskDef, BuildCalls),
+}
+
+impl CleanupCalls {
+    fn from_results<T: DeserializeOwned, C: StepTask>(
+        undo: impl FnOnce(Vec<T>) -> Vec<Call<C>> + Send + 'static,
+    ) -> Self {
+        let def = const { &C::DEF };
+        let build = move |results: Vec<&RawValue>| {
+            let decode = |json: &RawValue| decoding::isolated(|| codec::decode(json.get().as_bytes()));
+            let results = results.into_iter().map(decode).collect::<Result<_, String>>();
+            let calls = undo(results.map_err(|error| unreadable_result(def, &error))?);
+            let mut tasks = Vec::new();
+            for call in &calls {
+                tasks.extend(super::tasks_of(call)?);
+            }
+            Ok((calls.first().map_or(def, Call::def), tasks))
+        };
+        Self::FromResults(def, Box::new(build))
+    }
+
+    pub(super) fn task_name(&self) -> &'static str {
+        let (Self::Fixed(def, _) | Self::FromResults(def, _)) = self;
+        def.name
+    }
+}
+
+fn unreadable_result(def: &TaskDef, error: &str) -> Stop {
+    Stop::Blocked(format!(
+        "the result that the compensation `{}` needs cannot be read: {error}; deploy a version whose types and encryption keys can \
+         read the old value",
+        def.name
+    ))
+}
+
+impl<T> Future for Step<T> {
+    type Output = Result<T, StepError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0).poll(cx)
+    }
+}
+
+impl<T> Future for Steps<T> {
+    type Output = Vec<Result<T, StepError>>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.future).poll(cx)
+    }
+}
+
+impl<T> fmt::Debug for Step<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Step").finish_non_exhaustive()
+    }
+}
+
+impl<T> fmt::Debug for Steps<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Steps").field("count", &self.count).finish_non_exhaustive()
+    }
+}

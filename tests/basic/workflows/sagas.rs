@@ -1,0 +1,343 @@
+//! Compensations, pivots and final steps.
+
+use HistoryEventState::{Done, Failed, Pending};
+
+use super::*;
+
+fn note(what: impl Into<String>) -> Call<step_note> {
+    step_note::enqueue(what.into())
+}
+
+/// Ignores its cancellation until the test opens the gate. Fails if the test has noted `broken`.
+#[dtq::task(max_attempts = 1)]
+async fn step_slow(#[state] probe: &Probe, what: String) -> Result<String, TaskError> {
+    probe.note(&what);
+    probe.gate().await;
+    if probe.count("broken") > 0 { Err("broken".into()) } else { Ok(what) }
+}
+
+fn slow(what: &str) -> Call<step_slow> {
+    step_slow::enqueue(what.to_owned())
+}
+
+/// Requests a cancellation, and waits until the workflow waits for something.
+async fn cancel_until<T>(handle: &Handle<T>, what: &str) {
+    assert_eq!(handle.cancel("withdrawn").await.unwrap(), ActionOutcome::Requested);
+    waits_for(handle, what).await;
+}
+
+#[dtq::task]
+async fn saga_order(flow: &Flow, ships_from: String) -> Result<(), TaskError> {
+    flow.finally(note("archive"));
+    flow.run(note("reserve")).compensate(note("release")).await?;
+    flow.run(slow("charge")).compensate_with(|payment| note(format!("refund {payment}"))).await?;
+    flow.progress(0.5, "paid");
+    flow.run(slow("ship").queue(ships_from)).pivot().await?;
+    flow.signal(GO).await;
+    flow.run(step_gated::enqueue(1)).await?;
+    Ok(())
+}
+
+/// Starts an order, and waits until it is being charged.
+async fn charging(fixture: &WorkerFixture<'_>, ships_from: &str) -> Handle<()> {
+    let handle = saga_order::enqueue(ships_from.into()).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("charge", 1).await;
+    handle
+}
+
+async fn shipping(fixture: &WorkerFixture<'_>) -> Handle<()> {
+    let handle = charging(fixture, "default").await;
+    fixture.probe.open(1);
+    fixture.probe.wait_for("ship", 1).await;
+    handle
+}
+
+async fn a_late_success_is_undone_and_the_workflow_never_resumes(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker_with(WorkerFixture::config().cancel_grace(Duration::from_millis(1))).await;
+    let handle = charging(&fixture, "default").await;
+    cancel_until(&handle, "its cancelled steps to end").await;
+    // The grace period passes.
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    fixture.probe.open(1);
+    assert_eq!(fixture.reaches(&handle, Status::Cancelled).await.last_failure().unwrap().message, "withdrawn");
+    assert_eq!(fixture.probe.notes(), ["reserve", "charge", "refund charge", "release", "archive"]);
+
+    assert!(outcome(requeue_of(&fixture, &handle)).await.to_string().contains("cannot resume"));
+    let restart = requeue_of(&fixture, &handle).restart();
+    assert_eq!(unconfirmed(restart.clone()).await, ["ran:step_note", "ran:step_slow"]);
+    assert_eq!(outcome(restart.confirm(["ran:step_note", "ran:step_slow"])).await, ActionOutcome::Done);
+    fixture.probe.wait_for("charge", 2).await;
+    fixture.probe.open(2);
+    worker.stop().await;
+}
+
+async fn a_failed_step_has_no_result_to_undo(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = charging(&fixture, "default").await;
+    fixture.probe.note("broken");
+    fixture.probe.open(1);
+    assert_eq!(dead_letter(&fixture, &handle).await, "step `step_slow` failed: broken");
+    assert_eq!(fixture.probe.notes(), ["reserve", "charge", "broken", "release", "archive"]);
+    worker.stop().await;
+}
+
+async fn a_pivot_that_has_not_started_is_cancelled(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = charging(&fixture, "unread").await;
+    fixture.probe.open(1);
+    let progress = eventually("it is paid", || async { handle.record().await.unwrap()?.progress }).await;
+    assert_eq!(progress.message, "paid");
+    assert_eq!(states(&fixture, &handle, HistoryEventKind::Compensation).await, [Pending; 2]);
+
+    handle.cancel("").await.unwrap();
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(states(&fixture, &handle, HistoryEventKind::Compensation).await, [Done; 2]);
+    cancelled_unread(&fixture, 1).await;
+    worker.stop().await;
+}
+
+async fn a_cancellation_waits_for_a_pivot_that_then_fails(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = shipping(&fixture).await;
+    cancel_until(&handle, "its pivot to end").await;
+    let pivot = task_of_step(&fixture, handle.id(), 2).await;
+    assert_eq!(fixture.client.cancel(&pivot, "").await.unwrap(), ActionOutcome::Protected);
+    assert!(!w.record(&pivot).await.cancel_requested);
+
+    fixture.probe.note("broken");
+    fixture.probe.open(1);
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(fixture.probe.notes()[4..], ["refund charge", "release", "archive"]);
+    worker.stop().await;
+}
+
+async fn after_its_pivot_a_workflow_only_goes_forward(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = shipping(&fixture).await;
+    cancel_until(&handle, "its pivot to end").await;
+    fixture.probe.open(1);
+    waits_for(&handle, "signal go").await;
+    assert_eq!(handle.cancel("").await.unwrap(), ActionOutcome::TooLate);
+    assert_eq!(states(&fixture, &handle, HistoryEventKind::Cancellation).await, [Failed]);
+
+    handle.signal(GO, ()).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    let requeue = requeue_of(&fixture, &handle);
+    assert_eq!(outcome(requeue.clone().cancel()).await, ActionOutcome::TooLate);
+    assert_eq!(unconfirmed(requeue.clone()).await, ["ran:step_note"], "its final step has run");
+    fixture.probe.note("opened");
+    assert_eq!(outcome(requeue.confirm(["ran:step_note"])).await, ActionOutcome::Done);
+    handle.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.notes()[3..], ["gated 1", "archive", "opened", "gated 1", "archive"]);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn saga_with_child_as_pivot(flow: &Flow) -> Result<(), TaskError> {
+    flow.compensate(note("undo"));
+    Ok(flow.run(saga_order::enqueue("default".into())).pivot().await?)
+}
+
+async fn a_child_that_fails_after_its_own_pivot_has_passed_that_of_its_parent(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let parent = saga_with_child_as_pivot::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.open(2);
+    fixture.probe.wait_for("ship", 1).await;
+    fixture.client.signal(&task_of_step(&fixture, parent.id(), 0).await, GO, ()).await.unwrap();
+    dead_letter(&fixture, &parent).await;
+    assert_eq!(fixture.probe.count("undo"), 0);
+    assert_eq!(outcome(requeue_of(&fixture, &parent).cancel()).await, ActionOutcome::TooLate);
+    worker.stop().await;
+}
+
+/// One branch ignores the error of an optional step, and then ships.
+#[dtq::task]
+async fn saga_branches(flow: &Flow) {
+    let shipment = async {
+        let _ = flow.run(step_wait::enqueue()).compensate(note("unwrap")).await;
+        flow.run(note("ship")).await
+    };
+    let never = flow.run(note("never").queue("unread")).compensate(note("not needed"));
+    let _ = tokio::join!(flow.run(note("charge")).compensate(note("refund")), shipment, never);
+}
+
+async fn no_branch_goes_forward_and_only_started_steps_are_undone(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_branches::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("charge", 1).await;
+    fixture.probe.wait_for("waits", 1).await;
+    handle.cancel("").await.unwrap();
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(fixture.probe.notes()[2..], ["cancelled", "unwrap", "refund"]);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn saga_rounds(flow: &Flow, round: u32) -> Result<(), TaskError> {
+    flow.compensate(note(format!("close {round}")));
+    let lock = flow.run(slow("lock")).compensate(note(format!("undo {round}"))).await?;
+    flow.finally(slow(&format!("un{lock}")));
+    flow.continue_as_new(saga_rounds::enqueue(round + 1)).await
+}
+
+async fn a_cancellation_undoes_one_round_or_the_next(w: &World) {
+    for (is_between, expected) in [(false, "lock, unlock, undo 1, close 1"), (true, "lock, unlock, close 2")] {
+        let fixture = WorkerFixture::new(w);
+        let worker = fixture.worker().await;
+        let handle = saga_rounds::enqueue(1).on(&fixture.client).await.unwrap();
+        fixture.probe.open(is_between.into());
+        fixture.probe.wait_for(if is_between { "unlock" } else { "lock" }, 1).await;
+        assert_eq!(handle.cancel("").await.unwrap(), ActionOutcome::Requested);
+        fixture.probe.open(2);
+        fixture.reaches(&handle, Status::Cancelled).await;
+        assert_eq!(fixture.probe.notes().join(", "), expected);
+        worker.stop().await;
+    }
+}
+
+#[dtq::task]
+async fn saga_valve(flow: &Flow) -> u32 {
+    flow.finally(slow("close"));
+    7
+}
+
+async fn a_result_waits_for_the_final_step_which_only_force_stops(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_valve::enqueue().on(&fixture.client).await.unwrap();
+    waits_for(&handle, "the final step step_slow").await;
+    assert_eq!(handle.cancel("").await.unwrap(), ActionOutcome::TooLate);
+    fixture.probe.wait_for("close", 1).await;
+    let report = fixture.client.queue("default").tasks().cancel("").await.unwrap();
+    assert_eq!((report.done, report.requested, report.need_force), (0, 0, 2));
+    fixture.probe.open(1);
+    assert_eq!(handle.result(TIMEOUT).await.unwrap(), 7);
+    worker.stop().await;
+}
+
+#[dtq::task(dead_letter = false)]
+async fn saga_many(flow: &Flow) -> Result<(), TaskError> {
+    flow.finally(note("archive"));
+    let undo = |number| note(format!("undo {number}"));
+    flow.run_many(step_gated::enqueue_many([10, 11])).compensate_with(undo).await;
+    let both = step_note::enqueue_many(["a", "b"].map(String::from));
+    flow.run_many(both).compensate(step_gated::enqueue_many([2, 3])).await;
+    Err("rejected".into())
+}
+
+async fn a_requeue_continues_the_undoing_where_it_has_failed(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_many::enqueue().on(&fixture.client).await.unwrap();
+    assert_eq!(
+        dead_letter(&fixture, &handle).await,
+        "it still has to undo `step_note` with `step_gated`, undo `step_gated` with `step_note`; requeue it to continue once this is \
+         fixed: step `step_gated` failed: not yet"
+    );
+    assert_eq!(states(&fixture, &handle, HistoryEventKind::Compensation).await, [Failed, Pending]);
+    let counts = || ["gated 2", "gated 3", "undo 10", "undo 11", "archive"].map(|note| fixture.probe.count(note));
+    assert_eq!(counts(), [1, 1, 0, 0, 1]);
+
+    fixture.probe.note("opened");
+    requeue(&fixture).await;
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(counts(), [1, 2, 1, 0, 1]);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn saga_race(flow: &Flow, is_invalid: bool) -> Result<(), TaskError> {
+    dtq::select! {
+        _ = flow.run(slow("charge")).compensate_with(|_| note("refund")) => {}
+        () = flow.signal(GO) => {}
+    }
+    if is_invalid {
+        flow.run(note("never").queue("no such queue")).await?;
+    }
+    Err("too slow".into())
+}
+
+async fn an_error_and_an_invalid_call_undo_a_step_that_lost_a_race(w: &World) {
+    for (is_invalid, error) in [(false, "too slow"), (true, "no such queue")] {
+        let fixture = WorkerFixture::new(w);
+        let worker = fixture.worker().await;
+        let handle = saga_race::enqueue(is_invalid).on(&fixture.client).await.unwrap();
+        fixture.probe.wait_for("charge", 1).await;
+        handle.signal(GO, ()).await.unwrap();
+        waits_for(&handle, "its cancelled steps to end").await;
+        fixture.probe.open(1);
+        assert!(dead_letter(&fixture, &handle).await.contains(error));
+        assert_eq!(fixture.probe.notes(), ["charge", "refund"]);
+        worker.stop().await;
+    }
+}
+
+#[dtq::task]
+async fn saga_keyed(flow: &Flow) -> Result<(), TaskError> {
+    flow.run(step_pay::enqueue(1)).compensate(step_pay::enqueue(2)).await?;
+    flow.signal(GO).await;
+    Err("rejected".into())
+}
+
+async fn an_undoable_step_is_not_shared_and_a_restart_repeats_it(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let owner = saga_keyed::enqueue().on(&fixture.client).await.unwrap();
+    waits_for(&owner, "signal go").await;
+    let twin = saga_keyed::enqueue().on(&fixture.client).await.unwrap();
+    let plain = flow_pay::enqueue(1).on(&fixture.client).await.unwrap();
+    assert!(dead_letter(&fixture, &twin).await.contains("cannot be shared"));
+    assert!(dead_letter(&fixture, &plain).await.contains("cannot be shared"));
+    assert_eq!(fixture.probe.count("pays"), 1);
+
+    owner.signal(GO, ()).await.unwrap();
+    dead_letter(&fixture, &owner).await;
+    assert_eq!(outcome(requeue_of(&fixture, &owner).restart().confirm(["ran:step_pay"])).await, ActionOutcome::Done);
+    owner.signal(GO, ()).await.unwrap();
+    dead_letter(&fixture, &owner).await;
+    assert_eq!(fixture.probe.count("pays"), 4);
+    worker.stop().await;
+}
+
+#[dtq::task(queue = "other")]
+async fn saga_nested(flow: &Flow, depth: u32) -> Result<(), TaskError> {
+    let child = || flow.run(saga_nested::enqueue(depth - 1));
+    match depth {
+        0 => Err("rejected".into()),
+        1 | 2 => Ok(child().compensate(note(format!("undo {depth}"))).await?),
+        _ => Ok(child().await?),
+    }
+}
+
+async fn children_are_undone_first_and_do_not_resume_through_their_parent(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = worker_for(&fixture, &["default", "other"]).await;
+    let handle = saga_nested::enqueue(3).on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    assert_eq!(fixture.probe.notes(), ["undo 1", "undo 2"]);
+    assert!(outcome(requeue_of(&fixture, &handle)).await.to_string().contains("restart the child"));
+    worker.stop().await;
+}
+
+on_all_stores! {
+    a_late_success_is_undone_and_the_workflow_never_resumes,
+    a_failed_step_has_no_result_to_undo,
+    a_pivot_that_has_not_started_is_cancelled,
+    a_cancellation_waits_for_a_pivot_that_then_fails,
+    after_its_pivot_a_workflow_only_goes_forward,
+    a_child_that_fails_after_its_own_pivot_has_passed_that_of_its_parent,
+    no_branch_goes_forward_and_only_started_steps_are_undone,
+    a_cancellation_undoes_one_round_or_the_next,
+    a_result_waits_for_the_final_step_which_only_force_stops,
+    a_requeue_continues_the_undoing_where_it_has_failed,
+    an_error_and_an_invalid_call_undo_a_step_that_lost_a_race,
+    an_undoable_step_is_not_shared_and_a_restart_repeats_it,
+    children_are_undone_first_and_do_not_resume_through_their_parent,
+}
