@@ -25,13 +25,13 @@ pub use dtq_core::types::subscriber;
 pub use dtq_core::types::{
     Actor, Attempt, AuditAction, AuditEntry, Backoff, Delay, Effect, EffectKind, ErrorKind, Failure, FailureHandler,
     Fraction, Idempotency, LogLine, MAX_KEY_LEN, Metadata, NameError, NewTask, OnDeadLetter, ParseTaskIdError, Policy,
-    Priority, PriorityError, Progress, QueueName, QueueStats, Record, RequeueInfo, Status, TaskId, TaskSummary,
-    Timestamp, Unique, UniqueMode, event, limits, metrics, outbox, schedule, worker,
+    Priority, PriorityError, Progress, QueueName, QueueStats, Record, RequeueInfo, Status, StepKind, TaskId,
+    TaskSummary, Timestamp, Unique, UniqueMode, event, limits, metrics, outbox, schedule, worker,
 };
 
 // Parts of the store contract.
 #[doc(hidden)]
-pub use dtq_core::types::{CallOrigin, CallStamp, Delivery, Lease, RowPosition, StepKind, WorkflowStep};
+pub use dtq_core::types::{CallOrigin, CallStamp, Delivery, Lease, RowPosition, WorkflowStep};
 #[doc(hidden)]
 #[cfg(feature = "subscribers")]
 pub use dtq_core::types::{Incoming, header};

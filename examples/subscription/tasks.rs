@@ -33,9 +33,9 @@ impl Plan {
 /// If a payment fails permanently, the subscription becomes a dead letter. A requeue repeats the payment and continues from there.
 #[dtq::task(idempotency_key = "{user}", retention = "30d")]
 pub(crate) async fn subscription(flow: &Flow, user: u64, month: u32, plan: Plan) -> Result<(), TaskError> {
+    let receipt = flow.run(charge::enqueue(user, month, plan.cents())).await?;
     let paid_until = flow.now().plus(MONTH);
-    let undo = move |receipt| refund::enqueue(receipt, plan, paid_until);
-    let receipt = flow.run(charge::enqueue(user, month, plan.cents())).compensate_with(undo).await?;
+    flow.compensate(refund::enqueue(receipt.clone(), plan, paid_until));
     // The first version sent no invoices. Without the patch, workflows that it started would be blocked on replay.
     if flow.patched("invoice") {
         flow.enqueue(send_invoice::enqueue(user, receipt));

@@ -11,9 +11,9 @@ use crate::tasks::{CHANGE_PLAN, MONTH, Plan, charge, next_plan, refund, send_inv
 /// The workflow before it sent invoices.
 #[dtq::task]
 async fn first_version(flow: &Flow, user: u64, month: u32, plan: Plan) -> Result<(), TaskError> {
+    let receipt = flow.run(charge::enqueue(user, month, plan.cents())).await?;
     let paid_until = flow.now().plus(MONTH);
-    let undo = move |receipt| refund::enqueue(receipt, plan, paid_until);
-    flow.run(charge::enqueue(user, month, plan.cents())).compensate_with(undo).await?;
+    flow.compensate(refund::enqueue(receipt, plan, paid_until));
     let plan = next_plan(flow, plan, paid_until).await;
     flow.continue_as_new(subscription::enqueue(user, month + 1, plan)).await
 }

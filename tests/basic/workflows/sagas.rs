@@ -4,15 +4,26 @@ use HistoryEventState::{Done, Failed, Pending};
 
 use super::*;
 
+const GRACE: Duration = Duration::from_millis(10);
+
 fn note(what: impl Into<String>) -> Call<step_note> {
     step_note::enqueue(what.into())
 }
 
 /// Ignores its cancellation until the test opens the gate. Fails if the test has noted `broken`.
 #[dtq::task(max_attempts = 1)]
-async fn step_slow(#[state] probe: &Probe, what: String) -> Result<String, TaskError> {
+async fn step_slow(ctx: &Context, #[state] probe: &Probe, what: String) -> Result<String, TaskError> {
     probe.note(&what);
-    probe.gate().await;
+    let outlasts_grace = async {
+        ctx.cancelled().await;
+        tokio::time::sleep(10 * GRACE).await;
+        ctx.log("has outlasted the grace period");
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = probe.gate() => {}
+        () = outlasts_grace => {}
+    }
     if probe.count("broken") > 0 { Err("broken".into()) } else { Ok(what) }
 }
 
@@ -54,11 +65,11 @@ async fn shipping(fixture: &WorkerFixture<'_>) -> Handle<()> {
 
 async fn a_late_success_is_undone_and_the_workflow_never_resumes(w: &World) {
     let fixture = WorkerFixture::new(w);
-    let worker = fixture.worker_with(WorkerFixture::config().cancel_grace(Duration::from_millis(1))).await;
+    let worker = fixture.worker_with(WorkerFixture::config().cancel_grace(GRACE)).await;
     let handle = charging(&fixture, "default").await;
     cancel_until(&handle, "its cancelled steps to end").await;
-    // The grace period passes.
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    let charge = task_of_step(&fixture, handle.id(), 1).await;
+    eventually("the grace period has passed", || async { w.record(&charge).await.log.pop() }).await;
     fixture.probe.open(1);
     assert_eq!(fixture.reaches(&handle, Status::Cancelled).await.last_failure().unwrap().message, "withdrawn");
     assert_eq!(fixture.probe.notes(), ["reserve", "charge", "refund charge", "release", "archive"]);
@@ -208,7 +219,7 @@ async fn saga_valve(flow: &Flow) -> u32 {
     7
 }
 
-async fn a_result_waits_for_the_final_step_which_only_force_stops(w: &World) {
+async fn a_result_waits_for_the_final_step_which_no_cancellation_stops(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = saga_valve::enqueue().on(&fixture.client).await.unwrap();
@@ -239,7 +250,7 @@ async fn a_requeue_continues_the_undoing_where_it_has_failed(w: &World) {
     assert_eq!(
         dead_letter(&fixture, &handle).await,
         "it still has to undo `step_note` with `step_gated`, undo `step_gated` with `step_note`; requeue it to continue once this is \
-         fixed: step `step_gated` failed: not yet"
+         fixed: step `step_gated` failed: not yet (the workflow's own error: rejected)"
     );
     assert_eq!(states(&fixture, &handle, HistoryEventKind::Compensation).await, [Failed, Pending]);
     let counts = || ["gated 2", "gated 3", "undo 10", "undo 11", "archive"].map(|note| fixture.probe.count(note));
@@ -326,7 +337,217 @@ async fn children_are_undone_first_and_do_not_resume_through_their_parent(w: &Wo
     worker.stop().await;
 }
 
+#[derive(Debug, Clone, Copy, serde::Serialize, serde::Deserialize)]
+enum Plot {
+    GivesUpOnItsPivot,
+    LeavesItsPivotBehind,
+    Loops,
+    Waits,
+    CannotRefund,
+    CannotClose,
+    MakesAnInvalidCall,
+    HasAnInvalidRefund,
+    ReturnsTooMuch,
+    RefundsByKey,
+}
+
+#[dtq::task]
+async fn saga_child(flow: &Flow, plot: Plot) -> Result<String, TaskError> {
+    let invalid = || note("never").queue("no such queue");
+    match plot {
+        Plot::GivesUpOnItsPivot | Plot::LeavesItsPivotBehind => dtq::select! {
+            _ = flow.run(slow("ship")).pivot() => {}
+            () = flow.signal(GO) => {}
+        },
+        Plot::Loops => {
+            flow.run(note("bill")).pivot().await?;
+            flow.signal(GO).await;
+        }
+        Plot::Waits => {
+            flow.compensate(note("refund"));
+            flow.signal(GO).await;
+        }
+        Plot::CannotRefund => flow.compensate(step_gated::enqueue(1)),
+        Plot::CannotClose => flow.finally(slow("close")),
+        Plot::MakesAnInvalidCall => {
+            flow.run(note("charge")).await?;
+            flow.finally(note("close"));
+            flow.run(invalid()).await?;
+        }
+        Plot::HasAnInvalidRefund => {
+            flow.finally(note("close"));
+            flow.run(note("charge")).compensate_with(move |_| invalid()).await?;
+        }
+        Plot::ReturnsTooMuch => {
+            flow.run(note("charge")).compensate(note("close")).await?;
+            return Ok("x".repeat(2000));
+        }
+        Plot::RefundsByKey => flow.compensate(step_pay::enqueue(1)),
+    }
+    if matches!(plot, Plot::LeavesItsPivotBehind | Plot::Loops | Plot::CannotClose) {
+        return flow.continue_as_new(saga_child::enqueue(Plot::Waits)).await;
+    }
+    Err("rejected".into())
+}
+
+#[dtq::task]
+async fn saga_parent(flow: &Flow, plot: Plot) -> Result<String, TaskError> {
+    flow.compensate(note("release"));
+    let child = flow.run(saga_child::enqueue(plot));
+    Ok(if matches!(plot, Plot::GivesUpOnItsPivot) { child.pivot().await? } else { child.await? })
+}
+
+async fn parent_and_child(fixture: &WorkerFixture<'_>, plot: Plot) -> (Handle<String>, Handle<String>) {
+    let parent = saga_parent::enqueue(plot).on(&fixture.client).await.unwrap();
+    let step = || async { fixture.client.history(parent.id()).await.unwrap().steps().next()?.task.clone() };
+    let child = eventually("the child is enqueued", step).await;
+    (parent, fixture.client.handle(child))
+}
+
+async fn a_child_without_cleanups_awaits_its_pivot_before_it_fails(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let (parent, child) = parent_and_child(&fixture, Plot::GivesUpOnItsPivot).await;
+    fixture.probe.wait_for("ship", 1).await;
+    child.signal(GO, ()).await.unwrap();
+    waits_for(&child, "its pivot to end").await;
+    fixture.probe.open(1);
+    dead_letter(&fixture, &parent).await;
+    assert_eq!(fixture.probe.notes(), ["ship"]);
+    worker.stop().await;
+}
+
+async fn a_late_pivot_does_not_commit_the_next_round(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_child::enqueue(Plot::LeavesItsPivotBehind).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("ship", 1).await;
+    handle.signal(GO, ()).await.unwrap();
+    waits_for(&handle, "its pivot to end").await;
+    fixture.probe.open(1);
+    waits_for(&handle, "signal go").await;
+    assert_eq!(handle.cancel("").await.unwrap(), ActionOutcome::Requested);
+    worker.stop().await;
+}
+
+async fn a_child_past_its_pivot_is_cancelled_in_its_next_round(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let (parent, child) = parent_and_child(&fixture, Plot::Loops).await;
+    waits_for(&child, "signal go").await;
+    cancel_until(&parent, "its cancelled steps to end").await;
+    child.signal(GO, ()).await.unwrap();
+    fixture.reaches(&parent, Status::Cancelled).await;
+    assert_eq!(fixture.probe.notes(), ["bill", "refund", "release"]);
+    worker.stop().await;
+}
+
+async fn a_cancellation_outlasts_the_requeue_of_a_failed_final_step(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_child::enqueue(Plot::CannotClose).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("close", 1).await;
+    handle.cancel("").await.unwrap();
+    fixture.probe.note("broken");
+    fixture.probe.open(1);
+    dead_letter(&fixture, &handle).await;
+    worker.stop().await;
+
+    let repaired = WorkerFixture::new(w);
+    let worker = repaired.worker().await;
+    repaired.probe.open(1);
+    requeue(&repaired).await;
+    repaired.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(repaired.probe.notes(), ["close", "refund"]);
+    worker.stop().await;
+}
+
+async fn after_force_the_child_must_be_undone_before_its_parent(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let (parent, child) = parent_and_child(&fixture, Plot::Waits).await;
+    waits_for(&child, "signal go").await;
+    parent.force_cancel("").await.unwrap();
+    fixture.reaches(&parent, Status::Cancelled).await;
+    fixture.reaches(&child, Status::Cancelled).await;
+    let refusal = outcome(requeue_of(&fixture, &parent).cancel()).await.to_string();
+    assert!(refusal.contains(&format!("workflow {} has not finished", child.id())), "{refusal}");
+    for handle in [&child, &parent] {
+        assert_eq!(outcome(requeue_of(&fixture, handle).cancel()).await, ActionOutcome::Done);
+        fixture.reaches(handle, Status::Cancelled).await;
+    }
+    assert_eq!(fixture.probe.notes(), ["refund", "release"]);
+    worker.stop().await;
+}
+
+async fn no_requeue_abandons_a_failed_compensation(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let (parent, child) = parent_and_child(&fixture, Plot::CannotRefund).await;
+    dead_letter(&fixture, &parent).await;
+    for (requeue, refusal) in [
+        (requeue_of(&fixture, &parent).restart(), "has not finished its compensations"),
+        (requeue_of(&fixture, &child).restart(), "has not finished its compensations"),
+        (requeue_of(&fixture, &child).arguments(r#"{"plot":"Waits"}"#), "could undo the wrong work"),
+    ] {
+        assert!(outcome(requeue).await.to_string().contains(refusal));
+    }
+    fixture.probe.note("opened");
+    requeue(&fixture).await;
+    fixture.reaches(&child, Status::Cancelled).await;
+    worker.stop().await;
+}
+
+async fn cleanups_run_despite_invalid_calls_and_results(w: &World) {
+    for plot in [Plot::MakesAnInvalidCall, Plot::HasAnInvalidRefund, Plot::ReturnsTooMuch] {
+        let fixture = WorkerFixture::new(w);
+        let worker = fixture.worker_with(WorkerFixture::config().max_result(1000).workflow_cache(0)).await;
+        let handle = saga_child::enqueue(plot).on(&fixture.client).await.unwrap();
+        let error = dead_letter(&fixture, &handle).await;
+        assert!(error.contains("no such queue") || error.contains("max_result"), "{error}");
+        assert_eq!(fixture.probe.notes(), ["charge", "close"], "{plot:?}");
+        worker.stop().await;
+    }
+}
+
+async fn a_compensation_does_not_share_a_success_from_before_its_declaration(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    for runs in [1, 2] {
+        let handle = saga_child::enqueue(Plot::RefundsByKey).on(&fixture.client).await.unwrap();
+        dead_letter(&fixture, &handle).await;
+        assert_eq!(fixture.probe.count("pays"), runs);
+        w.advance(Duration::from_secs(1));
+    }
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn saga_with_child_as_final_step(flow: &Flow) {
+    flow.finally(saga_order::enqueue("default".into()));
+}
+
+async fn a_bulk_cancellation_spares_the_steps_of_a_cleanup(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    saga_with_child_as_final_step::enqueue().on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("charge", 1).await;
+    let report = fixture.client.queue("default").tasks().cancel("").await.unwrap();
+    assert_eq!((report.done, report.requested), (0, 0));
+    fixture.probe.open(2);
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_child_without_cleanups_awaits_its_pivot_before_it_fails,
+    a_late_pivot_does_not_commit_the_next_round,
+    a_child_past_its_pivot_is_cancelled_in_its_next_round,
+    a_cancellation_outlasts_the_requeue_of_a_failed_final_step,
+    after_force_the_child_must_be_undone_before_its_parent,
+    no_requeue_abandons_a_failed_compensation,
+    cleanups_run_despite_invalid_calls_and_results,
+    a_compensation_does_not_share_a_success_from_before_its_declaration,
+    a_bulk_cancellation_spares_the_steps_of_a_cleanup,
     a_late_success_is_undone_and_the_workflow_never_resumes,
     a_failed_step_has_no_result_to_undo,
     a_pivot_that_has_not_started_is_cancelled,
@@ -335,7 +556,7 @@ on_all_stores! {
     a_child_that_fails_after_its_own_pivot_has_passed_that_of_its_parent,
     no_branch_goes_forward_and_only_started_steps_are_undone,
     a_cancellation_undoes_one_round_or_the_next,
-    a_result_waits_for_the_final_step_which_only_force_stops,
+    a_result_waits_for_the_final_step_which_no_cancellation_stops,
     a_requeue_continues_the_undoing_where_it_has_failed,
     an_error_and_an_invalid_call_undo_a_step_that_lost_a_race,
     an_undoable_step_is_not_shared_and_a_restart_repeats_it,

@@ -14,11 +14,12 @@ async fn get_prints_the_history_and_list_prints_keys(w: &World) {
         "1 step sample_charge succeeded AT SPAN default:ID \"receipt-7\"\n",
         "2 timer waiting AT SPAN due AT",
         "3 signal approved waiting AT SPAN\n",
+        "4 compensation sample_slow_refund pending undoes sample_charge\n",
     ] {
         assert!(text.contains(line), "{line:?} is not in {text}");
     }
     let latest = fixture.dtq(&["get", &id, "--events", "1"]);
-    assert!(!latest.out.contains("sample_charge") && latest.err.contains("--events 3"), "{latest:?}");
+    assert!(!latest.out.contains("receipt-7") && latest.err.contains("--events 4"), "{latest:?}");
 
     let record = fixture.json(&["get", &id]).remove(0);
     let step = record["history"]["events"][0]["task_id"].as_str().unwrap();
@@ -60,6 +61,7 @@ async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
     let requested = fixture.stdout(&["cancel", &id, "--yes"]);
     assert!(requested.contains("cancellation requested; a worker will cancel the workflow's steps"), "{requested}");
     run_until(w, order.id(), "the compensation").await;
+    assert!(fixture.stdout(&["cancel", "--task", "sample_slow_refund", "--dry-run"]).starts_with("0 would be"));
     fixture.stdout(&["cancel", "--key", "order-7", "--force", "--yes"]);
     run_until(w, order.id(), "cancelled").await;
 
@@ -68,7 +70,7 @@ async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
     for option in ["--cancel", "--restart", "--include-succeeded", "--arguments={}"] {
         assert_eq!(fixture.dtq(&["requeue", &id, option, "--dry-run"]).code, Some(2), "{option}");
     }
-    fixture.stdout(&["requeue", &id, "--restart", "--confirm=ran:sample_charge"]);
+    fixture.stdout(&["requeue", &id, "--restart", "--confirm=ran:sample_charge", "--confirm=ran:sample_slow_refund"]);
     run_until(w, order.id(), "approved").await;
     assert_ne!(first_step(), before);
     for (command, option) in [("cancel", "--force"), ("requeue", "--restart")] {
@@ -139,7 +141,22 @@ async fn doctor_reports_an_unreadable_signal_until_it_is_dropped(w: &World) {
     assert!(fixture.stdout(&["audit"]).contains("drop_signals"));
 }
 
+#[dtq::task]
+async fn sample_unfinished_saga(flow: &Flow) {
+    flow.finally(crate::sample_workflows::sample_charge::enqueue(100));
+}
+
+async fn doctor_leads_to_a_failed_cleanup(w: &World) {
+    let fixture = ProgramFixture::new(w);
+    let saga = sample_unfinished_saga::enqueue().on(&w.client()).await.unwrap();
+    run_until(w, saga.id(), "dead_lettered").await;
+    let command = ["dlq", "list", "--queue", "default", "--error-kind", "cleanup"];
+    assert!(fixture.dtq(&["doctor"]).out.contains(&command.join(" ")));
+    assert_eq!(fixture.json(&command)[0]["id"], saga.id().to_string());
+}
+
 on_all_stores! {
+    doctor_leads_to_a_failed_cleanup,
     doctor_reports_an_unreadable_signal_until_it_is_dropped,
     get_prints_the_history_and_list_prints_keys,
     an_exported_history_is_replayed_in_a_test,

@@ -42,7 +42,7 @@ async fn the_page_shows_steps_timers_and_signals(w: &World) {
     let waiting = rows(&page);
     assert!(waiting[0].starts_with("sample_charge") && waiting[0].ends_with("\"receipt-7\""), "{waiting:?}");
     assert!(waiting[1].starts_with("timer") && waiting[1].contains("waiting until"), "{waiting:?}");
-    assert!(waiting[2].starts_with("signal approved") && waiting.len() == 3, "{waiting:?}");
+    assert!(waiting[2].starts_with("signal approved") && waiting.len() == 4, "{waiting:?}");
     let step = page.follow("sample_charge").await;
     step.shows("sample_charge succeeded")
         .follow("sample_order")
@@ -119,6 +119,7 @@ async fn the_overview_leads_to_an_unreadable_signal(w: &World) {
 
 async fn a_cancellation_is_requested_and_then_forced(w: &World) {
     let order = started_order(w, 7).await;
+    open(w, &path(order.id())).await.shows("undoes sample_charge: pending");
     assert_eq!(open(w, "/tasks").await.press("Cancel all", &[]).await.headline(), "Cancellation requested for 1.");
     run_until(w, order.id(), "the compensation").await;
     open(w, "/tasks").await.shows("order-7 cancellation requested");

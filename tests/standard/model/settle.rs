@@ -80,8 +80,8 @@ impl Model {
         let task = self.task(number);
         // Its cancellation was requested, so it is cancelled unless it succeeded.
         let obeys = task.cancel_requested && !matches!(end, End::Succeed { .. }) && !may_go_on;
-        let is_compensation = task.parent.is_some() && task.has_started() && task.cancel_requested;
-        let dead_letter = task.new.dead_letter || is_compensation;
+        let is_abandoned = task.parent.is_some() && task.has_started() && task.cancel_requested;
+        let dead_letter = task.new.dead_letter || is_abandoned;
         task.settled_by = Some(grant);
         task.result = matches!(end, End::Succeed { result: true });
         self.grants[grant].settled = Some((end, obeys));

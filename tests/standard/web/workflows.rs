@@ -8,7 +8,7 @@ async fn the_record_has_the_history_and_a_step_has_its_parent(w: &World) {
     let id = started_order(w, 7).await.id().clone();
     let history = api.get(&format!("/tasks/{id}")).await["history"].take();
     let step = &history["events"][0];
-    assert_eq!(json!([history["round"], history["total"]]), json!([0, 3]));
+    assert_eq!(json!([history["round"], history["total"]]), json!([0, 4]));
     assert_eq!(
         json!([step["number"], step["kind"], step["state"], step["value"]]),
         json!([1, "step", "done", "receipt-7"])
@@ -30,7 +30,7 @@ async fn only_operators_get_keys_and_the_values_in_a_history(w: &World) {
 
     for (role, sees) in [("role: operate", true), ("role: submit", false), ("role: read", false)] {
         let record = api.send(&format!("GET /tasks/{id}"), &[role], "").await;
-        assert_eq!(record.body["history"]["total"], 4, "{role}");
+        assert_eq!(record.body["history"]["total"], 5, "{role}");
         assert_eq!([record.text.contains("receipt-7"), record.text.contains("from-sales")], [sees; 2], "{role}");
     }
     for (role, sees) in [("role: operate", true), ("role: read", false)] {
@@ -100,7 +100,19 @@ async fn unreadable_signals_can_be_dropped(w: &World) {
     assert_eq!(api.expect(409, &request, json!({})).await["outcome"], "no_unreadable_signals");
 }
 
+async fn only_force_cancels_a_compensation(w: &World) {
+    let api = Api::new(w).await;
+    let id = started_order(w, 7).await.id().clone();
+    api.expect(202, &format!("POST /tasks/{id}/cancel"), json!({})).await;
+    run_until(w, &id, "the compensation").await;
+    let events = api.get(&format!("/tasks/{id}")).await["history"]["events"].take();
+    let refund = events.as_array().unwrap().iter().find(|event| event["undoes"] == "sample_charge").unwrap();
+    let cancel = format!("POST /tasks/{}/cancel", refund["task_id"].as_str().unwrap());
+    assert_eq!(api.expect(409, &cancel, json!({})).await["outcome"], "protected");
+}
+
 on_all_stores! {
+    only_force_cancels_a_compensation,
     unreadable_signals_can_be_dropped,
     no_spelling_of_a_stored_secret_is_accepted,
     the_record_has_the_history_and_a_step_has_its_parent,

@@ -465,6 +465,8 @@ struct EnqueueOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     first_after_requeue: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    declared_at: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     detached: Option<Step>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     transfer: bool,
@@ -513,6 +515,7 @@ fn options_of(task: &NewTask) -> EnqueueOptions {
         uses_outbox: origin.uses_outbox,
         previous,
         first_after_requeue,
+        declared_at: step.and_then(|step| step.declared_at).map(Timestamp::as_millis),
         detached,
         transfer: false,
     }
@@ -598,7 +601,7 @@ impl Description {
             waits_for,
             parent: options.step.as_ref().or(options.was_step.as_ref()).and_then(Step::workflow),
             is_shared: self.has_waiters,
-            is_undoable: options.step_kind == Some(StepKind::Undoable),
+            step_kind: options.step_kind,
             started_at: instant(self.started).filter(|_| self.worker.is_some()),
             worker: self.worker.map(WorkerId::named),
             finished_at: instant(self.ended),

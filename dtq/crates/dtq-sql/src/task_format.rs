@@ -168,6 +168,13 @@ impl TaskFlags {
         Self::STEP | Self::ONLY_FOR_STEPS | kind
     }
 
+    /// Returns the part that the task plays in a saga.
+    pub(crate) fn step_kind(self) -> Option<StepKind> {
+        [(Self::UNDOABLE, StepKind::Undoable), (Self::PIVOT, StepKind::Pivot), (Self::CLEANUP, StepKind::Cleanup)]
+            .into_iter()
+            .find_map(|(bit, kind)| (self.0 & bit != 0).then_some(kind))
+    }
+
     pub(crate) const fn is_undoable(self) -> bool {
         self.0 & Self::UNDOABLE != 0
     }
@@ -403,15 +410,18 @@ impl Head {
         self.worker != NO_WORKER
     }
 
+    /// Returns true for a cleanup, and for a pivot that has started.
+    pub(crate) fn is_protected(&self) -> bool {
+        let kind = self.flags.step_kind();
+        kind == Some(StepKind::Cleanup) || kind == Some(StepKind::Pivot) && self.has_started()
+    }
+
     /// Returns why only force cancels the task, if that is so.
     pub(crate) fn protection(&self) -> Option<ActionOutcome> {
-        let has = |bit| self.flags.0 & bit != 0;
         if self.flags.has_committed() {
             Some(ActionOutcome::TooLate)
-        } else if has(TaskFlags::CLEANUP) || has(TaskFlags::PIVOT) && self.has_started() {
-            Some(ActionOutcome::Protected)
         } else {
-            None
+            self.is_protected().then_some(ActionOutcome::Protected)
         }
     }
 

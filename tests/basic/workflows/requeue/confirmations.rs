@@ -229,7 +229,7 @@ async fn a_failed_compensation_is_requeued_by_itself_and_not_through_its_parent(
     fixture.reaches(&child, Status::Waiting).await;
     parent.cancel("").await.unwrap();
     fixture.reaches(&parent, Status::Cancelled).await;
-    assert!(outcome(requeue_of(&fixture, &parent)).await.to_string().contains("cannot resume"));
+    assert!(outcome(requeue_of(&fixture, &parent)).await.to_string().contains("has not finished its compensations"));
 
     fixture.probe.note("opened");
     assert_eq!(fixture.client.queue("default").dead_letters().requeue("").await.unwrap().done, 1);

@@ -211,8 +211,6 @@ pub enum Milestone {
     Committed,
     /// It has begun to undo its steps, and no longer counts as [dropped](WorkflowStore::cancel_steps).
     Compensating,
-    /// It cannot finish its compensations or final steps, so its failure makes a dead letter whatever its policy says.
-    CleanupFailed,
 }
 
 /// A request to store the progress of a workflow.

@@ -19,6 +19,7 @@ use super::stored_secrets::redacted_text;
 use super::task_error::TaskError;
 use super::timestamp::Timestamp;
 use super::worker::WorkerId;
+use super::workflow::StepKind;
 
 /// The text before the id in the message of [`ErrorKind::Superseded`].
 const SUPERSEDED_BY: &str = "superseded by task ";
@@ -54,6 +55,8 @@ pub enum ErrorKind {
     ///
     /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
     Blocked,
+    /// A workflow could not finish its compensations or final steps. It is a dead letter whatever its policy says.
+    Cleanup,
     /// The task has a [secret] whose encryption key the worker lacks. It waits, and uses no attempt.
     ///
     /// [secret]: https://docs.rs/dtq/latest/dtq/struct.Secret.html
@@ -65,7 +68,7 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::Error,
         Self::Permanent,
         Self::Panic,
@@ -78,6 +81,7 @@ impl ErrorKind {
         Self::RateLimited,
         Self::Cancelled,
         Self::Blocked,
+        Self::Cleanup,
         Self::MissingKey,
         Self::Superseded,
         Self::Expired,
@@ -98,6 +102,7 @@ impl ErrorKind {
             Self::RateLimited => "rate_limited",
             Self::Cancelled => "cancelled",
             Self::Blocked => "blocked",
+            Self::Cleanup => "cleanup",
             Self::MissingKey => "missing_key",
             Self::Superseded => "superseded",
             Self::Expired => "expired",
@@ -285,8 +290,8 @@ pub struct Record {
     pub parent: Option<TaskId>,
     /// True if a step that did not create this task has waited for it or received its failure, because they have the same key.
     pub is_shared: bool,
-    /// True for a step whose workflow has declared a compensation for it.
-    pub is_undoable: bool,
+    /// The part that it plays in a saga. `None` for an ordinary step or task.
+    pub step_kind: Option<StepKind>,
     /// The task that the store enqueues if this one fails permanently.
     pub on_failure: Option<FailureHandler>,
     /// When the attempt that is running or that succeeded was claimed. [`Record::attempts`] has the other attempts.
@@ -339,7 +344,7 @@ impl fmt::Debug for Record {
             .field("waits_for", &self.waits_for)
             .field("parent", &self.parent)
             .field("is_shared", &self.is_shared)
-            .field("is_undoable", &self.is_undoable)
+            .field("step_kind", &self.step_kind)
             .field("on_failure", &self.on_failure)
             .field("started_at", &self.started_at)
             .field("worker", &self.worker)
@@ -406,7 +411,7 @@ impl Record {
             waits_for: None,
             parent: None,
             is_shared: false,
-            is_undoable: false,
+            step_kind: None,
             on_failure: None,
             started_at: None,
             worker: None,

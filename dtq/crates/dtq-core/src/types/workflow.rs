@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::id::TaskId;
+use super::timestamp::Timestamp;
 
 /// The step of a workflow that a task performs. When the task ends, the workflow learns of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +21,9 @@ pub struct WorkflowStep {
     /// The first number that the workflow used after its latest requeue. Its failed tasks with a lower number give up their
     /// keys to this one. For an undoable step and a cleanup, so do those that have succeeded.
     pub first_after_requeue: u32,
+    /// For a cleanup: when it was declared. A task that had ended before then gives up its idempotency key, because it cannot have
+    /// undone anything that happened later.
+    pub declared_at: Option<Timestamp>,
     /// What the workflow wants from the task.
     pub kind: StepKind,
 }
@@ -33,7 +37,7 @@ pub enum StepKind {
     /// Its result, and the right to undo it. Such a step neither shares the holder of its key nor is shared, because its
     /// compensation would undo the work of another caller.
     Undoable,
-    /// Its success, which [commits](crate::store::Milestone::Committed) the workflow. Once the task has started, only force
+    /// Its success, which is the point of no return. Once the task has started, only force
     /// cancels it.
     Pivot,
     /// A compensation or a final step. Only force cancels it.
@@ -45,6 +49,14 @@ pub enum StepKind {
 impl WorkflowStep {
     /// Returns a step with one task, of a workflow that was never requeued.
     pub fn new(workflow: TaskId, number: u32) -> Self {
-        Self { workflow, number, part: None, previous: None, first_after_requeue: 0, kind: StepKind::Run }
+        Self {
+            workflow,
+            number,
+            part: None,
+            previous: None,
+            first_after_requeue: 0,
+            declared_at: None,
+            kind: StepKind::Run,
+        }
     }
 }

@@ -61,11 +61,17 @@ function attempt.cancel(q, task, reason)
   return 'cancelled'
 end
 
+local function may_owe_cleanups(task)
+  local kind = tasks.is_started_workflow(task) and tasks.last_failure(task)
+  return kind == 'cleanup' or kind == 'unknown_task'
+end
+
 -- Finishes a task that failed permanently, and returns its status.
 function attempt.fail(q, task)
   -- The parent of a cancelled workflow may no longer wait for it, so its failure would go unnoticed.
   local is_abandoned = (task.options.step or task.options.was_step) and task.record.cancel and tasks.is_started_workflow(task)
   local is_kept = task.options.dead_letter ~= false or is_abandoned or flags.has(task, flags.WANTS_DEAD_LETTER)
+    or may_owe_cleanups(task)
   local status = is_kept and 'dead_lettered' or 'failed'
   attempt.finish(q, task, status)
   if task.options.on_failure then on_failure(q, task, tasks.last_failure(task)) end
@@ -172,7 +178,7 @@ function attempt.close(q, task, outcome, delay, kind, text)
     attempt.finish(q, task, 'succeeded', text)
     return 'succeeded'
   end
-  if task.options.step then flags.set(task, flags.ATTEMPTED) end
+  if task.options.step or task.options.step_kind then flags.set(task, flags.ATTEMPTED) end
   -- A workflow decides itself when it ends as cancelled.
   local is_workflow = tasks.is_started_workflow(task)
   if reason and not is_workflow or outcome == 'cancelled' then return attempt.cancel(q, task, reason or text) end

@@ -14,7 +14,7 @@ local flags = {
   -- Who needs the task of a step, see `WorkflowStore::cancel_steps`.
   CREATOR_LEFT = 'x', -- The step that created it no longer does.
   JOINED = 'o', -- A caller outside of a step does.
-  WANTS_DEAD_LETTER = 'd', -- That caller wants a dead letter, or a cleanup of the workflow has failed.
+  WANTS_DEAD_LETTER = 'd', -- That caller wants a dead letter.
 }
 
 function flags.has(task, flag)

@@ -77,8 +77,9 @@ local function continue_previous(q, call, step, how)
   return own(to, id)
 end
 
--- Returns whether a task gives up its keys to a step, see `WorkflowStep::first_after_requeue`.
+-- Returns whether a task gives up its keys to a step, see `WorkflowStep::first_after_requeue` and `declared_at`.
 local function gives_up_keys(task, step, kind, how)
+  if task.ended and how.declared_at and task.ended < how.declared_at then return true end
   local old = task.options.step or task.options.was_step
   local is_repeated = has_failed(task) or task.ended and (kind == 'undoable' or kind == 'cleanup')
   return is_repeated and old and old[1] == step[1] and old[2] == step[2] and old[3] < (how.first_after_requeue or 0)
@@ -132,6 +133,12 @@ function steps.enqueue(q, name, call)
   return step, create_step(workflows.queue(q, name), call, step, how)
 end
 
+local function drop(q, task, step, reason, force)
+  -- A workflow that has committed is never revived. It keeps the request for its next round.
+  if not task.record.cancel and not workflows.has_committed(q, task) then task.record.dropped = step end
+  cancellation.apply(q, task, reason, force)
+end
+
 -- Cancels a step whose task is in the queue `q`. It drops the task, unless somebody else needs that task or has already dropped
 -- it. `cancel`: the reason, whether it is forced, and whether the step is a pivot.
 function steps.cancel_task(q, step, id, cancel)
@@ -143,9 +150,8 @@ function steps.cancel_task(q, step, id, cancel)
     if force or not is_pivot and task.options.step_kind ~= 'undoable' then workflows.leave(q, task, step, reason) end
     return
   end
-  if not force and (workflows.protection(q, task) or is_pivot and workflows.has_started(task)) then return end
-  if not task.record.cancel then task.record.dropped = step end
-  cancellation.apply(q, task, reason, force)
+  if not force and (workflows.is_protected(task) or is_pivot and workflows.has_started(task)) then return end
+  drop(q, task, step, reason, force)
 end
 
 -- Cancels an orphan of the queue `q`, see transfers.lua. One with a key continues if it has started.
@@ -154,7 +160,7 @@ function steps.cancel_orphan(q, step, id)
   if not task or not workflows.performs(task, step) or workflows.has_other_owner(q, task, step) then return end
   local has_started = task.status == 'running' or tasks.is_started_workflow(task)
   if has_started and (task.options.idempotency_key or task.options.unique_key) then return end
-  steps.cancel_task(q, step, id, { 'its workflow lost the step in a failover', false })
+  drop(q, task, step, 'its workflow lost the step in a failover', false)
 end
 
 -- Cancels an unfinished step of a workflow in the queue `q`.

@@ -91,11 +91,16 @@ function workflows.has_started(task)
   return task.status == 'running' or flags.has(task, flags.ATTEMPTED) or task.record.damaged
 end
 
+-- Returns whether a task is a cleanup, or a pivot that has started.
+function workflows.is_protected(task)
+  local kind = task.options.step_kind
+  return kind == 'cleanup' or kind == 'pivot' and workflows.has_started(task)
+end
+
 -- Returns why only force cancels a task, or nil.
 function workflows.protection(q, task)
   if workflows.has_committed(q, task) then return 'too_late' end
-  local kind = task.options.step_kind
-  if kind == 'cleanup' or kind == 'pivot' and workflows.has_started(task) then return 'protected' end
+  if workflows.is_protected(task) then return 'protected' end
 end
 
 -- Adds an entry with this time to the beginning of a history.

@@ -1,6 +1,6 @@
 //! Applies an action to all tasks that match a filter. Every front end uses [`BulkAction`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use dtq_core::internal::counts::count;
 use dtq_core::store::{
     ActionOutcome, ActionRequest, ListOrder, RequeueFrom, StoreError, Target, TaskAction, TaskQuery,
 };
-use dtq_core::types::{Status, TaskId, TaskSummary, Timestamp};
+use dtq_core::types::{ErrorKind, Status, StepKind, TaskId, TaskSummary, Timestamp};
+use futures_util::future::try_join_all;
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -202,7 +203,7 @@ impl BulkReport {
         }
         if self.need_force > 0 {
             parts.push(format!(
-                "{} left to finish (compensations, final steps, and work from a pivot on)",
+                "{} left to finish (compensations, final steps, started pivots, and workflows past their pivot)",
                 self.need_force
             ));
         }
@@ -381,6 +382,9 @@ impl BulkAction {
         report: &mut BulkReport,
     ) -> Result<usize, StoreError> {
         report.skipped_steps += self.remove_steps(&mut tasks).await?;
+        if self.action.cancels() {
+            report.need_force += self.remove_protected_steps(&mut tasks).await?;
+        }
         let Some(first) = tasks.first() else { return Ok(0) };
         let client = &self.tasks.client;
         let request = ActionRequest {
@@ -415,11 +419,47 @@ impl BulkAction {
         Ok(removed)
     }
 
-    /// Returns true for a step that is a dead letter, although its workflow has not failed: it is a child whose compensation
-    /// has failed, or another caller has joined it.
+    /// Removes the steps of the child workflows that are cleanups or pivots, and returns their number.
+    async fn remove_protected_steps(&self, tasks: &mut Vec<TaskSummary>) -> Result<u64, StoreError> {
+        let store = self.tasks.client.store();
+        let reads: Vec<_> = tasks.iter().filter(|task| task.is_step).map(|task| store.get(&task.id)).collect();
+        let mut steps: BTreeMap<TaskId, Vec<TaskId>> = BTreeMap::new();
+        for step in try_join_all(reads).await?.into_iter().flatten() {
+            let Some(workflow) = step.parent else { continue };
+            steps.entry(workflow).or_default().push(step.id);
+        }
+        let mut protected = BTreeSet::new();
+        for (workflow, ids) in steps {
+            if self.protects_steps(workflow).await? {
+                protected.extend(ids);
+            }
+        }
+        tasks.retain(|task| !protected.contains(&task.id));
+        Ok(protected.len() as u64)
+    }
+
+    /// Returns true if a workflow or one of its ancestors is an unfinished cleanup or pivot.
+    async fn protects_steps(&self, workflow: TaskId) -> Result<bool, StoreError> {
+        let mut seen = BTreeSet::new();
+        let mut next = Some(workflow);
+        while let Some(id) = next.filter(|id| seen.insert(id.clone())) {
+            let Some(task) = self.tasks.client.get(&id).await?.filter(|task| !task.status.is_terminal()) else { break };
+            if matches!(task.step_kind, Some(StepKind::Cleanup | StepKind::Pivot)) {
+                return Ok(true);
+            }
+            next = task.parent;
+        }
+        Ok(false)
+    }
+
+    /// Returns true for a step that is a dead letter in its own right: a child whose cleanup has failed, or a task that another
+    /// caller has joined and whose workflow has not failed.
     async fn stands_alone(&self, step: &TaskSummary) -> Result<bool, StoreError> {
         if step.status != Status::DeadLettered || !step.is_workflow && step.key().is_none() {
             return Ok(false);
+        }
+        if step.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Cleanup) {
+            return Ok(true);
         }
         let client = &self.tasks.client;
         let Some(parent) = client.get(&step.id).await?.and_then(|step| step.parent) else { return Ok(false) };
@@ -497,7 +537,7 @@ impl fmt::Display for Passes {
 /// What a bulk action would change.
 pub struct Preview {
     /// The number of tasks in each queue that has any.
-    pub counts: std::collections::BTreeMap<dtq_core::types::QueueName, u64>,
+    pub counts: BTreeMap<dtq_core::types::QueueName, u64>,
     /// Their last errors.
     pub errors: super::ErrorGroups,
     /// The matching tasks that it would leave out.
@@ -507,16 +547,19 @@ pub struct Preview {
 impl BulkAction {
     /// Reads the tasks to which the action would apply.
     pub async fn preview(&self) -> Result<Preview, StoreError> {
-        let mut counts = std::collections::BTreeMap::new();
+        let mut counts = BTreeMap::new();
         let mut errors = super::error_groups::Grouper::default();
         let mut scan = self.scan().await?;
         let mut skipped = BulkReport::default();
         let mut dry_run = super::dry_run::DryRun::new(&self.tasks.client, self.action == Action::Requeue).await?;
         while let Some(mut tasks) = self.next_page(&mut scan).await? {
             skipped.skipped_steps += self.remove_steps(&mut tasks).await?;
-            // The other actions apply to every task that has the status.
-            if let (Action::Requeue | Action::RunNow | Action::DropSignals, Some(first)) = (self.action, tasks.first())
-            {
+            if self.action.cancels() {
+                skipped.need_force += self.remove_protected_steps(&mut tasks).await?;
+            }
+            let may_be_refused = matches!(self.action, Action::Requeue | Action::RunNow | Action::DropSignals)
+                || self.action.cancels() && tasks.iter().any(|task| task.is_step || task.is_workflow);
+            if may_be_refused && let Some(first) = tasks.first() {
                 tasks = dry_run
                     .filter(
                         &self.tasks.client,

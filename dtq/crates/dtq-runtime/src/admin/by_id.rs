@@ -93,22 +93,23 @@ impl Requeue {
     /// Makes the tasks start from the beginning. An ordinary task loses its [checkpoint](crate::Context::checkpoint).
     ///
     /// A [workflow](crate::Flow) discards its history, so that all steps run again. Unread signals are kept. A step
-    /// with an idempotency key does not run again while a succeeded task holds that key, which you must
+    /// with an idempotency key and no compensation does not run again while a succeeded task holds that key, which you must
     /// [confirm](Requeue::confirm).
     pub fn restart(mut self) -> Self {
         self.restart = true;
         self
     }
 
-    /// Cancels the tasks as they are requeued. A failed [workflow](crate::Flow) then
-    /// [compensates](crate::Flow::cancelled) as if it had been cancelled before the failure, and no failed step runs
-    /// again. Its failed child workflows compensate first.
+    /// Cancels the tasks as they are requeued. A [workflow](crate::Flow) then runs the [compensations](crate::Step#sagas) and final
+    /// steps that it has left, such as after a forced cancellation, and no other step. If a child workflow has some left too, the
+    /// requeue is refused and names that child.
     pub fn cancel(mut self) -> Self {
         self.cancel = true;
         self
     }
 
-    /// Confirms [effects](dtq_core::types::Effect) that may make the requeue of a [workflow](crate::Flow) or a step unsafe, each as
+    /// Confirms [effects](dtq_core::types::Effect) that may make the requeue of a [workflow](crate::Flow), a step or a task
+    /// with `on_failure` unsafe, each as
     /// `ran:TASK`, `skip:TASK`, `shared:TASK` or `unknown:TASK`. If there is any other, the outcome is
     /// [`ActionOutcome::Unconfirmed`], which lists them all, and nothing changes.
     ///

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use dtq_core::store::{ActionOutcome, ActionRequest, StoreError, Target, TaskAction};
-use dtq_core::types::{Actor, Record, Status, TaskId, TaskSummary, cut};
+use dtq_core::types::{Actor, ErrorKind, Record, Status, TaskId, TaskSummary, cut};
 use futures_util::future::try_join_all;
 
 use crate::client::Client;
@@ -19,6 +19,12 @@ const CONCURRENT_READS: usize = 16;
 /// Why a requeue cannot both restart and cancel a workflow.
 const NOTHING_TO_COMPENSATE: &str = "a restart, like any requeue after a success, discards the history, so a cancellation would \
                                      compensate for nothing; leave out the restart, or undo its steps with separate tasks";
+
+const SUPERSEDED_SAGA: &str =
+    "a later call has superseded it; to finish its compensations and final steps, requeue it with `--cancel`";
+
+const UNDOES_OTHER_WORK: &str =
+    "with other arguments, its compensations could undo the wrong work; requeue it with its own";
 
 /// What the checks of a requeue know about its caller.
 #[derive(Debug, Clone, Default)]
@@ -114,6 +120,11 @@ impl Review<'_> {
         // Among other things, this shows that all steps have ended, so the history is complete.
         let dry_run = ActionRequest { targets: vec![target.clone()], dry_run: true, ..self.request.clone() };
         if let Some(refusal) = store.act(dry_run).await?.pop().filter(|outcome| !outcome.is_applied()) {
+            if matches!(refusal, ActionOutcome::Superseded { .. })
+                && task.last_failure().is_some_and(|failure| failure.kind == ErrorKind::Cleanup)
+            {
+                return Ok(Some(ActionOutcome::CannotContinue(SUPERSEDED_SAGA.to_owned())));
+            }
             // The store refuses a superseded dead letter again, and only then discards it.
             let discards = matches!(refusal, ActionOutcome::Superseded { discarded: true, .. });
             return Ok((!discards).then_some(refusal));
@@ -125,10 +136,28 @@ impl Review<'_> {
             (false, true) => RequeueMode::Cancel,
             (false, false) => RequeueMode::Continue,
         };
-        let Survey { effects, has_unfinished_steps, failed_holder, compensated } =
-            Survey::read(store, task, mode).await?;
+        let Survey {
+            effects,
+            has_unfinished_steps,
+            failed_holder,
+            compensated,
+            not_undone,
+            continues_cleanups,
+            has_passed_pivot,
+        } = Survey::read(store, task, mode).await?;
         if has_unfinished_steps {
             return Ok(Some(ActionOutcome::HasSteps));
+        }
+        if self.cancel && has_passed_pivot && !continues_cleanups {
+            return Ok(Some(ActionOutcome::TooLate));
+        }
+        if (self.cancel && task.policy.workflow || continues_cleanups) && self.new_arguments(task).is_some() {
+            return Ok(Some(ActionOutcome::CannotContinue(UNDOES_OTHER_WORK.to_owned())));
+        }
+        if let Some(workflow) = not_undone {
+            return Ok(Some(ActionOutcome::CannotContinue(format!(
+                "workflow {workflow} has not finished its compensations or final steps; first requeue that one with `--cancel`"
+            ))));
         }
         if let Some(workflow) = compensated {
             return Ok(Some(ActionOutcome::CannotContinue(never_resumes(&task.id, &workflow))));
@@ -150,10 +179,14 @@ impl Review<'_> {
         Ok((!is_confirmed).then(|| ActionOutcome::Unconfirmed(effects.into_iter().collect())))
     }
 
+    fn new_arguments(&self, task: &Record) -> Option<&Bytes> {
+        self.payload.as_ref().filter(|payload| **payload != task.payload)
+    }
+
     /// Tries the requeue with this program's function, and returns why the workflow would not continue.
     async fn obstacle(&self, task: &Record) -> Result<Option<String>, StoreError> {
         let function = self.guard.function(&task.task);
-        let arguments = self.payload.as_ref().filter(|payload| **payload != task.payload);
+        let arguments = self.new_arguments(task);
         if function.is_none() && arguments.is_none() {
             return Ok(None);
         }
@@ -182,7 +215,7 @@ fn never_resumes(requeued: &TaskId, compensated: &TaskId) -> String {
         return "it has undone its steps, so it cannot resume; restart it to run it from the beginning".to_owned();
     }
     format!(
-        "its child workflow {compensated} has compensated, so that cannot resume; restart the child and requeue this workflow \
+        "its child workflow {compensated} has undone its steps and cannot resume; restart the child and requeue this workflow \
          when it has succeeded, or restart this workflow"
     )
 }

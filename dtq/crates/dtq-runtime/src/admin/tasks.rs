@@ -288,7 +288,7 @@ impl Tasks {
         self.apply(Action::RunNow, reason.into()).await
     }
 
-    /// Confirms effects for [`Tasks::requeue`], like [`Requeue::confirm`](super::Requeue::confirm). Workflows with other effects are
+    /// Confirms effects for [`Tasks::requeue`], like [`Requeue::confirm`](super::Requeue::confirm). Tasks with other effects are
     /// [refused](BulkReport::refused).
     pub fn confirm(mut self, effects: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.guard.confirmed.extend(effects.into_iter().map(Into::into));

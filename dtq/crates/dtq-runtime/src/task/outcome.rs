@@ -47,6 +47,19 @@ pub enum AttemptOutcome {
 }
 
 impl AttemptOutcome {
+    /// Turns a result of more than `limit` bytes into a permanent failure, because the store might reject it.
+    pub(crate) fn limit_result(self, limit: usize) -> Self {
+        match self {
+            Self::Succeeded(Some(result)) if result.len() > limit => {
+                let size = result.len();
+                let message =
+                    format!("the result is {size} bytes, but the limit is {limit} (WorkerConfig::max_result)");
+                Self::Failed(Failure::new(ErrorKind::Unencodable, message))
+            }
+            outcome => outcome,
+        }
+    }
+
     /// Returns the error of a failed attempt. The task may run again.
     pub fn failure(&self) -> Option<&Failure> {
         match self {

@@ -156,6 +156,7 @@ impl Attempt<'_> {
         watermark: Option<Watermark>,
     ) -> Result<(Box<Execution>, Next), Abort> {
         execution.journal.horizon = watermark.map(|watermark| watermark.horizon(execution.journal.now));
+        execution.max_result = self.runtime.max_result;
         let program = execution.program().clone();
         let (mut execution, next) =
             self.runtime.run(&program, move || execution.run().map(|next| (execution, next))).await?;
@@ -195,9 +196,15 @@ impl Attempt<'_> {
     }
 
     /// Stores the new turns of an execution, cancels and enqueues steps, and returns how the attempt ends.
-    async fn store_progress(&self, mut execution: Box<Execution>, next: Next) -> Result<AttemptOutcome, Abort> {
+    async fn store_progress(&self, mut execution: Box<Execution>, mut next: Next) -> Result<AttemptOutcome, Abort> {
         let keyed: Vec<_> = execution.keyed_workflow_calls().map(|(task, waits)| (task.clone(), waits)).collect();
-        self.check_keys(keyed).await?;
+        match self.check_keys(keyed).await {
+            Err(Abort::Stop(Stop::Failed(reason))) => {
+                execution.abort(reason)?;
+                next = Next::Wait(Some(execution.journal.now), String::new());
+            }
+            checked => checked?,
+        }
 
         // The turns are stored before a step is cancelled, so that a race stays decided. New steps start after that.
         let mut progress = execution.take_progress();
@@ -316,11 +323,10 @@ impl Attempt<'_> {
     async fn abort(&self, reason: String) -> Result<AttemptOutcome, Abort> {
         let mut journal = Journal::new(self.read_history().await?)?;
         if journal.has_cleanups_left() {
-            journal.milestone = Some(Milestone::CleanupFailed);
-            self.write(&mut journal, &Entry::Progress(Progress::default()), Vec::new(), None).await?;
-            return Err(Stop::Failed(journal.describe_unfinished_cleanups(&reason)).into());
+            let message = journal.describe_unfinished_cleanups(&reason);
+            return Ok(AttemptOutcome::Failed(Failure::new(ErrorKind::Cleanup, message)));
         }
-        if journal.saga.cleanups.is_empty() || journal.saga.ending.is_some() || journal.requeue.is_some() {
+        if !journal.needs_ending() || journal.saga.ending.is_some() || journal.requeue.is_some() {
             return Err(Stop::Failed(reason).into());
         }
         let progress = Progress { ending: Some(Ending::Aborted(reason)), ..Progress::default() };

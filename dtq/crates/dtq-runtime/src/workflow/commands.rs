@@ -84,6 +84,11 @@ pub(super) enum Length {
 }
 
 impl Command {
+    /// Returns true if it only declares a cleanup.
+    pub(super) fn is_cleanup(&self) -> bool {
+        matches!(self, Self::Compensation(_) | Self::Finally(_))
+    }
+
     /// Returns the call of a command that enqueues tasks at once.
     pub(super) fn invocation(&self) -> Option<&Invocation> {
         match self {

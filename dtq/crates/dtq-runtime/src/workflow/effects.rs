@@ -9,6 +9,7 @@ use dtq_core::types::{Effect, EffectKind, Record, Status, TaskId};
 
 use super::journal::{Journal, Recorded, Tasks};
 use super::requeue::{Rewind, started_from};
+use super::saga::Ending;
 
 /// How a workflow is requeued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +29,11 @@ pub(crate) struct Survey {
     pub(crate) failed_holder: Option<Record>,
     /// A workflow that would have to go forward, but has compensated.
     pub(crate) compensated: Option<TaskId>,
+    /// A workflow whose unfinished cleanups the requeue would abandon.
+    pub(crate) not_undone: Option<TaskId>,
+    /// True if the requeue continues with the cleanups of the workflow.
+    pub(crate) continues_cleanups: bool,
+    pub(crate) has_passed_pivot: bool,
 }
 
 impl Survey {
@@ -49,29 +55,61 @@ impl Survey {
             }
         }
         reader.add_keyed(&seen).await?;
-        if !only_cleans_up {
+        if !only_cleans_up || matches!(journal.saga.ending, Some(Ending::Continued(_))) {
             reader.add_ancestors(task).await?;
         }
-        Ok(reader.survey)
+
+        let not_undone = match mode {
+            RequeueMode::Continue if only_cleans_up => None,
+            RequeueMode::Restart if journal.has_compensations_left() => Some(task.id.clone()),
+            RequeueMode::Continue | RequeueMode::Restart => {
+                find_descendant(store, &journal, |child| child.is_some_and(Journal::has_compensations_left)).await?
+            }
+            RequeueMode::Cancel => {
+                let has_cleanups = |child: &Journal| child.unfinished_cleanups().next().is_some();
+                find_descendant(store, &journal, |child| child.is_some_and(has_cleanups)).await?
+            }
+        };
+        let has_passed_pivot = journal.saga.has_passed_pivot;
+        Ok(Self { not_undone, continues_cleanups: only_cleans_up, has_passed_pivot, ..reader.survey })
     }
 }
 
 /// Returns true if a workflow, or a descendant that has not succeeded, has begun a compensation. A damaged history may hide one,
 /// so it counts too.
 pub(super) async fn has_compensated(store: &dyn Store, workflow: &TaskId) -> Result<bool, StoreError> {
+    let Some(journal) = read_journal(store, workflow).await? else { return Ok(true) };
+    let selects = |journal: Option<&Journal>| journal.is_none_or(|journal| journal.saga.has_compensated());
+    Ok(selects(Some(&journal)) || find_descendant(store, &journal, selects).await?.is_some())
+}
+
+/// Returns `None` if the history is damaged.
+async fn read_journal(store: &dyn Store, workflow: &TaskId) -> Result<Option<Journal>, StoreError> {
+    Ok(Journal::new(store.history(workflow, &HistoryCursor::default()).await?).ok())
+}
+
+/// Searches the descendants that have ended without success, by their [journals](read_journal).
+async fn find_descendant(
+    store: &dyn Store,
+    root: &Journal,
+    selects: impl Fn(Option<&Journal>) -> bool,
+) -> Result<Option<TaskId>, StoreError> {
     let mut seen = BTreeSet::new();
-    let mut unread = vec![workflow.clone()];
+    let mut unread = Vec::from_iter(unsuccessful_children(root));
     while let Some(id) = unread.pop() {
-        let Ok(journal) = Journal::new(store.history(&id, &HistoryCursor::default()).await?) else { return Ok(true) };
-        if journal.saga.has_compensated() {
-            return Ok(true);
+        let journal = read_journal(store, &id).await?;
+        if selects(journal.as_ref()) {
+            return Ok(Some(id));
         }
-        let steps = journal.commands().filter(|step| step.calls_workflow);
-        let ends = steps.filter_map(|step| journal.tasks.get(&step.number)).flat_map(|tasks| tasks.ends.values());
-        let children = ends.filter(|end| end.status.is_unsuccessful()).filter_map(|end| end.task.clone());
-        unread.extend(children.filter(|child| seen.insert(child.clone())));
+        unread.extend(journal.iter().flat_map(unsuccessful_children).filter(|child| seen.insert(child.clone())));
     }
-    Ok(false)
+    Ok(None)
+}
+
+fn unsuccessful_children(journal: &Journal) -> impl Iterator<Item = TaskId> {
+    let steps = journal.commands().filter(|step| step.calls_workflow);
+    let ends = steps.filter_map(|step| journal.tasks.get(&step.number)).flat_map(|tasks| tasks.ends.values());
+    ends.filter(|end| end.status.is_unsuccessful() && !end.shared).filter_map(|end| end.task.clone())
 }
 
 /// A task of a step that may be a workflow.
@@ -125,7 +163,7 @@ impl Reader<'_> {
             RequeueMode::Restart | RequeueMode::Cancel => rewind.started_since_first_failure(),
         };
         self.add_started(journal, started.into_iter());
-        // Only a workflow that has started has a history that names its `on_failure` task.
+        // No history names the `on_failure` task of an ordinary task, or of a workflow that never started.
         let has_failed = matches!(workflow.status, Status::Failed | Status::DeadLettered | Status::Expired);
         if let Some(handler) = workflow.on_failure.as_ref().filter(|_| has_failed) {
             self.add(EffectKind::Ran, &handler.task);
@@ -184,7 +222,8 @@ impl Reader<'_> {
 
     /// Adds the tasks of some commands, the workflow's cleanups and `on_failure` tasks, and what earlier requeues have left in effect.
     fn add_started<'j>(&mut self, journal: &'j Journal, commands: impl Iterator<Item = &'j Recorded>) {
-        let commands = commands.chain(journal.saga.runs()).chain(journal.rewound.iter().map(|(_, recorded)| recorded));
+        let cleanups = journal.saga.runs().filter(|_| self.mode != RequeueMode::Cancel).collect::<Vec<_>>();
+        let commands = commands.chain(cleanups).chain(journal.rewound.iter().map(|(_, recorded)| recorded));
         let names = commands.filter_map(|recorded| Some(&recorded.command.invocation()?.task));
         names
             .chain(journal.failure_tasks.iter().map(|task| &task.name))

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use dtq_core::internal::codec;
-use dtq_core::types::{NewTask, Timestamp};
+use dtq_core::types::{NewTask, Timestamp, UniqueMode};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
@@ -52,12 +52,23 @@ impl Issued {
         Self { tasks, calls_workflow: def.workflow || def.is_declaration, ..Self::new(command) }
     }
 
-    /// Returns why a new command is invalid, as far as [`Self::into_tasks`] would not. A step must not start if its compensation
-    /// could not.
+    /// Returns why a new command is invalid. A step must not start if its compensation could not.
     pub(super) fn check(&self) -> Result<(), String> {
-        let cleanup = if let Some(CleanupCalls::Fixed(_, tasks)) = &self.cleanup { &tasks[..] } else { &[] };
-        cleanup.iter().try_for_each(|task| check_task(task, true))?;
+        let cleanup = self.cleanup_tasks();
+        cleanup.iter().try_for_each(check_cleanup)?;
+        self.tasks.iter().try_for_each(|task| check_task(task, self.command.is_step()))?;
         self.tasks.iter().chain(cleanup).try_for_each(check_timing).map_err(|error| error.to_string())
+    }
+
+    /// Returns the tasks of the cleanup that it declares, if they are known by now.
+    fn cleanup_tasks(&self) -> &[NewTask] {
+        if let Some(CleanupCalls::Fixed(_, tasks)) = &self.cleanup { tasks } else { &[] }
+    }
+
+    /// Returns true for a command that is recorded even if its turn has an invalid call.
+    pub(super) fn outlasts_invalid_call(&self) -> bool {
+        matches!(self.command, Command::Patch(_))
+            || self.command.is_cleanup() && !self.cleanup_tasks().is_empty() && self.check().is_ok()
     }
 
     /// Returns the tasks to enqueue, or the reason why the call is invalid.
@@ -91,6 +102,17 @@ fn check_task(task: &NewTask, is_step: bool) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+pub(super) fn check_cleanup(task: &NewTask) -> Result<(), String> {
+    if task.unique.as_ref().is_some_and(|unique| matches!(unique.mode, UniqueMode::Period(_))) {
+        return Err(format!(
+            "`{}` cannot be a compensation or a final step, because an earlier call in its unique period would keep it from \
+             running: use an idempotency key",
+            task.task
+        ));
+    }
+    check_task(task, true)
 }
 
 /// What the execution offers to a future.

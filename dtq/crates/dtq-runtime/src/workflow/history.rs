@@ -368,7 +368,7 @@ impl<'a> Events<'a> {
                 event.error = tasks.results(&invocation.task).find_map(Result::err);
                 if event.error.is_some() {
                     event.state = HistoryEventState::Failed;
-                } else if !tasks.has_started() {
+                } else if !tasks.was_enqueued() {
                     event.end(dropped);
                 }
             }

@@ -39,7 +39,7 @@ pub(super) enum Entry {
     /// Carries out a requeue.
     Reopen(Reopening),
     /// Carries out the requeue of a workflow that does not go forward: its failed cleanups run again.
-    RetryCleanups,
+    ContinueEnding,
 }
 
 /// Returns the number of the first command in a history. Lower numbers belong to the histories that it has replaced.
@@ -72,7 +72,7 @@ pub(super) struct Progress {
     pub(super) ending: Option<Ending>,
     /// A cleanup that begins: the number of the command that has declared it, and its step.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) cleanup: Option<(Number, Recorded)>,
+    pub(super) cleanup: Option<(Number, Box<Recorded>)>,
 }
 
 impl Progress {
@@ -239,7 +239,7 @@ pub(super) struct Tasks {
 
 impl Tasks {
     /// Returns true if a task was ever enqueued.
-    pub(super) fn has_started(&self) -> bool {
+    pub(super) fn was_enqueued(&self) -> bool {
         self.enqueued > 0 || !self.ends.is_empty() || !self.previous.is_empty()
     }
 
@@ -385,7 +385,7 @@ impl Journal {
     pub(super) fn catch_up(&mut self, history: History) -> bool {
         let only_appends = |entry: &Entry| match entry {
             Entry::Progress(progress) => progress.turns.iter().all(|turn| turn.received.is_some()),
-            Entry::Begin { .. } | Entry::Reopen(_) | Entry::RetryCleanups => false,
+            Entry::Begin { .. } | Entry::Reopen(_) | Entry::ContinueEnding => false,
         };
         history.start() == self.cursor.position
             && self.read(history, only_appends).unwrap_or(false)
@@ -442,7 +442,10 @@ impl Journal {
             }
             HistoryEntry::Cancel { reason, force } => self.cancellation = Some(Cancellation { at, reason, force }),
             HistoryEntry::Requeue { restart } => {
-                self.earlier_cancellations.extend(self.cancellation.take());
+                // A request that waits for the next round outlasts the retry of a final step.
+                let is_for_next_round = !restart && matches!(self.saga.ending, Some(Ending::Continued(_)));
+                self.earlier_cancellations
+                    .extend(self.cancellation.take_if(|request| request.force || !is_for_next_round));
                 self.requeue = Some(if restart { Requeue::Restart } else { Requeue::Reopen });
                 self.requeued_at.push(at);
             }
@@ -467,7 +470,7 @@ impl Journal {
                     self.saga.ending = ending;
                 }
                 if let Some((declared_by, step)) = cleanup {
-                    self.begin_cleanup(declared_by, at, step);
+                    self.begin_cleanup(declared_by, at, *step);
                 }
                 for (number, count) in enqueued {
                     let Some(tasks) = self.tasks.get_mut(&number) else { continue };
@@ -480,12 +483,12 @@ impl Journal {
                 }
             }
             Entry::Reopen(reopening) => self.reopen(at, reopening),
-            Entry::RetryCleanups => self.retry_cleanups(),
+            Entry::ContinueEnding => self.continue_ending(),
         }
     }
 
     fn add_turn(&mut self, mut turn: Turn) {
-        turn.commands.iter().for_each(|recorded| self.add_command(recorded));
+        turn.commands.iter().for_each(|recorded| self.add_command(recorded, Timestamp::from_millis(turn.at)));
         match self.turns.back_mut() {
             Some(last) if turn.received.is_none() => {
                 let extension = turn.commands.first().map_or(0, |first| first.number);
@@ -496,8 +499,8 @@ impl Journal {
     }
 
     /// Uses up the number of a command, and starts to track its tasks.
-    pub(super) fn add_command(&mut self, recorded: &Recorded) {
-        self.saga.add(recorded);
+    pub(super) fn add_command(&mut self, recorded: &Recorded, at: Timestamp) {
+        self.saga.add(recorded, at);
         self.add_tasks(recorded, recorded.command.is_step());
     }
 
@@ -540,7 +543,7 @@ impl Journal {
         for (index, mut turn) in take(&mut self.turns).into_iter().enumerate() {
             let is_removed = turns.contains(&index);
             let removed = turn.commands.extract_if(.., |recorded| is_removed || commands.contains(&recorded.number));
-            let started = removed.filter(|recorded| self.tasks.get(&recorded.number).is_some_and(Tasks::has_started));
+            let started = removed.filter(|recorded| self.tasks.get(&recorded.number).is_some_and(Tasks::was_enqueued));
             self.rewound.extend(started.map(|recorded| (Timestamp::from_millis(turn.at), recorded)));
 
             turn.dropped.retain(|number| !steps.contains_key(number) && !timers.contains(number));
@@ -559,10 +562,12 @@ impl Journal {
         let old = take(&mut self.saga);
         self.saga.has_passed_pivot = old.has_passed_pivot;
         self.rewound.extend(old.cleanups.into_values().filter_map(|cleanup| cleanup.run));
-        self.turns.iter().flat_map(|turn| &turn.commands).for_each(|recorded| self.saga.add(recorded));
+        for turn in &self.turns {
+            turn.commands.iter().for_each(|recorded| self.saga.add(recorded, Timestamp::from_millis(turn.at)));
+        }
     }
 
-    fn retry_cleanups(&mut self) {
+    fn continue_ending(&mut self) {
         self.requeue = None;
         self.saga.was_requeued = true;
         self.first_after_requeue = self.next_number;
@@ -633,12 +638,13 @@ impl Journal {
         (Entry::Begin { next_number: self.next_number, first_after_requeue, round, unreadable }, kept)
     }
 
-    /// Returns true if the workflow has a cleanup to run, or may still declare one, because a step may succeed or has succeeded without
-    /// the function's knowledge.
+    /// Returns true if the workflow has a cleanup to run, or may still declare one, because a new round has not begun, or a step
+    /// may succeed or has succeeded without the function's knowledge.
     pub(super) fn may_need_cleanup(&self) -> bool {
         let closed: BTreeSet<_> = self.turns.iter().flat_map(Turn::closed).collect();
         let mut open = self.commands().filter(|recorded| !closed.contains(&recorded.number));
         self.unfinished_cleanups().next().is_some()
+            || self.round > 0 && self.turns.is_empty()
             || !self.running_steps().is_empty()
             || open.any(|step| self.tasks.get(&step.number).is_some_and(Tasks::has_succeeded))
     }

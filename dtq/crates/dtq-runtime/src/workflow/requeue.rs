@@ -73,7 +73,7 @@ impl<'a> Rewind<'a> {
 /// Returns the commands from a turn on whose tasks have started.
 pub(super) fn started_from(journal: &Journal, turn: usize) -> impl Iterator<Item = &Recorded> {
     let commands = journal.turns.iter().skip(turn).flat_map(|turn| &turn.commands);
-    commands.filter(|recorded| journal.tasks.get(&recorded.number).is_some_and(Tasks::has_started))
+    commands.filter(|recorded| journal.tasks.get(&recorded.number).is_some_and(Tasks::was_enqueued))
 }
 
 /// Returns the turn that received the first failure, and the turns that the rule selects.
@@ -112,7 +112,7 @@ fn failures(journal: &Journal) -> (Option<usize>, BTreeSet<usize>) {
 /// history.
 pub(super) fn plan(program: &Program, mut journal: Journal) -> Result<Entry, Stop> {
     if journal.has_cleanups_left() || journal.saga.has_compensated() || journal.cancellation.is_some() {
-        return Ok(Entry::RetryCleanups);
+        return Ok(Entry::ContinueEnding);
     }
     journal.saga.ending = None;
     reopening(program, &journal).map(Entry::Reopen)

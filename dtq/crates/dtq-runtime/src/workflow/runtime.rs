@@ -36,6 +36,7 @@ pub struct Runtime {
     /// The workflows whose functions block their threads. Each token fires when its function has returned.
     hanging: Mutex<HashMap<TaskId, CancellationToken>>,
     host: Host,
+    pub(super) max_result: usize,
 }
 
 /// What runs the workflows.
@@ -57,7 +58,19 @@ impl Runtime {
     /// Creates a runtime whose cache holds about `cache_size` bytes.
     pub fn new(cache_size: usize, host: Host) -> io::Result<Self> {
         let cache = Cache { executions: LinkedHashMap::new(), size: 0, capacity: cache_size };
-        Ok(Self { threads: Threads::new(MAX_THREADS)?, cache: Mutex::new(cache), hanging: Mutex::default(), host })
+        Ok(Self {
+            threads: Threads::new(MAX_THREADS)?,
+            cache: Mutex::new(cache),
+            hanging: Mutex::default(),
+            host,
+            max_result: usize::MAX,
+        })
+    }
+
+    /// Limits the size of a workflow's result, in bytes.
+    pub(crate) fn with_max_result(mut self, limit: usize) -> Self {
+        self.max_result = limit;
+        self
     }
 
     pub(super) fn is_check(&self) -> bool {

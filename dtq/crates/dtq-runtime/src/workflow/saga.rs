@@ -48,8 +48,11 @@ pub(super) struct Cleanup {
     pub(super) task: String,
     /// The step that it undoes, or its own command.
     pub(super) declared_by: Recorded,
+    pub(super) declared_at: Timestamp,
     /// When it began, and the step that performs it.
     pub(super) run: Option<(Timestamp, Recorded)>,
+    /// Why its call is invalid. This is not stored, because another version may build a valid one.
+    pub(super) defect: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,12 +82,13 @@ impl Cleanup {
 
 impl Saga {
     /// Notes the cleanup or the pivot that a command declares.
-    pub(super) fn add(&mut self, recorded: &Recorded) {
+    pub(super) fn add(&mut self, recorded: &Recorded, declared_at: Timestamp) {
         if recorded.command.role() == Some(Role::Pivot) {
             self.pivots.insert(recorded.number);
         }
         if let Some(task) = recorded.cleanup.clone() {
-            self.cleanups.insert(recorded.number, Cleanup { task, declared_by: recorded.clone(), run: None });
+            let cleanup = Cleanup { task, declared_by: recorded.clone(), declared_at, run: None, defect: None };
+            self.cleanups.insert(recorded.number, cleanup);
         }
     }
 
@@ -110,6 +114,16 @@ impl Journal {
         self.cancellation.is_some() && !self.saga.has_passed_pivot && self.saga.ending.is_none()
     }
 
+    /// Returns true if the workflow is cancelled or aborted, so that no call of the function starts any more.
+    pub(super) fn is_interrupted(&self) -> bool {
+        self.is_being_cancelled() || matches!(self.saga.ending, Some(Ending::Cancelled(_) | Ending::Aborted(_)))
+    }
+
+    /// Returns false if the workflow can end at once.
+    pub(super) fn needs_ending(&self) -> bool {
+        !self.saga.cleanups.is_empty() || !self.running_steps().is_empty()
+    }
+
     /// Returns the store's numbers of the unfinished steps, including dropped ones, but without cleanups.
     pub(super) fn running_steps(&self) -> BTreeSet<Number> {
         self.tasks
@@ -130,7 +144,12 @@ impl Journal {
     pub(super) fn steps_to_cancel(&self) -> BTreeSet<Number> {
         if self.is_being_cancelled() {
             let pivots = self.running_pivots();
-            if pivots.is_empty() { self.running_steps() } else { pivots }
+            match pivots.len() {
+                0 => self.running_steps(),
+                1 => pivots,
+                // If one of them succeeds, the function needs the others.
+                _ => BTreeSet::new(),
+            }
         } else if self.saga.ending.is_some() {
             self.running_steps()
         } else {
@@ -150,6 +169,14 @@ impl Journal {
     }
 
     fn state_of(&self, cleanup: &Cleanup) -> CleanupState {
+        if let Some(message) = cleanup.defect.clone() {
+            return CleanupState::Failed(StepError {
+                task: cleanup.task.clone(),
+                id: None,
+                status: Status::Failed,
+                message,
+            });
+        }
         if let Some((_, step)) = &cleanup.run {
             let Some(tasks) = self.tasks.get(&step.number).filter(|tasks| tasks.is_complete()) else {
                 return CleanupState::Running;
@@ -197,6 +224,13 @@ impl Journal {
     /// Returns true if the workflow has begun to end, and a requeue continues with its cleanups.
     pub(super) fn has_cleanups_left(&self) -> bool {
         self.saga.ending.is_some() && self.unfinished_cleanups().next().is_some()
+    }
+
+    /// Returns true if the workflow has begun to end, was not stopped by force, and has a failed or pending compensation.
+    pub(super) fn has_compensations_left(&self) -> bool {
+        self.saga.ending.is_some()
+            && self.cancellation.as_ref().is_none_or(|request| !request.force)
+            && self.unfinished_cleanups().any(|(cleanup, _)| !cleanup.is_final())
     }
 
     /// Returns the error of a workflow that cannot finish its cleanups.

@@ -48,7 +48,7 @@ use crate::task::definition::{StepTask, TaskDef};
 /// dead letter that lists what is left, and its requeue continues the undoing. A compensated workflow never resumes.
 ///
 /// A step with a compensation belongs to one workflow: it fails if another task holds its key, and so does any other step that
-/// finds it by that key. When it is cancelled, its running attempt may finish, however long that takes.
+/// finds it by that key. When it is cancelled, its running attempt may finish, up to its timeout.
 #[must_use = "dropping a step cancels it"]
 pub struct Step<T>(pub(super) FlowFuture<Result<T, StepError>>);
 
@@ -88,7 +88,11 @@ impl<T> Step<T> {
     /// Once it has started, a cancellation waits for its outcome, including its retries. If it fails, the workflow can still be
     /// undone. After it has succeeded, no compensation runs, a cancellation returns
     /// [`TooLate`](dtq_core::store::ActionOutcome::TooLate), and a failure makes a dead letter whose requeue goes forward. A child
-    /// workflow counts as succeeded here if it has passed its own pivot.
+    /// workflow counts as succeeded here if it has passed its own pivot. That pivot commits only the child, unless you mark the
+    /// child's step too.
+    ///
+    /// A pivot that runs out of attempts has failed, even if only its replies were lost. With `max_attempts = "unlimited"`, only a
+    /// [permanent error](crate::TaskError::permanent) undoes the workflow.
     pub fn pivot(self) -> FlowFuture<Result<T, StepError>> {
         self.0.with_role(Role::Pivot, None)
     }

@@ -189,9 +189,6 @@ fn refusal_of_finished(
         }));
     }
     let TaskAction::Requeue { cancel, payload, .. } = action else { return Ok(None) };
-    if *cancel && head.flags.has_committed() {
-        return Ok(Some(ActionOutcome::TooLate));
-    }
     if !cancel && let Some(by) = txn.later_call(head)? {
         let is_dead_letter = head.status == Status::DeadLettered && !head.discarded;
         let discarded = is_dead_letter && payload.is_none() && !head.flags.is_started_workflow();
@@ -207,7 +204,7 @@ fn refusal_of_finished(
     Ok(holder.map(|id| ActionOutcome::KeyConflict(id.in_queue(target.id.queue()))))
 }
 
-fn finished_at(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Timestamp> {
+pub(super) fn finished_at(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Timestamp> {
     let sql = "SELECT finished_at FROM tasks WHERE seq = ?1";
     txn.conn.query_one(sql, [head.seq], |row| row.get(0).map(Timestamp::from_millis))
 }

@@ -97,7 +97,7 @@ fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec
         waits_for: None,
         parent: None,
         is_shared: head.flags.is_shared(),
-        is_undoable: head.flags.is_undoable(),
+        step_kind: head.flags.step_kind(),
         on_failure: tail.on_failure,
         started_at: None,
         worker: None,

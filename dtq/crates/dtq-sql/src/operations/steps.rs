@@ -209,10 +209,11 @@ impl QueueTxn<'_> {
             }
             return Ok(false);
         }
-        if !force && (head.protection().is_some() || link.is_pivot && head.has_started()) {
+        if !force && (head.is_protected() || link.is_pivot && head.has_started()) {
             return Ok(false);
         }
-        if head.cancel_reason.is_none() {
+        // A workflow that has committed is never revived. It keeps the request for its next round.
+        if head.cancel_reason.is_none() && !head.flags.has_committed() {
             self.conn.execute("UPDATE steps SET dropped = 1 WHERE task = ?1 AND seq = ?2", [task, link.row])?;
             self.set_flags(task, TaskFlags::DROPPED)?;
         }
@@ -341,8 +342,14 @@ impl QueueTxn<'_> {
         }
     }
 
-    /// See [`WorkflowStep::first_after_requeue`].
+    /// See [`WorkflowStep::first_after_requeue`] and [`WorkflowStep::declared_at`].
     fn gives_up_keys(&self, head: &Head, step: &WorkflowStep) -> JobResult<bool> {
+        if let Some(declared_at) = step.declared_at
+            && head.status.is_terminal()
+            && actions::finished_at(self, head)? < declared_at
+        {
+            return Ok(true);
+        }
         let is_earlier = |(workflow, number)| workflow == step.workflow && number < step.first_after_requeue;
         let repeats_successes = matches!(step.kind, StepKind::Undoable | StepKind::Cleanup);
         let is_repeated = head.status.is_unsuccessful() || repeats_successes && head.status == Status::Succeeded;

@@ -107,9 +107,6 @@ pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<
     match advance.milestone {
         Some(Milestone::Committed) => queue_txn.set_flags(head.seq, TaskFlags::COMMITTED)?,
         Some(Milestone::Compensating) => queue_txn.clear_flags(head.seq, TaskFlags::DROPPED)?,
-        Some(Milestone::CleanupFailed) => {
-            conn.execute("UPDATE tasks SET dead_letter = 1 WHERE seq = ?1", [head.seq])?;
-        }
         None => {}
     }
 

@@ -35,7 +35,7 @@ pub(in crate::web) fn record(mut task: Record, role: Role) -> Record {
             waits_for: task.waits_for,
             parent: task.parent,
             is_shared: task.is_shared,
-            is_undoable: task.is_undoable,
+            step_kind: task.step_kind,
             on_failure: task.on_failure,
             started_at: task.started_at,
             worker: task.worker,

@@ -52,15 +52,14 @@ end
 
 -- Reads and updates the record if the request concerns it. Returns false if the workflow was cancelled before it started.
 local function update_record(q, task, request)
-  local is_compensating, has_failed = request.milestone == 'compensating', request.milestone == 'cleanup_failed'
-  if request.writes == 0 or is_compensating or has_failed or request.replacement then
+  local is_compensating = request.milestone == 'compensating'
+  if request.writes == 0 or is_compensating or request.replacement then
     tasks.attach(task, tasks.text(q, task.id))
   end
   if is_compensating and task.record.dropped then
     task.record.dropped = nil
     tasks.update(q, task)
   end
-  if has_failed then workflows.mark(q, task, flags.WANTS_DEAD_LETTER) end
   if request.writes > 0 then return true end
   if task.record.cancel then return false end
   flags.set(task, flags.WORKFLOW_KEYS)

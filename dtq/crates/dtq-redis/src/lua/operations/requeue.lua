@@ -1,7 +1,7 @@
 -- requeue.lua: runs finished tasks again. They keep their ids, and their attempts begin at 1.
 -- Request  see ../actions.lua; statuses, may_be_discarded, restart (workflows discard their history), payload (attached)
 --          and payload_hash of new arguments, cancel (a reason to cancel the tasks at once)
--- Reply    the outcomes `done`, `discarded`, `superseded`, `obsolete` (a superseded dead letter), `too_late`,
+-- Reply    the outcomes `done`, `discarded`, `superseded`, `obsolete` (a superseded dead letter),
 --          and those of `dead.obstacle`
 
 local actions = require('actions')
@@ -11,7 +11,6 @@ local latest_calls = require('latest_calls')
 local protocol = require('protocol')
 local queue = require('queue')
 local tasks = require('tasks')
-local workflows = require('workflows')
 
 return protocol.operation(function(q, request, attachments)
   local changes = { payload = attachments[request.payload], payload_hash = request.payload_hash, restart = request.restart }
@@ -21,7 +20,6 @@ return protocol.operation(function(q, request, attachments)
   function action.refusal(task)
     local refusal = dead.refusal(task, statuses, request.may_be_discarded)
     if refusal then return refusal end
-    if request.cancel and workflows.has_committed(q, task) then return 'too_late' end
     local later = task.options.merges and not request.cancel and latest_calls.later_call(q, task)
     if later then
       local discards = task.record.dead and not changes.payload and not tasks.is_started_workflow(task)

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use dtq_core::internal::simulation::in_process;
 use dtq_core::internal::{boxed, lock};
 use dtq_core::store::{Settlement, StoreError, Transition};
-use dtq_core::types::{Backoff, Delivery, ErrorKind, Failure, GroupLimits, Lease, Metadata, Status, TaskId};
+use dtq_core::types::{
+    Backoff, Delivery, ErrorKind, Failure, GroupLimits, Lease, Metadata, Record, Status, StepKind, TaskId,
+};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -314,7 +316,11 @@ impl Executor {
             }
             Box::pin(self.has_lost_exclusive_lease(lease, others, &registration.def)).await
         };
-        let may_be_dropped = async { Box::pin(self.wait_while_outcome_is_needed(lease)).await };
+        let may_be_dropped = async {
+            if worker.leases.cancellation(lease).is_some() {
+                Box::pin(self.wait_for_workflow(lease, |step| step.step_kind == Some(StepKind::Undoable))).await;
+            }
+        };
         let ended = tokio::select! {
             biased;
             true = must_stop_now => {
@@ -340,6 +346,7 @@ impl Executor {
                 let mut ids = vec![&lease.task_id];
                 ids.extend(others.iter().map(|member| &member.delivery.lease.task_id));
                 Box::pin(self.wait_if_exclusive(&ids, &registration.def, &returned)).await;
+                Box::pin(self.wait_if_cleanup_may_follow(lease, &returned)).await;
             }
             None => drop(slot),
         }
@@ -348,21 +355,30 @@ impl Executor {
         ended
     }
 
-    /// Lets the cancelled attempt of an undoable step run on until its workflow ends. Otherwise its effect could follow its
-    /// compensation, or its result could be lost.
-    async fn wait_while_outcome_is_needed(&self, lease: &Lease) {
-        const INTERVAL: Duration = Duration::from_secs(5);
-        if self.worker.leases.cancellation(lease).is_none() {
-            return;
+    /// Waits for the hanging function of a step, if its settlement could start a compensation or a final step.
+    async fn wait_if_cleanup_may_follow(&self, lease: &Lease, returned: &CancellationToken) {
+        let selects = |step: &Record| {
+            step.cancel_requested || matches!(step.step_kind, Some(StepKind::Undoable | StepKind::Pivot))
+        };
+        tokio::select! {
+            biased;
+            () = returned.cancelled() => {}
+            () = self.worker.abort.cancelled() => {}
+            () = self.wait_for_workflow(lease, selects) => {}
         }
+    }
+
+    /// Waits until the workflow of a selected step has ended. The attempt runs on meanwhile, because otherwise its effect could
+    /// follow its compensation, or its result could be lost.
+    async fn wait_for_workflow(&self, lease: &Lease, selects: fn(&Record) -> bool) {
+        const INTERVAL: Duration = Duration::from_secs(5);
         let store = self.worker.store();
         let is_needed = || async {
-            let step =
-                store.get(&lease.task_id).await?.filter(|task| task.is_undoable && task.status == Status::Running);
+            let step = store.get(&lease.task_id).await?.filter(|task| selects(task) && task.status == Status::Running);
             let Some(workflow) = step.and_then(|step| step.parent) else { return Ok(false) };
             Ok(store.get(&workflow).await?.is_some_and(|workflow| !workflow.status.is_terminal()))
         };
-        let mut outage = self.worker.outage("check whether a cancelled step may be stopped");
+        let mut outage = self.worker.outage("check whether a step may be stopped");
         while outage.until_answered(is_needed).await.unwrap_or(false) {
             tokio::time::sleep(INTERVAL).await;
         }
@@ -452,7 +468,7 @@ impl Executor {
     /// Decides the next status of a task whose attempt ended. A task whose cancellation was requested is
     /// cancelled, unless it succeeded.
     fn decide(&self, delivery: &Delivery, backoff: &Backoff, ended: AttemptOutcome) -> Transition {
-        let ended = self.check_result_size(ended);
+        let ended = ended.limit_result(self.worker.config.max_result);
         let lease = &delivery.lease;
         if !matches!(ended, AttemptOutcome::Succeeded(_))
             && let Some(cancelled) = self.cancelled(delivery)
@@ -482,20 +498,6 @@ impl Executor {
                 meta = delivery.metadata.log_field(), "{event}");
         }
         transition
-    }
-
-    /// Turns a result above `max_result` into a permanent failure, because the store might reject it.
-    fn check_result_size(&self, ended: AttemptOutcome) -> AttemptOutcome {
-        let limit = self.worker.config.max_result;
-        match ended {
-            AttemptOutcome::Succeeded(Some(result)) if result.len() > limit => {
-                let size = result.len();
-                let message =
-                    format!("the result is {size} bytes, but the limit is {limit} (WorkerConfig::max_result)");
-                AttemptOutcome::Failed(Failure::new(ErrorKind::Unencodable, message))
-            }
-            ended => ended,
-        }
     }
 
     /// Returns the transition for a task whose cancellation was requested. A workflow decides itself, because it may

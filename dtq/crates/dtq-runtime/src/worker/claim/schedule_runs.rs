@@ -8,7 +8,9 @@ use dtq_core::schedule::{Due, Recurrence, RecurrenceError, due, first_run};
 use dtq_core::store::{
     ActionRequest, BATCH, DueSchedule, RunOutcome, ScheduleRun, Store, StoreError, Target, TaskAction,
 };
-use dtq_core::types::{Actor, MissedRunPolicy, QueueName, ScheduleId, ScheduleSpec, Status, TaskId, Timestamp};
+use dtq_core::types::{
+    Actor, MissedRunPolicy, QueueName, ScheduleId, ScheduleSpec, Status, StepKind, TaskId, Timestamp,
+};
 
 /// How many unfinished steps of the previous run are checked when a run is skipped.
 const MAX_CHECKED_STEPS: usize = 1024;
@@ -68,7 +70,8 @@ async fn retry_steps_now(store: &dyn Store, workflow: TaskId) -> Result<(), Stor
         for steps in steps.chunks(BATCH) {
             let mut retrying: BTreeMap<QueueName, Vec<Target>> = BTreeMap::new();
             for step in join_boxed(steps.iter().map(|id| store.get(id)).collect::<Vec<_>>()).await {
-                let Some(step) = step? else { continue };
+                // A cleanup does not stand in for a run, so it keeps its attempts.
+                let Some(step) = step?.filter(|step| step.step_kind != Some(StepKind::Cleanup)) else { continue };
                 if step.policy.workflow {
                     workflows.push(step.id);
                 } else if step.status == Status::Retrying {

@@ -83,7 +83,7 @@ impl WorkerState {
         config.concurrency = config.concurrency.min(Semaphore::MAX_PERMITS);
         config.threads = config.threads.min(config.concurrency);
         if registry.has_workflows() {
-            states.put(Runtime::new(config.workflow_cache, host)?);
+            states.put(Runtime::new(config.workflow_cache, host)?.with_max_result(config.max_result));
         }
         let unknown_tasks =
             UnknownTasks::new(config.unknown_task_timeout, registry.unimplemented(&config.queue_names()));

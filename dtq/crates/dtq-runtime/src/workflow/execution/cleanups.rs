@@ -2,16 +2,16 @@
 
 use bytes::Bytes;
 use dtq_core::store::Milestone;
-use dtq_core::types::{ErrorKind, Failure, StepKind};
+use dtq_core::types::{ErrorKind, Failure};
 use serde_json::value::RawValue;
 
-use super::ending::final_outcome;
+use super::ending::without_retry;
 use super::output::Pending;
 use super::{Execution, Next};
 use crate::task::outcome::AttemptOutcome;
 use crate::workflow::commands::{Command, Invocation};
 use crate::workflow::errors::Stop;
-use crate::workflow::futures::Issued;
+use crate::workflow::futures::{Issued, check_cleanup};
 use crate::workflow::journal::{Recorded, Tasks};
 use crate::workflow::saga::{Cleanup, CleanupState, Ending};
 use crate::workflow::step::CleanupCalls;
@@ -22,9 +22,18 @@ impl Execution {
         if let Some(wait) = self.wait_for_running_steps() {
             return Ok(wait);
         }
-        if let Some(cleanup) = self.journal.current_cleanup().cloned() {
-            self.start(&cleanup)?;
-            return Ok(Next::Wait(None, format!("the {} {}", cleanup.kind(), cleanup.task)));
+        while let Some(cleanup) = self.journal.current_cleanup().cloned() {
+            match self.start(&cleanup) {
+                Ok(()) => return Ok(Next::Wait(None, format!("the {} {}", cleanup.kind(), cleanup.task))),
+                Err(Stop::Failed(reason)) => {
+                    self.journal
+                        .saga
+                        .cleanups
+                        .entry(cleanup.declared_by.number)
+                        .and_modify(|cleanup| cleanup.defect = Some(reason));
+                }
+                Err(blocked) => return Err(blocked),
+            }
         }
 
         let failure = self.journal.cleanups().find_map(|(_, state)| match state {
@@ -32,8 +41,15 @@ impl Execution {
             _ => None,
         });
         let Some(error) = failure else { return self.end_as(ending) };
-        self.journal.milestone = Some(Milestone::CleanupFailed);
-        Ok(failed(ErrorKind::Error, self.journal.describe_unfinished_cleanups(&error.to_string())))
+        let first_error = match &ending {
+            Ending::Aborted(reason) => Some(reason),
+            Ending::Failed => {
+                self.function.returned.as_ref().and_then(AttemptOutcome::failure).map(|failure| &failure.message)
+            }
+            _ => None,
+        };
+        let origin = first_error.map(|message| format!(" (the workflow's own error: {message})")).unwrap_or_default();
+        Ok(failed(ErrorKind::Cleanup, self.journal.describe_unfinished_cleanups(&format!("{error}{origin}"))))
     }
 
     /// Records the step of a cleanup, and prepares its tasks, as far as that has not happened yet.
@@ -44,16 +60,17 @@ impl Execution {
         }
 
         let issued = self.issue(cleanup)?;
+        issued.tasks.iter().try_for_each(check_cleanup).map_err(Stop::Failed)?;
         if cleanup.run.is_none() {
             let source = cleanup.declared_by.source.clone();
             let step = Recorded { source, ..Recorded::new(number, &issued, self.journal.now)? };
-            self.progress.cleanup = Some((cleanup.declared_by.number, step.clone()));
+            self.progress.cleanup = Some((cleanup.declared_by.number, Box::new(step.clone())));
             self.journal.begin_cleanup(cleanup.declared_by.number, self.journal.now, step);
         }
         if !cleanup.is_final() {
             self.journal.milestone = Some(Milestone::Compensating);
         }
-        self.pending.insert(number, Pending::new(issued, StepKind::Cleanup).map_err(Stop::Failed)?);
+        self.pending.insert(number, Pending::cleanup(issued, cleanup.declared_at).map_err(Stop::Failed)?);
         Ok(())
     }
 
@@ -87,17 +104,19 @@ impl Execution {
         let bytes = |json: Box<RawValue>| Bytes::copy_from_slice(json.get().as_bytes());
         let saga = &self.journal.saga;
         // An operator has already seen its failure, and nothing is left to repair.
-        let is_given_up = saga.was_requeued && (saga.has_compensated() || self.journal.cancellation.is_some());
+        let is_given_up = saga.was_requeued
+            && !saga.has_passed_pivot
+            && (saga.has_compensated() || self.journal.cancellation.is_some());
         Ok(match ending {
             Ending::Succeeded(result) => Next::End(AttemptOutcome::Succeeded(result.map(bytes))),
             Ending::Continued(arguments) => Next::Continue(bytes(arguments)),
             Ending::Cancelled(reason) => Next::End(AttemptOutcome::Drop(reason)),
             Ending::Failed | Ending::Aborted(_) if is_given_up => {
-                Next::End(AttemptOutcome::Drop("it had failed, and was undone after a requeue".to_owned()))
+                Next::End(AttemptOutcome::Drop("it failed, and nothing is left to undo".to_owned()))
             }
             Ending::Aborted(reason) => failed(ErrorKind::Permanent, reason),
             Ending::Failed => match self.function.returned.clone().filter(|_| self.has_failed()) {
-                Some(error) => Next::End(final_outcome(error)?),
+                Some(error) => Next::End(without_retry(error)?),
                 None => failed(ErrorKind::Error, "an earlier version of its function has returned an error".to_owned()),
             },
         })

@@ -13,16 +13,36 @@ use crate::workflow::saga::{Cleanup, Ending};
 impl Execution {
     pub(super) fn next(&mut self) -> Result<Next, Stop> {
         self.remove_done();
+        self.function.returned = self.function.returned.take().map(|outcome| outcome.limit_result(self.max_result));
         if let Some(ending) = self.journal.saga.ending.clone() {
             return self.clean_up(ending);
         }
 
-        let next =
-            if self.journal.is_being_cancelled() { self.next_after_cancellation() } else { self.next_of_function()? };
+        let has_succeeded = self.journal.has_concluded && self.function.returned.is_some() && !self.has_failed();
+        let next = if self.journal.is_being_cancelled() && !has_succeeded {
+            self.next_after_cancellation()
+        } else {
+            self.next_of_function()?
+        };
         let Some(ending) = self.ending_for(&next)? else { return Ok(next) };
-        self.progress.ending = Some(ending.clone());
-        self.journal.saga.ending = Some(ending.clone());
+        self.record_ending(ending.clone());
         self.clean_up(ending)
+    }
+
+    fn record_ending(&mut self, ending: Ending) {
+        self.progress.ending = Some(ending.clone());
+        self.journal.saga.ending = Some(ending);
+    }
+
+    /// Fails the workflow because of an invalid call. The new turns are kept only if they declare a cleanup, which then runs.
+    pub(in crate::workflow) fn abort(&mut self, reason: String) -> Result<(), Stop> {
+        let mut commands = self.progress.turns.iter().flat_map(|turn| &turn.commands);
+        if self.progress.cleanup.is_some() || !commands.any(|recorded| recorded.command.is_cleanup()) {
+            return Err(Stop::Failed(reason));
+        }
+        self.journal.milestone = None;
+        self.record_ending(Ending::Aborted(reason));
+        Ok(())
     }
 
     fn next_after_cancellation(&mut self) -> Next {
@@ -40,7 +60,7 @@ impl Execution {
             if !self.has_failed() {
                 self.journal.milestone = Some(Milestone::Committed);
             }
-            return final_outcome(returned).map(Next::End);
+            return without_retry(returned).map(Next::End);
         }
         if let Some(arguments) = self.function.flow.shared().continuation.clone() {
             return Ok(Next::Continue(arguments));
@@ -54,15 +74,17 @@ impl Execution {
         Ok(Next::Wait(self.mailbox.first_timer(&self.journal), self.waits_for()))
     }
 
-    /// Returns the ending to record if cleanups may have to run first.
+    /// Returns the ending to record if cleanups may have to run, or steps have to end first. A parent compensates as soon as
+    /// its child has failed, and a late pivot would commit the next round.
     fn ending_for(&self, next: &Next) -> Result<Option<Ending>, Stop> {
         let cleanups = &self.journal.saga.cleanups;
         let has_final_step = || cleanups.values().any(Cleanup::is_final);
         let json = |bytes: &Bytes| codec::decode(bytes).map_err(Stop::Failed);
         Ok(match next {
-            _ if cleanups.is_empty() => None,
+            _ if !self.journal.needs_ending() => None,
             Next::Wait(..) => None,
-            Next::End(AttemptOutcome::Succeeded(_)) | Next::Continue(_) if !has_final_step() => None,
+            Next::End(AttemptOutcome::Succeeded(_)) if !has_final_step() => None,
+            Next::Continue(_) if !has_final_step() && self.journal.running_pivots().is_empty() => None,
             Next::End(AttemptOutcome::Succeeded(result)) => {
                 Some(Ending::Succeeded(result.as_ref().map(json).transpose()?))
             }
@@ -99,7 +121,7 @@ impl Execution {
 }
 
 /// A returned error is final, because a replay would return it again.
-pub(super) fn final_outcome(returned: AttemptOutcome) -> Result<AttemptOutcome, Stop> {
+pub(super) fn without_retry(returned: AttemptOutcome) -> Result<AttemptOutcome, Stop> {
     match returned {
         AttemptOutcome::Retry { failure, .. } | AttemptOutcome::RateLimited { failure, .. } => {
             Ok(AttemptOutcome::Failed(failure))

@@ -41,6 +41,8 @@ pub(super) enum Next {
 /// What became of a result that was offered to the function.
 enum Delivery {
     Received,
+    /// It was received, and the function has then made a call that is invalid for this reason.
+    InvalidCall(String),
     /// The function does not await its future.
     Ignored,
     /// The future cannot decode or decrypt it.
@@ -50,6 +52,8 @@ enum Delivery {
 pub(super) struct Execution {
     pub(super) journal: Journal,
     pub(super) mailbox: Mailbox,
+    /// In bytes. A larger result is a failure, which must be known before the workflow commits.
+    pub(super) max_result: usize,
     function: Function,
     /// The number of turns so far.
     turns: usize,
@@ -71,6 +75,7 @@ impl Execution {
         Self {
             journal,
             mailbox: Mailbox::default(),
+            max_result: usize::MAX,
             function: Function::new(program),
             turns: 0,
             pending: BTreeMap::new(),
@@ -165,16 +170,25 @@ impl Execution {
 
         let now = self.journal.now.max(self.function.flow.now());
         match (self.deliver(received, now)?, received.and_then(|received| received.signal)) {
-            (Delivery::Received, _) => {
-                let issued = self.function.flow.shared().take_issued();
-                return self.record(received, issued);
-            }
+            (Delivery::Received, _) => return self.end_turn(received, None),
+            (Delivery::InvalidCall(reason), _) => return self.end_turn(received, Some(reason)),
             (Delivery::Ignored, _) => {}
             (Delivery::Unreadable(error), None) => return Err(self.unreadable(received, &error)),
             (Delivery::Unreadable(error), Some(position)) => self.skip_signal(position, &error),
         }
         self.observe();
         Ok(())
+    }
+
+    /// Records the commands of a new turn. If one is invalid, none of them starts.
+    fn end_turn(&mut self, received: Option<Received>, invalid_call: Option<String>) -> Result<(), Stop> {
+        let mut issued = self.function.flow.shared().take_issued();
+        let Some(reason) = invalid_call.or_else(|| issued.iter().find_map(|issued| issued.check().err())) else {
+            return self.record(received, issued);
+        };
+        issued.retain(Issued::outlasts_invalid_call);
+        self.record(received, issued)?;
+        self.abort(reason)
     }
 
     /// Leaves a signal unread that the function cannot decode or decrypt, and reports that once.
@@ -216,19 +230,20 @@ impl Execution {
         let before = std::mem::replace(&mut flow.shared().now, now);
         self.function.run();
         let mut shared = flow.shared();
-        if let Some(stop) = shared.stopped.take() {
-            return Err(stop);
-        }
-
         let not_received =
             shared.offer.take().map(|_| Delivery::Ignored).or(shared.rejection.take().map(Delivery::Unreadable));
-        if let Some(delivery) = not_received {
-            shared.now = before;
-            return Ok(delivery);
-        }
+        let delivery = match (shared.stopped.take(), not_received) {
+            (None, None) => Delivery::Received,
+            (Some(Stop::Failed(reason)), None) => Delivery::InvalidCall(reason),
+            (Some(stop), _) => return Err(stop),
+            (None, Some(delivery)) => {
+                shared.now = before;
+                return Ok(delivery);
+            }
+        };
         self.turns += 1;
         received.into_iter().for_each(|received| self.consume(received));
-        Ok(Delivery::Received)
+        Ok(delivery)
     }
 
     fn value_of(&self, received: Received) -> Option<(FutureId, Value)> {
@@ -267,7 +282,7 @@ impl Execution {
         let mut commands = Vec::with_capacity(issued.len());
         for issued in issued {
             let recorded = Recorded::new(self.journal.next_number, &issued, self.journal.now)?;
-            self.journal.add_command(&recorded);
+            self.journal.add_command(&recorded, self.function.flow.now());
             self.open(issued, recorded.clone()).map_err(Stop::Failed)?;
             commands.push(recorded);
         }

@@ -3,12 +3,11 @@
 use std::mem::take;
 
 use dtq_core::store::BATCH;
-use dtq_core::types::{NewTask, Status, StepKind, WorkflowStep};
+use dtq_core::types::{NewTask, Status, StepKind, Timestamp, WorkflowStep};
 
 use super::Execution;
 use crate::workflow::futures::Issued;
 use crate::workflow::journal::{Number, Progress, Tasks};
-use crate::workflow::saga::Ending;
 
 /// The size of the arguments that one transition enqueues, in bytes.
 const BATCH_BYTES: usize = 512 << 10;
@@ -18,12 +17,18 @@ pub(super) struct Pending {
     tasks: Vec<NewTask>,
     kind: StepKind,
     is_workflow: bool,
+    /// See [`WorkflowStep::declared_at`].
+    declared_at: Option<Timestamp>,
 }
 
 impl Pending {
     /// Fails if the command has invalid tasks.
     pub(super) fn new(issued: Issued, kind: StepKind) -> Result<Self, String> {
-        Ok(Self { kind, is_workflow: issued.calls_workflow, tasks: issued.into_tasks()? })
+        Ok(Self { kind, is_workflow: issued.calls_workflow, tasks: issued.into_tasks()?, declared_at: None })
+    }
+
+    pub(super) fn cleanup(issued: Issued, declared_at: Timestamp) -> Result<Self, String> {
+        Ok(Self { declared_at: Some(declared_at), ..Self::new(issued, StepKind::Cleanup)? })
     }
 
     fn is_step(&self) -> bool {
@@ -42,9 +47,10 @@ impl Execution {
         take(&mut self.function.flow.shared().lines)
     }
 
-    /// Returns the fraction and the message that the function has reported last, unless they were taken before.
+    /// Returns the fraction and the message that the function has reported last, unless they were taken before. After an
+    /// interruption, they describe work that never starts.
     pub(in crate::workflow) fn take_report(&mut self) -> Option<(f64, String)> {
-        self.function.flow.shared().report.take()
+        self.function.flow.shared().report.take().filter(|_| !self.journal.is_interrupted())
     }
 
     /// Returns the store's numbers of the unfinished steps that the function has dropped, or that its end cancels. Returns each
@@ -62,7 +68,7 @@ impl Execution {
 
     /// Returns the workflows with keys among the tasks to enqueue, and whether this workflow may wait for each.
     pub(in crate::workflow) fn keyed_workflow_calls(&self) -> impl Iterator<Item = (&NewTask, bool)> {
-        let workflows = self.pending.values().filter(|pending| pending.is_workflow);
+        let workflows = self.pending.values().filter(|pending| pending.is_workflow && self.may_start()(pending.kind));
         workflows.flat_map(|pending| {
             pending.tasks.iter().filter(|task| task.has_keys()).map(|task| (task, pending.is_step()))
         })
@@ -83,16 +89,19 @@ impl Execution {
         });
     }
 
-    /// Returns the next tasks to enqueue in one transition, in the order of their calls, and notes them in `progress`.
-    pub(in crate::workflow) fn take_batch(&mut self, progress: &mut Progress) -> Vec<NewTask> {
-        let is_interrupted = self.journal.is_being_cancelled()
-            || matches!(self.journal.saga.ending, Some(Ending::Cancelled(_) | Ending::Aborted(_)));
-        let has_ended = self.has_ended();
-        let may_start = |kind| match kind {
+    /// Returns the test of whether tasks of a kind may be enqueued now.
+    fn may_start(&self) -> impl Fn(StepKind) -> bool + use<> {
+        let (is_interrupted, has_ended) = (self.journal.is_interrupted(), self.has_ended());
+        move |kind| match kind {
             StepKind::Cleanup => true,
             StepKind::Detached => !is_interrupted,
             StepKind::Run | StepKind::Undoable | StepKind::Pivot => !is_interrupted && !has_ended,
-        };
+        }
+    }
+
+    /// Returns the next tasks to enqueue in one transition, in the order of their calls, and notes them in `progress`.
+    pub(in crate::workflow) fn take_batch(&mut self, progress: &mut Progress) -> Vec<NewTask> {
+        let may_start = self.may_start();
         let workflow = &self.function.program.id;
         let first_after_requeue = self.journal.first_after_requeue;
         let mut batch = Vec::new();
@@ -115,6 +124,7 @@ impl Execution {
                     part: (stored.count > 1).then_some(part),
                     previous: stored.previous.get(&part).cloned(),
                     first_after_requeue,
+                    declared_at: pending.declared_at,
                     ..WorkflowStep::new(workflow.clone(), stored.number)
                 });
                 bytes += task.payload.len();

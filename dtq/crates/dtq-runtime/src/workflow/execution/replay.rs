@@ -83,6 +83,8 @@ impl Execution {
             .map_err(|stop| Stop::Blocked(stop.into_message()))?
         {
             Delivery::Received => {}
+            Delivery::InvalidCall(_) if is_last && self.journal.saga.ending.is_some() => {}
+            Delivery::InvalidCall(reason) => return Err(Stop::Blocked(reason)),
             Delivery::Ignored => return Ok(Differences { is_refused: true, ..Differences::default() }),
             Delivery::Unreadable(error) => return Err(self.unreadable(turn.received, &error)),
         }

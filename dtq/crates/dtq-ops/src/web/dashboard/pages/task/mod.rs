@@ -166,6 +166,8 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
     let form = || Form::new(visit).hidden("id", &task.id);
     let is_workflow = task.policy.workflow || !history.events.is_empty();
     let is_dead_letter = task.status == Status::DeadLettered && task.discarded_at.is_none();
+    let has_passed_pivot =
+        history.steps().any(|step| step.kind == HistoryEventKind::Pivot && step.state == HistoryEventState::Done);
     html! {
         @if !task.status.is_terminal() {
             @if Action::RunNow.statuses().contains(&task.status) { (form().button("run-now", "Run now")) }
@@ -175,9 +177,14 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
                     @let effect = "No later version of the workflow will receive the signals that it could not read.";
                     (form().ask("Drop unreadable signals", effect, &[("drop-signals", "Drop signals")]))
                 }
-                @let effect = "Its steps are cancelled, and its compensations run. \
-                               A forced cancellation neither compensates nor waits for the steps.";
-                (form().ask("Cancel", effect, &[("cancel", "Cancel workflow"), ("force-cancel", "Force cancellation")]))
+                @if has_passed_pivot {
+                    @let effect = "It has passed its pivot, so only force stops it. Nothing is undone, and no final step runs.";
+                    (form().ask("Cancel", effect, &[("force-cancel", "Force cancellation")]))
+                } @else {
+                    @let effect = "Its steps are cancelled, and its compensations run. \
+                                   A forced cancellation neither compensates nor waits for the steps.";
+                    (form().ask("Cancel", effect, &[("cancel", "Cancel workflow"), ("force-cancel", "Force cancellation")]))
+                }
             } @else {
                 (form().ask("Cancel", "The task will not start again. If it is running, its cancellation is requested.", &[("cancel", "Cancel task")]))
             }
@@ -197,7 +204,7 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
                 (form().ask("Restart", effect, &[("restart", "Restart workflow")]))
                 @if is_dead_letter {
                     @let effect = "The workflow runs its pending compensations, and ends as cancelled.";
-                    (form().ask("Give up", effect, &[("compensate", "Cancel and compensate")]))
+                    @if !has_passed_pivot { (form().ask("Give up", effect, &[("compensate", "Cancel and compensate")])) }
                     (signal_form(form(), task, history))
                 }
             }
