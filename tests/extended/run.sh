@@ -114,7 +114,9 @@ fuzz() {
 
 simulator() {
     step "generated scenarios on simulated time"
-    DTQ_TEST_CASES=5000 cargo simulate --locked --quiet generated -- --nocapture
+    DTQ_TEST_CASES=5000 cargo simulate --locked --quiet generated_scenarios -- --nocapture
+    step "generated sagas, and typical ones interrupted at every point"
+    DTQ_TEST_CASES=500 cargo simulate --locked --quiet sagas -- --nocapture
     step "generated scenarios on Redis"
     DTQ_TEST_CASES=60 cargo simulate --locked --quiet on_redis -- --ignored --nocapture
     step "regressions and generated scenarios on Postgres"

@@ -10,8 +10,8 @@ use fastrand::Rng;
 use crate::platform::LONG_WAIT;
 use crate::scenario::vocabulary::*;
 use crate::scenario::{
-    Action, Behaviour, CallOption, Change, Command, FunctionId, Limit, Operation, Queue, Selection, Setting, Slot,
-    Target, TaskOption, Verb, Version,
+    Action, Behaviour, CallOption, Change, Command, FunctionId, Kind, Limit, Operation, Queue, Selection, Setting,
+    Slot, Target, TaskOption, Verb, Version,
 };
 
 const HOUR: u64 = 3600;
@@ -27,11 +27,19 @@ macro_rules! one_of {
 
 /// Returns the scenario of a seed.
 pub(crate) fn scenario(seed: u64) -> Scenario {
-    let scenario = Scenario { seed, ..Scenario::new([], []) };
-    let mut generator = Generator { rng: Rng::with_seed(seed), left_out: BTreeMap::new(), scenario };
+    let mut generator = Generator::new(seed);
     generator.add_functions();
     generator.add_changes();
     generator.add_script();
+    generator.scenario
+}
+
+/// Returns a scenario in which function 0 is a saga, and the script is mostly about it.
+pub(crate) fn saga_scenario(seed: u64) -> Scenario {
+    let mut generator = Generator::new(seed);
+    generator.add_sagas();
+    generator.add_changes();
+    generator.add_saga_script();
     generator.scenario
 }
 
@@ -44,6 +52,14 @@ struct Generator {
 
 /// Choices.
 impl Generator {
+    fn new(seed: u64) -> Self {
+        Self {
+            rng: Rng::with_seed(seed),
+            left_out: BTreeMap::new(),
+            scenario: Scenario { seed, ..Scenario::new([], []) },
+        }
+    }
+
     fn choose(&mut self, name: &'static str, weights: &[u32]) -> usize {
         let leave_out = || (0..weights.len()).map(|index| index > 0 && self.rng.u8(..3) == 0).collect();
         let left_out = self.left_out.entry(name).or_insert_with(leave_out);
@@ -89,12 +105,29 @@ impl Generator {
                 1 => Batch,
                 2 * can_call => Async(self.several(1..=2, Self::call)),
                 10 * can_call => Workflow(self.commands(2)),
+                3 * can_call => Workflow(self.saga()),
             );
-            let function = self.with_options(Function { id, options: Vec::new(), kind });
-            self.scenario.functions.insert(0, function);
-            if !self.scenario.is_valid() {
-                self.scenario.functions[0].options.clear();
-            }
+            self.add_function(id, kind);
+        }
+    }
+
+    fn add_sagas(&mut self) {
+        // At least one function can be a step, and has no key that would make most steps fail.
+        self.scenario.functions.push(task(3, []));
+        self.add_function(2, Async(Vec::new()));
+        if self.rng.bool() {
+            let child = self.several(1..=2, Self::saga_command);
+            self.add_function(1, Workflow(child));
+        }
+        let saga = self.saga();
+        self.add_function(0, Workflow(saga));
+    }
+
+    fn add_function(&mut self, id: FunctionId, kind: Kind) {
+        let function = self.with_options(Function { id, options: Vec::new(), kind });
+        self.scenario.functions.insert(0, function);
+        if !self.scenario.is_valid() {
+            self.scenario.functions[0].options.clear();
         }
     }
 
@@ -210,6 +243,8 @@ impl Generator {
         let rarely = self.rarely();
         one_of!(self, "command":
             12 => self.step(),
+            16 => self.saga_command(),
+            1 => Progress,
             6 => Detach(self.call()),
             3 => Sleep(self.pick(&[1, 5, HOUR])),
             2 => Receive(self.pick(&[0, 1])),
@@ -221,12 +256,39 @@ impl Generator {
             2 * nests => UnbiasedRace(self.commands(depth - 1), self.commands(depth - 1)),
             3 * nests => Repeat(2, self.commands(depth - 1)),
             3 * nests => Try(self.commands(depth - 1), self.commands(depth - 1)),
-            2 * nests => Compensated(self.commands(depth - 1), self.commands(depth - 1)),
             // An order that is refunded because it cannot be shipped.
             3 * nests => Try(vec![self.failing_step()], vec![self.command(0), Fail]),
             nests => Patched(vec![self.step()]),
             nests => Unguarded(self.commands(0)),
         )
+    }
+
+    fn saga_command(&mut self) -> Command {
+        let (call, cleanup) = match (self.step(), self.step()) {
+            (Step(call), Step(cleanup)) => (call, cleanup),
+            (other, _) => return other,
+        };
+        one_of!(self, "saga command":
+            4 => Compensated(call, cleanup),
+            3 => CompensatedWith(call, cleanup),
+            3 => Pivot(call),
+            1 => Compensate(cleanup),
+            2 => Finally(cleanup),
+        )
+    }
+
+    /// Returns a workflow that has several things to undo when it fails or waits.
+    fn saga(&mut self) -> Vec<Command> {
+        let mut commands = self.several(1..=3, |this| {
+            one_of!(this, "part of a saga":
+                4 => this.saga_command(),
+                1 => Join(vec![this.saga_command()], vec![this.saga_command()]),
+                1 => Race(vec![this.saga_command()], vec![this.saga_command()]),
+            )
+        });
+        commands.push(self.command(1));
+        commands.push(one_of!(self, "end of a saga": 2 => self.failing_step(), 2 => Sleep(5), 1 => NextRound));
+        commands
     }
 
     fn step(&mut self) -> Command {
@@ -292,6 +354,24 @@ impl Generator {
             if self.rng.u8(..5) < 2 {
                 script.push(Wait(self.pick(&[1, 3, 8, 30, 30, 200, 1200, 1200, 4000])));
             }
+        }
+        self.scenario.script = script;
+    }
+
+    fn add_saga_script(&mut self) {
+        let mut script = vec![self.start(0, V1), Enqueue(call(0))];
+        for _ in 0..self.rng.u8(2..=6) {
+            let longest = self.pick(&[30, 150, 1500]);
+            script.push(Wait(self.rng.u64(..longest)));
+            let target = self.pick(&[Fitting(0), Fitting(0), Fitting(1)]);
+            script.push(one_of!(self, "saga action":
+                4 => Operate(One(Cancel, target)),
+                3 => Operate(self.requeue(target)),
+                3 => Insist(self.requeue(target)),
+                1 => Operate(ForceCancel(target)),
+                1 => Enqueue(call(0)),
+                4 => self.action(),
+            ));
         }
         self.scenario.script = script;
     }

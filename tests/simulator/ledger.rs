@@ -15,9 +15,8 @@ pub(crate) type Tick = usize;
 /// Identifies a call. Each replay of a workflow gives a call the same label.
 pub(crate) type Label = String;
 
-/// The letters in the label of a workflow's call for the two lists of these commands.
+/// The letters in the label of a workflow's call for the two lists of a `Try`.
 pub(crate) const TRY: (&str, &str) = ("t", "f");
-pub(crate) const COMPENSATED: (&str, &str) = ("c", "u");
 
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
@@ -27,8 +26,8 @@ pub(crate) struct Ledger {
     pub(crate) tasks: BTreeMap<TaskId, TaskEntry>,
     /// The number of events that were read.
     pub(crate) events: usize,
-    /// The commands that workflows have reached.
-    pub(crate) reached: BTreeSet<Label>,
+    /// The commands that workflows have reached, and when each was first reached.
+    pub(crate) reached: BTreeMap<Label, Tick>,
     /// When an operator first confirmed the effects of a requeue.
     pub(crate) first_confirmation: Option<Tick>,
     /// The workflows that have polled a race in random order.
@@ -48,6 +47,7 @@ pub(crate) struct Ledger {
 #[derive(Debug, Clone)]
 pub(crate) struct CallEntry {
     pub(crate) origin: Origin,
+    pub(crate) role: Role,
     /// The function as the caller's version defines it.
     pub(crate) function: Function,
     /// The name of the task, and its aliases.
@@ -78,6 +78,20 @@ pub(crate) enum Origin {
     Detached(TaskId),
 }
 
+/// What a call is for in a saga. Compensations and final steps are *cleanups*, and are recorded when they are declared.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Role {
+    Ordinary,
+    /// A step with a compensation.
+    Undoable,
+    Pivot,
+    /// A compensation that applies if a task of this step has had such an event.
+    Undoes(Label, EventKind),
+    /// A compensation without a step.
+    Compensation,
+    Final,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Reply {
     Created,
@@ -102,6 +116,8 @@ pub(crate) struct TaskEntry {
     pub(crate) position: Option<u32>,
     /// If a workflow created it: the branches that the workflow had taken before, by command.
     pub(crate) decisions: BTreeMap<String, String>,
+    /// If a workflow created it: the cleanups without a step that the workflow had declared before.
+    pub(crate) declared: Vec<Label>,
     pub(crate) events: Vec<Event>,
     /// When an operator changed it.
     pub(crate) operations: Vec<Tick>,
@@ -109,8 +125,16 @@ pub(crate) struct TaskEntry {
     pub(crate) is_cancelled_on_purpose: bool,
     /// When an operator cancelled it by force, unless it was running then.
     pub(crate) forced: Option<Tick>,
-    /// True if it is a workflow that has received its cancellation.
-    pub(crate) has_compensated: bool,
+    /// The cancellations that an operator has asked for.
+    pub(crate) cancellations: Vec<(Tick, Cancellation)>,
+    /// When an operator restarted it, and whether that was with a confirmation.
+    pub(crate) restarts: Vec<(Tick, bool)>,
+    /// The numbers of the events with which it became a dead letter because no worker knew it.
+    pub(crate) ends_as_unknown: BTreeSet<usize>,
+    /// True if it is a workflow whose function has returned a result.
+    pub(crate) has_returned: bool,
+    /// If it is a workflow: the results and the errors with which its attempts have ended it.
+    pub(crate) reports: Vec<(Tick, String)>,
     /// How often it was cancelled as a child workflow with a key. Each time, a new call may have made it start again.
     pub(crate) revivals: usize,
     /// True if an operator or such a call may have made it run again from its beginning.
@@ -119,9 +143,17 @@ pub(crate) struct TaskEntry {
     pub(crate) failure_handlers: BTreeSet<TaskId>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cancellation {
+    Accepted,
+    TooLate,
+    Forced,
+}
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Event {
     pub(crate) kind: EventKind,
+    pub(crate) queue: Queue,
     pub(crate) at: Timestamp,
     /// The position in the event log. It orders the events of one queue.
     pub(crate) number: usize,
@@ -181,9 +213,37 @@ impl Ledger {
         runs.len()
     }
 
+    pub(crate) fn note_cancellation(&mut self, id: &TaskId, cancellation: Cancellation) {
+        let now = self.note(format!("the cancellation of {id}: {cancellation:?}"));
+        self.task(id).cancellations.push((now, cancellation));
+    }
+
+    /// Records that an execution of a workflow has reached a command.
+    pub(crate) fn reach(&mut self, label: Label) {
+        self.reached.entry(label).or_insert(self.trace.len());
+    }
+
+    /// Returns when the second round of a workflow began.
+    pub(crate) fn continued(&self, workflow: &TaskId) -> Option<Tick> {
+        self.reached.get(&format!("{workflow}/r1.0")).copied()
+    }
+
+    /// Returns a task, the workflow whose step it is, and the ancestors of that.
+    pub(crate) fn lineage<'a>(&'a self, id: &'a TaskId) -> impl Iterator<Item = &'a TaskId> {
+        std::iter::successors(Some(id), |id| match &self.call_of(id)?.origin {
+            Origin::Step(workflow) => Some(workflow),
+            _ => None,
+        })
+    }
+
     /// Returns the call that created a task.
     pub(crate) fn call_of(&self, id: &TaskId) -> Option<&CallEntry> {
         self.calls.get(self.tasks.get(id)?.label.as_ref()?)
+    }
+
+    /// Returns the label of the call whose task has returned a [`StepResult::Value`].
+    pub(crate) fn performer<'a>(&'a self, value: &'a str) -> &'a str {
+        value.parse().ok().and_then(|id| self.tasks.get(&id)?.label.as_deref()).unwrap_or(value)
     }
 
     /// Returns the tasks that a call is known to have created.
@@ -243,6 +303,16 @@ impl Origin {
     }
 }
 
+impl Role {
+    pub(crate) const fn is_compensation(&self) -> bool {
+        matches!(self, Self::Undoes(..) | Self::Compensation)
+    }
+
+    pub(crate) const fn is_cleanup(&self) -> bool {
+        self.is_compensation() || matches!(self, Self::Final)
+    }
+}
+
 impl TaskEntry {
     pub(crate) fn first(&self, kind: EventKind) -> Option<&Event> {
         self.events.iter().find(|event| event.kind == kind)
@@ -264,6 +334,11 @@ impl TaskEntry {
 }
 
 impl Event {
+    /// Returns true if it has certainly happened before another event. Only the clock orders the events of two queues.
+    pub(crate) fn precedes(&self, other: &Self) -> bool {
+        self.number < other.number && (self.queue == other.queue || self.at < other.at)
+    }
+
     pub(crate) const fn is_end(&self) -> bool {
         self.is_failure() || matches!(self.kind, EventKind::Succeeded | EventKind::Cancelled | EventKind::Expired)
     }

@@ -9,6 +9,7 @@ mod platform;
 mod program;
 mod promises;
 mod regressions;
+mod sagas;
 mod scenario;
 mod search;
 mod shrink;
@@ -18,19 +19,35 @@ use dtq_tests::{cases, first_seed};
 #[test]
 fn generated_scenarios_keep_the_promises() {
     let threads = std::thread::available_parallelism().map_or(1, Into::into);
-    search::search(platform::simulated::run, first_seed()..first_seed() + cases(24), threads);
+    search::search(generate::scenario, platform::simulated::run, first_seed()..first_seed() + cases(24), threads);
+}
+
+#[test]
+fn generated_sagas_keep_the_promises() {
+    let threads = std::thread::available_parallelism().map_or(1, Into::into);
+    search::search(generate::saga_scenario, platform::simulated::run, first_seed()..first_seed() + cases(8), threads);
 }
 
 #[test]
 #[cfg_attr(not(feature = "standard"), ignore = "the basic tier needs no server")]
 fn generated_scenarios_keep_the_promises_on_redis() {
-    search::search(platform::real_time::run::<platform::redis::Redis>, first_seed()..first_seed() + cases(4), 1);
+    search::search(
+        generate::scenario,
+        platform::real_time::run::<platform::redis::Redis>,
+        first_seed()..first_seed() + cases(4),
+        1,
+    );
 }
 
 #[test]
 #[cfg(feature = "standard")]
 fn generated_scenarios_keep_the_promises_on_postgres() {
-    search::search(platform::real_time::run::<platform::postgres::Postgres>, first_seed()..first_seed() + cases(1), 1);
+    search::search(
+        generate::scenario,
+        platform::real_time::run::<platform::postgres::Postgres>,
+        first_seed()..first_seed() + cases(1),
+        1,
+    );
 }
 
 #[test]

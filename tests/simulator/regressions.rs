@@ -402,3 +402,75 @@ fn a_dry_run_counts_one_requeue_for_each_idempotency_key() {
         ],
     ));
 }
+
+#[test]
+fn a_direct_call_finds_a_step_with_a_compensation() {
+    let charge = || Call(1, vec![Delay(10)]);
+    check(&Scenario::new(
+        [workflow(0, [Compensated(charge(), call(2))]), task(1, [IdempotencyKey { keep: 3600 }]), task(2, [])],
+        [Start(0, V1, vec![]), Enqueue(call(0)), Wait(200), Enqueue(charge()), Operate(One(Cancel, Fitting(0)))],
+    ));
+}
+
+#[test]
+fn a_cancellation_finds_one_of_two_pivots_started() {
+    let pivot = |option| vec![Pivot(Call(1, vec![option]))];
+    check(&Scenario::new(
+        [workflow(0, [Compensate(call(1)), Join(pivot(Does(Work(3000))), pivot(Delay(10)))]), task(1, [])],
+        [Start(0, V1, vec![]), Enqueue(call(0)), Wait(200), Operate(One(Cancel, Fitting(0))), Wait(200)],
+    ));
+}
+
+#[test]
+fn a_pivot_that_has_started_loses_a_race() {
+    let race = Race(vec![Pivot(Call(1, vec![Does(FailOnce)]))], vec![Sleep(1)]);
+    check(&Scenario::new(
+        [workflow(0, [race, Fail]), task(1, [FixedBackoff(60)])],
+        [Start(0, V1, vec![]), Enqueue(call(0)), Wait(4000)],
+    ));
+}
+
+#[test]
+fn a_child_that_has_passed_its_pivot_loses_a_race() {
+    for end in [Fail, Progress] {
+        let parent = workflow(0, [Race(vec![Step(call(1))], vec![Sleep(1)]), end]);
+        check(&Scenario::new(
+            [parent, workflow(1, [Pivot(call(2)), Sleep(3600)]), task(2, [])],
+            [Start(0, V1, vec![]), Enqueue(call(0)), Wait(1200)],
+        ));
+    }
+}
+
+#[test]
+fn a_worker_gives_up_on_a_saga_that_it_does_not_know() {
+    let saga = workflow(0, [Compensated(call(1), call(1)), Sleep(1)]);
+    check(
+        &Scenario::new(
+            [Function { options: vec![NoDeadLetter], ..saga }, task(1, [])],
+            [
+                Start(0, V2, vec![]),
+                Enqueue(call(0)),
+                Wait(200),
+                Start(0, V1, vec![FailUnknownTasks]),
+                Wait(12000),
+                Pause(90),
+                Wait(12000),
+            ],
+        )
+        .with(Rename { function: 0, with_alias: true }),
+    );
+}
+
+#[test]
+fn a_dry_run_leaves_out_a_workflow_that_has_passed_its_pivot() {
+    check(&Scenario::new(
+        [workflow(0, [Pivot(call(1)), Sleep(3600)]), task(1, [])],
+        [
+            Start(0, V1, vec![]),
+            Enqueue(call(0)),
+            Wait(200),
+            Operate(PurgeQueue(Low)),
+            Operate(Bulk(Cancel, OfQueue(Low))),
+        ],
+    ));
+}

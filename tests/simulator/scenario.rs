@@ -191,6 +191,15 @@ parts! {
     /// A part of a workflow function.
     pub(crate) enum Command {
         Step(Call),
+        /// A step, and the call that undoes it if it has started. That call has as many tasks as the step.
+        Compensated(Call, Call),
+        /// The same with `compensate_with`, so the step must have succeeded.
+        CompensatedWith(Call, Call),
+        Pivot(Call),
+        /// A compensation without a step.
+        Compensate(Call),
+        Finally(Call),
+        Progress,
         Detach(Call),
         Sleep(u64),
         /// Waits for the signal with this number.
@@ -202,8 +211,6 @@ parts! {
         Repeat(u8, Vec<Command>),
         /// Runs the second list if the first fails.
         Try(Vec<Command>, Vec<Command>),
-        /// Runs the second list if the workflow is cancelled during the first.
-        Compensated(Vec<Command>, Vec<Command>),
         /// Only in version 2, behind `flow.patched`.
         Patched(Vec<Command>),
         /// Only in version 2, without a patch.
@@ -426,6 +433,14 @@ impl Function {
     }
 }
 
+impl Call {
+    /// Returns the same call with `enqueue_many` and this number of tasks, or else with `enqueue`.
+    pub(crate) fn with_count(&self, count: Option<u8>) -> Self {
+        let others = self.1.iter().copied().filter(|option| !matches!(option, CallOption::Many(_)));
+        Self(self.0, others.chain(count.map(CallOption::Many)).collect())
+    }
+}
+
 /// Returns these commands and those nested in them.
 fn flatten(commands: &[Command]) -> Vec<&Command> {
     let mut all = Vec::from_iter(commands);
@@ -434,8 +449,7 @@ fn flatten(commands: &[Command]) -> Vec<&Command> {
             Command::Join(one, other)
             | Command::Race(one, other)
             | Command::UnbiasedRace(one, other)
-            | Command::Try(one, other)
-            | Command::Compensated(one, other) => all.extend([flatten(one), flatten(other)].concat()),
+            | Command::Try(one, other) => all.extend([flatten(one), flatten(other)].concat()),
             Command::Repeat(_, body) | Command::Patched(body) | Command::Unguarded(body) => all.extend(flatten(body)),
             _ => {}
         }
@@ -516,7 +530,12 @@ impl Scenario {
         let functions = [Version::V1, Version::V2].map(|version| self.functions_of(version)).concat();
         let begins_by_waiting =
             |branch: &[Command]| match branch.iter().find(|command| !matches!(command, Command::Detach(_))) {
-                Some(Command::Step(call)) => functions.iter().filter(|function| function.id == call.0).count() == 2,
+                Some(
+                    Command::Step(call)
+                    | Command::Pivot(call)
+                    | Command::Compensated(call, _)
+                    | Command::CompensatedWith(call, _),
+                ) => functions.iter().filter(|function| function.id == call.0).count() == 2,
                 first => matches!(first, Some(Command::Sleep(_) | Command::Receive(_))),
             };
         self.functions.iter().flat_map(Function::commands).any(|command| {
@@ -530,7 +549,12 @@ impl Scenario {
             let functions = self.functions_of(version);
             let can_be_step = |id| functions.iter().filter(|function| function.id == id).all(Function::can_be_step);
             let is_valid = |command: &&Command| match command {
-                Command::Step(call) => can_be_step(call.0),
+                Command::Step(call) | Command::Pivot(call) | Command::Compensate(call) | Command::Finally(call) => {
+                    can_be_step(call.0)
+                }
+                Command::Compensated(call, undo) | Command::CompensatedWith(call, undo) => {
+                    can_be_step(call.0) && can_be_step(undo.0)
+                }
                 Command::Patched(body) => {
                     matches!(body[..], [Command::Step(_) | Command::Detach(_) | Command::Sleep(_), ..])
                 }

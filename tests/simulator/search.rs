@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::generate;
 use crate::platform::{real_time, redis, simulated};
 use crate::program::Run;
 use crate::promises::Promise;
@@ -17,6 +16,9 @@ const SHRINK_TIME: Duration = Duration::from_secs(60);
 
 /// The number of seeds that the summary names for each promise.
 const NAMED_SEEDS: usize = 8;
+
+/// Returns the scenario of a seed.
+type Generate = fn(u64) -> Scenario;
 
 /// Runs a scenario on one of the platforms.
 pub(crate) type Runner = fn(&Scenario) -> Arc<Run>;
@@ -47,9 +49,9 @@ pub(crate) fn check(scenario: &Scenario) {
 /// # Panics
 /// If a promise is broken. The message has a test for each such promise.
 #[allow(clippy::print_stdout, reason = "the summary of a long run")]
-pub(crate) fn search(runner: Runner, seeds: Range<u64>, threads: usize) {
+pub(crate) fn search(generate: Generate, runner: Runner, seeds: Range<u64>, threads: usize) {
     let began = Instant::now();
-    let broken = broken_promises(runner, seeds.clone(), threads);
+    let broken = broken_promises(generate, runner, seeds.clone(), threads);
     println!("seeds {seeds:?} in {:.1?}", began.elapsed());
 
     let mut reports = String::new();
@@ -64,13 +66,18 @@ pub(crate) fn search(runner: Runner, seeds: Range<u64>, threads: usize) {
 }
 
 /// Returns the runs that break each promise, by seed.
-fn broken_promises(runner: Runner, seeds: Range<u64>, threads: usize) -> BTreeMap<Promise, BTreeMap<u64, Arc<Run>>> {
+fn broken_promises(
+    generate: Generate,
+    runner: Runner,
+    seeds: Range<u64>,
+    threads: usize,
+) -> BTreeMap<Promise, BTreeMap<u64, Arc<Run>>> {
     let seeds = Mutex::new(seeds);
     let next_seed = || seeds.lock().unwrap().next();
     let broken = Mutex::new(BTreeMap::<_, BTreeMap<_, _>>::new());
     let work = || {
         while let Some(seed) = next_seed() {
-            let run = std::panic::catch_unwind(|| runner(&generate::scenario(seed)));
+            let run = std::panic::catch_unwind(|| runner(&generate(seed)));
             let run = run.unwrap_or_else(|_| panic!("the simulator panicked with DTQ_TEST_SEED={seed}"));
             for violation in &run.ledger().violations {
                 broken.lock().unwrap().entry(violation.promise).or_default().insert(seed, run.clone());
@@ -82,7 +89,7 @@ fn broken_promises(runner: Runner, seeds: Range<u64>, threads: usize) -> BTreeMa
 }
 
 /// Shrinks the scenario of a failed run, and describes it.
-fn report(runner: Runner, promise: Promise, mut failed: Arc<Run>) -> String {
+pub(crate) fn report(runner: Runner, promise: Promise, mut failed: Arc<Run>) -> String {
     let began = Instant::now();
     // In real time, another run of the same scenario may not fail, so the latest failed one is kept.
     let scenario = shrink(&failed.scenario.clone(), |scenario| {

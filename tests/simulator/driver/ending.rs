@@ -8,7 +8,7 @@ use dtq::types::{Status, TaskId, TaskSummary};
 use tokio::time::Instant;
 
 use super::Driver;
-use crate::ledger::Tick;
+use crate::ledger::{Cancellation, Tick};
 use crate::platform::LONG_WAIT;
 use crate::program::ON_PURPOSE;
 use crate::promises::{self, Checked, Promise, Violation};
@@ -249,12 +249,15 @@ impl Driver<'_> {
         Ok(has_followed)
     }
 
-    /// Records that the operator is about to change a task.
+    /// Records that the operator is about to change a task. Any cancellation is forced.
     fn mark(&self, id: &TaskId, cancels: bool) {
         let mut ledger = self.run.ledger();
         let now = ledger.note(format!("the operator changes {id}"));
         ledger.task(id).operations.push(now);
         ledger.task(id).is_cancelled_on_purpose |= cancels;
+        if cancels {
+            ledger.note_cancellation(id, Cancellation::Forced);
+        }
     }
 
     /// Returns a listed task, unless all are steps whose workflow still exists. A discarded dead letter is not listed, but it can be

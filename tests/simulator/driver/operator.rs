@@ -10,6 +10,7 @@ use dtq::types::{Status, TaskId, TaskSummary};
 use dtq::{NewSchedule, Recurrence, ScheduleError};
 
 use super::Driver;
+use crate::ledger::Cancellation;
 use crate::program::{HOURLY, policies};
 use crate::promises::{self, Bounds, Checked, Promise, Scope, Violation};
 use crate::scenario::{Call, FunctionId, Limit, Operation, Queue, Schedule, Selection, Target, Verb, Version};
@@ -103,6 +104,11 @@ impl Driver<'_> {
             }
             let entry = ledger.task(&task.id);
             entry.operations.push(now);
+            if matches!(operation, Operation::Bulk(Verb::Cancel, _) | Operation::PurgeQueue(_))
+                && after.is_some_and(|after| after.cancel_requested && !task.cancel_requested)
+            {
+                entry.cancellations.push((now, Cancellation::Accepted));
+            }
             entry.was_restarted |= restarts;
             entry.is_cancelled_on_purpose |=
                 cancels && after.is_none_or(|after| after.cancel_requested || after.status == Status::Cancelled);
@@ -137,6 +143,7 @@ impl Driver<'_> {
                     self.run.ledger().task(&id).forced = Some(now);
                 }
                 self.note_repeated_cancellations(|task| task.id == id);
+                self.run.ledger().note_cancellation(&id, Cancellation::Forced);
                 return Ok(Answer::of(is_applied(self.client.force_cancel(&id, REASON).await?)));
             }
             Operation::Restart(target) => {
@@ -148,6 +155,7 @@ impl Driver<'_> {
                 // The listing would not show this for a discarded dead letter.
                 if let Some(id) = id.filter(|_| answer.changed == Some(1)) {
                     self.run.ledger().task(&id).is_cancelled_on_purpose = true;
+                    self.run.ledger().note_cancellation(&id, Cancellation::Accepted);
                 }
                 return Ok(answer);
             }
@@ -218,7 +226,13 @@ impl Driver<'_> {
         let answer = match verb {
             Verb::Cancel => {
                 self.note_repeated_cancellations(|task| task.id == id);
-                Answer::of(is_applied(self.client.cancel(&id, REASON).await?))
+                let outcome = self.client.cancel(&id, REASON).await?;
+                match outcome {
+                    ActionOutcome::Requested => self.run.ledger().note_cancellation(&id, Cancellation::Accepted),
+                    ActionOutcome::TooLate => self.run.ledger().note_cancellation(&id, Cancellation::TooLate),
+                    _ => {}
+                }
+                Answer::of(is_applied(outcome))
             }
             Verb::RunNow => Answer::of(self.client.run_now(&id, REASON).await?.is_applied()),
             Verb::Requeue => self.requeue(Some(id), &[]).await?,
@@ -300,7 +314,14 @@ impl Driver<'_> {
     /// Requeues with the command line, which has the functions of the latest version.
     async fn requeue(&self, id: Option<TaskId>, options: &[&str]) -> Checked<Answer> {
         let Some(id) = id else { return Ok(Answer::default()) };
-        self.act(&[&["requeue", &id.to_string()], options].concat()).await
+        let answer = self.act(&[&["requeue", &id.to_string()], options].concat()).await?;
+        let has_succeeded = self.listing.iter().any(|task| task.id == id && task.status == Status::Succeeded);
+        if answer.changed == Some(1) && (has_succeeded || options.contains(&"--restart")) {
+            let mut ledger = self.run.ledger();
+            let now = ledger.note(format!("{id} is restarted"));
+            ledger.task(&id).restarts.push((now, !self.confirmed.is_empty()));
+        }
+        Ok(answer)
     }
 
     /// Runs the command of an action on one task or on a selection.
@@ -308,7 +329,7 @@ impl Driver<'_> {
         let confirm = self.confirm_option();
         let reply = self.command_with(&[arguments, confirm.as_deref().as_slice()].concat()).await?.remove(0);
         self.run.ledger().note(reply.to_string());
-        let tasks = reply["refused_workflows"].as_array().into_iter().flatten().chain([&reply]);
+        let tasks = reply["refused"].as_array().into_iter().flatten().chain([&reply]);
         let effects = tasks.filter_map(|task| task["effects"].as_array()).flatten();
         Ok(Answer {
             changed: reply["done"].as_u64().or(Some((reply["outcome"] == "done").into())),

@@ -3,7 +3,7 @@
 use dtq::EventQuery;
 use dtq::admin::Tasks;
 use dtq::types::event::EventKind;
-use dtq::types::{Status, TaskId, TaskSummary};
+use dtq::types::{ErrorKind, Status, TaskId, TaskSummary};
 use dtq_tests::queue;
 
 use super::Driver;
@@ -27,6 +27,7 @@ impl Driver<'_> {
                 program::identify(&mut self.run.ledger(), &record.id, &record.task, &record.payload, &record.metadata);
             }
         }
+        self.note_unknown_tasks(&events);
         self.check_changes(&previous, &events).await?;
         if self.listing == previous {
             return Ok(!events.is_empty());
@@ -41,6 +42,16 @@ impl Driver<'_> {
             promises::check_listing(self.run, &self.listing);
         }
         Ok(true)
+    }
+
+    /// Records which of the new dead letters no worker knew. Such a failure reaches no middleware.
+    fn note_unknown_tasks(&self, events: &[(TaskId, Event)]) {
+        for (id, event) in events.iter().filter(|(_, event)| event.kind == EventKind::DeadLettered) {
+            let failure = self.listing.iter().find(|task| task.id == *id).and_then(|task| task.last_failure.as_ref());
+            if failure.is_some_and(|failure| failure.kind == ErrorKind::UnknownTask) {
+                self.run.ledger().task(id).ends_as_unknown.insert(event.number);
+            }
+        }
     }
 
     /// Checks what has happened since the `previous` listing.
@@ -80,7 +91,7 @@ impl Driver<'_> {
             let Some(id) = event.task else { continue };
             let seen = ledger.note(format!("  {id} {}", event.kind.as_str()));
             ledger.events += 1;
-            let event = Event { kind: event.kind, at: event.at, number: ledger.events, seen };
+            let event = Event { kind: event.kind, queue: Queue::of(&id), at: event.at, number: ledger.events, seen };
             ledger.task(&id).events.push(event);
             events.push((id, event));
         }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::functions::asynchronous;
 use super::{Definition, Run, function_named};
-use crate::ledger::{CallEntry, Label, Ledger, Origin, Reply};
+use crate::ledger::{CallEntry, Label, Ledger, Origin, Reply, Role};
 use crate::scenario::{Behaviour, Call, CallOption, Function, FunctionId, Kind, TaskOption, Version, find};
 
 /// The arguments that all functions take, besides their key and their group.
@@ -52,6 +52,9 @@ pub(crate) fn identify(
     if let (true, Some(position), Some(decisions)) = (is_own, metadata.get("position"), metadata.get("decisions")) {
         let decisions = decisions.split_whitespace().filter_map(|decision| decision.split_once('='));
         let task = ledger.task(id);
+        let workflow = label.split_once('/')?.0;
+        let declared = metadata.get("declared").unwrap_or_default().split_whitespace();
+        task.declared = declared.map(|path| format!("{workflow}/{path}")).collect();
         task.position = position.parse().ok();
         task.decisions = decisions.map(|(command, branch)| (command.to_owned(), branch.to_owned())).collect();
     }
@@ -62,7 +65,7 @@ pub(crate) fn identify(
 pub(crate) struct Prepared<'a> {
     run: &'a Run,
     definition: &'a Definition,
-    options: &'a [CallOption],
+    pub(super) options: &'a [CallOption],
     /// The time from which `At` counts.
     now: Timestamp,
     /// One label, or several for `enqueue_many`.
@@ -146,6 +149,7 @@ impl Prepared<'_> {
         for (index, label) in (0..).zip(&self.labels) {
             let call = CallEntry {
                 origin: origin.clone(),
+                role: Role::Ordinary,
                 function: function.clone(),
                 names: [&[def.name], def.aliases].concat(),
                 queue: queue.unwrap_or_else(|| function.queue()),
@@ -193,7 +197,12 @@ impl Prepared<'_> {
     }
 
     pub(crate) fn call(&self) -> dtq::Call<asynchronous> {
-        with_options!(self, dtq::Call::new(self.arguments(self.labels.first())))
+        self.part(0)
+    }
+
+    /// Returns one of the calls of an `enqueue_many`.
+    pub(super) fn part(&self, index: usize) -> dtq::Call<asynchronous> {
+        with_options!(self, dtq::Call::new(self.arguments(self.labels.get(index))))
     }
 
     pub(super) fn calls(&self) -> CallMany<asynchronous> {

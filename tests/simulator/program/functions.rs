@@ -7,6 +7,7 @@ use dtq::types::{ErrorKind, Metadata};
 use dtq::{AttemptOutcome, HistoryEvent, HistoryEventKind, HistoryEventState, Next};
 use tokio_util::sync::CancellationToken;
 
+use super::workflow::DECLARED;
 use super::{Arc, Input, Run, Witnessed, function_named, identify};
 use crate::ledger::{CallEntry, Mismatch, Origin, Reply};
 use crate::promises::Promise;
@@ -217,7 +218,11 @@ impl Process {
             _ => String::new(),
         };
         if has_sent_all {
-            report.split_whitespace().for_each(|label| ledger.reply(label, Reply::Accepted));
+            let detached = report.split_whitespace().take_while(|word| *word != DECLARED);
+            detached.for_each(|label| ledger.reply(label, Reply::Accepted));
+        }
+        if is_workflow && !report.is_empty() {
+            ledger.task(id).reports.push((at, report));
         }
         if let AttemptOutcome::Retry { failure, .. } | AttemptOutcome::Failed(failure) = &outcome
             && !failure.message.contains(ON_PURPOSE)

@@ -6,17 +6,21 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::types::Status;
+use dtq::types::event::EventKind;
 use dtq::{KeyLookup, StepError};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::functions::{ON_PURPOSE, asynchronous};
 use super::{Definition, Input, Prepared, Run};
-use crate::ledger::{COMPENSATED, Label, Origin, StepResult, TRY};
+use crate::ledger::{Label, Origin, Role, StepResult, TRY};
 use crate::scenario::{Call, CallOption, Change, Command, Kind, Version};
 
-/// The metadata of a call has room for this many decisions.
-const MAX_DECISIONS: usize = 8;
+/// The metadata of a call has room for this many decisions, and as many declarations.
+const MAX_LISTED: usize = 8;
+
+/// In the report of a workflow, this word separates the detached calls from the cleanups without a step.
+pub(super) const DECLARED: &str = "declared:";
 
 pub(crate) fn signal<T>(number: u8) -> Signal<T> {
     Signal::dynamic(format!("s{number}"))
@@ -55,7 +59,7 @@ impl Run {
     }
 }
 
-/// Returns the id of the workflow and the labels of its detached calls, as its result or as its error.
+/// Returns the id of the workflow and the labels of its detached calls and declarations, as its result or as its error.
 async fn interpret(flow: &Flow, version: Version, keys: (u8, u8), input: Input) -> Result<String, TaskError> {
     let run = Run::current();
     let scheduled = || {
@@ -69,12 +73,19 @@ async fn interpret(flow: &Flow, version: Version, keys: (u8, u8), input: Input) 
     let Kind::Workflow(commands) = &definition.function.kind else { return Err("not a workflow".into()) };
 
     let round = u32::from(input.earlier_calls.is_some());
-    let state =
-        State { calls: 1000 * round, decisions: Vec::new(), detached: input.earlier_calls.clone().unwrap_or_default() };
+    let state = State {
+        calls: 1000 * round,
+        decisions: Vec::new(),
+        declared: Vec::new(),
+        detached: input.earlier_calls.clone().unwrap_or_default(),
+    };
     let interpreter =
         Interpreter { flow, run: run.clone(), version, definition, keys, input, state: Mutex::new(state) };
     let ended = interpreter.all(commands, format!("r{round}")).await;
-    let report = format!("{} {}", flow.id(), interpreter.state.lock().unwrap().detached.join(" "));
+    run.ledger().task(flow.id()).has_returned |= ended.is_ok();
+    let state = interpreter.state.lock().unwrap();
+    let declared: Vec<_> = state.declared.iter().map(|path| interpreter.label(path)).collect();
+    let report = format!("{} {} {DECLARED} {}", flow.id(), state.detached.join(" "), declared.join(" "));
     if ended.is_ok() { Ok(report) } else { Err(TaskError::new(report)) }
 }
 
@@ -92,6 +103,8 @@ struct Interpreter<'a> {
 struct State {
     calls: u32,
     decisions: Vec<String>,
+    /// The paths of the cleanups without a step.
+    declared: Vec<String>,
     detached: Vec<Label>,
 }
 
@@ -124,9 +137,15 @@ impl Interpreter<'_> {
     async fn one(&self, command: &Command, line: usize, path: &str) -> Result<(), Failed> {
         let flow = self.flow;
         let branch = |commands, name: &str| self.all(commands, format!("{path}{name}"));
-        self.run.ledger().reached.insert(self.label(path));
+        self.run.ledger().reach(self.label(path));
         match command {
             Command::Step(call) => self.step(call, line, path).await?,
+            Command::Compensated(call, undo) => self.undoable(call, undo, EventKind::Started, line, path).await?,
+            Command::CompensatedWith(call, undo) => self.undoable(call, undo, EventKind::Succeeded, line, path).await?,
+            Command::Pivot(call) => self.pivot(call, line, path).await?,
+            Command::Compensate(call) => self.declare(call, &Role::Compensation, line, path),
+            Command::Finally(call) => self.declare(call, &Role::Final, line, path),
+            Command::Progress => flow.progress(0.5, path),
             Command::Detach(call) => self.detach(call, line, path),
             Command::Sleep(seconds) => {
                 let is_doubled =
@@ -172,13 +191,6 @@ impl Interpreter<'_> {
                     branch(fallback, TRY.1).await?;
                 }
             }
-            Command::Compensated(commands, compensation) => dtq::select! {
-                ended = branch(commands, COMPENSATED.0) => ended?,
-                () = flow.cancelled() => {
-                    self.run.ledger().task(flow.id()).has_compensated = true;
-                    branch(compensation, COMPENSATED.1).await?;
-                }
-            },
             Command::Patched(_) | Command::Unguarded(_) if self.version == Version::V1 => {}
             Command::Patched(_) if !flow.patched(path) => {}
             Command::Patched(commands) | Command::Unguarded(commands) => branch(commands, "").await?,
@@ -215,8 +227,9 @@ impl Interpreter<'_> {
         let mut prepared = self.run.prepare(self.version, call, self.flow.now())?;
         prepared.record(origin, &self.label(path));
         let mut state = self.state.lock().unwrap();
-        let latest = state.decisions.len().saturating_sub(MAX_DECISIONS);
-        prepared.metadata.push(("decisions", state.decisions[latest..].join(" ")));
+        for (key, list) in [("decisions", &state.decisions), ("declared", &state.declared)] {
+            prepared.metadata.push((key, list[list.len().saturating_sub(MAX_LISTED)..].join(" ")));
+        }
         prepared.metadata.push(("position", state.calls.to_string()));
         state.calls += 1;
         Some(prepared)
@@ -224,8 +237,7 @@ impl Interpreter<'_> {
 
     fn detach(&self, call: &Call, line: usize, path: &str) {
         // A workflow cannot detach many tasks with one call.
-        let options = call.1.iter().filter(|option| !matches!(option, CallOption::Many(_)));
-        let call = Call(call.0, options.copied().collect());
+        let call = call.with_count(None);
         let flow = self.flow;
         let Some(prepared) = self.prepare(&call, &Origin::Detached(flow.id().clone()), path) else { return };
         let call = prepared.call();
@@ -233,21 +245,95 @@ impl Interpreter<'_> {
         self.state.lock().unwrap().detached.push(self.label(path));
     }
 
-    async fn step(&self, call: &Call, line: usize, path: &str) -> Result<(), Failed> {
-        let flow = self.flow;
-        let Some(prepared) = self.prepare(call, &Origin::Step(flow.id().clone()), path) else { return Ok(()) };
-        let results = if prepared.many().is_some() {
-            flow.run_many(prepared.calls()).await
-        } else {
-            let is_named = call.1.contains(&CallOption::Named);
-            let call = prepared.call();
-            let step = on_line!(line, flow.run(call), flow.run(call), flow.run(call));
-            vec![if is_named { step.named(path) } else { step }.await]
-        };
+    /// Prepares a step or a cleanup. `role` returns the role of the task at an index.
+    fn prepare_step<'a>(&'a self, call: &'a Call, path: &str, role: impl Fn(usize) -> Role) -> Option<Prepared<'a>> {
+        let prepared = self.prepare(call, &Origin::Step(self.flow.id().clone()), path)?;
+        for (index, label) in prepared.labels.iter().enumerate() {
+            self.run.ledger().calls.get_mut(label).unwrap().role = role(index);
+        }
+        Some(prepared)
+    }
 
-        for (label, result) in prepared.labels.iter().zip(&results) {
+    /// Calls a step with one task.
+    fn start(&self, prepared: &Prepared<'_>, line: usize, path: &str) -> dtq::Step<String> {
+        let (flow, call) = (self.flow, prepared.call());
+        let step = on_line!(line, flow.run(call), flow.run(call), flow.run(call));
+        if prepared.options.contains(&CallOption::Named) { step.named(path) } else { step }
+    }
+
+    async fn step(&self, call: &Call, line: usize, path: &str) -> Result<(), Failed> {
+        let Some(step) = self.prepare_step(call, path, |_| Role::Ordinary) else { return Ok(()) };
+        let results = match step.many() {
+            Some(_) => self.flow.run_many(step.calls()).await,
+            None => vec![self.start(&step, line, path).await],
+        };
+        self.receive(&step, &results)
+    }
+
+    async fn pivot(&self, call: &Call, line: usize, path: &str) -> Result<(), Failed> {
+        let call = call.with_count(None);
+        let Some(step) = self.prepare_step(&call, path, |_| Role::Pivot) else { return Ok(()) };
+        self.receive(&step, &[self.start(&step, line, path).pivot().await])
+    }
+
+    /// Runs a step whose tasks must be undone `after` they have started, or after they have succeeded.
+    async fn undoable(
+        &self,
+        call: &Call,
+        undo: &Call,
+        after: EventKind,
+        line: usize,
+        path: &str,
+    ) -> Result<(), Failed> {
+        let Some(step) = self.prepare_step(call, path, |_| Role::Undoable) else { return Ok(()) };
+        let undo = undo.with_count(step.many());
+        let role = |index: usize| Role::Undoes(step.labels[index].clone(), after);
+        let Some(undo) = self.prepare_step(&undo, &format!("{path}u"), role) else { return Ok(()) };
+        let results = match (step.many(), after) {
+            (Some(_), EventKind::Started) => self.flow.run_many(step.calls()).compensate(undo.calls()).await,
+            (Some(_), _) => self.flow.run_many(step.calls()).compensate_with(self.by_result(&step, &undo)).await,
+            (None, EventKind::Started) => vec![self.start(&step, line, path).compensate(undo.call()).await],
+            (None, _) => vec![self.start(&step, line, path).compensate_with(self.by_result(&step, &undo)).await],
+        };
+        self.receive(&step, &results)
+    }
+
+    /// Returns a function that selects the compensation of the task that has returned a result.
+    fn by_result(
+        &self,
+        step: &Prepared<'_>,
+        undo: &Prepared<'_>,
+    ) -> impl FnMut(String) -> dtq::Call<asynchronous> + use<> {
+        let run = self.run.clone();
+        let mut calls: Vec<_> = step.labels.iter().cloned().zip((0..).map(|index| undo.part(index))).collect();
+        move |result| {
+            let (mut ledger, value) = (run.ledger(), first_word(&result));
+            // If the result belongs to none of the tasks, the check of all results reports it.
+            let index = calls.iter().position(|(label, _)| label == ledger.performer(&value)).unwrap_or(0);
+            let (label, call) = calls.remove(index);
+            ledger.results.insert((label, StepResult::Value(value)));
+            call
+        }
+    }
+
+    /// Declares a cleanup without a step.
+    fn declare(&self, call: &Call, role: &Role, line: usize, path: &str) {
+        let call = call.with_count(None);
+        let Some(prepared) = self.prepare_step(&call, path, |_| role.clone()) else { return };
+        let (flow, call) = (self.flow, prepared.call());
+        if *role == Role::Final {
+            on_line!(line, flow.finally(call), flow.finally(call), flow.finally(call));
+        } else {
+            on_line!(line, flow.compensate(call), flow.compensate(call), flow.compensate(call));
+        }
+        self.state.lock().unwrap().declared.push(path.to_owned());
+    }
+
+    /// Records the results of a step.
+    fn receive(&self, step: &Prepared<'_>, results: &[Result<String, StepError>]) -> Result<(), Failed> {
+        for (label, result) in step.labels.iter().zip(results) {
             let result = match result {
-                Ok(value) => StepResult::Value(value.split_whitespace().next().unwrap_or_default().to_owned()),
+                Ok(value) => StepResult::Value(first_word(value)),
                 Err(StepError { id: Some(id), status: Status::Cancelled, .. }) => StepResult::Cancelled(id.clone()),
                 Err(_) => continue,
             };
@@ -255,4 +341,9 @@ impl Interpreter<'_> {
         }
         if results.iter().all(Result::is_ok) { Ok(()) } else { Err(Failed) }
     }
+}
+
+/// Returns the part of a result that identifies its task.
+fn first_word(result: &str) -> String {
+    result.split_whitespace().next().unwrap_or_default().to_owned()
 }

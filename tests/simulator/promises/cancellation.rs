@@ -3,20 +3,28 @@
 use dtq::types::TaskId;
 use dtq::types::event::EventKind;
 
+use super::sagas::CLEANUPS_LEFT;
 use super::{Promise, Violation};
-use crate::ledger::{Ledger, Origin, Reply, StepResult};
+use crate::ledger::{CallEntry, Ledger, Origin, Reply, Role, StepResult};
 use crate::program::Run;
 
 pub(super) fn check(_: &Run, ledger: &Ledger) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut report = |promise, detail| violations.push(Violation { promise, detail });
-    let is_deliberate =
-        |id: &TaskId| ledger.tasks.get(id).is_some_and(|task| task.is_cancelled_on_purpose) || drops_itself(ledger, id);
+    let is_deliberate = |id: &TaskId| {
+        ledger.tasks.get(id).is_some_and(|task| task.is_cancelled_on_purpose)
+            || drops_itself(ledger, id)
+            || was_requeued_to_undo(ledger, id)
+    };
 
     for (id, task) in ledger.tasks.iter().filter(|(id, _)| !is_deliberate(id) && !is_superseded(ledger, id)) {
         let Some(cancelled) = task.first(EventKind::Cancelled) else { continue };
         if ledger.call_of(id).is_some_and(|call| !matches!(call.origin, Origin::Step(_))) {
             report(Promise::CancellationsHaveACause, format!("nobody cancelled {id}"));
+        }
+        // A step with a compensation belongs to its workflow, even if another caller has a handle to it.
+        if ledger.call_of(id).is_some_and(|call| call.role == Role::Undoable) {
+            continue;
         }
         for (label, call) in &ledger.calls {
             if matches!(&call.reply, Some((_, Reply::Joined(joined))) if joined == id) && call.began < cancelled.seen {
@@ -35,9 +43,8 @@ pub(super) fn check(_: &Run, ledger: &Ledger) -> Vec<Violation> {
     for (label, result) in &ledger.results {
         let StepResult::Cancelled(id) = result else { continue };
         let call = &ledger.calls[label];
-        // While it compensates, or after a requeue, a workflow may learn of steps that were cancelled with it.
-        let has_compensated = call.origin.workflow().is_some_and(|workflow| ledger.tasks[workflow].has_compensated);
-        if !is_deliberate(id) && !ledger.may_repeat(call) && !has_compensated {
+        // After a requeue, a workflow may learn of steps that were cancelled with it.
+        if !is_deliberate(id) && !ledger.may_repeat(call) {
             let is_own = ledger.tasks.get(id).is_some_and(|task| task.label.as_ref() == Some(label));
             let is_shared = !is_own && (call.function.has_key() || call.is_ambiguous);
             let promise =
@@ -48,10 +55,18 @@ pub(super) fn check(_: &Run, ledger: &Ledger) -> Vec<Violation> {
     violations
 }
 
+/// Returns true if a workflow was requeued with cleanups left, and has compensations. It then ends as cancelled.
+fn was_requeued_to_undo(ledger: &Ledger, id: &TaskId) -> bool {
+    let is_compensation = |call: &CallEntry| call.origin.workflow() == Some(id) && call.role.is_compensation();
+    ledger.calls.values().any(is_compensation)
+        && ledger.tasks[id].was_requeued()
+        && ledger.tasks[id].reports.iter().any(|(_, report)| report.starts_with(CLEANUPS_LEFT))
+}
+
 /// Returns true if a task may have run with arguments that make it drop itself. Another call may have replaced its own.
-fn drops_itself(ledger: &Ledger, id: &TaskId) -> bool {
+pub(super) fn drops_itself(ledger: &Ledger, id: &TaskId) -> bool {
     let Some(call) = ledger.call_of(id) else { return ledger.calls.values().any(|call| call.has_dropped_itself) };
-    let may_be_merged = |other: &&crate::ledger::CallEntry| {
+    let may_be_merged = |other: &&CallEntry| {
         other.function.id == call.function.id
             && other.key == call.key
             && (other.function.merges_calls() || other.is_ambiguous)

@@ -1,9 +1,11 @@
 //! The promises that hold in every state, and that a listing of all tasks shows.
 
+use dtq::types::event::EventKind;
 use dtq::types::{Status, TaskSummary};
 
+use super::sagas::may_have_committed;
 use super::{Promise, Violation};
-use crate::ledger::{CallEntry, Event, Ledger, Origin};
+use crate::ledger::{CallEntry, Event, Ledger, Origin, Role};
 use crate::program::Run;
 use crate::scenario::Mode;
 
@@ -75,6 +77,12 @@ fn steps(ledger: &Ledger, tasks: &[Unfinished<'_>]) -> Vec<Violation> {
         let has_key = task.idempotency_key.is_some() || task.unique_key.is_some();
         let may_be_shared =
             has_key && ledger.calls.values().filter(has_same_key).any(|other| other.origin != call.origin);
+        // Only force stops these, and a success does not wait for them.
+        let has_succeeded = ledger.tasks[workflow].events.last().is_some_and(|end| end.kind == EventKind::Succeeded);
+        let is_started_pivot = call.role == Role::Pivot && ledger.tasks[&task.id].first(EventKind::Started).is_some();
+        if has_succeeded && (is_started_pivot || may_have_committed(ledger, &task.id)) {
+            return false;
+        }
         workflow_has_ended && !may_be_shared && !task.cancel_requested && !ledger.tasks[&task.id].was_requeued()
     };
     let report = |(task, _): &Unfinished<'_>| {

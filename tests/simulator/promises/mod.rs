@@ -8,6 +8,7 @@ mod listing;
 mod order;
 mod priorities;
 mod refunds;
+mod sagas;
 mod schedules;
 mod workflows;
 
@@ -75,8 +76,24 @@ pub(crate) enum Promise {
     SucceededStepsKeepTheirResult,
     /// Whichever branch of a race is polled first, a replay has the effects of the live run, or is blocked.
     PollingOrderDecidesNothing,
-    /// No sequence of unconfirmed operator actions runs a step whose failure or cancellation the workflow has compensated for.
+    /// No sequence of unconfirmed operator actions runs a task after a fallback or an `on_failure` task has made up for its failure.
     RefundedOrdersAreNotShipped,
+
+    /// Each compensation and final step that applies succeeds before its workflow ends, or a dead letter says that it is left.
+    CleanupsRun,
+    /// No compensation is enqueued that does not apply, or that has already succeeded.
+    OnlyWhatWasDoneIsUndone,
+    /// Cleanups begin when the steps have ended, and run one after another in the reverse order of their declarations.
+    CleanupsRunInReverse,
+    /// After a compensation, no step starts and the workflow does not succeed, unless an operator confirms a restart.
+    CompensatedWorkflowsNeverResume,
+    /// No compensation is enqueued after a pivot has succeeded.
+    NothingIsUndoneAfterAPivot,
+    /// After an accepted cancellation, a workflow neither calls a task nor succeeds, unless a pivot that it had called succeeds. A
+    /// cancellation is too late only after a pivot or the end of the function.
+    CancellationsDoWhatTheySay,
+    /// Only force cancels a compensation, a final step, or a pivot that has started.
+    OnlyForceStopsACleanup,
 
     /// A refused action changes nothing and triggers nothing.
     RefusedActionChangesNothing,
@@ -143,8 +160,15 @@ impl Ledger {
 /// Checks the promises that concern a whole run, once all its tasks have ended.
 pub(crate) fn check_at_end(run: &Run) {
     let mut ledger = run.ledger();
-    let checks =
-        [fates::check, order::check, order::check_replacements, cancellation::check, workflows::check, refunds::check];
+    let checks = [
+        fates::check,
+        order::check,
+        order::check_replacements,
+        cancellation::check,
+        workflows::check,
+        refunds::check,
+        sagas::check,
+    ];
     let violations: Vec<_> = checks.into_iter().flat_map(|check| check(run, &ledger)).collect();
     ledger.violations.extend(violations);
 }

@@ -1,5 +1,7 @@
 //! Ordered work runs in the order of the calls.
 
+use std::time::Duration;
+
 use dtq::types::event::EventKind;
 
 use super::{Promise, Violation};
@@ -57,6 +59,7 @@ pub(super) fn check_replacements(_: &Run, ledger: &Ledger) -> Vec<Violation> {
         let is_newer = |call: &CallEntry| {
             (&call.names, call.queue, call.key) == (&older.names, older.queue, older.key)
                 && ledger.precedes(label, call)
+                && !is_relayed_too_late(ledger, label, call)
         };
         let ran_earlier = |call: &CallEntry| call.runs.first().is_some_and(|first| older.runs.last() > Some(first));
         if let Some((newer, _)) = calls.clone().find(|(_, call)| is_newer(call) && ran_earlier(call)) {
@@ -64,6 +67,16 @@ pub(super) fn check_replacements(_: &Run, ledger: &Ledger) -> Vec<Violation> {
         }
     }
     violations
+}
+
+/// Returns true if a row has left the outbox when the store no longer had to remember a newer call.
+fn is_relayed_too_late(ledger: &Ledger, row: &str, newer: &CallEntry) -> bool {
+    const MEMORY: Duration = Duration::from_secs(24 * 3600);
+    let events = ledger.tasks.values().flat_map(|task| &task.events);
+    let called = events.filter(|event| event.seen > newer.began).min_by_key(|event| event.seen);
+    let relayed = ledger.tasks_of(row).find_map(|(_, task)| task.events.first());
+    ledger.calls[row].origin == Origin::Outbox
+        && called.zip(relayed).is_some_and(|(called, relayed)| relayed.at >= called.at.plus(MEMORY))
 }
 
 fn is_same_group(one: &CallEntry, other: &CallEntry) -> bool {
@@ -78,6 +91,8 @@ fn is_before(run: &Run, ledger: &Ledger, one: &Member<'_>, other: &Member<'_>) -
         }
         (one, other) => one.workflow().is_some() && one.workflow() == other.workflow(),
     };
+    // A cleanup is called some time after its declaration.
+    let is_same_caller = is_same_caller && !one.call.role.is_cleanup() && !other.call.role.is_cleanup();
     if one.call.began == other.call.began {
         one.call.index < other.call.index
     } else if let (true, Some(first), Some(second)) = (is_same_caller, one.task.position, other.task.position) {

@@ -1,18 +1,17 @@
 //! No sequence of unconfirmed operator actions ships a refunded order.
 //!
-//! A *shipment* is any step, at any depth. Its *refund* is a task that one of its workflows has started in response to its failure or
-//! its cancellation, or an `on_failure` task.
+//! A *shipment* is any task but a cleanup. Its *refund* is written by hand: a task that one of its workflows has started in response to
+//! its failure, or an `on_failure` task. `sagas.rs` checks the compensations that a workflow declares.
 
 use dtq::types::TaskId;
 use dtq::types::event::EventKind;
 
 use super::{Promise, Violation};
-use crate::ledger::{COMPENSATED, Ledger, Origin, StepResult, TRY, TaskEntry, Tick};
+use crate::ledger::{Ledger, Origin, Role, StepResult, TRY, TaskEntry, Tick};
 use crate::program::Run;
 
 pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
-    let has_same_paths =
-        (ledger.started_versions.len() == 1 || run.scenario.is_safe_change()) && !run.scenario.tosses_coin();
+    let has_same_paths = super::workflows::has_same_paths(run, ledger);
     let violation = |(id, _): (&TaskId, _)| {
         let refund = refund_before(ledger, id).filter(|_| has_same_paths)?;
         Some(Violation::new(
@@ -25,12 +24,13 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
 
 /// A restart pays again, unless it skips the payment because of its key. The operator must know that.
 pub(crate) fn check_restart(ledger: &mut Ledger, workflow: &TaskId) {
-    let has_continued = ledger.reached.contains(&format!("{workflow}/r1.0"));
+    let has_continued = ledger.continued(workflow).is_some();
     let is_skipped = |(label, result): &&(String, StepResult)| {
         let call = &ledger.calls[label];
         matches!(result, StepResult::Value(_))
             && call.origin == Origin::Step(workflow.clone())
             && call.function.has_idempotency_key()
+            && call.role != Role::Undoable
             && !call.is_ambiguous
     };
     if let Some((label, _)) =
@@ -42,14 +42,11 @@ pub(crate) fn check_restart(ledger: &mut Ledger, workflow: &TaskId) {
 
 /// Returns a refund that preceded an unconfirmed requeue, which then caused a shipment.
 fn refund_before<'a>(ledger: &'a Ledger, shipment: &TaskId) -> Option<&'a TaskId> {
-    // The shipment, its workflow, and the ancestors of that.
-    let parent =
-        |id: &&TaskId| if let Origin::Step(workflow) = &ledger.call_of(id)?.origin { Some(workflow) } else { None };
-    let chain: Vec<_> = std::iter::successors(Some(shipment), parent).map(|id| &ledger.tasks[id]).collect();
+    let chain: Vec<_> = ledger.lineage(shipment).map(|id| &ledger.tasks[id]).collect();
     let labels: Vec<_> =
         chain[..chain.len() - 1].iter().filter_map(|task| task.label.as_ref()?.split_once('/')).collect();
-    let is_compensation = labels.iter().any(|(_, path)| path.contains(COMPENSATED.1));
-    if labels.is_empty() || is_compensation || ledger.call_of(shipment)?.function.is_workflow() {
+    let is_cleanup = ledger.lineage(shipment).filter_map(|id| ledger.call_of(id)).any(|call| call.role.is_cleanup());
+    if is_cleanup || ledger.call_of(shipment)?.function.is_workflow() {
         return None;
     }
 
@@ -60,10 +57,7 @@ fn refund_before<'a>(ledger: &'a Ledger, shipment: &TaskId) -> Option<&'a TaskId
 
     let mut refund_paths = Vec::new();
     for (workflow, path) in labels {
-        for (body, response) in [TRY, COMPENSATED] {
-            refund_paths
-                .extend(path.match_indices(body).map(|(at, _)| format!("{workflow}/{}{response}", &path[..at])));
-        }
+        refund_paths.extend(path.match_indices(TRY.0).map(|(at, _)| format!("{workflow}/{}{}", &path[..at], TRY.1)));
     }
     let is_refund = |id: &TaskId, task: &TaskEntry| {
         chain.iter().any(|failed| failed.failure_handlers.contains(id))

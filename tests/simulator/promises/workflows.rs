@@ -22,7 +22,7 @@ fn results(ledger: &Ledger) -> Vec<Violation> {
     for (label, result) in &ledger.results {
         let StepResult::Value(value) = result else { continue };
         let call = &ledger.calls[label];
-        let performer = value.parse().ok().and_then(|id| ledger.tasks.get(&id)?.label.as_ref()).unwrap_or(value);
+        let performer = ledger.performer(value);
         // Calls with equal arguments are interchangeable, whether they share a task or not.
         let is_equal = ledger.calls.get(performer).is_some_and(|other| {
             other.function.id == call.function.id && other.key == call.key && !call.has_own_arguments
@@ -77,6 +77,11 @@ fn repeated_steps(ledger: &Ledger) -> Vec<Violation> {
         }
     }
     violations
+}
+
+/// Returns true if a label names the same command in every execution of a workflow.
+pub(super) fn has_same_paths(run: &Run, ledger: &Ledger) -> bool {
+    (ledger.started_versions.len() == 1 || run.scenario.is_safe_change()) && !run.scenario.tosses_coin()
 }
 
 /// Returns true if the book says that a version can replay every history so far. Old code may be blocked by that of new code.

@@ -269,8 +269,9 @@ impl Snapshot {
         }
         for Accepted { id, .. } in accepted.iter().filter(|task| matches!(task.promise, Promise::Workflow(_))) {
             let history = client.history(id).await?;
-            let steps = history.steps().map(|step| Step {
-                name: step.name.clone(),
+            let steps = history.events.iter().filter(|event| event.kind.is_step()).map(|step| Step {
+                // A compensation has the name of its task, which all steps share. The only one is the refund.
+                name: if step.undoes.is_some() { "refund".to_owned() } else { step.name.clone() },
                 task: step.task.clone(),
                 is_done: step.state == HistoryEventState::Done,
             });

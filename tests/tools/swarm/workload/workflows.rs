@@ -27,9 +27,9 @@ pub(crate) enum Scenario {
     Race,
     /// Receives this many signals, and continues as new after every second one.
     Tally(u32),
-    /// Is cancelled at a random time, and compensates for its first step.
+    /// Is cancelled at a random time, and compensates for its first step unless its pivot has started.
     Booking,
-    /// The same, but it is cancelled while it waits for its second step.
+    /// The same, but it is cancelled before its pivot is due.
     Compensation,
     /// Fails, and is requeued with other arguments.
     Repair,
@@ -126,11 +126,9 @@ async fn tally(flow: &Flow, steps: Steps, numbers: Vec<u32>) -> Result<Vec<u32>,
 
 #[dtq::task]
 async fn booking(flow: &Flow, steps: Steps, ship_after: Duration) -> Result<(), TaskError> {
-    flow.run(steps.call("charge")).named("charge").await?;
-    dtq::select! {
-        shipped = flow.run(steps.call("ship").delay(ship_after)).named("ship") => shipped?,
-        () = flow.cancelled() => flow.run(steps.call("refund")).named("refund").await?,
-    };
+    let refund = steps.call("refund");
+    flow.run(steps.call("charge")).named("charge").compensate_with(|_| refund).await?;
+    flow.run(steps.call("ship").delay(ship_after)).named("ship").pivot().await?;
     Ok(())
 }
 

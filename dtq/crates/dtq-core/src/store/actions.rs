@@ -207,8 +207,8 @@ impl fmt::Display for ActionOutcome {
             Self::Done => f.write_str("done"),
             Self::Requested => f.write_str("cancellation requested"),
             Self::TooLate => f.write_str(
-                "not cancelled: it is too late, because the workflow has passed its pivot or has returned; a forced cancellation \
-                 would stop it without undoing anything",
+                "not cancelled: it is too late, because the workflow has passed its pivot or has returned; it can only go \
+                 forward, unless a forced cancellation stops it without undoing anything",
             ),
             Self::Protected => f.write_str(
                 "not cancelled: it is a compensation, a final step or a started pivot of a workflow; only a forced cancellation \

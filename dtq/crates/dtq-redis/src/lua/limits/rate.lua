@@ -10,7 +10,7 @@
 
 local queue = require('queue')
 
--- QUEUE: the lanes that stand for the whole queue.
+-- QUEUE: the lanes of the whole queue.
 local rate = { QUEUE = { '' } }
 
 local function key(q, lane) return q.root .. 'rate:' .. lane end

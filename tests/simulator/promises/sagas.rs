@@ -1,0 +1,360 @@
+//! A saga undoes exactly what it has done, in reverse order, and never after its pivot.
+//!
+//! What applies follows from the declarations of the function and the events of its tasks. No check reads a history.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use dtq::types::TaskId;
+use dtq::types::event::EventKind;
+
+use super::cancellation::drops_itself;
+use super::workflows::has_same_paths;
+use super::{Promise, Violation};
+use crate::ledger::{CallEntry, Cancellation, Event, Label, Ledger, Origin, Role, StepResult, TaskEntry, Tick};
+use crate::program::{Run, function_named};
+
+/// How the error of a workflow with unfinished cleanups begins, and how it names a failed cleanup as the cause.
+pub(super) const CLEANUPS_LEFT: &str = "it still has to ";
+const CLEANUP_FAILED: &str = "once this is fixed: step ";
+
+pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
+    if !has_same_paths(run, ledger) {
+        return Vec::new();
+    }
+    let workflows: BTreeSet<_> = ledger.calls.values().filter_map(|call| call.origin.workflow()).collect();
+    workflows.into_iter().flat_map(|id| Saga::all(ledger, id)).flat_map(|saga| saga.violations()).collect()
+}
+
+/// A workflow from its start or a restart until the next restart.
+struct Saga<'a> {
+    ledger: &'a Ledger,
+    id: &'a TaskId,
+    workflow: &'a TaskEntry,
+    period: Range<Tick>,
+    members: Vec<Member<'a>>,
+}
+
+/// A task that a saga has created.
+struct Member<'a> {
+    id: &'a TaskId,
+    label: &'a str,
+    call: &'a CallEntry,
+    task: &'a TaskEntry,
+    enqueued: &'a Event,
+}
+
+impl<'a> Member<'a> {
+    fn new(ledger: &'a Ledger, id: &'a TaskId) -> Option<Self> {
+        let task = &ledger.tasks[id];
+        Some(Self { id, label: task.label.as_ref()?, call: ledger.call_of(id)?, task, enqueued: task.events.first()? })
+    }
+
+    /// Returns its events before any requeue. The workflow may never learn of later ones.
+    fn first_life(&self) -> impl Iterator<Item = &'a Event> {
+        self.task.events.iter().take_while(|event| event.kind != EventKind::Requeued)
+    }
+
+    fn had_before(&self, kind: EventKind, other: &Event) -> bool {
+        self.first_life().any(|event| event.kind == kind && event.precedes(other))
+    }
+
+    fn may_have_had_before(&self, kind: EventKind, other: &Event) -> bool {
+        self.task.events.iter().any(|event| event.kind == kind && !other.precedes(event))
+    }
+
+    fn ends_after(&self, event: &Event) -> bool {
+        self.task.ends().next().is_none_or(|end| event.precedes(end))
+    }
+}
+
+/// The checks. Each describes the first violation of its promise.
+impl Saga<'_> {
+    fn violations(&self) -> Vec<Violation> {
+        let mut found = vec![
+            (Promise::OnlyWhatWasDoneIsUndone, self.needless_compensation()),
+            (Promise::CompensatedWorkflowsNeverResume, self.resumption()),
+            (Promise::OnlyForceStopsACleanup, self.stopped_cleanup()),
+        ];
+        if !self.may_be_revived() {
+            found.extend([
+                (Promise::CleanupsRun, self.ends().find_map(|end| self.missing_cleanup(end))),
+                (Promise::CleanupsRunInReverse, self.early_cleanup()),
+                (Promise::NothingIsUndoneAfterAPivot, self.compensation_after_pivot()),
+                (Promise::CancellationsDoWhatTheySay, self.wrong_answer()),
+            ]);
+        }
+        found.into_iter().filter_map(|(promise, detail)| Some(Violation { promise, detail: detail? })).collect()
+    }
+
+    fn missing_cleanup(&self, end: &Event) -> Option<String> {
+        let since = self.workflow.ends().map(|end| end.seen).filter(|&seen| seen < end.seen).max().unwrap_or(0);
+        if was_forced(self.ledger, self.id, &(since..end.seen)) || self.workflow.ends_as_unknown.contains(&end.number) {
+            return None;
+        }
+        let report = self.workflow.reports.iter().rfind(|(at, _)| (since..end.seen).contains(at));
+        let report = report.map_or("", |(_, report)| report);
+        let admits_rest = end.kind == EventKind::DeadLettered && report.starts_with(CLEANUPS_LEFT);
+        let round = self.round_at(end.seen);
+        let is_undone = end.kind != EventKind::Succeeded && !self.may_have_passed_pivot(round, end.seen);
+
+        let is_missing = |(label, call): &(&Label, &CallEntry)| {
+            let is_due = match &call.role {
+                Role::Final => !admits_rest || report.contains(CLEANUP_FAILED),
+                role => role.is_compensation() && is_undone && round_of(label) == round && !admits_rest,
+            };
+            let cause = self.cause_of(label, &call.role, end);
+            let applies = cause.is_some() || report.split_whitespace().any(|word| word == *label);
+            let has_run = self.members_of(label).any(|cleanup| {
+                cause.is_none_or(|cause| cleanup.task.ends().any(|done| !done.precedes(cause)))
+                    && (admits_rest || cleanup.may_have_had_before(EventKind::Succeeded, end))
+            });
+            is_due && applies && !has_run && !may_share(self.ledger, call) && !self.may_be_unseen(call)
+        };
+        let (label, _) = self.calls().find(is_missing)?;
+        Some(format!("{} ended with {:?}, but without {label}", self.id, end.kind))
+    }
+
+    /// Returns the latest event before `end` that calls for a cleanup. An execution can be lost with its declarations, so only a
+    /// later task proves that one without a step was stored.
+    fn cause_of(&self, label: &Label, role: &Role, end: &Event) -> Option<&Event> {
+        let causes = self.members.iter().filter_map(|member| match role {
+            Role::Undoes(step, kind) => member.first_life().find(|event| member.label == step && event.kind == *kind),
+            // A failed cleanup is repeated after the final steps.
+            _ if member.call.role.is_cleanup() && self.was_requeued(0..member.enqueued.seen) => None,
+            _ => member.task.declared.contains(label).then_some(member.enqueued),
+        });
+        causes.filter(|cause| cause.seen < end.seen).max_by_key(|cause| cause.seen)
+    }
+
+    fn needless_compensation(&self) -> Option<String> {
+        self.compensations().find_map(|Member { label, call, enqueued, .. }| {
+            if self.members_of(label).any(|earlier| earlier.had_before(EventKind::Succeeded, enqueued)) {
+                return Some(format!("{label} was enqueued again after it had succeeded"));
+            }
+            let Role::Undoes(step, kind) = &call.role else { return None };
+            let applies = self.members_of(step).any(|step| step.may_have_had_before(*kind, enqueued));
+            (!applies && !self.may_be_unseen(&self.ledger.calls[step]))
+                .then(|| format!("{label} was enqueued, but its step has not {kind:?}"))
+        })
+    }
+
+    fn early_cleanup(&self) -> Option<String> {
+        self.members.iter().filter(|member| member.call.role.is_cleanup()).find_map(|cleanup| {
+            let mut of_round = self.members.iter().filter(|other| round_of(other.label) == round_of(cleanup.label));
+            let other = of_round.find(|other| self.overtakes(cleanup, other))?;
+            Some(format!("{} did not wait for {}", cleanup.label, other.label))
+        })
+    }
+
+    fn overtakes(&self, cleanup: &Member<'_>, other: &Member<'_>) -> bool {
+        let (own, others) = (cleanup.enqueued.seen, other.enqueued.seen);
+        let is_unfinished = other.ends_after(cleanup.enqueued) && !self.was_requeued(own.min(others)..own.max(others));
+        if !other.call.role.is_cleanup() {
+            return is_unfinished && self.owns(other);
+        }
+        // The positions of two declarations in such a race differ from replay to replay.
+        if other.task.position <= cleanup.task.position || self.ledger.in_unbiased_race.contains(self.id) {
+            return false;
+        }
+        let needs_success = cleanup.call.role.is_compensation() && other.call.role.is_compensation();
+        let may_have_succeeded = may_share(self.ledger, other.call)
+            || self.may_be_unseen(other.call)
+            || self
+                .members_of(other.label)
+                .any(|task| task.may_have_had_before(EventKind::Succeeded, cleanup.enqueued));
+        is_unfinished || needs_success && !may_have_succeeded
+    }
+
+    fn resumption(&self) -> Option<String> {
+        let first = self.compensations().min_by_key(|member| member.enqueued.seen)?;
+        if self.workflow.restarts.contains(&(self.period.end, false)) {
+            return Some(format!("{} was restarted without a confirmation after {}", self.id, first.label));
+        }
+        if self.ends().any(|end| end.kind == EventKind::Succeeded)
+            || self.round_at(self.period.end) > round_of(first.label)
+        {
+            return Some(format!("{} completed its round after {}", self.id, first.label));
+        }
+        let is_late = |step: &&Member<'_>| {
+            // An operator may confirm the requeue of the step itself.
+            let is_confirmed = |event: &Event| {
+                event.kind == EventKind::Requeued
+                    && step
+                        .task
+                        .operations
+                        .iter()
+                        .any(|&at| self.ledger.first_confirmation.is_some_and(|first| first < at))
+            };
+            let mut events = step.task.events.iter().take_while(|event| !is_confirmed(event));
+            first.enqueued.precedes(step.enqueued)
+                || self.owns(step)
+                    && round_of(step.label) == round_of(first.label)
+                    && !step.call.function.is_workflow()
+                    && events.any(|event| event.kind == EventKind::Started && first.enqueued.precedes(event))
+        };
+        Some(format!("{} started after {}", self.forward().find(is_late)?.label, first.label))
+    }
+
+    fn compensation_after_pivot(&self) -> Option<String> {
+        let late = self.compensations().find(|member| self.has_passed_pivot(round_of(member.label)))?;
+        Some(format!("{} was enqueued although a pivot has succeeded", late.label))
+    }
+
+    fn wrong_answer(&self) -> Option<String> {
+        let mut answers = self.workflow.cancellations.iter().filter(|(at, _)| self.period.contains(at));
+        answers.find_map(|&(at, answer)| {
+            let end = self.ends().find(|end| end.seen > at)?;
+            let is_wrong = match answer {
+                Cancellation::Accepted => {
+                    end.kind == EventKind::Succeeded
+                        || self.forward().any(|member| (at..end.seen).contains(&member.enqueued.seen))
+                }
+                Cancellation::TooLate => !self.workflow.has_returned,
+                Cancellation::Forced => false,
+            };
+            (is_wrong && !self.may_have_passed_pivot(self.round_at(at), at))
+                .then(|| format!("the cancellation of {} was {answer:?}, and it went on without a pivot", self.id))
+        })
+    }
+
+    fn stopped_cleanup(&self) -> Option<String> {
+        self.members.iter().find_map(|member| {
+            let Member { id, call, label, .. } = member;
+            let cancelled = member.first_life().find(|event| event.kind == EventKind::Cancelled)?;
+            let is_protected =
+                call.role.is_cleanup() || call.role == Role::Pivot && member.had_before(EventKind::Started, cancelled);
+            (is_protected && !drops_itself(self.ledger, id) && !was_forced(self.ledger, id, &(0..cancelled.seen)))
+                .then(|| format!("{label} was cancelled without force"))
+        })
+    }
+}
+
+/// What the ledger says about a saga.
+impl<'a> Saga<'a> {
+    fn all(ledger: &'a Ledger, id: &'a TaskId) -> Vec<Self> {
+        let workflow = &ledger.tasks[id];
+        let restarts = workflow.restarts.iter().map(|(at, _)| *at);
+        let periods = [0].into_iter().chain(restarts.clone()).zip(restarts.chain([Tick::MAX]));
+        let saga = |(from, until)| {
+            let period = from..until;
+            let tasks = ledger.tasks.keys().filter_map(|task| Member::new(ledger, task));
+            let members =
+                tasks.filter(|task| task.call.origin.workflow() == Some(id) && period.contains(&task.enqueued.seen));
+            Self { ledger, id, workflow, members: members.collect(), period }
+        };
+        periods.map(saga).collect()
+    }
+
+    fn ends(&self) -> impl Iterator<Item = &'a Event> {
+        self.workflow.ends().filter(|end| self.period.contains(&end.seen))
+    }
+
+    fn was_requeued(&self, period: Range<Tick>) -> bool {
+        self.workflow.events.iter().any(|event| event.kind == EventKind::Requeued && period.contains(&event.seen))
+    }
+
+    fn round_at(&self, at: Tick) -> u8 {
+        self.ledger.continued(self.id).is_some_and(|continued| continued < at).into()
+    }
+
+    fn calls(&self) -> impl Iterator<Item = (&'a Label, &'a CallEntry)> {
+        self.ledger.calls.iter().filter(|(_, call)| call.origin.workflow() == Some(self.id))
+    }
+
+    fn members_of(&self, label: &str) -> impl Iterator<Item = &Member<'a>> {
+        self.members.iter().filter(move |member| member.label == label)
+    }
+
+    fn compensations(&self) -> impl Iterator<Item = &Member<'a>> {
+        self.members.iter().filter(|member| member.call.role.is_compensation())
+    }
+
+    /// Returns the steps and the detached tasks. A task whose arguments can be replaced may be another caller's.
+    fn forward(&self) -> impl Iterator<Item = &Member<'a>> {
+        self.members.iter().filter(|member| !member.call.role.is_cleanup() && !member.call.function.merges_calls())
+    }
+
+    /// Returns true for a step that the workflow cannot leave to another caller.
+    fn owns(&self, Member { call, .. }: &Member<'_>) -> bool {
+        matches!(call.origin, Origin::Step(_)) && (call.role != Role::Ordinary || !may_share(self.ledger, call))
+    }
+
+    fn pivots(&self, round: u8) -> impl Iterator<Item = (&'a Label, &'a CallEntry)> {
+        self.calls().filter(move |(label, call)| call.role == Role::Pivot && round_of(label) == round)
+    }
+
+    fn has_passed_pivot(&self, round: u8) -> bool {
+        let has_committed = |pivot: &Member<'_>| {
+            let child = &Saga::all(self.ledger, pivot.id)[0];
+            pivot.first_life().any(|event| event.kind == EventKind::Succeeded)
+                || !pivot.task.was_requeued()
+                    && !child.may_be_revived()
+                    && child.has_passed_pivot(child.round_at(Tick::MAX))
+        };
+        self.pivots(round).any(|(label, _)| {
+            let is_result = |(step, result): &(Label, _)| step == label && matches!(result, StepResult::Value(_));
+            self.members_of(label).any(has_committed)
+                || self.workflow.restarts.is_empty() && self.ledger.results.iter().any(is_result)
+        })
+    }
+
+    /// Returns false if it is certain that no pivot succeeded that was called before a tick.
+    fn may_have_passed_pivot(&self, round: u8, called_before: Tick) -> bool {
+        let may_have_committed = |pivot: &Member<'_>| may_have_committed(self.ledger, pivot.id);
+        self.pivots(round).filter(|(_, call)| call.began < called_before).any(|(label, call)| {
+            may_share(self.ledger, call)
+                || self.may_be_unseen(call)
+                || self.members_of(label).filter(|pivot| pivot.enqueued.seen < called_before).any(may_have_committed)
+        })
+    }
+
+    /// Returns true if a call may have created a task that was deleted before anybody saw its label.
+    fn may_be_unseen(&self, call: &CallEntry) -> bool {
+        self.ledger.tasks.values().any(|task| {
+            let fits = |first: &Event| first.seen > call.began && (first.queue == call.queue || call.is_ambiguous);
+            task.label.is_none()
+                && task.name.as_ref().is_none_or(|name| function_named(name) == Some(call.function.id))
+                && task.events.first().is_some_and(fits)
+        })
+    }
+
+    /// Returns true if it may have started again for another caller of its key. No event shows that.
+    fn may_be_revived(&self) -> bool {
+        self.workflow.revivals > 0 && self.ledger.call_of(self.id).is_some_and(|call| may_share(self.ledger, call))
+    }
+}
+
+/// Returns true if a task has succeeded, or is a workflow that may be too far along for a cancellation.
+pub(super) fn may_have_committed(ledger: &Ledger, id: &TaskId) -> bool {
+    let task = &ledger.tasks[id];
+    let has_pivot = |saga: &Saga<'_>| (0..2).any(|round| saga.may_have_passed_pivot(round, Tick::MAX));
+    task.first(EventKind::Succeeded).is_some() || task.has_returned || Saga::all(ledger, id).iter().any(has_pivot)
+}
+
+fn round_of(label: &str) -> u8 {
+    label.contains("/r1.").into()
+}
+
+/// Returns true if a call has a key that was used more than once.
+fn may_share(ledger: &Ledger, call: &CallEntry) -> bool {
+    let equal = ledger.calls.values().filter(|other| (other.function.id, other.key) == (call.function.id, call.key));
+    (call.function.has_key() || call.is_ambiguous) && (equal.count() > 1 || ledger.may_repeat(call))
+}
+
+/// Returns true if an operator has forced the cancellation of a task, or of a workflow that may wait for it.
+fn was_forced(ledger: &Ledger, id: &TaskId, period: &Range<Tick>) -> bool {
+    let is_forced = |(at, cancellation): &(Tick, _)| *cancellation == Cancellation::Forced && period.contains(at);
+    let may_wait = |call: &&CallEntry| {
+        ledger.call_of(id).is_some_and(|own| {
+            (own.function.id, own.key) == (call.function.id, call.key)
+                && (own.origin == call.origin || may_share(ledger, own))
+        })
+    };
+    ledger.tasks[id].cancellations.iter().any(is_forced)
+        || ledger
+            .calls
+            .values()
+            .filter(may_wait)
+            .any(|call| matches!(&call.origin, Origin::Step(workflow) if was_forced(ledger, workflow, period)))
+}
