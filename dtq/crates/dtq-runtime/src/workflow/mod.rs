@@ -365,7 +365,12 @@ impl Flow {
 
     /// Returns the tasks of a call. Arguments that cannot be encoded stop the execution.
     fn tasks(&self, calls: &impl Calls) -> Vec<NewTask> {
-        tasks_of(calls).unwrap_or_else(|stop| {
+        self.or_stop(tasks_of(calls))
+    }
+
+    /// Not generic over the task, so that it is compiled once.
+    fn or_stop(&self, tasks: Result<Vec<NewTask>, Stop>) -> Vec<NewTask> {
+        tasks.unwrap_or_else(|stop| {
             self.shared().stop(stop);
             Vec::new()
         })
