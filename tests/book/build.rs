@@ -32,8 +32,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
             for (line, code) in test_blocks(&text) {
                 let file = out.join(format!("{name}_line_{line}.rs"));
-                let with_hidden_lines = ("\n".repeat(line) + code).replace("\n# ", "\n");
-                fs::write(&file, with_hidden_lines)?;
+                fs::write(&file, "\n".repeat(line) + code)?;
                 writeln!(tests, "#[path = {file:?}] mod {name}_line_{line};")?;
             }
         }

@@ -18,7 +18,7 @@ async fn step_slow(ctx: &Context, #[state] probe: &Probe, what: String) -> Resul
         ctx.cancelled().await;
         tokio::time::sleep(10 * GRACE).await;
         ctx.log("has outlasted the grace period");
-        std::future::pending().await
+        std::future::pending::<()>().await;
     };
     tokio::select! {
         () = probe.gate() => {}
