@@ -116,6 +116,14 @@ async fn a_replay_takes_the_recorded_branch_or_is_blocked(w: &World) {
         (Branch::TimerAndNamedStep, true),
     ] {
         let handle = flow_cards::enqueue(branch, is_random).on(&fixture.client).await.unwrap();
+        // On a busy machine, all races together can take longer than one wait allows.
+        for races in 1..=16 {
+            eventually(&format!("race {races} is decided"), || async {
+                let history = fixture.client.history(handle.id()).await.unwrap();
+                (history.steps().filter(|step| step.state == HistoryEventState::Done).count() >= races).then_some(())
+            })
+            .await;
+        }
         waits_for(&handle, "signal go").await;
         handles.push(handle);
     }
