@@ -8,9 +8,10 @@ use super::{assert_has, own_server, url_of};
 #[tokio::test]
 async fn each_mode_checks_what_it_promises() {
     let (mut server, admin) = own_server(&[]);
-    let url = url_of(&server, "USER");
+    // Without optimizations, hashing a password can exceed the default timeout on a busy machine.
+    let url = format!("{}?connect_timeout=60s&response_timeout=60s", url_of(&server, "USER"));
     let connect = async |user: &str, parameters: &str| {
-        let url = format!("{}?{}", url.replace("USER", user), parameters.replace('~', &certificate("")));
+        let url = format!("{}&{}", url.replace("USER", user), parameters.replace('~', &certificate("")));
         Client::connect(&url)?.check().await
     };
     assert_has(connect("jobs", "sslmode=require").await.unwrap_err(), "enable ssl on the server");
@@ -20,7 +21,7 @@ async fn each_mode_checks_what_it_promises() {
         run(dtq_command(&["migrate", "--url", &url.replace("USER", "jobs")]).envs(variables))
     };
     assert_has(migrate().err, "enable ssl on the server");
-    let with_ca = format!("{}?sslrootcert={}", url_of(&server, "jobs"), certificate("ca.pem"));
+    let with_ca = format!("{}&sslrootcert={}", url.replace("USER", "jobs"), certificate("ca.pem"));
     assert_has(run(dtq_command(&["migrate", "--url", &with_ca]).env("PGSSLMODE", "disable")).err, "enable ssl");
 
     admin.run("ALTER USER jobs PASSWORD 'hunter2'; CREATE USER client IN ROLE jobs");
@@ -61,6 +62,7 @@ async fn each_mode_checks_what_it_promises() {
     assert_has(run(status.env("PGSSLMODE", "require").env("HOME", home.path())).err, "the server's CA");
 
     restart_as("server");
-    assert_has(migrate().out, "up to date");
+    let migrated = migrate();
+    assert!(migrated.out.contains("up to date"), "{migrated:?}");
     connect("client", "sslmode=verify-full&sslrootcert=~ca.pem&sslcert=~client.pem&sslkey=~client.key").await.unwrap();
 }
