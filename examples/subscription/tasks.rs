@@ -68,8 +68,15 @@ pub(crate) async fn send_invoice(user: u64, receipt: String) {
 
 /// Refunds the rest of the month, and returns that amount in cents.
 #[dtq::task(max_attempts = 10)]
-pub(crate) async fn refund(ctx: &Context, receipt: String, plan: Plan, paid_until: Timestamp) -> u64 {
-    let cents = plan.cents() * paid_until.since(ctx.enqueued_at()).as_secs() / MONTH.as_secs();
+pub(crate) async fn refund(
+    ctx: &Context,
+    receipt: String,
+    plan: Plan,
+    paid_until: Timestamp,
+) -> Result<u64, TaskError> {
+    // A refund that is requeued days later pays the same amount.
+    let unused = || async { Ok::<_, TaskError>(paid_until.since(ctx.enqueued_at()).as_secs()) };
+    let cents = plan.cents() * ctx.once(&receipt, MONTH, unused).await? / MONTH.as_secs();
     println!("{receipt}: refunding {cents} cents");
-    cents
+    Ok(cents)
 }

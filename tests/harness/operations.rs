@@ -207,8 +207,7 @@ impl World {
 
     /// Like [`Self::requeue`], but the store may refuse.
     pub async fn try_requeue(&self, id: &TaskId) -> ActionOutcome {
-        let action =
-            TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false };
+        let action = TaskAction::requeue(RequeueFrom::Unsuccessful);
         self.act_on(id, action).await
     }
 

@@ -444,6 +444,7 @@ impl Generator {
             3 => One(Requeue, target),
             2 => Restart(target),
             1 => RequeueAndCancel(target),
+            2 => SkipFailed(target),
             1 => RequeueSucceeded(target),
             2 => Correct(target),
         )

@@ -65,6 +65,8 @@ pub(crate) struct CallEntry {
     /// False if its label is only in its metadata, so that other calls can have equal arguments.
     pub(crate) has_own_arguments: bool,
     pub(crate) has_dropped_itself: bool,
+    /// True if it has run with arguments that make it return a permanent error.
+    pub(crate) may_have_refused: bool,
     /// When a task function was called with its arguments.
     pub(crate) runs: Vec<Tick>,
 }
@@ -129,6 +131,8 @@ pub(crate) struct TaskEntry {
     pub(crate) cancellations: Vec<(Tick, Cancellation)>,
     /// When an operator restarted it, and whether that was with a confirmation.
     pub(crate) restarts: Vec<(Tick, bool)>,
+    /// When an operator skipped its failed cleanups and its steps in doubt.
+    pub(crate) skips: Vec<Tick>,
     /// The numbers of the events with which it became a dead letter because no worker knew it.
     pub(crate) ends_as_unknown: BTreeSet<usize>,
     /// True if it is a workflow whose function has returned a result.

@@ -141,7 +141,9 @@ fn interrupt(saga: Saga, fatal: usize, expected: &[Seen]) {
     let mut runs = Vec::new();
     for failing in 0..calls.count {
         let failing = if failing < fatal { vec![failing, fatal] } else { vec![failing] };
-        runs.push(run(saga, &failing, &[Wait(DURATION), Operate(One(Requeue, Any(0)))]));
+        for remedy in [One(Requeue, Any(0)), SkipFailed(Any(0))] {
+            runs.push(run(saga, &failing, &[Wait(DURATION), Operate(remedy)]));
+        }
     }
 
     for point in points(saga, &[]).into_iter().step_by(sized(7, 1)) {
@@ -221,6 +223,13 @@ fn each_promise_notices_a_tampered_ledger() {
     breaks(CleanupsRunInReverse, |ledger| task(ledger, "r0.1u").position = Some(100));
     breaks(CompensatedWorkflowsNeverResume, |ledger| task(ledger, "r0.2").events = task(ledger, "r0.0").events.clone());
     breaks(NothingIsUndoneAfterAPivot, |ledger| end_as(ledger, "r0.3", Succeeded));
+    breaks(SagasDoNotGuess, |ledger| ledger.calls.values_mut().for_each(|call| call.may_have_refused = false));
+    breaks(SkippedCleanupsStaySkipped, |ledger| {
+        let refund = task(ledger, "r0.2u");
+        let (label, enqueued) = (refund.label.clone(), refund.events[0].seen);
+        task(ledger, "r0.1u").label = label;
+        ledger.tasks.values_mut().next().unwrap().skips.push(enqueued);
+    });
     breaks(OnlyForceStopsACleanup, |ledger| end_as(ledger, "r0.1u", Cancelled));
     for answer in [Cancellation::Accepted, Cancellation::TooLate] {
         breaks(CancellationsDoWhatTheySay, |ledger| {

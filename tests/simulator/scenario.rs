@@ -280,6 +280,7 @@ parts! {
         ForceCancel(Target),
         Restart(Target),
         RequeueAndCancel(Target),
+        SkipFailed(Target),
         RequeueSucceeded(Target),
         /// Requeues a task with arguments that make it succeed.
         Correct(Target),

@@ -1,6 +1,6 @@
 //! Compensations, pivots and final steps.
 
-use HistoryEventState::{Done, Failed, Pending};
+use HistoryEventState::{Done, Failed, InDoubt, Pending, Skipped};
 
 use super::*;
 
@@ -24,7 +24,7 @@ async fn step_slow(ctx: &Context, #[state] probe: &Probe, what: String) -> Resul
         () = probe.gate() => {}
         () = outlasts_grace => {}
     }
-    if probe.count("broken") > 0 { Err("broken".into()) } else { Ok(what) }
+    if probe.count("broken") > 0 { Err(TaskError::permanent("broken")) } else { Ok(what) }
 }
 
 fn slow(what: &str) -> Call<step_slow> {
@@ -67,8 +67,10 @@ async fn a_late_success_is_undone_and_the_workflow_never_resumes(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker_with(WorkerFixture::config().cancel_grace(GRACE)).await;
     let handle = charging(&fixture, "default").await;
-    cancel_until(&handle, "its cancelled steps to end").await;
+    cancel_until(&handle, "the result of step_slow, to undo it").await;
     let charge = task_of_step(&fixture, handle.id(), 1).await;
+    assert!(!w.record(&charge).await.cancel_requested);
+    fixture.client.cancel(&charge, "").await.unwrap();
     eventually("the grace period has passed", || async { w.record(&charge).await.log.pop() }).await;
     fixture.probe.open(1);
     assert_eq!(fixture.reaches(&handle, Status::Cancelled).await.last_failure().unwrap().message, "withdrawn");
@@ -282,7 +284,7 @@ async fn an_error_and_an_invalid_call_undo_a_step_that_lost_a_race(w: &World) {
         let handle = saga_race::enqueue(is_invalid).on(&fixture.client).await.unwrap();
         fixture.probe.wait_for("charge", 1).await;
         handle.signal(GO, ()).await.unwrap();
-        waits_for(&handle, "its cancelled steps to end").await;
+        waits_for(&handle, "the result of step_slow, to undo it").await;
         fixture.probe.open(1);
         assert!(dead_letter(&fixture, &handle).await.contains(error));
         assert_eq!(fixture.probe.notes(), ["charge", "refund"]);
@@ -527,18 +529,208 @@ async fn saga_with_child_as_final_step(flow: &Flow) {
     flow.finally(saga_order::enqueue("default".into()));
 }
 
-async fn a_bulk_cancellation_spares_the_steps_of_a_cleanup(w: &World) {
+async fn a_cancellation_spares_the_steps_of_a_cleanup(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     saga_with_child_as_final_step::enqueue().on(&fixture.client).await.unwrap();
     fixture.probe.wait_for("charge", 1).await;
+    let charge = fixture.client.tasks().task("step_slow").list(1).await.unwrap().remove(0).id;
+    assert_eq!(fixture.client.cancel(&charge, "").await.unwrap(), ActionOutcome::Protected);
     let report = fixture.client.queue("default").tasks().cancel("").await.unwrap();
     assert_eq!((report.done, report.requested), (0, 0));
     fixture.probe.open(2);
     worker.stop().await;
 }
 
+/// Has its effect, but loses the reply until the test has noted `repaired`.
+#[dtq::task(backoff = fixed("1h"))]
+async fn step_unanswered(#[state] probe: &Probe, what: String) -> Result<(), TaskError> {
+    let has_reply = probe.count("repaired") > 0;
+    probe.note(&what);
+    match what.as_str() {
+        "decline" => Err(TaskError::cancel("declined")),
+        _ if has_reply => Ok(()),
+        _ => Err("timed out".into()),
+    }
+}
+
+#[dtq::task(dead_letter = false)]
+async fn saga_unanswered(flow: &Flow, what: String, attempts: u32) -> Result<(), TaskError> {
+    flow.compensate(note("release"));
+    let step = flow.run(step_unanswered::enqueue(what.clone()).max_attempts(attempts));
+    Ok(if what == "charge" { step.compensate_with(|()| note("refund")).await? } else { step.pivot().await? })
+}
+
+/// Cancels a workflow whose charge waits for its retry, and returns both.
+async fn cancelled_between_attempts(fixture: &WorkerFixture<'_>) -> (Handle<()>, Handle<()>) {
+    let handle = saga_unanswered::enqueue("charge".into(), 2).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("charge", 1).await;
+    let charge = fixture.client.handle(task_of_step(fixture, handle.id(), 0).await);
+    fixture.reaches(&charge, Status::Retrying).await;
+    cancel_until(&handle, "the result of step_unanswered, to undo it").await;
+    (handle, charge)
+}
+
+async fn a_step_that_has_lost_its_reply_is_retried_and_undone(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let (handle, charge) = cancelled_between_attempts(&fixture).await;
+    fixture.probe.note("repaired");
+    fixture.client.run_now(charge.id(), "").await.unwrap();
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(fixture.probe.notes(), ["charge", "repaired", "charge", "refund", "release"]);
+    worker.stop().await;
+}
+
+async fn a_step_without_an_answer_is_left_to_an_operator(w: &World) {
+    for is_cancelled in [false, true] {
+        let fixture = WorkerFixture::new(w);
+        let worker = fixture.worker().await;
+        let (handle, charge) = cancelled_between_attempts(&fixture).await;
+        if is_cancelled {
+            charge.cancel("").await.unwrap()
+        } else {
+            fixture.client.run_now(charge.id(), "").await.unwrap()
+        };
+        let doubt = format!("`step_unanswered` ({}) may have had an effect", charge.id());
+        assert!(dead_letter(&fixture, &handle).await.starts_with(&doubt));
+        assert_eq!(states(&fixture, &handle, HistoryEventKind::Step).await, [InDoubt]);
+
+        let requeue = requeue_of(&fixture, &handle);
+        for refused in [requeue.clone(), requeue.clone().cancel(), requeue.clone().restart()] {
+            assert!(outcome(refused).await.to_string().contains(&doubt));
+        }
+        assert_eq!(outcome(requeue.clone().skip_failed()).await, ActionOutcome::Done);
+        fixture.reaches(&handle, Status::Cancelled).await;
+        assert_eq!((fixture.probe.count("release"), fixture.probe.count("refund")), (1, 0));
+        assert!(outcome(requeue.skip_failed()).await.to_string().contains("without `--skip-failed`"));
+        worker.stop().await;
+    }
+}
+
+#[dtq::task]
+async fn saga_unanswered_child(flow: &Flow) -> Result<(), TaskError> {
+    flow.compensate(note("refund"));
+    Ok(flow.run(saga_unanswered::enqueue("ship".into(), 1)).pivot().await?)
+}
+
+async fn nothing_is_undone_while_a_pivot_is_in_doubt(w: &World) {
+    for has_shipped in [true, false] {
+        let fixture = WorkerFixture::new(w);
+        let worker = fixture.worker().await;
+        let parent = saga_unanswered_child::enqueue().on(&fixture.client).await.unwrap();
+        assert!(dead_letter(&fixture, &parent).await.contains("so nothing was undone"));
+        let child: Handle<()> = fixture.client.handle(task_of_step(&fixture, parent.id(), 0).await);
+        let refusal = outcome(requeue_of(&fixture, &parent).skip_failed()).await.to_string();
+        assert!(refusal.contains(&format!("in workflow {}", child.id())), "{refusal}");
+
+        if has_shipped {
+            fixture.probe.note("repaired");
+            assert_eq!(outcome(requeue_of(&fixture, &parent)).await, ActionOutcome::Done);
+            parent.result(TIMEOUT).await.unwrap();
+            assert_eq!(fixture.probe.notes(), ["ship", "repaired", "ship"]);
+        } else {
+            for handle in [&child, &parent] {
+                assert_eq!(outcome(requeue_of(&fixture, handle).skip_failed()).await, ActionOutcome::Done);
+                fixture.reaches(handle, Status::Cancelled).await;
+            }
+            assert_eq!(fixture.probe.notes(), ["ship", "release", "refund"]);
+        }
+        worker.stop().await;
+    }
+}
+
+async fn a_pivot_that_has_succeeded_by_itself_cannot_be_skipped(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_unanswered::enqueue("ship".into(), 1).on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    let pivot: Handle<()> = fixture.client.handle(task_of_step(&fixture, handle.id(), 0).await);
+    fixture.probe.note("repaired");
+    assert_eq!(outcome(requeue_of(&fixture, &pivot)).await, ActionOutcome::Done);
+    pivot.result(TIMEOUT).await.unwrap();
+    assert!(outcome(requeue_of(&fixture, &handle).skip_failed()).await.to_string().contains("may have succeeded"));
+    requeue(&fixture).await;
+    handle.result(TIMEOUT).await.unwrap();
+    assert_eq!(fixture.probe.notes(), ["ship", "repaired", "ship"]);
+    worker.stop().await;
+}
+
+async fn a_pivot_that_cancels_itself_has_answered(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_unanswered::enqueue("decline".into(), 1).on(&fixture.client).await.unwrap();
+    fixture.reaches(&handle, Status::Failed).await;
+    assert_eq!(fixture.probe.notes(), ["decline", "release"]);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn saga_with_undoable_child(flow: &Flow) -> Result<u32, TaskError> {
+    Ok(flow.run(saga_valve::enqueue()).compensate_with(|_| note("undo")).await?)
+}
+
+async fn a_child_whose_final_step_fails_is_in_doubt(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    fixture.probe.note("broken");
+    fixture.probe.open(1);
+    let parent = saga_with_undoable_child::enqueue().on(&fixture.client).await.unwrap();
+    assert!(dead_letter(&fixture, &parent).await.contains("may have had an effect"));
+    let child: Handle<u32> = fixture.client.handle(task_of_step(&fixture, parent.id(), 0).await);
+    assert_eq!(outcome(requeue_of(&fixture, &child).skip_failed()).await, ActionOutcome::Done);
+    child.result(TIMEOUT).await.unwrap();
+    requeue(&fixture).await;
+    assert_eq!(parent.result(TIMEOUT).await.unwrap(), 7);
+    worker.stop().await;
+}
+
+async fn an_operator_skips_a_compensation_that_cannot_succeed(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let failing = saga_many::enqueue().on(&fixture.client).await.unwrap();
+    let invalid = saga_child::enqueue(Plot::HasAnInvalidRefund).on(&fixture.client).await.unwrap();
+    for (id, expected) in [(failing.id(), &[Skipped, Done][..]), (invalid.id(), &[Skipped])] {
+        let handle: Handle<()> = fixture.client.handle(id.clone());
+        dead_letter(&fixture, &handle).await;
+        assert_eq!(outcome(requeue_of(&fixture, &handle).skip_failed()).await, ActionOutcome::Done);
+        fixture.reaches(&handle, Status::Cancelled).await;
+        assert_eq!(states(&fixture, &handle, HistoryEventKind::Compensation).await, expected);
+    }
+    assert_eq!(["gated 3", "undo 10"].map(|note| fixture.probe.count(note)), [1, 1]);
+    worker.stop().await;
+}
+
+#[dtq::task(unique)]
+async fn saga_latest(flow: &Flow) -> Result<(), TaskError> {
+    flow.compensate(step_gated::enqueue(1));
+    Err("rejected".into())
+}
+
+async fn a_superseded_saga_can_finish_its_undoing(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_latest::enqueue().on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    fixture.probe.note("opened");
+    w.advance(Duration::from_secs(1));
+    dead_letter(&fixture, &saga_latest::enqueue().on(&fixture.client).await.unwrap()).await;
+    assert!(outcome(requeue_of(&fixture, &handle)).await.to_string().contains("with `--cancel`"));
+    assert_eq!(outcome(requeue_of(&fixture, &handle).cancel()).await, ActionOutcome::Done);
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(fixture.probe.count("gated 1"), 3);
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_step_that_has_lost_its_reply_is_retried_and_undone,
+    a_step_without_an_answer_is_left_to_an_operator,
+    nothing_is_undone_while_a_pivot_is_in_doubt,
+    a_pivot_that_has_succeeded_by_itself_cannot_be_skipped,
+    a_pivot_that_cancels_itself_has_answered,
+    a_child_whose_final_step_fails_is_in_doubt,
+    an_operator_skips_a_compensation_that_cannot_succeed,
+    a_superseded_saga_can_finish_its_undoing,
     a_child_without_cleanups_awaits_its_pivot_before_it_fails,
     a_late_pivot_does_not_commit_the_next_round,
     a_child_past_its_pivot_is_cancelled_in_its_next_round,
@@ -547,7 +739,7 @@ on_all_stores! {
     no_requeue_abandons_a_failed_compensation,
     cleanups_run_despite_invalid_calls_and_results,
     a_compensation_does_not_share_a_success_from_before_its_declaration,
-    a_bulk_cancellation_spares_the_steps_of_a_cleanup,
+    a_cancellation_spares_the_steps_of_a_cleanup,
     a_late_success_is_undone_and_the_workflow_never_resumes,
     a_failed_step_has_no_result_to_undo,
     a_pivot_that_has_not_started_is_cancelled,

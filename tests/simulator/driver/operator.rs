@@ -159,6 +159,15 @@ impl Driver<'_> {
                 }
                 return Ok(answer);
             }
+            Operation::SkipFailed(target) => {
+                let id = self.select(*target, |task| task.is_workflow && task.status == Status::DeadLettered);
+                let now = self.run.ledger().note(String::new());
+                let answer = self.requeue(id.clone(), &["--skip-failed"]).await?;
+                if let Some(id) = id.filter(|_| answer.changed == Some(1)) {
+                    self.run.ledger().task(&id).skips.push(now);
+                }
+                return Ok(answer);
+            }
             Operation::RequeueSucceeded(target) => {
                 let id = self.select(*target, |task| task.status == Status::Succeeded);
                 return self.requeue(id, &["--include-succeeded"]).await;

@@ -160,6 +160,7 @@ impl Prepared<'_> {
                 is_ambiguous: false,
                 has_own_arguments: self.has_own_arguments(),
                 has_dropped_itself: false,
+                may_have_refused: false,
                 reply: None,
                 runs: Vec::new(),
             };

@@ -93,8 +93,11 @@ impl Process {
     fn record_run(&self, input: &Input, metadata: &Metadata) -> bool {
         let Some(label) = input.label(metadata) else { return false };
         let mut ledger = self.run.ledger();
-        let drops_itself = input.behaviour == Some(Behaviour::DropItself);
-        ledger.calls.entry(label.clone()).and_modify(|call| call.has_dropped_itself |= drops_itself);
+        if let Some(call) = ledger.calls.get_mut(&label) {
+            call.has_dropped_itself |= input.behaviour == Some(Behaviour::DropItself);
+            call.may_have_refused |=
+                matches!(input.behaviour, Some(Behaviour::FailPermanently | Behaviour::FailPermanentlyOnce));
+        }
         if input.behaviour == Some(Behaviour::RateLimitedOnce) {
             ledger.rate_limited.extend(input.function);
         }

@@ -55,12 +55,13 @@ pub(super) fn check(_: &Run, ledger: &Ledger) -> Vec<Violation> {
     violations
 }
 
-/// Returns true if a workflow was requeued with cleanups left, and has compensations. It then ends as cancelled.
+/// Returns true if a workflow was requeued to skip or to continue its compensations. It then ends as cancelled.
 fn was_requeued_to_undo(ledger: &Ledger, id: &TaskId) -> bool {
     let is_compensation = |call: &CallEntry| call.origin.workflow() == Some(id) && call.role.is_compensation();
-    ledger.calls.values().any(is_compensation)
-        && ledger.tasks[id].was_requeued()
-        && ledger.tasks[id].reports.iter().any(|(_, report)| report.starts_with(CLEANUPS_LEFT))
+    !ledger.tasks[id].skips.is_empty()
+        || ledger.calls.values().any(is_compensation)
+            && ledger.tasks[id].was_requeued()
+            && ledger.tasks[id].reports.iter().any(|(_, report)| report.starts_with(CLEANUPS_LEFT))
 }
 
 /// Returns true if a task may have run with arguments that make it drop itself. Another call may have replaced its own.

@@ -17,6 +17,9 @@ use crate::program::{Run, function_named};
 /// How the error of a workflow with unfinished cleanups begins, and how it names a failed cleanup as the cause.
 pub(super) const CLEANUPS_LEFT: &str = "it still has to ";
 const CLEANUP_FAILED: &str = "once this is fixed: step ";
+/// How it names a step in doubt, and how it says that this is a pivot.
+const IN_DOUBT: &str = "may have had an effect";
+const PIVOT_IN_DOUBT: &str = "so nothing was undone";
 
 pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
     if !has_same_paths(run, ledger) {
@@ -81,6 +84,8 @@ impl Saga<'_> {
                 (Promise::CleanupsRun, self.ends().find_map(|end| self.missing_cleanup(end))),
                 (Promise::CleanupsRunInReverse, self.early_cleanup()),
                 (Promise::NothingIsUndoneAfterAPivot, self.compensation_after_pivot()),
+                (Promise::SagasDoNotGuess, self.unanswered_steps().find_map(|step| self.guess_about(step))),
+                (Promise::SkippedCleanupsStaySkipped, self.repeated_skip()),
                 (Promise::CancellationsDoWhatTheySay, self.wrong_answer()),
             ]);
         }
@@ -88,15 +93,12 @@ impl Saga<'_> {
     }
 
     fn missing_cleanup(&self, end: &Event) -> Option<String> {
-        let since = self.workflow.ends().map(|end| end.seen).filter(|&seen| seen < end.seen).max().unwrap_or(0);
-        if was_forced(self.ledger, self.id, &(since..end.seen)) || self.workflow.ends_as_unknown.contains(&end.number) {
-            return None;
-        }
-        let report = self.workflow.reports.iter().rfind(|(at, _)| (since..end.seen).contains(at));
-        let report = report.map_or("", |(_, report)| report);
+        let report = self.report_of(end)?;
         let admits_rest = end.kind == EventKind::DeadLettered && report.starts_with(CLEANUPS_LEFT);
         let round = self.round_at(end.seen);
-        let is_undone = end.kind != EventKind::Succeeded && !self.may_have_passed_pivot(round, end.seen);
+        let is_held_back = report.contains(PIVOT_IN_DOUBT) && self.may_doubt_pivot(round, end);
+        let is_undone =
+            end.kind != EventKind::Succeeded && !is_held_back && !self.may_have_passed_pivot(round, end.seen);
 
         let is_missing = |(label, call): &(&Label, &CallEntry)| {
             let is_due = match &call.role {
@@ -107,7 +109,9 @@ impl Saga<'_> {
             let applies = cause.is_some() || report.split_whitespace().any(|word| word == *label);
             let has_run = self.members_of(label).any(|cleanup| {
                 cause.is_none_or(|cause| cleanup.task.ends().any(|done| !done.precedes(cause)))
-                    && (admits_rest || cleanup.may_have_had_before(EventKind::Succeeded, end))
+                    && (admits_rest
+                        || self.is_skipped(cleanup, end)
+                        || cleanup.may_have_had_before(EventKind::Succeeded, end))
             });
             is_due && applies && !has_run && !may_share(self.ledger, call) && !self.may_be_unseen(call)
         };
@@ -160,9 +164,10 @@ impl Saga<'_> {
         let needs_success = cleanup.call.role.is_compensation() && other.call.role.is_compensation();
         let may_have_succeeded = may_share(self.ledger, other.call)
             || self.may_be_unseen(other.call)
-            || self
-                .members_of(other.label)
-                .any(|task| task.may_have_had_before(EventKind::Succeeded, cleanup.enqueued));
+            || self.members_of(other.label).any(|task| {
+                task.may_have_had_before(EventKind::Succeeded, cleanup.enqueued)
+                    || self.is_skipped(task, cleanup.enqueued)
+            });
         is_unfinished || needs_success && !may_have_succeeded
     }
 
@@ -199,6 +204,31 @@ impl Saga<'_> {
     fn compensation_after_pivot(&self) -> Option<String> {
         let late = self.compensations().find(|member| self.has_passed_pivot(round_of(member.label)))?;
         Some(format!("{} was enqueued although a pivot has succeeded", late.label))
+    }
+
+    fn guess_about(&self, step: &Member<'_>) -> Option<String> {
+        let end = self.ends().find(|end| step.enqueued.seen < end.seen)?;
+        let round = round_of(step.label);
+        if end.kind == EventKind::Succeeded
+            || self.round_at(end.seen) != round
+            || self.may_have_passed_pivot(round, end.seen)
+        {
+            return None;
+        }
+        if !self.report_of(end)?.contains(IN_DOUBT) || end.kind != EventKind::DeadLettered {
+            return Some(format!("{} did not report that {} has given no answer", self.id, step.label));
+        }
+        let early = self
+            .compensations()
+            .find(|member| step.call.role == Role::Pivot && !self.is_skipped(step, member.enqueued))?;
+        Some(format!("{} was enqueued, although {} has given no answer", early.label, step.label))
+    }
+
+    fn repeated_skip(&self) -> Option<String> {
+        let is_repeated = |member: &&Member<'_>| {
+            self.members_of(member.label).any(|earlier| self.is_skipped(earlier, member.enqueued))
+        };
+        Some(format!("{} was enqueued after it had been skipped", self.compensations().find(is_repeated)?.label))
     }
 
     fn wrong_answer(&self) -> Option<String> {
@@ -248,6 +278,48 @@ impl<'a> Saga<'a> {
 
     fn ends(&self) -> impl Iterator<Item = &'a Event> {
         self.workflow.ends().filter(|end| self.period.contains(&end.seen))
+    }
+
+    /// Returns the result or the error of an end, or `None` if the workflow had no say in it.
+    fn report_of(&self, end: &Event) -> Option<&str> {
+        let since = self.workflow.ends().map(|end| end.seen).filter(|&seen| seen < end.seen).max().unwrap_or(0);
+        if was_forced(self.ledger, self.id, &(since..end.seen)) || self.workflow.ends_as_unknown.contains(&end.number) {
+            return None;
+        }
+        let report = self.workflow.reports.iter().rfind(|(at, _)| (since..end.seen).contains(at));
+        Some(report.map_or("", |(_, report)| report))
+    }
+
+    /// Returns true if an operator has skipped the failed steps between the enqueue of a task and an event.
+    fn is_skipped(&self, member: &Member<'_>, before: &Event) -> bool {
+        self.workflow.skips.iter().any(|at| (member.enqueued.seen..before.seen).contains(at))
+    }
+
+    /// Returns the tasks whose outcome the saga needs, that have started, and that have certainly never answered.
+    fn unanswered_steps(&self) -> impl Iterator<Item = &Member<'a>> {
+        self.forward().filter(|Member { label, call, task, .. }| {
+            let undoes_result = Role::Undoes(label.to_string(), EventKind::Succeeded);
+            let may_have_answered = call.may_have_refused
+                || call.has_dropped_itself
+                || call.function.is_workflow()
+                || may_share(self.ledger, call)
+                || self.may_be_unseen(call)
+                || self.members_of(label).any(|step| step.task.first(EventKind::Succeeded).is_some());
+            (call.role == Role::Pivot || self.calls().any(|(_, other)| other.role == undoes_result))
+                && task
+                    .first(EventKind::Started)
+                    .zip(task.ends().next())
+                    .is_some_and(|(start, end)| start.precedes(end))
+                && !may_have_answered
+        })
+    }
+
+    fn may_doubt_pivot(&self, round: u8, end: &Event) -> bool {
+        self.pivots(round).any(|(label, call)| {
+            may_share(self.ledger, call)
+                || self.may_be_unseen(call)
+                || self.members_of(label).any(|pivot| pivot.may_have_had_before(EventKind::Started, end))
+        })
     }
 
     fn was_requeued(&self, period: Range<Tick>) -> bool {

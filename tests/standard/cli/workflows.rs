@@ -67,7 +67,7 @@ async fn a_workflow_is_cancelled_by_force_and_restarted(w: &World) {
 
     let skipped = fixture.dtq(&["run-now", &id, "--dry-run"]);
     assert!(skipped.out.starts_with("0 would be") && skipped.err.contains(&id), "{skipped:?}");
-    for option in ["--cancel", "--restart", "--include-succeeded", "--arguments={}"] {
+    for option in ["--cancel", "--skip-failed", "--restart", "--include-succeeded", "--arguments={}"] {
         assert_eq!(fixture.dtq(&["requeue", &id, option, "--dry-run"]).code, Some(2), "{option}");
     }
     fixture.stdout(&["requeue", &id, "--restart", "--confirm=ran:sample_charge", "--confirm=ran:sample_slow_refund"]);

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dtq::store::{
-    ActionOutcome, ActionRequest, AdvanceRequest, CancelStepsRequest, Claim, ClaimKind, EnqueueOutcome, EventQuery,
-    History, HistoryEntry, QueueChange, QueueRequest, Refusal, RenewOutcome, Renewal, Replacement, SettleOutcome,
-    Settlement, SignalRequest, StepEnd, StoreError, Suspension, TaskAction, TaskQuery, Transition,
+    ActionOutcome, ActionRequest, AdvanceRequest, CancelMode, CancelStepsRequest, Claim, ClaimKind, EnqueueOutcome,
+    EventQuery, History, HistoryEntry, QueueChange, QueueRequest, Refusal, RenewOutcome, Renewal, Replacement,
+    SettleOutcome, Settlement, SignalRequest, StepEnd, StoreError, Suspension, TaskAction, TaskQuery, Transition,
 };
 use dtq::types::event::EventCursor;
 use dtq::types::{
@@ -133,7 +133,8 @@ impl<'r> Store<'r> {
             &Step::CancelSteps { grant, number, force } => {
                 let lease = self.deliveries[grant].1.lease.clone();
                 let numbers = number.map(|number| vec![number]);
-                store.cancel_steps(CancelStepsRequest { lease, numbers, reason: WITHDRAWN.1.into(), force }).await?;
+                let mode = if force { CancelMode::Force } else { CancelMode::Normal };
+                store.cancel_steps(CancelStepsRequest { lease, numbers, reason: WITHDRAWN.1.into(), mode }).await?;
                 Answer::Nothing
             }
             Step::Signal(number) => {
@@ -189,7 +190,7 @@ impl<'r> Store<'r> {
                 let targets = vec![id.into()];
                 let actor = Actor::new("tests", "by hand");
                 let action = match *action {
-                    Action::Requeue(from) => TaskAction::Requeue { from, payload: None, restart: false, cancel: false },
+                    Action::Requeue(from) => TaskAction::requeue(from),
                     Action::RunNow => TaskAction::RunNow,
                     Action::Discard => TaskAction::Discard,
                     Action::Purge => TaskAction::Purge,
@@ -434,7 +435,7 @@ impl<'r> Store<'r> {
             }
             HistoryEntry::Signal { .. } => Entry::Signal,
             HistoryEntry::Cancel { force, .. } => Entry::Cancel { force },
-            HistoryEntry::Requeue { restart } => Entry::Requeue { restart },
+            HistoryEntry::Requeue { restart, .. } => Entry::Requeue { restart },
         }
     }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use dtq::PostgresOptions;
 use dtq::store::{
-    ActionOutcome, BATCH, CancelStepsRequest, Claim, EnqueueOutcome, RequeueFrom, Settlement, TaskAction, TaskQuery,
-    Transition,
+    ActionOutcome, BATCH, CancelMode, CancelStepsRequest, Claim, EnqueueOutcome, RequeueFrom, Settlement, TaskAction,
+    TaskQuery, Transition,
 };
 use dtq::types::{Delivery, Lease, NewTask, OnDeadLetter, Status, WorkflowStep};
 use dtq_tests::{LEASE, TaskBuilder, World, claim_request, failure, queue, task};
@@ -131,7 +131,7 @@ async fn steps() {
             lease: counted.fan_out(name).await,
             numbers: None,
             reason: String::new(),
-            force: false,
+            mode: CancelMode::Normal,
         };
         counted.at_most(8, "cancel steps", counted.w.store().cancel_steps(cancel)).await.unwrap();
     }
@@ -187,7 +187,7 @@ async fn failures_expiry_and_actions_on_every_kind() {
                 .await
                 .deliveries
         };
-        let requeue = |from| TaskAction::Requeue { from, payload: None, restart: false, cancel: false };
+        let requeue = |from| TaskAction::requeue(from);
         let failed = || Transition::Failed { failure: failure("no") };
 
         act(TaskAction::Cancel { statuses: Vec::new(), force: false }).await;

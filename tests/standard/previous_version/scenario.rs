@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use dtq::Client;
 use dtq::store::{
-    AdvanceRequest, AuditQuery, BeginOnceRequest, CancelStepsRequest, Claim, ClaimKind, DeclaredLimits, EndOnceRequest,
-    HistoryCursor, ManifestPart, Measurement, OnceState, QueueManifest, Replacement, Report, SignalOutcome,
-    SignalRequest, Suspension, Transition,
+    AdvanceRequest, AuditQuery, BeginOnceRequest, CancelMode, CancelStepsRequest, Claim, ClaimKind, DeclaredLimits,
+    EndOnceRequest, HistoryCursor, ManifestPart, Measurement, OnceState, QueueManifest, Replacement, Report,
+    SignalOutcome, SignalRequest, Suspension, Transition,
 };
 use dtq::types::limits::{GroupLimits, Rate};
 use dtq::types::metrics::{AttemptCounts, SeriesSpan};
@@ -187,7 +187,7 @@ async fn end_workflow(w: &World) -> String {
     let lease = cancelled.lease.clone();
     let steps = w.store().unfinished_steps(&lease.task_id).await.unwrap();
     w.store()
-        .cancel_steps(CancelStepsRequest { lease, numbers: None, reason: "moot".into(), force: false })
+        .cancel_steps(CancelStepsRequest { lease, numbers: None, reason: "moot".into(), mode: CancelMode::Normal })
         .await
         .unwrap();
     w.drop_task(&cancelled).await;

@@ -7,7 +7,7 @@ use dtq::types::TaskId;
 use dtq_tests::{DEFAULT, Monitor, World, claim_request, failure, task};
 
 fn requeue() -> TaskAction {
-    TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false }
+    TaskAction::requeue(RequeueFrom::Unsuccessful)
 }
 
 pub(super) async fn dead(w: &World) -> TaskId {

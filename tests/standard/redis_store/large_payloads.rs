@@ -58,7 +58,7 @@ async fn each_call_handles_few_tasks_when_they_are_large() {
     assert_eq!(w.dead_letters().await.len(), TASKS);
 
     let all = |ids: &[TaskId]| ids.iter().cloned().map(Into::into).collect::<Vec<_>>();
-    let requeue = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false, cancel: false };
+    let requeue = TaskAction::requeue(RequeueFrom::DeadLetters);
     in_many_calls(w, "requeue", w.act(all(&ids), requeue)).await;
     assert_listed(w, Status::Queued).await;
     in_many_calls(w, "cancel", w.act(all(&ids), TaskAction::Cancel { statuses: Vec::new(), force: false })).await;

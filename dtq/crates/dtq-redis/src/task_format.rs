@@ -134,6 +134,8 @@ pub(crate) struct Options {
     step: Option<Step>,
     #[serde(skip_serializing_if = "Option::is_none")]
     step_kind: Option<StepKind>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    inherits_protection: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     was_step: Option<Step>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -269,9 +271,15 @@ impl Options {
                 schedule: None,
                 step: None,
                 step_kind: None,
+                inherits_protection: false,
                 was_step: None,
             }
         )
+    }
+
+    /// See [`Delivery::is_protected`](dtq_core::types::Delivery::is_protected).
+    pub(crate) fn is_protected(&self) -> bool {
+        self.inherits_protection || matches!(self.step_kind, Some(StepKind::Cleanup | StepKind::Pivot))
     }
 
     fn of_task(task: &NewTask) -> Self {
@@ -283,6 +291,7 @@ impl Options {
             schedule: task.schedule.clone(),
             step: task.awaited_step().map(Step::of),
             step_kind: task.awaited_step().map(|step| step.kind).filter(|kind| *kind != StepKind::Run),
+            inherits_protection: task.awaited_step().is_some_and(|step| step.inherits_protection),
             ordered: task.ordered,
             on_failure: task.on_failure.as_deref().map(Handler::of),
             meta: task.metadata.clone(),

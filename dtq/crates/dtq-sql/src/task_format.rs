@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dtq_core::store::{ActionOutcome, Report, Transition};
 use dtq_core::types::{
-    Delivery, Lease, Metadata, NewTask, NonExhaustive, OnDeadLetter, Policy, Priority, QueueName, Status, StepKind,
-    TaskId, Timestamp, WorkerId,
+    Delivery, ErrorKind, Lease, Metadata, NewTask, NonExhaustive, OnDeadLetter, Policy, Priority, QueueName, Status,
+    StepKind, TaskId, Timestamp, WorkerId, WorkflowStep,
 };
 
 use super::errors::{JobError, JobResult};
@@ -135,6 +135,8 @@ impl TaskFlags {
     const CLEANUP: i64 = 1 << 26;
     /// The workflow has [committed](dtq_core::store::Milestone::Committed).
     pub(crate) const COMMITTED: i64 = 1 << 27;
+    /// See [`WorkflowStep::inherits_protection`].
+    const INHERITS_PROTECTION: i64 = 1 << 28;
     /// The bits that apply to one attempt.
     pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT | Self::RESUMING | Self::INTERRUPTED;
 
@@ -158,14 +160,14 @@ impl TaskFlags {
     }
 
     /// Returns the bits of a task that a step creates.
-    pub(crate) const fn of_step(kind: StepKind) -> i64 {
-        let kind = match kind {
+    pub(crate) const fn of_step(step: &WorkflowStep) -> i64 {
+        let kind = match step.kind {
             StepKind::Undoable => Self::UNDOABLE,
             StepKind::Pivot => Self::PIVOT,
             StepKind::Cleanup => Self::CLEANUP,
             StepKind::Run | StepKind::Detached => 0,
         };
-        Self::STEP | Self::ONLY_FOR_STEPS | kind
+        Self::STEP | Self::ONLY_FOR_STEPS | kind | if step.inherits_protection { Self::INHERITS_PROTECTION } else { 0 }
     }
 
     /// Returns the part that the task plays in a saga.
@@ -410,6 +412,11 @@ impl Head {
         self.worker != NO_WORKER
     }
 
+    /// Returns true for a workflow that may not have finished its cleanups if it ends with this error.
+    pub(crate) fn may_owe_cleanups(&self, error: ErrorKind) -> bool {
+        self.flags.is_started_workflow() && matches!(error, ErrorKind::Cleanup | ErrorKind::UnknownTask)
+    }
+
     /// Returns true for a cleanup, and for a pivot that has started.
     pub(crate) fn is_protected(&self) -> bool {
         let kind = self.flags.step_kind();
@@ -421,7 +428,8 @@ impl Head {
         if self.flags.has_committed() {
             Some(ActionOutcome::TooLate)
         } else {
-            self.is_protected().then_some(ActionOutcome::Protected)
+            (self.is_protected() || self.flags.0 & TaskFlags::INHERITS_PROTECTION != 0)
+                .then_some(ActionOutcome::Protected)
         }
     }
 
@@ -588,6 +596,7 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, payload: Bytes, gran
         suspect: head.flags.is_suspect(),
         last_chance: head.flags.is_suspect() && head.policy.is_last_chance(head.attempt, head.crashes),
         resumes: head.flags.has_checkpoint(),
+        is_protected: head.flags.0 & (TaskFlags::CLEANUP | TaskFlags::PIVOT | TaskFlags::INHERITS_PROTECTION) != 0,
         metadata: body.metadata,
     }
 }

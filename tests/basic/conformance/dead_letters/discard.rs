@@ -16,7 +16,7 @@ pub(crate) async fn dead(w: &World) -> TaskId {
 }
 
 fn requeue() -> TaskAction {
-    TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false, cancel: false }
+    TaskAction::requeue(RequeueFrom::DeadLetters)
 }
 
 async fn a_discarded_letter_leaves_the_list_and_keeps_its_record(w: &World) {

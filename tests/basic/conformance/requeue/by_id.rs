@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq::store::{ActionOutcome, ClaimKind, RequeueFrom, SettleOutcome, Target, TaskAction, Transition, WaitRequest};
+use dtq::store::{
+    ActionOutcome, ClaimKind, RequeueFrom, RequeueMode, SettleOutcome, Target, TaskAction, Transition, WaitRequest,
+};
 use dtq::types::event::EventKind;
 use dtq::types::{Priority, Status};
 use dtq_tests::{DEFAULT, World, existing, failure, on_all_stores, promptly, queue, task, unknown_id, with};
@@ -14,7 +16,7 @@ use crate::pruning::{large, prune};
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 fn from(from: RequeueFrom) -> TaskAction {
-    TaskAction::Requeue { from, payload: None, restart: false, cancel: false }
+    TaskAction::requeue(from)
 }
 
 fn finished() -> impl Iterator<Item = Status> {
@@ -139,8 +141,7 @@ async fn new_arguments_are_kept_byte_for_byte(w: &World) {
         let action = TaskAction::Requeue {
             from: RequeueFrom::DeadLetters,
             payload: Some(Bytes::from_static(payload)),
-            restart: false,
-            cancel: false,
+            mode: RequeueMode::Continue,
         };
         assert_eq!(w.act_on(&dead.lease.task_id, action).await, ActionOutcome::Done);
         assert_eq!(w.record(&dead.lease.task_id).await.payload, payload);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq::store::{RequeueFrom, TaskAction, Transition};
+use dtq::store::{RequeueFrom, RequeueMode, TaskAction, Transition};
 use dtq::types::{Attempt, Delivery, ErrorKind, RequeueInfo, Status, TaskId};
 use dtq_tests::{LEASE, World, failure, on_all_stores, task};
 
@@ -206,7 +206,8 @@ async fn a_requeue_keeps_the_checkpoint_only_to_finish_the_same_work(w: &World) 
             w.fail(&held).await;
         }
 
-        w.act_on(id, TaskAction::Requeue { from: RequeueFrom::Finished, payload, restart, cancel: false }).await;
+        let mode = if restart { RequeueMode::Restart } else { RequeueMode::Continue };
+        w.act_on(id, TaskAction::Requeue { from: RequeueFrom::Finished, payload, mode }).await;
         assert_eq!(w.claim_one_of(queue).await.resumes, resumes, "{queue}");
         let record = w.record(id).await;
         assert_eq!(record.checkpoint.is_some(), resumes, "{queue}");

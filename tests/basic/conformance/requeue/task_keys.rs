@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq::store::{ActionOutcome, RequeueFrom, TaskAction};
+use dtq::store::{ActionOutcome, RequeueFrom, RequeueMode, TaskAction};
 use dtq::types::Status;
 use dtq_tests::{World, existing, in_progress, on_all_stores};
 
@@ -51,7 +51,7 @@ async fn a_dead_letter_stays_superseded_when_the_later_task_is_gone(w: &World) {
     w.succeed(&new).await;
     w.advance(20 * 24 * 60 * MINUTE);
     assert!(w.sweep(1).await.is_empty());
-    let requeue = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false, cancel: false };
+    let requeue = TaskAction::requeue(RequeueFrom::DeadLetters);
     let outcome = w.act_on(&old.lease.task_id, requeue).await;
     assert_eq!(outcome, ActionOutcome::Superseded { by: new.lease.task_id, discarded: true });
 }
@@ -61,7 +61,7 @@ async fn a_requeue_with_new_arguments_does_not_discard_a_superseded_dead_letter(
     w.fail(&old).await;
     let by = w.enqueue(call(2)).await;
     let payload = Some("{}".into());
-    let requeue = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload, restart: false, cancel: false };
+    let requeue = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload, mode: RequeueMode::Continue };
     assert_eq!(w.act_on(&old.lease.task_id, requeue).await, ActionOutcome::Superseded { by, discarded: false });
     assert_eq!(w.stats().await.dead_letters, 1);
 }
@@ -70,7 +70,7 @@ async fn a_cancelled_successor_is_requeued_once_the_earlier_task_has_ended(w: &W
     let first = w.running(call(1)).await;
     let second = w.enqueue(call(2)).await;
     w.cancel(&second).await;
-    let requeue = TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false };
+    let requeue = TaskAction::requeue(RequeueFrom::Unsuccessful);
     assert_eq!(w.act_on(&second, requeue).await, ActionOutcome::KeyConflict(first.lease.task_id.clone()));
     w.succeed(&first).await;
     w.requeue(&second).await;
@@ -82,7 +82,7 @@ async fn a_task_is_not_requeued_while_another_has_its_idempotency_key(w: &World)
     w.fail(&dead).await;
     w.advance(25 * 60 * MINUTE);
     let holder = w.running(renamed().key("k")).await;
-    let requeue = TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false, cancel: false };
+    let requeue = TaskAction::requeue(RequeueFrom::DeadLetters);
     let conflict = ActionOutcome::KeyConflict(holder.lease.task_id.clone());
     assert_eq!(w.act_on(&dead.lease.task_id, requeue.clone()).await, conflict);
     w.succeed(&holder).await;

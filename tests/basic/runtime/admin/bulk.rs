@@ -162,12 +162,7 @@ async fn a_step_returns_an_outcome_for_each_kind_of_target(w: &World) {
     let queued = w.enqueue(task("t")).await;
     let unknown = unknown_id(DEFAULT);
     let targets = [&queued, &dead[0], &unknown, &dead[1]].map(|id| id.clone().into()).to_vec();
-    let reply = w
-        .act(
-            targets,
-            TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false, cancel: false },
-        )
-        .await;
+    let reply = w.act(targets, TaskAction::requeue(RequeueFrom::DeadLetters)).await;
     assert_eq!(
         reply,
         [

@@ -130,7 +130,7 @@ async fn a_requeue_that_cannot_help_is_refused_and_a_lost_history_is_not_taken_f
     assert!(matches!(outcome(requeue_of(&fixture, &handle)).await, ActionOutcome::CannotContinue(_)));
     assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["ran:flow_pay", "skip:step_pay"]);
     let both = requeue_of(&fixture, &handle).restart().cancel();
-    assert!(matches!(outcome(both).await, ActionOutcome::CannotContinue(_)));
+    assert!(matches!(both.send("").await, Err(dtq::admin::RequeueError::ConflictingOptions)));
     w.advance(2 * HOUR);
     assert_eq!(unconfirmed(requeue_of(&fixture, &handle).restart()).await, ["ran:flow_pay", "unknown:flow_pay"]);
 }

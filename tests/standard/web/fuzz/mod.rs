@@ -78,7 +78,10 @@ fn valid_requests(now: &str) -> Vec<(&'static str, Value)> {
         ("POST /tasks/{workflow}/signals/{name}", json!({ "by": ["ann", 1] })),
         ("POST /tasks/{delayed}/cancel", json!({ "reason": "r", "force": true })),
         ("POST /tasks/{delayed}/run-now", reason.clone()),
-        ("POST /tasks/{dead}/requeue", json!({ "payload": payload, "restart": true, "cancel": true, "reason": "r" })),
+        (
+            "POST /tasks/{dead}/requeue",
+            json!({ "payload": payload, "restart": true, "cancel": false, "skip_failed": false, "reason": "r" }),
+        ),
         ("POST /tasks/{dead}/requeue", json!({ "confirm": ["ran:refund"] })),
         ("POST /tasks/{workflow}/drop-signals", reason.clone()),
         ("POST /tasks/{dead}/discard", reason.clone()),

@@ -37,6 +37,18 @@ impl ActionRequest {
         }
     }
 
+    /// Returns a worker's request to [run tasks now](TaskAction::RunNow). It stays out of the audit log.
+    pub fn run_now(queue: QueueName, ids: Vec<TaskId>) -> Self {
+        Self {
+            queue,
+            description: String::new(),
+            targets: ids.into_iter().map(Target::from).collect(),
+            action: TaskAction::RunNow,
+            actor: Actor::new("", ""),
+            dry_run: false,
+        }
+    }
+
     /// Sends a request with one target, and returns its outcome.
     pub async fn send_one(self, store: &dyn Store) -> Result<ActionOutcome> {
         Ok(store.act(self).await?.pop().unwrap_or(ActionOutcome::NotFound))
@@ -70,14 +82,10 @@ pub enum TaskAction {
     Requeue {
         /// The finished tasks that may be requeued.
         from: RequeueFrom,
-        /// A payload that replaces the stored one.
+        /// A payload that replaces the stored one. The task then loses its checkpoint.
         payload: Option<Bytes>,
-        /// True if a task discards its checkpoint, and a workflow its history. A task that had succeeded always does,
-        /// and a new payload also discards the checkpoint.
-        restart: bool,
-        /// True to cancel the task in the same transition. A workflow then compensates instead of repeating its failed
-        /// steps.
-        cancel: bool,
+        /// Where the tasks continue.
+        mode: RequeueMode,
     },
     /// Promotes delayed and retrying tasks to `queued` now, as a claim does when they are due, with the same event. It
     /// does not apply to a task whose time to live has ended. It also resumes a waiting workflow that has unreadable signals.
@@ -104,6 +112,11 @@ pub enum TaskAction {
 }
 
 impl TaskAction {
+    /// Returns a requeue without options.
+    pub const fn requeue(from: RequeueFrom) -> Self {
+        Self::Requeue { from, payload: None, mode: RequeueMode::Continue }
+    }
+
     /// Returns the action's name in the audit log.
     pub const fn audited_as(&self) -> AuditAction {
         match self {
@@ -115,6 +128,27 @@ impl TaskAction {
             Self::Cancel { .. } => AuditAction::Cancel,
             Self::PurgeBacklog { .. } => AuditAction::PurgeBacklog,
         }
+    }
+}
+
+/// Where a requeued task continues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RequeueMode {
+    /// At its checkpoint, or at the last failure of a workflow.
+    Continue,
+    /// At the beginning: a task discards its checkpoint, and a workflow its history. One that had succeeded always does.
+    Restart,
+    /// It is cancelled in the same transition. A workflow then compensates instead of repeating its failed steps.
+    Cancel,
+    /// A workflow continues its cleanups without those that have failed, and without its steps that are in doubt.
+    SkipFailed,
+}
+
+impl RequeueMode {
+    /// Returns true if the task does its work again. Only such a requeue can be [superseded](ActionOutcome::Superseded).
+    pub const fn goes_forward(self) -> bool {
+        matches!(self, Self::Continue | Self::Restart)
     }
 }
 

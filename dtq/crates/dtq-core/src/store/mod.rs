@@ -42,7 +42,7 @@ pub mod schedule_text;
 use std::fmt;
 use std::sync::Arc;
 
-pub use actions::{ActionOutcome, ActionRequest, OutcomeName, RequeueFrom, Target, TaskAction};
+pub use actions::{ActionOutcome, ActionRequest, OutcomeName, RequeueFrom, RequeueMode, Target, TaskAction};
 pub use admin::{
     AdminStore, AuditQuery, DEFAULT_RETENTION_SIZE, OverrideQuery, PruneReply, PruneReport, PruneRequest, QueueChange,
     QueueRequest, RECORD_OVERHEAD, SMALL_PAYLOAD,
@@ -72,8 +72,9 @@ pub use tasks::{
 pub use telemetry::{EventQuery, Measurement, QueueStatus, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore};
 pub use workers::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, WorkerStore, read_relay};
 pub use workflows::{
-    AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, KeptStep, MAX_UNREAD_SIGNALS,
-    MAX_WAITING_STEPS, Milestone, Replacement, SignalOutcome, SignalRequest, StepEnd, Suspension, WorkflowStore,
+    AdvanceRequest, CancelMode, CancelStepsRequest, FailureStage, History, HistoryCursor, HistoryEntry, KeptStep,
+    MAX_UNREAD_SIGNALS, MAX_WAITING_STEPS, Milestone, Replacement, SignalOutcome, SignalRequest, StepEnd, Suspension,
+    WorkflowStore,
 };
 
 use crate::types::Timestamp;

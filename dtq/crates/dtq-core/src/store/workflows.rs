@@ -49,8 +49,8 @@ pub trait WorkflowStore: Send + Sync {
     /// instead. Neither applies once an operator has cancelled it too, or if it is a workflow that has compensated: a second run would
     /// skip its steps with keys, although they were undone.
     ///
-    /// Unless it is forced, this leaves a task alone that only force cancels. A pivot and an undoable step keep waiting for a task that
-    /// someone else needs, because their workflow must learn its outcome.
+    /// Unless this is forced, a pivot and an undoable step keep waiting for a task that someone else needs, because
+    /// their workflow must learn its outcome.
     ///
     /// Changes nothing if the lease is not current, because the steps may then belong to a later attempt.
     async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()>;
@@ -152,6 +152,9 @@ pub enum HistoryEntry {
     Requeue {
         /// True if it must discard its history. Always true for a workflow that had succeeded.
         restart: bool,
+        /// See [`RequeueMode::SkipFailed`](super::RequeueMode::SkipFailed).
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        skip_failed: bool,
     },
     /// The workflow has failed, and the store has enqueued its `on_failure` task.
     OnFailure {
@@ -183,12 +186,9 @@ pub struct StepEnd {
     pub task: Option<TaskId>,
     /// True if the step did not create the task, or has left it to other callers.
     pub shared: bool,
-    /// True if the step got no task, or is undoable and no worker has claimed its task.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub never_started: bool,
-    /// True if the task is a workflow that had [committed](Milestone::Committed), but has not succeeded.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub had_committed: bool,
+    /// `None` if the task has succeeded, has itself reported that it failed, or continues for other callers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stage: Option<FailureStage>,
     /// The final status.
     pub status: Status,
     /// The result if the task has succeeded, and otherwise its last error message as a JSON string.
@@ -198,8 +198,21 @@ pub struct StepEnd {
 impl StepEnd {
     /// Returns true if this end of a pivot commits its workflow.
     pub fn commits(&self) -> bool {
-        self.status == Status::Succeeded || self.had_committed
+        self.status == Status::Succeeded || self.stage == Some(FailureStage::Committed)
     }
+}
+
+/// How far the task of a step got before it ended without success.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FailureStage {
+    /// The step got no task, or no worker has claimed it.
+    NeverStarted,
+    /// It may have had its effect: it has started, and has neither returned a permanent error nor cancelled itself. A workflow is in
+    /// doubt if it has not finished its cleanups.
+    InDoubt,
+    /// It is a workflow that had [committed](Milestone::Committed).
+    Committed,
 }
 
 /// A point in the life of a workflow from which the store treats it differently.
@@ -269,8 +282,20 @@ pub struct CancelStepsRequest {
     pub numbers: Option<Vec<u32>>,
     /// The reason, which the records of the tasks keep.
     pub reason: String,
-    /// True if steps that are workflows must end without compensation.
-    pub force: bool,
+    /// Which of their tasks are cancelled.
+    pub mode: CancelMode,
+}
+
+/// The tasks that a [`CancelStepsRequest`] cancels.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CancelMode {
+    /// Only those that no worker has ever claimed.
+    UnlessStarted,
+    /// All but the cleanups, and the pivots that have started.
+    Normal,
+    /// All. Workflows end without compensation.
+    Force,
 }
 
 /// A request to send a signal to a workflow.

@@ -72,6 +72,8 @@ pub struct Delivery {
     pub last_chance: bool,
     /// True when the task's record has a checkpoint.
     pub resumes: bool,
+    /// True for a cleanup, a pivot, and a task that [inherits their protection](super::WorkflowStep::inherits_protection).
+    pub is_protected: bool,
     /// The metadata.
     pub metadata: Metadata,
 }

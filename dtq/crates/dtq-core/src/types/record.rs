@@ -55,7 +55,8 @@ pub enum ErrorKind {
     ///
     /// [workflow]: https://docs.rs/dtq/latest/dtq/struct.Flow.html
     Blocked,
-    /// A workflow could not finish its compensations or final steps. It is a dead letter whatever its policy says.
+    /// A workflow could not finish its compensations or final steps, or has a step whose effect is in doubt. It is a dead letter
+    /// whatever its policy says.
     Cleanup,
     /// The task has a [secret] whose encryption key the worker lacks. It waits, and uses no attempt.
     ///

@@ -26,6 +26,8 @@ pub struct WorkflowStep {
     pub declared_at: Option<Timestamp>,
     /// What the workflow wants from the task.
     pub kind: StepKind,
+    /// True if the workflow is a cleanup or a pivot, or part of one. An operator then needs force to cancel this task, too.
+    pub inherits_protection: bool,
 }
 
 /// What a workflow wants from the task of a [`WorkflowStep`].
@@ -57,6 +59,7 @@ impl WorkflowStep {
             first_after_requeue: 0,
             declared_at: None,
             kind: StepKind::Run,
+            inherits_protection: false,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dtq_core::internal::clock::Clock;
 use dtq_core::store::{StoreError, StoreInfo};
-use dtq_core::types::{ErrorKind, Timestamp, WorkerInfo};
+use dtq_core::types::{Timestamp, WorkerInfo};
 use dtq_runtime::client::Client;
 use dtq_runtime::registry::Registry;
 use tokio::time::Instant;
@@ -117,9 +117,6 @@ async fn check_all(
             format!("{count} in queue {queue:?}: run `{program} dlq group --queue {queue}` to see the errors");
         CheckResult::note("dead letters", message)
     }));
-    for queue in queues.iter().filter(|queue| queue.stats.dead_letters > 0) {
-        results.extend(failed_cleanups(client, queue.name.as_str(), program).await);
-    }
     results.extend(queues.iter().filter_map(|queue| paused_groups(queue, program)));
     let healthy = queues
         .iter()
@@ -129,23 +126,6 @@ async fn check_all(
     results.extend(recovery::find(client, &overview).await.into_iter().map(|text| CheckResult::ok("tasks", text)));
     results.extend(registry.and_then(|registry| undeployed(registry, workers)));
     Ok(results)
-}
-
-/// Looks for sagas that are only partly undone among the latest dead letters. Other checks report a queue that cannot be read.
-async fn failed_cleanups(client: &Client, queue: &str, program: &str) -> Option<CheckResult> {
-    const SCANNED: usize = 1000;
-    let letters = client.queue(queue).dead_letters().newest_first().list(SCANNED).await.ok()?;
-    letters
-        .iter()
-        .filter_map(|letter| letter.last_failure.as_ref())
-        .find(|failure| failure.kind == ErrorKind::Cleanup)?;
-    Some(CheckResult::problem(
-        "sagas",
-        format!("Queue {queue:?} has workflows whose compensations or final steps have failed"),
-        format!(
-            "fix the errors in `{program} dlq list --queue {queue} --error-kind cleanup`, then requeue these workflows"
-        ),
-    ))
 }
 
 fn problem(finding: &Finding, program: &str) -> CheckResult {
@@ -158,6 +138,7 @@ fn problem(finding: &Finding, program: &str) -> CheckResult {
         }
         Kind::FailingTask | Kind::FailingForLong | Kind::Expiring | Kind::UnknownTask | Kind::LongRunning => "tasks",
         Kind::HeldGroup | Kind::PausedGroup | Kind::StoppedGroup => "groups",
+        Kind::UnfinishedSaga => "sagas",
         Kind::MissingKey => "secrets",
         Kind::BlockedWorkflow | Kind::UnreadableSignal | Kind::StuckWorkflow => "workflows",
         Kind::Stalled | Kind::BlockedWorker | Kind::StalledWorker | Kind::MixedVersions => "workers",

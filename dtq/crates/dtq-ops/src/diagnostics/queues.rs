@@ -73,6 +73,7 @@ pub(super) async fn find(
     if found.is_empty() {
         found.extend(failing_for_long(queue));
     }
+    found.extend(workflows::unfinished_sagas(client, overview, queue).await?);
     found.extend(full(queue));
     found.extend(groups::find(queue, now));
     found.extend(long_running(client, overview, queue).await?);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dtq_core::store::StoreError;
-use dtq_core::types::{AttemptCounts, QueueName, TaskId, TaskSummary, Timestamp};
+use dtq_core::types::{AttemptCounts, ErrorKind, QueueName, TaskId, TaskSummary, Timestamp};
 use dtq_runtime::admin::ErrorGroup;
 use dtq_runtime::client::Client;
 use dtq_runtime::workflow::{HistoryEventState, StepError};
@@ -65,6 +65,26 @@ pub(super) async fn unreadable_signals(
             "The signal is kept, and is offered to each new version. Deadlines keep running.",
         );
         Finding { example: Some(id.clone()), ..finding }
+    }))
+}
+
+/// Reports the sagas among the latest dead letters that may have left an effect behind.
+pub(super) async fn unfinished_sagas(
+    client: &Client,
+    overview: &Overview,
+    queue: &QueueState,
+) -> Result<Option<Finding>, StoreError> {
+    if queue.stats.dead_letters == 0 {
+        return Ok(None);
+    }
+    let mut letters = client.queue(&queue.name).dead_letters().newest_first().list(overview.sample_size).await?;
+    let at_least = if letters.len() == overview.sample_size { "At least " } else { "" };
+    letters.retain(|letter| letter.last_failure.as_ref().is_some_and(|failure| failure.kind == ErrorKind::Cleanup));
+    Ok(letters.first().map(|latest| {
+        let headline =
+            format!("{at_least}{} in {} could not clean up.", count(letters.len() as u64, "saga"), queue.name);
+        let detail = "A compensation or a final step has failed, or the effect of a step is in doubt.";
+        Finding { example: Some(latest.id.clone()), ..Finding::new(Kind::UnfinishedSaga, headline, detail) }
     }))
 }
 
@@ -199,7 +219,9 @@ async fn failed_step(client: &Client, workflow: &TaskId) -> Result<Option<StepEr
     for _ in 0..MAX_DEPTH {
         let Some(id) = next else { break };
         let events = client.history(&id).await?.events;
-        let step = events.into_iter().rfind(|event| event.kind.is_step() && event.state == HistoryEventState::Failed);
+        let step = events.into_iter().rfind(|event| {
+            event.kind.is_step() && matches!(event.state, HistoryEventState::Failed | HistoryEventState::InDoubt)
+        });
         let Some(error) = step.and_then(|step| step.error) else { break };
         next = error.id.clone();
         found = Some(error);

@@ -61,17 +61,12 @@ function attempt.cancel(q, task, reason)
   return 'cancelled'
 end
 
-local function may_owe_cleanups(task)
-  local kind = tasks.is_started_workflow(task) and tasks.last_failure(task)
-  return kind == 'cleanup' or kind == 'unknown_task'
-end
-
 -- Finishes a task that failed permanently, and returns its status.
 function attempt.fail(q, task)
   -- The parent of a cancelled workflow may no longer wait for it, so its failure would go unnoticed.
   local is_abandoned = (task.options.step or task.options.was_step) and task.record.cancel and tasks.is_started_workflow(task)
   local is_kept = task.options.dead_letter ~= false or is_abandoned or flags.has(task, flags.WANTS_DEAD_LETTER)
-    or may_owe_cleanups(task)
+    or workflows.may_owe_cleanups(task)
   local status = is_kept and 'dead_lettered' or 'failed'
   attempt.finish(q, task, status)
   if task.options.on_failure then on_failure(q, task, tasks.last_failure(task)) end
@@ -163,6 +158,11 @@ local function follow_up(q, task, successor, outcome, delay, has_failed)
   return run_again(q, task, outcome, delay)
 end
 
+-- Returns whether a step has created a task, or can share it.
+local function may_be_awaited(options)
+  return options.step or options.was_step or options.idempotency_key or options.unique_key
+end
+
 -- Ends the attempt of a running task, and returns the new status of the task. The caller sets `task.started` and `task.worker`.
 -- outcome    succeeded, retry, snooze, rate_limited, suspend, release, failed, cancelled, or lost (the worker is gone)
 -- delay      ms, for retry, snooze and rate_limited; for suspend the due time, see `suspend`
@@ -178,7 +178,8 @@ function attempt.close(q, task, outcome, delay, kind, text)
     attempt.finish(q, task, 'succeeded', text)
     return 'succeeded'
   end
-  if task.options.step or task.options.step_kind then flags.set(task, flags.ATTEMPTED) end
+  if may_be_awaited(task.options) then flags.set(task, flags.ATTEMPTED) end
+  task.cancels_itself = outcome == 'cancelled' and not reason
   -- A workflow decides itself when it ends as cancelled.
   local is_workflow = tasks.is_started_workflow(task)
   if reason and not is_workflow or outcome == 'cancelled' then return attempt.cancel(q, task, reason or text) end

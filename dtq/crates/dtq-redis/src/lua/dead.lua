@@ -60,8 +60,8 @@ function dead.obstacle(q, task)
 end
 
 -- Requeues a finished task. The caller has checked `dead.obstacle`. The task keeps its id, and its attempts begin at 1. `changes`
--- may have `payload`, its new arguments, with their `payload_hash`; `step`, the step that it performs; and `restart`, if it
--- discards its checkpoint or history.
+-- may have `payload`, its new arguments, with their `payload_hash`; `step`, the step that it performs; and `mode`, see
+-- `RequeueMode`.
 function dead.requeue(q, task, changes)
   finished.remove(q, task)
   if tasks.is_kept_step(task, task.status) then redis.call('ZREM', q.root .. 'kept_steps', task.id) end
@@ -77,10 +77,10 @@ function dead.requeue(q, task, changes)
   tasks.delete_finished(q, task)
   unlist(q, task)
   reports.keep(q, task)
-  local restart = changes.restart or task.status == 'succeeded'
+  local restart = changes.mode == 'restart' or task.status == 'succeeded'
   if restart or changes.payload then reports.drop_checkpoint(q, task) end
   if tasks.is_started_workflow(task) then
-    workflows.requeue(q, task.id, restart)
+    workflows.requeue(q, task.id, restart, changes.mode == 'skip_failed')
     if redis.call('HGET', (workflows.keys(q, task.id)), 'unreadable') == '1' then
       redis.call('ZADD', q.root .. 'unreadable', q.now, task.id)
     end

@@ -9,7 +9,7 @@ local flags = {
   WAITERS = 'w', -- Steps wait for the task, although they did not create it.
 
   STARTED_WORKFLOW = 'h',
-  ATTEMPTED = 'a', -- An attempt of a step has ended without success.
+  ATTEMPTED = 'a', -- An attempt has ended without success. Only a task that a step may wait for has this flag.
 
   -- Who needs the task of a step, see `WorkflowStore::cancel_steps`.
   CREATOR_LEFT = 'x', -- The step that created it no longer does.

@@ -34,7 +34,7 @@ local function share(q, step, task)
   if task.ended then
     if task.status ~= 'succeeded' then workflows.mark(q, task, flags.WAITERS) end
     local value = workflows.value_of(task, task.status, task.result)
-    return nil, workflows.step_entry(step, link, task.status, value, workflows.mark_of(q, task, task.status))
+    return nil, workflows.step_entry(step, link, task.status, value, workflows.failure_stage(q, task, task.status))
   end
   if workflows.add_waiter(q, task, step) then return link end
   return refuse(q, step, task.id, 'holds its key, and ' .. workflows.MAX_WAITERS .. ' steps already wait for that task')
@@ -140,17 +140,18 @@ local function drop(q, task, step, reason, force)
 end
 
 -- Cancels a step whose task is in the queue `q`. It drops the task, unless somebody else needs that task or has already dropped
--- it. `cancel`: the reason, whether it is forced, and whether the step is a pivot.
+-- it. `cancel`: the reason, the `CancelMode`, and whether the step is a pivot.
 function steps.cancel_task(q, step, id, cancel)
   local task = tasks.find_unfinished(q, id)
   if not task then return end
   local has_dropped = cjson.encode(task.record.dropped) == cjson.encode(step)
-  local reason, force, is_pivot = unpack(cancel)
+  local reason, mode, is_pivot = unpack(cancel)
+  local force, needs_outcome = mode == 'force', is_pivot or mode == 'unless_started'
   if not has_dropped and workflows.has_other_owner(q, task, step) then
     if force or not is_pivot and task.options.step_kind ~= 'undoable' then workflows.leave(q, task, step, reason) end
     return
   end
-  if not force and (workflows.is_protected(task) or is_pivot and workflows.has_started(task)) then return end
+  if not force and (workflows.is_protected(task) or needs_outcome and workflows.has_started(task)) then return end
   drop(q, task, step, reason, force)
 end
 
@@ -170,7 +171,7 @@ function steps.cancel(q, step, link, cancel)
     steps.cancel_task(workflows.queue(q, link.queue), step, link.id, cancel)
   else
     -- The id of the task may be unknown, or change in a failover. exchange.lua calls this again when it learns the id.
-    link.cancel = link.cancel and link.cancel[2] and link.cancel or cancel
+    link.cancel = link.cancel and link.cancel[2] == 'force' and link.cancel or cancel
     workflows.set_link(q, step, link)
     transfers.expect(q, link.queue)
     if link.id then transfers.add(q, link.queue, { 'cancel', step, link.id, link.cancel }, '') end

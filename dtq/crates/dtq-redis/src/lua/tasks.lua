@@ -49,7 +49,7 @@
 --   on_failure                             see on_failure.lua
 --   meta                                   the metadata: an object of strings
 --   step, was_step                         see workflows.lua; `was_step`: its step before it was requeued
---   step_kind                              see `StepKind`
+--   step_kind, inherits_protection         see `WorkflowStep`
 --   idempotency_key, unique_key, ..        see keys.lua
 --   merges                                 see merging.lua
 --   payload_hash                           of a task with a key: equal arguments have the same one, see canonical.rs

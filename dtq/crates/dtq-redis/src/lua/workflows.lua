@@ -74,9 +74,9 @@ function workflows.append(q, id, entry, resumes, at)
 end
 
 -- Records that a started workflow runs again.
-function workflows.requeue(q, id, restart)
+function workflows.requeue(q, id, restart, skip_failed)
   local counters = workflows.keys(q, id)
-  workflows.append(q, id, cjson.encode({ requeue = { restart = restart } }), false)
+  workflows.append(q, id, cjson.encode({ requeue = { restart = restart, skip_failed = skip_failed or nil } }), false)
   redis.call('HDEL', counters, 'cancelled')
   if restart then redis.call('HDEL', counters, 'committed') end
 end
@@ -100,7 +100,7 @@ end
 -- Returns why only force cancels a task, or nil.
 function workflows.protection(q, task)
   if workflows.has_committed(q, task) then return 'too_late' end
-  if workflows.is_protected(task) then return 'protected' end
+  if workflows.is_protected(task) or task.options.inherits_protection then return 'protected' end
 end
 
 -- Adds an entry with this time to the beginning of a history.
@@ -158,11 +158,11 @@ function workflows.set_link(q, step, link)
 end
 
 -- Returns the entry for the end of a step. `link`: its task, or nil if there is none. `value`: JSON, the result or the error
--- message. `mark`: `never_started`, `had_committed` or nil, see `StepEnd`.
-function workflows.step_entry(step, link, status, value, mark)
+-- message. `stage`: a `FailureStage`, or nil.
+function workflows.step_entry(step, link, status, value, stage)
   local task = link and '"' .. link.queue .. ':' .. link.id .. '"' or 'null'
   return '{"step":{"number":' .. step[3] .. ',"part":' .. (step[4] or 'null') .. ',"task":' .. task
-    .. ',"shared":' .. tostring(link ~= nil and link.shared == true) .. (mark and ',"' .. mark .. '":true' or '')
+    .. ',"shared":' .. tostring(link ~= nil and link.shared == true) .. (stage and ',"stage":"' .. stage .. '"' or '')
     .. ',"status":"' .. status .. '","value":' .. value .. '}}'
 end
 
@@ -173,17 +173,27 @@ function workflows.value_of(task, status, result)
   return cjson.encode(message or '')
 end
 
--- Returns the mark of a step entry for a task of the queue `q` that has ended.
-function workflows.mark_of(q, task, status)
+-- Returns whether a task is a workflow that may not have finished its cleanups, judging by its latest failure.
+function workflows.may_owe_cleanups(task)
+  local kind = tasks.is_started_workflow(task) and tasks.last_failure(task)
+  return kind == 'cleanup' or kind == 'unknown_task'
+end
+
+-- Returns `StepEnd::stage` for a task of the queue `q` that has ended.
+function workflows.failure_stage(q, task, status)
   if status == 'succeeded' then return nil end
-  if workflows.has_committed(q, task) then return 'had_committed' end
-  if task.options.step_kind == 'undoable' and not workflows.has_started(task) then return 'never_started' end
+  if workflows.has_committed(q, task) then return 'committed' end
+  if not workflows.has_started(task) then return 'never_started' end
+  if task.options.workflow or tasks.is_started_workflow(task) then
+    return workflows.may_owe_cleanups(task) and 'in_doubt' or nil
+  end
+  if not task.cancels_itself and tasks.last_failure(task) ~= 'permanent' then return 'in_doubt' end
 end
 
 -- Commits the workflow of a pivot if this entry says so, like `StepEnd::commits`.
 function workflows.end_pivot(q, step, entry)
   local fields = string.match(entry, '^(.-),"value":') -- The value may be large.
-  if string.find(fields, '"status":"succeeded"', 1, true) or string.find(fields, '"had_committed"', 1, true) then
+  if string.find(fields, '"status":"succeeded"', 1, true) or string.find(fields, '"stage":"committed"', 1, true) then
     redis.call('HSET', (workflows.keys(q, step[2])), 'committed', '1')
   end
 end
@@ -215,7 +225,8 @@ function workflows.end_lost_steps(q, id)
       local task = tasks.find_finished(other, link.id)
       local status = task and task.status or 'failed'
       local value = task and workflows.value_of(task, status, task.result) or '"its task is no longer in the store"'
-      workflows.end_step(q, step, workflows.step_entry(step, link, status, value))
+      local stage = not task and 'in_doubt' or workflows.failure_stage(other, task, status)
+      workflows.end_step(q, step, workflows.step_entry(step, link, status, value, stage))
     end
   end
 end
@@ -251,8 +262,8 @@ function workflows.has_other_owner(q, task, step)
 end
 
 -- Tells a workflow in any queue that a task of the queue `q` has ended.
-local function report_end(q, step, link, status, value, mark)
-  local entry = workflows.step_entry(step, link, status, value, mark)
+local function report_end(q, step, link, status, value, stage)
+  local entry = workflows.step_entry(step, link, status, value, stage)
   local name = step[1]
   if name ~= link.queue and transfers.is_peer(q, name) then
     transfers.add(q, name, { 'ended', step, link.id }, entry)
@@ -276,14 +287,14 @@ function workflows.task_ended(q, task, status, result)
   end
   local has_waiters = flags.has(task, flags.WAITERS)
   if not task.options.step and not has_waiters then return end
-  local value, mark = workflows.value_of(task, status, result), workflows.mark_of(q, task, status)
+  local value, stage = workflows.value_of(task, status, result), workflows.failure_stage(q, task, status)
   local name = queue.name(q)
-  if task.options.step then report_end(q, task.options.step, { queue = name, id = task.id }, status, value, mark) end
+  if task.options.step then report_end(q, task.options.step, { queue = name, id = task.id }, status, value, stage) end
   if not has_waiters then return end
 
   local waiters = q.root .. 'waiters:' .. task.id
   for _, step in ipairs(redis.call('SMEMBERS', waiters)) do
-    report_end(q, cjson.decode(step), { queue = name, id = task.id, shared = true }, status, value, mark)
+    report_end(q, cjson.decode(step), { queue = name, id = task.id, shared = true }, status, value, stage)
   end
   redis.call('DEL', waiters)
 end

@@ -1,6 +1,6 @@
 //! Manual actions on many tasks in one transition.
 
-use dtq_core::store::{ActionOutcome, ActionRequest, BATCH, RequeueFrom, Result, Target, TaskAction};
+use dtq_core::store::{ActionOutcome, ActionRequest, BATCH, RequeueFrom, RequeueMode, Result, Target, TaskAction};
 use dtq_core::types::{ErrorKind, Failure, QueueName, Status, Timestamp};
 use serde_json::{Value, json};
 
@@ -49,7 +49,7 @@ fn for_action(store: &RedisStore, request: &ActionRequest) -> Request {
     match &request.action {
         TaskAction::Cancel { statuses, force } => cancel(statuses, *force, false),
         TaskAction::PurgeBacklog { statuses } => cancel(statuses, false, true),
-        TaskAction::Requeue { from, payload, restart, cancel } => {
+        TaskAction::Requeue { from, payload, mode } => {
             let applies_to = |status: &Status| match from {
                 RequeueFrom::DeadLetters => *status == Status::DeadLettered,
                 RequeueFrom::Unsuccessful => status.is_terminal() && *status != Status::Succeeded,
@@ -61,8 +61,8 @@ fn for_action(store: &RedisStore, request: &ActionRequest) -> Request {
                 "may_be_discarded": *from != RequeueFrom::DeadLetters,
                 "payload": payload.clone().map(|payload| requeue.attach(payload)),
                 "payload_hash": payload.as_deref().map(task_format::payload_hash),
-                "restart": restart,
-                "cancel": cancel.then_some(&reason),
+                "mode": mode,
+                "cancel": (*mode == RequeueMode::Cancel).then_some(&reason),
             });
             requeue.with(fields)
         }

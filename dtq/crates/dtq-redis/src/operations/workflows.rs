@@ -181,7 +181,7 @@ pub(super) async fn delete_kept_steps(store: &RedisStore, queue: &QueueName, ste
 
 pub(super) async fn cancel_steps(
     store: &RedisStore,
-    CancelStepsRequest { lease, numbers, reason, force }: &CancelStepsRequest,
+    CancelStepsRequest { lease, numbers, reason, mode }: &CancelStepsRequest,
 ) -> Result<()> {
     let Some(token) = Token::of(lease) else { return Ok(()) };
     let queue = lease.task_id.queue();
@@ -189,7 +189,7 @@ pub(super) async fn cancel_steps(
     let mut cursor = SCAN_BOUNDARY.to_owned();
     loop {
         let fields =
-            json!({ "lease": token.to_json(), "cursor": cursor, "reason": reason, "force": force, "numbers": numbers });
+            json!({ "lease": token.to_json(), "cursor": cursor, "reason": reason, "mode": mode, "numbers": numbers });
         let reply = store.request(&LIBRARY.cancel_steps, queue).with(fields).send(&store.router).await?;
         cursor = reply.read("the cursor", |reply| reply.get("cursor"))?;
         peers.extend(reply.fields().texts("peers").filter_map(|peer| QueueName::new(peer).ok()));

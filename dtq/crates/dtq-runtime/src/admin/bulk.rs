@@ -9,8 +9,7 @@ use dtq_core::internal::counts::count;
 use dtq_core::store::{
     ActionOutcome, ActionRequest, ListOrder, RequeueFrom, StoreError, Target, TaskAction, TaskQuery,
 };
-use dtq_core::types::{ErrorKind, Status, StepKind, TaskId, TaskSummary, Timestamp};
-use futures_util::future::try_join_all;
+use dtq_core::types::{ErrorKind, Status, TaskId, TaskSummary, Timestamp};
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -77,9 +76,7 @@ impl Action {
         match self {
             Self::Cancel => TaskAction::Cancel { statuses: Vec::new(), force: false },
             Self::RunNow => TaskAction::RunNow,
-            Self::Requeue => {
-                TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart: false, cancel: false }
-            }
+            Self::Requeue => TaskAction::requeue(RequeueFrom::Unsuccessful),
             Self::DropSignals => TaskAction::DropSignals,
             Self::Discard => TaskAction::Discard,
             Self::Purge => TaskAction::Purge,
@@ -382,9 +379,6 @@ impl BulkAction {
         report: &mut BulkReport,
     ) -> Result<usize, StoreError> {
         report.skipped_steps += self.remove_steps(&mut tasks).await?;
-        if self.action.cancels() {
-            report.need_force += self.remove_protected_steps(&mut tasks).await?;
-        }
         let Some(first) = tasks.first() else { return Ok(0) };
         let client = &self.tasks.client;
         let request = ActionRequest {
@@ -419,39 +413,6 @@ impl BulkAction {
         Ok(removed)
     }
 
-    /// Removes the steps of the child workflows that are cleanups or pivots, and returns their number.
-    async fn remove_protected_steps(&self, tasks: &mut Vec<TaskSummary>) -> Result<u64, StoreError> {
-        let store = self.tasks.client.store();
-        let reads: Vec<_> = tasks.iter().filter(|task| task.is_step).map(|task| store.get(&task.id)).collect();
-        let mut steps: BTreeMap<TaskId, Vec<TaskId>> = BTreeMap::new();
-        for step in try_join_all(reads).await?.into_iter().flatten() {
-            let Some(workflow) = step.parent else { continue };
-            steps.entry(workflow).or_default().push(step.id);
-        }
-        let mut protected = BTreeSet::new();
-        for (workflow, ids) in steps {
-            if self.protects_steps(workflow).await? {
-                protected.extend(ids);
-            }
-        }
-        tasks.retain(|task| !protected.contains(&task.id));
-        Ok(protected.len() as u64)
-    }
-
-    /// Returns true if a workflow or one of its ancestors is an unfinished cleanup or pivot.
-    async fn protects_steps(&self, workflow: TaskId) -> Result<bool, StoreError> {
-        let mut seen = BTreeSet::new();
-        let mut next = Some(workflow);
-        while let Some(id) = next.filter(|id| seen.insert(id.clone())) {
-            let Some(task) = self.tasks.client.get(&id).await?.filter(|task| !task.status.is_terminal()) else { break };
-            if matches!(task.step_kind, Some(StepKind::Cleanup | StepKind::Pivot)) {
-                return Ok(true);
-            }
-            next = task.parent;
-        }
-        Ok(false)
-    }
-
     /// Returns true for a step that is a dead letter in its own right: a child whose cleanup has failed, or a task that another
     /// caller has joined and whose workflow has not failed.
     async fn stands_alone(&self, step: &TaskSummary) -> Result<bool, StoreError> {
@@ -480,9 +441,7 @@ impl BulkAction {
             Action::PurgeBacklog if selected.contains(&listed) => {
                 TaskAction::PurgeBacklog { statuses: selected.clone() }
             }
-            Action::Requeue if listed == Status::DeadLettered => {
-                TaskAction::Requeue { from: RequeueFrom::DeadLetters, payload: None, restart: false, cancel: false }
-            }
+            Action::Requeue if listed == Status::DeadLettered => TaskAction::requeue(RequeueFrom::DeadLetters),
             action => action.by_id(),
         }
     }
@@ -554,9 +513,6 @@ impl BulkAction {
         let mut dry_run = super::dry_run::DryRun::new(&self.tasks.client, self.action == Action::Requeue).await?;
         while let Some(mut tasks) = self.next_page(&mut scan).await? {
             skipped.skipped_steps += self.remove_steps(&mut tasks).await?;
-            if self.action.cancels() {
-                skipped.need_force += self.remove_protected_steps(&mut tasks).await?;
-            }
             let may_be_refused = matches!(self.action, Action::Requeue | Action::RunNow | Action::DropSignals)
                 || self.action.cancels() && tasks.iter().any(|task| task.is_step || task.is_workflow);
             if may_be_refused && let Some(first) = tasks.first() {

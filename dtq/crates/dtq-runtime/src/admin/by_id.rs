@@ -1,7 +1,9 @@
 //! Actions on tasks that are selected by id.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use dtq_core::store::{ActionOutcome, ActionRequest, RequeueFrom, StoreError, TaskAction};
+use dtq_core::store::{ActionOutcome, ActionRequest, RequeueFrom, RequeueMode, StoreError, TaskAction};
 use dtq_core::types::TaskId;
 use serde::de::IgnoredAny;
 
@@ -16,6 +18,9 @@ use crate::registry::definition::Definition;
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequeueError {
+    /// More than one of [`restart`](Requeue::restart), [`cancel`](Requeue::cancel) and [`skip_failed`](Requeue::skip_failed) is set.
+    #[error("`restart`, `cancel` and `skip_failed` cannot be combined: choose one")]
+    ConflictingOptions,
     /// The new arguments are not JSON.
     #[error("the new arguments are not valid JSON: {0}")]
     NotJson(String),
@@ -67,8 +72,7 @@ pub struct Requeue {
     ids: Vec<TaskId>,
     from: RequeueFrom,
     payload: Option<Bytes>,
-    restart: bool,
-    cancel: bool,
+    modes: BTreeSet<RequeueMode>,
     #[doc(hidden)]
     pub guard: RequeueGuard,
 }
@@ -96,7 +100,7 @@ impl Requeue {
     /// with an idempotency key and no compensation does not run again while a succeeded task holds that key, which you must
     /// [confirm](Requeue::confirm).
     pub fn restart(mut self) -> Self {
-        self.restart = true;
+        self.modes.insert(RequeueMode::Restart);
         self
     }
 
@@ -104,7 +108,16 @@ impl Requeue {
     /// steps that it has left, such as after a forced cancellation, and no other step. If a child workflow has some left too, the
     /// requeue is refused and names that child.
     pub fn cancel(mut self) -> Self {
-        self.cancel = true;
+        self.modes.insert(RequeueMode::Cancel);
+        self
+    }
+
+    /// Says that you have dealt by hand with what has stopped a [saga](crate::Step#sagas): its failed compensations and final steps
+    /// are no longer needed, and its steps that are in doubt have left no effect. The workflow runs its other compensations, and ends.
+    ///
+    /// This applies only to a workflow whose error has the kind [`Cleanup`](dtq_core::types::ErrorKind::Cleanup).
+    pub fn skip_failed(mut self) -> Self {
+        self.modes.insert(RequeueMode::SkipFailed);
         self
     }
 
@@ -133,10 +146,14 @@ impl Requeue {
     /// Requeues the tasks, and returns the outcome of each in the order of the ids.
     ///
     /// # Errors
-    /// Returns [`RequeueError::Store`] if the store fails. Every other variant means that the new
+    /// Returns [`RequeueError::Store`] if the store fails. Every other variant means that the options or the new
     /// [arguments](Requeue::arguments) are invalid and nothing was requeued. A task that cannot be requeued is not an
     /// error: check its [`ActionOutcome`].
     pub async fn send(self, reason: impl Into<String>) -> Result<Vec<ActionOutcome>, RequeueError> {
+        if self.modes.len() > 1 {
+            return Err(RequeueError::ConflictingOptions);
+        }
+        let mode = self.modes.first().copied().unwrap_or(RequeueMode::Continue);
         let reason = reason.into();
         let payloads = self.payloads().await?;
         let mut outcomes = Vec::with_capacity(self.ids.len());
@@ -144,7 +161,7 @@ impl Requeue {
         for same in payloads.chunk_by(|one, other| one == other) {
             let ids = &self.ids[outcomes.len()..][..same.len()];
             let payload = same[0].clone();
-            let action = TaskAction::Requeue { from: self.from, payload, restart: self.restart, cancel: self.cancel };
+            let action = TaskAction::Requeue { from: self.from, payload, mode };
             outcomes.extend(self.client.act_on_ids(ids, &action, &self.guard, &reason).await?);
         }
         Ok(outcomes)
@@ -197,8 +214,7 @@ impl Client {
             ids,
             from: RequeueFrom::Unsuccessful,
             payload: None,
-            restart: false,
-            cancel: false,
+            modes: BTreeSet::new(),
             guard: RequeueGuard::default(),
         }
     }

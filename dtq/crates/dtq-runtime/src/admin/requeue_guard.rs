@@ -4,21 +4,23 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use dtq_core::store::{ActionOutcome, ActionRequest, StoreError, Target, TaskAction};
+use dtq_core::store::{ActionOutcome, ActionRequest, RequeueFrom, RequeueMode, StoreError, Target, TaskAction};
 use dtq_core::types::{Actor, ErrorKind, Record, Status, TaskId, TaskSummary, cut};
 use futures_util::future::try_join_all;
 
 use crate::client::Client;
 use crate::registry::{Registration, Registry, linked};
-use crate::workflow::effects::{RequeueMode, Survey};
+use crate::workflow::effects::Survey;
 use crate::workflow::runtime::{Host, Runtime};
 
 /// The number of tasks that are examined at the same time.
 const CONCURRENT_READS: usize = 16;
 
-/// Why a requeue cannot both restart and cancel a workflow.
-const NOTHING_TO_COMPENSATE: &str = "a restart, like any requeue after a success, discards the history, so a cancellation would \
-                                     compensate for nothing; leave out the restart, or undo its steps with separate tasks";
+const NOTHING_TO_COMPENSATE: &str = "a requeue after a success discards the history, so a cancellation would compensate for nothing; \
+                                     undo its steps with separate tasks";
+
+const NOTHING_TO_SKIP: &str =
+    "it is not a workflow with an error of the kind `cleanup`; requeue it without `--skip-failed`";
 
 const SUPERSEDED_SAGA: &str =
     "a later call has superseded it; to finish its compensations and final steps, requeue it with `--cancel`";
@@ -44,7 +46,7 @@ impl RequeueGuard {
         request: ActionRequest,
         listed: &[TaskSummary],
     ) -> Result<Vec<ActionOutcome>, StoreError> {
-        let TaskAction::Requeue { ref payload, restart, cancel, .. } = request.action else {
+        let TaskAction::Requeue { ref payload, mode, .. } = request.action else {
             return client.store().act(request).await;
         };
         let ordinary = listed
@@ -52,8 +54,7 @@ impl RequeueGuard {
             .filter(|task| !task.is_step && task.key().is_none() && !task.is_workflow && !task.has_on_failure);
         let ordinary: BTreeSet<&TaskId> = ordinary.map(|task| &task.id).collect();
         let needs_review = |target: &Target| !ordinary.contains(&target.id);
-        let review =
-            Review { guard: self, client, request: &request, payload, restart, cancel, runtime: OnceLock::new() };
+        let review = Review { guard: self, client, request: &request, payload, mode, runtime: OnceLock::new() };
 
         let mut verdicts = Vec::with_capacity(request.targets.len());
         for targets in request.targets.chunks(CONCURRENT_READS) {
@@ -81,8 +82,7 @@ struct Review<'a> {
     client: &'a Client,
     request: &'a ActionRequest,
     payload: &'a Option<Bytes>,
-    restart: bool,
-    cancel: bool,
+    mode: RequeueMode,
     /// `None` if its threads cannot be started.
     runtime: OnceLock<Option<Runtime>>,
 }
@@ -90,9 +90,14 @@ struct Review<'a> {
 impl Review<'_> {
     /// Adds the operator's choices to the target in the audit log: `ID (restart, confirmed ran:refund)`.
     fn description(&self) -> String {
-        let modes = [self.restart.then_some("restart"), self.cancel.then_some("cancel")];
+        let mode = match self.mode {
+            RequeueMode::Continue => None,
+            RequeueMode::Restart => Some("restart"),
+            RequeueMode::Cancel => Some("cancel"),
+            RequeueMode::SkipFailed => Some("skip failed"),
+        };
         let confirmed = self.guard.confirmed.iter().map(|effect| format!("confirmed {effect}"));
-        let choices = Vec::from_iter(modes.into_iter().flatten().map(str::to_owned).chain(confirmed)).join(", ");
+        let choices = Vec::from_iter(mode.into_iter().map(str::to_owned).chain(confirmed)).join(", ");
         let target = &self.request.description;
         if choices.is_empty() { target.clone() } else { format!("{target} ({})", cut(choices, Actor::MAX_REASON)) }
     }
@@ -106,6 +111,9 @@ impl Review<'_> {
         if !task.status.is_terminal() {
             return Ok(Err(ActionOutcome::InvalidStatus(task.status)));
         }
+        if self.mode == RequeueMode::SkipFailed && !has_cleanup_error(&task) {
+            return Ok(Err(ActionOutcome::CannotContinue(NOTHING_TO_SKIP.to_owned())));
+        }
         if task.parent.is_none() && !task.is_shared && !task.policy.workflow && task.on_failure.is_none() {
             return Ok(Ok(target));
         }
@@ -118,11 +126,8 @@ impl Review<'_> {
     async fn refusal(&self, target: &Target, task: &Record) -> Result<Option<ActionOutcome>, StoreError> {
         let store = &**self.client.store();
         // Among other things, this shows that all steps have ended, so the history is complete.
-        let dry_run = ActionRequest { targets: vec![target.clone()], dry_run: true, ..self.request.clone() };
-        if let Some(refusal) = store.act(dry_run).await?.pop().filter(|outcome| !outcome.is_applied()) {
-            if matches!(refusal, ActionOutcome::Superseded { .. })
-                && task.last_failure().is_some_and(|failure| failure.kind == ErrorKind::Cleanup)
-            {
+        if let Some(refusal) = self.refusal_of_store(target, self.request.action.clone()).await? {
+            if matches!(refusal, ActionOutcome::Superseded { .. }) && has_cleanup_error(task) {
                 return Ok(Some(ActionOutcome::CannotContinue(SUPERSEDED_SAGA.to_owned())));
             }
             // The store refuses a superseded dead letter again, and only then discards it.
@@ -130,34 +135,42 @@ impl Review<'_> {
             return Ok((!discards).then_some(refusal));
         }
 
-        let mode = match (self.restart || task.status == Status::Succeeded, self.cancel) {
-            (true, true) => return Ok(Some(ActionOutcome::CannotContinue(NOTHING_TO_COMPENSATE.to_owned()))),
-            (true, false) => RequeueMode::Restart,
-            (false, true) => RequeueMode::Cancel,
-            (false, false) => RequeueMode::Continue,
+        let cancels = self.mode == RequeueMode::Cancel;
+        let mode = match task.status {
+            Status::Succeeded if cancels => {
+                return Ok(Some(ActionOutcome::CannotContinue(NOTHING_TO_COMPENSATE.to_owned())));
+            }
+            Status::Succeeded => RequeueMode::Restart,
+            _ => self.mode,
         };
         let Survey {
             effects,
             has_unfinished_steps,
             failed_holder,
             compensated,
-            not_undone,
+            saga_conflict,
+            has_next_round,
             continues_cleanups,
             has_passed_pivot,
         } = Survey::read(store, task, mode).await?;
         if has_unfinished_steps {
             return Ok(Some(ActionOutcome::HasSteps));
         }
-        if self.cancel && has_passed_pivot && !continues_cleanups {
+        if cancels && has_passed_pivot && !continues_cleanups {
             return Ok(Some(ActionOutcome::TooLate));
         }
-        if (self.cancel && task.policy.workflow || continues_cleanups) && self.new_arguments(task).is_some() {
+        if (cancels && task.policy.workflow || continues_cleanups) && self.new_arguments(task).is_some() {
             return Ok(Some(ActionOutcome::CannotContinue(UNDOES_OTHER_WORK.to_owned())));
         }
-        if let Some(workflow) = not_undone {
-            return Ok(Some(ActionOutcome::CannotContinue(format!(
-                "workflow {workflow} has not finished its compensations or final steps; first requeue that one with `--cancel`"
-            ))));
+        if let Some(conflict) = saga_conflict {
+            return Ok(Some(ActionOutcome::CannotContinue(conflict)));
+        }
+        // The next round must not run after a later call, but the store does not know of that round.
+        if mode == RequeueMode::SkipFailed
+            && has_next_round
+            && let Some(refusal) = self.refusal_of_store(target, TaskAction::requeue(RequeueFrom::Unsuccessful)).await?
+        {
+            return Ok(Some(refusal));
         }
         if let Some(workflow) = compensated {
             return Ok(Some(ActionOutcome::CannotContinue(never_resumes(&task.id, &workflow))));
@@ -170,13 +183,18 @@ impl Review<'_> {
                  first requeue it{or_parent}"
             ))));
         }
-        if mode != RequeueMode::Restart
+        if matches!(mode, RequeueMode::Continue | RequeueMode::Cancel)
             && let Some(obstacle) = self.obstacle(task).await?
         {
             return Ok(Some(ActionOutcome::CannotContinue(obstacle)));
         }
         let is_confirmed = effects.iter().all(|effect| self.guard.confirmed.contains(&effect.confirmation()));
         Ok((!is_confirmed).then(|| ActionOutcome::Unconfirmed(effects.into_iter().collect())))
+    }
+
+    async fn refusal_of_store(&self, target: &Target, action: TaskAction) -> Result<Option<ActionOutcome>, StoreError> {
+        let dry_run = ActionRequest { targets: vec![target.clone()], action, dry_run: true, ..self.request.clone() };
+        Ok(self.client.store().act(dry_run).await?.pop().filter(|outcome| !outcome.is_applied()))
     }
 
     fn new_arguments(&self, task: &Record) -> Option<&Bytes> {
@@ -190,7 +208,10 @@ impl Review<'_> {
         if function.is_none() && arguments.is_none() {
             return Ok(None);
         }
-        let Some(history) = self.client.requeued_history(task, arguments, self.cancel).await? else { return Ok(None) };
+        let Some(history) = self.client.requeued_history(task, arguments, self.mode == RequeueMode::Cancel).await?
+        else {
+            return Ok(None);
+        };
         let Some((function, runtime)) =
             function.zip(self.runtime.get_or_init(|| Runtime::new(0, Host::Check).ok()).as_ref())
         else {
@@ -208,6 +229,10 @@ impl Review<'_> {
             Err(error) => arguments.map(|_| format!("the new arguments do not fit its history: {error}")),
         })
     }
+}
+
+fn has_cleanup_error(task: &Record) -> bool {
+    task.status == Status::DeadLettered && task.last_failure().is_some_and(|failure| failure.kind == ErrorKind::Cleanup)
 }
 
 fn never_resumes(requeued: &TaskId, compensated: &TaskId) -> String {

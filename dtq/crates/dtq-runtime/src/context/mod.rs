@@ -57,6 +57,7 @@ pub struct Context {
 struct Inner {
     task: &'static str,
     lease: Lease,
+    is_protected: bool,
     metadata: Metadata,
     max_attempts: Option<u32>,
     enqueued_at: Timestamp,
@@ -91,6 +92,7 @@ impl Context {
         let inner = Inner {
             task,
             lease: delivery.lease.clone(),
+            is_protected: delivery.is_protected,
             metadata: delivery.metadata.clone(),
             max_attempts: delivery.policy.max_attempts,
             enqueued_at: delivery.enqueued_at,
@@ -114,6 +116,7 @@ impl Context {
         let inner = Inner {
             task: "detached",
             lease: Lease { task_id, attempt: 1, token: String::new(), grant: 0 },
+            is_protected: false,
             metadata: Metadata::new(),
             max_attempts: Some(1),
             enqueued_at: Timestamp::default(),
@@ -346,6 +349,11 @@ impl Context {
 
     pub(crate) fn lease(&self) -> &Lease {
         &self.inner.lease
+    }
+
+    /// See [`Delivery::is_protected`].
+    pub(crate) fn is_protected(&self) -> bool {
+        self.inner.is_protected
     }
 
     /// Returns the worker's store, or `None` for a detached context.

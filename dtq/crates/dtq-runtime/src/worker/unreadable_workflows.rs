@@ -1,8 +1,8 @@
 //! Offers a new worker the workflows whose history or signals other workers could not read. It may have the version or the
 //! encryption key that they need, and their next retry can be ten minutes away.
 
-use dtq_core::store::{ActionRequest, Result, Store, TaskAction, TaskQuery};
-use dtq_core::types::{Actor, ErrorKind, QueueName, Status};
+use dtq_core::store::{ActionRequest, Result, Store, TaskQuery};
+use dtq_core::types::{ErrorKind, QueueName, Status};
 
 /// The number of workflows with unreadable signals, and of retrying tasks, that are read in a queue. The others wait for their retry.
 const LIMIT: usize = 1000;
@@ -26,13 +26,5 @@ async fn resume_in(store: &dyn Store, queue: &QueueName) -> Result<()> {
     if ids.is_empty() {
         return Ok(());
     }
-    let request = ActionRequest {
-        queue: queue.clone(),
-        targets: ids.into_iter().map(Into::into).collect(),
-        action: TaskAction::RunNow,
-        description: String::new(),
-        actor: Actor::new("", ""),
-        dry_run: false,
-    };
-    store.act(request).await.map(drop)
+    store.act(ActionRequest::run_now(queue.clone(), ids)).await.map(drop)
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::store::{
-    AdvanceRequest, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Milestone, Replacement, Store,
-    StoreError, Suspension,
+    AdvanceRequest, CancelMode, CancelStepsRequest, History, HistoryCursor, HistoryEntry, Milestone, Replacement,
+    Store, StoreError, Suspension,
 };
 use dtq_core::types::{ErrorKind, Failure, Lease, NewTask, Record, Timestamp};
 
@@ -56,7 +56,9 @@ fn start(ExecutionCall { ctx, payload, .. }: ExecutionCall, entry_point: EntryPo
 /// Cancels the steps of a workflow that is about to end, so that none of them starts afterwards.
 pub(crate) async fn cancel_all_steps(store: &dyn Store, lease: &Lease) -> Result<(), StoreError> {
     let reason = format!("its workflow {} has ended", lease.task_id);
-    store.cancel_steps(CancelStepsRequest { lease: lease.clone(), numbers: None, reason, force: false }).await
+    store
+        .cancel_steps(CancelStepsRequest { lease: lease.clone(), numbers: None, reason, mode: CancelMode::Normal })
+        .await
 }
 
 /// Why an attempt ends early.
@@ -146,7 +148,7 @@ impl Attempt<'_> {
     }
 
     async fn end_by_force(&self, reason: String) -> Result<AttemptOutcome, Abort> {
-        self.cancel_steps(None, true).await?;
+        self.cancel_steps(None, CancelMode::Force).await?;
         Ok(AttemptOutcome::Drop(reason))
     }
 
@@ -188,17 +190,16 @@ impl Attempt<'_> {
     async fn carry_out_requeue(&self, mut journal: Journal) -> Result<(), Abort> {
         if journal.requeue == Some(Requeue::Restart) {
             let (begin, kept) = journal.new_history(journal.next_number, 0);
-            return self.write(&mut journal, &begin, Vec::new(), Some(Replacement { kept, payload: None })).await;
+            return self.write(&mut journal, &begin, Some(Replacement { kept, payload: None })).await;
         }
         let (program, whole) = (self.program.clone(), journal.clone());
         let entry = self.runtime.run(&self.program, move || requeue::plan(&program, whole)).await?;
-        self.write(&mut journal, &entry, Vec::new(), None).await
+        self.write(&mut journal, &entry, None).await
     }
 
     /// Stores the new turns of an execution, cancels and enqueues steps, and returns how the attempt ends.
     async fn store_progress(&self, mut execution: Box<Execution>, mut next: Next) -> Result<AttemptOutcome, Abort> {
-        let keyed: Vec<_> = execution.keyed_workflow_calls().map(|(task, waits)| (task.clone(), waits)).collect();
-        match self.check_keys(keyed).await {
+        match self.prepare_calls(&mut execution).await {
             Err(Abort::Stop(Stop::Failed(reason))) => {
                 execution.abort(reason)?;
                 next = Next::Wait(Some(execution.journal.now), String::new());
@@ -212,16 +213,16 @@ impl Attempt<'_> {
         let mut must_write = false;
         if !to_cancel.is_empty() {
             if !progress.is_empty() {
-                self.write(&mut execution.journal, &Entry::Progress(take(&mut progress)), Vec::new(), None).await?;
+                self.write_progress(&mut execution, take(&mut progress), Vec::new()).await?;
             }
-            self.cancel_steps(Some(to_cancel), false).await?;
+            self.cancel_open_steps(&execution.journal, to_cancel).await?;
             // The suspension notices lost writes, so a write after the cancellation reveals a failover that has lost it.
             must_write = matches!(next, Next::Wait(..));
         }
         if matches!(next, Next::End(AttemptOutcome::Drop(_))) && self.must_keep_key().await? {
-            execution.journal.milestone = Some(Milestone::Compensating);
+            execution.milestone = Some(Milestone::Compensating);
         }
-        must_write |= execution.journal.milestone.is_some();
+        must_write |= execution.milestone.is_some();
         self.write_batches(&mut execution, progress, must_write).await?;
         execution.take_lines().into_iter().for_each(|line| self.ctx.log(line));
         if let Some((fraction, message)) = execution.take_report() {
@@ -244,6 +245,13 @@ impl Attempt<'_> {
                 Ok(outcome)
             }
         }
+    }
+
+    /// Completes and checks the tasks to enqueue, before anything is written.
+    async fn prepare_calls(&self, execution: &mut Execution) -> Result<(), Abort> {
+        execution.tasks_to_enqueue().try_for_each(complete_metadata)?;
+        let keyed = execution.keyed_workflow_calls().map(|(task, waits)| (task.clone(), waits)).collect();
+        self.check_keys(keyed).await
     }
 
     /// Returns true if this cancelled workflow is a step with a key, and it or a descendant has compensated. A second run could skip
@@ -270,7 +278,7 @@ impl Attempt<'_> {
     ) -> Result<(), Abort> {
         let mut seen = execution.journal.cursor.clone();
         loop {
-            let tasks = execution.take_batch(&mut progress);
+            let tasks = execution.take_batch(&mut progress, self.ctx.is_protected());
             if !take(&mut must_write) && progress.is_empty() {
                 return Ok(());
             }
@@ -278,7 +286,7 @@ impl Attempt<'_> {
                 tasks.iter().filter(|task| task.idempotency.is_some() && task.awaited_step().is_none());
             let names: BTreeMap<_, _> =
                 keyed_detached.filter_map(|task| Some((task.step.as_ref()?.number, task.task.clone()))).collect();
-            self.write(&mut execution.journal, &Entry::Progress(take(&mut progress)), tasks, None).await?;
+            self.write_progress(execution, take(&mut progress), tasks).await?;
             if !names.is_empty() {
                 self.report_refusals(&names, &mut seen).await?;
             }
@@ -307,7 +315,7 @@ impl Attempt<'_> {
     }
 
     async fn continue_as_new(&self, journal: &mut Journal, payload: Bytes) -> Result<AttemptOutcome, Abort> {
-        self.cancel_steps(None, false).await?;
+        self.cancel_steps(None, CancelMode::Normal).await?;
         // The store keeps the entries after the cursor, so the cursor must be past the turns of this attempt.
         let history = self.store.history(&self.program.id, &journal.cursor).await?;
         if !journal.catch_up(history) || journal.is_being_cancelled() {
@@ -315,7 +323,7 @@ impl Attempt<'_> {
         }
 
         let (begin, kept) = journal.new_history(journal.first_after_requeue, journal.round.saturating_add(1));
-        self.write(journal, &begin, Vec::new(), Some(Replacement { kept, payload: Some(payload) })).await?;
+        self.write(journal, &begin, Some(Replacement { kept, payload: Some(payload) })).await?;
         Ok(resume_at_once(journal))
     }
 
@@ -330,7 +338,7 @@ impl Attempt<'_> {
             return Err(Stop::Failed(reason).into());
         }
         let progress = Progress { ending: Some(Ending::Aborted(reason)), ..Progress::default() };
-        self.write(&mut journal, &Entry::Progress(progress), Vec::new(), None).await?;
+        self.write(&mut journal, &Entry::Progress(progress), None).await?;
         Ok(resume_at_once(&journal))
     }
 
@@ -348,10 +356,7 @@ impl Attempt<'_> {
             return Ok(AttemptOutcome::Drop(request.reason.clone()));
         }
 
-        let steps = Vec::from_iter(journal.steps_to_cancel());
-        if !steps.is_empty() {
-            self.cancel_steps(Some(steps), false).await?;
-        }
+        self.cancel_open_steps(&journal, journal.steps_to_cancel()).await?;
         Err(Stop::Blocked(format!("{reason}; to cancel it without compensation, use `--force`")).into())
     }
 
@@ -382,35 +387,53 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    async fn write(
+    async fn write(&self, journal: &mut Journal, entry: &Entry, replace: Option<Replacement>) -> Result<(), Abort> {
+        let request = self.request(journal, entry)?;
+        self.advance(AdvanceRequest { replace, ..request }).await
+    }
+
+    async fn write_progress(
         &self,
-        journal: &mut Journal,
-        entry: &Entry,
-        mut tasks: Vec<NewTask>,
-        replace: Option<Replacement>,
+        execution: &mut Execution,
+        progress: Progress,
+        tasks: Vec<NewTask>,
     ) -> Result<(), Abort> {
-        complete_metadata(&mut tasks)?;
+        let request = self.request(&mut execution.journal, &Entry::Progress(progress))?;
+        self.advance(AdvanceRequest { tasks, milestone: execution.milestone.take(), ..request }).await
+    }
+
+    /// Returns the request that only adds an entry.
+    fn request(&self, journal: &mut Journal, entry: &Entry) -> Result<AdvanceRequest, Stop> {
         let (entry, writes) = journal.prepare_write(entry)?;
-        let milestone = journal.milestone.take();
-        let request = AdvanceRequest {
+        Ok(AdvanceRequest {
             lease: self.ctx.lease().clone(),
             read: journal.cursor.clone(),
             writes,
             handled_signals: journal.handled_signals(),
             has_unreadable_signals: journal.unreadable_signals().next().is_some(),
             unless_cancelled: journal.cancellation.is_none(),
-            milestone,
+            milestone: None,
             entry,
-            tasks,
-            replace,
-        };
+            tasks: Vec::new(),
+            replace: None,
+        })
+    }
+
+    async fn advance(&self, request: AdvanceRequest) -> Result<(), Abort> {
         if self.store.advance(request).await? { Ok(()) } else { Err(Abort::Refused) }
     }
 
-    async fn cancel_steps(&self, numbers: Option<Vec<Number>>, force: bool) -> Result<(), StoreError> {
+    async fn cancel_open_steps(&self, journal: &Journal, steps: BTreeSet<Number>) -> Result<(), StoreError> {
+        for (mode, numbers) in journal.by_cancel_mode(steps) {
+            self.cancel_steps(Some(numbers), mode).await?;
+        }
+        Ok(())
+    }
+
+    async fn cancel_steps(&self, numbers: Option<Vec<Number>>, mode: CancelMode) -> Result<(), StoreError> {
         let lease = self.ctx.lease().clone();
         let reason = format!("its workflow {} no longer needs it", lease.task_id);
-        self.store.cancel_steps(CancelStepsRequest { lease, numbers, reason, force }).await
+        self.store.cancel_steps(CancelStepsRequest { lease, numbers, reason, mode }).await
     }
 
     fn report_unread_signals(&self, journal: &Journal) {

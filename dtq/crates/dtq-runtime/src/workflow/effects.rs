@@ -4,20 +4,12 @@
 use std::collections::BTreeSet;
 use std::mem::take;
 
-use dtq_core::store::{HistoryCursor, Store, StoreError};
+use dtq_core::store::{HistoryCursor, RequeueMode, Store, StoreError};
 use dtq_core::types::{Effect, EffectKind, Record, Status, TaskId};
 
 use super::journal::{Journal, Recorded, Tasks};
 use super::requeue::{Rewind, started_from};
 use super::saga::Ending;
-
-/// How a workflow is requeued.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RequeueMode {
-    Continue,
-    Restart,
-    Cancel,
-}
 
 /// What the histories say about a requeue.
 #[derive(Default)]
@@ -29,10 +21,12 @@ pub(crate) struct Survey {
     pub(crate) failed_holder: Option<Record>,
     /// A workflow that would have to go forward, but has compensated.
     pub(crate) compensated: Option<TaskId>,
-    /// A workflow whose unfinished cleanups the requeue would abandon.
-    pub(crate) not_undone: Option<TaskId>,
+    /// Why the requeue would abandon or contradict the undoing of a saga, and the remedy.
+    pub(crate) saga_conflict: Option<String>,
     /// True if the requeue continues with the cleanups of the workflow.
     pub(crate) continues_cleanups: bool,
+    /// True if the workflow continues as new after them.
+    pub(crate) has_next_round: bool,
     pub(crate) has_passed_pivot: bool,
 }
 
@@ -41,7 +35,8 @@ impl Survey {
         let mut reader = Reader { store, mode, survey: Self::default(), children: Vec::new(), keyed: BTreeSet::new() };
         let journal = reader.journal(task).await?;
         // Nothing that the function or an ancestor has done makes it wrong to finish the cleanups.
-        let only_cleans_up = mode != RequeueMode::Restart && journal.has_cleanups_left();
+        let only_cleans_up =
+            mode == RequeueMode::SkipFailed || mode != RequeueMode::Restart && journal.has_cleanups_left();
         if only_cleans_up {
             reader.add_cleanups(&journal);
         } else {
@@ -55,23 +50,69 @@ impl Survey {
             }
         }
         reader.add_keyed(&seen).await?;
-        if !only_cleans_up || matches!(journal.saga.ending, Some(Ending::Continued(_))) {
+        let has_next_round = matches!(journal.saga.ending, Some(Ending::Continued(_)));
+        if !only_cleans_up || has_next_round {
             reader.add_ancestors(task).await?;
         }
 
-        let not_undone = match mode {
-            RequeueMode::Continue if only_cleans_up => None,
-            RequeueMode::Restart if journal.has_compensations_left() => Some(task.id.clone()),
-            RequeueMode::Continue | RequeueMode::Restart => {
-                find_descendant(store, &journal, |child| child.is_some_and(Journal::has_compensations_left)).await?
-            }
-            RequeueMode::Cancel => {
-                let has_cleanups = |child: &Journal| child.unfinished_cleanups().next().is_some();
-                find_descendant(store, &journal, |child| child.is_some_and(has_cleanups)).await?
-            }
-        };
+        let saga_conflict = saga_conflict(store, &task.id, &journal, mode).await?.or(reader.survey.saga_conflict);
         let has_passed_pivot = journal.saga.has_passed_pivot;
-        Ok(Self { not_undone, continues_cleanups: only_cleans_up, has_passed_pivot, ..reader.survey })
+        Ok(Self {
+            saga_conflict,
+            continues_cleanups: only_cleans_up,
+            has_next_round,
+            has_passed_pivot,
+            ..reader.survey
+        })
+    }
+}
+
+/// Returns [`Survey::saga_conflict`] as far as it follows from a workflow and its descendants.
+async fn saga_conflict(
+    store: &dyn Store,
+    id: &TaskId,
+    journal: &Journal,
+    mode: RequeueMode,
+) -> Result<Option<String>, StoreError> {
+    let is_abandoned = |journal: &Journal| match mode {
+        RequeueMode::Continue => {
+            !journal.can_resume() && (journal.has_compensations_left() || journal.is_stopped_by_doubt())
+        }
+        RequeueMode::Restart => journal.has_compensations_left() || journal.is_stopped_by_doubt(),
+        RequeueMode::Cancel | RequeueMode::SkipFailed => {
+            journal.unfinished_cleanups().next().is_some() || journal.has_steps_in_doubt()
+        }
+    };
+    match mode {
+        RequeueMode::Continue if journal.has_cleanups_left() => return Ok(None),
+        RequeueMode::Continue | RequeueMode::Restart if is_abandoned(journal) => {
+            return Ok(Some(not_undone(id, journal)));
+        }
+        RequeueMode::Cancel if journal.is_stopped_by_doubt() => return Ok(Some(not_undone(id, journal))),
+        RequeueMode::SkipFailed => {
+            for pivot in Vec::from_iter(journal.pivots_in_doubt().filter_map(|(_, error)| error.id)) {
+                if store.get(&pivot).await?.is_some_and(|task| !task.status.is_unsuccessful())
+                    || read_journal(store, &pivot).await?.is_some_and(|child| child.saga.has_passed_pivot)
+                {
+                    return Ok(Some(format!(
+                        "its pivot {pivot} was requeued, and may have succeeded; requeue it without `--skip-failed`"
+                    )));
+                }
+            }
+        }
+        _ => {}
+    }
+    find_in_descendants(store, journal, |id, child| Some(not_undone(id, child.filter(|child| is_abandoned(child))?)))
+        .await
+}
+
+fn not_undone(workflow: &TaskId, journal: &Journal) -> String {
+    if journal.is_stopped_by_doubt() {
+        format!("in workflow {workflow}, {}", journal.describe_doubts())
+    } else {
+        format!(
+            "workflow {workflow} has not finished its compensations or final steps; first requeue that one with `--cancel`"
+        )
     }
 }
 
@@ -80,7 +121,8 @@ impl Survey {
 pub(super) async fn has_compensated(store: &dyn Store, workflow: &TaskId) -> Result<bool, StoreError> {
     let Some(journal) = read_journal(store, workflow).await? else { return Ok(true) };
     let selects = |journal: Option<&Journal>| journal.is_none_or(|journal| journal.saga.has_compensated());
-    Ok(selects(Some(&journal)) || find_descendant(store, &journal, selects).await?.is_some())
+    Ok(selects(Some(&journal))
+        || find_in_descendants(store, &journal, |_, child| selects(child).then_some(())).await?.is_some())
 }
 
 /// Returns `None` if the history is damaged.
@@ -89,17 +131,17 @@ async fn read_journal(store: &dyn Store, workflow: &TaskId) -> Result<Option<Jou
 }
 
 /// Searches the descendants that have ended without success, by their [journals](read_journal).
-async fn find_descendant(
+async fn find_in_descendants<T>(
     store: &dyn Store,
     root: &Journal,
-    selects: impl Fn(Option<&Journal>) -> bool,
-) -> Result<Option<TaskId>, StoreError> {
+    find: impl Fn(&TaskId, Option<&Journal>) -> Option<T>,
+) -> Result<Option<T>, StoreError> {
     let mut seen = BTreeSet::new();
     let mut unread = Vec::from_iter(unsuccessful_children(root));
     while let Some(id) = unread.pop() {
         let journal = read_journal(store, &id).await?;
-        if selects(journal.as_ref()) {
-            return Ok(Some(id));
+        if let Some(found) = find(&id, journal.as_ref()) {
+            return Ok(Some(found));
         }
         unread.extend(journal.iter().flat_map(unsuccessful_children).filter(|child| seen.insert(child.clone())));
     }
@@ -144,6 +186,9 @@ impl Reader<'_> {
     /// Adds the `on_failure` tasks that may have done the work of the cleanups that are left, and the children among these.
     fn add_cleanups(&mut self, journal: &Journal) {
         journal.failure_tasks.iter().for_each(|task| self.add(EffectKind::Ran, &task.name));
+        if self.mode == RequeueMode::SkipFailed {
+            return;
+        }
         for step in journal.saga.runs() {
             let Some(tasks) = journal.tasks.get(&step.number).filter(|tasks| !tasks.has_succeeded()) else { continue };
             self.add_failure_task(step, tasks);
@@ -158,7 +203,7 @@ impl Reader<'_> {
         }
         let rewind = Rewind::new(journal);
         let started = match self.mode {
-            RequeueMode::Continue => rewind.started_since(),
+            RequeueMode::Continue | RequeueMode::SkipFailed => rewind.started_since(),
             // These also go back behind earlier failures, or compensate for them again.
             RequeueMode::Restart | RequeueMode::Cancel => rewind.started_since_first_failure(),
         };
@@ -217,6 +262,11 @@ impl Reader<'_> {
             let keeps_key = recorded.keeps_key && recorded.cleanup.is_none();
             self.add(if keeps_key && has_result { EffectKind::Skipped } else { EffectKind::Ran }, &call.task);
             self.add_children(recorded, tasks, |status| !keeps_key || status != Status::Succeeded);
+        }
+        // A cleanup that is a workflow would skip its own steps with keys.
+        for step in journal.saga.runs() {
+            let Some(tasks) = journal.tasks.get(&step.number) else { continue };
+            self.add_children(step, tasks, |_| true);
         }
     }
 
@@ -299,6 +349,12 @@ impl Reader<'_> {
                 self.add(EffectKind::Unknown, &record.task);
             }
             if let Some((step, tasks)) = found {
+                let is_undoing = journal.is_being_cancelled() && !journal.saga.cleanups.is_empty()
+                    || journal.has_compensations_left();
+                if is_undoing && tasks.is_forward_step && self.mode.goes_forward() && !record.status.is_terminal() {
+                    self.survey.saga_conflict =
+                        Some(format!("its workflow {id} is undoing its steps; wait until that one has ended"));
+                }
                 self.add_failure_task(step, tasks);
                 self.add_started(&journal, started_from(&journal, given_up_at(&journal, step)));
             }

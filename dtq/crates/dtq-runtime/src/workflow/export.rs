@@ -92,7 +92,9 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
         .map(|error| error.to_string());
     match journal.requeue {
         Some(Requeue::Restart) => return Ok(Forecast { fails: false, unreadable: unreadable_secret }),
-        Some(Requeue::Reopen) => journal.apply(journal.now, requeue::plan(program, journal.clone())?),
+        Some(Requeue::Reopen | Requeue::SkipFailed) => {
+            journal.apply(journal.now, requeue::plan(program, journal.clone())?)
+        }
         None => {}
     }
 
@@ -126,7 +128,7 @@ impl Client {
     ) -> Result<Option<HistoryExport>, StoreError> {
         let History { mut entries, now, writes, .. } =
             self.store().history(&task.id, &HistoryCursor::default()).await?;
-        entries.push((now, HistoryEntry::Requeue { restart: false }));
+        entries.push((now, HistoryEntry::Requeue { restart: false, skip_failed: false }));
         entries.extend(cancel.then(|| (now, HistoryEntry::Cancel { reason: String::new(), force: false })));
         Ok(HistoryExport::new(task, arguments.unwrap_or(&task.payload), entries).ok().filter(|_| writes > 0))
     }

@@ -1,6 +1,6 @@
 //! The history of a workflow, as people read it.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
 
 use dtq_core::store::{HistoryCursor, StoreError};
@@ -20,6 +20,10 @@ use crate::client::Client;
 pub struct WorkflowHistory {
     /// How often the workflow has continued as new.
     pub round: u32,
+    /// True if a [pivot](crate::Step::pivot) has succeeded, so that nothing is undone any more.
+    pub has_passed_pivot: bool,
+    /// True if it has begun to undo its steps, so that it never resumes.
+    pub has_compensated: bool,
     /// Its steps, timers, signals and other events, in the order in which they began. A step that ran again after a
     /// requeue has the outcome of its latest task. Pending compensations and final steps come last, in the order in which they
     /// would run.
@@ -136,12 +140,17 @@ pub enum HistoryEventState {
     Done,
     /// A task of the step has failed or expired, the detached task was refused, or the cancellation came too late.
     Failed,
+    /// The step has ended without success, but [may have had its effect](crate::Step#steps-in-doubt).
+    InDoubt,
+    /// The cancellation was forced.
+    Forced,
     /// The step was cancelled, a cancellation kept the detached task from starting, or the function stopped waiting for the timer
     /// or the signal.
     Cancelled,
     /// The signal has arrived, but the function has not received it.
     Unread,
     /// The signal is unread, because a worker could not decode or decrypt it. The workflow's log has the error.
+    /// For a compensation or a final step: it has failed, and an operator has skipped it.
     Skipped,
 }
 
@@ -207,7 +216,10 @@ impl HistoryEvent {
             (Kind::Timer | Kind::Signal, State::Cancelled) => "abandoned",
             (_, State::Cancelled) => "cancelled",
             (_, State::Unread) => "unread",
-            (_, State::Skipped) => "skipped (unreadable)",
+            (Kind::Signal, State::Skipped) => "skipped (unreadable)",
+            (_, State::Skipped) => "skipped",
+            (_, State::InDoubt) => "in doubt",
+            (_, State::Forced) => "forced",
         }
     }
 
@@ -234,7 +246,8 @@ impl HistoryEvent {
     /// Turns the event of a step into that of a cleanup.
     fn of_cleanup(self, cleanup: &Cleanup) -> Self {
         let kind = if cleanup.is_final() { HistoryEventKind::Finally } else { HistoryEventKind::Compensation };
-        Self { kind, undoes: cleanup.undoes().map(str::to_owned), ..self }
+        let state = if cleanup.is_skipped { HistoryEventState::Skipped } else { self.state };
+        Self { kind, state, undoes: cleanup.undoes().map(str::to_owned), ..self }
     }
 
     fn end(&mut self, end: Option<(HistoryEventState, Timestamp)>) {
@@ -251,6 +264,7 @@ struct Events<'a> {
     dropped: HashMap<Number, Timestamp>,
     /// An unfinished task of each step, by the number that the store knows.
     unfinished: HashMap<Number, TaskId>,
+    in_doubt: HashSet<Number>,
 }
 
 impl<'a> Events<'a> {
@@ -272,29 +286,30 @@ impl<'a> Events<'a> {
                 }
             }
         }
-        Self { journal, received, dropped, unfinished: unfinished.into_iter().rev().collect() }
+        let in_doubt = journal.steps_in_doubt().map(|(step, _)| step.number).collect();
+        Self { journal, received, dropped, in_doubt, unfinished: unfinished.into_iter().rev().collect() }
     }
 
     fn all(&self) -> Vec<HistoryEvent> {
         let journal = self.journal;
         let mut events = Vec::new();
         events.extend(journal.requeued_at.iter().map(|&at| HistoryEvent::instant(HistoryEventKind::Requeue, "", at)));
-        let requested =
-            |request: &Cancellation| HistoryEvent::instant(HistoryEventKind::Cancellation, &request.reason, request.at);
-        events.extend(journal.earlier_cancellations.iter().map(requested));
-        if let Some(request) = &journal.cancellation {
-            let is_too_late = journal.saga.has_passed_pivot && !request.force;
-            let state = if is_too_late { HistoryEventState::Failed } else { HistoryEventState::Done };
-            events.push(HistoryEvent { state, ..requested(request) });
-        }
-        let mut declared_at = HashMap::new();
+        let requested = |request: &Cancellation, is_too_late| HistoryEvent {
+            state: match (request.force, is_too_late) {
+                (true, _) => HistoryEventState::Forced,
+                (false, true) => HistoryEventState::Failed,
+                (false, false) => HistoryEventState::Done,
+            },
+            ..HistoryEvent::instant(HistoryEventKind::Cancellation, &request.reason, request.at)
+        };
+        events.extend(journal.earlier_cancellations.iter().map(|request| requested(request, false)));
+        events.extend(journal.cancellation.iter().map(|request| requested(request, journal.saga.has_passed_pivot)));
         let current = journal
             .turns
             .iter()
             .flat_map(|turn| turn.commands.iter().map(|recorded| (Timestamp::from_millis(turn.at), recorded)));
         for (at, recorded) in current.chain(journal.rewound.iter().map(|(at, recorded)| (*at, recorded))) {
             events.extend(self.command(recorded, at));
-            declared_at.insert(recorded.number, at);
             let tasks = journal.tasks.get(&recorded.number).filter(|_| recorded.command.is_step());
             if let Some((name, failed_at)) = recorded.on_failure.as_ref().zip(tasks.and_then(|tasks| tasks.failed_at)) {
                 events.push(HistoryEvent::instant(HistoryEventKind::OnFailure, name, failed_at));
@@ -304,8 +319,8 @@ impl<'a> Events<'a> {
         for (cleanup, state) in journal.cleanups() {
             if let Some((at, step)) = &cleanup.run {
                 events.extend(self.command(step, *at).map(|event| event.of_cleanup(cleanup)));
-            } else if state == CleanupState::Pending {
-                pending.extend(declared_at.get(&cleanup.declared_by.number).map(|&at| self.pending(cleanup, at)));
+            } else if matches!(state, CleanupState::Pending | CleanupState::Skipped) {
+                pending.push(self.pending(cleanup).of_cleanup(cleanup));
             }
         }
         events.extend(journal.failure_tasks.iter().map(|task| HistoryEvent {
@@ -326,13 +341,13 @@ impl<'a> Events<'a> {
         events
     }
 
-    fn pending(&self, cleanup: &Cleanup, declared_at: Timestamp) -> HistoryEvent {
+    fn pending(&self, cleanup: &Cleanup) -> HistoryEvent {
         HistoryEvent {
             state: HistoryEventState::Pending,
             ended_at: None,
             tasks: u32::try_from(self.journal.parts_to_undo(cleanup).len()).unwrap_or(u32::MAX),
             source: Some(cleanup.declared_by.source.clone()),
-            ..HistoryEvent::instant(HistoryEventKind::Step, &cleanup.task, declared_at).of_cleanup(cleanup)
+            ..HistoryEvent::instant(HistoryEventKind::Step, &cleanup.task, cleanup.declared_at)
         }
     }
 
@@ -350,6 +365,9 @@ impl<'a> Events<'a> {
                 event = new(if is_pivot { HistoryEventKind::Pivot } else { HistoryEventKind::Step }, invocation.name());
                 event.end(end.map(|(_, at)| (HistoryEventState::Cancelled, at)));
                 self.add_tasks(&mut event, invocation, self.journal.tasks.get(number)?);
+                if event.ended_at.is_some() && self.in_doubt.contains(number) {
+                    event.state = HistoryEventState::InDoubt;
+                }
             }
             Command::Timer(timer) => {
                 event = new(HistoryEventKind::Timer, timer.name.as_deref().unwrap_or_default());
@@ -420,7 +438,12 @@ impl Client {
         }
         let unfinished = self.store().unfinished_steps(workflow).await?;
         let journal = Journal::new(history).map_err(|stop| self.unreadable_history(&stop.into_message()))?;
-        Ok(WorkflowHistory { round: journal.round, events: Events::new(&journal, unfinished).all() })
+        Ok(WorkflowHistory {
+            round: journal.round,
+            has_passed_pivot: journal.saga.has_passed_pivot,
+            has_compensated: journal.saga.has_compensated(),
+            events: Events::new(&journal, unfinished).all(),
+        })
     }
 
     pub(super) fn unreadable_history(&self, detail: &dyn Display) -> StoreError {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::mem::take;
 
 use dtq_core::internal::codec;
-use dtq_core::store::{History, HistoryCursor, HistoryEntry, Milestone, StepEnd};
+use dtq_core::store::{FailureStage, History, HistoryCursor, HistoryEntry, StepEnd};
 use dtq_core::types::{NewTask, Status, TaskId, Timestamp, UniqueMode, stored_secrets};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -40,6 +40,8 @@ pub(super) enum Entry {
     Reopen(Reopening),
     /// Carries out the requeue of a workflow that does not go forward: its failed cleanups run again.
     ContinueEnding,
+    /// The same if an operator has dealt with the steps in doubt, and with the failed cleanups that these commands have declared.
+    SkipFailed(Vec<Number>),
 }
 
 /// Returns the number of the first command in a history. Lower numbers belong to the histories that it has replaced.
@@ -154,8 +156,6 @@ pub(super) struct Recorded {
 impl Recorded {
     /// Records a command. A timer starts at `now`.
     pub(super) fn new(number: Number, issued: &Issued, now: Timestamp) -> Result<Self, Stop> {
-        // Not checked in a replay, because the options of a task may have changed since its call was recorded.
-        issued.check().map_err(Stop::Failed)?;
         let mut command = issued.command.clone();
         if let Command::Timer(timer) = &mut command {
             timer.start(now);
@@ -233,6 +233,8 @@ pub(super) struct Tasks {
     pub(super) previous: BTreeMap<u32, TaskId>,
     /// The positions of those that had started.
     started_before: BTreeSet<u32>,
+    /// The ends of those that may have left an effect.
+    doubted_before: BTreeMap<u32, StepEnd>,
     /// When one of them first failed or expired. A requeue does not reset it.
     pub(super) failed_at: Option<Timestamp>,
 }
@@ -246,7 +248,17 @@ impl Tasks {
     /// Returns false if no worker has ever claimed the task at a position, or will.
     pub(super) fn may_have_started(&self, part: u32) -> bool {
         self.started_before.contains(&part)
-            || self.ends.get(&part).map_or(part < self.enqueued, |end| !end.never_started)
+            || self.ends.get(&part).map_or(part < self.enqueued, |end| end.stage != Some(FailureStage::NeverStarted))
+    }
+
+    /// Returns the tasks that have ended without success, but may have left an effect. Only an answer of a later task at the same
+    /// position settles that.
+    pub(super) fn in_doubt(&self) -> impl Iterator<Item = (u32, &StepEnd)> {
+        (0..self.count).filter_map(|part| {
+            let latest = self.ends.get(&part).filter(|end| end.stage != Some(FailureStage::NeverStarted));
+            let end = latest.or(self.doubted_before.get(&part))?;
+            matches!(end.stage, Some(FailureStage::InDoubt | FailureStage::Committed)).then_some((part, end))
+        })
     }
 
     pub(super) fn are_enqueued(&self) -> bool {
@@ -273,6 +285,7 @@ impl Tasks {
 
     fn reopen(&mut self, number: Number) {
         self.started_before = (0..self.count).filter(|&part| self.may_have_started(part)).collect();
+        self.doubted_before = self.in_doubt().map(|(part, end)| (part, end.clone())).collect();
         let (succeeded, failed) =
             take(&mut self.ends).into_iter().partition(|(_, end)| end.status == Status::Succeeded);
         self.ends = succeeded;
@@ -284,7 +297,7 @@ impl Tasks {
 }
 
 /// Returns the result or the error of one task.
-fn result_of<'a>(task: &str, end: &'a StepEnd) -> Result<&'a RawValue, StepError> {
+pub(super) fn result_of<'a>(task: &str, end: &'a StepEnd) -> Result<&'a RawValue, StepError> {
     if end.status == Status::Succeeded {
         return Ok(&end.value);
     }
@@ -318,6 +331,7 @@ pub(super) struct Cancellation {
 pub(super) enum Requeue {
     Reopen,
     Restart,
+    SkipFailed,
 }
 
 /// The state of a history. An execution removes what it has consumed, so that the state does not grow with the history.
@@ -352,8 +366,6 @@ pub(super) struct Journal {
     /// True if the function has ended the workflow by returning.
     pub(super) has_concluded: bool,
     pub(super) saga: Saga,
-    /// What the next write tells the store. It is not read from the history.
-    pub(super) milestone: Option<Milestone>,
     pub(super) failure_tasks: Vec<FailureTask>,
     /// The commands that requeues have removed from the turns although their tasks had started, each with its time.
     pub(super) rewound: Vec<(Timestamp, Recorded)>,
@@ -385,7 +397,7 @@ impl Journal {
     pub(super) fn catch_up(&mut self, history: History) -> bool {
         let only_appends = |entry: &Entry| match entry {
             Entry::Progress(progress) => progress.turns.iter().all(|turn| turn.received.is_some()),
-            Entry::Begin { .. } | Entry::Reopen(_) | Entry::ContinueEnding => false,
+            Entry::Begin { .. } | Entry::Reopen(_) | Entry::ContinueEnding | Entry::SkipFailed(_) => false,
         };
         history.start() == self.cursor.position
             && self.read(history, only_appends).unwrap_or(false)
@@ -427,7 +439,7 @@ impl Journal {
                 let Some(tasks) = self.tasks.get_mut(&command).filter(|tasks| tasks.number == end.number) else {
                     return;
                 };
-                self.saga.has_passed_pivot |= self.saga.pivots.contains(&command) && end.commits();
+                self.saga.has_passed_pivot |= self.saga.pivots.contains_key(&command) && end.commits();
                 self.value_bytes += end.value.get().len();
                 if matches!(end.status, Status::Failed | Status::DeadLettered | Status::Expired) {
                     tasks.failed_at.get_or_insert(at);
@@ -441,12 +453,18 @@ impl Journal {
                 self.signals.insert(position, ReceivedSignal { at, name, value });
             }
             HistoryEntry::Cancel { reason, force } => self.cancellation = Some(Cancellation { at, reason, force }),
-            HistoryEntry::Requeue { restart } => {
+            HistoryEntry::Requeue { restart, skip_failed } => {
                 // A request that waits for the next round outlasts the retry of a final step.
                 let is_for_next_round = !restart && matches!(self.saga.ending, Some(Ending::Continued(_)));
                 self.earlier_cancellations
                     .extend(self.cancellation.take_if(|request| request.force || !is_for_next_round));
-                self.requeue = Some(if restart { Requeue::Restart } else { Requeue::Reopen });
+                self.requeue = Some(if restart {
+                    Requeue::Restart
+                } else if skip_failed {
+                    Requeue::SkipFailed
+                } else {
+                    Requeue::Reopen
+                });
                 self.requeued_at.push(at);
             }
             HistoryEntry::OnFailure { name, task } => self.failure_tasks.push(FailureTask { at, name, id: task }),
@@ -484,6 +502,7 @@ impl Journal {
             }
             Entry::Reopen(reopening) => self.reopen(at, reopening),
             Entry::ContinueEnding => self.continue_ending(),
+            Entry::SkipFailed(cleanups) => self.skip_failed(&cleanups),
         }
     }
 
@@ -529,6 +548,7 @@ impl Journal {
             last_end: Default::default(),
             previous: BTreeMap::new(),
             started_before: BTreeSet::new(),
+            doubted_before: BTreeMap::new(),
             failed_at: None,
         };
         self.tasks.insert(number, tasks);
@@ -567,11 +587,21 @@ impl Journal {
         }
     }
 
+    fn skip_failed(&mut self, cleanups: &[Number]) {
+        let has_doubts = self.has_steps_in_doubt();
+        self.saga.has_skipped_doubts |= has_doubts;
+        for &number in cleanups {
+            self.saga.cleanups.entry(number).and_modify(|cleanup| cleanup.is_skipped = true);
+        }
+        self.continue_ending();
+    }
+
     fn continue_ending(&mut self) {
         self.requeue = None;
         self.saga.was_requeued = true;
         self.first_after_requeue = self.next_number;
-        for step in Vec::from_iter(self.saga.runs().map(|step| step.number)) {
+        let needed = self.saga.cleanups.values().filter(|cleanup| !cleanup.is_skipped);
+        for step in Vec::from_iter(needed.filter_map(|cleanup| Some(cleanup.run.as_ref()?.1.number))) {
             if !self.tasks.get(&step).is_some_and(Tasks::has_succeeded) {
                 self.reopen_step(step);
             }
@@ -644,6 +674,7 @@ impl Journal {
         let closed: BTreeSet<_> = self.turns.iter().flat_map(Turn::closed).collect();
         let mut open = self.commands().filter(|recorded| !closed.contains(&recorded.number));
         self.unfinished_cleanups().next().is_some()
+            || self.has_steps_in_doubt()
             || self.round > 0 && self.turns.is_empty()
             || !self.running_steps().is_empty()
             || open.any(|step| self.tasks.get(&step.number).is_some_and(Tasks::has_succeeded))

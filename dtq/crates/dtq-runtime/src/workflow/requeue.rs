@@ -19,7 +19,7 @@ use super::commands::Command;
 use super::errors::Stop;
 use super::execution::Execution;
 use super::function::Program;
-use super::journal::{Entry, Journal, Number, Recorded, Reopening, Tasks, Turn};
+use super::journal::{Entry, Journal, Number, Recorded, Reopening, Requeue, Tasks, Turn};
 
 /// The failures that a requeue takes back in a whole journal.
 pub(super) struct Rewind<'a> {
@@ -111,7 +111,15 @@ fn failures(journal: &Journal) -> (Option<usize>, BTreeSet<usize>) {
 /// Returns the entry that carries out a requeue in a whole journal. Blocks the workflow if the function does not reproduce the
 /// history.
 pub(super) fn plan(program: &Program, mut journal: Journal) -> Result<Entry, Stop> {
-    if journal.has_cleanups_left() || journal.saga.has_compensated() || journal.cancellation.is_some() {
+    if journal.requeue == Some(Requeue::SkipFailed) {
+        // Only an execution finds the cleanups whose calls are invalid.
+        let mut execution = Execution::new(program.clone(), journal);
+        execution.run()?;
+        return Ok(Entry::SkipFailed(
+            execution.journal.failed_cleanups().map(|(cleanup, _)| cleanup.declared_by.number).collect(),
+        ));
+    }
+    if !journal.can_resume() || journal.cancellation.is_some() {
         return Ok(Entry::ContinueEnding);
     }
     journal.saga.ending = None;

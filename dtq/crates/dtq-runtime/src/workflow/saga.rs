@@ -3,16 +3,20 @@
 //! A *cleanup* is a compensation or a final step. The function declares cleanups, and never sees them run. Once it has returned or
 //! was cancelled, the history records an [`Ending`]. When all steps have ended, the cleanups that apply run one after another, the
 //! latest first. This file derives their state from the history alone, so any client can show it.
+//!
+//! A pivot, and a step whose compensation needs its result, can end without an answer. Such a step is *in doubt*, like a transaction
+//! that has lost its coordinator. The workflow does not guess: it becomes a dead letter, and after such a pivot it undoes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dtq_core::store::CancelMode;
 use dtq_core::types::{Status, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::commands::{Command, Role};
 use super::errors::StepError;
-use super::journal::{Journal, Number, Recorded};
+use super::journal::{Journal, Number, Recorded, result_of};
 
 /// How a workflow ends after its cleanups. It is recorded before the first of them, and the function then takes no further turn.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -35,11 +39,13 @@ pub(super) enum Ending {
 pub(super) struct Saga {
     /// By the number of the command that has declared each.
     pub(super) cleanups: BTreeMap<Number, Cleanup>,
-    pub(super) pivots: BTreeSet<Number>,
+    pub(super) pivots: BTreeMap<Number, Recorded>,
     pub(super) has_passed_pivot: bool,
     pub(super) ending: Option<Ending>,
     /// True if a requeue has continued the cleanups.
     pub(super) was_requeued: bool,
+    /// True if an operator has said that the steps in doubt have left no effect.
+    pub(super) has_skipped_doubts: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -53,6 +59,8 @@ pub(super) struct Cleanup {
     pub(super) run: Option<(Timestamp, Recorded)>,
     /// Why its call is invalid. This is not stored, because another version may build a valid one.
     pub(super) defect: Option<String>,
+    /// True if it has failed, and an operator has said that it is no longer needed.
+    pub(super) is_skipped: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +71,7 @@ pub(super) enum CleanupState {
     Running,
     Succeeded,
     Failed(StepError),
+    Skipped,
 }
 
 impl Cleanup {
@@ -75,6 +84,10 @@ impl Cleanup {
         Some(self.declared_by.command.invocation()?.name())
     }
 
+    fn needs_result(&self) -> bool {
+        self.declared_by.command.role() == Some(Role::UndoneIfSucceeded)
+    }
+
     pub(super) fn kind(&self) -> &'static str {
         if self.is_final() { "final step" } else { "compensation" }
     }
@@ -84,17 +97,24 @@ impl Saga {
     /// Notes the cleanup or the pivot that a command declares.
     pub(super) fn add(&mut self, recorded: &Recorded, declared_at: Timestamp) {
         if recorded.command.role() == Some(Role::Pivot) {
-            self.pivots.insert(recorded.number);
+            self.pivots.insert(recorded.number, recorded.clone());
         }
         if let Some(task) = recorded.cleanup.clone() {
-            let cleanup = Cleanup { task, declared_by: recorded.clone(), declared_at, run: None, defect: None };
+            let cleanup = Cleanup {
+                task,
+                declared_by: recorded.clone(),
+                declared_at,
+                run: None,
+                defect: None,
+                is_skipped: false,
+            };
             self.cleanups.insert(recorded.number, cleanup);
         }
     }
 
     /// Returns true if the outcome of a step still matters after the function has received or dropped it.
     pub(super) fn needs_outcome(&self, step: Number) -> bool {
-        self.cleanups.contains_key(&step) || self.pivots.contains(&step)
+        self.cleanups.contains_key(&step) || self.pivots.contains_key(&step)
     }
 
     /// Returns the steps of the cleanups that have begun.
@@ -102,9 +122,13 @@ impl Saga {
         self.cleanups.values().filter_map(|cleanup| cleanup.run.as_ref()).map(|(_, step)| step)
     }
 
-    /// Returns true once a compensation has begun. The workflow then never goes forward again.
+    /// Returns true once a compensation has begun, or an operator has done its work. The workflow then never goes forward again.
     pub(super) fn has_compensated(&self) -> bool {
-        self.cleanups.values().any(|cleanup| cleanup.run.is_some() && !cleanup.is_final())
+        self.has_skipped_doubts
+            || self
+                .cleanups
+                .values()
+                .any(|cleanup| (cleanup.run.is_some() || cleanup.is_skipped) && !cleanup.is_final())
     }
 }
 
@@ -121,7 +145,7 @@ impl Journal {
 
     /// Returns false if the workflow can end at once.
     pub(super) fn needs_ending(&self) -> bool {
-        !self.saga.cleanups.is_empty() || !self.running_steps().is_empty()
+        !self.saga.cleanups.is_empty() || self.is_pivot_in_doubt() || !self.running_steps().is_empty()
     }
 
     /// Returns the store's numbers of the unfinished steps, including dropped ones, but without cleanups.
@@ -135,7 +159,7 @@ impl Journal {
 
     /// The same for the pivots.
     pub(super) fn running_pivots(&self) -> BTreeSet<Number> {
-        let pivots = self.saga.pivots.iter().filter_map(|number| self.tasks.get(number));
+        let pivots = self.saga.pivots.keys().filter_map(|number| self.tasks.get(number));
         pivots.filter(|tasks| tasks.is_running()).map(|tasks| tasks.number).collect()
     }
 
@@ -157,6 +181,77 @@ impl Journal {
         }
     }
 
+    /// Returns the unfinished steps whose results the compensations need, by the store's numbers. A child workflow is not among
+    /// them, because it undoes itself.
+    pub(super) fn awaited_results(&self) -> BTreeMap<Number, &Cleanup> {
+        if self.keeps_steps() || !self.is_being_cancelled() && self.saga.ending.is_none() {
+            return BTreeMap::new();
+        }
+        let cleanups = self
+            .saga
+            .cleanups
+            .iter()
+            .filter(|(_, cleanup)| cleanup.needs_result() && !cleanup.declared_by.calls_workflow);
+        cleanups
+            .filter_map(|(number, cleanup)| {
+                Some((self.tasks.get(number).filter(|tasks| tasks.is_running())?.number, cleanup))
+            })
+            .collect()
+    }
+
+    /// Groups the store's numbers of steps by how they are cancelled.
+    pub(super) fn by_cancel_mode(&self, steps: BTreeSet<Number>) -> BTreeMap<CancelMode, Vec<Number>> {
+        let awaited = self.awaited_results();
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for step in steps {
+            let mode = if awaited.contains_key(&step) { CancelMode::UnlessStarted } else { CancelMode::Normal };
+            groups.entry(mode).or_default().push(step);
+        }
+        groups
+    }
+
+    /// Returns true if nothing is undone, because the workflow has succeeded or passed its pivot.
+    fn keeps_steps(&self) -> bool {
+        let has_succeeded = match self.saga.ending {
+            Some(Ending::Succeeded(_) | Ending::Continued(_)) => true,
+            Some(Ending::Failed | Ending::Aborted(_) | Ending::Cancelled(_)) => false,
+            // Without a final step, a success records no ending.
+            None => self.has_concluded,
+        };
+        has_succeeded || self.saga.has_passed_pivot
+    }
+
+    /// Returns the step and the error of each task that is in doubt, beginning with the pivots.
+    pub(super) fn steps_in_doubt(&self) -> impl Iterator<Item = (&Recorded, StepError)> {
+        let undoable = self.saga.cleanups.values().filter(|cleanup| cleanup.needs_result());
+        self.in_doubt_among(self.saga.pivots.values().chain(undoable.map(|cleanup| &cleanup.declared_by)))
+    }
+
+    pub(super) fn pivots_in_doubt(&self) -> impl Iterator<Item = (&Recorded, StepError)> {
+        self.in_doubt_among(self.saga.pivots.values())
+    }
+
+    fn in_doubt_among<'a>(
+        &'a self,
+        steps: impl Iterator<Item = &'a Recorded>,
+    ) -> impl Iterator<Item = (&'a Recorded, StepError)> {
+        let matters = !self.keeps_steps() && !self.saga.has_skipped_doubts;
+        let steps = steps.filter(move |_| matters).filter_map(|step| Some((step, self.tasks.get(&step.number)?)));
+        steps.flat_map(|(step, tasks)| {
+            tasks
+                .in_doubt()
+                .filter_map(move |(_, end)| Some((step, result_of(step.command.invocation()?.name(), end).err()?)))
+        })
+    }
+
+    pub(super) fn has_steps_in_doubt(&self) -> bool {
+        self.steps_in_doubt().next().is_some()
+    }
+
+    pub(super) fn is_pivot_in_doubt(&self) -> bool {
+        self.pivots_in_doubt().next().is_some()
+    }
+
     /// Returns the positions of the tasks of a step that its compensation undoes. A cleanup without a step has one position.
     pub(super) fn parts_to_undo(&self, cleanup: &Cleanup) -> Vec<u32> {
         let step = &cleanup.declared_by;
@@ -169,6 +264,9 @@ impl Journal {
     }
 
     fn state_of(&self, cleanup: &Cleanup) -> CleanupState {
+        if cleanup.is_skipped {
+            return CleanupState::Skipped;
+        }
         if let Some(message) = cleanup.defect.clone() {
             return CleanupState::Failed(StepError {
                 task: cleanup.task.clone(),
@@ -184,14 +282,7 @@ impl Journal {
             let error = tasks.results(&cleanup.task).find_map(Result::err);
             return error.map_or(CleanupState::Succeeded, CleanupState::Failed);
         }
-        let has_succeeded = match self.saga.ending {
-            Some(Ending::Succeeded(_) | Ending::Continued(_)) => true,
-            Some(Ending::Failed | Ending::Aborted(_) | Ending::Cancelled(_)) => false,
-            // Without a final step, a success records no ending.
-            None => self.has_concluded,
-        };
-        let keeps_steps = has_succeeded || self.saga.has_passed_pivot;
-        if cleanup.is_final() || !keeps_steps && !self.parts_to_undo(cleanup).is_empty() {
+        if cleanup.is_final() || !self.keeps_steps() && !self.parts_to_undo(cleanup).is_empty() {
             CleanupState::Pending
         } else {
             CleanupState::NotNeeded
@@ -205,16 +296,26 @@ impl Journal {
 
     /// Returns the cleanups that apply and have not succeeded.
     pub(super) fn unfinished_cleanups(&self) -> impl Iterator<Item = (&Cleanup, CleanupState)> {
-        self.cleanups().filter(|(_, state)| !matches!(state, CleanupState::NotNeeded | CleanupState::Succeeded))
+        self.cleanups().filter(|(_, state)| {
+            matches!(state, CleanupState::Pending | CleanupState::Running | CleanupState::Failed(_))
+        })
     }
 
-    /// Returns the cleanup that runs now. A failed compensation holds back the remaining ones, but no final step.
+    pub(super) fn failed_cleanups(&self) -> impl Iterator<Item = (&Cleanup, StepError)> {
+        self.cleanups().filter_map(|(cleanup, state)| match state {
+            CleanupState::Failed(error) => Some((cleanup, error)),
+            _ => None,
+        })
+    }
+
+    /// Returns the cleanup that runs now. A pivot in doubt or a failed compensation holds back the remaining compensations,
+    /// but no final step.
     pub(super) fn current_cleanup(&self) -> Option<&Cleanup> {
-        let mut has_failed_compensation = false;
+        let mut is_held_back = self.is_pivot_in_doubt();
         for (cleanup, state) in self.unfinished_cleanups() {
             if let CleanupState::Failed(_) = state {
-                has_failed_compensation |= !cleanup.is_final();
-            } else if cleanup.is_final() || !has_failed_compensation {
+                is_held_back |= !cleanup.is_final();
+            } else if cleanup.is_final() || !is_held_back {
                 return Some(cleanup);
             }
         }
@@ -223,7 +324,21 @@ impl Journal {
 
     /// Returns true if the workflow has begun to end, and a requeue continues with its cleanups.
     pub(super) fn has_cleanups_left(&self) -> bool {
-        self.saga.ending.is_some() && self.unfinished_cleanups().next().is_some()
+        let may_compensate = !self.is_pivot_in_doubt();
+        self.saga.ending.is_some()
+            && self.unfinished_cleanups().any(|(cleanup, _)| cleanup.is_final() || may_compensate)
+    }
+
+    /// Returns true if only its steps in doubt keep the workflow from ending.
+    pub(super) fn is_stopped_by_doubt(&self) -> bool {
+        self.saga.ending.is_some() && self.has_steps_in_doubt() && !self.has_cleanups_left()
+    }
+
+    /// Returns true if a requeue runs the failed steps again. A cancellation that is unfinished yields only to a pivot.
+    pub(super) fn can_resume(&self) -> bool {
+        let is_cancelled = matches!(self.saga.ending, Some(Ending::Cancelled(_)));
+        let must_finish_cancellation = is_cancelled && self.has_steps_in_doubt() && !self.is_pivot_in_doubt();
+        !self.has_cleanups_left() && !self.saga.has_compensated() && !must_finish_cancellation
     }
 
     /// Returns true if the workflow has begun to end, was not stopped by force, and has a failed or pending compensation.
@@ -235,18 +350,40 @@ impl Journal {
 
     /// Returns the error of a workflow that cannot finish its cleanups.
     pub(super) fn describe_unfinished_cleanups(&self, cause: &str) -> String {
-        const SHOWN: usize = 5;
-        let describe = |cleanup: &Cleanup| match cleanup.undoes() {
+        let left = self.unfinished_cleanups().map(|(cleanup, _)| match cleanup.undoes() {
             Some(step) => format!("undo `{step}` with `{}`", cleanup.task),
             None => format!("run `{}`", cleanup.task),
-        };
-        let mut left = self.unfinished_cleanups().map(|(cleanup, _)| cleanup);
-        let mut list: Vec<_> = left.by_ref().take(SHOWN).map(describe).collect();
-        let others = left.count();
-        if others > 0 {
-            list.push(format!("and {others} more"));
-        }
+        });
+        let doubts = if self.has_steps_in_doubt() { format!(", and {}", self.list_doubts()) } else { String::new() };
         // The cause comes last, because a long message is truncated.
-        format!("it still has to {}; requeue it to continue once this is fixed: {cause}", list.join(", "))
+        format!("it still has to {}{doubts}; requeue it to continue once this is fixed: {cause}", list(left.collect()))
+    }
+
+    /// Returns what an operator can do about a workflow that is [stopped by doubt](Self::is_stopped_by_doubt).
+    pub(super) fn describe_doubts(&self) -> String {
+        let remedy = if self.is_pivot_in_doubt() {
+            ", so nothing was undone; requeue the workflow to run its pivot again and continue, or add `--skip-failed` to undo it \
+             once you are sure that no such effect is left"
+        } else if self.can_resume() {
+            ", but left no result to undo; requeue the workflow to try again, or undo any effect by hand and add `--skip-failed`"
+        } else {
+            ", but left no result to undo; undo any effect by hand, then requeue the workflow with `--skip-failed`"
+        };
+        self.list_doubts() + remedy
+    }
+
+    fn list_doubts(&self) -> String {
+        let describe = |(_, StepError { task, id, .. })| {
+            format!("`{task}`{}", id.map(|id| format!(" ({id})")).unwrap_or_default())
+        };
+        format!("{} may have had an effect", list(self.steps_in_doubt().map(describe).collect()))
+    }
+}
+
+fn list(items: Vec<String>) -> String {
+    const SHOWN: usize = 5;
+    match items.split_at_checked(SHOWN) {
+        Some((shown, others @ [_, ..])) => format!("{}, and {} more", shown.join(", "), others.len()),
+        _ => items.join(", "),
     }
 }

@@ -49,6 +49,15 @@ use crate::task::definition::{StepTask, TaskDef};
 ///
 /// A step with a compensation belongs to one workflow: it fails if another task holds its key, and so does any other step that
 /// finds it by that key. When it is cancelled, its running attempt may finish, up to its timeout.
+///
+/// # Steps in doubt
+/// A [pivot](Self::pivot) and a step with [`compensate_with`](Self::compensate_with) must give an *answer*: a result, a
+/// [permanent error](crate::TaskError::permanent) or [`TaskError::cancel`](crate::TaskError::cancel). The last two mean that it has had no
+/// effect. If it starts and then runs out of attempts, expires or is cancelled, only its replies may have been lost, so it is *in doubt*.
+///
+/// The function receives its error as usual. If the workflow then fails or is cancelled, it becomes a dead letter that names the step.
+/// After a pivot in doubt it undoes nothing, and its requeue runs the pivot again. See also
+/// [`Requeue::skip_failed`](crate::admin::Requeue::skip_failed).
 #[must_use = "dropping a step cancels it"]
 pub struct Step<T>(pub(super) FlowFuture<Result<T, StepError>>);
 
@@ -70,8 +79,9 @@ impl<T> Step<T> {
     /// Runs the call that `undo` builds from the result, if the workflow fails or is cancelled, provided that this step has
     /// **succeeded**. That includes a success after the cancellation, which the function never acts on.
     ///
-    /// An attempt that has its effect and then fails has no result to undo. Prefer [`compensate`](Self::compensate) if the
-    /// compensation can find that effect by an id of your own.
+    /// Once the task has started, a workflow that is being undone lets it run and retry until it has an [answer](Self#steps-in-doubt).
+    /// Use [`compensate`](Self::compensate) for a step that should stop at once. A child workflow is cancelled as usual, and so is a
+    /// declared task, which may be one.
     pub fn compensate_with<C: StepTask>(
         self,
         undo: impl FnOnce(T) -> Call<C> + Send + 'static,
@@ -85,14 +95,13 @@ impl<T> Step<T> {
 
     /// Makes this step the point of no return.
     ///
-    /// Once it has started, a cancellation waits for its outcome, including its retries. If it fails, the workflow can still be
-    /// undone. After it has succeeded, no compensation runs, a cancellation returns
+    /// Once it has started, a cancellation waits for its outcome, including its retries. If it returns a permanent error, the
+    /// workflow can still be undone. If it runs out of attempts, it is [in doubt](Self#steps-in-doubt).
+    ///
+    /// After it has succeeded, no compensation runs, a cancellation returns
     /// [`TooLate`](dtq_core::store::ActionOutcome::TooLate), and a failure makes a dead letter whose requeue goes forward. A child
     /// workflow counts as succeeded here if it has passed its own pivot. That pivot commits only the child, unless you mark the
     /// child's step too.
-    ///
-    /// A pivot that runs out of attempts has failed, even if only its replies were lost. With `max_attempts = "unlimited"`, only a
-    /// [permanent error](crate::TaskError::permanent) undoes the workflow.
     pub fn pivot(self) -> FlowFuture<Result<T, StepError>> {
         self.0.with_role(Role::Pivot, None)
     }

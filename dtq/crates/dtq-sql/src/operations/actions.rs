@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dtq_core::store::{ActionOutcome, ActionRequest, HistoryEntry, RequeueFrom, Target, TaskAction};
+use dtq_core::store::{ActionOutcome, ActionRequest, HistoryEntry, RequeueFrom, RequeueMode, Target, TaskAction};
 use dtq_core::types::{AuditAction, ErrorKind, EventKind, Failure, Status, Timestamp};
 
 use super::claim::promote_task;
@@ -87,9 +87,11 @@ fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobR
             txn.append(head.seq, &HistoryEntry::DropSignals)?;
             txn.wake(head.seq)?;
         }
-        TaskAction::Requeue { payload, restart, cancel: then_cancel, .. } => {
-            requeue(txn, &head, payload.as_deref(), *restart)?;
-            if *then_cancel && let Some(head) = txn.by_row(head.seq)? {
+        TaskAction::Requeue { payload, mode, .. } => {
+            requeue(txn, &head, payload.as_deref(), *mode)?;
+            if *mode == RequeueMode::Cancel
+                && let Some(head) = txn.by_row(head.seq)?
+            {
                 cancel(txn, head, reason, false)?;
             }
         }
@@ -188,8 +190,10 @@ fn refusal_of_finished(
             ActionOutcome::InvalidStatus(head.status)
         }));
     }
-    let TaskAction::Requeue { cancel, payload, .. } = action else { return Ok(None) };
-    if !cancel && let Some(by) = txn.later_call(head)? {
+    let TaskAction::Requeue { mode, payload, .. } = action else { return Ok(None) };
+    if mode.goes_forward()
+        && let Some(by) = txn.later_call(head)?
+    {
         let is_dead_letter = head.status == Status::DeadLettered && !head.discarded;
         let discarded = is_dead_letter && payload.is_none() && !head.flags.is_started_workflow();
         return Ok(Some(ActionOutcome::Superseded { by, discarded }));
@@ -210,7 +214,7 @@ pub(super) fn finished_at(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Timestam
 }
 
 /// Returns a finished task to the end of its priority level. The record of its attempts is kept.
-pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]>, restart: bool) -> JobResult<()> {
+pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]>, mode: RequeueMode) -> JobResult<()> {
     txn.uncount_record(head);
     txn.reassign_keys(head)?;
     let must_wait = head.flags.is_ordered() && txn.would_follow(head)?;
@@ -223,7 +227,7 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
                    flags = flags & ~?6, wait_ms = NULL, ttl_from = NULL
                WHERE seq = ?1";
     let now = txn.now.as_millis();
-    let restart = restart || head.status == Status::Succeeded;
+    let restart = mode == RequeueMode::Restart || head.status == Status::Succeeded;
     let committed = if restart { TaskFlags::COMMITTED } else { 0 };
     let cleared = TaskFlags::OF_ATTEMPT | TaskFlags::ONLY_FOR_STEPS | TaskFlags::DROPPED | committed;
     txn.conn.execute(sql, [head.seq, status_code(Status::Queued), key, OPEN, now, cleared])?;
@@ -238,7 +242,7 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     }
     unlist(txn, head);
     if head.flags.is_started_workflow() {
-        txn.append(head.seq, &HistoryEntry::Requeue { restart })?;
+        txn.append(head.seq, &HistoryEntry::Requeue { restart, skip_failed: mode == RequeueMode::SkipFailed })?;
         txn.notify_resumptions();
     }
     txn.queue.record_key(Status::Queued, key);

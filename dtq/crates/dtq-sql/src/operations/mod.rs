@@ -223,14 +223,14 @@ impl WorkflowStore for SqlStore {
     }
 
     async fn cancel_steps(&self, request: CancelStepsRequest) -> Result<()> {
-        let CancelStepsRequest { lease, numbers, reason, force } = request;
+        let CancelStepsRequest { lease, numbers, reason, mode } = request;
         let workflow = lease.task_id.clone();
         let rows = self.read("cancel_steps", move |view| steps::rows(view, &workflow, numbers.as_deref())).await?;
         for rows in rows.chunks(BATCH).map(<[_]>::to_vec) {
             let reason = reason.clone();
             let lease = lease.clone();
             let needs = Needs::tasks(rows.iter().map(|step| &step.task).chain([&lease.task_id]));
-            self.write("cancel_steps", needs, move |txn| steps::cancel(txn, &lease, &rows, &reason, force)).await?;
+            self.write("cancel_steps", needs, move |txn| steps::cancel(txn, &lease, &rows, &reason, mode)).await?;
         }
         Ok(())
     }

@@ -1,8 +1,10 @@
 //! Enqueues, cancels and ends the tasks of a workflow's steps.
 
 use bytes::Bytes;
-use dtq_core::store::{EnqueueOutcome, HistoryEntry, MAX_WAITING_STEPS, Refusal, StepEnd};
-use dtq_core::types::{EventKind, Lease, NewTask, QueueName, Status, StepKind, TaskId, WorkflowStep};
+use dtq_core::store::{
+    CancelMode, EnqueueOutcome, FailureStage, HistoryEntry, MAX_WAITING_STEPS, Refusal, RequeueMode, StepEnd,
+};
+use dtq_core::types::{ErrorKind, EventKind, Lease, NewTask, QueueName, Status, StepKind, TaskId, WorkflowStep};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::listing::last_failure;
@@ -52,7 +54,7 @@ impl Link {
 
     fn end(&self, task: TaskId, status: Status, value: Box<RawValue>) -> StepEnd {
         let &Self { number, part, shared, .. } = self;
-        StepEnd { number, part, task: Some(task), shared, never_started: false, had_committed: false, status, value }
+        StepEnd { number, part, task: Some(task), shared, stage: None, status, value }
     }
 
     /// Reads the columns workflow, number, part, shared, origin, seq, dropped and pivot.
@@ -146,7 +148,13 @@ pub(super) fn rows(view: &View<'_>, workflow: &TaskId, numbers: Option<&[u32]>) 
 }
 
 /// Cancels steps, unless they have ended meanwhile or the lease of their workflow is not current.
-pub(super) fn cancel(txn: &mut Txn<'_>, lease: &Lease, rows: &[StepRow], reason: &str, force: bool) -> JobResult<()> {
+pub(super) fn cancel(
+    txn: &mut Txn<'_>,
+    lease: &Lease,
+    rows: &[StepRow],
+    reason: &str,
+    mode: CancelMode,
+) -> JobResult<()> {
     let Some(queue_txn) = txn.queue(lease.task_id.queue())? else { return Ok(()) };
     if !queue_txn.find_lease(lease)?.is_some_and(|(head, token)| head.held_by(lease, &token)) {
         return Ok(());
@@ -158,7 +166,7 @@ pub(super) fn cancel(txn: &mut Txn<'_>, lease: &Lease, rows: &[StepRow], reason:
     for StepRow { row, task, .. } in rows {
         let mut queue_txn = txn.queue_or_create(task.queue())?;
         let is_step = |link: &Link| (link.row, link.workflow) == (*row, workflow);
-        if queue_txn.drop_step(LocalId::of(task).seq, is_step, reason, force)? {
+        if queue_txn.drop_step(LocalId::of(task).seq, is_step, reason, mode)? {
             dropped.push(task);
         }
     }
@@ -168,6 +176,7 @@ pub(super) fn cancel(txn: &mut Txn<'_>, lease: &Lease, rows: &[StepRow], reason:
         |task| task.queue(),
         |txn, task| txn.find_task(task)?.map_or(Ok(()), |head| prefetch::changes(txn, &head)),
     )?;
+    let force = mode == CancelMode::Force;
     dropped
         .iter()
         .try_for_each(|task| txn.queue_or_create(task.queue())?.cancel_dropped(LocalId::of(task).seq, reason, force))
@@ -195,10 +204,38 @@ fn end_value(status: Status, result: Option<&[u8]>, message: Option<&str>) -> Jo
     serde_json::from_slice(result.unwrap_or(b"null")).map_err(|error| JobError::Data(format!("a result: {error}")))
 }
 
+/// Returns [`StepEnd::stage`] for a task that ends with this status and error.
+fn failure_stage(head: &Head, status: Status, error: Option<ErrorKind>) -> Option<FailureStage> {
+    if status == Status::Succeeded {
+        return None;
+    }
+    if head.flags.has_committed() {
+        return Some(FailureStage::Committed);
+    }
+    if !head.has_started() {
+        return Some(FailureStage::NeverStarted);
+    }
+    let is_in_doubt = if head.policy.workflow || head.flags.is_started_workflow() {
+        error.is_some_and(|error| head.may_owe_cleanups(error))
+    } else {
+        let cancels_itself =
+            head.status == Status::Running && status == Status::Cancelled && head.cancel_reason.is_none();
+        !cancels_itself && error != Some(ErrorKind::Permanent)
+    };
+    is_in_doubt.then_some(FailureStage::InDoubt)
+}
+
 impl QueueTxn<'_> {
     /// Cancels one of the steps that wait for a task. The step drops the task, unless somebody else needs it or has already dropped it.
     /// Returns true if the caller must now cancel the task.
-    fn drop_step(&mut self, task: i64, is_step: impl Fn(&Link) -> bool, reason: &str, force: bool) -> JobResult<bool> {
+    fn drop_step(
+        &mut self,
+        task: i64,
+        is_step: impl Fn(&Link) -> bool,
+        reason: &str,
+        mode: CancelMode,
+    ) -> JobResult<bool> {
+        let force = mode == CancelMode::Force;
         let links = self.links_of(task)?;
         let Some((head, link)) = self.by_row(task)?.zip(links.iter().find(|link| is_step(link))) else {
             return Ok(false);
@@ -209,7 +246,8 @@ impl QueueTxn<'_> {
             }
             return Ok(false);
         }
-        if !force && (head.is_protected() || link.is_pivot && head.has_started()) {
+        let needs_outcome = link.is_pivot || mode == CancelMode::UnlessStarted;
+        if !force && (head.is_protected() || needs_outcome && head.has_started()) {
             return Ok(false);
         }
         // A workflow that has committed is never revived. It keeps the request for its next round.
@@ -254,7 +292,7 @@ impl QueueTxn<'_> {
         let sql = "UPDATE tasks SET cancel_reason = NULL, flags = flags & ~?2 WHERE seq = ?1";
         self.conn.execute(sql, [head.seq, TaskFlags::DROPPED | TaskFlags::COMMITTED])?;
         if head.flags.is_started_workflow() {
-            self.append(head.seq, &HistoryEntry::Requeue { restart: true })?;
+            self.append(head.seq, &HistoryEntry::Requeue { restart: true, skip_failed: false })?;
         }
         self.queue.event(EventKind::Released, head.attempt, head.id());
         self.make_ready(&Head { cancel_reason: None, ..head.clone() }, head.attempt, settled, self.now)
@@ -276,7 +314,7 @@ impl QueueTxn<'_> {
         } else if let Some(holder) = self.key_conflict(head)? {
             self.refuse(step, holder, "holds one of its keys")?;
         } else {
-            actions::requeue(self, head, payload, false)?;
+            actions::requeue(self, head, payload, RequeueMode::Continue)?;
             self.own(step, head.seq)?;
         }
         Ok(true)
@@ -367,7 +405,7 @@ impl QueueTxn<'_> {
         let insert = "INSERT INTO parents (task, queue, workflow, number) VALUES (?1, ?2, ?3, ?4)
                       ON CONFLICT (task) DO UPDATE SET workflow = excluded.workflow, number = excluded.number, check_at = NULL";
         self.conn.execute(insert, params![task, self.queue.id, step.workflow.to_string(), step.number])?;
-        self.link(&Link::new(step, false), task, TaskFlags::of_step(step.kind))
+        self.link(&Link::new(step, false), task, TaskFlags::of_step(step))
     }
 
     fn link(&self, link: &Link, task: i64, flags: i64) -> JobResult<()> {
@@ -386,12 +424,12 @@ impl QueueTxn<'_> {
             self.set_flags(head.seq, TaskFlags::SHARED)?;
         }
         if head.status.is_terminal() {
-            let sql = "SELECT result, (SELECT message FROM attempts WHERE task = seq ORDER BY n DESC LIMIT 1)
-                       FROM tasks WHERE seq = ?1";
-            let (result, message): (Option<Bytes>, Option<String>) =
-                self.conn.query_one(sql, [head.seq], |row| Ok((row.get(0)?, row.get(1)?)))?;
+            let sql = "SELECT result, kind, message FROM tasks LEFT JOIN attempts ON task = seq
+                       WHERE seq = ?1 ORDER BY n DESC LIMIT 1";
+            let (result, kind, message): (Option<Bytes>, Option<String>, Option<String>) =
+                self.conn.query_one(sql, [head.seq], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;
             let value = end_value(head.status, result.as_deref(), message.as_deref())?;
-            return self.end_with_task(&link, head, head.status, value);
+            return self.end_with_task(&link, head, head.status, kind.and_then(|kind| kind.parse().ok()), value);
         }
 
         let count = "SELECT count(*) FROM steps WHERE task = ?1";
@@ -407,17 +445,23 @@ impl QueueTxn<'_> {
     fn refuse(&mut self, step: &WorkflowStep, other: LocalId, reason: &str) -> JobResult<()> {
         let (link, other) = (Link::new(step, true), other.in_queue(&self.queue.name));
         let message = message_value(&format!("not enqueued, because task {other} {reason}"))?;
-        self.end_step(&link, StepEnd { never_started: true, ..link.end(other, Status::Failed, message) })
+        self.end_step(
+            &link,
+            StepEnd { stage: Some(FailureStage::NeverStarted), ..link.end(other, Status::Failed, message) },
+        )
     }
 
     /// Ends a step as its task has ended.
-    fn end_with_task(&mut self, link: &Link, head: &Head, status: Status, value: Box<RawValue>) -> JobResult<()> {
-        let end = StepEnd {
-            never_started: head.flags.is_undoable() && !head.has_started(),
-            had_committed: head.flags.has_committed() && status != Status::Succeeded,
-            ..link.end(head.id().in_queue(&self.queue.name), status, value)
-        };
-        self.end_step(link, end)
+    fn end_with_task(
+        &mut self,
+        link: &Link,
+        head: &Head,
+        status: Status,
+        error: Option<ErrorKind>,
+        value: Box<RawValue>,
+    ) -> JobResult<()> {
+        let end = link.end(head.id().in_queue(&self.queue.name), status, value);
+        self.end_step(link, StepEnd { stage: failure_stage(head, status, error), ..end })
     }
 
     /// Tells a workflow how a task of its step ended. The step has no row in `steps` for this task any more.
@@ -446,8 +490,9 @@ impl QueueTxn<'_> {
             None if end.status == Status::Expired => last_failure(self.conn, head.seq)?.map(|failure| failure.message),
             None => None,
         };
+        let error = end.failure.as_ref().map(|failure| failure.kind);
         for link in links {
-            self.end_with_task(&link, head, end.status, end_value(end.status, end.result, message.as_deref())?)?;
+            self.end_with_task(&link, head, end.status, error, end_value(end.status, end.result, message.as_deref())?)?;
         }
         Ok(())
     }

@@ -364,6 +364,11 @@ pub(in crate::cli) struct Requeue {
     #[arg(long, conflicts_with_all = ["restart", "dry_run"])]
     cancel: bool,
 
+    /// Let a saga end without its failed compensations, failed final steps and steps in doubt, once you have dealt with them by
+    /// hand; requires ids or --key
+    #[arg(long, conflicts_with_all = ["restart", "cancel", "dry_run"])]
+    skip_failed: bool,
+
     #[command(flatten)]
     selection: RequeueSelection,
 }
@@ -371,14 +376,14 @@ pub(in crate::cli) struct Requeue {
 impl Requeue {
     pub(super) async fn run(&self, session: &mut Session) -> CliResult {
         let selection = self.selection.guarded(session);
-        if self.arguments.is_none() && !self.include_succeeded && !self.restart && !self.cancel {
+        if self.arguments.is_none() && !self.include_succeeded && !self.restart && !self.cancel && !self.skip_failed {
             return selection.run(session, Action::Requeue).await;
         }
         let ids = selection.ids(session).await?;
         if ids.is_empty() {
             return Err(CliError::usage(
-                "--restart, --cancel, --arguments and --include-succeeded only apply to individual tasks: select them \
-                 by id or with --key",
+                "--restart, --cancel, --skip-failed, --arguments and --include-succeeded only apply to individual tasks: \
+                 select them by id or with --key",
             ));
         }
 
@@ -392,6 +397,9 @@ impl Requeue {
         }
         if self.cancel {
             requeue = requeue.cancel();
+        }
+        if self.skip_failed {
+            requeue = requeue.skip_failed();
         }
         if self.restart {
             requeue = requeue.restart();

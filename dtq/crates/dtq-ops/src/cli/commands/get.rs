@@ -207,7 +207,7 @@ fn show_history(out: &mut Output, record: &Record, events: &[HistoryEvent], limi
     for (number, event) in (1_usize..).zip(events).skip(earlier) {
         let end = event.ended_at.or(record.finished_at).unwrap_or(now);
         let style = match event.state {
-            HistoryEventState::Failed | HistoryEventState::Skipped => Style::Error,
+            HistoryEventState::Failed | HistoryEventState::InDoubt | HistoryEventState::Skipped => Style::Error,
             HistoryEventState::Open | HistoryEventState::Unread => Style::Warning,
             _ => Style::Plain,
         };

@@ -79,6 +79,8 @@ struct RequeueRequest {
     restart: Option<bool>,
     /// Cancel the task as it is requeued, so that a failed workflow compensates instead of retrying.
     cancel: Option<bool>,
+    /// Let a saga end without its failed compensations, failed final steps and steps in doubt, which you have dealt with by hand.
+    skip_failed: Option<bool>,
     /// Requeue a workflow despite these effects, such as `ran:alert`. The 409 response lists them in `effects`.
     confirm: Option<Vec<String>>,
 }
@@ -113,6 +115,9 @@ pub(super) async fn requeue(
     }
     if request.cancel == Some(true) {
         requeue = requeue.cancel();
+    }
+    if request.skip_failed == Some(true) {
+        requeue = requeue.skip_failed();
     }
     if request.restart == Some(true) {
         requeue = requeue.restart();

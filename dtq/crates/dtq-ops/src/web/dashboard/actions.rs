@@ -3,7 +3,7 @@
 use axum::response::{IntoResponse, Redirect, Response};
 use dtq_core::internal::times::duration;
 use dtq_core::schedule::Recurrence;
-use dtq_core::store::{RequeueFrom, TaskAction};
+use dtq_core::store::{RequeueFrom, RequeueMode, TaskAction};
 use dtq_core::types::{Limit, LimitChanges, QueueName, ScheduleId, TaskId};
 use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::admin::{ActionOutcome, BulkReport};
@@ -53,12 +53,9 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         "force-cancel" => {
             return on_tasks(&visit, Action::Cancel, TaskAction::Cancel { statuses: Vec::new(), force: true }).await;
         }
-        name @ ("restart" | "compensate") => {
-            let restart = name == "restart";
-            let requeue =
-                TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, restart, cancel: !restart };
-            return on_tasks(&visit, Action::Requeue, requeue).await;
-        }
+        "restart" => return requeue(&visit, RequeueMode::Restart).await,
+        "compensate" => return requeue(&visit, RequeueMode::Cancel).await,
+        "skip-failed" => return requeue(&visit, RequeueMode::SkipFailed).await,
         _ => {
             let action = fields.action()?;
             return on_tasks(&visit, action, action.by_id()).await;
@@ -73,6 +70,10 @@ async fn on_tasks(visit: &Visit, action: Action, request: TaskAction) -> Result<
     let outcomes =
         visit.client().act_on_ids(&ids, &request, &confirmation::guard(visit)?, visit.fields.text("reason")).await?;
     respond(visit, action, ids, outcomes)
+}
+
+async fn requeue(visit: &Visit, mode: RequeueMode) -> Result<Response, HttpError> {
+    on_tasks(visit, Action::Requeue, TaskAction::Requeue { from: RequeueFrom::Unsuccessful, payload: None, mode }).await
 }
 
 fn respond(

@@ -135,7 +135,7 @@ fn buttons_of_kind(visit: &Visit, finding: &Finding) -> Markup {
             | Kind::MixedVersions,
             ..,
         ) => open("workers", "Open workers"),
-        (Kind::UnreadableSignal, ..) => {
+        (Kind::UnreadableSignal | Kind::UnfinishedSaga, ..) => {
             html! { @if let Some(id) = &finding.example { (open(&task_link(id), "Open workflow")) } }
         }
         (Kind::LateSchedule, ..) => open("schedules", "Open schedules"),

@@ -152,6 +152,7 @@ pub(in crate::web) fn shows_details(kind: Kind, role: Role) -> bool {
                 | Kind::FailingTask
                 | Kind::BlockedWorkflow
                 | Kind::UnreadableSignal
+                | Kind::UnfinishedSaga
                 | Kind::HeldGroup
                 | Kind::MissingKey
                 | Kind::Full

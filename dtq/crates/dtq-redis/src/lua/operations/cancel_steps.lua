@@ -1,5 +1,5 @@
 -- cancel_steps.lua: cancels a part of the unfinished steps of a workflow.
--- Request  lease, cursor (of HSCAN), reason, force, numbers (of the steps; all if it is missing)
+-- Request  lease, cursor (of HSCAN), reason, mode (see `CancelMode`), numbers (of the steps; all if it is missing)
 -- Reply    cursor, peers (those that have new transfers, see ../transfers.lua)
 
 local leases = require('leases')
@@ -30,7 +30,7 @@ end
 return protocol.operation(function(q, request)
   if not leases.is_held(q, request.lease) then return { cursor = '0' } end
   local id = request.lease.id
-  local cancel = { request.reason, request.force }
+  local cancel = { request.reason, request.mode }
   local wanted = queue.set_of(request.numbers)
 
   local cursor, links = read_links(q, id, request.cursor, request.numbers)

@@ -1,5 +1,5 @@
 -- requeue.lua: runs finished tasks again. They keep their ids, and their attempts begin at 1.
--- Request  see ../actions.lua; statuses, may_be_discarded, restart (workflows discard their history), payload (attached)
+-- Request  see ../actions.lua; statuses, may_be_discarded, mode (see `RequeueMode`), payload (attached)
 --          and payload_hash of new arguments, cancel (a reason to cancel the tasks at once)
 -- Reply    the outcomes `done`, `discarded`, `superseded`, `obsolete` (a superseded dead letter),
 --          and those of `dead.obstacle`
@@ -13,14 +13,15 @@ local queue = require('queue')
 local tasks = require('tasks')
 
 return protocol.operation(function(q, request, attachments)
-  local changes = { payload = attachments[request.payload], payload_hash = request.payload_hash, restart = request.restart }
+  local changes = { payload = attachments[request.payload], payload_hash = request.payload_hash, mode = request.mode }
+  local goes_forward = request.mode == 'continue' or request.mode == 'restart'
   local statuses = queue.set_of(request.statuses)
   local action = {}
 
   function action.refusal(task)
     local refusal = dead.refusal(task, statuses, request.may_be_discarded)
     if refusal then return refusal end
-    local later = task.options.merges and not request.cancel and latest_calls.later_call(q, task)
+    local later = task.options.merges and goes_forward and latest_calls.later_call(q, task)
     if later then
       local discards = task.record.dead and not changes.payload and not tasks.is_started_workflow(task)
       return discards and 'obsolete' or 'superseded', later

@@ -5,12 +5,8 @@ use std::sync::Mutex;
 
 use dtq_core::internal::{failpoint, join_boxed, lock};
 use dtq_core::schedule::{Due, Recurrence, RecurrenceError, due, first_run};
-use dtq_core::store::{
-    ActionRequest, BATCH, DueSchedule, RunOutcome, ScheduleRun, Store, StoreError, Target, TaskAction,
-};
-use dtq_core::types::{
-    Actor, MissedRunPolicy, QueueName, ScheduleId, ScheduleSpec, Status, StepKind, TaskId, Timestamp,
-};
+use dtq_core::store::{ActionRequest, BATCH, DueSchedule, RunOutcome, ScheduleRun, Store, StoreError};
+use dtq_core::types::{MissedRunPolicy, QueueName, ScheduleId, ScheduleSpec, Status, StepKind, TaskId, Timestamp};
 
 /// How many unfinished steps of the previous run are checked when a run is skipped.
 const MAX_CHECKED_STEPS: usize = 1024;
@@ -68,22 +64,18 @@ async fn retry_steps_now(store: &dyn Store, workflow: TaskId) -> Result<(), Stor
         let budget = MAX_CHECKED_STEPS - seen.len();
         let steps: Vec<_> = steps.filter(|id| seen.insert(id.clone())).take(budget).collect();
         for steps in steps.chunks(BATCH) {
-            let mut retrying: BTreeMap<QueueName, Vec<Target>> = BTreeMap::new();
+            let mut retrying: BTreeMap<QueueName, Vec<TaskId>> = BTreeMap::new();
             for step in join_boxed(steps.iter().map(|id| store.get(id)).collect::<Vec<_>>()).await {
                 // A cleanup does not stand in for a run, so it keeps its attempts.
                 let Some(step) = step?.filter(|step| step.step_kind != Some(StepKind::Cleanup)) else { continue };
                 if step.policy.workflow {
                     workflows.push(step.id);
                 } else if step.status == Status::Retrying {
-                    retrying.entry(step.id.queue().clone()).or_default().push(step.id.into());
+                    retrying.entry(step.id.queue().clone()).or_default().push(step.id);
                 }
             }
-            for (queue, targets) in retrying {
-                // Without an actor, this stays out of the audit log.
-                let (action, actor) = (TaskAction::RunNow, Actor::new("", ""));
-                store
-                    .act(ActionRequest { queue, targets, action, description: String::new(), actor, dry_run: false })
-                    .await?;
+            for (queue, ids) in retrying {
+                store.act(ActionRequest::run_now(queue, ids)).await?;
             }
         }
     }

@@ -10,10 +10,10 @@ use super::output::Pending;
 use super::{Execution, Next};
 use crate::task::outcome::AttemptOutcome;
 use crate::workflow::commands::{Command, Invocation};
-use crate::workflow::errors::Stop;
+use crate::workflow::errors::{StepError, Stop};
 use crate::workflow::futures::{Issued, check_cleanup};
 use crate::workflow::journal::{Recorded, Tasks};
-use crate::workflow::saga::{Cleanup, CleanupState, Ending};
+use crate::workflow::saga::{Cleanup, Ending};
 use crate::workflow::step::CleanupCalls;
 
 impl Execution {
@@ -36,20 +36,30 @@ impl Execution {
             }
         }
 
-        let failure = self.journal.cleanups().find_map(|(_, state)| match state {
-            CleanupState::Failed(error) => Some(error),
-            _ => None,
-        });
-        let Some(error) = failure else { return self.end_as(ending) };
-        let first_error = match &ending {
+        let message = if let Some((_, error)) = self.journal.failed_cleanups().next() {
+            self.journal.describe_unfinished_cleanups(&self.with_own_error(&error, &ending))
+        } else if let Some((_, error)) = self.journal.steps_in_doubt().next() {
+            format!("{}: {}", self.journal.describe_doubts(), self.with_own_error(&error, &ending))
+        } else {
+            return self.end_as(ending);
+        };
+        Ok(failed(ErrorKind::Cleanup, message))
+    }
+
+    /// Adds the error that made the workflow end to that of a step, unless it is the same.
+    fn with_own_error(&self, of_step: &StepError, ending: &Ending) -> String {
+        let own = match ending {
             Ending::Aborted(reason) => Some(reason),
             Ending::Failed => {
                 self.function.returned.as_ref().and_then(AttemptOutcome::failure).map(|failure| &failure.message)
             }
             _ => None,
         };
-        let origin = first_error.map(|message| format!(" (the workflow's own error: {message})")).unwrap_or_default();
-        Ok(failed(ErrorKind::Cleanup, self.journal.describe_unfinished_cleanups(&format!("{error}{origin}"))))
+        let of_step = of_step.to_string();
+        match own {
+            Some(own) if *own != of_step => format!("{of_step} (the workflow's own error: {own})"),
+            _ => of_step,
+        }
     }
 
     /// Records the step of a cleanup, and prepares its tasks, as far as that has not happened yet.
@@ -62,13 +72,14 @@ impl Execution {
         let issued = self.issue(cleanup)?;
         issued.tasks.iter().try_for_each(check_cleanup).map_err(Stop::Failed)?;
         if cleanup.run.is_none() {
+            issued.check().map_err(Stop::Failed)?;
             let source = cleanup.declared_by.source.clone();
             let step = Recorded { source, ..Recorded::new(number, &issued, self.journal.now)? };
             self.progress.cleanup = Some((cleanup.declared_by.number, Box::new(step.clone())));
             self.journal.begin_cleanup(cleanup.declared_by.number, self.journal.now, step);
         }
         if !cleanup.is_final() {
-            self.journal.milestone = Some(Milestone::Compensating);
+            self.milestone = Some(Milestone::Compensating);
         }
         self.pending.insert(number, Pending::cleanup(issued, cleanup.declared_at).map_err(Stop::Failed)?);
         Ok(())

@@ -40,7 +40,7 @@ impl Execution {
         if self.progress.cleanup.is_some() || !commands.any(|recorded| recorded.command.is_cleanup()) {
             return Err(Stop::Failed(reason));
         }
-        self.journal.milestone = None;
+        self.milestone = None;
         self.record_ending(Ending::Aborted(reason));
         Ok(())
     }
@@ -58,7 +58,7 @@ impl Execution {
         if let Some(returned) = self.function.returned.clone() {
             self.progress.concludes = true;
             if !self.has_failed() {
-                self.journal.milestone = Some(Milestone::Committed);
+                self.milestone = Some(Milestone::Committed);
             }
             return without_retry(returned).map(Next::End);
         }
@@ -81,8 +81,8 @@ impl Execution {
         let has_final_step = || cleanups.values().any(Cleanup::is_final);
         let json = |bytes: &Bytes| codec::decode(bytes).map_err(Stop::Failed);
         Ok(match next {
-            _ if !self.journal.needs_ending() => None,
             Next::Wait(..) => None,
+            _ if !self.journal.needs_ending() => None,
             Next::End(AttemptOutcome::Succeeded(_)) if !has_final_step() => None,
             Next::Continue(_) if !has_final_step() && self.journal.running_pivots().is_empty() => None,
             Next::End(AttemptOutcome::Succeeded(result)) => {
@@ -101,8 +101,14 @@ impl Execution {
         if self.journal.running_steps().is_empty() {
             return None;
         }
-        let steps = if self.journal.running_pivots().is_empty() { "cancelled steps" } else { "pivot" };
-        Some(Next::Wait(None, format!("its {steps} to end")))
+        let waits_for = if !self.journal.running_pivots().is_empty() {
+            "its pivot to end".to_owned()
+        } else if let Some(step) = self.journal.awaited_results().values().find_map(|cleanup| cleanup.undoes()) {
+            format!("the result of {step}, to undo it")
+        } else {
+            "its cancelled steps to end".to_owned()
+        };
+        Some(Next::Wait(None, waits_for))
     }
 
     /// Names the first of the awaited steps and signals.

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use bytes::Bytes;
+use dtq_core::store::Milestone;
 use dtq_core::types::Timestamp;
 use output::Pending;
 
@@ -63,6 +64,8 @@ pub(super) struct Execution {
     abandoned: BTreeSet<Number>,
     /// The new turns that are not written yet.
     progress: Progress,
+    /// What the workflow reaches with them.
+    pub(super) milestone: Option<Milestone>,
 
     /// The store's numbers of the steps that this execution has cancelled.
     cancelled: BTreeSet<Number>,
@@ -81,6 +84,7 @@ impl Execution {
             pending: BTreeMap::new(),
             abandoned: BTreeSet::new(),
             progress: Progress::default(),
+            milestone: None,
             cancelled: BTreeSet::new(),
             cleanup_calls: BTreeMap::new(),
         }

@@ -1,5 +1,6 @@
 //! What an execution leaves for its attempt to store: turns, log lines, steps to cancel and tasks to enqueue.
 
+use std::collections::BTreeSet;
 use std::mem::take;
 
 use dtq_core::store::BATCH;
@@ -55,7 +56,7 @@ impl Execution {
 
     /// Returns the store's numbers of the unfinished steps that the function has dropped, or that its end cancels. Returns each
     /// only once.
-    pub(in crate::workflow) fn take_steps_to_cancel(&mut self) -> Vec<Number> {
+    pub(in crate::workflow) fn take_steps_to_cancel(&mut self) -> BTreeSet<Number> {
         let mut steps = self.journal.steps_to_cancel();
         for number in take(&mut self.abandoned) {
             match self.journal.tasks.get(&number) {
@@ -68,10 +69,19 @@ impl Execution {
 
     /// Returns the workflows with keys among the tasks to enqueue, and whether this workflow may wait for each.
     pub(in crate::workflow) fn keyed_workflow_calls(&self) -> impl Iterator<Item = (&NewTask, bool)> {
-        let workflows = self.pending.values().filter(|pending| pending.is_workflow && self.may_start()(pending.kind));
+        let workflows = self.pending.values().filter(|pending| pending.is_workflow && self.may_start(pending.kind));
         workflows.flat_map(|pending| {
             pending.tasks.iter().filter(|task| task.has_keys()).map(|task| (task, pending.is_step()))
         })
+    }
+
+    /// Returns the tasks of each command that may be enqueued now.
+    pub(in crate::workflow) fn tasks_to_enqueue(&mut self) -> impl Iterator<Item = &mut [NewTask]> {
+        let may_start: Vec<_> = self.pending.values().map(|pending| self.may_start(pending.kind)).collect();
+        self.pending
+            .values_mut()
+            .zip(may_start)
+            .filter_map(|(pending, may_start)| may_start.then_some(&mut pending.tasks[..]))
     }
 
     pub(in crate::workflow) fn has_pending_tasks(&self) -> bool {
@@ -89,25 +99,30 @@ impl Execution {
         });
     }
 
-    /// Returns the test of whether tasks of a kind may be enqueued now.
-    fn may_start(&self) -> impl Fn(StepKind) -> bool + use<> {
-        let (is_interrupted, has_ended) = (self.journal.is_interrupted(), self.has_ended());
-        move |kind| match kind {
+    /// Returns true if tasks of a kind may be enqueued now.
+    fn may_start(&self, kind: StepKind) -> bool {
+        match kind {
             StepKind::Cleanup => true,
-            StepKind::Detached => !is_interrupted,
-            StepKind::Run | StepKind::Undoable | StepKind::Pivot => !is_interrupted && !has_ended,
+            StepKind::Detached => !self.journal.is_interrupted(),
+            StepKind::Run | StepKind::Undoable | StepKind::Pivot => !self.journal.is_interrupted() && !self.has_ended(),
         }
     }
 
     /// Returns the next tasks to enqueue in one transition, in the order of their calls, and notes them in `progress`.
-    pub(in crate::workflow) fn take_batch(&mut self, progress: &mut Progress) -> Vec<NewTask> {
-        let may_start = self.may_start();
+    pub(in crate::workflow) fn take_batch(
+        &mut self,
+        progress: &mut Progress,
+        inherits_protection: bool,
+    ) -> Vec<NewTask> {
         let workflow = &self.function.program.id;
         let first_after_requeue = self.journal.first_after_requeue;
         let mut batch = Vec::new();
         let mut bytes = 0;
 
-        for (&command, pending) in self.pending.iter().filter(|(_, pending)| may_start(pending.kind)) {
+        for (&command, pending) in &self.pending {
+            if !self.may_start(pending.kind) {
+                continue;
+            }
             let Some(stored) = self.journal.tasks.get_mut(&command) else { continue };
             let before = stored.enqueued;
             while let Some(task) =
@@ -125,6 +140,7 @@ impl Execution {
                     previous: stored.previous.get(&part).cloned(),
                     first_after_requeue,
                     declared_at: pending.declared_at,
+                    inherits_protection,
                     ..WorkflowStep::new(workflow.clone(), stored.number)
                 });
                 bytes += task.payload.len();

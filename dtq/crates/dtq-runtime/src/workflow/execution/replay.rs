@@ -49,6 +49,7 @@ impl Execution {
                 self.observe();
             } else {
                 self.function.flow.shared().trace.difference_accepted();
+                differences.extra.iter().try_for_each(Issued::check).map_err(Stop::Blocked)?;
                 self.record(None, differences.extra).map_err(|stop| Stop::Blocked(stop.into_message()))?;
             }
         }
@@ -130,6 +131,7 @@ impl Execution {
             }
             // A step that runs again is recorded again, with the arguments and options that it has now.
             let recorded = if may_correct(recorded.number) {
+                issued.check().map_err(Stop::Failed)?;
                 Recorded::new(recorded.number, &issued, self.journal.now)?
             } else {
                 recorded.clone()

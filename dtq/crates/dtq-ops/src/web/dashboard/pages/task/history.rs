@@ -82,10 +82,15 @@ fn fold(events: &[HistoryEvent], range: Range<usize>) -> Vec<Range<usize>> {
         size *= 10;
     }
 
-    let notable =
-        [HistoryEventState::Failed, HistoryEventState::Open, HistoryEventState::Unread, HistoryEventState::Skipped]
-            .into_iter()
-            .flat_map(|state| range.clone().rev().filter(move |&index| events[index].state == state).take(NOTABLE));
+    let notable = [
+        HistoryEventState::Failed,
+        HistoryEventState::InDoubt,
+        HistoryEventState::Open,
+        HistoryEventState::Unread,
+        HistoryEventState::Skipped,
+    ]
+    .into_iter()
+    .flat_map(|state| range.clone().rev().filter(move |&index| events[index].state == state).take(NOTABLE));
     let latest = range.clone().filter(|index| index + LATEST >= events.len());
     // The borders are multiples of the size, so that the rows stay the same while the history grows.
     let mut borders: BTreeSet<_> = range.clone().filter(|index| index % size == 0).collect();
@@ -161,7 +166,7 @@ impl Waterfall<'_> {
             HistoryEventState::Open if self.task.status.is_terminal() => "cancelled",
             HistoryEventState::Open if event.kind.is_step() => "running",
             HistoryEventState::Done => "succeeded",
-            HistoryEventState::Failed | HistoryEventState::Skipped => "failed",
+            HistoryEventState::Failed | HistoryEventState::InDoubt | HistoryEventState::Skipped => "failed",
             HistoryEventState::Cancelled => "cancelled",
             _ => "waiting",
         }
@@ -172,7 +177,9 @@ impl Waterfall<'_> {
         let line = |y| self.timeline.line(event.started_at, end, y);
         let mut paths = vec![match (event.kind, event.state) {
             (_, HistoryEventState::Pending) => return Vec::new(),
-            (kind, HistoryEventState::Failed) if kind.is_step() => ("step failed", line(BAR_Y)),
+            (kind, HistoryEventState::Failed | HistoryEventState::InDoubt) if kind.is_step() => {
+                ("step failed", line(BAR_Y))
+            }
             (kind, HistoryEventState::Open) if kind.is_step() => ("step task", line(BAR_Y)),
             (kind, HistoryEventState::Cancelled) if kind.is_step() => ("step wait", line(BAR_Y)),
             (_, HistoryEventState::Unread | HistoryEventState::Skipped) => ("step", line(BAR_Y)),
@@ -219,7 +226,7 @@ impl Waterfall<'_> {
         let events = &all[range.clone()];
         let Some((start, end)) = extent(events, self.now) else { return html! {} };
         let with_state = |state| events.iter().filter(|event| event.state == state).count() as u64;
-        let failed = with_state(HistoryEventState::Failed);
+        let failed = with_state(HistoryEventState::Failed) + with_state(HistoryEventState::InDoubt);
         let open = with_state(HistoryEventState::Open);
 
         let head = html! { a.fold href=(link_to(self.visit, &range)) { (numbers(&range)) } };

@@ -14,7 +14,7 @@ use dtq_core::types::stored_secrets::redact;
 use dtq_core::types::{ErrorKind, Metadata, Record, Status, Timestamp};
 use dtq_runtime::admin::TaskFilter;
 use dtq_runtime::admin::bulk::Action;
-use dtq_runtime::workflow::{HistoryEventKind, HistoryEventState, WorkflowHistory};
+use dtq_runtime::workflow::{HistoryEvent, HistoryEventKind, HistoryEventState, WorkflowHistory};
 use maud::{Markup, html};
 
 use super::activity::describe;
@@ -166,18 +166,18 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
     let form = || Form::new(visit).hidden("id", &task.id);
     let is_workflow = task.policy.workflow || !history.events.is_empty();
     let is_dead_letter = task.status == Status::DeadLettered && task.discarded_at.is_none();
-    let has_passed_pivot =
-        history.steps().any(|step| step.kind == HistoryEventKind::Pivot && step.state == HistoryEventState::Done);
+    let has_cleanup_error = task.status == Status::DeadLettered
+        && task.last_failure().is_some_and(|failure| failure.kind == ErrorKind::Cleanup);
     html! {
         @if !task.status.is_terminal() {
             @if Action::RunNow.statuses().contains(&task.status) { (form().button("run-now", "Run now")) }
             @if is_workflow {
                 (signal_form(form(), task, history))
-                @if history.events.iter().any(|event| event.state == HistoryEventState::Skipped) {
+                @if history.events.iter().any(|event| event.kind == HistoryEventKind::Signal && event.state == HistoryEventState::Skipped) {
                     @let effect = "No later version of the workflow will receive the signals that it could not read.";
                     (form().ask("Drop unreadable signals", effect, &[("drop-signals", "Drop signals")]))
                 }
-                @if has_passed_pivot {
+                @if history.has_passed_pivot {
                     @let effect = "It has passed its pivot, so only force stops it. Nothing is undone, and no final step runs.";
                     (form().ask("Cancel", effect, &[("force-cancel", "Force cancellation")]))
                 } @else {
@@ -188,12 +188,17 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
             } @else {
                 (form().ask("Cancel", "The task will not start again. If it is running, its cancellation is requested.", &[("cancel", "Cancel task")]))
             }
-        } @else if let Some(parent) = task.parent.as_ref().filter(|_| task.status != Status::Succeeded) {
+        } @else if let Some(parent) = task.parent.as_ref().filter(|_| task.status != Status::Succeeded && !has_cleanup_error) {
             // A requeue of the workflow repeats the step. A step that runs by itself returns its result to nobody.
             a.button.primary href=(task_link(parent)) { "Open workflow" }
         } @else if task.status != Status::Succeeded {
-            (form().button("requeue", "Requeue"))
-            @if task.payload.len() <= SHOWN_BYTES {
+            @if !history.has_compensated || history.events.iter().any(is_unfinished_cleanup) { (form().button("requeue", "Requeue")) }
+            @if has_cleanup_error {
+                @let effect = "Do this only if its failed compensations and final steps are no longer needed, and its steps in doubt \
+                               have left no effect. The remaining compensations then run.";
+                (form().ask("Skip", effect, &[("skip-failed", "Skip failed steps")]))
+            }
+            @if task.payload.len() <= SHOWN_BYTES && !history.has_compensated {
                 @let payload = html! { label { "Payload" textarea name="payload" rows="8" { (json::indent(&redact(&task.payload))) } } };
                 @let effect = "The task runs again with these arguments.";
                 (form().with(payload).ask("Edit and requeue", effect, &[("requeue-changed", "Requeue with this payload")]))
@@ -204,7 +209,7 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
                 (form().ask("Restart", effect, &[("restart", "Restart workflow")]))
                 @if is_dead_letter {
                     @let effect = "The workflow runs its pending compensations, and ends as cancelled.";
-                    @if !has_passed_pivot { (form().ask("Give up", effect, &[("compensate", "Cancel and compensate")])) }
+                    @if !history.has_passed_pivot { (form().ask("Give up", effect, &[("compensate", "Cancel and compensate")])) }
                     (signal_form(form(), task, history))
                 }
             }
@@ -216,6 +221,11 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
             }
         }
     }
+}
+
+fn is_unfinished_cleanup(event: &HistoryEvent) -> bool {
+    matches!(event.kind, HistoryEventKind::Compensation | HistoryEventKind::Finally)
+        && !matches!(event.state, HistoryEventState::Done | HistoryEventState::Skipped)
 }
 
 /// Returns the form that sends a signal. It suggests the signals that the workflow waits for.
