@@ -249,10 +249,15 @@ async fn a_requeue_continues_the_undoing_where_it_has_failed(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = saga_many::enqueue().on(&fixture.client).await.unwrap();
+    let error = dead_letter(&fixture, &handle).await;
+    let unanswered = task_of_step(&fixture, handle.id(), 0).await;
     assert_eq!(
-        dead_letter(&fixture, &handle).await,
-        "it still has to undo `step_note` with `step_gated`, undo `step_gated` with `step_note`; requeue it to continue once this is \
-         fixed: step `step_gated` failed: not yet (the workflow's own error: rejected)"
+        error,
+        format!(
+            "it still has to undo `step_note` with `step_gated`, undo `step_gated` with `step_note`, and `step_gated` ({unanswered}) \
+             may have had an effect; requeue it to continue once this is fixed: step `step_gated` failed: not yet (the workflow's \
+             own error: rejected)"
+        )
     );
     assert_eq!(states(&fixture, &handle, HistoryEventKind::Compensation).await, [Failed, Pending]);
     let counts = || ["gated 2", "gated 3", "undo 10", "undo 11", "archive"].map(|note| fixture.probe.count(note));
@@ -260,7 +265,7 @@ async fn a_requeue_continues_the_undoing_where_it_has_failed(w: &World) {
 
     fixture.probe.note("opened");
     requeue(&fixture).await;
-    fixture.reaches(&handle, Status::Cancelled).await;
+    assert!(dead_letter(&fixture, &handle).await.contains("undo any effect by hand"));
     assert_eq!(counts(), [1, 2, 1, 0, 1]);
     worker.stop().await;
 }
