@@ -224,7 +224,7 @@ fn each_promise_notices_a_tampered_ledger() {
     breaks(CompensatedWorkflowsNeverResume, |ledger| task(ledger, "r0.2").events = task(ledger, "r0.0").events.clone());
     breaks(NothingIsUndoneAfterAPivot, |ledger| end_as(ledger, "r0.3", Succeeded));
     breaks(SagasDoNotGuess, |ledger| ledger.calls.values_mut().for_each(|call| call.may_have_refused = false));
-    breaks(SkippedCleanupsStaySkipped, |ledger| {
+    breaks(SkippedCompensationsStaySkipped, |ledger| {
         let refund = task(ledger, "r0.2u");
         let (label, enqueued) = (refund.label.clone(), refund.events[0].seen);
         task(ledger, "r0.1u").label = label;

@@ -601,6 +601,12 @@ async fn a_step_without_an_answer_is_left_to_an_operator(w: &World) {
         assert!(dead_letter(&fixture, &handle).await.starts_with(&doubt));
         assert_eq!(states(&fixture, &handle, HistoryEventKind::Step).await, [InDoubt]);
 
+        assert!(
+            outcome(requeue_of(&fixture, &charge).confirm(["ran:step_note"]))
+                .await
+                .to_string()
+                .contains("none of them runs again")
+        );
         let requeue = requeue_of(&fixture, &handle);
         for refused in [requeue.clone(), requeue.clone().cancel(), requeue.clone().restart()] {
             assert!(outcome(refused).await.to_string().contains(&doubt));
@@ -654,7 +660,7 @@ async fn a_pivot_that_has_succeeded_by_itself_cannot_be_skipped(w: &World) {
     fixture.probe.note("repaired");
     assert_eq!(outcome(requeue_of(&fixture, &pivot)).await, ActionOutcome::Done);
     pivot.result(TIMEOUT).await.unwrap();
-    assert!(outcome(requeue_of(&fixture, &handle).skip_failed()).await.to_string().contains("may have succeeded"));
+    assert!(outcome(requeue_of(&fixture, &handle).skip_failed()).await.to_string().contains("has since taken effect"));
     requeue(&fixture).await;
     handle.result(TIMEOUT).await.unwrap();
     assert_eq!(fixture.probe.notes(), ["ship", "repaired", "ship"]);
@@ -693,15 +699,20 @@ async fn a_child_whose_final_step_fails_is_in_doubt(w: &World) {
 async fn an_operator_skips_a_compensation_that_cannot_succeed(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
-    let failing = saga_many::enqueue().on(&fixture.client).await.unwrap();
     let invalid = saga_child::enqueue(Plot::HasAnInvalidRefund).on(&fixture.client).await.unwrap();
-    for (id, expected) in [(failing.id(), &[Skipped, Done][..]), (invalid.id(), &[Skipped])] {
-        let handle: Handle<()> = fixture.client.handle(id.clone());
-        dead_letter(&fixture, &handle).await;
-        assert_eq!(outcome(requeue_of(&fixture, &handle).skip_failed()).await, ActionOutcome::Done);
-        fixture.reaches(&handle, Status::Cancelled).await;
-        assert_eq!(states(&fixture, &handle, HistoryEventKind::Compensation).await, expected);
-    }
+    dead_letter(&fixture, &invalid).await;
+    assert_eq!(outcome(requeue_of(&fixture, &invalid).skip_failed()).await, ActionOutcome::Done);
+    fixture.reaches(&invalid, Status::Cancelled).await;
+    assert_eq!(states(&fixture, &invalid, HistoryEventKind::Compensation).await, [Skipped]);
+
+    // Its step in doubt needs a decision of its own.
+    let failing = saga_many::enqueue().on(&fixture.client).await.unwrap();
+    dead_letter(&fixture, &failing).await;
+    let skip = requeue_of(&fixture, &failing).skip_failed();
+    assert_eq!(unconfirmed(skip.clone()).await, ["abandon:step_gated"]);
+    assert_eq!(outcome(skip.confirm(["abandon:step_gated"])).await, ActionOutcome::Done);
+    assert!(dead_letter(&fixture, &failing).await.contains("undo any effect by hand"));
+    assert_eq!(states(&fixture, &failing, HistoryEventKind::Compensation).await, [Skipped, Done]);
     assert_eq!(["gated 3", "undo 10"].map(|note| fixture.probe.count(note)), [1, 1]);
     worker.stop().await;
 }
@@ -727,7 +738,75 @@ async fn a_superseded_saga_can_finish_its_undoing(w: &World) {
     worker.stop().await;
 }
 
+async fn a_child_that_is_stopped_by_force_is_in_doubt(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let (parent, child) = parent_and_child(&fixture, Plot::GivesUpOnItsPivot).await;
+    fixture.probe.wait_for("ship", 1).await;
+    child.force_cancel("").await.unwrap();
+    assert!(dead_letter(&fixture, &parent).await.contains("so nothing was undone"));
+    assert_eq!(fixture.probe.notes(), ["ship"]);
+    fixture.probe.open(1);
+    worker.stop().await;
+}
+
+#[dtq::task(idempotency_key = "{order}")]
+async fn saga_undone_by_itself(flow: &Flow, order: u32) -> Result<(), TaskError> {
+    flow.finally(note("close"));
+    flow.compensate(saga_undone_by_itself::enqueue(order));
+    Err("rejected".into())
+}
+
+async fn a_compensation_with_the_key_of_its_workflow_fails_alone(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_undone_by_itself::enqueue(1).on(&fixture.client).await.unwrap();
+    assert!(dead_letter(&fixture, &handle).await.contains("with its own key"));
+    assert_eq!(fixture.probe.notes(), ["close"]);
+    assert_eq!(outcome(requeue_of(&fixture, &handle).skip_failed()).await, ActionOutcome::Done);
+    fixture.reaches(&handle, Status::Cancelled).await;
+    worker.stop().await;
+}
+
+async fn a_saga_whose_pivot_was_stopped_by_force_can_be_undone(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_unanswered::enqueue("ship".into(), 2).on(&fixture.client).await.unwrap();
+    fixture.probe.wait_for("ship", 1).await;
+    let pivot: Handle<()> = fixture.client.handle(task_of_step(&fixture, handle.id(), 0).await);
+    fixture.reaches(&pivot, Status::Retrying).await;
+    handle.force_cancel("").await.unwrap();
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(outcome(requeue_of(&fixture, &handle).cancel()).await, ActionOutcome::Done);
+    assert!(dead_letter(&fixture, &handle).await.contains("so nothing was undone"));
+    assert_eq!(outcome(requeue_of(&fixture, &handle).skip_failed()).await, ActionOutcome::Done);
+    fixture.reaches(&handle, Status::Cancelled).await;
+    assert_eq!(fixture.probe.notes(), ["ship", "release"]);
+    worker.stop().await;
+}
+
+#[dtq::task]
+async fn saga_ignores_pivot(flow: &Flow) {
+    let _ = flow.run(step_gated::enqueue(1)).pivot().await;
+    flow.signal(GO).await;
+}
+
+async fn a_requeue_that_cannot_repeat_the_pivot_does_not_forget_a_cancellation(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = saga_ignores_pivot::enqueue().on(&fixture.client).await.unwrap();
+    waits_for(&handle, "signal go").await;
+    handle.cancel("").await.unwrap();
+    dead_letter(&fixture, &handle).await;
+    assert!(outcome(requeue_of(&fixture, &handle)).await.to_string().contains("cannot run again"));
+    worker.stop().await;
+}
+
 on_all_stores! {
+    a_saga_whose_pivot_was_stopped_by_force_can_be_undone,
+    a_requeue_that_cannot_repeat_the_pivot_does_not_forget_a_cancellation,
+    a_child_that_is_stopped_by_force_is_in_doubt,
+    a_compensation_with_the_key_of_its_workflow_fails_alone,
     a_step_that_has_lost_its_reply_is_retried_and_undone,
     a_step_without_an_answer_is_left_to_an_operator,
     nothing_is_undone_while_a_pivot_is_in_doubt,

@@ -92,8 +92,8 @@ pub(crate) enum Promise {
     /// If a saga needs the outcome of a step that has given no answer, it says so as a dead letter. After such a pivot, it undoes
     /// nothing until an operator has decided.
     SagasDoNotGuess,
-    /// A cleanup that an operator has skipped does not run again.
-    SkippedCleanupsStaySkipped,
+    /// A compensation that an operator has skipped does not run again.
+    SkippedCompensationsStaySkipped,
     /// After an accepted cancellation, a workflow neither calls a task nor succeeds, unless a pivot that it had called succeeds. A
     /// cancellation is too late only after a pivot or the end of the function.
     CancellationsDoWhatTheySay,

@@ -85,7 +85,7 @@ impl Saga<'_> {
                 (Promise::CleanupsRunInReverse, self.early_cleanup()),
                 (Promise::NothingIsUndoneAfterAPivot, self.compensation_after_pivot()),
                 (Promise::SagasDoNotGuess, self.unanswered_steps().find_map(|step| self.guess_about(step))),
-                (Promise::SkippedCleanupsStaySkipped, self.repeated_skip()),
+                (Promise::SkippedCompensationsStaySkipped, self.repeated_skip()),
                 (Promise::CancellationsDoWhatTheySay, self.wrong_answer()),
             ]);
         }

@@ -277,8 +277,8 @@ impl Options {
         )
     }
 
-    /// See [`Delivery::is_protected`](dtq_core::types::Delivery::is_protected).
-    pub(crate) fn is_protected(&self) -> bool {
+    /// See [`Delivery::protects_steps`](dtq_core::types::Delivery::protects_steps).
+    pub(crate) fn protects_steps(&self) -> bool {
         self.inherits_protection || matches!(self.step_kind, Some(StepKind::Cleanup | StepKind::Pivot))
     }
 

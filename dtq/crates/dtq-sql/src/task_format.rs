@@ -136,7 +136,9 @@ impl TaskFlags {
     /// The workflow has [committed](dtq_core::store::Milestone::Committed).
     pub(crate) const COMMITTED: i64 = 1 << 27;
     /// See [`WorkflowStep::inherits_protection`].
-    const INHERITS_PROTECTION: i64 = 1 << 28;
+    pub(crate) const INHERITS_PROTECTION: i64 = 1 << 28;
+    /// The cancellation of the workflow was forced.
+    pub(crate) const FORCED: i64 = 1 << 29;
     /// The bits that apply to one attempt.
     pub(crate) const OF_ATTEMPT: i64 = Self::RECLAIMED | Self::SUSPECT | Self::RESUMING | Self::INTERRUPTED;
 
@@ -179,6 +181,10 @@ impl TaskFlags {
 
     pub(crate) const fn is_undoable(self) -> bool {
         self.0 & Self::UNDOABLE != 0
+    }
+
+    pub(crate) const fn was_forced(self) -> bool {
+        self.0 & Self::FORCED != 0
     }
 
     pub(crate) const fn has_committed(self) -> bool {
@@ -596,7 +602,7 @@ pub(crate) fn delivery(id: TaskId, head: &Head, body: Body, payload: Bytes, gran
         suspect: head.flags.is_suspect(),
         last_chance: head.flags.is_suspect() && head.policy.is_last_chance(head.attempt, head.crashes),
         resumes: head.flags.has_checkpoint(),
-        is_protected: head.flags.0 & (TaskFlags::CLEANUP | TaskFlags::PIVOT | TaskFlags::INHERITS_PROTECTION) != 0,
+        protects_steps: head.flags.0 & (TaskFlags::CLEANUP | TaskFlags::PIVOT | TaskFlags::INHERITS_PROTECTION) != 0,
         metadata: body.metadata,
     }
 }

@@ -141,7 +141,7 @@ pub enum RequeueMode {
     Restart,
     /// It is cancelled in the same transition. A workflow then compensates instead of repeating its failed steps.
     Cancel,
-    /// A workflow continues its cleanups without those that have failed, and without its steps that are in doubt.
+    /// A workflow continues its cleanups without those that have failed, or else without its steps in doubt.
     SkipFailed,
 }
 

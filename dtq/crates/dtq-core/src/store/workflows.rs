@@ -209,7 +209,7 @@ pub enum FailureStage {
     /// The step got no task, or no worker has claimed it.
     NeverStarted,
     /// It may have had its effect: it has started, and has neither returned a permanent error nor cancelled itself. A workflow is in
-    /// doubt if it has not finished its cleanups.
+    /// doubt if it has not finished its cleanups, or was cancelled by force.
     InDoubt,
     /// It is a workflow that had [committed](Milestone::Committed).
     Committed,

@@ -33,6 +33,8 @@ pub enum EffectKind {
     Unknown,
     /// Another step has shared the task because of its key, and its workflow may have compensated for its failure.
     Shared,
+    /// The requeue skips this failed compensation or final step, and not yet the workflow's steps in doubt.
+    Abandoned,
 }
 
 impl Effect {
@@ -45,13 +47,14 @@ impl Effect {
         Self { kind, task: task.into() }
     }
 
-    /// Returns the text that confirms this effect: `ran:TASK`, `skip:TASK`, `shared:TASK` or `unknown:TASK`.
+    /// Returns the text that confirms this effect: `ran:TASK`, `skip:TASK`, `shared:TASK`, `abandon:TASK` or `unknown:TASK`.
     pub fn confirmation(&self) -> String {
         let prefix = match self.kind {
             EffectKind::Ran => "ran",
             EffectKind::Skipped => "skip",
             EffectKind::Unknown => "unknown",
             EffectKind::Shared => "shared",
+            EffectKind::Abandoned => "abandon",
         };
         format!("{prefix}:{}", self.task)
     }
@@ -69,6 +72,7 @@ impl fmt::Display for Effect {
                 "may have compensated, but its history is incomplete; also check that workflow's own record"
             }
             EffectKind::Shared => "was shared with another step, whose workflow may have compensated for its failure",
+            EffectKind::Abandoned => "has failed, and will never run; a requeue without options tries it again",
         };
         write!(f, "`{}` {consequence}", self.task)
     }

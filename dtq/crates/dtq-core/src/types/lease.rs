@@ -73,7 +73,7 @@ pub struct Delivery {
     /// True when the task's record has a checkpoint.
     pub resumes: bool,
     /// True for a cleanup, a pivot, and a task that [inherits their protection](super::WorkflowStep::inherits_protection).
-    pub is_protected: bool,
+    pub protects_steps: bool,
     /// The metadata.
     pub metadata: Metadata,
 }

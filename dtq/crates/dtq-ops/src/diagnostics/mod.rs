@@ -198,7 +198,10 @@ impl Finding {
                 "`{program} get {id}` shows the error; deploy a version that has the signal's type or encryption key, or run \
                  `{program} drop-signals {id}` and send a correct one"
             ),
-Kind::UnfinishedSaga => format!("list them with `{program} dlq list --queue {queue} --error-kind cleanup`; `{program} get {id}` says what is left to do"),
+            Kind::UnfinishedSaga => format!(
+                "list them with `{program} dlq list --queue {queue} --error-kind cleanup`; \
+                 `{program} get {id}` says what is left to do"
+            ),
             Kind::HeldGroup => format!(
                 "fix the cause, then run `{program} requeue {id}`; to skip the task, run `{program} dlq discard {id}`; \
                  `{program} queue limits {queue}` lists the groups"

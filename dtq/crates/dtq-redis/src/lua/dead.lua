@@ -60,8 +60,8 @@ function dead.obstacle(q, task)
 end
 
 -- Requeues a finished task. The caller has checked `dead.obstacle`. The task keeps its id, and its attempts begin at 1. `changes`
--- may have `payload`, its new arguments, with their `payload_hash`; `step`, the step that it performs; and `mode`, see
--- `RequeueMode`.
+-- may have `payload`, its new arguments, with their `payload_hash`; `step`, the step that it performs, with
+-- `inherits_protection`; and `mode`, see `RequeueMode`.
 function dead.requeue(q, task, changes)
   finished.remove(q, task)
   if tasks.is_kept_step(task, task.status) then redis.call('ZREM', q.root .. 'kept_steps', task.id) end
@@ -70,6 +70,7 @@ function dead.requeue(q, task, changes)
   options.requeued = { times + 1, attempts + task.attempt, q.now }
   options.was_step = options.step or options.was_step
   task.record.cancel, options.ttl_from, options.crashes, options.step = nil, nil, nil, changes.step
+  options.inherits_protection = changes.inherits_protection
   flags.clear(task, flags.CREATOR_LEFT)
   flags.clear(task, flags.JOINED)
   task.attempt, task.payload = 1, changes.payload or task.payload

@@ -73,7 +73,9 @@ local function continue_previous(q, call, step, how)
   if obstacle then return refuse(to, step, holder, 'holds one of its keys') end
 
   local payload = not has_continued and call.payload or nil
-  dead.requeue(to, task, { payload = payload, payload_hash = call.options.payload_hash, step = step })
+  dead.requeue(to, task, {
+    payload = payload, payload_hash = call.options.payload_hash, step = step, inherits_protection = call.options.inherits_protection,
+  })
   return own(to, id)
 end
 

@@ -6,7 +6,7 @@
 --                   `last_write`, a digest of the latest write; `generation`, how often the history was replaced; `continued`,
 --                   set once it has continued as new; `open:<number>`, how many tasks of a step with many are unfinished;
 --                   `orphans`, see transfers.lua; `unreadable`, 1 if it has signals that a worker could not read;
---                   `cancelled`, set if its cancellation was requested; `committed`, see `Milestone`
+--                   `cancelled`, set if its cancellation was requested, and `forced`; `committed`, see `Milestone`
 --   unreadable      sorted set: the unfinished workflows that have such signals
 --   steps:<id>      hash: a *link* for each unfinished task of a step, by `<number>` or `<number>/<position>`
 --   waiters:<id>    set: the steps that wait for this task although they did not create it
@@ -77,7 +77,7 @@ end
 function workflows.requeue(q, id, restart, skip_failed)
   local counters = workflows.keys(q, id)
   workflows.append(q, id, cjson.encode({ requeue = { restart = restart, skip_failed = skip_failed or nil } }), false)
-  redis.call('HDEL', counters, 'cancelled')
+  redis.call('HDEL', counters, 'cancelled', 'forced')
   if restart then redis.call('HDEL', counters, 'committed') end
 end
 
@@ -185,9 +185,10 @@ function workflows.failure_stage(q, task, status)
   if workflows.has_committed(q, task) then return 'committed' end
   if not workflows.has_started(task) then return 'never_started' end
   if task.options.workflow or tasks.is_started_workflow(task) then
-    return workflows.may_owe_cleanups(task) and 'in_doubt' or nil
+    local was_forced = redis.call('HEXISTS', (workflows.keys(q, task.id)), 'forced') == 1
+    return (was_forced or workflows.may_owe_cleanups(task)) and 'in_doubt' or nil
   end
-  if not task.cancels_itself and tasks.last_failure(task) ~= 'permanent' then return 'in_doubt' end
+  if status == 'expired' or not task.cancels_itself and tasks.last_failure(task) ~= 'permanent' then return 'in_doubt' end
 end
 
 -- Commits the workflow of a pivot if this entry says so, like `StepEnd::commits`.

@@ -174,7 +174,7 @@ fn delivery(claim: &Claim, now: Timestamp, entry: &str, head: Value, payload: Va
         suspect: options.suspect,
         last_chance: options.suspect && options.policy().is_last_chance(attempt, options.crashes),
         resumes: options.checkpoint,
-        is_protected: options.is_protected(),
+        protects_steps: options.protects_steps(),
         metadata: options.meta,
         lease: Lease::new(id, attempt, token, entry),
     })

@@ -112,10 +112,11 @@ impl Requeue {
         self
     }
 
-    /// Says that you have dealt by hand with what has stopped a [saga](crate::Step#sagas): its failed compensations and final steps
-    /// are no longer needed, and its steps that are in doubt have left no effect. The workflow runs its other compensations, and ends.
+    /// Says that you have dealt by hand with what has stopped a [saga](crate::Step#sagas). It continues without its failed
+    /// compensations and final steps. If it has none, it assumes that its [steps in doubt](crate::Step#steps-in-doubt) have left no
+    /// effect, and undoes the others.
     ///
-    /// This applies only to a workflow whose error has the kind [`Cleanup`](dtq_core::types::ErrorKind::Cleanup).
+    /// For any other task, the outcome is [`ActionOutcome::CannotContinue`].
     pub fn skip_failed(mut self) -> Self {
         self.modes.insert(RequeueMode::SkipFailed);
         self
@@ -123,7 +124,7 @@ impl Requeue {
 
     /// Confirms [effects](dtq_core::types::Effect) that may make the requeue of a [workflow](crate::Flow), a step or a task
     /// with `on_failure` unsafe, each as
-    /// `ran:TASK`, `skip:TASK`, `shared:TASK` or `unknown:TASK`. If there is any other, the outcome is
+    /// `ran:TASK`, `skip:TASK`, `shared:TASK`, `abandon:TASK` or `unknown:TASK`. If there is any other, the outcome is
     /// [`ActionOutcome::Unconfirmed`], which lists them all, and nothing changes.
     ///
     /// ```

@@ -10,7 +10,7 @@ use futures_util::future::try_join_all;
 
 use crate::client::Client;
 use crate::registry::{Registration, Registry, linked};
-use crate::workflow::effects::Survey;
+use crate::workflow::effects::{NOTHING_TO_SKIP, Survey};
 use crate::workflow::runtime::{Host, Runtime};
 
 /// The number of tasks that are examined at the same time.
@@ -19,11 +19,9 @@ const CONCURRENT_READS: usize = 16;
 const NOTHING_TO_COMPENSATE: &str = "a requeue after a success discards the history, so a cancellation would compensate for nothing; \
                                      undo its steps with separate tasks";
 
-const NOTHING_TO_SKIP: &str =
-    "it is not a workflow with an error of the kind `cleanup`; requeue it without `--skip-failed`";
-
-const SUPERSEDED_SAGA: &str =
-    "a later call has superseded it; to finish its compensations and final steps, requeue it with `--cancel`";
+const SUPERSEDED_SAGA: &str = "a later call has superseded it, so it cannot go forward; finish its compensations and final steps with \
+                               `--cancel`; if only steps in doubt are left, discard it to keep their effects, or use `--skip-failed` \
+                               once they have none";
 
 const UNDOES_OTHER_WORK: &str =
     "with other arguments, its compensations could undo the wrong work; requeue it with its own";
@@ -111,10 +109,12 @@ impl Review<'_> {
         if !task.status.is_terminal() {
             return Ok(Err(ActionOutcome::InvalidStatus(task.status)));
         }
-        if self.mode == RequeueMode::SkipFailed && !has_cleanup_error(&task) {
-            return Ok(Err(ActionOutcome::CannotContinue(NOTHING_TO_SKIP.to_owned())));
-        }
-        if task.parent.is_none() && !task.is_shared && !task.policy.workflow && task.on_failure.is_none() {
+        if self.mode != RequeueMode::SkipFailed
+            && task.parent.is_none()
+            && !task.is_shared
+            && !task.policy.workflow
+            && task.on_failure.is_none()
+        {
             return Ok(Ok(target));
         }
 
@@ -127,7 +127,9 @@ impl Review<'_> {
         let store = &**self.client.store();
         // Among other things, this shows that all steps have ended, so the history is complete.
         if let Some(refusal) = self.refusal_of_store(target, self.request.action.clone()).await? {
-            if matches!(refusal, ActionOutcome::Superseded { .. }) && has_cleanup_error(task) {
+            if matches!(refusal, ActionOutcome::Superseded { .. })
+                && task.last_failure().is_some_and(|failure| failure.kind == ErrorKind::Cleanup)
+            {
                 return Ok(Some(ActionOutcome::CannotContinue(SUPERSEDED_SAGA.to_owned())));
             }
             // The store refuses a superseded dead letter again, and only then discards it.
@@ -139,6 +141,9 @@ impl Review<'_> {
         let mode = match task.status {
             Status::Succeeded if cancels => {
                 return Ok(Some(ActionOutcome::CannotContinue(NOTHING_TO_COMPENSATE.to_owned())));
+            }
+            Status::Succeeded if self.mode == RequeueMode::SkipFailed => {
+                return Ok(Some(ActionOutcome::CannotContinue(NOTHING_TO_SKIP.to_owned())));
             }
             Status::Succeeded => RequeueMode::Restart,
             _ => self.mode,
@@ -231,13 +236,10 @@ impl Review<'_> {
     }
 }
 
-fn has_cleanup_error(task: &Record) -> bool {
-    task.status == Status::DeadLettered && task.last_failure().is_some_and(|failure| failure.kind == ErrorKind::Cleanup)
-}
-
 fn never_resumes(requeued: &TaskId, compensated: &TaskId) -> String {
     if requeued == compensated {
-        return "it has undone its steps, so it cannot resume; restart it to run it from the beginning".to_owned();
+        return "it has undone its steps, so it cannot resume; discard it, or restart it to run it from the beginning"
+            .to_owned();
     }
     format!(
         "its child workflow {compensated} has undone its steps and cannot resume; restart the child and requeue this workflow \

@@ -57,7 +57,7 @@ pub struct Context {
 struct Inner {
     task: &'static str,
     lease: Lease,
-    is_protected: bool,
+    protects_steps: bool,
     metadata: Metadata,
     max_attempts: Option<u32>,
     enqueued_at: Timestamp,
@@ -92,7 +92,7 @@ impl Context {
         let inner = Inner {
             task,
             lease: delivery.lease.clone(),
-            is_protected: delivery.is_protected,
+            protects_steps: delivery.protects_steps,
             metadata: delivery.metadata.clone(),
             max_attempts: delivery.policy.max_attempts,
             enqueued_at: delivery.enqueued_at,
@@ -116,7 +116,7 @@ impl Context {
         let inner = Inner {
             task: "detached",
             lease: Lease { task_id, attempt: 1, token: String::new(), grant: 0 },
-            is_protected: false,
+            protects_steps: false,
             metadata: Metadata::new(),
             max_attempts: Some(1),
             enqueued_at: Timestamp::default(),
@@ -351,9 +351,9 @@ impl Context {
         &self.inner.lease
     }
 
-    /// See [`Delivery::is_protected`].
-    pub(crate) fn is_protected(&self) -> bool {
-        self.inner.is_protected
+    /// See [`Delivery::protects_steps`].
+    pub(crate) fn protects_steps(&self) -> bool {
+        self.inner.protects_steps
     }
 
     /// Returns the worker's store, or `None` for a detached context.

@@ -267,7 +267,7 @@ mod tests {
             suspect: false,
             last_chance: false,
             resumes: false,
-            is_protected: false,
+            protects_steps: false,
             metadata: Metadata::new(),
         };
         let mut call_log = CallLog::default();

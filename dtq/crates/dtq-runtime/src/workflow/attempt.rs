@@ -278,7 +278,7 @@ impl Attempt<'_> {
     ) -> Result<(), Abort> {
         let mut seen = execution.journal.cursor.clone();
         loop {
-            let tasks = execution.take_batch(&mut progress, self.ctx.is_protected());
+            let tasks = execution.take_batch(&mut progress, self.ctx.protects_steps());
             if !take(&mut must_write) && progress.is_empty() {
                 return Ok(());
             }
@@ -332,6 +332,10 @@ impl Attempt<'_> {
         let mut journal = Journal::new(self.read_history().await?)?;
         if journal.has_cleanups_left() {
             let message = journal.describe_unfinished_cleanups(&reason);
+            return Ok(AttemptOutcome::Failed(Failure::new(ErrorKind::Cleanup, message)));
+        }
+        if journal.is_stopped_by_doubt() {
+            let message = format!("{}: {reason}", journal.describe_doubts(&self.program.id));
             return Ok(AttemptOutcome::Failed(Failure::new(ErrorKind::Cleanup, message)));
         }
         if !journal.needs_ending() || journal.saga.ending.is_some() || journal.requeue.is_some() {

@@ -11,6 +11,12 @@ use super::journal::{Journal, Recorded, Tasks};
 use super::requeue::{Rewind, started_from};
 use super::saga::Ending;
 
+pub(crate) const NOTHING_TO_SKIP: &str =
+    "it has no failed compensation or final step, and no step in doubt; requeue it without `--skip-failed`";
+
+const PIVOT_WAS_HANDLED: &str = "it was cancelled after its function had given up on the pivot, which therefore cannot run again; \
+                                 discard it if the pivot has had its effect, and otherwise undo it with `--skip-failed`";
+
 /// What the histories say about a requeue.
 #[derive(Default)]
 pub(crate) struct Survey {
@@ -88,16 +94,15 @@ async fn saga_conflict(
         RequeueMode::Continue | RequeueMode::Restart if is_abandoned(journal) => {
             return Ok(Some(not_undone(id, journal)));
         }
+        RequeueMode::Continue if would_only_forget_cancellation(journal) => {
+            return Ok(Some(PIVOT_WAS_HANDLED.to_owned()));
+        }
         RequeueMode::Cancel if journal.is_stopped_by_doubt() => return Ok(Some(not_undone(id, journal))),
+        RequeueMode::SkipFailed if journal.failed_cleanups().next().is_some() => return Ok(None),
+        RequeueMode::SkipFailed if !journal.is_stopped_by_doubt() => return Ok(Some(NOTHING_TO_SKIP.to_owned())),
         RequeueMode::SkipFailed => {
-            for pivot in Vec::from_iter(journal.pivots_in_doubt().filter_map(|(_, error)| error.id)) {
-                if store.get(&pivot).await?.is_some_and(|task| !task.status.is_unsuccessful())
-                    || read_journal(store, &pivot).await?.is_some_and(|child| child.saga.has_passed_pivot)
-                {
-                    return Ok(Some(format!(
-                        "its pivot {pivot} was requeued, and may have succeeded; requeue it without `--skip-failed`"
-                    )));
-                }
+            if let Some(conflict) = requeued_step_in_doubt(store, journal).await? {
+                return Ok(Some(conflict));
             }
         }
         _ => {}
@@ -106,9 +111,46 @@ async fn saga_conflict(
         .await
 }
 
+/// Returns true if a cancelled workflow would go forward without asking its pivot in doubt again.
+fn would_only_forget_cancellation(journal: &Journal) -> bool {
+    matches!(journal.saga.ending, Some(Ending::Cancelled(_)))
+        && journal.is_pivot_in_doubt()
+        && !Rewind::new(journal).steps().any(|(step, _)| journal.saga.pivots.contains_key(&step.number))
+}
+
+/// Returns the task that has taken over the idempotency key of another one, or else that task itself.
+async fn latest_with_key(store: &dyn Store, id: &TaskId) -> Result<Option<Record>, StoreError> {
+    let task = store.get(id).await?;
+    if let Some(Record { task: name, idempotency_key: Some(key), .. }) = &task
+        && let Some(holder) = store.find_by_key(id.queue(), key).await?.idempotent.get(name)
+    {
+        return store.get(holder).await;
+    }
+    Ok(task)
+}
+
+/// Returns why the steps in doubt cannot be skipped, if one of them has run again by itself.
+async fn requeued_step_in_doubt(store: &dyn Store, journal: &Journal) -> Result<Option<String>, StoreError> {
+    for (step, error) in Vec::from_iter(journal.steps_in_doubt()) {
+        let Some(id) = error.id else { continue };
+        let Some(Record { id, status, .. }) = latest_with_key(store, &id).await? else { continue };
+        if !status.is_terminal() {
+            return Ok(Some(format!("its step {id} was requeued; wait until that has ended")));
+        }
+        let has_committed = status == Status::Succeeded
+            || read_journal(store, &id).await?.is_some_and(|child| child.saga.has_passed_pivot);
+        if has_committed && journal.saga.pivots.contains_key(&step.number) {
+            return Ok(Some(format!(
+                "its pivot {id} has since taken effect; requeue the workflow without `--skip-failed`"
+            )));
+        }
+    }
+    Ok(None)
+}
+
 fn not_undone(workflow: &TaskId, journal: &Journal) -> String {
     if journal.is_stopped_by_doubt() {
-        format!("in workflow {workflow}, {}", journal.describe_doubts())
+        format!("in workflow {workflow}, {}", journal.describe_doubts(workflow))
     } else {
         format!(
             "workflow {workflow} has not finished its compensations or final steps; first requeue that one with `--cancel`"
@@ -187,6 +229,10 @@ impl Reader<'_> {
     fn add_cleanups(&mut self, journal: &Journal) {
         journal.failure_tasks.iter().for_each(|task| self.add(EffectKind::Ran, &task.name));
         if self.mode == RequeueMode::SkipFailed {
+            // The operator may have meant the steps in doubt.
+            if journal.has_steps_in_doubt() {
+                journal.failed_cleanups().for_each(|(cleanup, _)| self.add(EffectKind::Abandoned, &cleanup.task));
+            }
             return;
         }
         for step in journal.saga.runs() {
@@ -349,11 +395,12 @@ impl Reader<'_> {
                 self.add(EffectKind::Unknown, &record.task);
             }
             if let Some((step, tasks)) = found {
-                let is_undoing = journal.is_being_cancelled() && !journal.saga.cleanups.is_empty()
-                    || journal.has_compensations_left();
-                if is_undoing && tasks.is_forward_step && self.mode.goes_forward() && !record.status.is_terminal() {
-                    self.survey.saga_conflict =
-                        Some(format!("its workflow {id} is undoing its steps; wait until that one has ended"));
+                // Another caller may still need an ordinary step with a key.
+                let is_own = tasks.is_forward_step && (step.command.role().is_some() || !step.has_key);
+                if is_own && self.mode.goes_forward() && is_undone(&record, &journal) {
+                    self.survey.saga_conflict = Some(format!(
+                        "its workflow {id} has begun to undo its steps, so none of them runs again; to repeat them, restart that workflow"
+                    ));
                 }
                 self.add_failure_task(step, tasks);
                 self.add_started(&journal, started_from(&journal, given_up_at(&journal, step)));
@@ -362,6 +409,13 @@ impl Reader<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns true if a workflow has compensated, or is about to.
+fn is_undone(workflow: &Record, journal: &Journal) -> bool {
+    let is_about_to =
+        journal.has_compensations_left() || journal.is_being_cancelled() && !journal.saga.cleanups.is_empty();
+    journal.saga.has_compensated() || is_about_to && !workflow.status.is_terminal()
 }
 
 /// Returns the position of the turn in which a step ended for the function.

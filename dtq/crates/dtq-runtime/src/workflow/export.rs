@@ -100,6 +100,8 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
 
     let mut execution = Execution::new(program.clone(), journal.clone());
     let fails = match execution.run() {
+        // That dead letter tells the operator what to decide.
+        Ok(_) if execution.journal.is_stopped_by_doubt() => false,
         Ok(next) => matches!(next, Next::End(outcome) if outcome.failure().is_some()) && !execution.has_pending_tasks(),
         Err(Stop::Failed(_)) => true,
         Err(blocked) => return Err(blocked),

@@ -319,7 +319,10 @@ impl<'a> Events<'a> {
         for (cleanup, state) in journal.cleanups() {
             if let Some((at, step)) = &cleanup.run {
                 events.extend(self.command(step, *at).map(|event| event.of_cleanup(cleanup)));
-            } else if matches!(state, CleanupState::Pending | CleanupState::Skipped) {
+            } else if let CleanupState::Failed(error) = state {
+                let event = self.pending(cleanup).of_cleanup(cleanup);
+                pending.push(HistoryEvent { state: HistoryEventState::Failed, error: Some(error), ..event });
+            } else if state != CleanupState::NotNeeded {
                 pending.push(self.pending(cleanup).of_cleanup(cleanup));
             }
         }

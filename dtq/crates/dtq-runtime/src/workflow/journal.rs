@@ -40,8 +40,8 @@ pub(super) enum Entry {
     Reopen(Reopening),
     /// Carries out the requeue of a workflow that does not go forward: its failed cleanups run again.
     ContinueEnding,
-    /// The same if an operator has dealt with the steps in doubt, and with the failed cleanups that these commands have declared.
-    SkipFailed(Vec<Number>),
+    /// The same if an operator has dealt with the failed cleanups, or else with the steps in doubt.
+    SkipFailed,
 }
 
 /// Returns the number of the first command in a history. Lower numbers belong to the histories that it has replaced.
@@ -75,11 +75,14 @@ pub(super) struct Progress {
     /// A cleanup that begins: the number of the command that has declared it, and its step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) cleanup: Option<(Number, Box<Recorded>)>,
+    /// Cleanups whose calls are invalid, by the same number.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) defects: Vec<(Number, String)>,
 }
 
 impl Progress {
     pub(super) fn is_empty(&self) -> bool {
-        let Self { turns, enqueued, unreadable, dropped_signals, concludes, ending, cleanup } = self;
+        let Self { turns, enqueued, unreadable, dropped_signals, concludes, ending, cleanup, defects } = self;
         turns.is_empty()
             && enqueued.is_empty()
             && unreadable.is_empty()
@@ -87,6 +90,7 @@ impl Progress {
             && !concludes
             && ending.is_none()
             && cleanup.is_none()
+            && defects.is_empty()
     }
 }
 
@@ -397,7 +401,7 @@ impl Journal {
     pub(super) fn catch_up(&mut self, history: History) -> bool {
         let only_appends = |entry: &Entry| match entry {
             Entry::Progress(progress) => progress.turns.iter().all(|turn| turn.received.is_some()),
-            Entry::Begin { .. } | Entry::Reopen(_) | Entry::ContinueEnding | Entry::SkipFailed(_) => false,
+            Entry::Begin { .. } | Entry::Reopen(_) | Entry::ContinueEnding | Entry::SkipFailed => false,
         };
         history.start() == self.cursor.position
             && self.read(history, only_appends).unwrap_or(false)
@@ -481,7 +485,16 @@ impl Journal {
                 self.round = round;
                 self.unreadable.extend(unreadable);
             }
-            Entry::Progress(Progress { turns, enqueued, unreadable, dropped_signals, concludes, ending, cleanup }) => {
+            Entry::Progress(Progress {
+                turns,
+                enqueued,
+                unreadable,
+                dropped_signals,
+                concludes,
+                ending,
+                cleanup,
+                defects,
+            }) => {
                 self.has_concluded = concludes || self.has_concluded && turns.is_empty();
                 turns.into_iter().for_each(|turn| self.add_turn(turn));
                 if ending.is_some() {
@@ -489,6 +502,9 @@ impl Journal {
                 }
                 if let Some((declared_by, step)) = cleanup {
                     self.begin_cleanup(declared_by, at, *step);
+                }
+                for (number, reason) in defects {
+                    self.saga.set_defect(number, reason);
                 }
                 for (number, count) in enqueued {
                     let Some(tasks) = self.tasks.get_mut(&number) else { continue };
@@ -502,7 +518,7 @@ impl Journal {
             }
             Entry::Reopen(reopening) => self.reopen(at, reopening),
             Entry::ContinueEnding => self.continue_ending(),
-            Entry::SkipFailed(cleanups) => self.skip_failed(&cleanups),
+            Entry::SkipFailed => self.skip_failed(),
         }
     }
 
@@ -587,10 +603,11 @@ impl Journal {
         }
     }
 
-    fn skip_failed(&mut self, cleanups: &[Number]) {
-        let has_doubts = self.has_steps_in_doubt();
-        self.saga.has_skipped_doubts |= has_doubts;
-        for &number in cleanups {
+    fn skip_failed(&mut self) {
+        if self.is_stopped_by_doubt() {
+            self.saga.has_skipped_doubts = true;
+        }
+        for number in Vec::from_iter(self.failed_cleanups().map(|(cleanup, _)| cleanup.declared_by.number)) {
             self.saga.cleanups.entry(number).and_modify(|cleanup| cleanup.is_skipped = true);
         }
         self.continue_ending();
@@ -599,6 +616,7 @@ impl Journal {
     fn continue_ending(&mut self) {
         self.requeue = None;
         self.saga.was_requeued = true;
+        self.saga.cleanups.values_mut().for_each(|cleanup| cleanup.defect = None);
         self.first_after_requeue = self.next_number;
         let needed = self.saga.cleanups.values().filter(|cleanup| !cleanup.is_skipped);
         for step in Vec::from_iter(needed.filter_map(|cleanup| Some(cleanup.run.as_ref()?.1.number))) {

@@ -9,7 +9,7 @@
 //! succeeded run again, and the open timers start again. If a new version of the function can continue where the old one failed,
 //! the worker keeps the turns, so that it repeats nothing.
 //!
-//! Nothing is taken back if the workflow has compensated, has cleanups left, or is cancelled.
+//! Nothing is taken back if the workflow is cancelled, or [cannot resume](Journal::can_resume).
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -112,12 +112,7 @@ fn failures(journal: &Journal) -> (Option<usize>, BTreeSet<usize>) {
 /// history.
 pub(super) fn plan(program: &Program, mut journal: Journal) -> Result<Entry, Stop> {
     if journal.requeue == Some(Requeue::SkipFailed) {
-        // Only an execution finds the cleanups whose calls are invalid.
-        let mut execution = Execution::new(program.clone(), journal);
-        execution.run()?;
-        return Ok(Entry::SkipFailed(
-            execution.journal.failed_cleanups().map(|(cleanup, _)| cleanup.declared_by.number).collect(),
-        ));
+        return Ok(Entry::SkipFailed);
     }
     if !journal.can_resume() || journal.cancellation.is_some() {
         return Ok(Entry::ContinueEnding);

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dtq_core::store::CancelMode;
-use dtq_core::types::{Status, Timestamp};
+use dtq_core::types::{Status, TaskId, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -57,7 +57,7 @@ pub(super) struct Cleanup {
     pub(super) declared_at: Timestamp,
     /// When it began, and the step that performs it.
     pub(super) run: Option<(Timestamp, Recorded)>,
-    /// Why its call is invalid. This is not stored, because another version may build a valid one.
+    /// Why its call is invalid. A requeue clears this, because another version may build a valid one.
     pub(super) defect: Option<String>,
     /// True if it has failed, and an operator has said that it is no longer needed.
     pub(super) is_skipped: bool,
@@ -110,6 +110,10 @@ impl Saga {
             };
             self.cleanups.insert(recorded.number, cleanup);
         }
+    }
+
+    pub(super) fn set_defect(&mut self, declared_by: Number, reason: String) {
+        self.cleanups.entry(declared_by).and_modify(|cleanup| cleanup.defect = Some(reason));
     }
 
     /// Returns true if the outcome of a step still matters after the function has received or dropped it.
@@ -227,10 +231,6 @@ impl Journal {
         self.in_doubt_among(self.saga.pivots.values().chain(undoable.map(|cleanup| &cleanup.declared_by)))
     }
 
-    pub(super) fn pivots_in_doubt(&self) -> impl Iterator<Item = (&Recorded, StepError)> {
-        self.in_doubt_among(self.saga.pivots.values())
-    }
-
     fn in_doubt_among<'a>(
         &'a self,
         steps: impl Iterator<Item = &'a Recorded>,
@@ -249,7 +249,7 @@ impl Journal {
     }
 
     pub(super) fn is_pivot_in_doubt(&self) -> bool {
-        self.pivots_in_doubt().next().is_some()
+        self.in_doubt_among(self.saga.pivots.values()).next().is_some()
     }
 
     /// Returns the positions of the tasks of a step that its compensation undoes. A cleanup without a step has one position.
@@ -360,16 +360,19 @@ impl Journal {
     }
 
     /// Returns what an operator can do about a workflow that is [stopped by doubt](Self::is_stopped_by_doubt).
-    pub(super) fn describe_doubts(&self) -> String {
-        let remedy = if self.is_pivot_in_doubt() {
-            ", so nothing was undone; requeue the workflow to run its pivot again and continue, or add `--skip-failed` to undo it \
-             once you are sure that no such effect is left"
-        } else if self.can_resume() {
-            ", but left no result to undo; requeue the workflow to try again, or undo any effect by hand and add `--skip-failed`"
-        } else {
-            ", but left no result to undo; undo any effect by hand, then requeue the workflow with `--skip-failed`"
-        };
-        self.list_doubts() + remedy
+    pub(super) fn describe_doubts(&self, id: &TaskId) -> String {
+        let doubts = self.list_doubts();
+        let retry = if self.cancellation.is_some() { "tries again despite the cancellation" } else { "tries again" };
+        if self.is_pivot_in_doubt() {
+            return format!(
+                "{doubts}, so nothing was undone; `requeue {id}` {retry}, and with `--skip-failed` it undoes the workflow, if you are \
+                 sure that no such effect is left"
+            );
+        }
+        let or_retry = if self.can_resume() { format!(" (without that option, it {retry})") } else { String::new() };
+        format!(
+            "{doubts}, but left no result to undo; undo any effect by hand, then run `requeue {id} --skip-failed`{or_retry}"
+        )
     }
 
     fn list_doubts(&self) -> String {

@@ -43,6 +43,7 @@ use crate::task::definition::{StepTask, TaskDef};
 /// If the workflow fails or is cancelled, it starts nothing more, cancels its open steps and waits for them to end. Then the
 /// compensations run one after another, in the reverse order of the calls, each with its own retries. This includes steps that
 /// ran in parallel or lost a race. A workflow that succeeds or [continues as new](crate::Flow::continue_as_new) undoes nothing.
+/// To undo one without making a dead letter, as after an expected rejection, return [`TaskError::cancel`](crate::TaskError::cancel).
 ///
 /// Only a [forced cancellation](crate::Client::force_cancel) stops a compensation. If one fails permanently, the workflow becomes a
 /// dead letter that lists what is left, and its requeue continues the undoing. A compensated workflow never resumes.
@@ -53,7 +54,8 @@ use crate::task::definition::{StepTask, TaskDef};
 /// # Steps in doubt
 /// A [pivot](Self::pivot) and a step with [`compensate_with`](Self::compensate_with) must give an *answer*: a result, a
 /// [permanent error](crate::TaskError::permanent) or [`TaskError::cancel`](crate::TaskError::cancel). The last two mean that it has had no
-/// effect. If it starts and then runs out of attempts, expires or is cancelled, only its replies may have been lost, so it is *in doubt*.
+/// effect. If it starts and then runs out of attempts, expires or is cancelled, it is *in doubt*: it may have succeeded, and only lost its
+/// reply. Give such a task enough attempts to outlast an outage.
 ///
 /// The function receives its error as usual. If the workflow then fails or is cancelled, it becomes a dead letter that names the step.
 /// After a pivot in doubt it undoes nothing, and its requeue runs the pivot again. See also

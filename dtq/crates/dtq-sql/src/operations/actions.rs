@@ -118,6 +118,10 @@ pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force
         return Ok((ActionOutcome::Requested, is_first));
     }
 
+    if force {
+        txn.set_flags(head.seq, TaskFlags::FORCED)?;
+        head.flags.0 |= TaskFlags::FORCED;
+    }
     if force && head.status != Status::Running && !txn.has_steps(head.seq)? {
         // This needs no worker, so it also ends a workflow whose function no longer exists.
         txn.append(head.seq, &HistoryEntry::Cancel { reason: reason.clone(), force })?;
@@ -229,7 +233,12 @@ pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]
     let now = txn.now.as_millis();
     let restart = mode == RequeueMode::Restart || head.status == Status::Succeeded;
     let committed = if restart { TaskFlags::COMMITTED } else { 0 };
-    let cleared = TaskFlags::OF_ATTEMPT | TaskFlags::ONLY_FOR_STEPS | TaskFlags::DROPPED | committed;
+    let cleared = TaskFlags::OF_ATTEMPT
+        | TaskFlags::ONLY_FOR_STEPS
+        | TaskFlags::DROPPED
+        | TaskFlags::FORCED
+        | TaskFlags::INHERITS_PROTECTION
+        | committed;
     txn.conn.execute(sql, [head.seq, status_code(Status::Queued), key, OPEN, now, cleared])?;
     if let Some(payload) = payload {
         txn.conn.execute("UPDATE tasks SET payload = ?2 WHERE seq = ?1", params![head.seq, payload])?;

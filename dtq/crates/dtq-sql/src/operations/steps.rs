@@ -216,7 +216,7 @@ fn failure_stage(head: &Head, status: Status, error: Option<ErrorKind>) -> Optio
         return Some(FailureStage::NeverStarted);
     }
     let is_in_doubt = if head.policy.workflow || head.flags.is_started_workflow() {
-        error.is_some_and(|error| head.may_owe_cleanups(error))
+        head.flags.was_forced() || error.is_some_and(|error| head.may_owe_cleanups(error))
     } else {
         let cancels_itself =
             head.status == Status::Running && status == Status::Cancelled && head.cancel_reason.is_none();
@@ -290,7 +290,7 @@ impl QueueTxn<'_> {
             self.leave(link, head, head.cancel_reason.as_deref().unwrap_or_default())?;
         }
         let sql = "UPDATE tasks SET cancel_reason = NULL, flags = flags & ~?2 WHERE seq = ?1";
-        self.conn.execute(sql, [head.seq, TaskFlags::DROPPED | TaskFlags::COMMITTED])?;
+        self.conn.execute(sql, [head.seq, TaskFlags::DROPPED | TaskFlags::COMMITTED | TaskFlags::FORCED])?;
         if head.flags.is_started_workflow() {
             self.append(head.seq, &HistoryEntry::Requeue { restart: true, skip_failed: false })?;
         }

@@ -364,7 +364,7 @@ pub(in crate::cli) struct Requeue {
     #[arg(long, conflicts_with_all = ["restart", "dry_run"])]
     cancel: bool,
 
-    /// Let a saga end without its failed compensations, failed final steps and steps in doubt, once you have dealt with them by
+    /// Let a saga skip its failed compensations and final steps, or else its steps in doubt, once you have dealt with them by
     /// hand; requires ids or --key
     #[arg(long, conflicts_with_all = ["restart", "cancel", "dry_run"])]
     skip_failed: bool,

@@ -79,7 +79,7 @@ struct RequeueRequest {
     restart: Option<bool>,
     /// Cancel the task as it is requeued, so that a failed workflow compensates instead of retrying.
     cancel: Option<bool>,
-    /// Let a saga end without its failed compensations, failed final steps and steps in doubt, which you have dealt with by hand.
+    /// Let a saga skip its failed compensations and final steps, or else its steps in doubt, which you have dealt with by hand.
     skip_failed: Option<bool>,
     /// Requeue a workflow despite these effects, such as `ran:alert`. The 409 response lists them in `effects`.
     confirm: Option<Vec<String>>,

@@ -84,7 +84,7 @@ local function fail_step(q, peer, id, text, reason)
   local transfer = queue.decode(text)
   local step = transfer[1] == 'enqueue' and tasks.decode(transfer[4]).step
   if not step then return false end
-  local entry = workflows.step_entry(step, nil, 'failed', cjson.encode('not enqueued: ' .. reason))
+  local entry = workflows.step_entry(step, nil, 'failed', cjson.encode('not enqueued: ' .. reason), 'never_started')
   transfers.add(q, peer, { 'ended', step, id }, entry)
   return true
 end

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dtq_core::store::Milestone;
-use dtq_core::types::{ErrorKind, Failure};
+use dtq_core::types::{ErrorKind, Failure, StepKind};
 use serde_json::value::RawValue;
 
 use super::ending::without_retry;
@@ -12,7 +12,7 @@ use crate::task::outcome::AttemptOutcome;
 use crate::workflow::commands::{Command, Invocation};
 use crate::workflow::errors::{StepError, Stop};
 use crate::workflow::futures::{Issued, check_cleanup};
-use crate::workflow::journal::{Recorded, Tasks};
+use crate::workflow::journal::{Number, Recorded, Tasks};
 use crate::workflow::saga::{Cleanup, Ending};
 use crate::workflow::step::CleanupCalls;
 
@@ -25,13 +25,7 @@ impl Execution {
         while let Some(cleanup) = self.journal.current_cleanup().cloned() {
             match self.start(&cleanup) {
                 Ok(()) => return Ok(Next::Wait(None, format!("the {} {}", cleanup.kind(), cleanup.task))),
-                Err(Stop::Failed(reason)) => {
-                    self.journal
-                        .saga
-                        .cleanups
-                        .entry(cleanup.declared_by.number)
-                        .and_modify(|cleanup| cleanup.defect = Some(reason));
-                }
+                Err(Stop::Failed(reason)) => self.reject_cleanup(cleanup.declared_by.number, reason),
                 Err(blocked) => return Err(blocked),
             }
         }
@@ -39,11 +33,18 @@ impl Execution {
         let message = if let Some((_, error)) = self.journal.failed_cleanups().next() {
             self.journal.describe_unfinished_cleanups(&self.with_own_error(&error, &ending))
         } else if let Some((_, error)) = self.journal.steps_in_doubt().next() {
-            format!("{}: {}", self.journal.describe_doubts(), self.with_own_error(&error, &ending))
+            format!("{}: {}", self.journal.describe_doubts(&self.program().id), self.with_own_error(&error, &ending))
         } else {
             return self.end_as(ending);
         };
         Ok(failed(ErrorKind::Cleanup, message))
+    }
+
+    /// Fails a cleanup whose call is invalid.
+    pub(super) fn reject_cleanup(&mut self, declared_by: Number, reason: String) {
+        self.pending.retain(|_, pending| pending.kind != StepKind::Cleanup);
+        self.progress.defects.push((declared_by, reason.clone()));
+        self.journal.saga.set_defect(declared_by, reason);
     }
 
     /// Adds the error that made the workflow end to that of a step, unless it is the same.
@@ -110,7 +111,7 @@ impl Execution {
         Ok(Issued::with_tasks(Command::Step(Invocation::new(def, &tasks, count)), def, tasks))
     }
 
-    /// Ends a workflow whose cleanups have all succeeded.
+    /// Ends a workflow whose cleanups have all succeeded or were skipped.
     fn end_as(&self, ending: Ending) -> Result<Next, Stop> {
         let bytes = |json: Box<RawValue>| Bytes::copy_from_slice(json.get().as_bytes());
         let saga = &self.journal.saga;

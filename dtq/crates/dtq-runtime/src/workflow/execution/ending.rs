@@ -35,7 +35,14 @@ impl Execution {
     }
 
     /// Fails the workflow because of an invalid call. The new turns are kept only if they declare a cleanup, which then runs.
+    /// An invalid cleanup fails alone.
     pub(in crate::workflow) fn abort(&mut self, reason: String) -> Result<(), Stop> {
+        if self.starts_only_cleanup()
+            && let Some(cleanup) = self.journal.current_cleanup()
+        {
+            self.reject_cleanup(cleanup.declared_by.number, reason);
+            return Ok(());
+        }
         let mut commands = self.progress.turns.iter().flat_map(|turn| &turn.commands);
         if self.progress.cleanup.is_some() || !commands.any(|recorded| recorded.command.is_cleanup()) {
             return Err(Stop::Failed(reason));

@@ -16,7 +16,7 @@ const BATCH_BYTES: usize = 512 << 10;
 /// Tasks that the function has called, and that may not all be enqueued.
 pub(super) struct Pending {
     tasks: Vec<NewTask>,
-    kind: StepKind,
+    pub(super) kind: StepKind,
     is_workflow: bool,
     /// See [`WorkflowStep::declared_at`].
     declared_at: Option<Timestamp>,
@@ -82,6 +82,11 @@ impl Execution {
             .values_mut()
             .zip(may_start)
             .filter_map(|(pending, may_start)| may_start.then_some(&mut pending.tasks[..]))
+    }
+
+    /// Returns true if the tasks to enqueue are those of a cleanup.
+    pub(super) fn starts_only_cleanup(&self) -> bool {
+        self.pending.values().map(|pending| pending.kind).filter(|&kind| self.may_start(kind)).eq([StepKind::Cleanup])
     }
 
     pub(in crate::workflow) fn has_pending_tasks(&self) -> bool {

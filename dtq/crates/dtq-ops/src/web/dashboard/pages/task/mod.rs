@@ -203,7 +203,7 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
                 @let effect = "The task runs again with these arguments.";
                 (form().with(payload).ask("Edit and requeue", effect, &[("requeue-changed", "Requeue with this payload")]))
             }
-            @if is_workflow {
+            @if is_workflow && (!history.steps().any(|step| step.state == HistoryEventState::InDoubt) || !has_cleanup_error) {
                 @let effect = "The workflow discards its history and runs from the beginning. Steps that have succeeded run again, \
                                unless they still hold a key.";
                 (form().ask("Restart", effect, &[("restart", "Restart workflow")]))
