@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
-# Compares dtq with BullMQ and apalis, and optionally with another commit of dtq. See docs/internals/benchmarks.md.
+# Compares dtq with other libraries, and optionally with another commit of dtq. See docs/internals/benchmarks.md.
 #
 #   tests/tools/compare/run.sh [--baseline COMMIT] [--help | OPTION..]
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
+source tests/common.sh
+[[ "$*" != *postgres* ]] || need_postgres
 
 crate=tests/tools/compare
 export CARGO_TARGET_DIR="$PWD/target/compare"

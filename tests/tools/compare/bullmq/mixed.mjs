@@ -3,7 +3,6 @@
 
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
-import { parseArgs } from "node:util";
 
 import { Queue, Worker } from "bullmq";
 
@@ -22,10 +21,10 @@ const KINDS = [
   { name: "webhook", from: 19, to: 20, options: () => ({ backoff: { type: "fixed", delay: 100 } }) },
 ];
 
-const text = { type: "string" };
-const { values } = parseArgs({ options: { url: text, scenario: text, tasks: text, concurrency: text } });
-const tasks = Number(values.tasks);
-const connection = { url: values.url };
+// The `Plan` of contenders/mod.rs.
+const plan = JSON.parse(process.argv.at(-1));
+const tasks = plan.tasks;
+const connection = { url: plan.url };
 
 async function checkpoint() {
   console.log();
@@ -53,7 +52,7 @@ async function handle(job) {
   runs += 1;
   return job.name === "invoice" ? `invoice ${job.data.order}` : undefined;
 }
-const worker = new Worker("high", handle, { connection, concurrency: Number(values.concurrency ?? 64) });
+const worker = new Worker("high", handle, { connection, concurrency: Number(plan.concurrency ?? 64) });
 while (runs < tasks) await sleep(1);
 await checkpoint();
 

@@ -5,189 +5,180 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::Options;
+use crate::contenders::{Library, Plan, SOAK_INTERVAL};
+use crate::figure::Figure;
 use crate::scenario::Scenario;
-use crate::server::{Server, Usage};
-use crate::slow_line::SlowLine;
+use crate::stores::{Store, Usage};
 
-/// A row of the table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Figure {
-    Cpu,
-    EnqueueCpu,
-    RunCpu,
-    EnqueueRate,
-    DrainRate,
-    Seconds,
-    Calls,
-    NetworkBytes,
-    QueuedBytes,
-    FinishedBytes,
-    Command(&'static str),
-    FirstStart,
-    SmallTenant,
-}
-
-impl Figure {
-    pub(crate) fn label(self) -> String {
-        let label = match self {
-            Self::Cpu => "server CPU per task, us",
-            Self::EnqueueCpu => "  of that for the enqueue",
-            Self::RunCpu => "  of that for the run",
-            Self::EnqueueRate => "enqueued per second",
-            Self::DrainRate => "drained per second",
-            Self::Seconds => "seconds until all have run",
-            Self::Calls => "calls per task",
-            Self::NetworkBytes => "network bytes per task",
-            Self::QueuedBytes => "memory per queued task, bytes",
-            Self::FinishedBytes => "memory per finished task, bytes",
-            Self::Command(name) => return format!("`{name}`, ms"),
-            Self::FirstStart => "first success, ms",
-            Self::SmallTenant => "first start of a small tenant, ms",
-        };
-        label.to_owned()
-    }
-}
+type Figures = Vec<(Figure, f64)>;
 
 /// A column of the table.
 #[derive(Clone)]
 pub(crate) struct Contender {
     pub(crate) name: &'static str,
     program: PathBuf,
+    /// The argument before the plan.
     first_argument: String,
-    scenario: Scenario,
-    tasks: usize,
+    plan: Plan,
 }
 
 impl Contender {
-    /// Returns the contenders for a scenario, dtq first.
-    pub(crate) fn all(options: &Options, scenario: Scenario, tasks: usize) -> anyhow::Result<Vec<Self>> {
+    /// Returns the contenders for dtq's plan, dtq first.
+    pub(crate) fn all(options: &Options, plan: Plan) -> Result<Vec<Self>> {
         let dtq = Self {
             name: "dtq",
             program: std::env::current_exe()?,
-            first_argument: "--library=dtq".into(),
-            scenario,
-            tasks,
+            first_argument: "--plan".into(),
+            plan: plan.clone(),
         };
         let mut all = vec![dtq.clone()];
-        all.extend(options.baseline_program.clone().map(|program| Self { name: "baseline", program, ..dtq.clone() }));
-        all.extend(options.other_size.map(|tasks| Self { name: "other size", tasks: tasks.get(), ..dtq.clone() }));
-        all.extend(match scenario {
-            _ if options.latencies => None,
-            Scenario::Shared => Some(Self { name: "alone", scenario: Scenario::Drain, ..dtq }),
-            _ if options.sqlite => None,
-            Scenario::Drain => Some(Self { name: "apalis", first_argument: "--library=apalis".into(), ..dtq }),
-            Scenario::Mixed => {
-                let first_argument = install_bullmq(&dtq.program.with_file_name("bullmq"))?;
-                Some(Self { name: "BullMQ", program: "node".into(), first_argument, ..dtq })
+        if let Some(program) = options.baseline_program.clone() {
+            all.push(Self { name: "baseline", program, ..dtq.clone() });
+        }
+        if let Some(tasks) = options.other_size {
+            all.push(Self { name: "other size", plan: Plan { tasks: tasks.get(), ..plan.clone() }, ..dtq.clone() });
+        }
+        if options.latencies || options.pgbouncer {
+            return Ok(all);
+        }
+        if plan.scenario == Scenario::Shared {
+            all.push(Self { name: "alone", plan: Plan { scenario: Scenario::Drain, ..plan.clone() }, ..dtq.clone() });
+        }
+        for &library in options.peers.as_deref().unwrap_or(plan.scenario.peers(options.store)) {
+            let mut peer = Self { name: library.name(), plan: Plan { library, ..plan.clone() }, ..dtq.clone() };
+            if library == Library::Bullmq {
+                ensure!(plan.workers == 1, "BullMQ's program has one worker: add --peers without a value");
+                peer.first_argument = install_bullmq(&dtq.program.with_file_name("bullmq"))?;
+                peer.program = "node".into();
             }
-            _ => None,
-        });
+            all.push(peer);
+        }
         Ok(all)
     }
 
     /// Runs the scenario once.
-    pub(crate) fn measure(&self, options: &Options) -> anyhow::Result<Vec<(Figure, f64)>> {
-        let folder = tempfile::tempdir()?;
-        let server =
-            (!options.sqlite).then(|| Server::start(folder.path(), options.appendfsync.as_deref())).transpose()?;
-        let url = match (&server, options.round_trip) {
-            (None, _) => format!("sqlite://{}", folder.path().join("tasks.db").display()),
-            (Some(server), Duration::ZERO) => format!("redis://127.0.0.1:{}", server.port),
-            (Some(server), round_trip) => {
-                format!("redis://127.0.0.1:{}", SlowLine::to(server.port, round_trip / 2)?.port())
-            }
-        };
-
-        let mut figures = Vec::new();
+    pub(crate) fn measure(&self, options: &Options) -> Result<Figures> {
         if options.latencies {
-            let starts = self.run(options, &url, || self.time_commands(&url, &mut figures))?;
-            figures.extend([Figure::FirstStart, Figure::SmallTenant].into_iter().zip(starts));
-            return Ok(figures);
+            return self.run(options, |store, figures| self.time_commands(&store.url, figures));
         }
-        let (mut times, mut usages) = (Vec::new(), Vec::new());
-        self.run(options, &url, || {
-            times.push(Instant::now());
-            usages.extend(server.as_ref().map(Server::usage).transpose()?);
+        let (mut phases, mut usages) = (Vec::new(), Vec::new());
+        let mut began = Instant::now();
+        let reported = self.run(options, |store, _| {
+            phases.push(began.elapsed());
+            usages.extend(store.usage()?);
+            let is_before_drain = self.plan.scenario.has_backlog() && phases.len() == 2;
+            if is_before_drain && let Some(postgres) = store.postgres() {
+                postgres.analyze()?;
+            }
+            began = Instant::now();
             Ok(())
         })?;
-        Ok([self.time_figures(&times)?, self.server_figures(&usages)].concat())
+        Ok([reported, self.time_figures(&phases)?, self.server_figures(&usages)].concat())
     }
 
-    /// Runs the process, and returns the numbers that it prints. An empty line is a checkpoint.
+    /// Runs a soak, and prints a line for each interval.
+    pub(crate) fn soak(&self, options: &Options) -> Result<()> {
+        println!("\nsoak of {}", self.name);
+        let mut seconds = 0;
+        let is_held = |seconds| matches!(options.hold[..], [from, to] if (from..to).contains(&seconds));
+        self.run(options, |store, figures| {
+            if let Some((_, rate)) = figures.pop() {
+                let size =
+                    store.usage()?.map(|usage| format!("{:8.0} MB", usage.stored_bytes / 1e6)).unwrap_or_default();
+                let note = if is_held(seconds) { "  (open transaction)" } else { "" };
+                seconds += SOAK_INTERVAL.as_secs();
+                println!("{seconds:5} s {rate:8.0} tasks per second {size}{note}");
+            }
+            store.postgres().map_or(Ok(()), |postgres| postgres.hold_transaction(is_held(seconds)))
+        })?;
+        Ok(())
+    }
+
+    /// Runs the process on a new store, and returns the figures that it prints. An empty line is a checkpoint.
     fn run(
         &self,
         options: &Options,
-        url: &str,
-        mut checkpoint: impl FnMut() -> anyhow::Result<()>,
-    ) -> anyhow::Result<Vec<f64>> {
+        mut checkpoint: impl FnMut(&mut Store, &mut Figures) -> Result<()>,
+    ) -> Result<Figures> {
+        let mut store = Store::start(options)?;
+        let plan = serde_json::to_string(&Plan { url: store.url.clone(), ..self.plan.clone() })?;
         let mut process = Command::new(&self.program)
-            .args([&self.first_argument, "--url", url])
-            .args(["--scenario", &self.scenario.to_string(), "--tasks", &self.tasks.to_string()])
-            .args(options.concurrency.map(|concurrency| format!("--concurrency={concurrency}")))
-            .args(options.latencies.then_some("--latencies"))
+            .args([&self.first_argument, &plan])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
 
         let mut input = process.stdin.take().context("the process has no input")?;
         let output = process.stdout.take().context("the process has no output")?;
-        let mut numbers = Vec::new();
+        let mut figures = Vec::new();
         for line in BufReader::new(output).lines() {
             let line = line?;
             if line.is_empty() {
-                checkpoint()?;
+                checkpoint(&mut store, &mut figures)?;
                 writeln!(input)?;
             } else {
-                numbers.push(line.parse()?);
+                let (figure, value): (Figure, Option<f64>) = serde_json::from_str(&line)?;
+                figures.push((figure, value.unwrap_or(f64::NAN)));
             }
         }
-        ensure!(process.wait()?.success(), "{} failed in the scenario {}", self.name, self.scenario);
-        Ok(numbers)
+        ensure!(process.wait()?.success(), "{} failed in the scenario {}", self.name, self.plan.scenario);
+        Ok(figures)
     }
 
-    fn time_commands(&self, url: &str, figures: &mut Vec<(Figure, f64)>) -> anyhow::Result<()> {
-        for name in ["list", "status", "doctor"] {
+    fn time_commands(&self, url: &str, figures: &mut Figures) -> Result<()> {
+        for (figure, name) in [(Figure::List, "list"), (Figure::Status, "status"), (Figure::Doctor, "doctor")] {
             let began = Instant::now();
             let output = Command::new(self.program.with_file_name("commands")).args([name, "--url", url]).output()?;
             // `doctor` fails, because no worker runs.
             ensure!(!output.stdout.is_empty(), "`{name}` failed: {}", String::from_utf8_lossy(&output.stderr));
-            figures.push((Figure::Command(name), began.elapsed().as_secs_f64() * 1000.0));
+            figures.push((figure, began.elapsed().as_secs_f64() * 1000.0));
         }
         Ok(())
     }
 
-    fn time_figures(&self, checkpoints: &[Instant]) -> anyhow::Result<Vec<(Figure, f64)>> {
-        let &[began, enqueued, ran, _] = checkpoints else { bail!("a contender must have four checkpoints") };
-        let rate = |time: Duration| self.tasks as f64 / time.as_secs_f64();
-        Ok(if self.scenario.has_backlog() {
-            vec![(Figure::EnqueueRate, rate(enqueued - began)), (Figure::DrainRate, rate(ran - enqueued))]
+    /// `phases` has the time that has led up to each checkpoint.
+    fn time_figures(&self, phases: &[Duration]) -> Result<Figures> {
+        let &[_, enqueue, run, _] = phases else { bail!("a contender must have four checkpoints") };
+        let rate = |time: Duration| self.plan.tasks as f64 / time.as_secs_f64();
+        Ok(if self.plan.scenario.has_backlog() {
+            vec![(Figure::EnqueueRate, rate(enqueue)), (Figure::RunRate, rate(run))]
+        } else if self.plan.scenario == Scenario::Queues {
+            vec![(Figure::Seconds, enqueue.as_secs_f64())]
         } else {
-            vec![(Figure::Seconds, (ran - began).as_secs_f64())]
+            Vec::new()
         })
     }
 
-    fn server_figures(&self, checkpoints: &[Usage]) -> Vec<(Figure, f64)> {
-        let [began, enqueued, _, settled] = checkpoints else { return Vec::new() };
-        let per_task = |until: &Usage, figure: fn(&Usage) -> f64| (figure(until) - figure(began)) / self.tasks as f64;
+    fn server_figures(&self, checkpoints: &[Usage]) -> Figures {
+        let [began, enqueued, ran, stopped] = checkpoints else { return Vec::new() };
+        let Plan { scenario, tasks, duration, .. } = self.plan;
+        let mut figures = vec![(Figure::Connections, ran.connections)];
+        if scenario == Scenario::Idle {
+            figures.push((Figure::IdleCalls, (enqueued.calls - began.calls) / duration.as_secs_f64()));
+            return figures;
+        }
 
-        let registrations =
-            if self.scenario == Scenario::Queues { per_task(settled, |usage| usage.set_additions) } else { 0.0 };
-        let cpu = per_task(settled, |usage| usage.cpu_us);
-        let mut figures = vec![
-            (Figure::Cpu, cpu),
-            (Figure::Calls, per_task(settled, |usage| usage.calls) + registrations),
-            (Figure::NetworkBytes, per_task(settled, |usage| usage.network_bytes)),
-        ];
-        if self.scenario.has_backlog() {
-            let enqueue_cpu = per_task(enqueued, |usage| usage.cpu_us);
+        // Closing the connections of a fleet is not a cost of its tasks.
+        let end = if scenario.has_timetable() { enqueued } else { stopped };
+        let per_task = |before: f64, after: f64| (after - before) / tasks as f64;
+        let registrations = if scenario == Scenario::Queues { end.set_additions - began.set_additions } else { 0.0 };
+        figures.push((Figure::Cpu, per_task(began.cpu_us, end.cpu_us)));
+        figures.push((Figure::Calls, per_task(began.calls, end.calls + registrations)));
+        if let (Some(before), Some(after)) = (began.network_bytes, end.network_bytes) {
+            figures.push((Figure::NetworkBytes, per_task(before, after)));
+        }
+        if let (Some(before), Some(after)) = (began.wal_bytes, end.wal_bytes) {
+            figures.push((Figure::WalBytes, per_task(before, after)));
+        }
+        if scenario.has_backlog() {
             figures.extend([
-                (Figure::EnqueueCpu, enqueue_cpu),
-                (Figure::RunCpu, cpu - enqueue_cpu),
-                (Figure::QueuedBytes, per_task(enqueued, |usage| usage.memory_bytes)),
-                (Figure::FinishedBytes, per_task(settled, |usage| usage.memory_bytes)),
+                (Figure::EnqueueCpu, per_task(began.cpu_us, enqueued.cpu_us)),
+                (Figure::RunCpu, per_task(enqueued.cpu_us, end.cpu_us)),
+                (Figure::QueuedBytes, per_task(began.stored_bytes, enqueued.stored_bytes)),
+                (Figure::FinishedBytes, per_task(began.stored_bytes, end.stored_bytes)),
             ]);
         }
         figures
@@ -195,7 +186,7 @@ impl Contender {
 }
 
 /// Installs BullMQ in a folder, and returns the path of its contender.
-fn install_bullmq(folder: &Path) -> anyhow::Result<String> {
+fn install_bullmq(folder: &Path) -> Result<String> {
     std::fs::create_dir_all(folder)?;
     std::fs::write(folder.join("package.json"), include_str!("../bullmq/package.json"))?;
     std::fs::write(folder.join("mixed.mjs"), include_str!("../bullmq/mixed.mjs"))?;

@@ -3,8 +3,12 @@
 use std::fmt;
 
 use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+use crate::contenders::Library;
+use crate::stores::StoreKind;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub(crate) enum Scenario {
     /// Eight task names in one queue, with delays, keys, groups, results and failures. Each handler takes 5 ms
     Mixed,
@@ -28,34 +32,67 @@ pub(crate) enum Scenario {
     Failing,
     /// Workflows that run ten steps, one after another. Each step counts as a task
     Chains,
-    /// 200 tasks a second, one at a time, for an idle worker
+    /// Empty tasks, one at a time, for an idle worker
     Single,
+    /// As many producers as workers enqueue single tasks on a timetable. Each handler takes 20 ms
+    Fleet,
+    /// The same with 20% unique tasks, and 20% in 100 groups with a concurrency limit
+    MixedFleet,
     /// One task in each of many queues, each after the previous one has run
     Queues,
+    /// No tasks
+    Idle,
+    /// The tasks of `mixed` for a long time. Prints the rate and the size of the store as they change
+    Soak,
+}
+
+/// The kind of a task on a timetable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Plain,
+    Unique,
+    InGroup(usize),
 }
 
 impl Scenario {
-    pub(crate) fn default_tasks(self) -> usize {
-        match self {
-            Self::Single => 2_000,
-            Self::Queues => 200,
-            _ => 100_000,
+    /// Returns the libraries that can run it besides dtq.
+    pub(crate) fn peers(self, store: StoreKind) -> &'static [Library] {
+        match (store, self) {
+            (StoreKind::Redis, Self::Drain) => &[Library::Apalis],
+            (StoreKind::Redis, Self::Mixed) => &[Library::Bullmq],
+            (StoreKind::Postgres, Self::Drain | Self::Single | Self::Fleet | Self::Idle) => {
+                &[Library::River, Library::Table, Library::Graphile, Library::Apalis]
+            }
+            (StoreKind::Postgres, Self::MixedFleet) => &[Library::River],
+            _ => &[],
+        }
+    }
+
+    pub(crate) fn kind_of(self, number: usize) -> Kind {
+        match (self, number % 5) {
+            (Self::MixedFleet, 1) => Kind::Unique,
+            (Self::MixedFleet, 3) => Kind::InGroup(number / 5 % 100),
+            _ => Kind::Plain,
         }
     }
 
     /// Returns true if the worker has all tasks of this program.
     pub(crate) fn shares_queue(self) -> bool {
-        self.has_backlog() && self != Self::Drain
+        !matches!(self, Self::Drain | Self::Single | Self::Fleet | Self::Queues | Self::Idle)
     }
 
-    /// Returns true if all tasks are enqueued before the worker starts.
+    pub(crate) fn has_timetable(self) -> bool {
+        matches!(self, Self::Single | Self::Fleet | Self::MixedFleet)
+    }
+
+    /// Returns true if all tasks are enqueued before the workers start.
     pub(crate) fn has_backlog(self) -> bool {
-        !matches!(self, Self::Single | Self::Queues)
+        !self.has_timetable() && !matches!(self, Self::Queues | Self::Idle | Self::Soak)
     }
 }
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&format!("{self:?}").to_lowercase())
+        f.write_str(self.to_possible_value().ok_or(fmt::Error)?.get_name())
     }
 }

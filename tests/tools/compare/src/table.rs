@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::measure::Figure;
+use crate::figure::{Figure, percentile};
 
 pub(crate) struct Table {
     /// The contenders, dtq first.
@@ -26,7 +26,7 @@ impl Table {
     }
 
     pub(crate) fn print(&self, title: &str) {
-        print!("\n{title:<38}");
+        print!("\n{title}\n{:38}", "");
         self.names.iter().for_each(|name| print!("{name:>20}"));
         for (&figure, columns) in &self.rows {
             let medians = self.medians(figure);
@@ -34,7 +34,8 @@ impl Table {
             for (values, own_median) in columns.iter().zip(&medians).skip(1) {
                 // Runs that follow each other see about the same load, so their ratio varies less than the figures do.
                 let ratio = median(columns[0].iter().zip(values).map(|(dtq, other)| dtq / other).collect());
-                print!("{:>20}", format!("{} ({ratio:.2})", rounded(*own_median)));
+                let ratio = if ratio.is_finite() { format!(" ({ratio:.2})") } else { String::new() };
+                print!("{:>20}", rounded(*own_median) + &ratio);
             }
         }
         println!();
@@ -44,13 +45,12 @@ impl Table {
     }
 }
 
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
+fn median(values: Vec<f64>) -> f64 {
+    percentile(&values, 0.5)
 }
 
 /// Formats a number with at least three significant digits.
 pub(crate) fn rounded(value: f64) -> String {
-    let decimals = (2.0 - value.log10().floor()).clamp(0.0, 4.0) as usize;
+    let decimals = if value.fract() == 0.0 { 0 } else { (2.0 - value.log10().floor()).clamp(0.0, 4.0) as usize };
     format!("{value:.decimals$}")
 }

@@ -3,14 +3,19 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::Result;
 use dtq::types::QueueName;
-use dtq::{App, Client, Flow, RunningWorker, TaskError, Worker, WorkerConfig};
+use dtq::{App, Client, Flow, TaskError, Worker, WorkerConfig};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
-use super::{BATCH, Contender, checkpoint, count_run, mixed, note, wait_for_runs};
-use crate::scenario::Scenario;
+use super::{
+    Endpoint, Plan, Workers, checkpoint, connect, count_run, enqueue_backlog, handle, millis, mixed, note, report,
+    runs, wait_until,
+};
+use crate::figure::Figure;
+use crate::scenario::{Kind, Scenario};
 
 const CHAIN_STEPS: usize = 10;
 const SMALL_SHOP: usize = 1_000_000;
@@ -19,8 +24,8 @@ static SMALL_SHOP_STARTED: Notify = Notify::const_new();
 /// The options of the task in the README.
 #[dtq::task(max_attempts = 5, queue = "high", timeout = "30s")]
 async fn charge(order: usize, note: String) {
-    let _ = (order, note);
-    count_run();
+    let _ = note;
+    handle(order).await;
 }
 
 #[dtq::task(queue = "high", timeout = "30s", backoff = fixed("1ms"))]
@@ -35,8 +40,8 @@ async fn charge_with_retries(ctx: &dtq::Context, order: usize, note: String) -> 
 
 #[dtq::task(queue = "high", timeout = "30s", unique = "{order}")]
 async fn refresh(order: usize, note: String) {
-    let _ = (order, note);
-    count_run();
+    let _ = note;
+    handle(order).await;
 }
 
 #[dtq::task(queue = "high", timeout = "30s", group = "{shop}", ordered)]
@@ -72,65 +77,60 @@ async fn charge_in_shop(shop: usize, note: String) {
     count_run();
 }
 
+#[dtq::task(queue = "high", timeout = "30s", group = "{shop}", group_concurrency = 4)]
+async fn charge_within_limit(shop: usize, order: usize, note: String) {
+    let _ = (shop, note);
+    handle(order).await;
+}
+
 pub(super) struct Dtq {
-    url: String,
     client: Client,
     scenario: Scenario,
     config: WorkerConfig,
-    worker: Option<RunningWorker>,
 }
 
-impl Dtq {
-    pub(super) async fn connect(
-        url: &str,
-        scenario: Scenario,
-        tasks: usize,
-        concurrency: Option<usize>,
-    ) -> anyhow::Result<Self> {
-        let client = Client::connect(url)?;
-        client.check().await?;
-        let queues: Vec<QueueName> = match scenario {
-            Scenario::Queues => (0..tasks).map(|number| queue_name(number).parse()).collect::<Result<_, _>>()?,
-            _ => vec!["high".parse()?],
-        };
-        let mut config = WorkerConfig::new().queues(queues);
-        if let Some(concurrency) = concurrency {
-            config = config.concurrency(concurrency);
-        }
-        Ok(Self { url: url.to_owned(), client, scenario, config, worker: None })
-    }
+/// Enqueues a backlog and then one task of a small tenant. Reports the time from the start of the workers until any task has run, and
+/// until that one has.
+pub(super) async fn measure_first_starts(plan: &Plan) -> Result<()> {
+    let producer = Dtq::connect(plan).await?;
+    enqueue_backlog(&producer, plan.tasks).await?;
+    charge_in_shop::enqueue(SMALL_SHOP, note()).on(&producer.client).await?;
+    checkpoint().await?;
 
-    /// Enqueues a backlog and then one task of a small tenant. Prints the milliseconds from the start of a worker until any task has
-    /// run, and until that one has.
-    pub(super) async fn measure_first_starts(mut self, tasks: usize) -> anyhow::Result<()> {
-        for first in (0..tasks).step_by(BATCH) {
-            self.enqueue(first..tasks.min(first + BATCH)).await?;
-        }
-        charge_in_shop::enqueue(SMALL_SHOP, note()).on(&self.client).await?;
-        checkpoint().await?;
-
-        let began = Instant::now();
-        self.start().await?;
-        wait_for_runs(1, began).await?;
-        println!("{}", began.elapsed().as_secs_f64() * 1000.0);
-        SMALL_SHOP_STARTED.notified().await;
-        println!("{}", began.elapsed().as_secs_f64() * 1000.0);
-        self.stop().await
-    }
+    let began = Instant::now();
+    let workers = Workers::start(connect::<Dtq>(plan).await?);
+    wait_until(|| runs() > 0).await?;
+    report(Figure::FirstStart, millis(began.elapsed()));
+    SMALL_SHOP_STARTED.notified().await;
+    report(Figure::SmallTenant, millis(began.elapsed()));
+    workers.stop().await
 }
 
 fn queue_name(number: usize) -> String {
-    format!("tenant-{number}")
+    if number == 0 { "high".to_owned() } else { format!("tenant-{number}") }
 }
 
-impl Contender for Dtq {
-    async fn enqueue(&mut self, numbers: Range<usize>) -> anyhow::Result<()> {
+impl Endpoint for Dtq {
+    async fn connect(plan: &Plan) -> Result<Self> {
+        let client = Client::connect(&plan.url)?;
+        client.check().await?;
+        let count = if plan.scenario == Scenario::Queues { plan.tasks } else { plan.queues };
+        let queues: Vec<QueueName> = (0..count).map(|number| queue_name(number).parse()).collect::<Result<_, _>>()?;
+        let mut config = WorkerConfig::new().queues(queues);
+        if let Some(concurrency) = plan.concurrency {
+            config = config.concurrency(concurrency);
+        }
+        Ok(Self { client, scenario: plan.scenario, config })
+    }
+
+    async fn enqueue(&self, numbers: Range<usize>) -> Result<()> {
         let client = &self.client;
         let first = numbers.start;
         let calls = numbers.clone().map(|order| (order, note()));
         let in_shops = |count: usize| numbers.clone().map(move |order| (order % count, note()));
         match self.scenario {
-            Scenario::Mixed => mixed::enqueue(client, numbers).await?,
+            Scenario::Idle => {}
+            Scenario::Mixed | Scenario::Soak => mixed::enqueue(client, numbers).await?,
             Scenario::Drain | Scenario::Shared => drop(charge::enqueue_many(calls).on(client).await?),
             Scenario::Keys => drop(charge_once::enqueue_many(calls).on(client).await?),
             Scenario::Unique => drop(refresh::enqueue_many(calls).on(client).await?),
@@ -143,24 +143,24 @@ impl Contender for Dtq {
                 let chain = |first| first..numbers.end.min(first + CHAIN_STEPS);
                 charge_each::enqueue_many(numbers.clone().step_by(CHAIN_STEPS).map(chain)).on(client).await?;
             }
-            Scenario::Single => drop(charge::enqueue(first, note()).on(client).await?),
+            Scenario::Single | Scenario::Fleet | Scenario::MixedFleet => match self.scenario.kind_of(first) {
+                Kind::Plain => drop(charge::enqueue(first, note()).on(client).await?),
+                Kind::Unique => drop(refresh::enqueue(first, note()).on(client).await?),
+                Kind::InGroup(shop) => drop(charge_within_limit::enqueue(shop, first, note()).on(client).await?),
+            },
             Scenario::Queues => drop(charge::enqueue(first, note()).queue(queue_name(first)).on(client).await?),
         }
         Ok(())
     }
 
-    async fn start(&mut self) -> anyhow::Result<()> {
+    async fn work(self, _: String, stop: CancellationToken) -> Result<()> {
         let mut app = App::new();
         if !self.scenario.shares_queue() {
             app.only_registered().register::<charge>();
         }
-        self.worker = Some(Worker::new(Client::connect(&self.url)?, app, self.config.clone())?.start().await?);
-        Ok(())
-    }
-
-    async fn stop(self) -> anyhow::Result<()> {
-        let report = self.worker.context("no worker was started")?.stop().await;
-        anyhow::ensure!(report.drained, "not all tasks were settled");
+        let worker = Worker::new(self.client, app, self.config)?.start().await?;
+        stop.cancelled().await;
+        anyhow::ensure!(worker.stop().await.drained, "not all tasks were settled");
         Ok(())
     }
 }
