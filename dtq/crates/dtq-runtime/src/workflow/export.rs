@@ -93,7 +93,7 @@ fn forecast(program: &Program, mut journal: Journal) -> Result<Forecast, Stop> {
     match journal.requeue {
         Some(Requeue::Restart) => return Ok(Forecast { fails: false, unreadable: unreadable_secret }),
         Some(Requeue::Reopen | Requeue::SkipFailed) => {
-            journal.apply(journal.now, requeue::plan(program, journal.clone())?)
+            journal.apply(journal.now, requeue::plan(program, journal.clone())?);
         }
         None => {}
     }
