@@ -26,6 +26,8 @@ pub mod __private {
 #[doc(hidden)]
 pub mod store {
     pub use dtq_core::store::*;
+    #[cfg(feature = "postgres")]
+    pub use dtq_postgres as postgres;
     #[cfg(feature = "redis")]
     pub use dtq_redis as redis;
     pub use dtq_runtime::environment::connect;

@@ -47,6 +47,11 @@ impl World {
         Self::at(Home::Sql(Database::Postgres(crate::PostgresSchema::create()), ManualClock::new())).await
     }
 
+    /// The same with the native store.
+    pub async fn native_postgres() -> Self {
+        Self::at(Home::Sql(Database::Postgres(crate::PostgresSchema::native()), ManualClock::new())).await
+    }
+
     /// The same Postgres store, opened with another URL and other options.
     pub fn through(self, url: &str, options: dtq::PostgresOptions) -> Self {
         let Home::Sql(_, clock) = &self.home else { panic!("this world is not on Postgres") };
@@ -184,6 +189,15 @@ impl World {
         }
     }
 
+    /// Returns true for the native Postgres store.
+    pub fn is_native_postgres(&self) -> bool {
+        match &self.home {
+            #[cfg(feature = "standard")]
+            Home::Sql(Database::Postgres(schema), _) => schema.is_native,
+            _ => false,
+        }
+    }
+
     /// The tolerance for instants and durations because real time passes. Zero on SQLite and Postgres.
     pub fn slack(&self) -> Duration {
         match self.home {
@@ -268,7 +282,13 @@ impl Home {
                 Arc::new(SqlStore::open(dir.path().join("dtq.db"), options).expect("open the file"))
             }
             #[cfg(feature = "standard")]
-            Self::Sql(Database::Postgres(schema), clock) => open_postgres(&schema.url(), Default::default(), clock),
+            Self::Sql(Database::Postgres(schema), clock) => {
+                let store = open_postgres(&schema.url(), Default::default(), clock);
+                if schema.is_native {
+                    store.now().await.expect("create the tables");
+                }
+                store
+            }
             Self::Sql(Database::Memory(store), _) => Arc::new(store.clone()),
             Self::Redis(servers) => {
                 let options = RedisOptions::default().response_timeout(STORE_TIMEOUT).connect_timeout(STORE_TIMEOUT);
@@ -282,10 +302,13 @@ impl Home {
 fn open_postgres(url: &str, options: dtq::PostgresOptions, clock: &ManualClock) -> Arc<dyn Store> {
     let options = options.connect_timeout(STORE_TIMEOUT).response_timeout(STORE_TIMEOUT).stall_timeout(STORE_TIMEOUT);
     // The deadline of a workflow would wait for the built-in relay, which cannot pass it on a clock that stands still.
-    Arc::new(
-        SqlStore::postgres(url, options.separate_outbox(true).clock(Clock::Manual(clock.clone())))
-            .expect("a valid URL"),
-    )
+    let options = options.separate_outbox(true).clock(Clock::Manual(clock.clone()));
+    let target = dtq::store::postgres::connection::url::Target::new(url, options).expect("a valid URL");
+    if target.options.native {
+        Arc::new(dtq::store::postgres::PostgresStore::new(target).unwrap())
+    } else {
+        Arc::new(SqlStore::at(target))
+    }
 }
 
 /// Asserts that a SQLite file passes its integrity check.

@@ -33,14 +33,28 @@ static UNUSED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 /// A schema with dtq's tables. Its user has only the rights that docs/operations/postgres.md lists.
 pub struct PostgresSchema {
     name: String,
+    pub(crate) is_native: bool,
 }
 
 impl PostgresSchema {
-    /// Creates one.
-    pub fn create() -> Self {
+    fn with_new_name(is_native: bool) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
-        let name = format!("check_{}", COUNT.fetch_add(1, Ordering::Relaxed));
-        let schema = Self { name };
+        Self { name: format!("check_{}", COUNT.fetch_add(1, Ordering::Relaxed)), is_native }
+    }
+
+    /// Creates an empty one for the native store, which adds its tables on its first call.
+    pub fn native() -> Self {
+        let schema = Self::with_new_name(true);
+        SHARED.admin.lock().unwrap().run(&format!("CREATE SCHEMA {} AUTHORIZATION dtq", schema.name));
+        schema
+    }
+
+    /// Creates one. It is for the native store if `DTQ_TEST_NATIVE` is set.
+    pub fn create() -> Self {
+        if std::env::var_os("DTQ_TEST_NATIVE").is_some() {
+            return Self::native();
+        }
+        let schema = Self::with_new_name(false);
         let script = match UNUSED.lock().unwrap().pop() {
             Some(unused) => format!("ALTER SCHEMA {unused} RENAME TO {}", schema.name),
             None => dtq::Client::connect(&schema.url()).unwrap().store().schema().unwrap().script(&["dtq".to_owned()]),
@@ -79,7 +93,8 @@ impl PostgresSchema {
 
     /// The same with another port, such as that of a proxy. The application name identifies the store's connections.
     pub fn url_at(&self, port: u16) -> String {
-        format!("postgres://dtq@127.0.0.1:{port}/postgres?schema={0}&application_name={0}", self.name)
+        let native = if self.is_native { "&native=true" } else { "" };
+        format!("postgres://dtq@127.0.0.1:{port}/postgres?schema={0}&application_name={0}{native}", self.name)
     }
 
     /// Opens a superuser's session that finds the tables without their schema.
@@ -90,6 +105,11 @@ impl PostgresSchema {
 
 impl Drop for PostgresSchema {
     fn drop(&mut self) {
+        if self.is_native {
+            // Its functions contain its name, so it cannot be renamed and used again.
+            let script = format!("SET LOCAL lock_timeout = 500; DROP SCHEMA {} CASCADE", self.name);
+            return drop(SHARED.admin.lock().map(|admin| admin.try_run(&script)));
+        }
         let name = &self.name;
         // A store that still runs does not find the renamed schema. The locks wait for its last transaction.
         let script = format!(

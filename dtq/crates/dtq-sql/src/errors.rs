@@ -40,6 +40,7 @@ impl JobError {
     }
 }
 
+#[cfg(feature = "sqlite")]
 pub(crate) fn refused(operation: &'static str, store: &str, detail: String, remedy: &'static str) -> StoreError {
     StoreError::Refused { operation, store: store.to_owned(), detail, remedy }
 }

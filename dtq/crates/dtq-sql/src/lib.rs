@@ -24,8 +24,6 @@ use engine::job::{Call, Job, Reply, Work};
 use engine::needs::Needs;
 use engine::transaction::{Shared, Txn, View};
 use errors::JobResult;
-#[cfg(feature = "postgres")]
-pub use postgres::options::PostgresOptions;
 #[cfg(feature = "sqlite")]
 pub use sqlite::options::{SqliteOptions, Synchronous};
 

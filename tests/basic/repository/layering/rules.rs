@@ -49,6 +49,7 @@ const WORKER_LAYERS: &[&str] = &["health", "state", "attempt", "claim", "leases"
 /// Names that only one part of the library may use, although its crate could use them anywhere.
 const OWNED: &[(&str, &str)] = &[
     ("dtq_redis::", "runtime/environment/connect.rs"),
+    ("dtq_postgres::PostgresStore", "runtime/environment/connect.rs"),
     ("dtq_sql::", "runtime/environment/connect.rs"),
     ("chacha20poly1305::", "runtime/secret/"),
     ("jiff::tz", "core/schedule/"),
@@ -62,6 +63,7 @@ const REAL_TIME: &[&str] = &[
     "ops/cli/",
     "runtime/client/defaults.rs",
     "runtime/environment/signals.rs",
+    "postgres/",
     "redis/",
     "sql/postgres/",
     "sql/sqlite/database.rs",

@@ -150,7 +150,8 @@ pub struct DeclareReply {
 }
 
 /// The result of declaring one schedule.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum DeclareOutcome {
     /// The schedule is stored as declared.
     Stored,

@@ -36,6 +36,7 @@ pub mod call_counts;
 pub mod outbox_sql;
 pub mod override_text;
 pub mod point_text;
+pub mod positions;
 pub mod sampling;
 pub mod schedule_text;
 

@@ -79,7 +79,8 @@ pub struct ScheduleRequest {
 }
 
 /// The result of an action on a schedule.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum ScheduleOutcome {
     /// The action was applied, now or by an earlier copy of the call.
     Done,
@@ -126,7 +127,8 @@ pub struct ScheduleRun {
 }
 
 /// The reply to a [`ScheduleRun`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum RunOutcome {
     /// The tasks were enqueued, with these ids, in the order of [`ScheduleRun::tasks`].
     Applied(Vec<TaskId>),

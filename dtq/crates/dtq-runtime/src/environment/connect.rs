@@ -6,12 +6,12 @@ use std::sync::Arc;
 #[cfg(feature = "subscribers")]
 use dtq_core::store::messages::Broker;
 use dtq_core::store::{Store, StoreError};
+#[cfg(feature = "postgres")]
+pub use dtq_postgres::PostgresOptions;
 #[cfg(feature = "redis")]
 use dtq_redis::RedisStore;
 #[cfg(feature = "redis")]
 pub use dtq_redis::{Credentials, CredentialsProvider, RedisOptions};
-#[cfg(feature = "postgres")]
-pub use dtq_sql::PostgresOptions;
 #[cfg(any(feature = "sqlite", feature = "postgres"))]
 use dtq_sql::SqlStore;
 #[cfg(feature = "sqlite")]
@@ -153,7 +153,13 @@ pub(crate) fn in_memory(clock: dtq_core::internal::clock::Clock) -> Result<Arc<d
 /// Creates a store in the Postgres database at a URL.
 #[cfg(feature = "postgres")]
 pub(crate) fn postgres(url: &str, options: PostgresOptions) -> Result<Arc<dyn Store>, StoreError> {
-    Ok(Arc::new(SqlStore::postgres(url, options)?))
+    let target =
+        dtq_postgres::connection::url::Target::new(url, options).map_err(|problem| unusable("that URL", &problem))?;
+    Ok(if target.options.native {
+        Arc::new(dtq_postgres::PostgresStore::new(target)?)
+    } else {
+        Arc::new(SqlStore::at(target))
+    })
 }
 
 /// Creates a store on the server at a URL.

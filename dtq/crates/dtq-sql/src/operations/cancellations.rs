@@ -2,7 +2,7 @@
 
 use dtq_core::store::{CancellationQuery, Cancellations, Result};
 
-use super::positions::{Positions, queue_ids};
+use super::positions::{queue_ids, read_positions};
 use super::wait::Deadline;
 use crate::SqlStore;
 use crate::engine::transaction::{QueueTxn, View};
@@ -43,7 +43,7 @@ impl SqlStore {
 }
 
 fn cancellations(view: &View<'_>, query: &CancellationQuery) -> JobResult<Cancellations> {
-    let mut positions = Positions::read(query.after.as_deref().unwrap_or_default())?;
+    let mut positions = read_positions(query.after.as_deref().unwrap_or_default())?;
     let queues = Vec::from_iter(queue_ids(view.conn, &query.queues)?);
     let sql = "SELECT sequence, seq, priority, enqueued_at FROM cancellations JOIN tasks ON seq = task
                WHERE cancellations.queue = ?1 AND sequence > ?2 ORDER BY sequence LIMIT ?3";

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dtq_core::store::{EventQuery, Result};
 use dtq_core::types::{EventCursor, EventPage, NonExhaustive, Timestamp};
 
-use super::positions::{Positions, queue_ids};
+use super::positions::{queue_ids, read_positions};
 use super::wait::Deadline;
 use crate::SqlStore;
 use crate::engine::event_log;
@@ -47,7 +47,7 @@ fn page(view: &View<'_>, query: &EventQuery) -> JobResult<EventPage> {
     let queues = queue_ids(view.conn, &query.queues)?;
     let logs: Vec<_> = queues.keys().copied().chain([event_log::WORKERS]).collect();
     let is_end = query.after.as_str() == EventCursor::END;
-    let mut positions = if is_end { Positions::default() } else { Positions::read(query.after.as_str())? };
+    let mut positions = read_positions(if is_end { "" } else { query.after.as_str() })?;
 
     let mut unread = Vec::new();
     for (&log, newest) in logs.iter().zip(view.conn.read_each(&logs, |&log| event_log::newest(view.conn, log))?) {
@@ -95,7 +95,7 @@ pub(super) fn has_gap(view: &View<'_>, query: &EventQuery) -> JobResult<bool> {
     if query.after.as_str() == EventCursor::END {
         return Ok(false);
     }
-    let positions = Positions::read(query.after.as_str())?;
+    let positions = read_positions(query.after.as_str())?;
     let logs = queue_ids(view.conn, &query.queues)?.into_keys().chain([event_log::WORKERS]);
     let begun: Vec<_> = logs.filter(|&log| positions.get(log) > 0).collect();
     let sql = "SELECT 1 FROM events WHERE queue = ?1 AND upto = ?2";

@@ -7,9 +7,7 @@ pub(crate) mod errors;
 mod import;
 mod migration;
 mod notifications;
-pub(crate) mod options;
 mod outbox;
-mod parameters;
 mod pipeline;
 mod pool;
 mod probe;
@@ -19,7 +17,6 @@ mod session;
 mod shadowing;
 mod stalls;
 mod statement;
-mod tls;
 mod tokens;
 mod url;
 mod wire;
@@ -28,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dtq_core::store::{BuiltInOutbox, Result, ServerSchema, StoreInfo, StoreWarning};
-use options::PostgresOptions;
+use dtq_postgres::{PostgresOptions, connection};
 use pool::Pool;
 use tokio::sync::{OnceCell, watch};
 use url::Target;
@@ -53,15 +50,19 @@ impl SqlStore {
     /// # Errors
     /// Returns `Unusable` if the URL or an option is invalid, or a certificate cannot be read.
     pub fn postgres(url: &str, options: PostgresOptions) -> Result<Self> {
-        let target = Target::new(url, options).map_err(|problem| unusable("that URL", problem))?;
+        connection::url::Target::new(url, options).map(Self::at).map_err(|problem| unusable("that URL", problem))
+    }
+
+    /// Like [`postgres`](Self::postgres), for a URL that has been parsed.
+    pub fn at(target: connection::url::Target) -> Self {
         let address = target.address();
         let shared = Arc::new(Shared::new(target.options.event_log_size, target.options.clock.clone()));
         let engine = Postgres {
-            pool: Arc::new(Pool::new(target, Arc::clone(&shared))),
+            pool: Arc::new(Pool::new(Target(target), Arc::clone(&shared))),
             listener: OnceLock::new(),
             outbox_prepared: OnceCell::new(),
         };
-        Ok(Self::new(address.as_str().into(), address, shared, engine))
+        Self::new(address.as_str().into(), address, shared, engine)
     }
 }
 

@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::options::PostgresOptions;
 use super::url::Target;
 use crate::engine::connection::Connection;
 use crate::engine::needs::Lock;
 use crate::engine::values::params;
 use crate::errors::JobResult;
 use crate::task_format::{millis, queue_name};
+use dtq_postgres::PostgresOptions;
 
 /// The sessions that hold the locks whose keys are in `?1`, with the position of each key from 1.
 const HOLDERS: &str = "FROM unnest(CAST(string_to_array(?1, ' ') AS bigint[])) WITH ORDINALITY AS wanted(key, position)

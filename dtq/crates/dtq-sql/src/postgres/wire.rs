@@ -17,12 +17,8 @@ use super::datum::Datum;
 use super::errors::Fault;
 use super::pipeline::{Batch, Rows};
 use super::statement::Statement;
-use super::tls;
 use super::url::Target;
-
-/// A pooler shares its server connections, so it cannot pass a client's application name on when such a connection starts.
-const IS_POOLED: &str =
-    "SELECT source <> 'client' OR reset_val <> $1 FROM pg_catalog.pg_settings WHERE name = 'application_name'";
+use dtq_postgres::connection::tls;
 
 const CANCEL_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -108,8 +104,7 @@ impl Wire {
                     }
                 }
             });
-            let name = config.get_application_name();
-            let is_pooled = client.query_typed_one(IS_POOLED, &[(&name, Type::TEXT)]).await?.try_get(0)?;
+            let is_pooled = target.is_pooled(&client).await?;
             Ok((client, is_pooled))
         };
         let (client, is_pooled) =

@@ -33,7 +33,7 @@ const VARIABLES: [(&str, &str); 15] = [
 ];
 
 /// The parameters that only a URL sets.
-const URL_ONLY: [&str; 14] = [
+const URL_ONLY: [&str; 15] = [
     // These belong to the driver.
     "keepalives",
     "keepalives_idle",
@@ -44,6 +44,7 @@ const URL_ONLY: [&str; 14] = [
     "tcp_user_timeout",
     // These belong to `PostgresOptions`.
     "event_log_size",
+    "native",
     "poll_interval",
     "pool_size",
     "response_timeout",

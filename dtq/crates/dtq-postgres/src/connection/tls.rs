@@ -14,7 +14,8 @@ use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error, RootC
 
 use super::parameters::Parameters;
 
-pub(super) type Connector = tokio_postgres_rustls::MakeRustlsConnect;
+/// Starts TLS on a socket.
+pub type Connector = tokio_postgres_rustls::MakeRustlsConnect;
 
 /// Takes the TLS parameters of a URL, and reads their files. The error describes the problem and its remedy.
 pub(super) fn configure(parameters: &mut Parameters) -> Result<(SslMode, Connector), String> {

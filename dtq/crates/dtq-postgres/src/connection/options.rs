@@ -15,17 +15,31 @@ use dtq_core::internal::clock::Clock;
 /// [`Client::postgres`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.postgres
 #[derive(Debug, Clone)]
 pub struct PostgresOptions {
-    pub(super) schema: String,
-    pub(super) pool_size: usize,
-    pub(super) connect_timeout: Duration,
-    pub(super) response_timeout: Duration,
-    pub(super) stall_timeout: Duration,
-    pub(super) poll_interval: Duration,
-    pub(super) event_log_size: u64,
-    pub(super) separate_outbox: bool,
-    pub(super) round_trips: Arc<AtomicUsize>,
-    pub(super) is_busy: Arc<AtomicBool>,
-    pub(super) clock: Clock,
+    #[doc(hidden)]
+    pub schema: String,
+    #[doc(hidden)]
+    pub pool_size: usize,
+    #[doc(hidden)]
+    pub connect_timeout: Duration,
+    #[doc(hidden)]
+    pub response_timeout: Duration,
+    #[doc(hidden)]
+    pub stall_timeout: Duration,
+    #[doc(hidden)]
+    pub poll_interval: Duration,
+    #[doc(hidden)]
+    pub event_log_size: u64,
+    #[doc(hidden)]
+    pub separate_outbox: bool,
+    /// Selects [`PostgresStore`](crate::PostgresStore) instead of the engine in `dtq-sql`.
+    #[doc(hidden)]
+    pub native: bool,
+    #[doc(hidden)]
+    pub round_trips: Arc<AtomicUsize>,
+    #[doc(hidden)]
+    pub is_busy: Arc<AtomicBool>,
+    #[doc(hidden)]
+    pub clock: Clock,
 }
 
 impl Default for PostgresOptions {
@@ -39,6 +53,7 @@ impl Default for PostgresOptions {
             poll_interval: Duration::from_secs(1),
             event_log_size: 100_000,
             separate_outbox: false,
+            native: false,
             round_trips: Arc::default(),
             is_busy: Arc::default(),
             clock: Clock::default(),

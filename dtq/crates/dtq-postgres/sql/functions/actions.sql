@@ -1,0 +1,136 @@
+-- `AdminStore::act`.
+
+-- `name` names a `TaskAction`, and `statuses` are those that it applies to.
+CREATE TYPE action AS (
+    name text, statuses status[], includes_discarded boolean, mode text, reason text, payload_hash bigint, has_secrets boolean,
+    dry_run boolean
+);
+
+CREATE FUNCTION outcome(_name text, _other text DEFAULT NULL) RETURNS jsonb STABLE
+RETURN jsonb_build_object('outcome', _name, 'other', _other);
+
+CREATE FUNCTION is_dead_letter(_task tasks) RETURNS boolean IMMUTABLE
+RETURN _task.status = 'dead_lettered' AND _task.discarded_at IS NULL;
+
+CREATE FUNCTION refusal_of_requeue(_task tasks, _action action) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    _merges boolean := _task.ordering IS NOT DISTINCT FROM 'merge';
+    _other text := holder_of(_task.queue, '{latest_call}', _task.unique_key, _task.names, _task.public_id);
+BEGIN
+    IF _merges AND _other IS NOT NULL AND _action.mode IN ('continue', 'restart') THEN
+        RETURN outcome(CASE WHEN is_dead_letter(_task) AND _action.payload_hash IS NULL THEN 'obsolete' ELSE 'superseded' END, _other);
+    ELSIF _task.is_pruned THEN
+        RETURN outcome('pruned');
+    END IF;
+    _other := coalesce(
+        holder_of(_task.queue, '{idempotency}', _task.idempotency_key, _task.names, _task.public_id),
+        CASE WHEN _merges THEN (SELECT public_id FROM tasks WHERE id = (SELECT last_in_order(_task.queue, 'merge', _task.unique_key, _task.names)))
+             ELSE holder_of(_task.queue, '{unique,unique_for_period}', _task.unique_key, _task.names, _task.public_id) END);
+    RETURN CASE WHEN _other IS NOT NULL THEN outcome('key_conflict', _other) END;
+END $$;
+
+-- Returns why an action does not apply to a task, or NULL if it does.
+CREATE FUNCTION refusal(_task tasks, _action action, _seen_finished_at bigint) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    _needs_finished boolean := _action.name IN ('requeue', 'discard', 'purge');
+BEGIN
+    RETURN CASE
+        WHEN _task.id IS NULL THEN outcome('not_found')
+        WHEN _needs_finished AND to_millis(_task.finished_at) <> _seen_finished_at THEN outcome('changed')
+        WHEN _needs_finished AND _task.discarded_at IS NOT NULL AND NOT _action.includes_discarded THEN outcome('discarded')
+        WHEN _task.status <> ALL (_action.statuses) THEN outcome('invalid_status', _task.status::text)
+        -- The next claim records the expiry.
+        WHEN _action.name = 'run_now' AND has_expired(_task) THEN outcome('invalid_status', 'expired')
+        WHEN _action.name = 'drop_signals' THEN outcome('no_unreadable_signals')
+        WHEN _action.name = 'requeue' THEN refusal_of_requeue(_task, _action)
+    END;
+END $$;
+
+CREATE FUNCTION discard_dead_letter(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE tasks SET discarded_at = clock() WHERE id = _task.id;
+    PERFORM record_change(_task, NULL, _was => 'dead_lettered'), leave_order(ARRAY[_task.id]);
+END $$;
+
+CREATE FUNCTION requeue(_task tasks, _action action, _payload bytea) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM record_change(_task, NULL, CASE WHEN is_dead_letter(_task) THEN _task.status END, NULL, -_task.prunable_bytes);
+    PERFORM take_keys(ARRAY[_task.id]), join_order(ARRAY[_task.id]);
+    PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.names, clock()) WHERE _task.ordering = 'merge';
+    IF _payload IS NOT NULL THEN
+        UPDATE tasks SET payload = _payload, payload_hash = _action.payload_hash, has_secrets = _action.has_secrets WHERE id = _task.id;
+    END IF;
+    IF _payload IS NOT NULL OR _action.mode = 'restart' OR _task.status = 'succeeded' THEN
+        PERFORM drop_checkpoint(_task);
+    END IF;
+
+    _task.requeues := _task.requeues + 1;
+    _task.requeued_at := clock();
+    _task.expires_at := _task.requeued_at + millis(_task.ttl_ms);
+    _task.earlier_attempts := least(coalesce(_task.earlier_attempts, 0) + _task.attempt, 4294967295);
+    _task.attempt := 1;
+    _task.crashes := 0;
+    _task.finished_at := NULL;
+    _task.delete_at := NULL;
+    _task.discarded_at := NULL;
+    _task.prunable_bytes := NULL;
+    _task.settled_lease := NULL;
+    _task.cancel_reason := NULL;
+    _task.result := NULL;
+    PERFORM CASE WHEN is_first(_task.id) THEN make_ready(_task, 'requeued') ELSE delay(_task, 'waiting', 'infinity', 'requeued') END;
+    PERFORM cancel(lock_task(_task.id), _action.reason) WHERE _action.mode = 'cancel';
+END $$;
+
+CREATE FUNCTION apply_action(_task tasks, _action action, _payload bytea) RETURNS jsonb LANGUAGE plpgsql AS $$
+BEGIN
+    IF _task.status = 'running' THEN
+        IF _task.cancel_reason IS NOT NULL THEN
+            RETURN outcome('requested_before');
+        END IF;
+        UPDATE tasks SET cancel_reason = _action.reason WHERE id = _task.id;
+        INSERT INTO cancellations (queue, task) VALUES (_task.queue, _task.id);
+        PERFORM notify('{"kind": "cancellation"}');
+        RETURN outcome('requested');
+    END IF;
+
+    CASE _action.name
+        WHEN 'cancel' THEN PERFORM cancel(_task, _action.reason);
+        WHEN 'run_now' THEN PERFORM promote(_task);
+        WHEN 'requeue' THEN PERFORM requeue(_task, _action, _payload);
+        WHEN 'discard' THEN PERFORM discard_dead_letter(_task);
+        WHEN 'purge' THEN PERFORM delete_records(_task.queue, ARRAY[_task.id]);
+        WHEN 'purge_backlog' THEN
+            _task.retention_ms := 0;
+            PERFORM cancel(_task, _action.reason);
+    END CASE;
+    RETURN outcome('done');
+END $$;
+
+CREATE FUNCTION act(_queue int, _request jsonb, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _action action := jsonb_populate_record(NULL::action, _request);
+    _target record;
+    _now timestamptz;
+    _task tasks;
+    _outcome jsonb;
+    _outcomes jsonb[] := '{}';
+BEGIN
+    PERFORM lock_queue(_queue) WHERE NOT _action.dry_run;
+    _now := clock();
+    FOR _target IN SELECT * FROM jsonb_to_recordset(_request -> 'targets') AS target (id text, finished_at bigint) LOOP
+        SELECT * INTO _task FROM find_task(_target.id, _now) WHERE queue = _queue;
+        IF _action.dry_run THEN
+            _outcome := coalesce(refusal(_task, _action, _target.finished_at), outcome('done'));
+        ELSE
+            _task := lock_task(_task.id);
+            _outcome := coalesce(refusal(_task, _action, _target.finished_at), apply_action(_task, _action, _payload));
+            PERFORM discard_dead_letter(_task) WHERE _outcome ->> 'outcome' = 'obsolete';
+        END IF;
+        _outcomes := _outcomes || _outcome;
+    END LOOP;
+
+    PERFORM write_audit(_queue, (_request -> 'audit') || '{"action": "discard"}', sum(1) FILTER (WHERE own ->> 'outcome' = 'obsolete')),
+            write_audit(_queue, _request -> 'audit', sum(1) FILTER (WHERE own ->> 'outcome' IN ('done', 'requested')))
+    FROM unnest(_outcomes) AS own WHERE NOT _action.dry_run;
+    RETURN to_json(_outcomes);
+END $$;

@@ -1,0 +1,120 @@
+-- What a running attempt asks of the store.
+
+CREATE TYPE lease AS (id text, lease bigint, attempt bigint);
+
+CREATE FUNCTION leased_task(_lease lease) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+    SELECT * FROM tasks WHERE id = id_of(_lease.id) AND (public_id, lease, attempt) = (_lease.id, _lease.lease, _lease.attempt)
+$$;
+
+-- Waits for no lock. Returns NULL for a lease that is lost. One that is not `renewed` was locked, and must be sent again.
+CREATE FUNCTION renew(_request jsonb) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _lease_ms bigint := _request -> 'lease_ms';
+    _own lease;
+    _renewed boolean;
+    _replies json[] := '{}';
+BEGIN
+    FOR _own IN SELECT * FROM jsonb_populate_recordset(NULL::lease, _request -> 'leases') LOOP
+        UPDATE tasks SET lease_ms = _lease_ms, lease_until = clock() + millis(_lease_ms)
+        WHERE id = (SELECT id FROM tasks WHERE id = id_of(_own.id)
+                    AND (public_id, lease, attempt, worker) = (_own.id, _own.lease, _own.attempt, _request ->> 'worker')
+                    FOR NO KEY UPDATE SKIP LOCKED);
+        _renewed := FOUND;
+        _replies := _replies || (SELECT json_build_object('renewed', _renewed, 'cancel_reason', cancel_reason)
+                                 FROM leased_task(_own) WHERE worker = _request ->> 'worker');
+    END LOOP;
+    RETURN to_json(_replies);
+END $$;
+
+CREATE FUNCTION may_start(_leases jsonb) RETURNS json LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN to_json(ARRAY(
+        SELECT EXISTS (
+            SELECT FROM leased_task(own) AS task JOIN queues ON queues.id = task.queue, limits_of(task.queue, task.name) AS limits
+            WHERE queues.pause IS NULL AND queues.concurrency IS DISTINCT FROM 0 AND task.cancel_reason IS NULL AND NOT has_expired(task)
+              AND NOT (name_gate(limits)).is_stopped AND (task.group_name = '' OR NOT (group_gate(limits, task.group_name)).is_stopped))
+        FROM jsonb_populate_recordset(NULL::lease, _leases) AS own));
+END $$;
+
+-- `after` has a number for each queue.
+CREATE FUNCTION read_cancellations(_request jsonb) RETURNS json LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN coalesce(json_agg(page), '[]') FROM queues, LATERAL (
+        SELECT queues.id AS log, number, public_id AS id
+        FROM cancellations, LATERAL (SELECT public_id, lease FROM tasks WHERE id = cancellations.task LIMIT 1) AS task
+        WHERE queue = queues.id AND number > coalesce((_request -> 'after' -> queues.id::text)::bigint, 0) AND lease IS NOT NULL
+        ORDER BY number LIMIT 1000) AS page
+    WHERE name = ANY (texts(_request -> 'queues'));
+END $$;
+
+-- Keeps `LogLine::MAX_KEPT` lines. Returns false if the lease is not current.
+CREATE FUNCTION store_report(_report jsonb, _checkpoint bytea) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    _lease lease := jsonb_populate_record(NULL::lease, _report);
+    _task tasks := lock_task(id_of(_lease.id));
+    _stamp jsonb := jsonb_build_object('at', to_millis(clock()), 'attempt', _lease.attempt);
+    _first bigint := _report -> 'first_line';
+BEGIN
+    IF NOT EXISTS (SELECT FROM leased_task(_lease)) THEN
+        RETURN false;
+    END IF;
+    UPDATE tasks SET has_checkpoint = true WHERE id = _task.id AND _checkpoint IS NOT NULL AND NOT has_checkpoint;
+    INSERT INTO reports AS old (task, log_lease, log_lines) VALUES (_task.id, _lease.lease, 0)
+    ON CONFLICT (task) DO UPDATE SET log_lease = _lease.lease, log_lines = 0 WHERE old.log_lease <> _lease.lease;
+
+    UPDATE reports
+    SET progress = coalesce((_report -> 'progress') || _stamp, progress), checkpoint = coalesce(_checkpoint, checkpoint),
+        log_lines = greatest(log_lines, _first + nullif(jsonb_array_length(_report -> 'lines'), 0)),
+        -- An earlier copy of this call may have written some of the lines.
+        log = last_items(log || ARRAY(SELECT _stamp || jsonb_build_object('text', value)
+                                      FROM jsonb_array_elements(_report -> 'lines') OFFSET greatest(log_lines - _first, 0)), 100)
+    WHERE task = _task.id;
+    RETURN true;
+END $$;
+
+CREATE FUNCTION store_reports(_queue int, _reports jsonb, _checkpoints bytea[]) RETURNS json LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM lock_queue(_queue) WHERE cardinality(_checkpoints) > 1;
+    RETURN json_agg(store_report(value, _checkpoints[ordinality])) FROM jsonb_array_elements(_reports) WITH ORDINALITY;
+END $$;
+
+-- The record of work in progress lasts for `ONCE_IN_PROGRESS_TTL`.
+CREATE FUNCTION begin_once(_queue queues, _request jsonb) RETURNS reply LANGUAGE plpgsql AS $$
+DECLARE
+    _lease lease := jsonb_populate_record(NULL::lease, _request);
+    _known once;
+BEGIN
+    SELECT * INTO _known FROM once WHERE queue = _queue.id AND key = _request ->> 'key' AND expires_at > clock();
+    IF NOT EXISTS (SELECT FROM leased_task(_lease)) THEN
+        RETURN ('"lost"', NULL)::reply;
+    ELSIF _known.result IS NOT NULL THEN
+        RETURN ('"done"', ARRAY[_known.result])::reply;
+    ELSIF _known.task <> id_of(_lease.id) AND _known.lease = (SELECT lease FROM tasks WHERE id = _known.task) THEN
+        RETURN ('"busy"', NULL)::reply;
+    END IF;
+    DELETE FROM once WHERE queue = _queue.id AND key = _request ->> 'key';
+    INSERT INTO once (queue, key, task, lease, run, expires_at)
+    VALUES (_queue.id, _request ->> 'key', id_of(_lease.id), _lease.lease, (_request -> 'run')::numeric, clock() + interval '168 hours');
+    RETURN ('"begun"', NULL)::reply;
+END $$;
+
+-- `_result` is NULL if the work has failed.
+CREATE FUNCTION end_once(_queue queues, _request jsonb, _result bytea) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    _lease lease := jsonb_populate_record(NULL::lease, _request);
+    _known once;
+BEGIN
+    SELECT * INTO _known FROM once
+    WHERE queue = _queue.id AND key = _request ->> 'key' AND expires_at > clock()
+      AND (task, lease, run) = (id_of(_lease.id), _lease.lease, (_request -> 'run')::numeric);
+    IF _known.result IS NOT NULL THEN
+        -- The reply to an earlier copy of this call was lost.
+        RETURN _result IS NOT NULL;
+    ELSIF _result IS NULL THEN
+        DELETE FROM once WHERE queue = _queue.id AND key = _known.key;
+    ELSE
+        UPDATE once SET result = _result, expires_at = clock() + millis((_request -> 'retention_ms')::bigint)
+        WHERE queue = _queue.id AND key = _known.key AND EXISTS (SELECT FROM leased_task(_lease));
+    END IF;
+    RETURN FOUND;
+END $$;

@@ -1,0 +1,35 @@
+-- Time, ids and replies. Requests and replies have their instants and durations in milliseconds.
+
+-- Read it after taking a lock, so that the holders of that lock see the time advance.
+CREATE FUNCTION clock() RETURNS timestamptz
+RETURN coalesce(nullif(current_setting('dtq.test_time', true), '')::timestamptz, date_bin('1 ms', clock_timestamp(), 'epoch'));
+
+-- Saturates after about 3,000 years.
+CREATE FUNCTION millis(_count bigint) RETURNS interval IMMUTABLE
+RETURN int8larger(-1e14::bigint, int8smaller(_count, 1e14::bigint)) * interval '1 ms';
+
+CREATE FUNCTION from_millis(_count bigint) RETURNS timestamptz STABLE RETURN timestamptz 'epoch' + millis(_count);
+
+-- Returns NULL for 'infinity'.
+CREATE FUNCTION to_millis(_at timestamptz) RETURNS bigint STABLE
+RETURN (date_part('epoch', nullif(_at, 'infinity')) * 1000)::bigint;
+
+CREATE FUNCTION millis_until(_at timestamptz) RETURNS bigint RETURN int8larger(to_millis(_at) - to_millis(clock()), 0);
+
+-- `BATCH` of the store contract.
+CREATE FUNCTION batch_size() RETURNS int IMMUTABLE RETURN 128;
+
+CREATE FUNCTION id_of(_public_id text) RETURNS bigint IMMUTABLE RETURN left(split_part(_public_id, '-', -1), 18)::bigint;
+
+CREATE FUNCTION texts(_array jsonb) RETURNS text[] IMMUTABLE RETURN ARRAY(SELECT jsonb_array_elements_text(_array));
+
+CREATE FUNCTION last_items(_items jsonb[], _count int) RETURNS jsonb[] IMMUTABLE
+RETURN _items[cardinality(_items) - _count + 1:];
+
+-- Payloads, results and checkpoints travel beside the JSON, as attachments.
+CREATE TYPE reply AS (body json, attachments bytea[]);
+
+-- Returns a task unless its retention is over.
+CREATE FUNCTION find_task(_public_id text, _now timestamptz) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+    SELECT * FROM tasks WHERE id = id_of(_public_id) AND public_id = _public_id AND coalesce(delete_at, 'infinity') > _now
+$$;

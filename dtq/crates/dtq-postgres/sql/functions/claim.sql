@@ -1,0 +1,250 @@
+-- `TaskStore::claim` and `TaskStore::next_work`. Claims also do the chores of their queue, so there is no leader.
+
+-- Returns when a claim must next promote a task, let one expire, return a schedule, or release a group that a dead letter holds.
+CREATE FUNCTION first_timer(_queue int) RETURNS timestamptz LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN least(min(timer_at),
+                 (SELECT check_at FROM schedules WHERE queue = _queue AND check_at IS NOT NULL ORDER BY check_at LIMIT 1),
+                 (SELECT held_until FROM order_members WHERE queue = _queue AND held_until IS NOT NULL ORDER BY held_until LIMIT 1))
+    FROM unnest('{delayed,retrying,waiting,queued}'::status[]) AS own, LATERAL (
+        SELECT timer_at FROM tasks WHERE queue = _queue AND status = own AND timer_at < 'infinity' ORDER BY timer_at LIMIT 1) AS first;
+END $$;
+
+-- `_known` was the first timer before the claim. It may have been the expiry of a task that has now started.
+CREATE FUNCTION time_to_timer(_claim claim, _known timestamptz) RETURNS bigint
+RETURN millis_until(CASE WHEN _known IS NOT NULL THEN first_timer(_claim.queue) END);
+
+CREATE FUNCTION first_lease_end(_queue int) RETURNS timestamptz LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN lease_until FROM tasks WHERE queue = _queue AND lease_until IS NOT NULL ORDER BY lease_until LIMIT 1;
+END $$;
+
+-- Takes a batch of each status, so that a retry does not wait for a backlog of delayed tasks.
+CREATE FUNCTION fire_timers(_queue int) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _id bigint;
+    _task tasks;
+BEGIN
+    PERFORM leave_order(ARRAY(SELECT task FROM order_members WHERE queue = _queue AND held_until <= _now ORDER BY held_until LIMIT batch_size()));
+    FOR _id IN SELECT id FROM unnest('{delayed,retrying,waiting,queued}'::status[]) AS own, LATERAL (
+                   SELECT id, timer_at FROM tasks WHERE queue = _queue AND status = own AND timer_at <= _now
+                   ORDER BY timer_at, id LIMIT batch_size()) AS due
+               ORDER BY own <> 'queued', timer_at, own, id
+    LOOP
+        _task := lock_task(_id);
+        IF _task.timer_at <= _now THEN
+            PERFORM promote(_task);
+        END IF;
+    END LOOP;
+END $$;
+
+-- Gives new leases to the tasks that the worker owns but does not know of, because a reply was lost.
+CREATE FUNCTION redeliver(INOUT _claim claim, OUT _more boolean) LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _task record;
+BEGIN
+    _more := false;
+    _claim.lease := nextval('numbers');
+    FOR _task IN SELECT id, length(payload) AS bytes FROM tasks
+                 WHERE queue = _claim.queue AND lease_until IS NOT NULL AND worker = _claim.worker
+                   AND NOT _claim.holding @> jsonb_build_array(jsonb_build_object('id', public_id, 'lease', lease))
+                 ORDER BY lease_until, id FOR NO KEY UPDATE
+    LOOP
+        _more := _claim.slots = 0;
+        EXIT WHEN _more;
+        UPDATE tasks SET lease = _claim.lease, lease_ms = _claim.lease_ms, lease_until = _now + millis(_claim.lease_ms), started_at = _now
+        WHERE id = _task.id;
+        _claim.started := _claim.started || _task.id;
+        _claim.bytes_left := _claim.bytes_left - _task.bytes;
+        _claim.slots := CASE WHEN _claim.bytes_left > 0 THEN _claim.slots - 1 ELSE 0 END;
+        _claim.quota := _claim.quota - (SELECT (name = ANY (_claim.quota_names))::int FROM tasks WHERE id = _task.id);
+    END LOOP;
+END $$;
+
+CREATE FUNCTION note_restrictions(INOUT _claim claim) LANGUAGE plpgsql AS $$
+BEGIN
+    _claim.restricted := _claim.unknown || CASE WHEN _claim.quota < _claim.slots + 1 THEN _claim.quota_names END || ARRAY(
+        SELECT name FROM limits WHERE queue = _claim.queue AND (concurrency IS NOT NULL OR rate IS NOT NULL OR held_until > clock()));
+    _claim.by_name := false;
+    IF _claim.restricted <> '{}' THEN
+        _claim.by_name := EXISTS (SELECT FROM unnest(_claim.restricted) AS own
+                                  WHERE (SELECT true FROM queued_with_name(_claim.queue, '', own) LIMIT 1));
+    END IF;
+END $$;
+
+-- The fields of a `ClaimReply`, apart from the deliveries.
+CREATE TYPE claim_report AS (
+    more boolean, has_suspects boolean, over_quota boolean, paused boolean, needs_manifest boolean, lost json[],
+    next_due_ms bigint, next_upkeep_ms bigint
+);
+
+CREATE FUNCTION claim_reply(_claim claim, _report claim_report) RETURNS reply LANGUAGE plpgsql AS $$
+DECLARE
+    _tasks json;
+    _schedules json;
+    _payloads bytea[];
+BEGIN
+    IF _claim.started <> '{}' THEN
+        SELECT json_agg(delivery), array_agg(task.payload) INTO _tasks, _payloads
+        FROM unnest(_claim.started) AS own, LATERAL (SELECT * FROM tasks WHERE id = own LIMIT 1) AS task, LATERAL (
+            SELECT public_id AS id, name, attempt, priority, crashes, metadata, is_reclaimed, is_suspect, has_checkpoint,
+                   names IS NOT NULL AS has_keys, to_millis(waiting_since) AS ready_at, to_millis(expires_at) AS expires_at,
+                   max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow) AS delivery;
+    END IF;
+    -- A worker with free slots looks for lost tasks while any are running.
+    IF _report.next_upkeep_ms IS NULL AND _report.paused IS NOT TRUE THEN
+        IF _claim.started <> '{}' THEN
+            _report.next_upkeep_ms := 1000;
+        ELSE
+            _report.next_upkeep_ms := 1000 FROM tasks WHERE queue = _claim.queue AND lease_until IS NOT NULL ORDER BY lease_until DESC LIMIT 1;
+        END IF;
+    END IF;
+    IF _claim.due_schedules IS NOT NULL THEN
+        SELECT json_agg(schedule_json(own)), _payloads || array_agg(payload) INTO _schedules, _payloads FROM unnest(_claim.due_schedules) AS own;
+    END IF;
+    RETURN (json_build_object('now', to_millis(clock()), 'lease', _claim.lease, 'tasks', _tasks, 'schedules', _schedules,
+                              'report', json_strip_nulls(to_json(_report))), _payloads);
+END $$;
+
+-- Starts a suspect and then other tasks, as far as the limits of the queue permit.
+CREATE FUNCTION start_within_limits(INOUT _claim claim, INOUT _report claim_report, _queue queues) LANGUAGE plpgsql AS $$
+DECLARE
+    _gate gate := queue_gate(_queue);
+    _is_capped boolean := (_gate.room < _claim.slots) IS TRUE;
+    _redelivered int := cardinality(_claim.started);
+    _suspect candidate[];
+    _suspect_at timestamptz;
+    _next_start timestamptz;
+BEGIN
+    _claim.slots := least(_claim.slots, _gate.room);
+    _report.has_suspects := has_suspects(_queue.id);
+    IF _report.has_suspects AND _claim.accepts_suspect AND _claim.slots > 0 THEN
+        SELECT * INTO _suspect, _suspect_at FROM next_suspect(_claim);
+        _claim := start_candidates(_claim, _suspect, 1);
+        _report.has_suspects := has_suspects(_queue.id);
+    END IF;
+    _claim := start_in_order(_claim, _queue);
+    IF _gate.rate IS NOT NULL AND cardinality(_claim.started) > _redelivered THEN
+        UPDATE claim_states SET rate_used_to = _gate.rate_used_to + time_of_starts(_gate.rate, cardinality(_claim.started) - _redelivered)
+        WHERE queue = _queue.id;
+    END IF;
+
+    SELECT min(_start_at) FILTER (WHERE _name <> ALL (skipped_names(_claim))), bool_or(_claim.quota <= 0 AND _name = ANY (_claim.quota_names))
+    INTO _next_start, _report.over_quota FROM start_times(_queue.id);
+    IF _is_capped AND _claim.slots = 0 AND (_next_start IS NOT NULL OR _report.has_suspects) THEN
+        -- The end of a running task wakes the workers, so only the rate gives a time.
+        _next_start := greatest(_next_start, (queue_gate(_queue)).start_at);
+    ELSIF _next_start <= clock() AND (_claim.slots = 0 OR _claim.skips_left <= 0) THEN
+        _report.more := true;
+    END IF;
+    _report.next_due_ms := millis_until(least(_suspect_at, CASE WHEN _next_start > clock() THEN _next_start END));
+END $$;
+
+CREATE FUNCTION claim_with_lock(_claim claim, _report claim_report, _timer timestamptz, _has_lost_tasks boolean) RETURNS reply
+LANGUAGE plpgsql AS $$
+DECLARE
+    _queue queues := lock_queue(_claim.queue);
+    _result record;
+BEGIN
+    IF _claim.holding IS NOT NULL THEN
+        _result := redeliver(_claim);
+        _claim := _result._claim;
+        _report.more := _result._more;
+    END IF;
+    IF _queue.pause IS NOT NULL OR _report.needs_manifest THEN
+        _report.paused := _queue.pause IS NOT NULL;
+        _report.needs_manifest := NOT _report.paused;
+        _report.more := NOT _report.paused;
+        RETURN claim_reply(_claim, _report);
+    END IF;
+
+    IF _timer <= clock() THEN
+        PERFORM fire_timers(_queue.id);
+        _claim.due_schedules := take_due_schedules(_queue.id);
+        _timer := first_timer(_queue.id);
+    END IF;
+    IF _has_lost_tasks AND clock() <= from_millis(_claim.reclaim_until_ms) THEN
+        _report.lost := reclaim(_queue.id);
+        _timer := first_timer(_queue.id);
+    END IF;
+    IF _queue.recheck_after IS NOT NULL THEN
+        PERFORM continue_recheck(_queue);
+        _report.more := _report.more OR (SELECT recheck_after IS NOT NULL FROM queues WHERE id = _queue.id);
+    END IF;
+
+    _claim := note_restrictions(_claim);
+    -- Only that way are expired tasks ended, instead of being passed over by every claim.
+    _claim.by_name := _claim.by_name OR (_timer <= clock()) IS TRUE;
+    _result := start_within_limits(_claim, _report, _queue);
+    _claim := _result._claim;
+    _report := _result._report;
+    _report.next_due_ms := least(_report.next_due_ms, time_to_timer(_claim, _timer));
+    RETURN claim_reply(_claim, _report);
+END $$;
+
+CREATE FUNCTION claim(_queue queues, _request jsonb, _events_to_keep bigint) RETURNS reply LANGUAGE plpgsql AS $$
+DECLARE
+    _claim claim := jsonb_populate_record(NULL::claim, _request);
+    _report claim_report;
+    _is_clean boolean := clean_up_after(_queue.id, '1 s', _events_to_keep);
+    _timer timestamptz := first_timer(_queue.id);
+    _now timestamptz := clock();
+    _has_lost_tasks boolean := _claim.reclaim_until_ms IS NOT NULL AND EXISTS (SELECT FROM tasks WHERE queue = _queue.id AND lease_until <= _now);
+BEGIN
+    _claim.queue := _queue.id;
+    _claim.started := '{}';
+    _claim.skips_left := batch_size();
+    _claim.bytes_left := 4 << 20;
+    IF _queue.id IS NULL THEN
+        RETURN claim_reply(_claim, ROW(false, false, false, false, false, NULL, NULL, NULL));
+    END IF;
+
+    IF NOT _is_clean THEN
+        _report.next_upkeep_ms := 1;
+    END IF;
+    IF _claim.manifest IS NOT NULL THEN
+        _report.needs_manifest := NOT EXISTS (SELECT FROM manifests WHERE queue = _queue.name AND hash = _claim.manifest);
+    END IF;
+
+    IF _timer <= clock() OR _has_lost_tasks OR _report.needs_manifest
+       OR num_nonnulls(_claim.holding, _queue.pause, _queue.concurrency, _queue.rate, _queue.recheck_after) > 0
+       OR has_turns(_queue.id) OR has_suspects(_queue.id)
+    THEN
+        RETURN claim_with_lock(_claim, _report, _timer, _has_lost_tasks);
+    END IF;
+    _claim := note_restrictions(_claim);
+    IF _claim.by_name THEN
+        RETURN claim_with_lock(_claim, _report, _timer, _has_lost_tasks);
+    END IF;
+
+    _claim := start_unrestricted(_claim, _queue, level_of(0), _claim.slots);
+    _report.more := _claim.slots = 0 AND has_ungrouped(_queue.id);
+    _report.next_due_ms := time_to_timer(_claim, _timer);
+    RETURN claim_reply(_claim, _report);
+END $$;
+
+-- Returns when a claim that skips some names has work. `_with_checks` adds the checks for lost tasks and suspects.
+CREATE FUNCTION next_work_in(_queue queues, _unknown text[], _with_checks boolean) RETURNS timestamptz LANGUAGE plpgsql AS $$
+DECLARE
+    _next timestamptz := (SELECT min(_start_at) FROM start_times(_queue.id) WHERE _name <> ALL (_unknown));
+    _gate gate;
+BEGIN
+    IF _next IS NOT NULL THEN
+        _gate := queue_gate(_queue);
+        _next := CASE WHEN _gate.has_permit THEN greatest(_next, _gate.start_at) END;
+    END IF;
+    IF _with_checks AND (first_lease_end(_queue.id) IS NOT NULL OR has_suspects(_queue.id)) THEN
+        _next := least(_next, first_lease_end(_queue.id), clock() + interval '1 s');
+    END IF;
+    RETURN least(_next, first_timer(_queue.id),
+                 CASE WHEN _queue.recheck_after IS NOT NULL OR clock_was_set_back(_queue.id) THEN clock() END);
+END $$;
+
+CREATE FUNCTION next_work(_request jsonb) RETURNS json LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN to_json(ARRAY(
+        SELECT (SELECT millis_until(next_work_in(queues, unknown, with_checks)) FROM queues WHERE name = own AND pause IS NULL)
+        FROM jsonb_to_record(_request) AS request (names text[], unknown text[], with_checks boolean), unnest(names) AS own));
+END $$;

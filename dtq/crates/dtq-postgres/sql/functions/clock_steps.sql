@@ -1,0 +1,35 @@
+-- After the clock was set back, a wait that began in the future begins again. This never shortens a wait.
+
+-- Returns false if delays are left.
+CREATE FUNCTION restart_waits(_queue int) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    _max_delays constant int := 10000;
+    _now timestamptz := clock();
+    _delays int;
+BEGIN
+    UPDATE tasks SET lease_until = _now + millis(lease_ms) WHERE queue = _queue AND lease_until > _now + millis(lease_ms);
+    UPDATE limits SET held_until = _now + held_for WHERE queue = _queue AND held_until > _now + held_for;
+    UPDATE group_states SET held_until = _now + held_for WHERE queue = _queue AND held_until > _now + held_for;
+    UPDATE queues SET recheck_after = '' WHERE id = _queue;
+
+    -- The new revision rejects a run that was computed before the step.
+    UPDATE schedules
+    SET revision = nextval('numbers'), declared_until = timestamptz_smaller(declared_until, _now + declaration_ttl()),
+        check_at = CASE WHEN check_at > _now AND NOT is_suspended THEN _now ELSE check_at END
+    WHERE queue = _queue;
+    UPDATE schedules SET next_at = NULL, since = _now WHERE queue = _queue AND is_suspended AND next_at > _now;
+
+    UPDATE tasks
+    SET (waiting_since, due_at, timer_at) = (
+        SELECT _now, due, least(due, expires_at) FROM from_millis(to_millis(_now) + to_millis(due_at) - to_millis(waiting_since)) AS due)
+    WHERE id = ANY (ARRAY(SELECT id FROM tasks WHERE queue = _queue AND status < 'queued' AND timer_at > _now AND due_at < 'infinity'
+                          AND waiting_since > _now AND NOT due_is_absolute LIMIT _max_delays));
+    GET DIAGNOSTICS _delays := ROW_COUNT;
+    PERFORM note_work();
+    RETURN _delays < _max_delays;
+END $$;
+
+CREATE FUNCTION clock_was_set_back(_queue int) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN cleaned_at >= clock() + interval '1 s' FROM claim_states WHERE queue = _queue;
+END $$;

@@ -1,0 +1,180 @@
+-- `TaskStore::enqueue`.
+
+-- A task to enqueue. Most fields are columns of `tasks`.
+CREATE TYPE call AS (
+    name text, names text[], group_name text, priority int, metadata jsonb, on_failure jsonb,
+    delay_ms bigint, due_at_ms bigint, age_ms bigint, max_wait_ms bigint,
+    max_attempts bigint, max_crashes bigint, timeout_ms bigint, retention_ms bigint, ttl_ms bigint, dead_letter boolean,
+    workflow boolean, idempotency_key text, key_retention_ms bigint, unique_key text, unique_period_ms bigint, ordering text,
+    payload_hash bigint, has_secrets boolean, schedule text, origin origin, uses_outbox boolean, expires_on_arrival boolean,
+    is_repeated boolean  -- an earlier call of the request has one of its keys, or its ordered group
+);
+
+CREATE FUNCTION due_time(_call call, _now timestamptz) RETURNS timestamptz STABLE
+RETURN greatest(_now, _now + millis(_call.delay_ms), from_millis(_call.due_at_ms));
+
+CREATE FUNCTION expiry_of(_call call, _now timestamptz) RETURNS timestamptz STABLE
+RETURN _now + millis(_call.ttl_ms - coalesce(_call.age_ms, 0));
+
+-- Inserts tasks whose keys are free, and returns their ids. `_wait`: they follow another task.
+CREATE FUNCTION insert_tasks(_queue queues, _calls call[], _payloads bytea[], _wait boolean DEFAULT false) RETURNS text[]
+LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _ids text[];
+    _lanes lane[];
+    _with_keys bigint[];
+    _with_order bigint[];
+BEGIN
+    WITH numbered AS (
+        SELECT call.*, nextval('numbers') AS id, _payloads[row_number() OVER ()] AS payload, expiry_of(call, _now) AS expires_at,
+               CASE WHEN _wait THEN 'infinity' ELSE nullif(due_time(call, _now), _now) END AS due_at
+        FROM unnest(_calls) AS call
+    ), inserted AS (
+        INSERT INTO tasks (
+            id, queue, public_id, status, enqueued_at, waiting_since, due_at, expires_at, timer_at, level, position,
+            group_name, has_group, has_secrets,
+            name, names, priority, metadata, on_failure, payload, payload_hash,
+            max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
+            idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, due_is_absolute)
+        SELECT id, _queue.id, concat(_queue.name, ':', priority, '-', to_millis(_now), '-', id),
+               CASE WHEN _wait THEN 'waiting' WHEN due_at IS NULL THEN 'queued' ELSE 'delayed'::status END,
+               _now, _now, due_at, expires_at, least(due_at, expires_at),
+               CASE WHEN due_at IS NULL THEN level_of(priority) END, CASE WHEN due_at IS NULL THEN id END,
+               coalesce(group_name, ''), (group_name <> '') IS TRUE, has_secrets IS TRUE,
+               name, names, priority, metadata, on_failure, payload, payload_hash,
+               max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
+               idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, (due_at_ms > to_millis(_now)) IS TRUE
+        FROM numbered
+        RETURNING id, public_id, status, name, has_group, group_name, level, ordering,
+                  idempotency_key IS NOT NULL OR unique_key IS NOT NULL AND ordering IS DISTINCT FROM 'merge' AS holds_keys
+    ), recorded AS (
+        INSERT INTO changes (queue, at, event, became, subjects, attempts)
+        SELECT _queue.id, _now, 'queued', status, array_agg(public_id), array_agg(1::bigint) FROM inserted GROUP BY status
+    )
+    SELECT array_agg(public_id), array_agg((name, group_name, level)::lane) FILTER (WHERE has_group AND status = 'queued'),
+           array_agg(id) FILTER (WHERE holds_keys), array_agg(id) FILTER (WHERE ordering IS NOT NULL)
+    INTO _ids, _lanes, _with_keys, _with_order FROM inserted;
+
+    IF _lanes IS NOT NULL THEN
+        PERFORM join_turns(_queue.id, _lanes);
+    END IF;
+    IF _with_keys IS NOT NULL THEN
+        PERFORM take_keys(_with_keys, _with_unique_keys => _calls[1].expires_on_arrival IS NOT TRUE);
+    END IF;
+    IF _with_order IS NOT NULL THEN
+        PERFORM join_order(_with_order), set_latest_calls(_queue.id, _calls, _ids);
+    END IF;
+    PERFORM note_work();
+    RETURN _ids;
+END $$;
+
+-- Inserts a task that may have to follow another one.
+CREATE FUNCTION insert_task(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _waits boolean := false;
+BEGIN
+    -- A delayed successor begins to wait when it is due.
+    IF _call.ordering <> 'merge' OR _call.ordering = 'merge' AND due_time(_call, _now) = _now THEN
+        _waits := last_in_order(_queue.id, _call.ordering, order_key(_call.ordering, _call.unique_key, coalesce(_call.group_name, '')),
+                                _call.names) IS NOT NULL;
+    END IF;
+    RETURN to_json((insert_tasks(_queue, ARRAY[_call], ARRAY[_payload], _waits))[1]);
+END $$;
+
+-- Returns the outcome of a call if another task has one of its keys.
+CREATE FUNCTION task_of_key(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _holder text := holder_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names);
+    _is_repeated boolean := _holder IS NOT NULL;
+BEGIN
+    IF NOT _is_repeated AND _call.expires_on_arrival THEN
+        RETURN NULL;
+    ELSIF NOT _is_repeated AND _call.ordering = 'merge' THEN
+        RETURN merge_call(_queue, _call, _payload);
+    END IF;
+    _holder := coalesce(_holder, holder_of(_queue.id, '{unique,unique_for_period}', _call.unique_key, _call.names));
+    IF _holder IS NULL THEN
+        RETURN NULL;
+    END IF;
+    RETURN json_build_object('holder', _holder, 'other_arguments', (payload_hash <> _call.payload_hash) IS TRUE,
+                             'in_progress', _is_repeated AND status <= 'running')
+    FROM (SELECT) AS always LEFT JOIN tasks ON id = id_of(_holder);
+END $$;
+
+-- Returns the positions of the calls that may meet another task with their key or in their ordered group.
+CREATE FUNCTION contested_calls(_queue int, _calls call[]) RETURNS int[] LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT ordinality FROM unnest(_calls) WITH ORDINALITY
+        WHERE names IS NOT NULL AND (
+            is_repeated OR expires_on_arrival
+            OR (SELECT true FROM keys WHERE queue = _queue AND key = idempotency_key LIMIT 1)
+            OR (SELECT true FROM keys WHERE queue = _queue AND key = unique_key AND kind <> 'latest_call' LIMIT 1)
+            OR (SELECT true FROM order_members
+                WHERE (queue, merges, key) = (_queue, ordering = 'merge', order_key(ordering, unique_key, coalesce(group_name, ''))) LIMIT 1)));
+END $$;
+
+-- Returns for each call the id of its new task, or an object that says why there is none.
+CREATE FUNCTION enqueue(_queue queues, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _calls call[] := ARRAY(SELECT jsonb_populate_recordset(NULL::call, _request));
+    _has_keys boolean := _request @? '$[*].names';
+    _depth bigint;
+    _one_by_one int[] := '{}';
+    _next int;
+    _done int := 0;
+    _outcomes json[];
+BEGIN
+    IF _has_keys OR _queue.max_depth IS NOT NULL OR _request @? '$[*].group_name' THEN
+        _queue := lock_queue(_queue.id);
+    END IF;
+    IF _queue.max_depth IS NOT NULL THEN
+        _depth := depth_of(_queue.id);
+    END IF;
+    IF _depth + cardinality(_calls) > _queue.max_depth THEN
+        _one_by_one := ARRAY(SELECT generate_subscripts(_calls, 1));
+    ELSIF _has_keys THEN
+        _one_by_one := contested_calls(_queue.id, _calls);
+    END IF;
+    IF _one_by_one = '{}' THEN
+        RETURN to_json(insert_tasks(_queue, _calls, _payloads));
+    END IF;
+
+    -- The calls between those are inserted together.
+    FOREACH _next IN ARRAY _one_by_one || cardinality(_calls) + 1 LOOP
+        IF _next > _done + 1 THEN
+            _outcomes := _outcomes || ARRAY(SELECT to_json(unnest(insert_tasks(_queue, _calls[_done + 1:_next - 1], _payloads[_done + 1:_next - 1]))));
+        END IF;
+        EXIT WHEN _next > cardinality(_calls);
+        _outcomes := _outcomes || coalesce(
+            task_of_key(_queue, _calls[_next], _payloads[_next]),
+            CASE WHEN _depth >= _queue.max_depth THEN json_build_object('depth', _depth, 'limit', _queue.max_depth) END,
+            insert_task(_queue, _calls[_next], _payloads[_next]));
+        _depth := _depth + (json_typeof(_outcomes[_next]) = 'string')::int;
+        _done := _next;
+    END LOOP;
+    RETURN to_json(_outcomes);
+END $$;
+
+-- Like `FailureHandler::task_for`.
+CREATE FUNCTION enqueue_failure_handler(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _call call := jsonb_populate_record(NULL::call, _task.on_failure);
+    _kind text := last_failure(_task.failures) ->> 'kind';
+    _message text := last_failure(_task.failures) ->> 'message';
+    _opening text;
+BEGIN
+    IF _task.status = 'expired' THEN
+        _kind := 'expired';
+        _message := concat('its time to live ended', '; last error: ' || _message);
+    END IF;
+    _call.metadata := _task.metadata;
+    _opening := format('{%s:{"id":"%s","error":{"kind":"%s","message":%s},"args":',
+                       _task.on_failure -> 'argument', _task.public_id, _kind, to_json(_message));
+    -- A payload is not text, so no client undoes the escapes of src/json.rs in it.
+    _opening := replace(replace(_opening, E'\\u0001\\u0001', E'\\u0000'), E'\\u0001\\u0002', E'\\u0001');
+    PERFORM insert_tasks(queues, ARRAY[_call], ARRAY[convert_to(_opening, 'UTF8') || _task.payload || '}}'::bytea])
+    FROM queues WHERE id = _task.queue;
+END $$;

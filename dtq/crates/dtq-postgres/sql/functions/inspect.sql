@@ -1,0 +1,144 @@
+-- The calls that only read.
+
+CREATE FUNCTION task_json(_task tasks, _failures int) RETURNS json STABLE
+RETURN json_build_object(
+    'id', _task.public_id, 'name', _task.name, 'status', _task.status, 'attempt', _task.attempt, 'priority', _task.priority,
+    'max_attempts', _task.max_attempts, 'max_crashes', _task.max_crashes, 'timeout_ms', _task.timeout_ms,
+    'retention_ms', _task.retention_ms, 'ttl_ms', _task.ttl_ms, 'dead_letter', _task.dead_letter, 'workflow', _task.workflow,
+    'group', nullif(_task.group_name, ''), 'idempotency_key', _task.idempotency_key, 'unique_key', _task.unique_key,
+    'ordering', _task.ordering, 'metadata', _task.metadata, 'worker', _task.worker,
+    'on_failure', _task.on_failure || jsonb_build_object('task', _task.on_failure -> 'name', 'max_attempts', _task.on_failure -> 'max_attempts'),
+    'waiting_since', to_millis(_task.waiting_since), 'timer_at', to_millis(_task.timer_at), 'started_at', to_millis(_task.started_at),
+    'finished_at', to_millis(_task.finished_at), 'discarded_at', to_millis(_task.discarded_at),
+    'requeued_at', to_millis(_task.requeued_at), 'requeues', _task.requeues, 'earlier_attempts', _task.earlier_attempts,
+    'cancel_requested', _task.status = 'running' AND _task.cancel_reason IS NOT NULL,
+    'failures', coalesce(last_items(_task.failures, _failures), '{}'));
+
+CREATE FUNCTION get_task(_id text, OUT _reply reply) LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+BEGIN
+    SELECT json_build_object('task', task_json(own, 20), 'progress', progress, 'log', coalesce(log, '{}')), ARRAY[payload, result, checkpoint]
+    INTO _reply FROM find_task(_id, _now) AS own LEFT JOIN reports ON task = id;
+END $$;
+
+-- Returns a page of tasks, each with its position as an object that `after` accepts. The order and its direction vary, so the statement
+-- is put together here.
+CREATE FUNCTION list_tasks(_queue int, _request jsonb, OUT _reply reply) LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _status status := _request ->> 'status';
+    _is_reversed boolean := _request -> 'newest_first';
+    _columns text[] := CASE WHEN _status < 'queued' THEN '{timer_at,id}' WHEN _status = 'queued' THEN '{level,position}'
+                            WHEN _status = 'running' THEN '{enqueued_at,id}' ELSE '{delete_at,id}'::text[] END;
+    _parts text[] := CASE
+        WHEN _status < 'queued' THEN ARRAY['status = $2 AND timer_at IS NOT NULL']
+        WHEN _status = 'queued' THEN ARRAY['NOT has_group AND position IS NOT NULL',
+                                           'has_group AND position IS NOT NULL']
+        WHEN _status = 'running' THEN ARRAY['lease_until IS NOT NULL']
+        ELSE ARRAY['status = $2 AND delete_at > $3 AND discarded_at IS NULL'] END;
+    _order text := format('ORDER BY %I %3$s, %2$I %3$s LIMIT $5', _columns[1], _columns[2], CASE WHEN _is_reversed THEN 'DESC' END);
+    _after text := CASE WHEN _request ? 'after' THEN
+        format('AND (%I, %I) %s (($4).%1$I, ($4).%2$I)', _columns[1], _columns[2], CASE WHEN _is_reversed THEN '<' ELSE '>' END) END;
+    _position tasks;
+BEGIN
+    BEGIN
+        _position := jsonb_populate_record(NULL::tasks, (_request ->> 'after')::jsonb);
+    EXCEPTION WHEN data_exception THEN
+        RETURN;
+    END;
+    EXECUTE format(
+        $page$SELECT json_build_object('now', to_millis($3), 'tasks', coalesce(json_agg(json_build_object(
+                         'task', task_json(tasks, 1), 'position', jsonb_build_object(%1$L, page.%1$I, %2$L, page.%2$I)::text)), '[]')),
+                     array_agg(substr((tasks).payload, 1, $6))
+              FROM (SELECT * FROM (%3$s) AS parts %4$s) AS page$page$,
+        _columns[1], _columns[2],
+        (SELECT string_agg(format('(SELECT tasks, %I, %I FROM tasks WHERE queue = $1 AND %s %s %s)', _columns[1], _columns[2], part, _after, _order),
+                           ' UNION ALL ') FROM unnest(_parts) AS part),
+        _order)
+    INTO _reply USING _queue, _status, _now, _position, (_request -> 'limit')::int, (_request -> 'preview')::int;
+END $$;
+
+CREATE FUNCTION queue_status(_queue int) RETURNS json LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN json_build_object(
+        'counts', counts_of(_queue),
+        'next_due_ms', millis_until(first_timer(_queue)),
+        'failing_since', (SELECT to_millis(failing_since) FROM tasks WHERE queue = _queue AND failing_since IS NOT NULL
+                          ORDER BY failing_since LIMIT 1),
+        'oldest_ready', (SELECT to_millis(min(waiting_since)) FROM generate_series(-1, level_of(0)) AS own, unnest('{t,f}'::boolean[]) AS kind, LATERAL (
+            SELECT waiting_since FROM tasks WHERE queue = _queue AND has_group = kind AND level = own AND position IS NOT NULL
+            ORDER BY position LIMIT 1) AS first));
+END $$;
+
+-- Here and below, a list has `QueuedGroup::LISTED` entries, and a count stops at 100,000.
+CREATE FUNCTION describe_name(_limits limits) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _gate gate := name_gate(_limits);
+    -- An unused rate delays no task.
+    _room bigint := CASE WHEN _gate.is_stopped OR _limits.rate_used_to >= _now + interval '1 ms' THEN _gate.room
+                         ELSE int8larger(_limits.concurrency - _gate.running, 0) END;
+BEGIN
+    RETURN (
+        WITH groups AS (
+            SELECT group_name, sum(queued) AS queued
+            FROM (SELECT * FROM turns WHERE queue = _limits.queue AND name = _limits.name LIMIT 100000) AS counted GROUP BY group_name
+        )
+        SELECT json_build_object(
+            'name', _limits.name, 'declared', coalesce(_limits.declared, '{}'), 'overrides', coalesce(_limits.overrides, '{}'),
+            'held_until', CASE WHEN _limits.held_until > _now THEN to_millis(_limits.held_until) END,
+            'running', coalesce(_gate.running, 0),
+            'throttled', (SELECT count(*) FROM (SELECT FROM queued_with_name(_limits.queue, '', _limits.name)
+                                                WHERE _room IS NOT NULL OFFSET _room LIMIT 100000) AS counted),
+            'queued_groups', (SELECT count(*) FROM groups),
+            'busiest_groups', ARRAY(
+                SELECT json_build_object('group', group_name, 'queued', queued, 'held_until', (
+                    SELECT CASE WHEN held_until > _now THEN to_millis(held_until) END FROM group_states
+                    WHERE (queue, group_name, name) = (_limits.queue, busiest.group_name, _limits.name)))
+                FROM (SELECT * FROM groups ORDER BY queued DESC, group_name DESC LIMIT 20) AS busiest)));
+END $$;
+
+CREATE FUNCTION describe_limits(_queue queues) RETURNS json LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN (
+        WITH names AS (
+            SELECT name FROM limits
+            WHERE queue = _queue.id AND ((declared - 'batch_size') || overrides <> '{}' OR held_until > clock())
+            UNION SELECT name FROM (SELECT name FROM turns WHERE queue = _queue.id LIMIT 100000) AS counted
+        ), overridden AS (
+            SELECT * FROM group_overrides WHERE queue = _queue.id
+        ), holders AS (
+            SELECT member.*, public_id, finished_at FROM order_members AS member, LATERAL (
+                SELECT * FROM tasks WHERE id = member.task AND name = member.name LIMIT 1) AS dead_letter
+            WHERE member.queue = _queue.id AND held_until IS NOT NULL
+        )
+        SELECT json_build_object(
+            'pause', _queue.pause, 'declared', _queue.declared, 'effective', _queue.declared || _queue.overrides, 'counts', counts_of(_queue.id),
+            'tasks', ARRAY(SELECT describe_name(limits_of(_queue.id, name)) FROM names ORDER BY name),
+            'overridden_group_count', (SELECT count(*) FROM overridden),
+            'paused_group_count', (SELECT count(pause) FROM overridden),
+            'paused_groups', ARRAY(
+                SELECT json_build_object('group', group_name, 'pause', pause, 'queued', (
+                    SELECT coalesce(sum(queued), 0) FROM turns WHERE queue = _queue.id AND group_name = paused.group_name))
+                FROM (SELECT * FROM overridden WHERE pause IS NOT NULL ORDER BY pause -> 'since', group_name LIMIT 20) AS paused),
+            'held_group_count', (SELECT count(*) FROM holders),
+            'held_groups', ARRAY(
+                SELECT json_build_object('id', public_id, 'name', name, 'group', key, 'since', to_millis(finished_at),
+                                         'waiting', (SELECT count(*) - 1 FROM members_of(queue, false, key, name)))
+                FROM (SELECT * FROM holders ORDER BY held_until, task LIMIT 20) AS oldest))
+        WHERE _queue.id IS NOT NULL);
+END $$;
+
+CREATE FUNCTION read_overrides(_queue int, _request jsonb) RETURNS json STABLE
+RETURN to_json(ARRAY(SELECT group_overrides FROM group_overrides WHERE queue = _queue AND group_name >= _request ->> 'from'
+                     ORDER BY group_name LIMIT (_request -> 'limit')::bigint));
+
+CREATE FUNCTION read_audit(_queue int, _request jsonb) RETURNS json STABLE
+RETURN (SELECT coalesce(json_agg(entry), '[]') FROM (
+    SELECT number, to_millis(at) AS at, tasks, action, target, actor, reason FROM audit
+    WHERE queue = _queue AND number < (_request -> 'before')::bigint ORDER BY number DESC LIMIT (_request -> 'limit')::bigint) AS entry);
+
+CREATE FUNCTION describe_server() RETURNS json
+RETURN json_build_object('now', to_millis(clock()), 'version', split_part(current_setting('server_version'), ' ', 1),
+                         'fsync', current_setting('fsync'), 'synchronous_commit', current_setting('synchronous_commit'));

@@ -1,0 +1,75 @@
+-- Idempotency keys and unique keys. merging.sql has the rules of those that merge calls.
+
+CREATE FUNCTION keys_named(_queue int, _key text, _names text[]) RETURNS SETOF keys LANGUAGE sql STABLE AS $$
+    SELECT * FROM keys WHERE queue = _queue AND key = _key AND name = ANY (_names)
+$$;
+
+-- Returns the task that holds a key under one of these names. Only a key with a period outlasts the record of its task.
+CREATE FUNCTION holder_of(_queue int, _kinds key_kind[], _key text, _names text[], _except text DEFAULT '') RETURNS text
+LANGUAGE plpgsql STRICT AS $$
+DECLARE
+    _now timestamptz := clock();
+BEGIN
+    RETURN holder FROM keys_named(_queue, _key, _names)
+    WHERE kind = ANY (_kinds) AND holder <> _except AND coalesce(expires_at, 'infinity') > _now
+      AND (kind IN ('unique_for_period', 'latest_call') OR (SELECT true FROM find_task(holder, _now)))
+    ORDER BY array_position(_names, name) LIMIT 1;
+END $$;
+
+-- Gives new or requeued tasks their keys, which are all different.
+CREATE FUNCTION take_keys(_ids bigint[], _with_unique_keys boolean DEFAULT true) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO keys (queue, holder, name, kind, key, expires_at)
+    SELECT queue, public_id, unnest(names), own.*
+    FROM tasks, LATERAL (VALUES
+        ('idempotency', idempotency_key, NULL),
+        (CASE WHEN unique_period_ms IS NULL THEN 'unique' ELSE 'unique_for_period'::key_kind END,
+         CASE WHEN _with_unique_keys AND ordering IS DISTINCT FROM 'merge' THEN unique_key END,
+         clock() + millis(unique_period_ms))) AS own (kind, key, expires_at)
+    WHERE id = ANY (_ids) AND key IS NOT NULL
+    ON CONFLICT (queue, key, name, kind) DO UPDATE SET holder = excluded.holder, expires_at = excluded.expires_at;
+END $$;
+
+-- Keeps the latest call for a key until a time, and while the key has unfinished tasks.
+CREATE FUNCTION keep_latest_call(_queue int, _key text, _names text[], _until timestamptz) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE keys
+    SET keep_until = greatest(keep_until, _until),
+        expires_at = CASE WHEN (SELECT task FROM members_of(queue, true, key, name) LIMIT 1) IS NULL THEN greatest(keep_until, _until) END
+    WHERE queue = _queue AND key = _key AND name = ANY (_names) AND kind = 'latest_call';
+END $$;
+
+-- Starts the retention of the idempotency keys of finished tasks, and releases their unique keys.
+CREATE FUNCTION release_keys(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _task record;
+BEGIN
+    FOR _task IN SELECT queue, public_id, names, ordering, idempotency_key, unique_key, delete_at,
+                        least(finished_at + millis(key_retention_ms), delete_at) AS key_expires_at,
+                        unique_period_ms IS NOT NULL AND status = 'succeeded' AS keeps_unique_key
+                 FROM tasks WHERE id = ANY (_ids)
+    LOOP
+        IF _task.idempotency_key IS NOT NULL THEN
+            UPDATE keys SET expires_at = _task.key_expires_at
+            WHERE queue = _task.queue AND key = _task.idempotency_key AND kind = 'idempotency' AND holder = _task.public_id;
+        END IF;
+        IF _task.ordering = 'merge' THEN
+            PERFORM keep_latest_call(_task.queue, _task.unique_key, _task.names, _task.delete_at);
+        ELSIF _task.unique_key IS NOT NULL AND NOT _task.keeps_unique_key THEN
+            DELETE FROM keys WHERE queue = _task.queue AND key = _task.unique_key AND kind <> 'idempotency' AND holder = _task.public_id;
+        END IF;
+    END LOOP;
+END $$;
+
+CREATE FUNCTION find_by_key(_queue int, _key text) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+BEGIN
+    RETURN coalesce(json_agg(matches), '[]') FROM (
+        (SELECT member.name, public_id AS id, true AS is_unique FROM order_members AS member JOIN tasks ON id = task
+         WHERE member.queue = _queue AND merges AND key = _key ORDER BY member.position DESC)
+        UNION ALL
+        SELECT name, holder, kind <> 'idempotency' FROM keys
+        WHERE queue = _queue AND key = _key AND kind <> 'latest_call' AND coalesce(expires_at, 'infinity') > _now
+          AND (SELECT true FROM find_task(holder, _now))) AS matches;
+END $$;

@@ -1,0 +1,119 @@
+-- `WorkerStore::declare` and `WorkerStore::withdraw`.
+
+CREATE FUNCTION declaration_ttl() RETURNS interval IMMUTABLE RETURN interval '1 min';
+
+-- Returns limits that permit nothing that either of these forbids, like `Strictest` in dtq-core.
+CREATE FUNCTION stricter(_one jsonb, _other jsonb) RETURNS jsonb LANGUAGE plpgsql IMMUTABLE STRICT AS $$
+BEGIN
+    IF jsonb_typeof(_one) = 'string' THEN
+        RETURN to_jsonb(least(_one #>> '{}', (_other #>> '{}') COLLATE "C"));
+    ELSIF jsonb_typeof(_one) <> 'object' THEN
+        RETURN least(_one, _other);
+    ELSIF _one ? 'starts' THEN
+        RETURN CASE WHEN (_one -> 'starts')::numeric * (_other -> 'seconds')::numeric <= (_other -> 'starts')::numeric * (_one -> 'seconds')::numeric
+                    THEN _one ELSE _other END || jsonb_build_object('burst', least(_one -> 'burst', _other -> 'burst'));
+    END IF;
+    RETURN coalesce(jsonb_object_agg(key, coalesce(stricter(_one -> key, _other -> key), value)), '{}') FROM jsonb_each(_one || _other);
+END $$;
+
+CREATE AGGREGATE strictest(jsonb) (SFUNC = stricter, STYPE = jsonb);
+
+-- Returns the strictest limits of each name among the manifests, and among its aliases.
+CREATE FUNCTION declared_task_limits(_queue text) RETURNS TABLE (name text, declared jsonb) LANGUAGE sql STABLE AS $$
+    SELECT key, strictest(own) OVER (PARTITION BY own ? 'counted_as', coalesce(own ->> 'counted_as', key))
+    FROM (SELECT key, strictest(value ORDER BY hash) AS own FROM manifests, jsonb_each(task_limits) WHERE queue = _queue GROUP BY key) AS names
+$$;
+
+-- Tells each name its aliases. It gets the overrides that it lacks and they have, their recent starts and the longest hold.
+CREATE FUNCTION link_aliases(_queue int) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE limits AS own
+    SET (names, overrides, rate_used_to, held_until, held_for) = (
+        SELECT own.name || array_agg(name ORDER BY name), coalesce(strictest(overrides), '{}') || own.overrides,
+               greatest(own.rate_used_to, max(rate_used_to)), greatest(own.held_until, max(held_until)), greatest(own.held_for, max(held_for))
+        FROM limits WHERE queue = _queue AND counted_as = own.counted_as AND name <> own.name)
+    WHERE queue = _queue AND (counted_as IS NOT NULL OR cardinality(names) > 1);
+END $$;
+
+-- Locks the queue and returns its id, if it exists or is needed.
+CREATE FUNCTION apply_manifests(_name text, _creates_queue boolean) RETURNS int LANGUAGE plpgsql AS $$
+DECLARE
+    _of_queue jsonb := (SELECT strictest(queue_limits ORDER BY hash) FROM manifests WHERE queue = _name);
+    _of_tasks jsonb := (SELECT jsonb_object_agg(name, declared) FROM declared_task_limits(_name));
+    _queue int := (SELECT id FROM queues WHERE name = _name);
+BEGIN
+    IF _queue IS NULL AND (_creates_queue OR _of_queue <> '{}' OR _of_tasks @? '$.*.*') THEN
+        _queue := (create_queue(_name)).id;
+    END IF;
+    PERFORM lock_queue(_queue);
+    UPDATE queues SET declared = _of_queue WHERE id = _queue AND declared <> _of_queue;
+    PERFORM rules_changed(_queue) WHERE FOUND;
+
+    WITH new AS (
+        -- A name without aliases stays linked, because a deployment may have been rolled back, unless the other one is now a task of its own.
+        SELECT key, value - 'counted_as' AS declared, old.declared AS old_declared, old.counted_as AS old_counted_as,
+               coalesce(value ->> 'counted_as', CASE WHEN count(*) OVER (PARTITION BY old.counted_as) = 1 THEN old.counted_as END) AS counted_as
+        FROM jsonb_each(_of_tasks) LEFT JOIN limits AS old ON old.queue = _queue AND old.name = key
+    )
+    INSERT INTO limits (queue, name, names, declared, counted_as)
+    SELECT _queue, key, ARRAY[key], declared, counted_as FROM new
+    WHERE (declared, counted_as) IS DISTINCT FROM (coalesce(old_declared, '{}'), old_counted_as)
+    ON CONFLICT (queue, name) DO UPDATE SET declared = excluded.declared, counted_as = excluded.counted_as;
+    IF FOUND THEN
+        PERFORM link_aliases(_queue), rules_changed(_queue);
+        UPDATE queues SET recheck_after = '' WHERE id = _queue AND EXISTS (SELECT FROM turns WHERE queue = _queue);
+    END IF;
+    RETURN _queue;
+END $$;
+
+-- Stores the limits and schedules of a manifest, or withdraws them.
+CREATE FUNCTION declare_queue(_queue text, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _hash text := _request ->> 'hash';
+    _declares boolean := _request -> 'withdraws' = 'false';
+    _now timestamptz;
+    _previous timestamptz;
+    _id int;
+    _outcomes text[] := '{}';
+BEGIN
+    PERFORM lock_named('manifests of ' || _queue);
+    _now := clock();
+    -- The clock may have been set back.
+    UPDATE manifests SET declared_at = _now WHERE queue = _queue AND declared_at > _now;
+    DELETE FROM manifests WHERE queue = _queue AND hash = _hash RETURNING declared_at INTO _previous;
+    DELETE FROM manifests WHERE queue = _queue AND declared_at <= coalesce(_previous, _now) - declaration_ttl();
+    INSERT INTO manifests (queue, hash, declared_at, queue_limits, task_limits)
+    SELECT _queue, _hash, _now, _request -> 'queue', _request -> 'tasks' WHERE _declares;
+    _id := apply_manifests(_queue, _creates_queue => _declares AND _request -> 'schedules' <> '[]');
+
+    IF _declares THEN
+        _outcomes := ARRAY(
+            SELECT declare_schedule(_id, value ->> 'name', value ->> 'spec', _payloads[ordinality], from_millis((_request -> 'stamp')::bigint))
+            FROM jsonb_array_elements(_request -> 'schedules') WITH ORDINALITY);
+    ELSE
+        UPDATE schedules SET stamp = NULL FROM jsonb_array_elements(_request -> 'schedules')
+        WHERE (queue, name, spec) = (_id, value ->> 'name', value ->> 'spec');
+    END IF;
+    RETURN json_build_object('now', to_millis(clock()), 'outcomes', _outcomes);
+END $$;
+
+CREATE FUNCTION declare_definitions(_request jsonb) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    _stamp timestamptz := from_millis((_request -> 'stamp')::bigint);
+    _now timestamptz;
+BEGIN
+    PERFORM lock_named('definitions');
+    _now := clock();
+    IF _request -> 'withdraws' = 'true' THEN
+        UPDATE definitions SET declared_at = '-infinity' WHERE definition = _request -> 'definitions' ->> name;
+        RETURN to_millis(_now);
+    END IF;
+
+    UPDATE definitions SET declared_at = _now WHERE declared_at > _now;
+    UPDATE definitions SET stamp = '-infinity' WHERE declared_at <= _now - declaration_ttl() AND stamp > '-infinity';
+    INSERT INTO definitions AS old (name, definition, stamp, declared_at)
+    SELECT key, value, coalesce(_stamp, _now), _now FROM jsonb_each_text(_request -> 'definitions')
+    ON CONFLICT (name) DO UPDATE SET definition = excluded.definition, stamp = greatest(old.stamp, excluded.stamp), declared_at = _now
+    WHERE old.definition = excluded.definition OR _stamp IS NULL OR old.stamp < _stamp;
+    RETURN to_millis(_now);
+END $$;

@@ -1,0 +1,179 @@
+-- Unique keys that merge calls. A key has at most two unfinished tasks: one that has started, and its *successor*.
+-- `TaskStore::enqueue` and `TaskStore::settle` state the rules.
+
+-- Returns the longest backoff after a failed attempt if the next one has other arguments, and otherwise NULL.
+CREATE FUNCTION max_backoff(_failed tasks, _payload_hash bigint, _has_secrets boolean) RETURNS interval IMMUTABLE
+RETURN CASE WHEN _has_secrets OR _payload_hash <> _failed.payload_hash
+            THEN least(2 ^ least(_failed.attempt - 1, 6), 60) * interval '1 s' END;
+
+-- Returns the limit that leaves `_count` attempts after those that are used. NULL is unlimited.
+CREATE FUNCTION allow_attempts(_limit bigint, _used bigint, _count bigint) RETURNS bigint IMMUTABLE STRICT
+RETURN nullif(least(greatest(_limit, _used + _count), 4294967295), 4294967295);
+
+CREATE FUNCTION extend_ttl(INOUT _task tasks, _ttl_ms bigint, _expires_at timestamptz) LANGUAGE plpgsql AS $$
+BEGIN
+    IF coalesce(_expires_at, 'infinity') >= _task.expires_at THEN
+        _task.ttl_ms := _ttl_ms;
+        _task.expires_at := _expires_at;
+    END IF;
+END $$;
+
+-- For a task that is not retrying. One that would expire first has no due time to keep.
+CREATE FUNCTION own_due_time(_task tasks, _now timestamptz) RETURNS timestamptz IMMUTABLE
+RETURN CASE WHEN _task.status <> 'delayed' THEN _now
+            WHEN _task.expires_at <= _task.due_at THEN 'infinity'
+            ELSE greatest(_task.due_at, _now) END;
+
+CREATE FUNCTION reschedule(_task tasks, _status status, _due_at timestamptz) RETURNS status
+RETURN delay(_task, _status, _due_at, CASE WHEN _status <> _task.status THEN 'retry_scheduled' END);
+
+CREATE FUNCTION adopt_options(INOUT _task tasks, _call call) LANGUAGE plpgsql AS $$
+BEGIN
+    _task := extend_ttl(_task, _call.ttl_ms, expiry_of(_call, clock()));
+    _task.max_attempts := allow_attempts(_task.max_attempts, _task.attempt - (_task.status <> 'retrying')::int, _call.max_attempts);
+    _task.retention_ms := greatest(_task.retention_ms, _call.retention_ms);
+    _task.priority := greatest(_task.priority, _call.priority);
+    _task.group_name := coalesce(_call.group_name, '');
+    _task.timeout_ms := _call.timeout_ms;
+    _task.max_crashes := _call.max_crashes;
+    _task.dead_letter := _call.dead_letter;
+    _task.on_failure := _call.on_failure;
+    _task.metadata := _call.metadata;
+END $$;
+
+-- Returns true if the task continues from its checkpoint, so that the call needs a successor.
+CREATE FUNCTION merge_into(_task tasks, _call call, _payload bytea) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _continues boolean := _task.has_checkpoint AND _task.payload_hash = _call.payload_hash;
+    _own_due timestamptz := own_due_time(_task, _now);
+    _due timestamptz := greatest(_now, least(due_time(_call, _now), coalesce(_task.enqueued_at + millis(_call.max_wait_ms), _own_due)));
+    _max_backoff interval := max_backoff(_task, _call.payload_hash, _call.has_secrets);
+    _needs_position boolean := _task.level >= 0 AND (_call.priority > _task.priority OR coalesce(_call.group_name, '') <> _task.group_name);
+BEGIN
+    UPDATE tasks SET payload = _payload, payload_hash = _call.payload_hash, has_secrets = _call.has_secrets IS TRUE WHERE id = _task.id;
+    IF NOT _continues THEN
+        PERFORM drop_checkpoint(_task);
+    END IF;
+    IF _task.status = 'retrying' AND _max_backoff IS NOT NULL THEN
+        _task.due_at := least(_task.due_at, greatest(least(_task.waiting_since, _now) + _max_backoff, due_time(_call, _now)));
+        PERFORM note_work();
+    END IF;
+    IF _needs_position THEN
+        _task := dequeue(_task);
+    END IF;
+    _task := adopt_options(_task, _call);
+
+    IF _due <> _own_due AND NOT _continues AND NOT _task.is_suspect AND _task.status <> 'retrying' THEN
+        _task.due_is_absolute := _call.due_at_ms IS NOT NULL;
+        PERFORM reschedule(_task, 'delayed', _due);
+    ELSIF _needs_position THEN
+        PERFORM make_ready(_task, NULL);
+    ELSE
+        PERFORM save(_task);
+        -- It may have missed its turn, because its time to live had ended.
+        PERFORM start_if_first(_task.id) WHERE _task.status = 'waiting';
+    END IF;
+    RETURN _continues;
+END $$;
+
+-- Remembers which tasks have the latest calls for their keys, for `CallOrigin::RETENTION` or `RETENTION_WITH_OUTBOX`.
+CREATE FUNCTION set_latest_calls(_queue int, _calls call[], _holders text[]) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+BEGIN
+    INSERT INTO keys AS old (queue, kind, key, name, holder, origin, keep_until)
+    SELECT _queue, 'latest_call', unique_key, unnest(names), _holders[ordinality],
+           (least((origin).called_at_ms, to_millis(_now)), (origin).row_number, (origin).sender, (origin).number,
+            CASE WHEN NOT has_secrets THEN payload_hash END)::origin,
+           _now + CASE WHEN uses_outbox OR names && ARRAY(SELECT name FROM outbox_names WHERE queue = _queue AND expires_at > _now)
+                       THEN interval '24 hours' ELSE interval '10 min' END
+    FROM unnest(_calls) WITH ORDINALITY WHERE ordering = 'merge'
+    ON CONFLICT (queue, key, name, kind) DO UPDATE
+    SET holder = excluded.holder, origin = excluded.origin, keep_until = greatest(old.keep_until, excluded.keep_until), expires_at = NULL;
+END $$;
+
+-- Merges a call into the tasks that wait with its key. Returns NULL if there are none.
+CREATE FUNCTION merge_call(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    -- If a claim gets the task first, the call becomes its successor.
+    _last tasks := lock_task(last_in_order(_queue.id, 'merge', _call.unique_key, _call.names));
+    _first tasks;
+BEGIN
+    IF _last.id IS NULL OR _last.status = 'running' THEN
+        RETURN NULL;
+    END IF;
+    IF _last.status IN ('waiting', 'delayed') THEN
+        SELECT first.* INTO _first FROM unnest(_call.names) AS own, lock_task(first_in_order(_queue.id, true, _call.unique_key, own)) AS first
+        WHERE first.id <> _last.id AND first.status < 'running';
+        PERFORM merge_into(_first, _call, _payload) WHERE FOUND;
+    END IF;
+    IF merge_into(_last, _call, _payload) THEN
+        RETURN insert_task(_queue, _call, _payload);
+    END IF;
+
+    IF _call.idempotency_key IS NOT NULL THEN
+        INSERT INTO keys (queue, kind, key, name, holder, expires_at)
+        SELECT _queue.id, 'idempotency', _call.idempotency_key, unnest(_call.names), _last.public_id, clock() + millis(_call.key_retention_ms)
+        ON CONFLICT (queue, key, name, kind) DO UPDATE SET holder = excluded.holder, expires_at = excluded.expires_at;
+    END IF;
+    PERFORM set_latest_calls(_queue.id, ARRAY[_call], ARRAY[_last.public_id]);
+    -- The end of the task reaches only the names that it has.
+    PERFORM keep_latest_call(_queue.id, _call.unique_key, _call.names, clock()) WHERE NOT _call.names <@ _last.names;
+    RETURN json_build_object('holder', _last.public_id, 'other_arguments', false, 'in_progress', false);
+END $$;
+
+-- Returns the task that takes over from a running one whose attempt has not succeeded, if there is one.
+CREATE FUNCTION successor_of(_task tasks, _would_run_again boolean) RETURNS tasks LANGUAGE plpgsql AS $$
+DECLARE
+    _successor tasks;
+BEGIN
+    IF _task.ordering = 'merge' THEN
+        _successor := lock_task(last_in_order(_task.queue, 'merge', _task.unique_key, _task.names));
+    END IF;
+    IF _successor.id IS NULL OR _successor.status >= 'queued' THEN
+        RETURN NULL;
+    ELSIF has_expired(_successor) THEN
+        -- No call must revive it while the earlier task waits, too.
+        PERFORM finish(_successor, 'expired');
+        RETURN NULL;
+    ELSIF _would_run_again AND _task.has_checkpoint AND _task.payload_hash = _successor.payload_hash THEN
+        -- The task continues, with the newer secrets.
+        UPDATE tasks SET payload = _successor.payload WHERE id = _task.id;
+        RETURN NULL;
+    END IF;
+    RETURN _successor;
+END $$;
+
+-- `_due_at` is when the task itself would have run again.
+CREATE FUNCTION supersede(_task tasks, _successor tasks, _outcome text, _failure jsonb, _due_at timestamptz) RETURNS status
+LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _own_due timestamptz := own_due_time(_successor, _now);
+    _max_backoff interval := max_backoff(_task, _successor.payload_hash, _successor.has_secrets);
+BEGIN
+    _successor := extend_ttl(_successor, _task.ttl_ms, _task.expires_at);
+    _successor.priority := greatest(_successor.priority, _task.priority);
+    _successor.crashes := _task.crashes;
+    IF _failure IS NOT NULL THEN
+        _task := add_failure(_task, _failure);
+        _successor := add_failure(_successor, _failure);
+        _successor.failing_since := least(_successor.failing_since, _task.failing_since, _now);
+    ELSIF _outcome = 'release' THEN
+        _successor.failing_since := least(_successor.failing_since, _task.failing_since);
+    END IF;
+
+    IF _outcome = 'lost' AND _task.crashes > 1 THEN
+        PERFORM make_ready(_successor, 'queued', _level => -1);
+    ELSIF _outcome = 'retry' THEN
+        _successor.attempt := _task.attempt;
+        _successor.max_attempts := allow_attempts(_successor.max_attempts, _task.attempt, _successor.max_attempts);
+        PERFORM reschedule(_successor, 'retrying', least(_due_at, timestamptz_larger(_now + _max_backoff, _own_due)));
+    ELSIF greatest(_due_at, _now) < _own_due THEN
+        PERFORM reschedule(_successor, 'delayed', _due_at);
+    ELSE
+        PERFORM save(_successor);
+    END IF;
+    RETURN finish_as_superseded(_task, _successor.public_id);
+END $$;

@@ -1,0 +1,34 @@
+-- Tells idle workers of new work.
+--
+-- A NOTIFY wakes every listening backend, and commits with one take turns in the whole server. So only a quiet queue announces each
+-- change. A busy one asks its workers to poll for half a second, and is silent meanwhile. It tells them their number, so that
+-- together they poll at the same rate however many they are. src/notifications.rs is the other side.
+
+-- Notes that a claim may find more work after this transaction, now or at a new time.
+CREATE FUNCTION note_work() RETURNS text RETURN set_config('dtq.has_work', 'on', true);
+
+CREATE FUNCTION notify(_message json) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM pg_notify('dtq.' || current_schema, _message::text), unlock_early();
+END $$;
+
+CREATE FUNCTION announce_work(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _period constant interval := '500 ms';
+    _quiet_until timestamptz := (SELECT quiet_until FROM notifications WHERE queue = _queue.id);
+    _now timestamptz := clock_timestamp();
+    _is_busy boolean := _now BETWEEN _quiet_until AND _quiet_until + interval '50 ms';
+BEGIN
+    IF _quiet_until BETWEEN _now AND _now + 2 * _period THEN
+        RETURN;
+    END IF;
+    UPDATE notifications SET quiet_until = CASE WHEN _is_busy THEN _now + _period ELSE _now END
+    WHERE queue = (SELECT queue FROM notifications WHERE queue = _queue.id FOR UPDATE SKIP LOCKED);
+
+    IF _is_busy THEN
+        PERFORM notify(json_build_object('kind', 'busy', 'queue', _queue.name, 'workers', count(*)))
+        FROM members WHERE _queue.name = ANY (queues) AND expires_at > _now;
+    ELSE
+        PERFORM notify(json_build_object('kind', 'work', 'queue', _queue.name));
+    END IF;
+END $$;

@@ -1,0 +1,63 @@
+-- Tasks that run one after another. Only the first is ready, running or delayed. The others are `waiting`, so no retry, release or
+-- reclaim can change the order.
+--
+-- `tasks.ordering` is `release` or `hold` in an ordered group, after what a dead letter does to the group. It is `merge` for the
+-- tasks with a unique key that merges calls.
+--
+-- A task is a member under each of its names, so that the order holds while it is renamed. It starts when it is the first under all.
+
+CREATE FUNCTION order_key(_ordering text, _unique_key text, _group text) RETURNS text IMMUTABLE
+RETURN CASE _ordering WHEN 'merge' THEN _unique_key ELSE _group END;
+
+CREATE FUNCTION members_of(_queue int, _merges boolean, _key text, _name text) RETURNS SETOF order_members LANGUAGE sql STABLE AS $$
+    SELECT * FROM order_members WHERE (queue, merges, key, name) = (_queue, _merges, _key, _name)
+$$;
+
+CREATE FUNCTION last_in_order(_queue int, _ordering text, _key text, _names text[]) RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN task FROM unnest(_names) AS own, LATERAL (
+        SELECT * FROM members_of(_queue, _ordering = 'merge', _key, own) ORDER BY position DESC LIMIT 1) AS last
+    ORDER BY position DESC LIMIT 1;
+END $$;
+
+CREATE FUNCTION first_in_order(_queue int, _merges boolean, _key text, _name text) RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN task FROM members_of(_queue, _merges, _key, _name) ORDER BY position LIMIT 1;
+END $$;
+
+CREATE FUNCTION is_first(_task bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN NOT EXISTS (SELECT FROM order_members WHERE task = _task AND first_in_order(queue, merges, key, name) <> task);
+END $$;
+
+-- The tasks have different keys. A dead letter that has held its group stays at the front.
+CREATE FUNCTION join_order(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO order_members (task, position, queue, merges, key, name)
+    SELECT id, nextval('numbers'), queue, ordering = 'merge', order_key(ordering, unique_key, group_name), unnest(names)
+    FROM tasks WHERE id = ANY (_ids) AND ordering IS NOT NULL
+    ON CONFLICT (task, name) DO UPDATE SET held_until = NULL;
+END $$;
+
+-- A task whose time to live has ended is left to the next claim, so that one transition does not expire a whole group.
+CREATE FUNCTION start_if_first(_id bigint) RETURNS void LANGUAGE plpgsql STRICT AS $$
+DECLARE
+    _task tasks := lock_task(_id);
+BEGIN
+    IF _task.status = 'waiting' AND NOT has_expired(_task) AND is_first(_id) THEN
+        PERFORM promote(_task);
+    END IF;
+END $$;
+
+CREATE FUNCTION leave_order(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _follower bigint;
+BEGIN
+    FOR _follower IN
+        DELETE FROM order_members AS own WHERE task = ANY (_ids)
+        RETURNING (SELECT task FROM members_of(own.queue, own.merges, own.key, own.name) WHERE task <> ALL (_ids) ORDER BY position LIMIT 1)
+    LOOP
+        CONTINUE WHEN _follower IS NULL;
+        PERFORM start_if_first(_follower);
+    END LOOP;
+END $$;

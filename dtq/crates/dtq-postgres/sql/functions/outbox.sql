@@ -1,0 +1,103 @@
+-- `OutboxStore::relay`, which states the rules.
+
+-- Returns the latest call for the key of a row if the row is outdated. A time in the future proves nothing, because the clock was set
+-- back.
+CREATE FUNCTION newer_call(_queue int, _row call, OUT _latest keys) LANGUAGE plpgsql AS $$
+DECLARE
+    _own origin := _row.origin;
+BEGIN
+    SELECT * INTO _latest FROM keys_named(_queue, _row.unique_key, _row.names)
+    WHERE kind = 'latest_call' AND _own.row_number IS NOT NULL AND coalesce(expires_at, 'infinity') > clock()
+      AND CASE WHEN (origin).sender = _own.sender THEN (origin).number > _own.number
+               ELSE (origin).called_at_ms BETWEEN _own.called_at_ms + 1 AND to_millis(clock())
+                    AND ((origin).row_number > _own.row_number) IS NOT FALSE END
+    ORDER BY (origin).called_at_ms DESC LIMIT 1;
+END $$;
+
+CREATE FUNCTION relay_task(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _newer keys := newer_call(_queue.id, _call);
+    _source tasks;
+    _outcome json;
+BEGIN
+    IF _newer.holder IS NOT NULL AND holder_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names) IS NULL THEN
+        SELECT * INTO _source FROM find_task(_newer.holder, clock()) WHERE status <> 'cancelled' AND cancel_reason IS NULL AND NOT is_pruned;
+        IF FOUND THEN
+            _payload := _source.payload;
+            _call.payload_hash := _source.payload_hash;
+            _call.has_secrets := _source.has_secrets;
+            _call.group_name := _source.group_name;
+            _call.metadata := _source.metadata;
+            _call.on_failure := _source.on_failure;
+            _call.timeout_ms := _source.timeout_ms;
+            _call.max_crashes := _source.max_crashes;
+            _call.dead_letter := _source.dead_letter;
+        ELSIF _call.has_secrets OR (_newer.origin).arguments IS DISTINCT FROM _call.payload_hash THEN
+            RETURN json_build_object('holder', _newer.holder, 'other_arguments', true, 'in_progress', false);
+        END IF;
+        _call.origin := _newer.origin;
+    END IF;
+
+    _outcome := coalesce(task_of_key(_queue, _call, _payload), insert_task(_queue, _call, _payload));
+    IF _call.expires_on_arrival AND json_typeof(_outcome) = 'string' THEN
+        PERFORM set_latest_calls(_queue.id, ARRAY[_call], ARRAY[_newer.holder]) WHERE _newer.holder IS NOT NULL;
+        PERFORM finish(lock_task(id_of(_outcome #>> '{}')), 'expired');
+    END IF;
+    RETURN _outcome;
+END $$;
+
+-- Returns the age of a receipt in milliseconds, or NULL if there is none.
+CREATE FUNCTION receipt_age(_queue int, _token text) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+BEGIN
+    -- The clock may have been set back.
+    UPDATE receipts SET at = _now WHERE queue = _queue AND token = _token AND at > _now;
+    RETURN to_millis(_now) - to_millis(at) FROM receipts WHERE queue = _queue AND token = _token AND expires_at > _now;
+END $$;
+
+CREATE FUNCTION add_receipt(_queue int, _token text, _retention interval) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO receipts (queue, token, at, expires_at) VALUES (_queue, _token, clock(), clock() + _retention)
+    ON CONFLICT (queue, token) DO UPDATE SET at = excluded.at, expires_at = excluded.expires_at;
+END $$;
+
+-- The times are `CallOrigin::OUTBOX_NAME_RETENTION` and `RECEIPT_RETENTION`.
+CREATE FUNCTION relay(_queue queues, _rows jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _row record;
+    _age bigint;
+    _refused text[] := '{}';
+    _outcomes json[] := '{}';
+BEGIN
+    INSERT INTO outbox_names (queue, name, expires_at)
+    SELECT _queue.id, name #>> '{}', clock() + interval '720 hours'
+    FROM jsonb_path_query(_rows, '$[*].call ? (@.ordering == "merge").names[*]') AS name GROUP BY name
+    ON CONFLICT (queue, name) DO UPDATE SET expires_at = excluded.expires_at;
+
+    FOR _row IN SELECT * FROM ROWS FROM (jsonb_to_recordset(_rows) AS (token text, order_key text, call call)) WITH ORDINALITY LOOP
+        _age := receipt_age(_queue.id, _row.token);
+        IF _age IS NOT NULL THEN
+            _outcomes := _outcomes || json_build_object('repeated', _age);
+        ELSIF _row.call IS NULL OR _row.order_key = ANY (_refused) THEN
+            _outcomes := _outcomes || '"not_applied"'::json;
+            _refused := _refused || _row.order_key;
+        ELSE
+            _outcomes := _outcomes || json_build_object('enqueue', relay_task(_queue, _row.call, _payloads[_row.ordinality]));
+            PERFORM add_receipt(_queue.id, _row.token, '2160 hours');
+        END IF;
+    END LOOP;
+    RETURN to_json(_outcomes);
+END $$;
+
+-- Keeps them for `RELEASED_RECEIPT_RETENTION`.
+CREATE FUNCTION release_receipts(_queue queues, _tokens text[]) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE receipts SET expires_at = clock() + interval '10 min' WHERE queue = _queue.id AND token = ANY (_tokens);
+END $$;
+
+CREATE FUNCTION identify(_proposed text) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO identity VALUES (_proposed) ON CONFLICT DO NOTHING;
+    RETURN id FROM identity;
+END $$;

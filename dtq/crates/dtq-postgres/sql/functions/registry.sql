@@ -1,0 +1,110 @@
+-- What belongs to no queue: workers, relays, time series and login sessions.
+
+CREATE FUNCTION record_worker_event(_worker text, _event text, _events_to_keep bigint) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO changes (queue, at, event, subjects, attempts) VALUES (0, clock(), _event, ARRAY[_worker], '{0}');
+    PERFORM sum_up_changes(0, _events_to_keep);
+END $$;
+
+-- Returns true to the first caller, and then to nobody whose time is less than `_period` away from that one's.
+CREATE FUNCTION take_duty(_name text, _at timestamptz, _period interval) RETURNS boolean LANGUAGE plpgsql STRICT AS $$
+BEGIN
+    IF (SELECT _at > taken_at - _period AND _at < taken_at + _period FROM duties WHERE name = _name) THEN
+        RETURN false;
+    END IF;
+    INSERT INTO duties AS old VALUES (_name, _at)
+    ON CONFLICT (name) DO UPDATE SET taken_at = _at WHERE NOT (_at > old.taken_at - _period AND _at < old.taken_at + _period);
+    RETURN FOUND;
+END $$;
+
+-- Records the start of a worker's version, unless it is the latest one, or this worker or a live one has reported it. Keeps
+-- `ProgramVersion::MAX_KEPT` of them.
+CREATE FUNCTION record_version(_worker text, _version text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO versions (name, since) SELECT _version, clock()
+    WHERE _version <> '' AND _version IS DISTINCT FROM (SELECT name FROM versions ORDER BY number DESC LIMIT 1)
+      AND NOT EXISTS (SELECT FROM members WHERE version = _version AND (expires_at > clock() OR id = _worker));
+    DELETE FROM versions WHERE number <= (SELECT number FROM versions ORDER BY number DESC LIMIT 1 OFFSET 100);
+END $$;
+
+CREATE FUNCTION heartbeat(_request jsonb, _events_to_keep bigint) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _own members := jsonb_populate_record(NULL::members, _request);
+BEGIN
+    _own.expires_at := _now + millis((_request -> 'ttl_ms')::bigint);
+    UPDATE members SET seen_at = _now, expires_at = _own.expires_at, queues = _own.queues, report = _own.report
+    WHERE id = _own.id AND expires_at > _now;
+    IF NOT FOUND AND _own.id IS NOT NULL THEN
+        PERFORM lock_named('members'), record_version(_own.id, _own.version);
+        DELETE FROM members WHERE id = _own.id OR expires_at < _now - interval '24 hours';
+        DELETE FROM duties WHERE name IN (SELECT name FROM duties WHERE taken_at < _now - interval '24 hours' FOR UPDATE SKIP LOCKED);
+        _own.started_at := _now;
+        _own.seen_at := _now;
+        INSERT INTO members SELECT _own.*;
+        PERFORM record_worker_event(_own.id, 'worker_started', _events_to_keep) WHERE _own.is_worker;
+    END IF;
+    -- The period is `DECLARATION_INTERVAL`.
+    RETURN json_build_object('now', to_millis(_now), 'needs_manifest', take_duty('declare ' || (_request ->> 'manifest'), _now, '10 s') IS TRUE);
+END $$;
+
+CREATE FUNCTION deregister(_id text, _events_to_keep bigint) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _is_worker boolean;
+BEGIN
+    UPDATE members SET expires_at = least(seen_at, clock()) WHERE id = _id AND expires_at > clock() RETURNING is_worker INTO _is_worker;
+    PERFORM record_worker_event(_id, 'worker_stopped', _events_to_keep) WHERE _is_worker;
+END $$;
+
+-- After the clock was set back, a heartbeat may be in the future. It counts only if it is less than its timeout ahead.
+CREATE FUNCTION fleet() RETURNS json
+RETURN json_build_object(
+    'members', ARRAY(SELECT json_build_object('id', id, 'is_worker', is_worker, 'version', version, 'queues', queues, 'report', report,
+                                              'started_at', to_millis(started_at), 'seen_at', to_millis(seen_at))
+                     FROM members WHERE expires_at > clock() AND seen_at - clock() < expires_at - seen_at
+                     ORDER BY CASE WHEN is_worker THEN started_at END, id),
+    'versions', ARRAY(SELECT json_build_object('name', name, 'since', to_millis(since)) FROM versions ORDER BY number));
+
+-- Of the first `maxima` numbers of a point the larger is kept, and the others are added.
+CREATE FUNCTION add_to_series(_queue text, _request jsonb) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+BEGIN
+    INSERT INTO series AS old (queue, span, task, at, expires_at, numbers)
+    SELECT _queue, span, task, at, at + millis(length_ms), numbers
+    FROM jsonb_to_recordset(_request -> 'points') AS point (span text, task text, step_ms bigint, length_ms bigint, numbers numeric[]),
+         date_bin(millis(step_ms), _now, 'epoch') AS at
+    ORDER BY span, task
+    ON CONFLICT (queue, span, task, at) DO UPDATE SET numbers = ARRAY(
+        SELECT CASE WHEN ordinality <= (_request -> 'maxima')::int THEN greatest(one, other) ELSE coalesce(one + other, one, other) END
+        FROM unnest(old.numbers, excluded.numbers) WITH ORDINALITY AS pair (one, other));
+
+    DELETE FROM series WHERE ctid = ANY (ARRAY(SELECT ctid FROM series WHERE expires_at <= _now
+                                               LIMIT jsonb_array_length(_request -> 'points') + batch_size() FOR UPDATE SKIP LOCKED));
+    PERFORM unlock_early();
+END $$;
+
+-- Without `task`, this returns the series of each task name.
+CREATE FUNCTION read_series(_queue text, _request jsonb) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _step interval := millis((_request -> 'step_ms')::bigint);
+BEGIN
+    RETURN json_build_object('now', to_millis(_now), 'points', ARRAY(
+        SELECT json_build_object('task', task, 'at', to_millis(at), 'numbers', to_json(numbers)::text) FROM series
+        WHERE queue = _queue AND span = _request ->> 'span' AND task BETWEEN coalesce(_request ->> 'task', ' ') AND coalesce(_request ->> 'task', U&'\+10FFFF')
+          AND at BETWEEN date_bin(_step, _now, 'epoch') - _step * (_request -> 'earlier_steps')::int AND _now));
+END $$;
+
+-- Without `ttl_ms`, this ends the session. An owner has at most `MAX_SESSIONS`.
+CREATE FUNCTION set_session(_request jsonb) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _owner text := _request ->> 'owner';
+BEGIN
+    PERFORM lock_named('sessions');
+    DELETE FROM sessions WHERE expires_at <= clock() OR (owner, hash) = (_owner, _request ->> 'hash');
+    IF _request ? 'ttl_ms' THEN
+        DELETE FROM sessions WHERE owner = _owner AND hash IN (SELECT hash FROM sessions WHERE owner = _owner ORDER BY expires_at DESC OFFSET 99);
+        INSERT INTO sessions VALUES (_owner, _request ->> 'hash', clock() + millis((_request -> 'ttl_ms')::bigint));
+    END IF;
+END $$;

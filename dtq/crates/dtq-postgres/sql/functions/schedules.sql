@@ -1,0 +1,187 @@
+-- Recurring tasks. Workers compute the times of runs, and the store applies each run once. The caller holds the lock of the queue.
+
+-- Returns true if a live worker has the schedule in its code.
+CREATE FUNCTION is_declared(_schedule schedules) RETURNS boolean RETURN (_schedule.declared_until > clock()) IS TRUE;
+
+CREATE FUNCTION schedule_json(_schedule schedules) RETURNS json
+RETURN json_build_object(
+    'name', _schedule.name, 'spec', _schedule.spec, 'revision', _schedule.revision, 'paused', _schedule.paused,
+    'in_code', _schedule.declared_until IS NOT NULL, 'declared', is_declared(_schedule) AND NOT _schedule.is_suspended,
+    'since', to_millis(_schedule.since), 'next_at', to_millis(_schedule.next_at), 'last_at', to_millis(_schedule.last_at),
+    'last_task', _schedule.last_task, 'enqueued', _schedule.enqueued, 'skipped', _schedule.skipped);
+
+CREATE FUNCTION list_schedules(_queue int, OUT _reply reply) LANGUAGE plpgsql AS $$
+BEGIN
+    SELECT json_build_object('now', to_millis(clock()), 'schedules', coalesce(json_agg(schedule_json(schedules) ORDER BY name), '[]')),
+           array_agg(payload ORDER BY name)
+    INTO _reply FROM schedules WHERE queue = _queue;
+END $$;
+
+CREATE FUNCTION find_schedule(_queue int, _name text, OUT _schedule schedules) LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    SELECT * INTO _schedule FROM schedules WHERE queue = _queue AND name = _name;
+END $$;
+
+-- Lets the next claim compute the next run from now.
+CREATE FUNCTION restart_schedule(_queue int, _name text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE schedules SET revision = nextval('numbers'), since = clock(), next_at = NULL, check_at = CASE WHEN NOT paused THEN clock() END
+    WHERE queue = _queue AND name = _name;
+    PERFORM note_work();
+END $$;
+
+-- Stores a new or changed definition. Returns false if the queue has `MAX_SCHEDULES` others.
+CREATE FUNCTION store_schedule(_queue int, _name text, _spec text, _payload bytea) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    IF (SELECT count(*) FROM schedules WHERE queue = _queue AND name <> _name) >= 1000 THEN
+        RETURN false;
+    END IF;
+    INSERT INTO schedules (queue, name, spec, payload, since) VALUES (_queue, _name, _spec, _payload, clock())
+    ON CONFLICT (queue, name) DO UPDATE SET spec = _spec, payload = _payload, declared_until = NULL, is_suspended = false;
+    PERFORM restart_schedule(_queue, _name);
+    RETURN true;
+END $$;
+
+-- Returns the name of a `DeclareOutcome`.
+CREATE FUNCTION declare_schedule(_queue int, _name text, _spec text, _payload bytea, _stamp timestamptz) RETURNS text
+LANGUAGE plpgsql AS $$
+DECLARE
+    _old schedules := find_schedule(_queue, _name);
+    _old_stamp timestamptz := CASE WHEN is_declared(_old) THEN _old.stamp END;
+BEGIN
+    IF _old.name IS NOT NULL AND _old.declared_until IS NULL THEN
+        RETURN 'taken';
+    ELSIF _old.spec = _spec THEN
+        -- The runs of a suspended schedule were missed, as if no worker had been running.
+        PERFORM note_work() WHERE _old.is_suspended;
+        UPDATE schedules SET is_suspended = false, check_at = CASE WHEN NOT paused THEN coalesce(next_at, clock()) END
+        WHERE queue = _queue AND name = _name AND is_suspended;
+    ELSIF _old_stamp >= _stamp THEN
+        RETURN 'outdated';
+    ELSIF NOT store_schedule(_queue, _name, _spec, _payload) THEN
+        RETURN 'full';
+    END IF;
+    UPDATE schedules SET payload = _payload, declared_until = clock() + declaration_ttl(), stamp = greatest(_old_stamp, coalesce(_stamp, clock()))
+    WHERE queue = _queue AND name = _name;
+    RETURN 'stored';
+END $$;
+
+-- Returns the name of a `ScheduleOutcome`.
+CREATE FUNCTION change_schedule(_queue queues, _request jsonb, _payload bytea) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    _action text := _request ->> 'action';
+    _name text := _request ->> 'name';
+    _spec text := _request ->> 'spec';
+    _old schedules := find_schedule(_queue.id, _name);
+    _is_from_client boolean := _old.name IS NOT NULL AND _old.declared_until IS NULL;
+BEGIN
+    IF _old.name IS NULL AND _action <> 'add' THEN
+        RETURN 'not_found';
+    ELSIF _is_from_client AND _old.spec = _spec OR (_action, _old.paused) IN (('pause', true), ('resume', false)) THEN
+        RETURN 'done';
+    ELSIF _action = 'add' AND (_is_from_client OR is_declared(_old)) THEN
+        RETURN 'exists';
+    ELSIF _action IN ('change', 'remove') AND is_declared(_old) THEN
+        RETURN 'in_code';
+    END IF;
+
+    CASE _action
+        WHEN 'add', 'change' THEN
+            IF NOT store_schedule(_queue.id, _name, _spec, _payload) THEN
+                RETURN 'full';
+            END IF;
+            UPDATE schedules SET last_at = NULL, last_task = NULL, enqueued = 0, skipped = 0
+            WHERE queue = _queue.id AND name = _name AND _action = 'add';
+        WHEN 'pause' THEN
+            UPDATE schedules SET paused = true, revision = nextval('numbers'), check_at = CASE WHEN is_suspended THEN check_at END
+            WHERE queue = _queue.id AND name = _name;
+        WHEN 'resume' THEN
+            UPDATE schedules SET paused = false WHERE queue = _queue.id AND name = _name;
+            PERFORM restart_schedule(_queue.id, _name) WHERE NOT _old.is_suspended;
+        WHEN 'remove' THEN
+            DELETE FROM schedules WHERE queue = _queue.id AND name = _name;
+    END CASE;
+    PERFORM write_audit(_queue.id, _request -> 'audit', 0);
+    RETURN 'done';
+END $$;
+
+-- Hides the schedules that it returns for `SCHEDULE_VISIBILITY_TIMEOUT`. One that no worker declares any more is suspended instead,
+-- and deleted after `UNDECLARED_RETENTION`.
+CREATE FUNCTION take_due_schedules(_queue int, OUT _due schedules[]) LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _own schedules;
+BEGIN
+    FOR _own IN SELECT * FROM schedules WHERE queue = _queue AND check_at <= _now ORDER BY check_at, name LIMIT batch_size() LOOP
+        IF _own.is_suspended THEN
+            DELETE FROM schedules WHERE queue = _queue AND name = _own.name;
+        ELSIF _own.declared_until <= _now THEN
+            UPDATE schedules SET is_suspended = true, check_at = _now + interval '720 hours' WHERE queue = _queue AND name = _own.name;
+        ELSE
+            UPDATE schedules SET check_at = _now + interval '2 s' WHERE queue = _queue AND name = _own.name;
+            _due := _due || _own;
+        END IF;
+    END LOOP;
+END $$;
+
+CREATE FUNCTION yields_to_later_runs(_task tasks) RETURNS boolean IMMUTABLE RETURN _task.schedule IS NOT NULL AND _task.requeues = 0;
+
+-- Returns the latest run of a task's schedule, if that replaces the retries of the task.
+CREATE FUNCTION later_run(_task tasks) RETURNS text STABLE
+RETURN CASE WHEN yields_to_later_runs(_task) THEN nullif((find_schedule(_task.queue, _task.schedule)).last_task, _task.public_id) END;
+
+CREATE FUNCTION supersede_run(_task tasks, _later text) RETURNS status LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE tasks SET failing_since = least(failing_since, _task.failing_since, clock()) WHERE id = id_of(_later) AND status <= 'running';
+    RETURN finish_as_superseded(_task, _later);
+END $$;
+
+-- Returns true if a queued task waits for a limit, a hold or a pause of its group.
+CREATE FUNCTION is_blocked(_queue queues, _task tasks) RETURNS boolean
+RETURN (0 IN ((queue_gate(_queue)).room, (name_gate(limits_of(_queue.id, _task.name))).room,
+              CASE WHEN _task.group_name <> '' THEN (group_gate(limits_of(_queue.id, _task.name), _task.group_name)).room END)) IS TRUE;
+
+-- Returns a `RunOutcome`. A run has an `audit` entry if it was requested by hand.
+CREATE FUNCTION run_schedule(_queue queues, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _own schedules := find_schedule(_queue.id, _request ->> 'name');
+    _calls call[] := ARRAY(SELECT jsonb_populate_recordset(NULL::call, _request -> 'calls'));
+    _is_by_hand boolean := _request ? 'audit';
+    _previous tasks := lock_task(id_of(_own.last_task));
+    _yields boolean := _calls[1].schedule IS NOT NULL AND yields_to_later_runs(_previous);
+    _is_skipped boolean := false;
+    _ids text[] := '{}';
+BEGIN
+    IF (_own.revision, _own.next_at) IS DISTINCT FROM ((_request -> 'revision')::bigint, from_millis((_request -> 'from')::bigint))
+       OR NOT _is_by_hand AND (_queue.pause IS NOT NULL OR _own.paused OR _own.is_suspended)
+    THEN
+        RETURN '"stale"';
+    END IF;
+
+    IF _yields AND _previous.status = 'retrying' THEN
+        -- The new task continues the attempt numbers, so that the backoff keeps growing during an outage.
+        _ids := insert_tasks(_queue, _calls, _payloads);
+        UPDATE tasks SET attempt = least(_previous.attempt + 1, 4294967295), max_attempts = allow_attempts(max_attempts, _previous.attempt, 1)
+        WHERE id = id_of(_ids[1]);
+        PERFORM supersede_run(_previous, _ids[1]);
+    ELSIF cardinality(_calls) > 0 THEN
+        IF _previous.status <= 'running' AND NOT _is_by_hand THEN
+            -- Postgres cannot parse JSON that contains U+0000.
+            _is_skipped := replace(_own.spec, E'\\u0000', E'\\u0001')::json ->> 'overlap' = 'skip'
+                OR _yields AND _previous.status = 'queued' AND _previous.enqueued_at >= _own.since AND is_blocked(_queue, _previous);
+        END IF;
+        _ids := CASE WHEN _is_skipped THEN '{}' ELSE insert_tasks(_queue, _calls, _payloads) END;
+    END IF;
+
+    IF NOT _is_by_hand THEN
+        _own.next_at := from_millis((_request -> 'next')::bigint);
+        _own.check_at := _own.next_at;
+    END IF;
+    UPDATE schedules
+    SET next_at = _own.next_at, check_at = _own.check_at, last_task = coalesce(_ids[cardinality(_ids)], last_task),
+        last_at = coalesce(CASE WHEN NOT _is_skipped THEN from_millis((_request -> 'latest')::bigint) END, last_at),
+        enqueued = enqueued + cardinality(_ids), skipped = skipped + (_request -> 'missed')::bigint + _is_skipped::int
+    WHERE queue = _queue.id AND name = _own.name;
+    PERFORM write_audit(_queue.id, _request -> 'audit', cardinality(_ids)), note_work();
+    RETURN CASE WHEN _is_skipped THEN '"skipped"' ELSE json_build_object('applied', _ids) END;
+END $$;

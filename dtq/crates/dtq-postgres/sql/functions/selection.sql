@@ -1,0 +1,319 @@
+-- Chooses and starts the tasks of a claim, in the order that `TaskStore::claim` states.
+
+-- A claim, and how far it has got.
+CREATE TYPE claim AS (
+    worker text, lease_ms bigint, slots int, unknown text[], quota_names text[], quota int, manifest text, reclaim_until_ms bigint,
+    accepts_suspect boolean, skips_last_chances boolean, holding jsonb,
+    -- Set by the store:
+    queue int, lease bigint, started bigint[], bytes_left bigint, due_schedules schedules[],
+    skips_left int,     -- how many more tasks it may end, or groups it may put off
+    restricted text[],  -- the names that have a limit or a hold, or that it may have to skip
+    by_name boolean     -- true if such a name has queued tasks without a group
+);
+
+-- A queued task, with how many tasks its name, its group and its batch had room for when it was read.
+CREATE TYPE candidate AS (
+    id bigint, name text COLLATE "C", counted_as text, group_name text COLLATE "C", level int, name_room bigint, group_room bigint,
+    batch_room bigint, has_rate boolean
+);
+
+CREATE FUNCTION skipped_names(_claim claim) RETURNS text[] IMMUTABLE
+RETURN _claim.unknown || CASE WHEN _claim.quota <= 0 THEN _claim.quota_names END;
+
+-- The queued tasks without a group, apart from suspects.
+CREATE FUNCTION ungrouped(_queue int) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+    SELECT * FROM tasks WHERE queue = _queue AND NOT has_group AND level >= 0 AND position IS NOT NULL
+$$;
+
+CREATE FUNCTION queued_with_name(_queue int, _group text, _name text) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+    SELECT * FROM tasks WHERE queue = _queue AND status = 'queued' AND group_name = _group AND name = _name AND level >= 0
+$$;
+
+-- Returns the names that have queued tasks without a group, with one lookup for each.
+CREATE FUNCTION ungrouped_names(_queue int) RETURNS SETOF text LANGUAGE sql STABLE AS $$
+    WITH RECURSIVE found (name) AS (
+        SELECT '' COLLATE "C"
+        UNION ALL
+        SELECT next.name FROM found, LATERAL (
+            SELECT name FROM tasks WHERE queue = _queue AND status = 'queued' AND group_name = '' AND name > found.name AND level >= 0
+            ORDER BY name LIMIT 1) AS next
+    )
+    SELECT name FROM found WHERE name <> ''
+$$;
+
+-- Gives queued tasks a lease. Their rows are locked.
+CREATE FUNCTION start_tasks(INOUT _claim claim, _ids bigint[]) LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+BEGIN
+    IF _ids IS NULL THEN
+        RETURN;
+    END IF;
+    _claim.lease := coalesce(_claim.lease, nextval('numbers'));
+    WITH started AS (
+        UPDATE tasks
+        SET status = 'running', level = NULL, position = NULL, timer_at = NULL, settled_lease = NULL, started_at = _now,
+            lease = _claim.lease, lease_ms = _claim.lease_ms, lease_until = _now + millis(_claim.lease_ms), worker = _claim.worker
+        WHERE id = ANY (_ids)
+        RETURNING public_id, attempt
+    )
+    INSERT INTO changes (queue, at, event, was, became, subjects, attempts)
+    SELECT _claim.queue, _now, 'started', 'queued', 'running', array_agg(public_id), array_agg(attempt) FROM started;
+    _claim.started := _claim.started || _ids;
+    _claim.slots := CASE WHEN _claim.bytes_left > 0 THEN _claim.slots - cardinality(_ids) ELSE 0 END;
+END $$;
+
+-- Starts the first tasks that no limit of a name or a group concerns. Any number of claims do this at once.
+CREATE FUNCTION start_unrestricted(INOUT _claim claim, _queue queues, _last_level int, _count int) LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _ids bigint[];
+    _bytes bigint;
+BEGIN
+    SELECT array_agg(id), coalesce(sum(bytes), 0) INTO _ids, _bytes FROM (
+        SELECT *, sum(bytes) OVER (ROWS UNBOUNDED PRECEDING) - bytes AS bytes_before FROM (
+            SELECT id, length(payload) AS bytes FROM tasks
+            WHERE queue = _queue.id AND NOT has_group AND level BETWEEN 0 AND _last_level AND position IS NOT NULL
+              AND name <> ALL (_claim.restricted) AND coalesce(timer_at, 'infinity') > _now
+              AND _queue.revision = (SELECT revision FROM queues WHERE id = _queue.id)
+            ORDER BY level, position LIMIT _count
+            FOR NO KEY UPDATE SKIP LOCKED) AS locked) AS sized
+    WHERE bytes_before < _claim.bytes_left;
+    _claim.bytes_left := _claim.bytes_left - _bytes;
+    _claim := start_tasks(_claim, _ids);
+END $$;
+
+-- Counts starts towards the rates of a name and a group. Returns when the group may start the next task.
+CREATE FUNCTION use_rates(_limits limits, _group text, _starts bigint) RETURNS timestamptz LANGUAGE plpgsql AS $$
+DECLARE
+    _gate gate;
+BEGIN
+    IF _limits.rate IS NOT NULL THEN
+        _gate := name_gate(_limits);
+        UPDATE limits SET rate_used_to = _gate.rate_used_to + time_of_starts(_gate.rate, _starts)
+        WHERE queue = _limits.queue AND name = ANY (_limits.names);
+    END IF;
+    _gate := CASE WHEN _group <> '' THEN group_gate(_limits, _group) END;
+    IF _gate.rate IS NULL THEN
+        RETURN clock();
+    END IF;
+    PERFORM set_group_state(_limits, _group, _gate.rate_used_to + time_of_starts(_gate.rate, _starts), NULL);
+    RETURN (group_gate(_limits, _group)).start_at;
+END $$;
+
+-- Counts tasks towards their rates, and moves their groups to the back. A worker keeps the turn if it lacks tasks for its batch.
+CREATE FUNCTION count_starts(_claim claim, _started candidate[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
+DECLARE
+    _now timestamptz := clock();
+    _own record;
+    _start_at timestamptz;
+BEGIN
+    FOR _own IN SELECT name, group_name, level, count(*) AS starts, min(batch_room) - count(*) AS batch_left, bool_or(has_rate) AS has_rate
+                FROM unnest(_started) WITH ORDINALITY GROUP BY name, group_name, level ORDER BY max(ordinality)
+    LOOP
+        _start_at := CASE WHEN _own.has_rate THEN use_rates(limits_of(_claim.queue, _own.name), _own.group_name, _own.starts) ELSE _now END;
+        CONTINUE WHEN _own.group_name = '';
+        DELETE FROM turns WHERE (queue, group_name, name, level) = (_claim.queue, _own.group_name, _own.name, _own.level) AND queued <= _own.starts;
+        CONTINUE WHEN FOUND;
+        UPDATE turns
+        SET queued = queued - _own.starts, start_at = _start_at, position = nextval('numbers'), batch_left = _own.batch_left,
+            batch_worker = CASE WHEN _own.batch_left > 0 AND _start_at <= clock() THEN _claim.worker END
+        WHERE (queue, group_name, name, level) = (_claim.queue, _own.group_name, _own.name, _own.level);
+    END LOOP;
+END $$;
+
+-- Starts up to `_count` candidates, as far as the limits permit them together. Ends those whose time to live is over.
+CREATE FUNCTION start_candidates(INOUT _claim claim, _candidates candidate[], _count int) LANGUAGE plpgsql AS $$
+DECLARE
+    _next candidate;
+    _task record;
+    _chosen candidate[];
+    _ids bigint[];
+    _names text[] := '{}';
+    _groups text[] := '{}';
+BEGIN
+    FOREACH _next IN ARRAY _candidates LOOP
+        EXIT WHEN cardinality(_names) >= _count OR _claim.bytes_left <= 0 OR _claim.skips_left <= 0;
+        CONTINUE WHEN _next.name = ANY (skipped_names(_claim))
+            OR cardinality(array_positions(_names, _next.counted_as)) >= _next.name_room
+            OR cardinality(array_positions(_groups, _next.counted_as || ' ' || _next.group_name)) >= _next.group_room;
+
+        SELECT status, timer_at, length(payload) AS bytes INTO _task FROM tasks WHERE id = _next.id FOR NO KEY UPDATE;
+        IF _task.status <> 'queued' THEN
+            -- A claim without the queue's lock has taken it.
+            _claim.skips_left := _claim.skips_left - 1;
+        ELSIF _task.timer_at <= clock() THEN
+            PERFORM finish(lock_task(_next.id), 'expired');
+            _claim.skips_left := _claim.skips_left - 1;
+            -- This does not use the turn of its group, unless so many have ended that others would wait.
+            PERFORM move_to_back(limits_of(_claim.queue, _next.name), _next.group_name, _next.level) WHERE _claim.skips_left = 0;
+        ELSE
+            _chosen := _chosen || _next;
+            _ids := _ids || _next.id;
+            _names := _names || _next.counted_as;
+            _groups := _groups || (_next.counted_as || ' ' || _next.group_name);
+            _claim.bytes_left := _claim.bytes_left - _task.bytes;
+            _claim.quota := _claim.quota - (_next.name = ANY (_claim.quota_names))::int;
+        END IF;
+    END LOOP;
+    _claim := start_tasks(_claim, _ids);
+    PERFORM count_starts(_claim, _chosen);
+END $$;
+
+-- Merges the first tasks of each name that may start, so that the backlog of another name costs nothing.
+CREATE FUNCTION first_of_each_name(_claim claim, _last_level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT (task.id, limits.name, limits.counted_as, '', task.level, gate.room, NULL, NULL, gate.rate IS NOT NULL)::candidate
+        FROM ungrouped_names(_claim.queue) AS own, limits_of(_claim.queue, own) AS limits, name_gate(limits) AS gate, LATERAL (
+            SELECT id, level, position FROM queued_with_name(_claim.queue, '', own) WHERE level <= _last_level
+            ORDER BY level, position LIMIT least(_count, gate.room)) AS task
+        WHERE own <> ALL (skipped_names(_claim))
+        ORDER BY task.level, task.position LIMIT _count);
+END $$;
+
+-- Returns the turn of a batch that the worker can continue, or else the next turns of groups with a free permit. The latter skips
+-- few groups, because each one without a permit has a running task.
+CREATE FUNCTION next_turns(_claim claim, _level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _turns candidate[];
+BEGIN
+    _turns := ARRAY(
+        SELECT (NULL, turn.name, limits.counted_as, turn.group_name, _level, of_name.room, of_group.room, turn.batch_left, true)::candidate
+        FROM (SELECT * FROM turns WHERE queue = _claim.queue AND batch_worker = _claim.worker ORDER BY batch_worker) AS turn,
+             limits_of(_claim.queue, turn.name) AS limits, name_gate(limits) AS of_name, group_gate(limits, turn.group_name) AS of_group
+        WHERE turn.level = _level AND turn.name <> ALL (skipped_names(_claim)) AND least(of_name.room, of_group.room, 1) > 0
+        LIMIT 1);
+    IF _turns <> '{}' THEN
+        RETURN _turns;
+    END IF;
+
+    RETURN ARRAY(
+        SELECT (NULL, own.name, limits.counted_as, turn.group_name, _level, of_name.room, turn.room, limits.declared ->> 'batch_size',
+                coalesce(of_name.rate, turn.rate) IS NOT NULL)::candidate
+        FROM rotations(_claim.queue) AS own, limits_of(_claim.queue, own.name) AS limits, name_gate(limits) AS of_name, LATERAL (
+            SELECT turn.*, of_group.room, of_group.rate
+            FROM rotation(_claim.queue, _level, own.name, _now) AS turn, group_gate(limits, turn.group_name) AS of_group
+            WHERE of_group.has_permit LIMIT least(_count, of_name.room)) AS turn
+        WHERE own.level = _level AND own.name <> ALL (skipped_names(_claim))
+        ORDER BY turn.start_at, turn.position LIMIT _count);
+END $$;
+
+-- Starts one task of each of the next groups in turn. If there are more slots than groups, the rotation repeats. A group whose tasks
+-- run in batches gets one whole batch instead.
+CREATE FUNCTION start_round(INOUT _claim claim, _level int, _count int) LANGUAGE plpgsql AS $$
+DECLARE
+    _turns candidate[] := next_turns(_claim, _level, _count);
+    _turn candidate;
+    _has_batches boolean := false;
+    _share int;
+BEGIN
+    IF _turns = '{}' THEN
+        RETURN;
+    END IF;
+    FOREACH _turn IN ARRAY _turns LOOP
+        _has_batches := _has_batches OR _turn.batch_room IS NOT NULL;
+        IF _turn.group_room = 0 THEN
+            PERFORM move_to_back(limits_of(_claim.queue, _turn.name), _turn.group_name, _level);
+            _claim.skips_left := _claim.skips_left - 1;
+        END IF;
+    END LOOP;
+
+    _share := CASE WHEN _has_batches THEN 1 ELSE (_count - 1) / cardinality(_turns) + 1 END;
+    _claim := start_candidates(_claim, ARRAY(
+        SELECT (task.id, name, counted_as, group_name, level, name_room, group_room, batch_room, has_rate)::candidate
+        FROM unnest(_turns) WITH ORDINALITY AS turn, LATERAL (
+            SELECT id, row_number() OVER () AS round FROM (
+                SELECT id FROM queued_with_name(_claim.queue, turn.group_name, turn.name) WHERE level = _level
+                ORDER BY position LIMIT least(coalesce(batch_room, _share), group_room, name_room, _count)) AS first) AS task
+        ORDER BY CASE WHEN NOT _has_batches THEN round END, ordinality, round), _count);
+END $$;
+
+-- Starts up to `_count` tasks: those of the groups at a level, or those without a group up to that level.
+CREATE FUNCTION start_some(INOUT _claim claim, _queue queues, _level int, _count int, _of_groups boolean) LANGUAGE plpgsql AS $$
+DECLARE
+    _slots_to_leave int := _claim.slots - _count;
+    _before int;
+BEGIN
+    WHILE _claim.slots > _slots_to_leave AND _claim.skips_left > 0 LOOP
+        _before := _claim.slots + _claim.skips_left;
+        _count := _claim.slots - _slots_to_leave;
+        IF _of_groups THEN
+            _claim := start_round(_claim, _level, _count);
+            EXIT WHEN NOT EXISTS (SELECT FROM turns WHERE queue = _queue.id AND level = _level AND start_at < 'infinity');
+        ELSIF _claim.by_name THEN
+            _claim := start_candidates(_claim, first_of_each_name(_claim, _level, _count), _count);
+        ELSE
+            _claim := start_unrestricted(_claim, _queue, _level, _count);
+            EXIT;
+        END IF;
+        EXIT WHEN _claim.slots + _claim.skips_left = _before;
+    END LOOP;
+END $$;
+
+-- Starts the tasks of a level with and without a group. The kind whose turn it is gets half of the slots, and then what the other
+-- has left.
+CREATE FUNCTION take_turns(INOUT _claim claim, _queue queues, _level int) LANGUAGE plpgsql AS $$
+DECLARE
+    _groups_first boolean := (SELECT _level <> ALL (groups_second) FROM claim_states WHERE queue = _queue.id);
+    _slots int := _claim.slots;
+    _wants_more boolean;
+    _skips_left int;
+BEGIN
+    _claim := start_some(_claim, _queue, _level, _slots - _slots / 2, _groups_first);
+    _wants_more := _claim.slots = _slots / 2;
+    IF _claim.slots < _slots THEN
+        UPDATE claim_states
+        SET groups_second = CASE WHEN _groups_first THEN groups_second || _level ELSE array_remove(groups_second, _level) END
+        WHERE queue = _queue.id;
+    END IF;
+
+    -- Many tasks to end on one side must not delay the other.
+    _skips_left := _claim.skips_left;
+    _claim.skips_left := batch_size();
+    _claim := start_some(_claim, _queue, _level, _claim.slots, NOT _groups_first);
+    _claim.skips_left := least(_claim.skips_left, _skips_left);
+    IF _wants_more THEN
+        _claim := start_some(_claim, _queue, _level, _claim.slots, _groups_first);
+    END IF;
+END $$;
+
+-- It reads backwards, because the entries of started tasks stay at the front of the index until the next vacuum.
+CREATE FUNCTION has_ungrouped(_queue int, _last_level int DEFAULT level_of(0)) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM FROM ungrouped(_queue) WHERE level <= _last_level ORDER BY level DESC, position DESC LIMIT 1;
+    RETURN FOUND;
+END $$;
+
+CREATE FUNCTION start_in_order(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
+DECLARE
+    _level int;
+BEGIN
+    FOR _level IN SELECT DISTINCT level FROM rotations(_queue.id) ORDER BY level LOOP
+        IF has_ungrouped(_queue.id, _level - 1) THEN
+            _claim := start_some(_claim, _queue, _level - 1, _claim.slots, _of_groups => false);
+        END IF;
+        EXIT WHEN _claim.slots = 0 OR _claim.skips_left <= 0;
+        _claim := take_turns(_claim, _queue, _level);
+    END LOOP;
+    IF _claim.slots > 0 AND has_ungrouped(_queue.id) THEN
+        _claim := start_some(_claim, _queue, level_of(0), _claim.slots, _of_groups => false);
+    END IF;
+END $$;
+
+-- Returns for each name the earliest time at which its limits let a queued task start, among those that need no permit first.
+CREATE FUNCTION start_times(_queue int) RETURNS TABLE (_name text, _start_at timestamptz) LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT has_ungrouped(_queue) AND NOT has_turns(_queue) THEN
+        RETURN;
+    END IF;
+    RETURN QUERY
+    SELECT own, gate.start_at FROM ungrouped_names(_queue) AS own, name_gate(limits_of(_queue, own)) AS gate WHERE gate.has_permit
+    UNION ALL
+    SELECT own.name, greatest(gate.start_at, turn.start_at)
+    FROM rotations(_queue) AS own, limits_of(_queue, own.name) AS limits, name_gate(limits) AS gate, LATERAL (
+        SELECT turn.start_at FROM rotation(_queue, own.level, own.name, 'infinity') AS turn, group_gate(limits, turn.group_name) AS of_group
+        WHERE of_group.has_permit LIMIT 1) AS turn
+    WHERE gate.has_permit;
+END $$;

@@ -1,0 +1,203 @@
+-- The ends of attempts: `TaskStore::settle`, and the reclaim of expired leases.
+
+-- `outcome` names a `Transition`.
+CREATE TYPE settlement AS (
+    id text, lease bigint, attempt bigint, outcome text, delay_ms bigint, kind text, message text, is_suspect boolean,
+    workflow boolean
+);
+
+-- Returns a task to the backlog as if it had never started.
+CREATE FUNCTION release_task(_task tasks, _as_suspect boolean) RETURNS status LANGUAGE plpgsql AS $$
+BEGIN
+    IF _as_suspect THEN
+        -- It counts as ready since its reclaim, so that it awaits no further leases.
+        _task.waiting_since := least(from_millis((last_failure(_task.failures) -> 'ended_at')::bigint), _task.started_at);
+    ELSIF _task.is_reclaimed THEN
+        _task.waiting_since := _task.started_at;
+    END IF;
+    _task.is_reclaimed := _as_suspect;
+    RETURN set_status(_task, 'queued', 'released', CASE WHEN _as_suspect THEN -1 END);
+END $$;
+
+-- Decides what follows an attempt that has neither succeeded nor been cancelled.
+CREATE FUNCTION follow_up(_task tasks, _settlement settlement) RETURNS status LANGUAGE plpgsql AS $$
+DECLARE
+    _outcome text := _settlement.outcome;
+    _due_at timestamptz := clock() + millis(coalesce(_settlement.delay_ms, 0));
+    _failure jsonb := CASE WHEN _settlement.kind IS NOT NULL THEN failure_of(_task, _settlement.kind, _settlement.message) END;
+    _successor tasks := successor_of(_task, _outcome <> 'failed');
+BEGIN
+    IF _outcome = 'rate_limited' THEN
+        PERFORM hold(_task, _due_at);
+        _due_at := clock();
+    END IF;
+    IF _successor.id IS NOT NULL THEN
+        RETURN supersede(_task, _successor, _outcome, _failure, _due_at);
+    ELSIF _outcome = 'failed' THEN
+        RETURN fail(_task, _failure);
+    ELSIF _outcome = 'retry' AND later_run(_task) IS NOT NULL THEN
+        RETURN supersede_run(add_failure(_task, _failure), later_run(_task));
+    ELSIF _outcome = 'release' THEN
+        RETURN release_task(_task, _settlement.is_suspect IS TRUE);
+    END IF;
+
+    IF _failure IS NULL THEN
+        _task.failing_since := NULL;
+    ELSE
+        _task := add_failure(_task, _failure);
+        _task.failing_since := least(_task.failing_since, clock());
+    END IF;
+    IF _outcome <> 'rate_limited' THEN
+        RETURN delay(_task, CASE _outcome WHEN 'retry' THEN 'retrying' ELSE 'delayed'::status END, _due_at, 'retry_scheduled');
+    ELSIF _task.group_name = '' THEN
+        RETURN make_ready(_task, 'released', _level => 0);
+    END IF;
+    -- A negative position is before all tasks that have not started.
+    RETURN make_ready(_task, 'released', _position => nextval('numbers') - (1::bigint << 62));
+END $$;
+
+-- Returns the status of the task, or NULL if the lease is stale.
+CREATE FUNCTION settle_one(_settlement settlement, _result bytea) RETURNS status LANGUAGE plpgsql AS $$
+DECLARE
+    _task tasks := lock_task(id_of(_settlement.id));
+BEGIN
+    IF _task.public_id IS DISTINCT FROM _settlement.id OR _task.delete_at <= clock() THEN
+        RETURN NULL;
+    ELSIF (_task.settled_lease, _task.settled_as) = (_settlement.lease, _settlement.outcome) THEN
+        RETURN _task.status;
+    ELSIF (_task.lease, _task.attempt) IS DISTINCT FROM (_settlement.lease, _settlement.attempt) THEN
+        _task.attempt := _settlement.attempt;
+        PERFORM record_change(_task, 'duplicate_absorbed');
+        RETURN NULL;
+    END IF;
+
+    _task.settled_lease := _task.lease;
+    _task.settled_as := _settlement.outcome;
+    IF _settlement.workflow THEN
+        _task.workflow := true;
+        _task.max_attempts := NULL;
+        _task.timeout_ms := NULL;
+    END IF;
+    IF _settlement.outcome = 'succeeded' THEN
+        _task.result := _result;
+        RETURN finish(_task, 'succeeded');
+    ELSIF _settlement.outcome = 'cancelled' OR _task.cancel_reason IS NOT NULL THEN
+        RETURN cancel(_task, coalesce(_task.cancel_reason, _settlement.message));
+    END IF;
+    RETURN follow_up(_task, _settlement);
+END $$;
+
+-- Does what `finish` does for many successes at once. Skips locked tasks, and without the queue's lock those that concern other tasks.
+-- Returns the positions of the settlements that it has applied.
+CREATE FUNCTION settle_successes(_queue int, _settlements jsonb, _results bytea[], _has_lock boolean) RETURNS bigint[]
+LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _applied bigint[];
+    _with_keys bigint[];
+BEGIN
+    WITH finished AS (
+        UPDATE tasks
+        SET status = 'succeeded', result = _results[ordinality], finished_at = _now, delete_at = _now + millis(retention_ms),
+            settled_lease = tasks.lease, settled_as = 'succeeded', lease = NULL, lease_until = NULL, failing_since = NULL,
+            prunable_bytes = CASE WHEN requeues = 0 AND retention_ms > 0
+                                  THEN prunable_size(coalesce(idempotency_key, unique_key) IS NOT NULL, payload, _results[ordinality]) END
+        FROM jsonb_populate_recordset(NULL::settlement, _settlements) WITH ORDINALITY AS own, LATERAL (
+            SELECT ctid FROM tasks
+            WHERE id = id_of(own.id) AND (public_id, lease, attempt) = (own.id, own.lease, own.attempt) AND (names IS NULL OR _has_lock)
+            FOR NO KEY UPDATE SKIP LOCKED) AS locked
+        WHERE own.outcome = 'succeeded' AND tasks.ctid = locked.ctid
+        RETURNING ordinality, tasks.id, names, public_id, tasks.attempt, prunable_bytes
+    ), recorded AS (
+        INSERT INTO changes (queue, at, event, was, became, prunable_bytes, subjects, attempts)
+        SELECT _queue, _now, 'succeeded', 'running', 'succeeded', sum(prunable_bytes), array_agg(public_id), array_agg(attempt)
+        FROM finished HAVING count(*) > 0
+    )
+    SELECT array_agg(ordinality), array_agg(id) FILTER (WHERE names IS NOT NULL) INTO _applied, _with_keys FROM finished;
+    IF _with_keys IS NOT NULL THEN
+        PERFORM leave_order(_with_keys), release_keys(_with_keys);
+    END IF;
+    RETURN _applied;
+END $$;
+
+-- Wakes workers if a task may have waited for the permit of one that has ended.
+CREATE FUNCTION note_free_permits(_queue queues, _settlements jsonb) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    -- A task that arrives while this waits for the disk must find the permit free.
+    PERFORM unlock_early();
+    PERFORM note_work() WHERE _queue.concurrency IS NOT NULL OR EXISTS (
+        SELECT FROM jsonb_populate_recordset(NULL::settlement, _settlements) AS own,
+                    LATERAL (SELECT name, group_name FROM tasks WHERE id = id_of(own.id) LIMIT 1) AS task
+        WHERE (SELECT true FROM turns WHERE queue = _queue.id AND group_name = task.group_name LIMIT 1)
+           OR (SELECT concurrency IS NOT NULL FROM limits WHERE queue = _queue.id AND name = task.name));
+END $$;
+
+-- Returns the status of each task, or NULL if its lease is stale. Without `locks`, NULL means that it must be sent again with that.
+CREATE FUNCTION settle(_queue queues, _request jsonb, _results bytea[]) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _settlements jsonb := _request -> 'settlements';
+    _locks boolean := _request -> 'locks';
+    _done bigint[];
+    _statuses status[];
+BEGIN
+    IF _locks THEN
+        _queue := lock_queue(_queue.id);
+    END IF;
+    _done := settle_successes(_queue.id, _settlements, _results, _locks);
+    IF cardinality(_done) = cardinality(_results) THEN
+        _statuses := array_fill('succeeded'::status, ARRAY[cardinality(_done)]);
+    ELSE
+        _statuses := ARRAY(
+            SELECT CASE WHEN row_number() OVER () = ANY (_done) THEN 'succeeded'
+                        WHEN _locks THEN settle_one(own, _results[row_number() OVER ()]) END
+            FROM jsonb_populate_recordset(NULL::settlement, _settlements) AS own);
+    END IF;
+
+    IF _queue.concurrency IS NOT NULL OR _queue.revision > 0 THEN
+        PERFORM note_free_permits(_queue, _settlements);
+    END IF;
+    RETURN to_json(_statuses);
+END $$;
+
+CREATE FUNCTION end_lost_attempt(_task tasks, _reason text) RETURNS status LANGUAGE plpgsql AS $$
+DECLARE
+    _failure jsonb := failure_of(_task, 'worker_lost', _reason);
+    _crashes_left bigint := CASE WHEN _task.workflow THEN 4294967295 ELSE _task.max_crashes - _task.crashes - 1 END;
+    _left bigint := least(_crashes_left, _task.max_attempts - _task.attempt);
+    _level int := CASE WHEN _task.is_reclaimed OR _left = 1 THEN -1 ELSE 0 END;
+    _successor tasks;
+BEGIN
+    IF _task.cancel_reason IS NOT NULL THEN
+        RETURN cancel(_task, _task.cancel_reason);
+    END IF;
+    _task.crashes := _task.crashes + 1;
+    _successor := successor_of(_task, _left > 0);
+    IF _successor.id IS NOT NULL AND _crashes_left > 0 THEN
+        RETURN supersede(_task, _successor, 'lost', _failure, clock());
+    ELSIF _left <= 0 THEN
+        RETURN fail(_task, _failure);
+    END IF;
+
+    PERFORM record_change(_task, 'reclaimed');
+    _task := add_failure(_task, _failure);
+    _task.attempt := _task.attempt + 1;
+    _task.waiting_since := clock();
+    _task.is_reclaimed := true;
+    RETURN set_status(_task, 'queued', NULL, _level);
+END $$;
+
+-- Returns each `LostAttempt`. A locked task is being renewed or settled.
+CREATE FUNCTION reclaim(_queue int, OUT _lost json[]) LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _task tasks;
+    _reason text;
+BEGIN
+    FOR _task IN SELECT * FROM tasks WHERE queue = _queue AND lease_until <= _now ORDER BY lease_until, id LIMIT batch_size()
+                 FOR NO KEY UPDATE SKIP LOCKED
+    LOOP
+        _reason := format('worker %s died or was paused longer than its lease', _task.worker);
+        _lost := _lost || json_build_object('id', _task.public_id, 'name', _task.name, 'attempt', _task.attempt, 'reason', _reason,
+                                            'metadata', _task.metadata, 'status', end_lost_attempt(_task, _reason));
+    END LOOP;
+END $$;

@@ -1,0 +1,55 @@
+-- Reclaimed tasks that may have crashed their worker, see `Delivery::suspect`.
+
+CREATE FUNCTION queued_at_level(_queue int, _level int) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+    SELECT * FROM tasks WHERE queue = _queue AND NOT has_group AND level = _level AND position IS NOT NULL
+    UNION ALL
+    SELECT * FROM tasks WHERE queue = _queue AND has_group AND level = _level AND position IS NOT NULL
+$$;
+
+CREATE FUNCTION has_suspects(_queue int) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM queued_at_level(_queue, -1));
+END $$;
+
+-- Returns true if an overdue lease was about to expire when a suspect was reclaimed. Its task may have crashed the same worker.
+CREATE FUNCTION awaits_overdue_lease(_claim claim, _reclaimed_at timestamptz) RETURNS boolean
+RETURN EXISTS (SELECT FROM tasks WHERE queue = _claim.queue AND lease_until IS NOT NULL
+               AND lease_until - millis(least(lease_ms, _claim.lease_ms) / 2) <= _reclaimed_at);
+
+-- Returns the first suspect that the worker can run and the limits permit, or else when a rate or a hold lets one start. Examines
+-- a batch of them. If none may start, the next claim continues after those.
+CREATE FUNCTION next_suspect(_claim claim, OUT _found candidate[], OUT _start_at timestamptz) LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _after bigint := (SELECT suspects_after FROM claim_states WHERE queue = _claim.queue);
+    _task record;
+    _examined int := 0;
+    _of_name gate;
+    _of_group gate;
+BEGIN
+    _found := '{}';
+    -- Another reclaimed task may have caused the crash. It counts only for a while, because a limit may keep it waiting for long.
+    IF EXISTS (SELECT FROM queued_at_level(_claim.queue, 0) WHERE is_reclaimed AND waiting_since BETWEEN _now - interval '1 min' AND _now) THEN
+        RETURN;
+    END IF;
+
+    FOR _task IN SELECT id, name, group_name, position, waiting_since, attempt >= max_attempts OR crashes + 1 >= max_crashes AS is_last_chance
+                 FROM queued_at_level(_claim.queue, -1) WHERE position > _after ORDER BY position LIMIT batch_size()
+    LOOP
+        _examined := _examined + 1;
+        _after := _task.position;
+        CONTINUE WHEN _task.name = ANY (skipped_names(_claim)) OR _claim.skips_last_chances AND _task.is_last_chance;
+        _of_name := name_gate(limits_of(_claim.queue, _task.name));
+        _of_group := CASE _task.group_name WHEN '' THEN _of_name ELSE group_gate(limits_of(_claim.queue, _task.name), _task.group_name) END;
+        CONTINUE WHEN NOT (_of_name.has_permit AND _of_group.has_permit);
+
+        IF 0 IN (_of_name.room, _of_group.room) THEN
+            _start_at := least(_start_at, greatest(_of_name.start_at, _of_group.start_at));
+        ELSIF NOT awaits_overdue_lease(_claim, least(_task.waiting_since, _now)) THEN
+            _found := ARRAY[(_task.id, _task.name, _task.name, _task.group_name, -1, 1, 1, NULL, true)::candidate];
+            EXIT;
+        END IF;
+    END LOOP;
+    UPDATE claim_states SET suspects_after = CASE WHEN _examined = batch_size() AND _found = '{}' THEN _after ELSE 0 END
+    WHERE queue = _claim.queue;
+END $$;

@@ -1,0 +1,163 @@
+-- The changes of status that several operations share. The caller holds the locks of the queue and of the task.
+--
+-- A caller changes its copy of the row, except for the status and the level, and passes it on.
+
+CREATE FUNCTION level_of(_priority int) RETURNS int IMMUTABLE RETURN 10 - _priority;
+
+CREATE FUNCTION has_expired(_task tasks) RETURNS boolean RETURN NOT _task.is_reclaimed AND (_task.expires_at <= clock()) IS TRUE;
+
+-- Writes everything that can change, except for the payload.
+CREATE FUNCTION save(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE tasks
+    SET timer_at = CASE WHEN _task.status < 'running' AND NOT _task.is_reclaimed THEN least(_task.due_at, _task.expires_at) END,
+        status = _task.status, attempt = _task.attempt, waiting_since = _task.waiting_since, due_at = _task.due_at,
+        expires_at = _task.expires_at, position = _task.position, level = _task.level, priority = _task.priority,
+        lease = _task.lease, lease_until = _task.lease_until, settled_lease = _task.settled_lease, settled_as = _task.settled_as,
+        finished_at = _task.finished_at, delete_at = _task.delete_at, discarded_at = _task.discarded_at,
+        prunable_bytes = _task.prunable_bytes, result = _task.result, cancel_reason = _task.cancel_reason,
+        failures = _task.failures, failing_since = _task.failing_since, crashes = _task.crashes,
+        requeued_at = _task.requeued_at, earlier_attempts = _task.earlier_attempts, requeues = _task.requeues,
+        max_attempts = _task.max_attempts, max_crashes = _task.max_crashes, timeout_ms = _task.timeout_ms,
+        retention_ms = _task.retention_ms, ttl_ms = _task.ttl_ms, dead_letter = _task.dead_letter, workflow = _task.workflow,
+        is_reclaimed = _task.is_reclaimed, is_suspect = _task.is_suspect, group_name = _task.group_name, has_group = _task.group_name <> '',
+        due_is_absolute = _task.due_is_absolute AND _task.status = 'delayed', metadata = _task.metadata, on_failure = _task.on_failure
+    WHERE id = _task.id;
+END $$;
+
+-- Takes a task out of the order of queued tasks. The caller saves it.
+CREATE FUNCTION dequeue(INOUT _task tasks) LANGUAGE plpgsql AS $$
+BEGIN
+    IF _task.group_name <> '' AND _task.level >= 0 THEN
+        PERFORM leave_turns(_task);
+    END IF;
+    _task.level := NULL;
+    _task.position := NULL;
+END $$;
+
+-- Also updates the counts and the turns, and writes the event.
+CREATE FUNCTION set_status(_task tasks, _status status, _event text, _level int DEFAULT NULL, _position bigint DEFAULT NULL)
+RETURNS status LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM record_change(_task, _event, CASE WHEN _task.status <= 'running' THEN _task.status END, _status, _task.prunable_bytes);
+    _task := dequeue(_task);
+    _task.status := _status;
+    _task.lease := NULL;
+    _task.lease_until := NULL;
+    _task.is_suspect := _level IS NOT DISTINCT FROM -1;
+    IF _status >= 'queued' THEN
+        _task.due_at := NULL;
+    END IF;
+    IF _status = 'queued' THEN
+        _task.level := coalesce(_level, level_of(_task.priority));
+        _task.position := coalesce(_position, nextval('numbers'));
+        IF _task.group_name <> '' AND NOT _task.is_suspect THEN
+            PERFORM join_turns(_task.queue, ARRAY[(_task.name, _task.group_name, _task.level)::lane]);
+        END IF;
+    END IF;
+    PERFORM save(_task), CASE WHEN _status < 'running' THEN note_work() END;
+    RETURN _status;
+END $$;
+
+-- By default, the task goes to the end of its priority.
+CREATE FUNCTION make_ready(_task tasks, _event text, _level int DEFAULT NULL, _position bigint DEFAULT NULL) RETURNS status
+LANGUAGE plpgsql AS $$
+BEGIN
+    _task.waiting_since := clock();
+    _task.is_reclaimed := _level IS NOT DISTINCT FROM -1;
+    RETURN set_status(_task, 'queued', _event, _level, _position);
+END $$;
+
+CREATE FUNCTION delay(_task tasks, _status status, _due_at timestamptz, _event text) RETURNS status LANGUAGE plpgsql AS $$
+BEGIN
+    _task.waiting_since := clock();
+    _task.is_reclaimed := false;
+    _task.due_at := _due_at;
+    RETURN set_status(_task, _status, _event);
+END $$;
+
+-- Returns the record of the current attempt of a task, which has failed.
+CREATE FUNCTION failure_of(_task tasks, _kind text, _message text) RETURNS jsonb
+RETURN jsonb_build_object(
+    'number', _task.attempt, 'kind', _kind, 'message', _message, 'ended_at', to_millis(clock()),
+    'started_at', to_millis(CASE _task.status WHEN 'running' THEN _task.started_at ELSE clock() END),
+    'worker', CASE _task.status WHEN 'running' THEN _task.worker END);
+
+CREATE FUNCTION last_failure(_failures jsonb[]) RETURNS jsonb IMMUTABLE RETURN _failures[cardinality(_failures)];
+
+-- Keeps `Attempt::MAX_KEPT` of them. The caller saves the task.
+CREATE FUNCTION add_failure(INOUT _task tasks, _failure jsonb) LANGUAGE plpgsql AS $$
+BEGIN
+    -- Repeated checks for an encryption key must not displace the real failures.
+    IF _failure ->> 'kind' = 'missing_key' AND last_failure(_task.failures) ->> 'kind' = 'missing_key' THEN
+        _task.failures := trim_array(_task.failures, 1);
+    END IF;
+    _task.failures := last_items(_task.failures || _failure, 20);
+END $$;
+
+-- A duplicate call needs the record of a task with a key. 150 is `RECORD_OVERHEAD`, and 256 is `SMALL_PAYLOAD`.
+CREATE FUNCTION prunable_size(_has_key boolean, _payload bytea, _result bytea) RETURNS bigint IMMUTABLE
+RETURN CASE WHEN NOT _has_key THEN length(_payload) + coalesce(length(_result), 0) + 150 WHEN length(_payload) > 256 THEN length(_payload) END;
+
+CREATE FUNCTION finish(_task tasks, _status status) RETURNS status LANGUAGE plpgsql AS $$
+DECLARE
+    _has_key boolean := coalesce(_task.idempotency_key, _task.unique_key) IS NOT NULL;
+BEGIN
+    _task.finished_at := clock();
+    _task.failing_since := NULL;
+    _task.delete_at := _task.finished_at + millis(_task.retention_ms);
+    IF _status = 'dead_lettered' THEN
+        -- Dead letters are listed by this time, in the order in which they have failed.
+        _task.delete_at := greatest(_task.finished_at + interval '720 hours', interval '1 us' + (
+            SELECT delete_at FROM tasks WHERE queue = _task.queue AND status = 'dead_lettered' AND delete_at IS NOT NULL
+            ORDER BY delete_at DESC LIMIT 1));
+    ELSIF _task.requeues = 0 AND _task.retention_ms > 0 THEN
+        _task.prunable_bytes := prunable_size(_has_key, _task.payload, _task.result);
+    END IF;
+    PERFORM set_status(_task, _status, _status::text);
+    _task.status := _status;
+
+    IF _task.on_failure IS NOT NULL AND _status IN ('failed', 'dead_lettered', 'expired') THEN
+        PERFORM enqueue_failure_handler(_task);
+    END IF;
+    IF _task.ordering = 'hold' AND _status = 'dead_lettered' THEN
+        UPDATE order_members SET held_until = date_bin('1 ms', _task.delete_at, 'epoch') WHERE task = _task.id;
+    ELSIF _task.ordering IS NOT NULL THEN
+        PERFORM leave_order(ARRAY[_task.id]);
+    END IF;
+    IF _has_key THEN
+        PERFORM release_keys(ARRAY[_task.id]);
+    END IF;
+    RETURN _status;
+END $$;
+
+CREATE FUNCTION fail(_task tasks, _failure jsonb) RETURNS status
+RETURN finish(add_failure(_task, _failure), CASE WHEN _task.dead_letter THEN 'dead_lettered' ELSE 'failed'::status END);
+
+CREATE FUNCTION cancel(_task tasks, _reason text) RETURNS status
+RETURN finish(add_failure(_task, failure_of(_task, 'cancelled', _reason)), 'cancelled');
+
+CREATE FUNCTION finish_as_superseded(_task tasks, _by text) RETURNS status
+RETURN finish(add_failure(_task, failure_of(_task, 'superseded', 'superseded by task ' || _by)), 'cancelled');
+
+-- Makes a task ready, unless its time to live has ended or it must wait for an earlier task.
+CREATE FUNCTION promote(_task tasks) RETURNS status LANGUAGE plpgsql AS $$
+BEGIN
+    IF has_expired(_task) THEN
+        RETURN finish(_task, 'expired');
+    ELSIF _task.status = 'retrying' THEN
+        _task.attempt := least(_task.attempt + 1, 4294967295);
+        RETURN make_ready(_task, 'retried');
+    ELSIF _task.status = 'delayed' AND _task.ordering IS NOT DISTINCT FROM 'merge' AND NOT is_first(_task.id) THEN
+        RETURN delay(_task, 'waiting', 'infinity', NULL);
+    END IF;
+    RETURN make_ready(_task, 'queued');
+END $$;
+
+CREATE FUNCTION drop_checkpoint(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF _task.has_checkpoint THEN
+        UPDATE reports SET checkpoint = NULL WHERE task = _task.id;
+        UPDATE tasks SET has_checkpoint = false WHERE id = _task.id;
+    END IF;
+END $$;

@@ -1,0 +1,160 @@
+//! Listens for the messages of notifications.sql. They are only hints: a waiting call also checks the store when it times out.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use dtq_core::internal::lock;
+use dtq_core::types::QueueName;
+use serde::Deserialize;
+use tokio::sync::broadcast;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::connection::pool::Connection;
+use crate::connection::url::Target;
+
+/// How long a busy queue is silent, plus the time that its last commits may take.
+const SILENCE: Duration = Duration::from_millis(500 + 200);
+
+/// The mean time between two claims of all workers of a busy queue together.
+const FLEET_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How often a new listener checks the store, because it does not know yet which queues are silent.
+const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often a quiet listener checks its connection.
+const PING_INTERVAL: Duration = Duration::from_secs(15);
+
+const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub(crate) enum Message {
+    Work {
+        queue: String,
+    },
+    Busy {
+        queue: String,
+        workers: u32,
+    },
+    Cancellation,
+    /// Anything may have changed.
+    #[serde(other)]
+    Unknown,
+}
+
+pub(crate) struct Notifications {
+    listener: Arc<Listener>,
+    task: Mutex<Option<AbortOnDropHandle<()>>>,
+}
+
+struct Listener {
+    target: Arc<Target>,
+    messages: broadcast::Sender<Message>,
+    listens_since: Mutex<Option<Instant>>,
+    busy_queues: Mutex<HashMap<String, BusyQueue>>,
+}
+
+struct BusyQueue {
+    since: Instant,
+    workers: u32,
+}
+
+pub(crate) struct Subscription(broadcast::Receiver<Message>);
+
+impl Subscription {
+    pub(crate) async fn next(&mut self) -> Message {
+        self.0.recv().await.unwrap_or(Message::Unknown)
+    }
+}
+
+impl Notifications {
+    pub(crate) fn new(target: Arc<Target>) -> Self {
+        let listener = Listener {
+            target,
+            messages: broadcast::Sender::new(256),
+            listens_since: Mutex::default(),
+            busy_queues: Mutex::default(),
+        };
+        Self { listener: Arc::new(listener), task: Mutex::default() }
+    }
+
+    /// Starts to listen on the first call, and again if the runtime of that call has ended.
+    pub(crate) fn subscribe(&self) -> Subscription {
+        let mut task = lock(&self.task);
+        if task.as_ref().is_none_or(AbortOnDropHandle::is_finished) {
+            self.listener.set_listening(false);
+            *task = Some(AbortOnDropHandle::new(tokio::spawn(Arc::clone(&self.listener).run())));
+        }
+        Subscription(self.listener.messages.subscribe())
+    }
+
+    /// Wakes the workers of this process, even if the queue is silent.
+    pub(crate) fn announce_locally(&self, queue: &QueueName) {
+        self.listener.publish(Message::Work { queue: queue.to_string() });
+    }
+
+    /// Returns how often a waiting call must check the store, or `None` if it can rely on messages.
+    pub(crate) fn poll_interval(&self) -> Option<Duration> {
+        match *lock(&self.listener.listens_since) {
+            None => Some(self.listener.target.options.poll_interval),
+            Some(since) => (since.elapsed() < SILENCE).then_some(INITIAL_POLL_INTERVAL),
+        }
+    }
+
+    /// Returns a random time until the next claim if a queue is busy.
+    pub(crate) fn pause_if_busy(&self, queue: &QueueName) -> Option<Duration> {
+        let busy_queues = lock(&self.listener.busy_queues);
+        let busy = busy_queues.get(queue.as_str()).filter(|busy| busy.since.elapsed() < SILENCE)?;
+        Some((FLEET_POLL_INTERVAL * busy.workers.max(1)).min(SILENCE).mul_f64(0.5 + fastrand::f64()))
+    }
+}
+
+impl Listener {
+    async fn run(self: Arc<Self>) {
+        loop {
+            if let Err(error) = self.listen().await {
+                tracing::debug!(error, "not listening for notifications; polling instead");
+            }
+            self.set_listening(false);
+            sleep(RECONNECT_PAUSE).await;
+        }
+    }
+
+    async fn listen(&self) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        let mut connection = Connection::open(&self.target).await.map_err(|error| error.to_string())?;
+        let limit = self.target.options.response_timeout;
+        if timeout(limit, self.target.is_pooled(&connection.client)).await?? {
+            drop(connection);
+            return std::future::pending().await;
+        }
+        let statement = format!("LISTEN \"{}\"", self.target.channel());
+        loop {
+            timeout(limit, connection.client.batch_execute(&statement)).await??;
+            self.set_listening(true);
+            while let Ok(notification) = timeout(PING_INTERVAL, connection.notifications.recv()).await {
+                let notification = notification.ok_or("the connection has ended")?;
+                self.publish(serde_json::from_str(notification.payload()).unwrap_or(Message::Unknown));
+            }
+        }
+    }
+
+    fn set_listening(&self, is_listening: bool) {
+        let mut since = lock(&self.listens_since);
+        if since.is_some() != is_listening {
+            *since = is_listening.then(Instant::now);
+            self.publish(Message::Unknown);
+        }
+    }
+
+    fn publish(&self, message: Message) {
+        if let Message::Busy { queue, workers } = &message {
+            let mut busy_queues = lock(&self.busy_queues);
+            busy_queues.retain(|_, busy| busy.since.elapsed() < SILENCE);
+            busy_queues.insert(queue.clone(), BusyQueue { since: Instant::now(), workers: *workers });
+        }
+        // It is no error if no call waits.
+        let _ = self.messages.send(message);
+    }
+}

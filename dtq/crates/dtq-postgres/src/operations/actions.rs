@@ -1,0 +1,97 @@
+//! The client's side of actions.sql.
+
+use dtq_core::store::{ActionOutcome, ActionRequest, RequeueFrom, RequeueMode, Result, Target, TaskAction};
+use dtq_core::types::{Status, TaskId, Timestamp};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::admin::audit_json;
+use super::enqueue::fingerprint;
+use super::settle::cancel_reason;
+use crate::PostgresStore;
+use crate::json::{merge, object};
+
+#[derive(Deserialize)]
+#[serde(tag = "outcome", content = "other", rename_all = "snake_case")]
+enum Outcome {
+    Done,
+    Requested,
+    RequestedBefore,
+    InvalidStatus(Status),
+    Discarded,
+    Changed,
+    KeyConflict(TaskId),
+    Superseded(TaskId),
+    /// Superseded, and therefore discarded.
+    Obsolete(TaskId),
+    NoUnreadableSignals,
+    Pruned,
+    NotFound,
+}
+
+impl PostgresStore {
+    pub(super) async fn act_on(&self, request: &ActionRequest, targets: Vec<&Target>) -> Result<Vec<ActionOutcome>> {
+        let ActionRequest { queue, action, description, actor, dry_run, .. } = request;
+        let target_json =
+            |target: &Target| object! { "id": target.id, "finished_at": target.finished_at.map(Timestamp::as_millis) };
+        let common = object! {
+            "targets": Value::from_iter(targets.into_iter().map(target_json)),
+            "reason": cancel_reason(&actor.reason),
+            "dry_run": dry_run,
+            "audit": (!actor.name.is_empty()).then(|| audit_json(action.audited_as(), description, actor)),
+        };
+        let payload = if let TaskAction::Requeue { payload, .. } = action { payload.as_ref() } else { None };
+        let outcomes: Vec<Outcome> =
+            self.call("act", merge(common, action_json(action))).in_queue(queue).attach([payload]).send().await?;
+        Ok(outcomes.into_iter().map(ActionOutcome::from).collect())
+    }
+}
+
+fn action_json(action: &TaskAction) -> Value {
+    let on_unfinished = |name: &str, selected: &[Status]| {
+        let statuses = Status::UNFINISHED.into_iter().filter(|status| selected.is_empty() || selected.contains(status));
+        object! { "name": name, "statuses": Vec::from_iter(statuses) }
+    };
+    let on_finished = |name: &str, from: RequeueFrom| {
+        let statuses = Status::ALL.into_iter().filter(|&status| from.allows(status, false));
+        object! { "name": name, "statuses": Vec::from_iter(statuses), "includes_discarded": from.allows(Status::DeadLettered, true) }
+    };
+    match action {
+        TaskAction::Cancel { statuses, .. } => on_unfinished("cancel", statuses),
+        TaskAction::PurgeBacklog { statuses } => on_unfinished("purge_backlog", statuses),
+        TaskAction::RunNow => on_unfinished("run_now", &[Status::Delayed, Status::Retrying]),
+        TaskAction::DropSignals => on_unfinished("drop_signals", &[]),
+        TaskAction::Discard => on_finished("discard", RequeueFrom::DeadLetters),
+        TaskAction::Purge => on_finished("purge", RequeueFrom::DeadLetters),
+        TaskAction::Requeue { from, payload, mode } => {
+            let mode = match mode {
+                RequeueMode::Continue => "continue",
+                RequeueMode::Restart => "restart",
+                RequeueMode::Cancel => "cancel",
+                RequeueMode::SkipFailed => "skip_failed",
+            };
+            merge(
+                merge(on_finished("requeue", *from), object! { "mode": mode }),
+                payload.as_deref().map(fingerprint).into(),
+            )
+        }
+    }
+}
+
+impl From<Outcome> for ActionOutcome {
+    fn from(outcome: Outcome) -> Self {
+        match outcome {
+            Outcome::Done => Self::Done,
+            Outcome::Requested | Outcome::RequestedBefore => Self::Requested,
+            Outcome::InvalidStatus(status) => Self::InvalidStatus(status),
+            Outcome::Discarded => Self::Discarded,
+            Outcome::Changed => Self::Changed,
+            Outcome::KeyConflict(holder) => Self::KeyConflict(holder),
+            Outcome::Superseded(by) => Self::Superseded { by, discarded: false },
+            Outcome::Obsolete(by) => Self::Superseded { by, discarded: true },
+            Outcome::NoUnreadableSignals => Self::NoUnreadableSignals,
+            Outcome::Pruned => Self::Pruned,
+            Outcome::NotFound => Self::NotFound,
+        }
+    }
+}

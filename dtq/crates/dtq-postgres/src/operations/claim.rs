@@ -1,0 +1,197 @@
+//! The client's side of claim.sql, and the renewal of leases.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtq_core::store::{
+    BATCH, Claim, ClaimKind, ClaimReply, DueSchedule, LostAttempt, RenewOutcome, Renewal, Result, StoreError,
+};
+use dtq_core::types::{Delivery, Lease, Metadata, Policy, Priority, Status, TaskId, Timestamp};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::records::enqueued_at;
+use super::schedules::StoredSchedule;
+use crate::PostgresStore;
+use crate::json::{Time, millis, object};
+
+/// A token is `TASK.LEASE`. It ends with this if the task has a key or an order.
+const HAS_KEYS: &str = "k";
+
+/// The pause before the renewal of a locked task is repeated.
+const RENEWAL_PAUSE: Duration = Duration::from_millis(10);
+
+/// Returns a value of the SQL type `lease`. The token of another task matches none.
+pub(super) fn lease_json(lease: &Lease) -> Value {
+    let parts = lease
+        .token
+        .trim_end_matches(HAS_KEYS)
+        .split_once('.')
+        .filter(|(task, _)| task.parse() == Ok(lease.task_id.number()));
+    let number: i64 = parts.and_then(|(_, number)| number.parse().ok()).unwrap_or(0);
+    object! { "id": lease.task_id, "lease": number, "attempt": lease.attempt }
+}
+
+pub(super) fn has_keys(lease: &Lease) -> bool {
+    lease.token.ends_with(HAS_KEYS)
+}
+
+#[derive(Deserialize)]
+struct Reply {
+    now: Time,
+    lease: Option<i64>,
+    tasks: Option<Vec<StartedTask>>,
+    schedules: Option<Vec<StoredSchedule>>,
+    report: Option<Report>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Report {
+    more: bool,
+    has_suspects: bool,
+    over_quota: bool,
+    paused: bool,
+    needs_manifest: bool,
+    lost: Vec<LostTask>,
+    next_due_ms: Option<u64>,
+    next_upkeep_ms: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct StartedTask {
+    id: TaskId,
+    name: String,
+    attempt: u32,
+    priority: Priority,
+    crashes: u32,
+    metadata: Option<Metadata>,
+    is_reclaimed: bool,
+    is_suspect: bool,
+    has_checkpoint: bool,
+    has_keys: bool,
+    ready_at: Time,
+    expires_at: Option<Time>,
+    #[serde(flatten)]
+    policy: Policy,
+}
+
+#[derive(Deserialize)]
+struct LostTask {
+    id: TaskId,
+    name: String,
+    attempt: u32,
+    reason: String,
+    status: Status,
+    #[serde(default)]
+    metadata: Metadata,
+}
+
+#[derive(Deserialize)]
+struct HeldLease {
+    renewed: bool,
+    cancel_reason: Option<String>,
+}
+
+impl PostgresStore {
+    pub(super) async fn claim_tasks(&self, claim: &Claim) -> Result<ClaimReply> {
+        if claim.kind == ClaimKind::Resumptions {
+            return Ok(ClaimReply::default());
+        }
+        let call = self.call("claim", claim_json(claim)).in_queue(&claim.queue);
+        let (Reply { now, lease, tasks, schedules, report }, mut payloads) = call.send_for_attachments().await?;
+        let (now, report) = (now.into(), report.unwrap_or_default());
+        let deliver =
+            |task: StartedTask| task.into_delivery(lease.unwrap_or_default(), payloads.take().unwrap_or_default(), now);
+        let deliveries = tasks.into_iter().flatten().map(deliver).collect();
+        let schedules = schedules.into_iter().flatten().filter_map(|stored| stored.read(&claim.queue, &mut payloads));
+        let lost = |LostTask { id, name, attempt, reason, status, metadata }| LostAttempt {
+            task: id,
+            name,
+            attempt,
+            found_at: now,
+            status,
+            reason,
+            metadata,
+        };
+        Ok(ClaimReply {
+            deliveries,
+            more: report.more,
+            has_suspects: report.has_suspects,
+            next_due: report.next_due_ms.map(Duration::from_millis),
+            next_upkeep: report.next_upkeep_ms.map(Duration::from_millis),
+            over_quota: report.over_quota,
+            paused: report.paused,
+            needs_manifest: report.needs_manifest,
+            due_schedules: schedules.map(|schedule| DueSchedule { schedule, now }).collect(),
+            lost: report.lost.into_iter().map(lost).collect(),
+        })
+    }
+
+    pub(super) async fn renew_leases(&self, renewal: &Renewal) -> Result<Vec<RenewOutcome>> {
+        let (began, limit) = (Instant::now(), self.target.options.response_timeout);
+        let mut outcomes = vec![RenewOutcome::Lost; renewal.leases.len()];
+        let mut pending = Vec::from_iter(0..outcomes.len());
+        while began.elapsed() < limit {
+            let leases: Value = pending.iter().map(|&index| lease_json(&renewal.leases[index])).collect();
+            let request = object! { "worker": renewal.worker, "lease_ms": millis(renewal.lease), "leases": leases };
+            let replies: Vec<Option<HeldLease>> = self.call("renew", request).send().await?;
+            for (index, reply) in std::mem::take(&mut pending).into_iter().zip(replies) {
+                match reply {
+                    Some(HeldLease { renewed: false, .. }) => pending.push(index),
+                    Some(held) => {
+                        outcomes[index] =
+                            held.cancel_reason.map_or(RenewOutcome::Renewed, RenewOutcome::CancelRequested)
+                    }
+                    None => {}
+                }
+            }
+            if pending.is_empty() {
+                return Ok(outcomes);
+            }
+            tokio::time::sleep(RENEWAL_PAUSE).await;
+        }
+        Err(StoreError::Timeout { operation: "renew", store: self.location.address.clone(), after: limit })
+    }
+}
+
+fn claim_json(claim: &Claim) -> Value {
+    object! {
+        "worker": claim.worker,
+        "lease_ms": millis(claim.lease),
+        "slots": claim.max.min(BATCH),
+        "unknown": claim.unknown,
+        "quota_names": claim.quota.as_ref().map(|quota| &*quota.names),
+        "quota": claim.quota.as_ref().map(|quota| quota.max.min(BATCH + 1)),
+        "manifest": claim.manifest,
+        "reclaim_until_ms": claim.reclaim_until.map(Timestamp::as_millis),
+        "accepts_suspect": claim.accepts_suspect,
+        "skips_last_chances": claim.skips_last_chances,
+        "holding": claim.holding.as_ref().map(|leases| Value::from_iter(leases.iter().map(lease_json))),
+    }
+}
+
+impl StartedTask {
+    fn into_delivery(self, lease: i64, payload: Bytes, now: Timestamp) -> Delivery {
+        let token = format!("{}.{lease}{}", self.id.number(), if self.has_keys { HAS_KEYS } else { "" });
+        let grant = (self.id.number(), lease);
+        Delivery {
+            enqueued_at: enqueued_at(&self.id),
+            lease: Lease::new(self.id, self.attempt, token, grant),
+            task: self.name,
+            payload,
+            priority: self.priority,
+            policy: self.policy,
+            expires_at: self.expires_at.map(Timestamp::from),
+            ready_at: if self.is_reclaimed { now } else { self.ready_at.into() },
+            claimed_at: now,
+            reclaimed: self.is_reclaimed,
+            suspect: self.is_suspect,
+            last_chance: self.is_suspect && self.policy.is_last_chance(self.attempt, self.crashes),
+            resumes: self.has_checkpoint,
+            protects_steps: false,
+            metadata: self.metadata.unwrap_or_default(),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The client's side of enqueue.sql.
+
+use std::collections::HashSet;
+
+use dtq_core::internal::canonical;
+use dtq_core::store::{EnqueueOutcome, QueueFull, Refusal, Result};
+use dtq_core::types::{
+    CallOrigin, Delay, NewTask, OnDeadLetter, Policy, Priority, QueueName, TaskId, UniqueMode, stored_secrets,
+};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::PostgresStore;
+use crate::json::{merge, millis, object};
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+pub(super) enum Outcome {
+    New(TaskId),
+    Duplicate { holder: TaskId, other_arguments: bool, in_progress: bool },
+    Full { depth: u64, limit: u32 },
+}
+
+impl PostgresStore {
+    pub(super) async fn enqueue_batch(&self, queue: &QueueName, tasks: Vec<&NewTask>) -> Result<Vec<EnqueueOutcome>> {
+        let mut seen = HashSet::new();
+        let mut calls = Vec::new();
+        for task in &tasks {
+            let repeats = keys_of(task).filter(|&key| !seen.insert(key)).count();
+            calls.push(merge(call_json(task), object! { "is_repeated": (repeats > 0).then_some(true) }));
+        }
+        let call = self.call("enqueue", calls).in_queue(queue).attach(tasks.iter().map(|task| Some(&task.payload)));
+        Ok(call.send::<Vec<Outcome>>().await?.into_iter().map(|outcome| outcome.in_queue(queue)).collect())
+    }
+}
+
+impl Outcome {
+    pub(super) fn in_queue(self, queue: &QueueName) -> EnqueueOutcome {
+        match self {
+            Self::New(id) => EnqueueOutcome::New(id),
+            Self::Duplicate { holder: id, other_arguments, in_progress: false } => {
+                EnqueueOutcome::Existing { id, other_arguments }
+            }
+            Self::Duplicate { holder: id, other_arguments, in_progress: true } => {
+                EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments })
+            }
+            Self::Full { depth, limit } => {
+                EnqueueOutcome::Refused(Refusal::Full(QueueFull { queue: queue.clone(), depth, limit }))
+            }
+        }
+    }
+}
+
+/// Returns the keys of a task, and its group if that is ordered.
+fn keys_of(task: &NewTask) -> impl Iterator<Item = &str> {
+    let idempotency_key = task.idempotency.as_ref().map(|idempotency| idempotency.key.as_str());
+    let unique_key = task.unique.as_ref().map(|unique| unique.key.as_str());
+    [idempotency_key, unique_key, task.ordered.map(|_| task.group.as_deref().unwrap_or_default())].into_iter().flatten()
+}
+
+/// Returns a value of the SQL type `call`.
+pub(super) fn call_json(task: &NewTask) -> Value {
+    let on_failure = task.on_failure.as_ref().map(|handler| {
+        merge(
+            required_fields(&handler.task, handler.priority, &handler.policy),
+            object! { "argument": handler.argument },
+        )
+    });
+    let options = object! {
+        "group_name": task.group,
+        "metadata": (!task.metadata.is_empty()).then_some(&task.metadata),
+        "on_failure": on_failure,
+        "schedule": task.schedule,
+        "delay_ms": if let Delay::After(delay) = task.delay() { Some(millis(delay)) } else { None },
+        "due_at_ms": if let Delay::At(at) = task.delay() { Some(at.as_millis()) } else { None },
+        "age_ms": (!task.age.is_zero()).then(|| millis(task.age)),
+    };
+    let call = merge(required_fields(&task.task, task.priority, &task.policy), options);
+    if task.uses_aliases() { merge(call, key_fields(task)) } else { call }
+}
+
+fn required_fields(name: &str, priority: Priority, policy: &Policy) -> Value {
+    object! {
+        "name": name,
+        "priority": priority,
+        "max_attempts": policy.max_attempts,
+        "max_crashes": policy.max_crashes,
+        "timeout_ms": policy.timeout.map(millis),
+        "retention_ms": millis(policy.retention),
+        "ttl_ms": policy.ttl.map(millis),
+        "dead_letter": policy.dead_letter,
+        "workflow": policy.workflow,
+    }
+}
+
+fn key_fields(task: &NewTask) -> Value {
+    let mut names = vec![&task.task];
+    for alias in &task.aliases {
+        if !names.contains(&alias) {
+            names.push(alias);
+        }
+    }
+    let mode = task.unique.as_ref().map(|unique| unique.mode);
+    let ordering = match task.ordered {
+        Some(OnDeadLetter::Release) => Some("release"),
+        Some(OnDeadLetter::Hold) => Some("hold"),
+        None => task.merge_key().map(|_| "merge"),
+    };
+    let keys = object! {
+        "names": names,
+        "ordering": ordering,
+        "expires_on_arrival": task.expires_on_arrival(),
+        "idempotency_key": task.idempotency.as_ref().map(|idempotency| &idempotency.key),
+        "key_retention_ms": task.idempotency.as_ref().map(|idempotency| millis(idempotency.keep)),
+        "unique_key": task.unique.as_ref().map(|unique| &unique.key),
+        "unique_period_ms": if let Some(UniqueMode::Period(period)) = mode { Some(millis(period)) } else { None },
+        "max_wait_ms": if let Some(UniqueMode::Debounce { max_wait, .. }) = mode { Some(millis(max_wait)) } else { None },
+    };
+    merge(merge(keys, fingerprint(&task.payload)), task.merge_key().map(|_| origin_fields(&task.origin)).into())
+}
+
+fn origin_fields(CallOrigin { stamp, row, uses_outbox }: &CallOrigin) -> Value {
+    let origin = object! {
+        "called_at_ms": row.map(|row| row.inserted_at.as_millis()),
+        "row_number": row.map(|row| row.seq),
+        "sender": stamp.map(|stamp| stamp.sender),
+        "number": stamp.map(|stamp| stamp.number),
+    };
+    object! { "origin": origin, "uses_outbox": *uses_outbox || row.is_some() }
+}
+
+/// Returns the fields by which the store compares arguments.
+pub(super) fn fingerprint(payload: &[u8]) -> Value {
+    object! { "payload_hash": canonical::payload_hash(payload).cast_signed(), "has_secrets": stored_secrets::any(payload) }
+}

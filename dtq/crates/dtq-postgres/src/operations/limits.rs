@@ -1,0 +1,262 @@
+//! The JSON of limits, as the tables `queues`, `limits` and `group_overrides` have it.
+
+use std::collections::BTreeMap;
+
+use dtq_core::store::{DeclaredLimits, QueueManifest, schedule_text};
+use dtq_core::types::{
+    Actor, DeclaredQueueLimits, GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, NonExhaustive, PauseInfo,
+    PausedGroup, QueueLimits, QueueStats, QueuedGroup, Rate, TaskId, TaskLimit, Timestamp,
+};
+use serde::{Deserialize, Deserializer};
+use serde_json::{Map, Value};
+
+use super::telemetry::Counts;
+use crate::json::{Time, object};
+
+/// The name under which a group has the limit for all of its tasks.
+const EVERY_TASK: &str = "";
+
+fn rate_json(rate: Rate) -> Value {
+    let [starts, seconds, burst] = rate.parts();
+    object! { "starts": starts, "seconds": seconds, "burst": burst }
+}
+
+pub(super) fn manifest_json(manifest: &QueueManifest) -> Value {
+    let of_queue = |limits: DeclaredQueueLimits| {
+        object! { "max_depth": limits.max_depth, "concurrency": limits.concurrency, "rate": limits.rate.map(rate_json) }
+    };
+    let of_task = |limits: &DeclaredLimits| {
+        object! {
+            "concurrency": limits.concurrency,
+            "rate": limits.rate.map(rate_json),
+            "has_groups": limits.groups.map(|_| true),
+            "group_concurrency": limits.groups.and_then(|groups| groups.concurrency),
+            "group_rate": limits.groups.and_then(|groups| groups.rate).map(rate_json),
+            "batch_size": limits.batch_size,
+            "counted_as": limits.counted_as,
+        }
+    };
+    let tasks: Value = manifest.limits.iter().map(|(name, limits)| (name, of_task(limits))).collect();
+    let schedules: Value = manifest
+        .schedules
+        .iter()
+        .map(|spec| object! { "name": spec.id.name(), "spec": schedule_text::write(spec) })
+        .collect();
+    object! { "queue": manifest.queue_limits.map(of_queue), "tasks": tasks, "schedules": schedules }
+}
+
+/// Returns the patches that overrides.sql describes.
+pub(super) fn patches(changes: &LimitChanges, is_for_group: bool) -> Value {
+    fn entry<T: Copy>(name: &str, limit: Option<Limit<T>>, to_json: fn(T) -> Value) -> (String, Value) {
+        (name.to_owned(), limit.map_or("declared".into(), |limit| limit.bound().map(to_json).into()))
+    }
+    let mut concurrency = Map::from_iter(changes.tasks.iter().map(|(name, &limit)| entry(name, limit, Value::from)));
+    let mut rates = Map::from_iter(changes.rates.iter().map(|(name, &limit)| entry(name, limit, rate_json)));
+    let mut queue = Map::new();
+    if is_for_group {
+        concurrency.extend(changes.concurrency.map(|limit| entry(EVERY_TASK, limit, Value::from)));
+        rates.extend(changes.rate.map(|limit| entry(EVERY_TASK, limit, rate_json)));
+    } else {
+        queue.extend(changes.depth.map(|limit| entry("max_depth", limit, Value::from)));
+        queue.extend(changes.concurrency.map(|limit| entry("concurrency", limit, Value::from)));
+        queue.extend(changes.rate.map(|limit| entry("rate", limit, rate_json)));
+    }
+    object! { "queue": queue, "concurrency": concurrency, "rates": rates }
+}
+
+#[derive(Deserialize)]
+struct StoredRate {
+    starts: u32,
+    seconds: u32,
+    burst: u32,
+}
+
+impl From<StoredRate> for Rate {
+    fn from(StoredRate { starts, seconds, burst }: StoredRate) -> Self {
+        Self::of_parts([starts, seconds, burst])
+    }
+}
+
+#[derive(Deserialize)]
+struct Pause {
+    since: Time,
+    actor: String,
+    reason: String,
+}
+
+impl From<Pause> for PauseInfo {
+    fn from(Pause { since, actor, reason }: Pause) -> Self {
+        Self { since: since.into(), actor: Actor::new(actor, reason), _non_exhaustive: NonExhaustive }
+    }
+}
+
+/// The limits of a queue or a task name.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Limits {
+    max_depth: Option<u32>,
+    concurrency: Option<u32>,
+    rate: Option<StoredRate>,
+    has_groups: bool,
+    group_concurrency: Option<u32>,
+    group_rate: Option<StoredRate>,
+}
+
+#[derive(Deserialize)]
+struct Overrides {
+    #[serde(default, deserialize_with = "present")]
+    concurrency: Option<Option<u32>>,
+    #[serde(default, deserialize_with = "present")]
+    rate: Option<Option<StoredRate>>,
+}
+
+/// Tells a field that is `null` from a missing one.
+fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(field).map(Some)
+}
+
+fn limit<T>(bound: Option<impl Into<T>>) -> Limit<T> {
+    bound.map_or(Limit::Unlimited, |bound| Limit::AtMost(bound.into()))
+}
+
+#[derive(Deserialize)]
+pub(super) struct StoredOverride {
+    group_name: String,
+    pause: Option<Pause>,
+    concurrency: BTreeMap<String, Option<u32>>,
+    rates: BTreeMap<String, Option<StoredRate>>,
+}
+
+impl From<StoredOverride> for GroupOverride {
+    fn from(mut stored: StoredOverride) -> Self {
+        Self {
+            group: stored.group_name,
+            paused: stored.pause.map(PauseInfo::from),
+            concurrency: stored.concurrency.remove(EVERY_TASK).map(limit),
+            rate: stored.rates.remove(EVERY_TASK).map(limit),
+            task_concurrency: stored.concurrency.into_iter().map(|(name, bound)| (name, limit(bound))).collect(),
+            task_rates: stored.rates.into_iter().map(|(name, bound)| (name, limit(bound))).collect(),
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+}
+
+/// The result of `describe_name`.
+#[derive(Deserialize)]
+struct NameDescription {
+    name: String,
+    declared: Limits,
+    overrides: Overrides,
+    held_until: Option<Time>,
+    running: u64,
+    throttled: u64,
+    queued_groups: u64,
+    busiest_groups: Vec<BusyGroup>,
+}
+
+#[derive(Deserialize)]
+struct BusyGroup {
+    group: String,
+    queued: u64,
+    held_until: Option<Time>,
+}
+
+impl From<NameDescription> for TaskLimit {
+    fn from(name: NameDescription) -> Self {
+        let declared = name.declared;
+        let groups = GroupLimits::new(declared.group_concurrency, declared.group_rate.map(Rate::from));
+        let busy = |BusyGroup { group, queued, held_until }| QueuedGroup {
+            group,
+            queued,
+            rate_limited_until: held_until.map(Timestamp::from),
+            _non_exhaustive: NonExhaustive,
+        };
+        Self {
+            task: name.name,
+            declared_concurrency: declared.concurrency,
+            concurrency_override: name.overrides.concurrency.map(limit),
+            declared_rate: declared.rate.map(Rate::from),
+            rate_override: name.overrides.rate.map(limit),
+            groups: (declared.has_groups || name.queued_groups > 0).then_some(groups),
+            queued_groups: name.queued_groups,
+            busiest_groups: name.busiest_groups.into_iter().map(busy).collect(),
+            rate_limited_until: name.held_until.map(Timestamp::from),
+            running: name.running,
+            throttled: name.throttled,
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+}
+
+/// The result of `describe_limits`.
+#[derive(Deserialize)]
+pub(super) struct QueueDescription {
+    pause: Option<Pause>,
+    declared: Limits,
+    effective: Limits,
+    counts: Counts,
+    tasks: Vec<NameDescription>,
+    overridden_group_count: u64,
+    paused_group_count: u64,
+    paused_groups: Vec<GroupPause>,
+    held_group_count: u64,
+    held_groups: Vec<GroupHolder>,
+}
+
+#[derive(Deserialize)]
+struct GroupPause {
+    group: String,
+    pause: Pause,
+    queued: u64,
+}
+
+#[derive(Deserialize)]
+struct GroupHolder {
+    id: TaskId,
+    name: String,
+    group: String,
+    since: Time,
+    waiting: u64,
+}
+
+impl From<QueueDescription> for QueueLimits {
+    fn from(queue: QueueDescription) -> Self {
+        let stats = QueueStats::from(queue.counts);
+        let Limits { max_depth, concurrency, rate, .. } = queue.declared;
+        let paused = |GroupPause { group, pause, queued }| PausedGroup {
+            group,
+            pause: pause.into(),
+            queued,
+            _non_exhaustive: NonExhaustive,
+        };
+        let held = |GroupHolder { id, name, group, since, waiting }| HeldGroup {
+            task: name,
+            group,
+            dead_letter: id,
+            since: since.into(),
+            waiting,
+            _non_exhaustive: NonExhaustive,
+        };
+        Self {
+            paused: queue.pause.map(PauseInfo::from),
+            max_depth: queue.effective.max_depth,
+            depth: stats.backlog(),
+            concurrency: queue.effective.concurrency,
+            rate: queue.effective.rate.map(Rate::from),
+            declared: DeclaredQueueLimits {
+                max_depth,
+                concurrency,
+                rate: rate.map(Rate::from),
+                _non_exhaustive: NonExhaustive,
+            },
+            running: stats.running,
+            tasks: queue.tasks.into_iter().map(TaskLimit::from).collect(),
+            held_group_count: queue.held_group_count,
+            held_groups: queue.held_groups.into_iter().map(held).collect(),
+            overridden_group_count: queue.overridden_group_count,
+            paused_group_count: queue.paused_group_count,
+            paused_groups: queue.paused_groups.into_iter().map(paused).collect(),
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+}

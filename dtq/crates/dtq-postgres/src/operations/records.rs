@@ -1,0 +1,238 @@
+//! Reads the tasks that inspect.sql returns.
+
+use dtq_core::store::{BATCH, ListOrder, ListedTasks, Result, StoreError, TaskQuery};
+use dtq_core::types::{
+    Attempt, ErrorKind, Failure, FailureHandler, Fraction, LogLine, Metadata, NonExhaustive, Policy, Priority,
+    Progress, Record, RequeueInfo, Status, TaskId, TaskSummary, Timestamp, WorkerId,
+};
+use serde::Deserialize;
+
+use crate::PostgresStore;
+use crate::call::Attachments;
+use crate::json::{Time, bigint, object};
+
+/// The result of `task_json`.
+#[derive(Deserialize)]
+struct Task {
+    id: TaskId,
+    name: String,
+    status: Status,
+    attempt: u32,
+    priority: Priority,
+    #[serde(flatten)]
+    policy: Policy,
+    group: Option<String>,
+    idempotency_key: Option<String>,
+    unique_key: Option<String>,
+    ordering: Option<String>,
+    metadata: Option<Metadata>,
+    on_failure: Option<FailureHandler>,
+    worker: Option<String>,
+    waiting_since: Time,
+    timer_at: Option<Time>,
+    started_at: Option<Time>,
+    finished_at: Option<Time>,
+    discarded_at: Option<Time>,
+    requeued_at: Option<Time>,
+    requeues: u32,
+    earlier_attempts: Option<u32>,
+    cancel_requested: bool,
+    failures: Vec<FailedAttempt>,
+}
+
+#[derive(Deserialize)]
+struct FailedAttempt {
+    number: u32,
+    kind: String,
+    message: String,
+    started_at: Time,
+    ended_at: Time,
+    worker: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct TaskWithReports {
+    task: Task,
+    progress: Option<StoredProgress>,
+    log: Vec<StoredLine>,
+}
+
+#[derive(Deserialize)]
+struct StoredProgress {
+    millionths: u32,
+    message: String,
+    attempt: u32,
+    at: Time,
+}
+
+#[derive(Deserialize)]
+struct StoredLine {
+    text: String,
+    attempt: u32,
+    at: Time,
+}
+
+#[derive(Deserialize)]
+struct Page {
+    now: Time,
+    tasks: Vec<ListedTask>,
+}
+
+#[derive(Deserialize)]
+struct ListedTask {
+    task: Task,
+    position: String,
+}
+
+pub(super) fn enqueued_at(id: &TaskId) -> Timestamp {
+    Timestamp::from_millis(bigint(id.time()))
+}
+
+impl PostgresStore {
+    pub(super) async fn read_record(&self, id: &TaskId) -> Result<Option<Record>> {
+        let (found, attachments) =
+            self.call("get", id.to_string()).send_for_attachments::<Option<TaskWithReports>>().await?;
+        Ok(found.map(|found| found.into_record(attachments)))
+    }
+
+    pub(super) async fn list_tasks(&self, query: &TaskQuery) -> Result<ListedTasks> {
+        let (mut tasks, mut examined, mut after) = (Vec::new(), 0, query.after.clone());
+        // One more task shows whether there is a next page.
+        let mut size = query.limit.min(query.max_scan).min(BATCH) + 1;
+        loop {
+            let request = object! {
+                "status": query.status,
+                "newest_first": query.order == ListOrder::NewestFirst,
+                "after": after,
+                "limit": size,
+                "preview": TaskSummary::PAYLOAD_PREVIEW,
+            };
+            let (page, mut previews) =
+                self.call("list", request).in_queue(&query.queue).send_for_attachments::<Option<Page>>().await?;
+            let page = page.ok_or_else(|| StoreError::InvalidCursor(after.clone().unwrap_or_default()))?;
+            let (now, is_last) = (page.now.into(), page.tasks.len() < size);
+            for ListedTask { task, position } in page.tasks {
+                if examined >= query.max_scan || tasks.len() >= query.limit {
+                    return Ok(ListedTasks { tasks, next: after, now });
+                }
+                let summary = task.into_summary(&previews.take().unwrap_or_default());
+                if (query.predicate)(&summary, now) {
+                    tasks.push(summary);
+                }
+                examined += 1;
+                after = Some(position);
+            }
+            if is_last {
+                return Ok(ListedTasks { tasks, next: None, now });
+            }
+            size = BATCH;
+        }
+    }
+}
+
+impl From<FailedAttempt> for Attempt {
+    fn from(attempt: FailedAttempt) -> Self {
+        Self {
+            number: attempt.number,
+            started_at: attempt.started_at.into(),
+            ended_at: attempt.ended_at.into(),
+            worker: attempt.worker.map(WorkerId::named),
+            failure: Failure::new(ErrorKind::from_name(&attempt.kind), attempt.message),
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+}
+
+impl Task {
+    fn due_at(&self) -> Option<Timestamp> {
+        self.timer_at.filter(|_| self.status.has_due_time()).map(Timestamp::from)
+    }
+
+    fn waits_for(&self) -> Option<String> {
+        let earlier = if self.ordering.as_ref()? == "merge" { Record::WAITS_FOR_KEY } else { Record::WAITS_FOR_GROUP };
+        (self.status == Status::Waiting).then(|| earlier.to_owned())
+    }
+
+    fn into_summary(mut self, preview: &[u8]) -> TaskSummary {
+        TaskSummary {
+            enqueued_at: enqueued_at(&self.id),
+            due_at: self.due_at(),
+            waits_for: self.waits_for(),
+            id: self.id,
+            task: self.name,
+            status: self.status,
+            attempt: self.attempt,
+            max_attempts: self.policy.max_attempts,
+            is_workflow: self.policy.workflow,
+            priority: self.priority,
+            status_since: (self.status != Status::Running)
+                .then(|| self.finished_at.unwrap_or(self.waiting_since).into()),
+            payload_preview: TaskSummary::start_of(preview),
+            metadata: self.metadata.unwrap_or_default(),
+            idempotency_key: self.idempotency_key,
+            unique_key: self.unique_key,
+            group: self.group,
+            finished_at: self.finished_at.map(Timestamp::from),
+            last_failure: self.failures.pop().map(|attempt| Attempt::from(attempt).failure),
+            requeues: self.requeues,
+            requeued_at: self.requeued_at.map(Timestamp::from),
+            is_step: false,
+            has_on_failure: self.on_failure.is_some(),
+            cancel_requested: self.cancel_requested,
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+}
+
+impl TaskWithReports {
+    fn into_record(self, mut attachments: Attachments) -> Record {
+        let Self { task, progress, log } = self;
+        let [payload, result, checkpoint] = std::array::from_fn(|_| attachments.take());
+        let has_attempt = matches!(task.status, Status::Running | Status::Succeeded);
+        let line =
+            |StoredLine { text, attempt, at }| LogLine { at: at.into(), attempt, text, _non_exhaustive: NonExhaustive };
+        Record {
+            enqueued_at: enqueued_at(&task.id),
+            due_at: task.due_at(),
+            waits_for: task.waits_for(),
+            id: task.id,
+            task: task.name,
+            status: task.status,
+            attempt: task.attempt,
+            priority: task.priority,
+            policy: task.policy,
+            payload: payload.unwrap_or_default(),
+            metadata: task.metadata.unwrap_or_default(),
+            result,
+            parent: None,
+            is_shared: false,
+            step_kind: None,
+            on_failure: task.on_failure,
+            started_at: task.started_at.filter(|_| has_attempt).map(Timestamp::from),
+            worker: task.worker.filter(|_| has_attempt).map(WorkerId::named),
+            finished_at: task.finished_at.map(Timestamp::from),
+            discarded_at: task.discarded_at.map(Timestamp::from),
+            requeued: task.requeued_at.zip(task.earlier_attempts).map(|(at, attempts)| RequeueInfo {
+                times: task.requeues,
+                attempts,
+                at: at.into(),
+                _non_exhaustive: NonExhaustive,
+            }),
+            attempts: task.failures.into_iter().map(Attempt::from).collect(),
+            cancel_requested: task.cancel_requested,
+            idempotency_key: task.idempotency_key,
+            unique_key: task.unique_key,
+            group: task.group,
+            progress: progress.map(|StoredProgress { millionths, message, attempt, at }| Progress {
+                done: Fraction::from_millionths(millionths),
+                message,
+                attempt,
+                at: at.into(),
+                _non_exhaustive: NonExhaustive,
+            }),
+            log: log.into_iter().map(line).collect(),
+            checkpoint,
+            _non_exhaustive: NonExhaustive,
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The client's side of settle.sql.
+
+use dtq_core::store::{Result, SettleOutcome, Settlement, Transition};
+use dtq_core::types::{ErrorKind, Failure, QueueName, Status};
+use serde_json::Value;
+
+use super::claim::{has_keys, lease_json};
+use crate::PostgresStore;
+use crate::call::partially_applied;
+use crate::json::{merge, millis, object};
+
+impl PostgresStore {
+    pub(super) async fn settle_batch(&self, queue: &QueueName, batch: Vec<&Settlement>) -> Result<Vec<SettleOutcome>> {
+        let locks = batch.iter().copied().any(needs_lock);
+        let mut statuses = self.send_settlements(queue, &batch, locks).await?;
+        if !locks && statuses.contains(&None) {
+            // These tasks were locked, or their leases are stale.
+            let skipped = statuses.iter_mut().zip(batch).filter(|(status, _)| status.is_none());
+            let (gaps, batch): (Vec<_>, Vec<_>) = skipped.unzip();
+            let repeated = self.send_settlements(queue, &batch, true).await.map_err(partially_applied)?;
+            gaps.into_iter().zip(repeated).for_each(|(gap, status)| *gap = status);
+        }
+        Ok(statuses.into_iter().map(|status| status.map_or(SettleOutcome::Stale, SettleOutcome::Applied)).collect())
+    }
+
+    async fn send_settlements(
+        &self,
+        queue: &QueueName,
+        batch: &[&Settlement],
+        locks: bool,
+    ) -> Result<Vec<Option<Status>>> {
+        let settlements: Vec<_> =
+            batch.iter().map(|settlement| self.settlement_json(settlement)).collect::<Result<_>>()?;
+        let results = Vec::from_iter(batch.iter().map(|settlement| match &settlement.transition {
+            Transition::Succeeded { result } => result.as_ref(),
+            _ => None,
+        }));
+        self.call("settle", object! { "locks": locks, "settlements": settlements })
+            .in_queue(queue)
+            .attach(results)
+            .send()
+            .await
+    }
+
+    /// Returns a value of the SQL type `settlement`.
+    fn settlement_json(&self, settlement: &Settlement) -> Result<Value> {
+        let Settlement { delivery, transition } = settlement;
+        let outcome = match transition {
+            Transition::Succeeded { .. } => object! { "outcome": "succeeded" },
+            Transition::Retry { delay, .. } => object! { "outcome": "retry", "delay_ms": millis(*delay) },
+            Transition::Snooze { delay } => object! { "outcome": "snooze", "delay_ms": millis(*delay) },
+            Transition::Postpone { delay, .. } => object! { "outcome": "postpone", "delay_ms": millis(*delay) },
+            Transition::RateLimited { delay, .. } => object! { "outcome": "rate_limited", "delay_ms": millis(*delay) },
+            Transition::Failed { .. } => object! { "outcome": "failed" },
+            Transition::Cancelled { reason } => object! { "outcome": "cancelled", "message": cancel_reason(reason) },
+            Transition::Release => object! { "outcome": "release", "is_suspect": delivery.suspect },
+            Transition::Suspend(_) => return self.unsupported("workflows"),
+        };
+        let failure = transition.failure().map(|failure| {
+            object! { "kind": failure.kind.as_str(), "message": failure.message, "workflow": settlement.is_workflow_failure() }
+        });
+        Ok(merge(merge(lease_json(&delivery.lease), outcome), failure.into()))
+    }
+}
+
+fn needs_lock(settlement: &Settlement) -> bool {
+    !matches!(settlement.transition, Transition::Succeeded { .. }) || has_keys(&settlement.delivery.lease)
+}
+
+/// Cuts a reason to the length of a failure's message.
+pub(super) fn cancel_reason(reason: &str) -> String {
+    Failure::new(ErrorKind::Cancelled, reason).message
+}

@@ -1,0 +1,103 @@
+//! Waits for work and for cancellations, without occupying a connection.
+
+use std::time::Duration;
+
+use dtq_core::store::positions::Positions;
+use dtq_core::store::{CancellationQuery, Cancellations, ClaimKind, Result, WaitRequest, WorkQuery};
+use dtq_core::types::{QueueName, TaskId};
+use serde::Deserialize;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::PostgresStore;
+use crate::json::object;
+use crate::notifications::{Message, Subscription};
+
+#[derive(Deserialize)]
+struct Cancellation {
+    log: i64,
+    number: i64,
+    id: TaskId,
+}
+
+impl PostgresStore {
+    pub(super) async fn times_until_work(&self, query: &WorkQuery, with_checks: bool) -> Result<Vec<Option<Duration>>> {
+        if query.kind == ClaimKind::Resumptions {
+            return Ok(vec![None; query.queues.len()]);
+        }
+        let request = object! { "names": query.queues, "unknown": query.unknown, "with_checks": with_checks };
+        let times: Vec<Option<u64>> = self.call("next_work", request).send().await?;
+        Ok(times.into_iter().map(|time| time.map(Duration::from_millis)).collect())
+    }
+
+    pub(super) async fn wait_for_work(&self, wait: WaitRequest) -> Result<Vec<QueueName>> {
+        if wait.kind == ClaimKind::Resumptions {
+            sleep(wait.timeout).await;
+            return Ok(Vec::new());
+        }
+        let began = Instant::now();
+        let time_left = || wait.timeout.saturating_sub(began.elapsed());
+        let query = WorkQuery { kind: wait.kind, queues: wait.queues, unknown: wait.unknown };
+        loop {
+            let mut messages = self.notifications.subscribe();
+            let clock_step = self.target.options.clock.next_step();
+            let poll_interval = self.notifications.poll_interval();
+            let pauses =
+                Vec::from_iter(query.queues.iter().filter_map(|queue| self.notifications.pause_if_busy(queue)));
+            let mut pause = pauses.iter().copied().chain(poll_interval).fold(time_left(), Duration::min);
+
+            // A claim of a busy queue probably finds a task, so asking first would only add a call.
+            let claims_blindly = query.queues.len() == 1 && !pauses.is_empty() && pause < time_left();
+            if !claims_blindly {
+                let times = self.times_until_work(&query, false).await?;
+                let with_work = query.queues.iter().zip(&times).filter(|(_, time)| **time == Some(Duration::ZERO));
+                let with_work = Vec::from_iter(with_work.map(|(queue, _)| queue.clone()));
+                if !with_work.is_empty() || time_left().is_zero() {
+                    return Ok(with_work);
+                }
+                pause = times.into_iter().flatten().fold(pause, Duration::min);
+            }
+            tokio::select! {
+                biased;
+                queue = next_with_work(&mut messages, &query.queues) => if let Some(queue) = queue {
+                    return Ok(vec![queue.clone()]);
+                },
+                () = sleep(pause) => if claims_blindly {
+                    return Ok(query.queues.clone());
+                },
+                () = clock_step => {}
+            }
+        }
+    }
+
+    pub(super) async fn wait_for_cancellations(&self, query: &CancellationQuery) -> Result<Cancellations> {
+        let began = Instant::now();
+        let mut positions = Positions::read(query.after.as_deref().unwrap_or_default())?;
+        loop {
+            let mut messages = self.notifications.subscribe();
+            let found: Vec<Cancellation> =
+                self.call("cancellations", object! { "queues": query.queues, "after": positions }).send().await?;
+            let time_left = query.wait.saturating_sub(began.elapsed());
+            if !found.is_empty() || time_left.is_zero() {
+                found.iter().for_each(|cancellation| positions.set(cancellation.log, cancellation.number));
+                let tasks = found.into_iter().map(|cancellation| cancellation.id).collect();
+                return Ok(Cancellations { tasks, incomplete: false, next: Some(positions.to_string()) });
+            }
+            let notified =
+                async { while !matches!(messages.next().await, Message::Cancellation | Message::Unknown) {} };
+            let _ = timeout(self.notifications.poll_interval().unwrap_or(time_left).min(time_left), notified).await;
+        }
+    }
+}
+
+/// Waits for a message about one of these queues. Returns `None` if the caller must decide anew how to wait.
+async fn next_with_work<'a>(messages: &mut Subscription, queues: &'a [QueueName]) -> Option<&'a QueueName> {
+    let find = |name: &str| queues.iter().find(|queue| queue.as_str() == name);
+    loop {
+        match messages.next().await {
+            Message::Work { queue } if find(&queue).is_some() => return find(&queue),
+            Message::Busy { queue, .. } if find(&queue).is_some() => return None,
+            Message::Unknown => return None,
+            _ => {}
+        }
+    }
+}
