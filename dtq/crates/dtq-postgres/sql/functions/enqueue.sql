@@ -145,7 +145,8 @@ BEGIN
     -- The calls between those are inserted together.
     FOREACH _next IN ARRAY _one_by_one || cardinality(_calls) + 1 LOOP
         IF _next > _done + 1 THEN
-            _outcomes := _outcomes || ARRAY(SELECT to_json(unnest(insert_tasks(_queue, _calls[_done + 1:_next - 1], _payloads[_done + 1:_next - 1]))));
+            _outcomes := _outcomes || ARRAY(
+                SELECT to_json(unnest(insert_tasks(_queue, _calls[_done + 1:_next - 1], _payloads[_done + 1:_next - 1]))));
         END IF;
         EXIT WHEN _next > cardinality(_calls);
         _outcomes := _outcomes || coalesce(

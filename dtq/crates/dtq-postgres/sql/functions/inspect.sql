@@ -66,7 +66,8 @@ BEGIN
         'next_due_ms', millis_until(first_timer(_queue)),
         'failing_since', (SELECT to_millis(failing_since) FROM tasks WHERE queue = _queue AND failing_since IS NOT NULL
                           ORDER BY failing_since LIMIT 1),
-        'oldest_ready', (SELECT to_millis(min(waiting_since)) FROM generate_series(-1, level_of(0)) AS own, unnest('{t,f}'::boolean[]) AS kind, LATERAL (
+        'oldest_ready', (SELECT to_millis(min(waiting_since)) FROM generate_series(-1, level_of(0)) AS own,
+                         unnest('{t,f}'::boolean[]) AS kind, LATERAL (
             SELECT waiting_since FROM tasks WHERE queue = _queue AND has_group = kind AND level = own AND position IS NOT NULL
             ORDER BY position LIMIT 1) AS first));
 END $$;

@@ -92,7 +92,8 @@ DECLARE
 BEGIN
     RETURN json_build_object('now', to_millis(_now), 'points', ARRAY(
         SELECT json_build_object('task', task, 'at', to_millis(at), 'numbers', to_json(numbers)::text) FROM series
-        WHERE queue = _queue AND span = _request ->> 'span' AND task BETWEEN coalesce(_request ->> 'task', ' ') AND coalesce(_request ->> 'task', U&'\+10FFFF')
+        WHERE queue = _queue AND span = _request ->> 'span'
+          AND task BETWEEN coalesce(_request ->> 'task', ' ') AND coalesce(_request ->> 'task', U&'\+10FFFF')
           AND at BETWEEN date_bin(_step, _now, 'epoch') - _step * (_request -> 'earlier_steps')::int AND _now));
 END $$;
 

@@ -142,7 +142,7 @@ impl PostgresStore {
                     Some(HeldLease { renewed: false, .. }) => pending.push(index),
                     Some(held) => {
                         outcomes[index] =
-                            held.cancel_reason.map_or(RenewOutcome::Renewed, RenewOutcome::CancelRequested)
+                            held.cancel_reason.map_or(RenewOutcome::Renewed, RenewOutcome::CancelRequested);
                     }
                     None => {}
                 }

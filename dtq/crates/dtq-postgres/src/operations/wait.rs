@@ -89,7 +89,7 @@ impl PostgresStore {
     }
 }
 
-/// Waits for a message about one of these queues. Returns `None` if the caller must decide anew how to wait.
+/// Waits for a message about one of these queues. Returns `None` if the caller must decide again how to wait.
 async fn next_with_work<'a>(messages: &mut Subscription, queues: &'a [QueueName]) -> Option<&'a QueueName> {
     let find = |name: &str| queues.iter().find(|queue| queue.as_str() == name);
     loop {

@@ -74,7 +74,8 @@ local function continue_previous(q, call, step, how)
 
   local payload = not has_continued and call.payload or nil
   dead.requeue(to, task, {
-    payload = payload, payload_hash = call.options.payload_hash, step = step, inherits_protection = call.options.inherits_protection,
+    payload = payload, payload_hash = call.options.payload_hash, step = step,
+    inherits_protection = call.options.inherits_protection,
   })
   return own(to, id)
 end
