@@ -10,7 +10,11 @@ pub(crate) const APPROVED: Signal<String> = Signal::new("approved");
 
 #[dtq::task(max_attempts = 1)]
 pub(crate) async fn sample_charge(order: u32) -> Result<String, TaskError> {
-    if order >= 100 { Err(format!("card {order} was declined").into()) } else { Ok(format!("receipt-{order}")) }
+    if order >= 100 {
+        Err(TaskError::permanent(format!("card {order} was declined")))
+    } else {
+        Ok(format!("receipt-{order}"))
+    }
 }
 
 #[dtq::task]

@@ -563,7 +563,12 @@ async fn step_unanswered(#[state] probe: &Probe, what: String) -> Result<(), Tas
 async fn saga_unanswered(flow: &Flow, what: String, attempts: u32) -> Result<(), TaskError> {
     flow.compensate(note("release"));
     let step = flow.run(step_unanswered::enqueue(what.clone()).max_attempts(attempts));
-    Ok(if what == "charge" { step.compensate_with(|()| note("refund")).await? } else { step.pivot().await? })
+    if what == "charge" {
+        step.compensate_with(|()| note("refund")).await?;
+    } else {
+        step.pivot().await?;
+    }
+    Ok(())
 }
 
 /// Cancels a workflow whose charge waits for its retry, and returns both.

@@ -11,6 +11,7 @@
 
 local failing = require('failing')
 local finished = require('finished')
+local flags = require('flags')
 local keys = require('keys')
 local leases = require('leases')
 local limits = require('limits')
@@ -28,10 +29,11 @@ local function close_record(q, run, at, text)
   local _, has_only_entry = tasks.is_fresh(text, entry)
   if has_only_entry then return true end
   local record = parse.record(text)
-  if not record or record.flags or record.damaged then return false end
+  if not record or record.flags and record.flags ~= flags.ATTEMPTED or record.damaged then return false end
 
   local task = { id = run.ids[at], entry = entry, record = record }
   limits.release(q, task)
+  if record.flags then run.records[at] = '"flags":"' .. record.flags .. '",' .. run.records[at] end
   if record.failures then
     run.records[at] = '"failures":' .. cjson.encode(record.failures) .. ',' .. run.records[at]
     failing.remove(q, task)
