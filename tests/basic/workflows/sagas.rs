@@ -96,6 +96,20 @@ async fn a_failed_step_has_no_result_to_undo(w: &World) {
     worker.stop().await;
 }
 
+async fn the_history_lists_cleanups_last_although_the_clock_was_set_back(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let handle = charging(&fixture, "default").await;
+    w.set_back(Duration::from_secs(60));
+    fixture.probe.note("broken");
+    fixture.probe.open(1);
+    dead_letter(&fixture, &handle).await;
+    let events = fixture.client.history(handle.id()).await.unwrap().events;
+    let kinds = Vec::from_iter(events.iter().map(|event| event.kind.as_str()));
+    assert_eq!(kinds, ["step", "step", "compensation", "finally"]);
+    worker.stop().await;
+}
+
 async fn a_pivot_that_has_not_started_is_cancelled(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
@@ -831,6 +845,7 @@ on_all_stores! {
     a_cancellation_spares_the_steps_of_a_cleanup,
     a_late_success_is_undone_and_the_workflow_never_resumes,
     a_failed_step_has_no_result_to_undo,
+    the_history_lists_cleanups_last_although_the_clock_was_set_back,
     a_pivot_that_has_not_started_is_cancelled,
     a_cancellation_waits_for_a_pivot_that_then_fails,
     after_its_pivot_a_workflow_only_goes_forward,

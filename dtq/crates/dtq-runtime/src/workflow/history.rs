@@ -1,6 +1,6 @@
 //! The history of a workflow, as people read it.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Display;
 
 use dtq_core::store::{HistoryCursor, StoreError};
@@ -308,6 +308,7 @@ impl<'a> Events<'a> {
             .turns
             .iter()
             .flat_map(|turn| turn.commands.iter().map(|recorded| (Timestamp::from_millis(turn.at), recorded)));
+        let called_at: BTreeMap<_, _> = current.clone().map(|(at, recorded)| (recorded.number, at)).collect();
         for (at, recorded) in current.chain(journal.rewound.iter().map(|(at, recorded)| (*at, recorded))) {
             events.extend(self.command(recorded, at));
             let tasks = journal.tasks.get(&recorded.number).filter(|_| recorded.command.is_step());
@@ -318,7 +319,9 @@ impl<'a> Events<'a> {
         let mut pending = Vec::new();
         for (cleanup, state) in journal.cleanups() {
             if let Some((at, step)) = &cleanup.run {
-                events.extend(self.command(step, *at).map(|event| event.of_cleanup(cleanup)));
+                // It follows the last call of the function, even if the clock was set back in between.
+                let at = called_at.range(..step.number).next_back().map_or(*at, |(_, before)| *at.max(before));
+                events.extend(self.command(step, at).map(|event| event.of_cleanup(cleanup)));
             } else if let CleanupState::Failed(error) = state {
                 let event = self.pending(cleanup).of_cleanup(cleanup);
                 pending.push(HistoryEvent { state: HistoryEventState::Failed, error: Some(error), ..event });
