@@ -14,18 +14,22 @@ use crate::workflow;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
+/// With more queues than this, each is checked less often, so that an idle worker makes no more calls.
+const QUEUES_PER_INTERVAL: usize = 4;
+
 /// Checks the kept steps of some queues at intervals. The outage of one queue does not delay the others. Never returns.
 pub(super) async fn keep_checking(store: &dyn Store, queues: &[QueueName]) {
-    join_boxed(queues.iter().map(|queue| keep_checking_queue(store, queue))).await;
+    let pause = INTERVAL.mul_f64(queues.len().div_ceil(QUEUES_PER_INTERVAL) as f64);
+    join_boxed(queues.iter().map(|queue| keep_checking_queue(store, queue, pause))).await;
 }
 
-async fn keep_checking_queue(store: &dyn Store, queue: &QueueName) {
+async fn keep_checking_queue(store: &dyn Store, queue: &QueueName, pause: Duration) {
     loop {
         // The heartbeat reports an outage.
         if let Err(error) = check(store, queue).await {
             tracing::debug!(%queue, %error, "the records of finished steps could not be checked; retrying");
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(pause).await;
     }
 }
 

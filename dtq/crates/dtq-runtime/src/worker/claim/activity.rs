@@ -12,9 +12,12 @@ use std::time::Duration;
 use dtq_core::store::ClaimReply;
 use tokio::time::Instant;
 
-/// The maximum number of idle queues that one round looks up, and that one poll claims from. If there are more, they take turns.
+/// The maximum number of idle queues that one round looks up. If there are more, they take turns.
 /// [`QueueOrder::Strict`](crate::QueueOrder::Strict) documents this number.
 const MAX_IDLE_QUEUES: usize = 32;
+
+/// The number of idle queues that a poll claims from, in turn. It only looks up the others, so its calls do not grow with their number.
+const CLAIMS_PER_POLL: usize = 2;
 
 /// The maximum number of due times that a worker hands over at once. Each costs several calls, and the tasks of the others start
 /// at most a poll interval late.
@@ -152,10 +155,11 @@ impl Activity {
             .collect()
     }
 
-    /// Marks the first [`MAX_IDLE_QUEUES`] of these queues that have no known work. Returns the last of them.
+    /// Marks the first few of these queues that have no known work. Returns the last of them.
     fn mark(&mut self, positions: impl Iterator<Item = usize>, work: Work) -> Option<usize> {
         let idle = positions.filter(|&position| self.queues[position].has_no_known_work());
-        let idle: Vec<_> = idle.take(MAX_IDLE_QUEUES).collect();
+        let count = if work == Work::Ready { CLAIMS_PER_POLL } else { MAX_IDLE_QUEUES };
+        let idle: Vec<_> = idle.take(count).collect();
         idle.iter().for_each(|&position| self.queues[position].work = work);
         idle.last().copied()
     }
@@ -276,9 +280,9 @@ mod tests {
 
     #[test]
     fn polls_claim_from_the_queues_in_turn_and_look_up_the_others() {
-        let mut activity = Activity::new(40, false, Duration::ZERO);
-        assert_eq!(round(&mut activity, true), ((0..32).collect(), (32..40).collect()));
-        assert_eq!(round(&mut activity, true), ((0..24).chain(32..40).collect(), (24..32).collect()));
+        let mut activity = Activity::new(3, false, Duration::ZERO);
+        assert_eq!(round(&mut activity, true), (vec![0, 1], vec![2]));
+        assert_eq!(round(&mut activity, true), (vec![0, 2], vec![1]));
     }
 
     #[test]
