@@ -31,8 +31,8 @@ pub mod store {
     #[cfg(feature = "redis")]
     pub use dtq_redis as redis;
     pub use dtq_runtime::environment::connect;
-    #[cfg(any(feature = "sqlite", feature = "postgres"))]
-    pub use dtq_sql as sql;
+    #[cfg(feature = "sqlite")]
+    pub use dtq_sqlite as sqlite;
 }
 #[doc(hidden)]
 pub use dtq_core::internal::clock;

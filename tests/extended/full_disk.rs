@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use dtq::store::sql::{SqlStore, SqliteOptions};
+use dtq::store::sqlite::{SqliteOptions, SqliteStore};
 use dtq::store::{Settlement, StoreError, TaskStore, TelemetryStore, Transition};
 use dtq::types::Status;
 use dtq_tests::{
@@ -47,7 +47,7 @@ async fn child_on_a_small_disk() {
     let Some(dir) = std::env::var_os(DISK).map(PathBuf::from) else { return };
     let ballast = dir.join("ballast");
     std::fs::write(&ballast, vec![0; 1024 * 1024]).unwrap();
-    let store = SqlStore::open(dir.join("dtq.db"), SqliteOptions::default()).unwrap();
+    let store = SqliteStore::open(dir.join("dtq.db"), SqliteOptions::default()).unwrap();
     let mut accepted = 0;
     let error = loop {
         match store.enqueue(vec![task("a").payload("x".repeat(3000)).build()]).await {
@@ -78,7 +78,7 @@ fn assert_full(error: &StoreError, operation: &str, dir: &Path) {
 }
 
 /// Asserts that tasks and counts agree, whether a claim succeeds or not.
-async fn nothing_is_half_claimed(store: &SqlStore, dir: &Path, tasks: usize) {
+async fn nothing_is_half_claimed(store: &SqliteStore, dir: &Path, tasks: usize) {
     let mut claimed = 0;
     while claimed < tasks {
         match store.claim(claim_request(1)).await {
@@ -93,7 +93,7 @@ async fn nothing_is_half_claimed(store: &SqlStore, dir: &Path, tasks: usize) {
     assert_eq!((stats.running, stats.queued), (claimed as u64, (tasks - claimed) as u64));
 }
 
-async fn works_to_the_end(store: &SqlStore, tasks: usize) {
+async fn works_to_the_end(store: &SqliteStore, tasks: usize) {
     // The log may use the space at first. It becomes free in steps.
     let fresh = store.enqueue(vec![task("b").build()]).await.unwrap().remove(0);
     let left = store.claim(claim_request(128)).await.unwrap().deliveries;

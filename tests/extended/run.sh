@@ -6,7 +6,7 @@ source tests/common.sh
 export DTQ_TEST_SIZE=full
 
 PARTS=(lints docs features packaging tools costs full-sizes models fuzz simulator swarm topologies postgres postgres-outbox
-    postgres-native postgres-servers pgbouncer servers oldest-rust oldest-dependencies windows)
+    postgres-servers pgbouncer servers oldest-rust oldest-dependencies windows)
 # The programs of the basic tier that run on each store.
 BASIC=conformance,runtime,workflows
 installed="$PWD/target/test-tools"
@@ -153,13 +153,6 @@ postgres() (
     step "the shared checks that the gate does not run on Postgres"
     run_tests runtime,standard ::postgres::
 )
-
-postgres-native() {
-    local skips
-    read -ra skips <<<"$(sed 's/^/--skip=/' tests/extended/needs-workflows.txt | xargs)"
-    step "the native Postgres store, without the checks that need workflows"
-    DTQ_TEST_NATIVE=1 RUST_TEST_THREADS=4 run_tests conformance ::postgres:: "${skips[@]}"
-}
 
 postgres-outbox() {
     step "the outbox on Postgres"

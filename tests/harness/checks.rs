@@ -47,7 +47,16 @@ pub fn run_on_sqlite(check: Check) {
 /// Runs a check on an empty Postgres store.
 #[cfg(feature = "standard")]
 pub fn run_on_postgres(check: Check) {
-    run(World::postgres(), check);
+    // Linux gives each server process as much processor time as this whole program, so many busy ones would starve all its checks.
+    static TURNS: std::sync::LazyLock<tokio::sync::Semaphore> = std::sync::LazyLock::new(|| {
+        tokio::sync::Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from) + 2)
+    });
+    let mut turn = None;
+    let world = async {
+        turn = TURNS.acquire().await.ok();
+        World::postgres().await
+    };
+    run(world, check);
 }
 
 /// Runs a check on an empty Redis store. `DTQ_TEST_TOPOLOGY` selects `single` (the default), `sentinel` or `cluster`.

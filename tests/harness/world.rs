@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtq::clock::{Clock, ManualClock};
 use dtq::store::Store;
 use dtq::store::redis::{RedisOptions, RedisStore};
-use dtq::store::sql::{SqlStore, SqliteOptions};
+use dtq::store::sqlite::{SqliteOptions, SqliteStore};
 use dtq::types::Timestamp;
 use dtq::{Client, ClientLimits};
 use tempfile::TempDir;
@@ -34,7 +34,7 @@ enum Home {
 enum Database {
     File(TempDir),
     /// An in-memory store, which all handles share.
-    Memory(SqlStore),
+    Memory(SqliteStore),
     #[cfg(feature = "standard")]
     Postgres(crate::PostgresSchema),
 }
@@ -45,11 +45,6 @@ impl World {
     /// A store in a Postgres schema of its own.
     pub async fn postgres() -> Self {
         Self::at(Home::Sql(Database::Postgres(crate::PostgresSchema::create()), ManualClock::new())).await
-    }
-
-    /// The same with the native store.
-    pub async fn native_postgres() -> Self {
-        Self::at(Home::Sql(Database::Postgres(crate::PostgresSchema::native()), ManualClock::new())).await
     }
 
     /// The same Postgres store, opened with another URL and other options.
@@ -189,11 +184,11 @@ impl World {
         }
     }
 
-    /// Returns true for the native Postgres store.
-    pub fn is_native_postgres(&self) -> bool {
+    /// Returns true if the store is on Postgres.
+    pub fn is_postgres(&self) -> bool {
         match &self.home {
             #[cfg(feature = "standard")]
-            Home::Sql(Database::Postgres(schema), _) => schema.is_native,
+            Home::Sql(Database::Postgres(_), _) => true,
             _ => false,
         }
     }
@@ -272,23 +267,17 @@ impl World {
 impl Home {
     fn memory(clock: ManualClock) -> Self {
         let options = SqliteOptions::default().clock(Clock::Manual(clock.clone()));
-        Self::Sql(Database::Memory(SqlStore::in_memory(options).expect("open the database")), clock)
+        Self::Sql(Database::Memory(SqliteStore::in_memory(options).expect("open the database")), clock)
     }
 
     async fn open(&self) -> Arc<dyn Store> {
         match self {
             Self::Sql(Database::File(dir), clock) => {
                 let options = SqliteOptions::default().clock(Clock::Manual(clock.clone()));
-                Arc::new(SqlStore::open(dir.path().join("dtq.db"), options).expect("open the file"))
+                Arc::new(SqliteStore::open(dir.path().join("dtq.db"), options).expect("open the file"))
             }
             #[cfg(feature = "standard")]
-            Self::Sql(Database::Postgres(schema), clock) => {
-                let store = open_postgres(&schema.url(), Default::default(), clock);
-                if schema.is_native {
-                    store.now().await.expect("create the tables");
-                }
-                store
-            }
+            Self::Sql(Database::Postgres(schema), clock) => open_postgres(&schema.url(), Default::default(), clock),
             Self::Sql(Database::Memory(store), _) => Arc::new(store.clone()),
             Self::Redis(servers) => {
                 let options = RedisOptions::default().response_timeout(STORE_TIMEOUT).connect_timeout(STORE_TIMEOUT);
@@ -300,15 +289,10 @@ impl Home {
 
 #[cfg(feature = "standard")]
 fn open_postgres(url: &str, options: dtq::PostgresOptions, clock: &ManualClock) -> Arc<dyn Store> {
-    let options = options.connect_timeout(STORE_TIMEOUT).response_timeout(STORE_TIMEOUT).stall_timeout(STORE_TIMEOUT);
+    let options = options.connect_timeout(STORE_TIMEOUT).response_timeout(STORE_TIMEOUT);
     // The deadline of a workflow would wait for the built-in relay, which cannot pass it on a clock that stands still.
     let options = options.separate_outbox(true).clock(Clock::Manual(clock.clone()));
-    let target = dtq::store::postgres::connection::url::Target::new(url, options).expect("a valid URL");
-    if target.options.native {
-        Arc::new(dtq::store::postgres::PostgresStore::new(target).unwrap())
-    } else {
-        Arc::new(SqlStore::at(target))
-    }
+    Arc::new(dtq::store::postgres::PostgresStore::new(url, options).expect("a valid URL"))
 }
 
 /// Asserts that a SQLite file passes its integrity check.

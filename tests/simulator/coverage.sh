@@ -26,7 +26,7 @@ export DTQ_TEST_CASES
 LLVM_PROFILE_FILE="$out/run.profraw" "$program" --exact generated_scenarios_keep_the_promises --nocapture
 llvm-profdata merge --sparse "$out/run.profraw" --output "$out/run.profdata"
 
-for folder in dtq-sql/src dtq-runtime/src/{worker,workflow}; do
+for folder in dtq-sqlite/src dtq-runtime/src/{worker,workflow}; do
     step "dtq/crates/$folder"
     llvm-cov report "$program" --instr-profile "$out/run.profdata" --show-region-summary=false --show-branch-summary=false \
         "dtq/crates/$folder"

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use dtq::store::sql::{SqlStore, SqliteOptions};
+use dtq::store::sqlite::{SqliteOptions, SqliteStore};
 use dtq::store::{BATCH, Settlement, Store, StoreError, TaskStore, Transition};
 use dtq::types::Status;
 use dtq_tests::{RETENTION, Reply, World, assert_sound, claim_request, eventually, promptly, task, temp_dir};
@@ -11,7 +11,7 @@ use rusqlite::Connection;
 
 /// The error for a file that cannot be used.
 fn refusal(path: &Path) -> StoreError {
-    match SqlStore::open(path, SqliteOptions::default()) {
+    match SqliteStore::open(path, SqliteOptions::default()) {
         Ok(_) => panic!("{} was opened", path.display()),
         Err(error) => error,
     }
@@ -133,7 +133,7 @@ async fn a_damaged_file_is_an_error_and_not_a_panic() {
     // Every page except the first, which identifies the file.
     bytes[4096..].fill(0xa5);
     std::fs::write(&copy, bytes).unwrap();
-    let error = match SqlStore::open(&copy, SqliteOptions::default()) {
+    let error = match SqliteStore::open(&copy, SqliteOptions::default()) {
         Err(error) => error,
         Ok(store) => {
             let claimed = store.claim(claim_request(10)).await;
@@ -147,7 +147,7 @@ async fn a_damaged_file_is_an_error_and_not_a_panic() {
 async fn another_programs_write_lock_is_a_transient_refusal() {
     let w = World::sqlite().await;
     let options = SqliteOptions::default().busy_timeout(Duration::from_millis(50));
-    let store = SqlStore::open(w.file(), options).unwrap();
+    let store = SqliteStore::open(w.file(), options).unwrap();
     let other = Connection::open(w.file()).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
     let new = task("a").build();
@@ -213,7 +213,7 @@ async fn raw_rows_finished_tasks_are_removed_once_their_retention_is_over() {
 async fn raw_rows_the_event_log_is_bounded() {
     let w = World::sqlite().await;
     let options = SqliteOptions::default().event_log_size(100);
-    let store = SqlStore::open(w.file(), options).unwrap();
+    let store = SqliteStore::open(w.file(), options).unwrap();
     for _ in 0..400 {
         store.enqueue(vec![task("a").build()]).await.unwrap();
     }
@@ -243,7 +243,7 @@ async fn the_file_is_sound_after_a_busy_life() {
 
 #[tokio::test]
 async fn memory_is_one_store_per_opening() {
-    let open = || SqlStore::open(":memory:", SqliteOptions::default()).unwrap();
+    let open = || SqliteStore::open(":memory:", SqliteOptions::default()).unwrap();
     let one = open();
     let two = open();
     let new = one.enqueue(vec![task("a").build()]).await.unwrap().remove(0);
@@ -258,7 +258,7 @@ async fn odd_paths_are_paths() {
     let dir = temp_dir();
     for name in ["with space.db", "é🦀.db", "file:odd?mode=ro.db", "100%.db", "a'b\"c.db"] {
         let path = dir.path().join(name);
-        let store = SqlStore::open(&path, SqliteOptions::default()).unwrap();
+        let store = SqliteStore::open(&path, SqliteOptions::default()).unwrap();
         store.enqueue(vec![task("a").build()]).await.unwrap();
         assert!(path.exists(), "{name}");
     }
@@ -312,6 +312,6 @@ async fn the_documented_backup_ends_while_tasks_are_enqueued_and_can_be_used() {
         w.enqueue(task("a")).await;
     }
     backup.await.unwrap().unwrap();
-    let restored = SqlStore::open(&copy, SqliteOptions::default()).unwrap();
+    let restored = SqliteStore::open(&copy, SqliteOptions::default()).unwrap();
     assert_eq!(restored.claim(claim_request(1)).await.unwrap().deliveries[0].lease.task_id, waiting);
 }

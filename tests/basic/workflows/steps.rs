@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Mutex;
 
+use dtq_tests::drains;
 use futures_util::future::join_all;
 
 use super::*;
@@ -43,6 +44,7 @@ async fn many_steps_return_their_results_in_order(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
     let handle = flow_many::enqueue(300).on(&fixture.client).await.unwrap();
+    drains("steps to run", async || 300_u64.saturating_sub(fixture.probe.notes().len() as u64)).await;
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), 300);
     assert_eq!(fixture.probe.notes().len(), 300);
     worker.stop().await;
@@ -246,8 +248,10 @@ async fn a_signal_wins_against_thousands_of_steps(w: &World) {
     assert_eq!(unread.stats().await.unwrap().cancelled, 0, "the race was decided before a step was enqueued");
 
     let late = flow_wide_race::enqueue().on(&fixture.client).await.unwrap();
+    drains("steps to enqueue", async || 4100 - unread.stats().await.unwrap().queued).await;
     fixture.reaches(&late, Status::Waiting).await;
     late.signal(GO, ()).await.unwrap();
+    drains("steps to cancel", async || unread.stats().await.unwrap().queued).await;
     late.result(TIMEOUT).await.unwrap();
     cancelled_unread(&fixture, 4100).await;
     worker.stop().await;

@@ -62,7 +62,7 @@ impl Fixtures {
         }
         let manifest = workspace.join("Cargo.toml");
         let crates =
-            ["dtq", "dtq-core", "dtq-macros", "dtq-ops", "dtq-postgres", "dtq-redis", "dtq-runtime", "dtq-sql"]
+            ["dtq", "dtq-core", "dtq-macros", "dtq-ops", "dtq-postgres", "dtq-redis", "dtq-runtime", "dtq-sqlite"]
                 .map(|name| ["-p", name]);
         let options = ["--no-verify", "--allow-dirty", "--manifest-path", manifest.to_str().unwrap()];
         self.cargo("package", &[crates.as_flattened(), &options].concat());

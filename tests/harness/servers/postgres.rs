@@ -86,6 +86,14 @@ impl PostgresServer {
         Ok(())
     }
 
+    /// Returns the output of `pg_dump` with these options, as SQL for any client.
+    pub fn dump(&self, options: &[&str]) -> String {
+        let output =
+            Command::new(programs().join("pg_dump")).args(options).args(["--inserts", &self.url()]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap().split_inclusive('\n').filter(|line| !line.starts_with('\\')).collect()
+    }
+
     /// Returns its port.
     pub fn port(&self) -> u16 {
         self.port

@@ -2,7 +2,7 @@
 
 use std::process::Child;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{LazyLock, Mutex, OnceLock};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 
 use super::pgbouncer::PgBouncer;
 use super::{PostgresServer, SqlSession};
@@ -10,7 +10,6 @@ use super::{PostgresServer, SqlSession};
 struct SharedServer {
     server: PostgresServer,
     pooler: Option<PgBouncer>,
-    /// It has the catalog cached, which makes new schemas cheaper.
     admin: Mutex<SqlSession>,
     _reapers: Vec<Child>,
 }
@@ -28,38 +27,41 @@ static SHARED: LazyLock<SharedServer> = LazyLock::new(|| {
 });
 
 /// Empty schemas for later checks. Creating the tables takes longer than most checks.
-static UNUSED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+static UNUSED: Mutex<Vec<(String, Arc<Database>)>> = Mutex::new(Vec::new());
+
+/// Each schema has its own, because renaming one makes all sessions of its database plan their statements again.
+struct Database {
+    name: String,
+    /// It has the catalog cached.
+    admin: SqlSession,
+}
+
+fn admin_url(database: &str) -> String {
+    format!("postgres://app@127.0.0.1:{}/{database}", SHARED.server.port())
+}
 
 /// A schema with dtq's tables. Its user has only the rights that docs/operations/postgres.md lists.
 pub struct PostgresSchema {
     name: String,
-    pub(crate) is_native: bool,
+    database: Arc<Database>,
 }
 
 impl PostgresSchema {
-    fn with_new_name(is_native: bool) -> Self {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        Self { name: format!("check_{}", COUNT.fetch_add(1, Ordering::Relaxed)), is_native }
-    }
-
-    /// Creates an empty one for the native store, which adds its tables on its first call.
-    pub fn native() -> Self {
-        let schema = Self::with_new_name(true);
-        SHARED.admin.lock().unwrap().run(&format!("CREATE SCHEMA {} AUTHORIZATION dtq", schema.name));
-        schema
-    }
-
-    /// Creates one. It is for the native store if `DTQ_TEST_NATIVE` is set.
+    /// Creates one.
     pub fn create() -> Self {
-        if std::env::var_os("DTQ_TEST_NATIVE").is_some() {
-            return Self::native();
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let name = format!("check_{}", COUNT.fetch_add(1, Ordering::Relaxed));
+        let unused = UNUSED.lock().unwrap().pop();
+        if let Some((old_name, database)) = unused {
+            database.admin.run(&reuse(&old_name, &name));
+            return Self { name, database };
         }
-        let schema = Self::with_new_name(false);
-        let script = match UNUSED.lock().unwrap().pop() {
-            Some(unused) => format!("ALTER SCHEMA {unused} RENAME TO {}", schema.name),
-            None => dtq::Client::connect(&schema.url()).unwrap().store().schema().unwrap().script(&["dtq".to_owned()]),
-        };
-        SHARED.admin.lock().unwrap().run(&script);
+
+        SHARED.admin.lock().unwrap().run(&format!("CREATE DATABASE {name} TEMPLATE template0"));
+        let database = Arc::new(Database { admin: SqlSession::open(&admin_url(&name)), name: name.clone() });
+        let schema = Self { name, database };
+        let client = dtq::Client::connect(&schema.url()).unwrap();
+        schema.database.admin.run(&client.store().schema().unwrap().script(&["dtq".to_owned()]));
         schema
     }
 
@@ -71,11 +73,7 @@ impl PostgresSchema {
     /// Returns the tables that a store writes to.
     pub fn tables(&self) -> &'static [String] {
         static TABLES: OnceLock<Vec<String>> = OnceLock::new();
-        TABLES.get_or_init(|| {
-            self.session().run(
-                "SELECT tablename FROM pg_tables WHERE schemaname = current_schema AND tablename <> 'schema_version'",
-            )
-        })
+        TABLES.get_or_init(|| self.session().run("SELECT tablename FROM pg_tables WHERE schemaname = current_schema"))
     }
 
     /// Returns the port of the server.
@@ -93,34 +91,40 @@ impl PostgresSchema {
 
     /// The same with another port, such as that of a proxy. The application name identifies the store's connections.
     pub fn url_at(&self, port: u16) -> String {
-        let native = if self.is_native { "&native=true" } else { "" };
-        format!("postgres://dtq@127.0.0.1:{port}/postgres?schema={0}&application_name={0}{native}", self.name)
+        format!("postgres://dtq@127.0.0.1:{port}/{1}?schema={0}&application_name={0}", self.name, self.database.name)
     }
 
     /// Opens a superuser's session that finds the tables without their schema.
     pub fn session(&self) -> SqlSession {
-        SqlSession::open(&format!("{}?options=-csearch_path%3D{}", SHARED.server.url(), self.name))
+        SqlSession::open(&format!("{}?options=-csearch_path%3D{}", admin_url(&self.database.name), self.name))
     }
+}
+
+/// Returns the script that gives an unused schema a new name, also in the few routines that contain it.
+fn reuse(old: &str, new: &str) -> String {
+    format!(
+        "ALTER SCHEMA was_{old} RENAME TO {new};
+         DO $$ DECLARE name text; BEGIN
+             FOREACH name IN ARRAY '{{run, dispatch, repair, repair_after_truncation}}'::text[] LOOP
+                 EXECUTE regexp_replace(pg_get_functiondef(('{new}.' || name)::regproc), '{old}\\M', '{new}', 'g');
+             END LOOP;
+         END $$"
+    )
 }
 
 impl Drop for PostgresSchema {
     fn drop(&mut self) {
-        if self.is_native {
-            // Its functions contain its name, so it cannot be renamed and used again.
-            let script = format!("SET LOCAL lock_timeout = 500; DROP SCHEMA {} CASCADE", self.name);
-            return drop(SHARED.admin.lock().map(|admin| admin.try_run(&script)));
-        }
         let name = &self.name;
         // A store that still runs does not find the renamed schema. The locks wait for its last transaction.
         let script = format!(
-            "SET LOCAL lock_timeout = 500; SET LOCAL search_path = {name}; LOCK TABLE {}; {} UPDATE sampled SET at = -1;
+            "SET LOCAL lock_timeout = 500; SET LOCAL search_path = {name}; LOCK TABLE schema_version, {}; {}
              SELECT setval(oid, 1, false) FROM pg_class WHERE relnamespace = '{name}'::regnamespace AND relkind = 'S';
              ALTER SCHEMA {name} RENAME TO was_{name}",
             self.tables().join(", "),
-            self.tables().iter().filter(|table| *table != "sampled").map(|table| format!("DELETE FROM {table};")).collect::<String>(),
+            self.tables().iter().map(|table| format!("DELETE FROM {table};")).collect::<String>(),
         );
-        if SHARED.admin.lock().is_ok_and(|admin| admin.try_run(&script).is_ok()) {
-            UNUSED.lock().unwrap().push(format!("was_{name}"));
+        if self.database.admin.try_run(&script).is_ok() {
+            UNUSED.lock().unwrap().push((name.clone(), Arc::clone(&self.database)));
         }
     }
 }

@@ -1,15 +1,19 @@
 //! A Postgres schema for a scenario.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use dtq::clock::{Clock, ManualClock};
+use dtq::store::postgres::CallCounts;
 use dtq::{Client, PostgresOptions};
 use dtq_tests::PostgresSchema;
 
 use super::real_time::{PATIENCE, Server};
 use super::simulated::LASTING_TABLES;
+
+/// The further tables that keep their rows after all tasks are gone.
+const OWN_LASTING_TABLES: &[&str] =
+    &["changes", "claim_states", "duties", "event_batches", "locks", "members", "notifications", "totals"];
 
 pub(crate) struct Postgres {
     schema: PostgresSchema,
@@ -25,18 +29,18 @@ impl Server for Postgres {
         self.schema.port()
     }
 
-    fn connect(&self, port: u16, is_busy: Arc<AtomicBool>) -> Client {
+    fn connect(&self, port: u16, calls: Arc<CallCounts>) -> Client {
         let options = PostgresOptions::default()
             .response_timeout(PATIENCE)
             .connect_timeout(PATIENCE)
             .separate_outbox(true)
-            .report_activity(is_busy);
+            .count_calls(calls);
         Client::postgres(&self.schema.url_at(port), options.clock(Clock::Manual(self.clock.clone()))).unwrap()
     }
 
-    /// Requests do not name their operation, so this is the next commit that changes a queue.
-    fn request_of(_: &str) -> String {
-        "; COMMIT".to_owned()
+    /// The length of the next parameter follows the operation.
+    fn request_of(operation: &str) -> String {
+        format!("{operation}\0")
     }
 
     fn advance(&self, by: Duration) {
@@ -48,7 +52,11 @@ impl Server for Postgres {
     }
 
     fn task_data(&self) -> Vec<String> {
-        let tables = self.schema.tables().iter().filter(|table| !LASTING_TABLES.contains(&table.as_str()));
+        let tables = self
+            .schema
+            .tables()
+            .iter()
+            .filter(|table| ![LASTING_TABLES, OWN_LASTING_TABLES].concat().contains(&table.as_str()));
         self.schema
             .session()
             .run(&tables.map(|table| format!("SELECT '{table}' FROM {table} LIMIT 1;")).collect::<String>())

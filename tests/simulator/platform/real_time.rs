@@ -4,11 +4,12 @@
 //! through the time that a script lets pass, and the durations that workers measure are shortened.
 
 use std::cell::{Cell, RefCell};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use dtq::store::postgres::CallCounts;
 use dtq::{Client, StoreError, WorkerConfig};
 use dtq_tests::{Fault, Proxy, SimulatedDatabase};
 use futures_util::FutureExt;
@@ -37,8 +38,8 @@ pub(crate) trait Server {
     fn port(&self) -> u16;
 
     /// Returns a client that connects to a port: that of the server, or of a proxy. If its calls continue on other
-    /// threads while their caller is frozen, it sets `is_busy` until they have ended.
-    fn connect(&self, port: u16, is_busy: Arc<AtomicBool>) -> Client;
+    /// threads while their caller is frozen, it counts them in `calls`.
+    fn connect(&self, port: u16, calls: Arc<CallCounts>) -> Client;
 
     /// Returns a text by which a proxy recognizes the request of an operation.
     fn request_of(operation: &str) -> String;
@@ -164,7 +165,7 @@ struct ProxiedProcess {
     proxy: Proxy,
     request_of: fn(&str) -> String,
     client: Client,
-    is_busy: Arc<AtomicBool>,
+    calls: Arc<CallCounts>,
     is_connected: Cell<bool>,
     worker: Option<WorkerThread>,
     /// Dropping it lets a frozen worker continue.
@@ -180,10 +181,10 @@ struct WorkerThread {
 impl ProxiedProcess {
     async fn connect<S: Server>(server: &S) -> Self {
         let proxy = Proxy::to(server.port()).await.unwrap();
-        let is_busy = Arc::default();
+        let calls = Arc::default();
         Self {
-            client: server.connect(proxy.port(), Arc::clone(&is_busy)),
-            is_busy,
+            client: server.connect(proxy.port(), Arc::clone(&calls)),
+            calls,
             is_connected: Cell::new(true),
             request_of: S::request_of,
             proxy,
@@ -217,7 +218,7 @@ impl Process for ProxiedProcess {
     }
 
     fn has_calls_in_flight(&self) -> bool {
-        self.is_connected.get() && self.is_busy.load(Ordering::Relaxed)
+        self.is_connected.get() && self.calls.in_flight.load(Ordering::Relaxed) > 0
     }
 
     fn resume(&self) {

@@ -1,9 +1,9 @@
 //! A Redis server for a scenario.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use dtq::store::postgres::CallCounts;
 use dtq::{Client, RedisOptions};
 use dtq_tests::{RedisServer, ServerConfig};
 
@@ -28,7 +28,7 @@ impl Server for Redis {
         self.server.port()
     }
 
-    fn connect(&self, port: u16, _: Arc<AtomicBool>) -> Client {
+    fn connect(&self, port: u16, _: Arc<CallCounts>) -> Client {
         let options = RedisOptions::default().response_timeout(PATIENCE).connect_timeout(PATIENCE);
         Client::redis(&format!("redis://127.0.0.1:{port}"), options).unwrap()
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dtq::clock::{Clock, ManualClock};
 use dtq::simulation::{self, Fate};
-use dtq::store::sql::SqlStore;
+use dtq::store::sqlite::SqliteStore;
 use dtq::types::Timestamp;
 use dtq::{Client, SqliteOptions, StoreError, WorkerConfig};
 use dtq_tests::{SimulatedDatabase, SimulatedProcess};
@@ -56,7 +56,7 @@ pub(crate) fn run(scenario: &Scenario) -> Arc<Run> {
 }
 
 struct Simulated {
-    store: SqlStore,
+    store: SqliteStore,
     clock: ManualClock,
     operator: Client,
     producer: SimulatedProcess,
@@ -65,7 +65,7 @@ struct Simulated {
 impl Simulated {
     fn new() -> Self {
         let clock = ManualClock::new();
-        let store = SqlStore::in_memory(SqliteOptions::default().clock(Clock::Manual(clock.clone()))).unwrap();
+        let store = SqliteStore::in_memory(SqliteOptions::default().clock(Clock::Manual(clock.clone()))).unwrap();
         let operator = Client::with_store(Arc::new(store.clone()));
         Self { producer: SimulatedProcess::with_store(Arc::new(store.clone())), store, clock, operator }
     }

@@ -172,7 +172,7 @@ async fn dry_runs_work_while_the_store_refuses_writes(w: &World) {
     match &tables {
         None => w.server().command::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]),
         Some(tables) if w.schema().is_some() => {
-            tables.execute("BEGIN; LOCK queues, queue_states, tasks IN EXCLUSIVE MODE");
+            tables.execute("BEGIN; LOCK queues, changes, tasks IN EXCLUSIVE MODE");
         }
         Some(tables) => tables.execute("BEGIN IMMEDIATE"),
     }

@@ -15,12 +15,14 @@ mod workflow;
 macro_rules! rows {
     (
         all { $($file:ident: $($row:ident),+;)+ }
+        sqlite { $($sqlite_file:ident: $($sqlite_row:ident),+;)+ }
         sql { $($sql_file:ident: $($sql_row:ident),+;)+ }
         redis { $($redis_file:ident: $($redis_row:ident),+;)+ }
         servers_of_their_own { $($own_file:ident: $($own_row:ident),+;)+ }
     ) => {
         mod sqlite {
             $($(rows!(sqlite $file $row);)+)+
+            $($(rows!(sqlite $sqlite_file $sqlite_row);)+)+
             $($(rows!(sqlite $sql_file $sql_row);)+)+
         }
         mod postgres {
@@ -78,7 +80,8 @@ rows! {
             a_settled_step_with_a_lost_reply,
             after_the_workflow_has_returned_before_the_settle;
     }
-    sql {
+    // A server commits without waiting for the client, so only here can a process stop before its commit.
+    sqlite {
         enqueue: within_the_enqueue_before_the_commit;
         claim: within_the_claim_before_the_commit;
         settle:
@@ -86,6 +89,8 @@ rows! {
             within_the_settle_of_a_retry_before_the_commit,
             within_the_settle_of_a_dead_letter_before_the_commit;
         workflow: within_the_call_of_a_step_before_the_commit;
+    }
+    sql {
         observer_of_rows: within_enqueue_claim_and_settle_nothing_can_be_seen;
     }
     redis {

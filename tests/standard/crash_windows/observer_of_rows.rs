@@ -14,14 +14,22 @@ const LOOK: &str = "SELECT
     (SELECT count(*) FROM tasks WHERE status = 4), (SELECT count(*) FROM tasks WHERE status = 5),
     (SELECT count(*) FROM tasks WHERE status = 6), (SELECT count(*) FROM tasks WHERE status = 8),
     (SELECT count(*) FROM tasks WHERE result IS NOT NULL),
-    (SELECT count(*) FROM tasks WHERE status = 6 AND CAST($text AS INTEGER) % 4 = 0),
+    (SELECT count(*) FROM tasks WHERE status = 6 AND CAST(CAST(payload AS TEXT) AS INTEGER) % 4 = 0),
     (SELECT count(*) FROM attempts), (SELECT coalesce(max(upto), 0) FROM events),
     queued, running, retrying, succeeded, dead_lettered FROM queue_states";
 
+const LOOK_ON_POSTGRES: &str = "SELECT * FROM (
+        SELECT count(*), count(position), count(lease), count(due_at), count(*) FILTER (WHERE status = 'succeeded'),
+            count(*) FILTER (WHERE status = 'dead_lettered'), count(result),
+            count(*) FILTER (WHERE status = 'succeeded' AND encode(payload, 'escape')::int % 4 = 0), coalesce(sum(cardinality(failures)), 0),
+            (SELECT sum(events) FROM totals) + (SELECT count(event) FROM changes, unnest(subjects))
+        FROM tasks) AS counted,
+    jsonb_to_record(jsonb_build_object('retrying', 0, 'dead_lettered', 0) || counts_of(1))
+        AS (queued int, running int, retrying int, succeeded int, dead_lettered int)";
+
 /// Reads once. Returns the number of running tasks, and of tasks that ended or wait for a retry.
 fn look(tables: &Tables) -> (i64, i64) {
-    let text = if let Tables::Sqlite(_) = tables { "CAST(payload AS TEXT)" } else { "encode(payload, 'escape')" };
-    let seen = tables.numbers(&LOOK.replace("$text", text));
+    let seen = tables.numbers(if let Tables::Sqlite(_) = tables { LOOK } else { LOOK_ON_POSTGRES });
     let [all, queued, running, retrying, succeeded, dead, results, with_result, attempts, events] = seen[..10] else {
         panic!("{seen:?}")
     };

@@ -205,6 +205,13 @@ impl<'w> Scene<'w> {
     fn left_in_tables(&self) -> Left {
         let tables = self.w.tables();
         let count = |codes: &str| tables.numbers(&format!("SELECT count(*) FROM tasks WHERE status IN ({codes})"))[0];
+        if self.w.is_postgres() {
+            return Left {
+                ready: count("'queued'"),
+                held: count("'running'"),
+                scheduled: count("'delayed', 'retrying'"),
+            };
+        }
         // The codes of `task_format.rs`: 2 delayed, 3 queued, 4 running, 5 retrying.
         Left { ready: count("3"), held: count("4"), scheduled: count("2, 5") }
     }

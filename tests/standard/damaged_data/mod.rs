@@ -148,8 +148,17 @@ async fn a_damaged_task_spoils_only_itself(w: &World) {
     }
 }
 
+/// On Postgres, a constraint prevents the damage.
+fn assert_rejected(w: &World, update: &str) {
+    let error = w.schema().unwrap().session().try_run(update).unwrap_err();
+    assert_eq!(error.code(), Some(&tokio_postgres::error::SqlState::CHECK_VIOLATION));
+}
+
 async fn an_unreadable_delayed_task_is_one_dead_letter(w: &World) {
     let ids = w.enqueue_many(3, || task("a").delay(DELAY)).await;
+    if w.is_postgres() {
+        return assert_rejected(w, r#"UPDATE tasks SET metadata = '{"a":1}'"#);
+    }
     overwrite::make_unreadable(w, &ids[1]);
     assert_eq!(w.tasks().backlog().list(10).await.unwrap().len(), 3);
 
@@ -167,6 +176,9 @@ async fn an_unreadable_task_holds_its_ordered_group(w: &World) {
     for position in 0..2 {
         let hook = || task("hook").ordered(&position.to_string(), dtq::types::OnDeadLetter::Hold);
         let ids = [w.enqueue(hook().delay(DELAY)).await, w.enqueue(hook()).await, w.enqueue(hook()).await];
+        if w.is_postgres() {
+            return assert_rejected(w, "UPDATE tasks SET on_failure = '{}'");
+        }
         overwrite::make_unreadable(w, &ids[position]);
         for _ in 0..3 {
             w.advance(2 * DELAY);
@@ -267,7 +279,9 @@ async fn a_damaged_override_pauses_its_group_until_it_is_resumed(w: &World) {
     let group = w.client().queue(DEFAULT).group("A");
     for text in ["{", r#"{"concurrency":7}"#] {
         group.pause("it is down").await.unwrap();
-        if w.is_redis() {
+        if w.is_postgres() {
+            return assert_rejected(w, "UPDATE group_overrides SET concurrency = '7'");
+        } else if w.is_redis() {
             w.server().command::<()>(&["HSET", "dtq:{default}:overrides", "A", text]);
         } else {
             w.tables().execute(&format!("UPDATE group_overrides SET json = '{text}'"));

@@ -2,7 +2,7 @@
 
 use dtq::types::TaskId;
 use dtq::types::schedule::ScheduleId;
-use dtq_tests::{Damage, Tables, World};
+use dtq_tests::{Damage, SqlSession, Tables, World};
 use fastrand::Rng;
 use redis::Commands;
 use rusqlite::OptionalExtension;
@@ -27,6 +27,18 @@ const TEXTS: [(&str, &str, &str); 11] = [
     ("history", "task", "entry"),
 ];
 
+const TEXTS_ON_POSTGRES: [(&str, &str, &str); 9] = [
+    ("tasks", "id", "name"),
+    ("tasks", "has_group AND id", "group_name"),
+    ("tasks", "id", "metadata"),
+    ("tasks", "id", "on_failure"),
+    ("tasks", "id", "failures[1]"),
+    ("keys", "id_of(holder)", "key"),
+    ("parents", "task", "workflow"),
+    ("workflows", "task", "waits_for"),
+    ("history", "task", "entry"),
+];
+
 /// The tables of SQLite reject a value of another type, but not a number that is out of range.
 const NUMBERS: [&str; 5] = ["attempt", "max_attempts", "priority", "requeues", "earlier"];
 
@@ -38,6 +50,13 @@ fn place(id: &TaskId) -> String {
     format!("{}-{}-{}", id.priority().level(), id.time(), id.number())
 }
 
+/// Postgres may reject a value for its type or for a constraint.
+fn update_unless_rejected(session: &SqlSession, update: &str) {
+    if let Err(error) = session.try_run(update) {
+        assert!(matches!(&error.code().unwrap().code()[..2], "22" | "23"), "{error:?}");
+    }
+}
+
 /// Changes a text column of the rows that match a condition, unless it is NULL.
 fn change_column(tables: &Tables, table: &str, column: &str, rows: &str, change: impl FnOnce(&[u8]) -> Vec<u8>) {
     let conn = match tables {
@@ -47,12 +66,7 @@ fn change_column(tables: &Tables, table: &str, column: &str, rows: &str, change:
             let Some(text) = texts.first() else { return };
             // Postgres accepts only UTF-8.
             let text = String::from_utf8_lossy(&change(text.as_bytes())).replace('\'', "''");
-            let updated = session.try_run(&format!("UPDATE {table} SET {column} = '{text}' WHERE {rows}"));
-            return assert!(
-                updated
-                    .err()
-                    .is_none_or(|error| error.code() == Some(&tokio_postgres::error::SqlState::UNIQUE_VIOLATION))
-            );
+            return update_unless_rejected(session, &format!("UPDATE {table} SET {column} = '{text}' WHERE {rows}"));
         }
     };
     let select = format!("SELECT CAST({column} AS BLOB) FROM {table} WHERE {rows} AND {column} IS NOT NULL");
@@ -92,7 +106,7 @@ pub(super) fn task(w: &World, id: &TaskId, damage: Damage, rng: &mut Rng) {
         return change_record(&mut redis, id, |text| damage_line(text, 0, damage, &REQUIRED, rng));
     }
     let conn = w.tables();
-    for (table, task, column) in TEXTS {
+    for (table, task, column) in if w.is_postgres() { &TEXTS_ON_POSTGRES[..] } else { &TEXTS } {
         if rng.bool() {
             change_column(&conn, table, column, &format!("{task} = {}", id.number()), |text| {
                 damage.apply(text, &[], rng)
@@ -102,19 +116,27 @@ pub(super) fn task(w: &World, id: &TaskId, damage: Damage, rng: &mut Rng) {
     if damage == Damage::WrongType {
         let column = NUMBERS[rng.usize(..NUMBERS.len())];
         let number = if rng.bool() { -1 } else { i64::MAX };
-        conn.execute(&format!("UPDATE tasks SET {column} = {number} WHERE seq = {}", id.number()));
+        if let Tables::Postgres(session) = &conn {
+            let column = column.replace("earlier", "earlier_attempts");
+            update_unless_rejected(
+                session,
+                &format!("UPDATE tasks SET {column} = {number} WHERE id = {}", id.number()),
+            );
+        } else {
+            conn.execute(&format!("UPDATE tasks SET {column} = {number} WHERE seq = {}", id.number()));
+        }
+    }
+    if w.is_postgres() {
+        // A task whose name or group was changed gets its turn after `migrate`.
+        conn.execute("SELECT repair()");
     }
 }
 
-/// Replaces the record of a task on Redis, or its name on SQLite, with bytes that are not UTF-8. On Postgres, which rejects
-/// those, its metadata becomes invalid.
+/// Replaces the record of a task on Redis, or its name on SQLite, with bytes that are not UTF-8.
 pub(super) fn make_unreadable(w: &World, id: &TaskId) {
     let invalid = |_: &[u8]| b"\xff\xfe".to_vec();
     match redis(w) {
         Some(mut redis) => change_record(&mut redis, id, invalid),
-        None if w.schema().is_some() => {
-            w.tables().execute(&format!("UPDATE tasks SET meta = '{{' WHERE seq = {}", id.number()));
-        }
         None => change_column(&w.tables(), "tasks", "name", &format!("seq = {}", id.number()), invalid),
     }
 }
@@ -150,7 +172,8 @@ pub(super) fn schedule_payload(w: &World, id: &ScheduleId) {
 pub(super) fn history(w: &World, id: &TaskId, damage: Damage, rng: &mut Rng) {
     let position = rng.isize(0..3);
     let Some(mut redis) = redis(w) else {
-        let rows = format!("task = {} AND n = {position}", id.number());
+        let column = if w.is_postgres() { "position - 1" } else { "n" };
+        let rows = format!("task = {} AND {column} = {position}", id.number());
         return change_column(&w.tables(), "history", "entry", &rows, |text| damage.apply(text, &[], rng));
     };
     let list = format!("{ROOT}history:{}", place(id));

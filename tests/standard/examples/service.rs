@@ -99,16 +99,6 @@ async fn sign_ups_before_a_crash_of_the_server_get_their_credits_once() {
 }
 
 #[test]
-fn the_migration_has_the_current_tables() {
-    let printed = stdout_of(&mut Program::command_of(binary("service-worker"), &["jobs", "migrate", "--print"]));
-    let saved = include_str!("../../../examples/service/migrations/2_dtq.sql");
-    assert!(
-        printed.trim() == saved.trim(),
-        "replace 2_dtq.sql with the output of `service-worker jobs migrate --print`"
-    );
-}
-
-#[test]
 fn the_api_compiles_none_of_the_workers_own_dependencies() {
     let tree =
         |package| stdout_of(cargo().args(["tree", "--locked", "--edges", "normal", "--prefix", "none", "-p", package]));

@@ -1,10 +1,13 @@
 //! Faults of the server, with a worker process that has the default settings. Each loses no accepted task, gives a clear error, and
 //! ends without help.
 
-use dtq::Client;
+use std::time::Duration;
+
 use dtq::store::{HistoryCursor, SignalRequest};
-use dtq_tests::{ProgramFixture, SqlSession, TIMEOUT, World, drains, eventually, task};
+use dtq::{Client, PostgresOptions};
+use dtq_tests::{Fault, Forgotten, ProgramFixture, Proxy, SqlSession, TIMEOUT, World, drains, eventually, task};
 use futures_util::future::join_all;
+use tokio::time::timeout;
 
 use super::{assert_has, own_server, url_of};
 use crate::workflow_requests::json;
@@ -65,10 +68,18 @@ async fn a_promoted_synchronous_replica() {
         replica.port(),
         primary.port()
     ));
-    fixture.quick(1).await;
+    let first = fixture.quick(1).await;
 
     replica.stop().unwrap();
-    let unconfirmed = fixture.client.store().enqueue(vec![task("a").queue("other").build()]).await.unwrap_err();
+    let read_the_end = async {
+        eventually("it has ended", async || admin.run("SELECT id FROM dtq.tasks WHERE status = 'cancelled'").pop())
+            .await;
+        fixture.client.store().get(first.id()).await.expect_err("a failover would undo what this has read");
+    };
+    let enqueue = fixture.client.store().enqueue(vec![task("a").queue("other").build()]);
+    let (unconfirmed, ..) =
+        tokio::join!(enqueue, timeout(Duration::from_secs(5), first.cancel("").into_future()), read_the_end);
+    let unconfirmed = unconfirmed.unwrap_err();
     assert!(unconfirmed.may_be_applied(), "{unconfirmed}");
     let waiting = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = 'jobs'";
     eventually("its server process ends", async || admin.run(waiting).is_empty().then_some(())).await;
@@ -112,7 +123,59 @@ async fn a_history_that_has_lost_an_entry_is_read_again() {
     let end = read(&HistoryCursor::default()).await.end;
     assert_eq!((end.position, read(&end).await.entries.len()), (2, 0));
 
-    w.tables().execute("DELETE FROM history WHERE n = 1");
+    w.tables().execute("DELETE FROM history WHERE position = 2");
     signal("after the failover").await;
     assert_eq!(read(&end).await.entries.len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_error_says_whether_its_call_may_have_been_applied() {
+    let w = World::postgres().await;
+    let proxy = Proxy::to(w.schema().unwrap().port()).await.unwrap();
+    let url = w.schema().unwrap().url_at(proxy.port());
+    let w = w.through(&url, PostgresOptions::default());
+    let enqueue = async || w.store().enqueue(vec![task("a").build()]).await.unwrap_err();
+    proxy.lose_reply_to("enqueue");
+    let error = enqueue().await;
+    assert!(error.is_transient() && error.may_be_applied(), "{error}");
+    eventually("the task is stored", async || (w.stats().await.queued == 1).then_some(())).await;
+
+    proxy.set(Fault::Refuse);
+    eventually("the connections have ended", async || w.store().now().await.err()).await;
+    let error = enqueue().await;
+    assert!(!error.may_be_applied());
+    assert_has(error, "cannot be reached");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_one_call_fails_after_all_connections_have_died_silently() {
+    let w = World::postgres().await;
+    let proxy = Proxy::to(w.schema().unwrap().port()).await.unwrap();
+    let client = Client::connect(&w.schema().unwrap().url_at(proxy.port())).unwrap();
+    while proxy.accepted() < 3 {
+        join_all((0..4).map(|_| client.store().now())).await;
+    }
+    proxy.forget(Forgotten::Silent);
+    client.store().now().await.unwrap_err();
+    client.store().now().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_rotated_password_is_read_from_its_file() {
+    let (mut server, _) = own_server(&["password_encryption=md5"]);
+    server.write_file("pg_hba.conf", b"host all app all trust\nhost all jobs all password\n").unwrap();
+    let folder = dtq_tests::temp_dir();
+    let file = folder.path().join("password");
+    std::fs::write(&file, "wrong").unwrap();
+    let client = Client::connect(&format!("{}?password_file={}", url_of(&server, "jobs"), file.display())).unwrap();
+    for password in ["first", "second"] {
+        SqlSession::open(&server.url()).run(&format!("ALTER USER jobs PASSWORD '{password}'"));
+        server.stop().and_then(|()| server.start_again()).unwrap();
+        let error =
+            eventually("the login fails", async || client.migrate().await.err().filter(|error| !error.is_transient()))
+                .await;
+        assert_has(error, "password_file");
+        std::fs::write(&file, password).unwrap();
+        client.migrate().await.unwrap();
+    }
 }

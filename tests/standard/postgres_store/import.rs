@@ -23,8 +23,9 @@ async fn an_import_needs_a_stopped_source_and_an_empty_target_and_can_be_repeate
 
     // The first interruption comes during the copy, and the second one at the commit.
     for (timing, is_source_usable) in [("", true), ("INITIALLY DEFERRED", false)] {
-        w.tables()
-            .execute(&format!("ALTER TABLE tasks ADD CONSTRAINT fails FOREIGN KEY (key) REFERENCES queues {timing}"));
+        w.tables().execute(&format!(
+            "ALTER TABLE tasks ADD CONSTRAINT fails FOREIGN KEY (retention_ms) REFERENCES queues {timing}"
+        ));
         let interrupted = target.dtq(&["import", &url]);
         w.tables().execute("ALTER TABLE tasks DROP CONSTRAINT fails");
         assert_has(interrupted.err, "violates");

@@ -1,105 +1,165 @@
-//! The locks of queues.
+//! Each lock has a fixed interleaving that goes wrong without it, and no lock waits for a client.
 
 use std::time::Duration;
 
-use dtq::PostgresOptions;
-use dtq::store::Claim;
+use dtq::store::{Claim, ClaimKind, HistoryCursor, RenewOutcome, SignalRequest, Suspension, Transition};
+use dtq::types::limits::LimitChanges;
+use dtq::types::{Delivery, OnDeadLetter, Status, WorkflowStep};
 use dtq_tests::{
-    Fault, Program, ProgramFixture, Proxy, SqlSession, TIMEOUT, World, claim_request, drains, eventually, info,
-    lasting, promptly, task,
+    Program, ProgramFixture, Reply, TIMEOUT, TaskBuilder, World, claim_request, drains, eventually, info, lasting,
+    promptly, task, with,
 };
 use futures_util::future::join_all;
 
-use super::{assert_has, own_server, url_of};
+use super::{own_server, url_of};
+use crate::workflow_requests::{first_advance, json};
 
-/// Waits until a connection of the store holds the lock of a queue.
-async fn await_lock_holder(session: &SqlSession) {
-    let sql = "SELECT pid FROM pg_locks JOIN pg_stat_activity USING (pid)
-               WHERE locktype = 'advisory' AND granted AND application_name = current_schema";
-    eventually("a lock is held", || async { session.run(sql).pop() }).await;
+/// Stops a call after it has read and before it writes, and then starts another one. Both continue once that has to wait, too.
+async fn interleave<A, B>(w: &World, first: impl Future<Output = A>, second: impl Future<Output = B>) -> (A, B) {
+    interleave_at(w, "changes", first, second).await
 }
 
-async fn freeze_in_claim(url: &str) -> Program {
-    let worker = Program::start(Program::command(&[]).env("DTQ_URL", url).env("DTQ_FAIL_POINT", "claim.uncommitted"));
-    worker.logs("dtq: fail point", 1).await;
-    worker.signal("STOP");
-    worker
-}
-
-#[tokio::test]
-async fn a_worker_that_is_frozen_with_a_lock_loses_it() {
-    let (server, _) = own_server(&[]);
-    let fixture = ProgramFixture::at(url_of(&server, "jobs"));
-    let first = fixture.quick(1).await;
-    let _frozen = freeze_in_claim(&fixture.url).await;
-
-    let _other = fixture.worker(&[]).await;
-    assert_eq!(first.result(TIMEOUT).await.unwrap(), 1);
-    assert_has(server.log(), "idle-in-transaction timeout");
-}
-
-/// The long timeout stands for a stall in the middle of a message, which the server does not notice.
-#[tokio::test]
-async fn a_waiting_process_ends_a_stalled_holder_and_doctor_names_it() {
-    let (server, admin) = own_server(&[]);
-    admin.run("CREATE USER operator IN ROLE pg_read_all_data");
-    let fixture = ProgramFixture::at(url_of(&server, "jobs"));
-    fixture.quick(1).await;
-    let _frozen = freeze_in_claim(&format!("{}?stall_timeout=1h&application_name=frozen", fixture.url)).await;
-
-    let report = ProgramFixture::at(url_of(&server, "operator")).dtq(&["doctor"]).out;
-    assert_has(report, "application 'frozen') has held the lock of queue default");
-    fixture.quick(2).await;
-    assert_has(server.log(), "terminating connection due to administrator command");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_locked_queue_delays_only_its_own_writes() {
-    let w = World::postgres().await;
-    let id = w.enqueue(task("a")).await;
-    let session = w.schema().unwrap().session();
-    let blocker = w.schema().unwrap().session();
-    blocker.run("BEGIN; SELECT FROM queue_states FOR UPDATE");
-
-    let blocked = join_all((0..20).map(|_| w.enqueue(task("a"))));
-    let others = async {
-        await_lock_holder(&session).await;
-        w.heartbeat(info("w"), TIMEOUT).await;
-        w.enqueue(task("a").queue("other")).await;
-        assert!(w.get(&id).await.is_some());
-
-        let hasty = dtq::Client::connect(&format!("{}&response_timeout=2s", w.place())).unwrap();
-        let error = hasty.store().enqueue(vec![task("a").build()]).await.unwrap_err();
-        assert!(error.is_transient() && !error.may_be_applied(), "{error}");
+/// The same with the table at whose write the first call stops.
+async fn interleave_at<A, B>(
+    w: &World,
+    table: &str,
+    first: impl Future<Output = A>,
+    second: impl Future<Output = B>,
+) -> (A, B) {
+    let [blocker, observer] = [(); 2].map(|()| w.schema().unwrap().session());
+    let sql = "SELECT pid FROM pg_stat_activity WHERE application_name = current_schema AND wait_event_type = 'Lock'";
+    let waiting =
+        async |count| eventually("the calls wait", async || (observer.run(sql).len() >= count).then_some(())).await;
+    blocker.run(&format!("BEGIN; LOCK {table} IN SHARE MODE"));
+    let second = async {
+        waiting(1).await;
+        second.await
+    };
+    let release = async {
+        waiting(2).await;
         blocker.run("COMMIT");
     };
-    tokio::join!(blocked, promptly("the other calls end", others));
-    assert_eq!(w.stats().await.queued, 21);
+    let (first, second, ()) = tokio::join!(first, second, release);
+    (first, second)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_is_repeated_only_if_it_was_not_committed() {
+#[tokio::test]
+async fn two_calls_take_neither_the_same_key_nor_the_last_place() {
     let w = World::postgres().await;
-    let proxy = Proxy::to(w.schema().unwrap().port()).await.unwrap();
-    let url = w.schema().unwrap().url_at(proxy.port());
-    let w = w.through(&url, PostgresOptions::default());
-    let enqueue = async || w.store().enqueue(vec![task("a").build()]).await;
-    enqueue().await.unwrap();
+    w.enqueue(task("a")).await;
+    let unique = || task("a").unique("key");
+    let (first, second) = interleave(&w, w.enqueue(unique()), w.enqueue_again(unique())).await;
+    assert_eq!(second.id(), &first);
 
-    proxy.lose_reply_to("BEGIN");
-    enqueue().await.unwrap();
-    assert!(!proxy.is_trap_set());
-    assert_eq!(w.stats().await.queued, 2);
+    w.set_limits(LimitChanges::new().depth(3)).await;
+    interleave(&w, w.enqueue(task("a")), w.enqueue_again(task("a"))).await;
+    assert_eq!(w.stats().await.queued, 3);
+}
 
-    proxy.lose_reply_to("; COMMIT");
-    assert!(enqueue().await.unwrap_err().may_be_applied());
-    assert!(w.stats().await.queued <= 3);
+#[tokio::test]
+async fn two_claims_do_not_take_the_last_permit() {
+    let w = World::postgres().await;
+    w.set_limits(LimitChanges::new().concurrency(1)).await;
+    w.enqueue_many(2, || task("a")).await;
+    let (first, second) = interleave(&w, w.claim(1), w.claim(1)).await;
+    assert_eq!((first.len(), second.len()), (1, 0));
+}
 
-    proxy.set(Fault::Refuse);
-    eventually("the connections have ended", async || w.store().now().await.err()).await;
-    let error = enqueue().await.unwrap_err();
-    assert!(!error.may_be_applied());
-    assert_has(error, "cannot be reached");
+#[tokio::test]
+async fn a_task_does_not_wait_for_one_that_ends_meanwhile() {
+    let w = World::postgres().await;
+    let ordered = || task("a").ordered("group", OnDeadLetter::Release);
+    let running = w.running(ordered()).await;
+    let ((), follower) = interleave(&w, w.succeed(&running), w.enqueue(ordered())).await;
+    assert_eq!(w.status(&follower).await, Status::Queued);
+}
+
+#[tokio::test]
+async fn plain_tasks_and_renewals_do_not_wait_for_the_lock_of_their_queue() {
+    let w = World::postgres().await;
+    let keyed = w.running(task("a").unique("key")).await;
+    let blocker = w.schema().unwrap().session();
+    blocker.run("BEGIN; SELECT FROM queues FOR NO KEY UPDATE");
+    promptly("the calls end", async {
+        w.succeed(&w.running(task("a")).await).await;
+        assert_eq!(w.renew(&[&keyed.lease]).await, [RenewOutcome::Renewed]);
+        w.heartbeat(info("w"), TIMEOUT).await;
+        w.enqueue(task("a").queue("other").unique("key")).await;
+
+        let hasty = dtq::Client::connect(&format!("{}&response_timeout=8s", w.place())).unwrap();
+        let error = hasty.store().enqueue(vec![task("a").unique("key").build()]).await.unwrap_err();
+        assert!(error.is_transient() && !error.may_be_applied(), "{error}");
+    })
+    .await;
+}
+
+async fn call_step(w: &World, workflow: &Delivery, step: TaskBuilder) {
+    let step = with!(step.build(), step = Some(WorkflowStep::new(workflow.lease.task_id.clone(), 0)));
+    assert!(w.store().advance(first_advance(&workflow.lease, vec![step])).await.unwrap());
+}
+
+#[tokio::test]
+async fn a_workflow_is_not_suspended_past_a_signal_or_the_end_of_its_step() {
+    for (queue, is_signal) in [("default", true), ("default", false), ("other", false)] {
+        let w = World::postgres().await;
+        let workflow = w.running(task("flow").workflow()).await;
+        call_step(&w, &workflow, task("step").queue(queue)).await;
+        let step = w.claim_one_of(queue).await;
+
+        // This stops the suspension after it has read the counters, and does not stop the other call.
+        let blocker = w.schema().unwrap().session();
+        blocker.run(
+            "CREATE FUNCTION pg_temp.wait() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN DELETE FROM audit; RETURN NEW; END';
+             CREATE TRIGGER wait BEFORE INSERT ON changes FOR EACH ROW WHEN (NEW.event = 'suspended') EXECUTE FUNCTION pg_temp.wait()",
+        );
+        let suspend = w.settle(&workflow, Transition::Suspend(Suspension { writes: 1, ..Suspension::default() }));
+        let wake = async {
+            if is_signal {
+                let workflow = workflow.lease.task_id.clone();
+                w.store()
+                    .signal(SignalRequest { workflow, id: "1".into(), name: "go".into(), value: json("1") })
+                    .await
+                    .unwrap();
+            } else {
+                w.succeed(&step).await;
+            }
+        };
+        interleave_at(&w, "audit", suspend, wake).await;
+        blocker.run("DROP TRIGGER wait ON changes");
+        assert_eq!(w.drain(Claim { kind: ClaimKind::Resumptions, ..claim_request(1) }).await.len(), 1, "{queue}");
+        assert_eq!(
+            w.store().history(&workflow.lease.task_id, &HistoryCursor::default()).await.unwrap().entries.len(),
+            2
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_step_and_a_call_in_another_queue_do_not_take_the_same_key() {
+    let w = World::postgres().await;
+    w.enqueue(task("a").queue("other")).await;
+    let workflow = w.running(task("flow").workflow()).await;
+    let keyed = || task("a").queue("other").key("key");
+    interleave(&w, w.enqueue(keyed()), call_step(&w, &workflow, keyed())).await;
+    assert_eq!(w.stats_of("other").await.queued, 2);
+}
+
+#[tokio::test]
+async fn a_worker_that_freezes_during_a_claim_holds_no_lock() {
+    let w = World::postgres().await;
+    w.enqueue(task("quick").group("a").payload(vec![b' '; 8 << 20])).await;
+    let [blocker, observer] = [(); 2].map(|()| w.schema().unwrap().session());
+    blocker.run("BEGIN; SELECT FROM tasks FOR UPDATE");
+    let worker = Program::start(Program::command(&[]).env("DTQ_URL", format!("{}&response_timeout=60s", w.place())));
+    let blocked =
+        "SELECT pid FROM pg_stat_activity WHERE application_name = current_schema AND wait_event = 'transactionid'";
+    eventually("its claim waits", async || observer.run(blocked).pop()).await;
+    worker.signal("STOP");
+    blocker.run("COMMIT");
+
+    // The reply is too large for the buffers of the socket.
+    promptly("the queue is free", w.enqueue(task("a").group("a"))).await;
+    assert_eq!(w.stats().await.running, 1);
 }
 
 #[tokio::test]
@@ -119,7 +179,7 @@ async fn workflows_that_cross_queues_in_both_directions_do_not_deadlock() {
     for handle in handles {
         handle.result(TIMEOUT).await.unwrap();
     }
-    // The store would hide a deadlock by repeating the transaction.
+    // A worker would hide a deadlock by repeating its call.
     assert!(!server.log().contains("deadlock detected"), "{}", server.log());
 }
 

@@ -5,7 +5,7 @@ mod faults;
 mod import;
 mod jobs_table;
 mod locks;
-mod native;
+mod migrations;
 mod plans;
 mod round_trips;
 mod set_up;

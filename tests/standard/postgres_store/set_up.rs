@@ -18,6 +18,7 @@ async fn each_application_creates_its_own_schema() {
     assert_has(shop.dtq(&["status"]).err, "there is no store at");
 
     try_join_all((0..4).map(async |_| Client::connect(&url("order"))?.check().await)).await.unwrap();
+    assert!(!server.log().contains("duplicate key"), "each such error would log the whole script");
     let handle = shop.quick(1).await;
     assert_eq!(blog.client.get(handle.id()).await.unwrap(), None);
 
@@ -25,9 +26,22 @@ async fn each_application_creates_its_own_schema() {
     assert_has(problem(&url("taken")).await, "tables of another program");
     let script = ProgramFixture::at(url("taken")).stdout(&["migrate", "--print"]);
     assert_has(format!("{:?}", admin.try_run(&script).unwrap_err()), "tables of another program");
-    admin.run("UPDATE blog.schema_version SET newest = newest + 1");
+    let set_versions = |oldest: u32, newest: u32| {
+        let names = admin.run(
+            "SELECT format('%L::text[] AS functions, %L::text[] AS types', functions, types) FROM blog.schema_version",
+        );
+        admin.run(&format!(
+            "CREATE OR REPLACE VIEW blog.schema_version AS SELECT {oldest} AS oldest, {newest} AS newest, {}",
+            names[0]
+        ));
+    };
+    set_versions(0, 0);
+    assert_has(blog.dtq(&["status"]).err, "older than this program");
+    blog.quick(1).await;
+    blog.stdout(&["status"]);
+    set_versions(1, 999);
     Client::connect(&url("blog")).unwrap().check().await.expect("a newer version has made a compatible change");
-    admin.run("UPDATE blog.schema_version SET oldest = newest");
+    set_versions(999, 999);
     assert_has(problem(&url("blog")).await, "schema version");
     assert_has(problem(&format!("{}x", url_of(&server, "jobs"))).await, "create that database");
 }
@@ -52,7 +66,8 @@ async fn a_user_without_the_right_gets_the_tables_from_a_migration() {
     assert_eq!(shop.quick(3).await.result(TIMEOUT).await.unwrap(), 3);
 
     let book = std::fs::read_to_string(workspace_dir().join("docs/operations/postgres.md")).unwrap();
-    assert_has(book, &format!("```sql\n{}```", &script[script.find("GRANT").unwrap()..script.rfind("\nEND").unwrap()]));
+    let grants: String = script.split_inclusive('\n').filter(|line| line.starts_with("GRANT")).collect();
+    assert_has(book, &format!("```sql\n{}```", grants.replace("%1$I", "shop")));
 }
 
 #[test]

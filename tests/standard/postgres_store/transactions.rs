@@ -55,12 +55,14 @@ async fn a_commit_enqueues_and_an_open_transaction_blocks_nothing() {
 }
 
 #[tokio::test]
-async fn the_first_call_creates_the_tables_and_another_database_gets_a_remedy() {
+async fn missing_tables_and_another_database_get_a_remedy() {
     let (server, admin) = own_server(&[]);
     admin.run("CREATE DATABASE postgres2");
     let fixture = ProgramFixture::at(url_of(&server, "jobs"));
     let [own, other] = ["", "2"].map(|suffix| connect_pool(&format!("{}{suffix}", fixture.url)));
     let call = || declared_quick::enqueue(1).on(&fixture.client);
+    assert_has(call().in_transaction(&mut own.begin().await.unwrap()).await.unwrap_err(), "Client::migrate");
+    fixture.client.migrate().await.unwrap();
     call().in_transaction(&mut own.begin().await.unwrap()).await.unwrap();
     assert_has(call().in_transaction(&mut other.begin().await.unwrap()).await.unwrap_err(), "separate_outbox=true");
 
@@ -93,12 +95,12 @@ async fn programs_that_disagree_about_the_outbox_are_noticed() {
     let relay = start_relay().await.unwrap();
     eventually("the store knows its outbox", async || built_in.check().await.err()).await;
     relay.stop().await;
-    admin.run("DELETE FROM dtq.relays");
+    admin.run("DELETE FROM dtq.members");
     assert_has(built_in.check().await.unwrap_err(), "already has its own outbox");
 
     admin.run("INSERT INTO dtq.dtq_outbox (queue, task, payload, created_at) VALUES ('a', 'b', '{}', now() - interval '1 hour')");
     assert_has(&separate.check().await.unwrap()[0], "a program lacks separate_outbox=true");
-    admin.run("UPDATE dtq.identity SET has_postgres_outbox = 0");
+    admin.run("UPDATE dtq.identity SET has_postgres_outbox = false");
     assert_has(&built_in.check().await.unwrap()[0], "once a worker runs");
 }
 

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use dtq::store::sqlite::Export;
 use dtq_tests::{World, temp_dir};
 use rusqlite::Connection;
 
@@ -58,9 +59,21 @@ async fn this_version_continues_with_the_file_of_the_previous_one() {
 async fn postgres_continues_with_an_imported_file() {
     let (own, imported, dir) = (after_first_half().await.reopened().await, World::postgres().await, temp_dir());
     let (store, file) = (imported.store(), dir.path().join("copy.db"));
+    own.store().deregister("w1").await.unwrap();
     own.tables().execute(&format!("VACUUM INTO '{}'", file.display()));
-    tokio::task::spawn_blocking(move || store.schema().unwrap().import(&file, &mut drop)).await.unwrap().unwrap();
-    compare(&play(&imported, HALF..STEPS.len()).await, &play(&own, HALF..STEPS.len()).await).unwrap();
+    tokio::task::spawn_blocking(move || store.schema().unwrap().import(&Export::open(&file)?, &mut drop))
+        .await
+        .unwrap()
+        .unwrap();
+    let (found, expected) = (play(&imported, HALF..STEPS.len()).await, play(&own, HALF..STEPS.len()).await);
+    compare(&without_new_numbers(&found), &without_new_numbers(&expected)).unwrap();
+}
+
+/// Each store has its own numbers for leases, and for the run of the schedule.
+fn without_new_numbers(text: &str) -> String {
+    let new_id = format!("-{}-", time_of(HALF + 1).as_millis());
+    let lines = text.lines().filter(|line| !line.contains(" token: ") && !line.contains(" grant: "));
+    Vec::from_iter(lines.filter_map(|line| line.split(&new_id).next())).join("\n")
 }
 
 /// The previous version opens every file that has its version number.

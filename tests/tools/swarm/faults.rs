@@ -167,7 +167,7 @@ impl Run {
             }
             _ => {
                 proxy.cut();
-                proxy.lose_reply_to(if self.plan.store == Store::Postgres { "COMMIT" } else { "FCALL" });
+                proxy.lose_reply_to(if self.plan.store == Store::Postgres { "CALL" } else { "FCALL" });
                 await_reply(&proxy).await?;
                 // The process connects again meanwhile.
                 sleep(Duration::from_millis(500)).await;

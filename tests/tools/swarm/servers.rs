@@ -41,7 +41,7 @@ pub(crate) fn connect(plan: &Plan, url: &str) -> anyhow::Result<Client> {
 
 /// Returns true if processes hold write locks, so that a frozen one can block the others.
 pub(crate) fn has_locks(store: Store) -> bool {
-    matches!(store, Store::Sqlite | Store::Postgres)
+    store == Store::Sqlite
 }
 
 pub(crate) enum Servers {
@@ -158,6 +158,11 @@ impl Servers {
 
     /// Returns an error if a queue still has an entry of a ready, running or delayed task, whatever its counts say.
     pub(crate) fn ensure_no_entries(&self, queue: &str) -> anyhow::Result<()> {
+        if let (Self::Postgres(server), Some(admin)) = (self, self.postgres()) {
+            ensure!(admin.try_run("SELECT dtq.repair()")? == ["f"], "the counts or the turns differ from the tasks");
+            // A worker would hide one by repeating its call.
+            ensure!(!server.log().contains("deadlock detected"), "{}", server.log());
+        }
         for server in self.all().0 {
             for key in server.query::<Vec<String>>(&format!("KEYS dtq:{{{queue}}}:p[0-9]*"))? {
                 ensure!(server.query::<u64>(&format!("XLEN {key}"))? == 0, "{key} still has entries");
@@ -184,7 +189,7 @@ impl Servers {
             return Ok(());
         }
         if let Some(admin) = self.postgres() {
-            while admin.try_run("ROLLBACK; BEGIN; LOCK TABLE dtq.queue_states, dtq.workers").is_err() {}
+            while admin.try_run("ROLLBACK; BEGIN; LOCK TABLE dtq.schema_version").is_err() {}
             sleep(time);
             return Ok(());
         }

@@ -4,31 +4,35 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use deadpool::managed::{Object, PoolError};
 use dtq_core::internal::clock::Clock;
+use dtq_core::internal::failpoint;
 use dtq_core::store::call_counts::counted;
-use dtq_core::store::{BATCH, Result, StoreError};
+use dtq_core::store::{BATCH, BATCH_BYTES, Result, StoreError};
 use dtq_core::types::QueueName;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::time::{Instant, timeout};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::Type;
-use tokio_postgres::{Client, Error, Row};
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Error, Row};
 
 use crate::connection::errors;
-use crate::connection::pool::{ConnectError, Connector};
+use crate::connection::pool::{Borrowed, Urgency};
+use crate::connection::session::Session;
 use crate::json::{self, bigint, millis, object};
 use crate::{PostgresStore, schema};
 
 /// A call that has not been sent.
 #[must_use]
-pub(crate) struct Call<'a> {
-    store: &'a PostgresStore,
+pub(crate) struct Call {
+    store: PostgresStore,
     operation: &'static str,
-    queue: Option<&'a QueueName>,
+    /// Its name in errors and metrics.
+    label: &'static str,
+    queue: Option<QueueName>,
     request: String,
-    attachments: Vec<Option<&'a [u8]>>,
+    attachments: Vec<Option<Bytes>>,
 }
 
 /// The payloads, results or checkpoints of a reply.
@@ -42,8 +46,15 @@ impl Attachments {
 }
 
 impl PostgresStore {
-    pub(crate) fn call(&self, operation: &'static str, request: impl Into<Value>) -> Call<'_> {
-        Call { store: self, operation, queue: None, request: json::encode(&request.into()), attachments: Vec::new() }
+    pub(crate) fn call(&self, operation: &'static str, request: impl Into<Value>) -> Call {
+        Call {
+            store: self.clone(),
+            operation,
+            label: operation,
+            queue: None,
+            request: json::encode(&request.into()),
+            attachments: Vec::new(),
+        }
     }
 
     pub(crate) fn corrupt(&self, operation: &'static str, detail: impl ToString) -> StoreError {
@@ -51,13 +62,17 @@ impl PostgresStore {
     }
 }
 
-impl<'a> Call<'a> {
-    pub(crate) fn in_queue(self, queue: &'a QueueName) -> Self {
-        Self { queue: Some(queue), ..self }
+impl Call {
+    pub(crate) fn labelled(self, label: &'static str) -> Self {
+        Self { label, ..self }
     }
 
-    pub(crate) fn attach(self, attachments: impl IntoIterator<Item = Option<&'a Bytes>>) -> Self {
-        Self { attachments: attachments.into_iter().map(|bytes| bytes.map(Bytes::as_ref)).collect(), ..self }
+    pub(crate) fn in_queue(self, queue: &QueueName) -> Self {
+        Self { queue: Some(queue.clone()), ..self }
+    }
+
+    pub(crate) fn attach<'a>(self, attachments: impl IntoIterator<Item = Option<&'a Bytes>>) -> Self {
+        Self { attachments: attachments.into_iter().map(Option::<&Bytes>::cloned).collect(), ..self }
     }
 
     pub(crate) async fn send<T: DeserializeOwned>(self) -> Result<T> {
@@ -65,79 +80,84 @@ impl<'a> Call<'a> {
     }
 
     pub(crate) async fn send_for_attachments<T: DeserializeOwned>(self) -> Result<(T, Attachments)> {
-        let began = Instant::now();
-        let reply = Box::pin(self.exchange())
-            .await
-            .and_then(|row| self.read(&row).map_err(|error| self.store.corrupt(self.operation, error)));
-        counted(self.operation, began, reply)
+        let (began, store, label) = (Instant::now(), self.store.clone(), self.label);
+        let unreadable = |detail: String| partially_applied(store.corrupt(label, detail));
+        let row = self.start().await.unwrap_or_else(|_| Err(unreadable("the call has panicked".into())));
+        counted(label, began, row.and_then(|row| read(&row).map_err(|error| unreadable(error.to_string()))))
     }
 
-    fn read<T: DeserializeOwned>(&self, row: &Row) -> Result<(T, Attachments), Box<dyn std::error::Error>> {
-        if let (Some(queue), true) = (self.queue, row.try_get("has_work")?) {
-            self.store.notifications.announce_locally(queue);
-        }
-        let body = json::decode(row.try_get::<_, Option<&str>>("body")?.unwrap_or("null"))?;
-        let attachments: Option<Vec<_>> = row.try_get("attachments")?;
-        Ok((body, Attachments(attachments.unwrap_or_default().into_iter())))
+    /// Runs the call on the store's thread. If the caller gives up, the call is either not sent, or runs to its end.
+    fn start(self) -> oneshot::Receiver<Result<Row>> {
+        let (mut sender, receiver) = oneshot::channel();
+        let counts = &self.store.target.options.counts;
+        counts.total.fetch_add(1, Ordering::Relaxed);
+        counts.in_flight.fetch_add(1, Ordering::Relaxed);
+        self.store.io.handle.clone().spawn(async move {
+            tokio::select! {
+                biased;
+                () = sender.closed() => {}
+                connection = self.store.pool.borrow(self.urgency()) => {
+                    let _ = sender.send(match connection {
+                        Ok(connection) => self.exchange(connection).await,
+                        Err(error) => Err(error.convert(self.label, &self.store.location.address)),
+                    });
+                }
+            }
+            self.store.target.options.counts.in_flight.fetch_sub(1, Ordering::Relaxed);
+        });
+        receiver
     }
 
-    async fn exchange(&self) -> Result<Row> {
-        let (operation, store) = (self.operation, &self.store.location.address);
-        let mut connection = self.connect().await?;
-        let after = self.store.target.options.response_timeout;
-        connection.awaits_reply = true;
-        let reply = timeout(after, self.run_or_install(&connection.client)).await;
-        connection.awaits_reply = false;
-        let error = match reply {
-            Ok(Ok(row)) => return Ok(row),
-            Ok(Err(error)) if errors::is_in_doubt(&error) => {
-                StoreError::Unreachable { operation, store: store.clone(), detail: errors::detail(&error), sent: true }
-            }
-            // After a failover, only a new connection finds the primary.
-            Ok(Err(error)) if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
-                errors::convert(&error, operation, store)
-            }
-            Ok(Err(error)) => return Err(errors::convert(&error, operation, store)),
-            Err(_) => StoreError::Timeout { operation, store: store.clone(), after },
-        };
-        drop(Object::take(connection));
-        Err(error)
-    }
-
-    async fn connect(&self) -> Result<Object<Connector>> {
-        let PostgresStore { target, pool, location, .. } = self.store;
-        let limit = target.time_to_connect().saturating_add(target.options.response_timeout);
-        let detail = match timeout(limit, pool.get()).await {
-            Ok(Ok(connection)) => return Ok(connection),
-            Ok(Err(PoolError::Backend(ConnectError::Driver(error)))) => {
-                return Err(errors::convert(&error, self.operation, &location.address));
-            }
-            Ok(Err(PoolError::Backend(error))) => error.to_string(),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no connection within {}", humantime::format_duration(limit)),
-        };
-        Err(StoreError::Unreachable { operation: self.operation, store: location.address.clone(), detail, sent: false })
-    }
-
-    async fn run_or_install(&self, client: &Client) -> Result<Row, Error> {
-        let is_missing = |error: &Error| {
-            error.as_db_error().is_some_and(|error| {
-                matches!(*error.code(), SqlState::INVALID_SCHEMA_NAME | SqlState::UNDEFINED_FUNCTION)
-                    && error.where_().is_none()
-            })
-        };
-        match self.run(client).await {
-            Err(error) if is_missing(&error) => {
-                // This fails if another process does the same, and the call then succeeds.
-                let installed = client.batch_execute(&schema::script(&self.store.target.quoted_schema())).await;
-                self.run(client).await.map_err(|error| installed.err().filter(|_| is_missing(&error)).unwrap_or(error))
-            }
-            result => result,
+    fn urgency(&self) -> Urgency {
+        match self.operation {
+            "heartbeat" | "renew" => Urgency::Vital,
+            "next_work" | "cancellations" | "due_kept_steps" | "add_to_series" | "try_lock_sampling" => Urgency::Poll,
+            _ => Urgency::Ordinary,
         }
     }
 
-    /// The statement is unnamed and has its types, so it takes one round trip and leaves no state in the session.
-    async fn run(&self, client: &Client) -> Result<Row, Error> {
+    async fn exchange(&self, connection: Borrowed<'_>) -> Result<Row> {
+        let PostgresStore { pool, target, location, notifications, .. } = &self.store;
+        let (operation, store) = (self.label, &location.address);
+        let mut reply = self.run(&connection.session).await;
+        if matches!(&reply, Some(Err(error)) if errors::needs_migration(error)) {
+            Box::pin(self.store.install_on_first_use(&connection.session)).await?;
+            reply = self.run(&connection.session).await;
+        }
+        match reply {
+            Some(Ok(row)) => {
+                failpoint::reach(operation, "applied");
+                if let Ok(Some(work)) = row.try_get("work") {
+                    notifications.announce_locally(work);
+                }
+                Ok(row)
+            }
+            Some(Err(error)) if errors::is_in_doubt(&error) => {
+                pool.discard(connection);
+                Err(StoreError::Unreachable {
+                    operation,
+                    store: store.clone(),
+                    detail: errors::detail(&error),
+                    sent: true,
+                })
+            }
+            Some(Err(error)) => {
+                if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) {
+                    // After a failover, only a new connection finds the primary.
+                    pool.discard(connection);
+                }
+                Err(errors::convert(&error, operation, store))
+            }
+            None => {
+                pool.discard(connection).abandon(target);
+                Err(StoreError::Timeout { operation, store: store.clone(), after: target.options.response_timeout })
+            }
+        }
+    }
+
+    /// Returns `None` after a timeout. The statement is unnamed and has its types, so it takes one round trip and leaves no state in
+    /// the session.
+    async fn run(&self, session: &Session) -> Option<Result<Row, Error>> {
         let target = &self.store.target;
         let test_time =
             matches!(target.options.clock, Clock::Manual(_)).then(|| target.options.clock.now().as_millis());
@@ -147,27 +167,30 @@ impl<'a> Call<'a> {
             "lock_timeout_ms": millis(target.options.response_timeout / 4 * 3).clamp(1, i32::MAX.into()),
             "test_time": test_time,
         };
-        target.options.round_trips.fetch_add(1, Ordering::Relaxed);
-        let sql = format!("CALL {}($1, $2, $3, $4, $5, NULL, NULL, NULL)", target.qualify("run"));
-        client
-            .query_typed_one(
-                &sql,
-                &[
-                    (&self.operation, Type::TEXT),
-                    (&self.queue.map(QueueName::as_str), Type::TEXT),
-                    (&self.request, Type::TEXT),
-                    (&self.attachments, Type::BYTEA_ARRAY),
-                    (&options.to_string(), Type::TEXT),
-                ],
-            )
-            .await
+        let sql = format!("CALL {}({}, $1, $2, $3, $4, $5, NULL, NULL, NULL)", target.qualify("run"), schema::VERSION);
+        let parameters: [(&(dyn ToSql + Sync), _); _] = [
+            (&self.operation, Type::TEXT),
+            (&self.queue.as_ref().map(QueueName::as_str), Type::TEXT),
+            (&self.request, Type::TEXT),
+            (&Vec::from_iter(self.attachments.iter().map(Option::as_deref)), Type::BYTEA_ARRAY),
+            (&options.to_string(), Type::TEXT),
+        ];
+        session.unless_silent(target.options.response_timeout, session.client.query_typed_one(&sql, &parameters)).await
     }
 }
 
-/// Sends items in batches of one queue and up to [`BATCH`] items. Returns the outcomes in the order of the items.
+fn read<T: DeserializeOwned>(row: &Row) -> Result<(T, Attachments), Box<dyn std::error::Error>> {
+    let body = json::decode(row.try_get::<_, Option<&str>>("body")?.unwrap_or("null"))?;
+    let attachments: Option<Vec<_>> = row.try_get("attachments")?;
+    Ok((body, Attachments(attachments.unwrap_or_default().into_iter())))
+}
+
+/// Sends items in batches of one queue, with up to [`BATCH`] items and about [`BATCH_BYTES`]. Returns the outcomes in the order of the
+/// items.
 pub(crate) async fn in_batches<'a, I, T, F: Future<Output = Result<Vec<T>>>>(
     items: &'a [I],
     queue_of: impl Fn(&'a I) -> &'a QueueName,
+    attachment_of: impl Fn(&'a I) -> Option<&'a Bytes>,
     send: impl Fn(&'a QueueName, Vec<&'a I>) -> F,
 ) -> Result<Vec<T>> {
     let mut by_queue = BTreeMap::<_, Vec<_>>::new();
@@ -176,7 +199,11 @@ pub(crate) async fn in_batches<'a, I, T, F: Future<Output = Result<Vec<T>>>>(
     }
     let mut outcomes = Vec::with_capacity(items.len());
     for (queue, indexes) in by_queue {
-        for batch in indexes.chunks(BATCH) {
+        let mut rest = &indexes[..];
+        while !rest.is_empty() {
+            let sizes = rest.iter().map(|&index| attachment_of(&items[index]).map_or(0, Bytes::len));
+            let batch;
+            (batch, rest) = rest.split_at(batch_length(sizes));
             match send(queue, batch.iter().map(|&index| &items[index]).collect()).await {
                 Ok(more) => outcomes.extend(batch.iter().copied().zip(more)),
                 Err(error) if outcomes.is_empty() => return Err(error),
@@ -186,6 +213,16 @@ pub(crate) async fn in_batches<'a, I, T, F: Future<Output = Result<Vec<T>>>>(
     }
     outcomes.sort_by_key(|&(index, _)| index);
     Ok(outcomes.into_iter().map(|(_, outcome)| outcome).collect())
+}
+
+/// Returns how many items of these sizes fit into a batch: at least one.
+fn batch_length(sizes: impl Iterator<Item = usize>) -> usize {
+    let mut total = 0;
+    let fits = |size: &usize| {
+        total += size;
+        total <= BATCH_BYTES
+    };
+    sizes.take(BATCH).take_while(fits).count().max(1)
 }
 
 /// Converts the error of a call that has followed a successful one.

@@ -1,48 +1,57 @@
-//! The native Postgres store. Its rules are the functions in `sql/`, and each call is one statement. See
-//! docs/internals/native-postgres.md.
+//! The Postgres store. Its rules are the functions in `sql/`, and each call is one statement. See docs/internals/postgres.md.
 //!
 //! This crate is an internal part of [dtq](https://docs.rs/dtq), and has no stable API. Depend on `dtq` instead.
 
 mod call;
-pub mod connection;
+mod connection;
+mod import;
 mod json;
+mod migration;
 mod notifications;
 mod operations;
 mod schema;
 
 use std::sync::Arc;
 
-pub use connection::options::PostgresOptions;
-use connection::pool::{self, Pool};
+use connection::io_thread::IoThread;
+pub use connection::options::{CallCounts, PostgresOptions};
+use connection::pool::Pool;
 use connection::url::Target;
 use dtq_core::store::{Result, StoreError, StoreLocation};
 use notifications::Notifications;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
-/// A store that keeps tasks in Postgres.
+/// A store that keeps tasks in Postgres. Clones share their connections.
+#[derive(Clone)]
 pub struct PostgresStore {
-    location: StoreLocation,
+    location: Arc<StoreLocation>,
     target: Arc<Target>,
-    pool: Pool,
+    pool: Arc<Pool>,
     notifications: Arc<Notifications>,
+    io: Arc<IoThread>,
+    refused_migration: Arc<Mutex<Option<(Instant, StoreError)>>>,
 }
 
 impl PostgresStore {
-    /// Creates a store. It connects on its first call, and then creates missing tables.
+    /// Creates a store in the database at `url`. It connects on its first call, and then creates or upgrades its tables.
     ///
     /// # Errors
-    /// Returns `Unusable` if the pool cannot be created.
-    pub fn new(target: Target) -> Result<Self> {
-        let target = Arc::new(target);
-        Self::with_new_pool(Arc::clone(&target), Arc::new(Notifications::new(target)))
+    /// Returns `Unusable` if the URL or an option is invalid, or a certificate cannot be read.
+    pub fn new(url: &str, options: PostgresOptions) -> Result<Self> {
+        let unusable = |detail| StoreError::Unusable { store: "that URL".into(), detail };
+        let target = Arc::new(Target::new(url, options).map_err(unusable)?);
+        let pool = Arc::new(Pool::new(&target).map_err(|error| unusable(error.to_string()))?);
+        let io = Arc::new(IoThread::start().map_err(|error| unusable(format!("its thread cannot start: {error}")))?);
+        let notifications = Arc::new(Notifications::new(Arc::clone(&pool), io.handle.clone()));
+        let address = target.address();
+        let location =
+            StoreLocation { unique_name: address.clone(), address, is_cluster: false, has_remote_locks: true };
+        Ok(Self { location: Arc::new(location), target, pool, notifications, io, refused_migration: Arc::default() })
     }
 
-    fn with_new_pool(target: Arc<Target>, notifications: Arc<Notifications>) -> Result<Self> {
-        let address = target.address();
-        let pool = pool::new(&target)
-            .map_err(|error| StoreError::Unusable { store: address.clone(), detail: error.to_string() })?;
-        let location =
-            StoreLocation { unique_name: address.clone(), address, is_cluster: false, has_remote_locks: false };
-        Ok(Self { location, target, pool, notifications })
+    fn unusable(&self, detail: String) -> StoreError {
+        StoreError::Unusable { store: self.location.address.clone(), detail }
     }
 }
 

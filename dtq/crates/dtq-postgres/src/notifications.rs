@@ -1,18 +1,20 @@
-//! Listens for the messages of notifications.sql. They are only hints: a waiting call also checks the store when it times out.
+//! Listens for the messages of notifications.sql. They are only hints: an idle worker also polls.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 use dtq_core::internal::lock;
+use dtq_core::store::ClaimKind;
 use dtq_core::types::QueueName;
 use serde::Deserialize;
+use tokio::runtime::Handle;
 use tokio::sync::broadcast;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::task::AbortOnDropHandle;
+use tokio_postgres::types::Type;
 
-use crate::connection::pool::Connection;
-use crate::connection::url::Target;
+use crate::connection::pool::{Pool, Urgency};
+use crate::connection::session::Session;
 
 /// How long a busy queue is silent, plus the time that its last commits may take.
 const SILENCE: Duration = Duration::from_millis(500 + 200);
@@ -28,14 +30,24 @@ const PING_INTERVAL: Duration = Duration::from_secs(15);
 
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
+/// A pooler shares its server connections, so none of them has started with the unique name of a listener.
+const IS_DIRECT: &str =
+    "SELECT FROM pg_catalog.pg_settings WHERE name = 'application_name' AND source = 'client' AND reset_val = $1";
+
+/// The claims that a message concerns.
+#[derive(Clone, PartialEq, Eq, Hash, Deserialize)]
+pub(crate) struct Topic {
+    pub(crate) queue: String,
+    pub(crate) claims: ClaimKind,
+}
+
 #[derive(Clone, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub(crate) enum Message {
-    Work {
-        queue: String,
-    },
+    Work(Topic),
     Busy {
-        queue: String,
+        #[serde(flatten)]
+        topic: Topic,
         workers: u32,
     },
     Cancellation,
@@ -46,14 +58,15 @@ pub(crate) enum Message {
 
 pub(crate) struct Notifications {
     listener: Arc<Listener>,
-    task: Mutex<Option<AbortOnDropHandle<()>>>,
+    runtime: Handle,
+    start: Once,
 }
 
 struct Listener {
-    target: Arc<Target>,
+    pool: Arc<Pool>,
     messages: broadcast::Sender<Message>,
     listens_since: Mutex<Option<Instant>>,
-    busy_queues: Mutex<HashMap<String, BusyQueue>>,
+    busy_queues: Mutex<HashMap<Topic, BusyQueue>>,
 }
 
 struct BusyQueue {
@@ -70,43 +83,43 @@ impl Subscription {
 }
 
 impl Notifications {
-    pub(crate) fn new(target: Arc<Target>) -> Self {
+    pub(crate) fn new(pool: Arc<Pool>, runtime: Handle) -> Self {
         let listener = Listener {
-            target,
+            pool,
             messages: broadcast::Sender::new(256),
             listens_since: Mutex::default(),
             busy_queues: Mutex::default(),
         };
-        Self { listener: Arc::new(listener), task: Mutex::default() }
+        Self { listener: Arc::new(listener), runtime, start: Once::new() }
     }
 
-    /// Starts to listen on the first call, and again if the runtime of that call has ended.
+    /// Starts to listen on the first call.
     pub(crate) fn subscribe(&self) -> Subscription {
-        let mut task = lock(&self.task);
-        if task.as_ref().is_none_or(AbortOnDropHandle::is_finished) {
-            self.listener.set_listening(false);
-            *task = Some(AbortOnDropHandle::new(tokio::spawn(Arc::clone(&self.listener).run())));
-        }
+        self.start.call_once(|| drop(self.runtime.spawn(Arc::clone(&self.listener).run())));
         Subscription(self.listener.messages.subscribe())
     }
 
-    /// Wakes the workers of this process, even if the queue is silent.
-    pub(crate) fn announce_locally(&self, queue: &QueueName) {
-        self.listener.publish(Message::Work { queue: queue.to_string() });
+    /// Wakes the workers of this process, even if the queue is silent. `topics` is a JSON array.
+    pub(crate) fn announce_locally(&self, topics: &str) {
+        for topic in serde_json::from_str::<Vec<_>>(topics).unwrap_or_default() {
+            self.listener.publish(Message::Work(topic));
+        }
     }
 
     /// Returns how often a waiting call must check the store, or `None` if it can rely on messages.
     pub(crate) fn poll_interval(&self) -> Option<Duration> {
         match *lock(&self.listener.listens_since) {
-            None => Some(self.listener.target.options.poll_interval),
+            None => Some(self.listener.pool.target.options.poll_interval),
             Some(since) => (since.elapsed() < SILENCE).then_some(INITIAL_POLL_INTERVAL),
         }
     }
 
     /// Returns a random time until the next claim if a queue is busy.
-    pub(crate) fn pause_if_busy(&self, queue: &QueueName) -> Option<Duration> {
+    pub(crate) fn pause_if_busy(&self, queue: &QueueName, claims: ClaimKind) -> Option<Duration> {
         let busy_queues = lock(&self.listener.busy_queues);
-        let busy = busy_queues.get(queue.as_str()).filter(|busy| busy.since.elapsed() < SILENCE)?;
+        let busy = busy_queues
+            .get(&Topic { queue: queue.to_string(), claims })
+            .filter(|busy| busy.since.elapsed() < SILENCE)?;
         Some((FLEET_POLL_INTERVAL * busy.workers.max(1)).min(SILENCE).mul_f64(0.5 + fastrand::f64()))
     }
 }
@@ -123,13 +136,18 @@ impl Listener {
     }
 
     async fn listen(&self) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        let mut connection = Connection::open(&self.target).await.map_err(|error| error.to_string())?;
-        let limit = self.target.options.response_timeout;
-        if timeout(limit, self.target.is_pooled(&connection.client)).await?? {
+        let target = &self.pool.target;
+        // If the server has few connections left, those for calls come first.
+        drop(self.pool.borrow(Urgency::Poll).await.map_err(|error| error.convert("listen", &target.address()))?);
+        let name = format!("{:.40} listener {:08x}", target.application_name(), fastrand::u32(..));
+        let mut connection =
+            Box::pin(Session::open(target, &name)).await.map_err(|error| error.convert("listen", &target.address()))?;
+        let limit = target.options.response_timeout;
+        if timeout(limit, connection.client.query_typed(IS_DIRECT, &[(&name, Type::TEXT)])).await??.is_empty() {
             drop(connection);
             return std::future::pending().await;
         }
-        let statement = format!("LISTEN \"{}\"", self.target.channel());
+        let statement = format!("LISTEN \"{}\"", target.channel());
         loop {
             timeout(limit, connection.client.batch_execute(&statement)).await??;
             self.set_listening(true);
@@ -149,10 +167,10 @@ impl Listener {
     }
 
     fn publish(&self, message: Message) {
-        if let Message::Busy { queue, workers } = &message {
+        if let Message::Busy { topic, workers } = &message {
             let mut busy_queues = lock(&self.busy_queues);
             busy_queues.retain(|_, busy| busy.since.elapsed() < SILENCE);
-            busy_queues.insert(queue.clone(), BusyQueue { since: Instant::now(), workers: *workers });
+            busy_queues.insert(topic.clone(), BusyQueue { since: Instant::now(), workers: *workers });
         }
         // It is no error if no call waits.
         let _ = self.messages.send(message);

@@ -1,42 +1,72 @@
-//! The script that creates the tables and the functions.
+//! Puts the script together that creates the tables and the functions. `sql/install.sql` is its frame.
+
+use dtq_core::store::outbox_sql::Dialect;
+
+use crate::connection::url::Target;
+
+/// Increment this in each release that changes a table or a function.
+pub(crate) const VERSION: i32 = 1;
+
+/// The oldest version whose requests the functions still understand. It must include the previous release.
+const OLDEST_VERSION: i32 = 1;
+
+/// One for each version. That of a version with only new functions is empty.
+const MIGRATIONS: [&str; VERSION as usize] = [include_str!("../sql/migrations/0001_tables.sql")];
 
 macro_rules! functions {
-    ($($file:ident),*) => { concat!($(include_str!(concat!("../sql/functions/", stringify!($file), ".sql"))),*) };
+    ($($file:ident)*) => { concat!($(include_str!(concat!("../sql/functions/", stringify!($file), ".sql")), "\n"),*) };
 }
 
-const TABLES: &str = include_str!("../sql/migrations/0001_tables.sql");
-
 /// A file may use the types of those before it.
-const FUNCTIONS: &str = functions!(
-    basics,
-    queues,
-    notifications,
-    changes,
-    gates,
-    turns,
-    transitions,
-    order,
-    keys,
-    enqueue,
-    merging,
-    schedules,
-    outbox,
-    clock_steps,
-    settle,
-    selection,
-    suspects,
-    claim,
-    cleanup,
-    attempts,
-    actions,
-    overrides,
-    manifests,
-    registry,
-    inspect,
-    entry_point
-);
+const FUNCTIONS: &str = functions! {
+    basics queues notifications changes gates turns transitions history step_ends order keys enqueue merging schedules outbox
+    clock_steps settle selection suspects claim resumptions cleanup attempts cancellation actions advance overrides manifests
+    registry inspect repair import probe entry_point
+};
 
-/// Sent as one query, the script is one transaction that never waits for the client.
-pub(crate) fn script(quoted_schema: &str) -> String {
-    [include_str!("../sql/schema.sql"), TABLES, FUNCTIONS].concat().replace("@schema@", quoted_schema)
+/// Returns the script, which also lets these users use the store.
+pub(crate) fn script(target: &Target, users: &[String]) -> String {
+    let guarded = |(number, sql)| format!("IF _installed < {number} OR _lacks_tables THEN\n{sql}END IF;\n\n");
+    let migrations = (1..).zip(MIGRATIONS).map(guarded).collect::<String>() + &outbox_tables();
+    let placeholders = [
+        ("@migrations@", migrations.as_str()),
+        ("@functions@", FUNCTIONS),
+        ("@shadowing@", include_str!("../sql/shadowing.sql")),
+        ("@relations@", &created_names(&migrations, &[" IF NOT EXISTS "])),
+        ("@routines@", &created_names(FUNCTIONS, &["CREATE FUNCTION ", " AGGREGATE "])),
+        ("@types@", &created_names(FUNCTIONS, &[" TYPE "])),
+        ("@version@", &VERSION.to_string()),
+        ("@oldest_version@", &OLDEST_VERSION.to_string()),
+        ("@schema@", &target.quoted_schema()),
+        ("@name@", &target.options.schema),
+        ("@users@", &Vec::from_iter(users.iter().map(|user| literal(user))).join(", ")),
+    ];
+    placeholders
+        .into_iter()
+        .fold(include_str!("../sql/install.sql").to_owned(), |script, (name, text)| script.replace(name, text))
+}
+
+/// The store owns its built-in outbox, which therefore needs no owner table. The condition matters: even for an existing index,
+/// `CREATE INDEX` would wait for the application's transactions, and block new ones.
+fn outbox_tables() -> String {
+    let tables = Dialect::Postgres.schema().split("\n\n").filter(|table| !table.contains("dtq_outbox_owner"));
+    let sql = Vec::from_iter(tables).join("\n\n");
+    let names = created_names(&sql, &[" IF NOT EXISTS "]);
+    format!(
+        "IF EXISTS (SELECT FROM unnest('{names}'::text[]) AS name WHERE to_regclass(name) IS NULL) THEN\n{sql}END IF;\n"
+    )
+}
+
+/// Returns an SQL array of the names that follow one of these keywords in a `CREATE` statement.
+fn created_names(sql: &str, keywords: &[&str]) -> String {
+    let names = sql.lines().filter(|line| line.starts_with("CREATE ")).filter_map(|line| {
+        let (_, rest) = keywords.iter().find_map(|keyword| line.split_once(keyword))?;
+        rest.split([' ', '(', ';']).next()
+    });
+    format!("{{{}}}", Vec::from_iter(names).join(","))
+}
+
+/// A dollar sign is escaped too, because it could end the script's own quotes.
+fn literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''").replace('$', r"\x24"))
 }

@@ -23,7 +23,6 @@
 #![cfg_attr(not(feature = "subscribers"), allow(dead_code, reason = "some connection code only serves subscribers"))]
 
 mod connection;
-mod credentials;
 mod key_names;
 mod lease_token;
 mod library;
@@ -46,7 +45,6 @@ use tokio::runtime::Handle;
 use self::connection::router::Router;
 use self::connection::server::Settings;
 use self::connection::url::Url;
-pub use self::credentials::{Credentials, CredentialsProvider};
 use self::key_names::Keys;
 use self::library::Function;
 use self::operations::{enqueue, transfers, wait};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::credentials::CredentialsProvider;
+use dtq_core::store::credentials::CredentialsProvider;
 
 pub(super) const DEFAULT_PREFIX: &str = "dtq";
 

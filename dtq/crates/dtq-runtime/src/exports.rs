@@ -15,7 +15,7 @@ pub use crate::context::once::{OnceFuture, OnceValue};
 #[cfg(feature = "postgres")]
 pub use crate::environment::connect::PostgresOptions;
 #[cfg(feature = "redis")]
-pub use crate::environment::connect::{Credentials, CredentialsProvider, RedisOptions};
+pub use crate::environment::connect::RedisOptions;
 #[cfg(feature = "sqlite")]
 pub use crate::environment::connect::{SqliteOptions, Synchronous};
 pub use crate::environment::signals::shutdown_signal;
@@ -44,3 +44,5 @@ pub use crate::workflow::{
     Flow, FlowFuture, HistoryEvent, HistoryEventKind, HistoryEventState, HistoryExport, ReplayError, Signal,
     SignalCall, SignalError, Step, StepError, Steps, WorkflowHistory,
 };
+#[cfg(any(feature = "postgres", feature = "redis"))]
+pub use dtq_core::store::credentials::{Credentials, CredentialsProvider};

@@ -295,8 +295,8 @@ async fn a_long_row_of_them_is_skipped_in_bounded_steps(w: &World) {
         }
     };
     assert_eq!(other.lease.task_id, last);
-    // The native Postgres store finds the other name in an index, so it skips nothing.
-    let expected = if w.is_native_postgres() { 2..=2 } else { 4..=8 };
+    // Postgres finds the other name in an index, so it skips nothing.
+    let expected = if w.is_postgres() { 2..=2 } else { 4..=8 };
     assert!(expected.contains(&claims), "{claims} claims");
     assert_eq!(counts(w).await, (1, 499));
 }

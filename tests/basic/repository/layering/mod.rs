@@ -77,10 +77,10 @@ const WRONG: &[(&str, &str)] = &[
     ("runtime/client/mod.rs", "use crate::Task;"),
     ("runtime/client/queue.rs", "use crate::admin::Tasks;"),
     ("ops/common/overview.rs", "use crate::web::Web;"),
-    ("runtime/worker/lifecycle.rs", "fn f(store: &dtq_sql::SqlStore) {}"),
+    ("runtime/worker/lifecycle.rs", "fn f(store: &dtq_sqlite::SqliteStore) {}"),
     ("runtime/worker/claim/schedule_runs.rs", "fn f() { jiff::tz::TimeZone::system(); }"),
     ("core/internal/times.rs", "fn f() { jiff::Timestamp::now(); }"),
-    ("sql/store_time.rs", "let now = std::time::SystemTime::now();"),
+    ("sqlite/store_time.rs", "let now = std::time::SystemTime::now();"),
     ("runtime/worker/lifecycle.rs", "// a comment\n/* two\nlines */ let x = \"text\"; use crate::testing::TestApp;"),
 ];
 

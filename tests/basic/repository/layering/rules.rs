@@ -50,7 +50,7 @@ const WORKER_LAYERS: &[&str] = &["health", "state", "attempt", "claim", "leases"
 const OWNED: &[(&str, &str)] = &[
     ("dtq_redis::", "runtime/environment/connect.rs"),
     ("dtq_postgres::PostgresStore", "runtime/environment/connect.rs"),
-    ("dtq_sql::", "runtime/environment/connect.rs"),
+    ("dtq_sqlite::", "runtime/environment/connect.rs"),
     ("chacha20poly1305::", "runtime/secret/"),
     ("jiff::tz", "core/schedule/"),
     ("maud::", "ops/web/dashboard/"),
@@ -65,12 +65,11 @@ const REAL_TIME: &[&str] = &[
     "runtime/environment/signals.rs",
     "postgres/",
     "redis/",
-    "sql/postgres/",
-    "sql/sqlite/database.rs",
-    "sql/sqlite/locks.rs",
-    "sql/sqlite/reader.rs",
-    "sql/sqlite/tests.rs",
-    "sql/sqlite/writer.rs",
+    "sqlite/database/setup.rs",
+    "sqlite/database/locks.rs",
+    "sqlite/database/reader.rs",
+    "sqlite/tests.rs",
+    "sqlite/database/writer.rs",
     "runtime/testing/",
     "ops/web/",
     "runtime/worker/attempt/blocking.rs",
@@ -80,7 +79,7 @@ const REAL_TIME: &[&str] = &[
 const SIMULATION: &[&str] = &[
     "core/internal/ids.rs",
     "core/internal/simulation/",
-    "sql/sqlite/simulated.rs",
+    "sqlite/database/simulated.rs",
     "runtime/worker/health/supervise.rs",
 ];
 

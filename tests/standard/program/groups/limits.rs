@@ -143,7 +143,8 @@ async fn another_claim(fixture: &ProgramFixture) {
 fn stored_of_groups(w: &World, fixture: &ProgramFixture) -> Vec<String> {
     if !fixture.url.starts_with("redis") {
         let has_rows = |table: &&str| w.tables().numbers(&format!("SELECT count(*) FROM {table}")) != [0];
-        return ["parked", "round_robin"].into_iter().filter(has_rows).map(str::to_owned).collect();
+        let tables = if w.is_postgres() { vec!["turns"] } else { vec!["parked", "round_robin"] };
+        return tables.into_iter().filter(has_rows).map(str::to_owned).collect();
     }
     let parts = ["}:groups:", "}:round_robin:", "}:permits:", "}:parked:", "}:eligible"];
     w.server().keys().into_iter().filter(|key| parts.iter().any(|part| key.contains(part))).collect()

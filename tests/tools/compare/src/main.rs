@@ -70,9 +70,6 @@ struct Options {
     /// Connects dtq through PgBouncer in transaction mode, and runs no other library
     #[arg(long, conflicts_with = "peers")]
     pgbouncer: bool,
-    /// Uses the native Postgres store of dtq
-    #[arg(long)]
-    native: bool,
     /// The round-trip time to add between the client and the server, in milliseconds
     #[arg(long, value_name = "MS", default_value = "0", value_parser = milliseconds)]
     round_trip: Duration,
@@ -97,8 +94,8 @@ impl Options {
     fn check(&self) -> anyhow::Result<()> {
         let needs_redis = self.chart.is_some() || self.appendfsync.is_some();
         ensure!(!needs_redis || self.store == StoreKind::Redis, "--chart and --appendfsync need --store redis");
-        let needs_postgres = self.pgbouncer || self.native || !self.hold.is_empty();
-        ensure!(!needs_postgres || self.store == StoreKind::Postgres, "--pgbouncer, --native and --hold need --store postgres");
+        let needs_postgres = self.pgbouncer || !self.hold.is_empty();
+        ensure!(!needs_postgres || self.store == StoreKind::Postgres, "--pgbouncer and --hold need --store postgres");
         ensure!(
             self.round_trip.is_zero() || self.store != StoreKind::Sqlite,
             "SQLite has no server: remove --round-trip"

@@ -104,10 +104,7 @@ impl Contender {
         mut checkpoint: impl FnMut(&mut Store, &mut Figures) -> Result<()>,
     ) -> Result<Figures> {
         let mut store = Store::start(options)?;
-        let mut url = store.url.clone();
-        if options.native && self.plan.library == Library::Dtq {
-            url += if url.contains('?') { "&native=true" } else { "?native=true" };
-        }
+        let url = store.url.clone();
         let plan = serde_json::to_string(&Plan { url, ..self.plan.clone() })?;
         let mut process = Command::new(&self.program)
             .args([&self.first_argument, &plan])

@@ -33,12 +33,14 @@ mod workflows;
 
 // The code that the stores share.
 pub mod call_counts;
+pub mod credentials;
 pub mod outbox_sql;
 pub mod override_text;
 pub mod point_text;
 pub mod positions;
 pub mod sampling;
 pub mod schedule_text;
+pub mod worker_text;
 
 use std::fmt;
 use std::sync::Arc;
@@ -63,7 +65,9 @@ pub use schedules::{
     DueSchedule, MAX_SCHEDULES, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleAction, ScheduleOutcome,
     ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, UNDECLARED_RETENTION,
 };
-pub use schema::{ImportOutcome, ImportProgress, ServerSchema};
+pub use schema::{
+    ImportOutcome, ImportProgress, ImportSource, MigrationOutcome, RowSink, SchemaState, ServerSchema, SourceSummary,
+};
 pub use sessions::{MAX_SESSIONS, SessionId, SessionStore};
 pub use tasks::{
     BeginOnceRequest, CancellationQuery, Cancellations, Claim, ClaimKind, ClaimReply, EndOnceRequest, EnqueueOutcome,
@@ -138,7 +142,7 @@ pub struct StoreLocation {
     pub unique_name: String,
     /// True if the queues are on several nodes. Each queue can then have an outage of its own, and has the clock of its node.
     pub is_cluster: bool,
-    /// True if a claim holds a lock over its round trips, so that concurrent claims only wait for each other.
+    /// True if calls can wait for locks in the server, while heartbeats get through.
     pub has_remote_locks: bool,
 }
 

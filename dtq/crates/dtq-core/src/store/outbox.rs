@@ -67,10 +67,6 @@ pub trait BuiltInOutbox: Send + Sync {
 
     /// Runs one of those statements on a connection of the store.
     async fn query(&self, sql: &'static str, parameter: String) -> Result<Vec<String>>;
-
-    /// Creates the tables if they are missing. Once that has worked, it does nothing. It ignores errors, because the
-    /// application's own connection may work.
-    async fn prepare(&self);
 }
 
 /// A row of an outbox.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::{Actor, GroupOverride, Limit, NonExhaustive, PauseInfo, Rate, Timestamp};
 
 /// The name under which the limit of every task is stored.
-const EVERY_TASK: &str = "";
+pub const EVERY_TASK: &str = "";
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -17,11 +17,18 @@ struct Stored {
     rate: ByTask<[u32; 3]>,
 }
 
+/// The stored form of a [`PauseInfo`].
 #[derive(Serialize, Deserialize)]
-struct Pause {
+pub struct Pause {
     since: i64,
     actor: String,
     reason: String,
+}
+
+impl From<Pause> for PauseInfo {
+    fn from(Pause { since, actor, reason }: Pause) -> Self {
+        Self { since: Timestamp::from_millis(since), actor: Actor::new(actor, reason), _non_exhaustive: NonExhaustive }
+    }
 }
 
 type ByTask<T> = BTreeMap<String, StoredLimit<T>>;
@@ -56,11 +63,7 @@ pub fn read(group: String, text: &str) -> GroupOverride {
     let mut task_rates = read_limits(stored.rate, Rate::of_parts);
     GroupOverride {
         group,
-        paused: stored.paused.map(|Pause { since, actor, reason }| PauseInfo {
-            since: Timestamp::from_millis(since),
-            actor: Actor::new(actor, reason),
-            _non_exhaustive: NonExhaustive,
-        }),
+        paused: stored.paused.map(PauseInfo::from),
         concurrency: task_concurrency.remove(EVERY_TASK),
         rate: task_rates.remove(EVERY_TASK),
         task_concurrency,

@@ -1,22 +1,75 @@
 //! Sets up the tables of a store on a database server.
 
-use std::path::Path;
+use serde_json::Value;
 
 use super::errors::Result;
 
 /// The schema of a store. Its methods block, so they must not run within an async task.
 pub trait ServerSchema {
-    /// Returns true if it has the tables. Unlike the calls of the store, this does not create them.
-    fn exists(&self) -> Result<bool>;
+    /// Looks for the tables. Unlike the calls of the store, this neither creates nor upgrades them.
+    fn state(&self) -> Result<SchemaState>;
 
-    /// Returns the SQL of [`Self::migrate`] for an empty database. It needs no connection.
+    /// Returns the SQL of [`Self::migrate`]. It needs no connection.
     fn script(&self, users: &[String]) -> String;
 
-    /// Creates the tables unless they exist, and grants some users what they need. Returns true if it has created them.
-    fn migrate(&self, users: &[String]) -> Result<bool>;
+    /// Creates, upgrades or repairs the tables, and grants some users what they need.
+    fn migrate(&self, users: &[String]) -> Result<MigrationOutcome>;
 
-    /// Copies a SQLite store that no process has open, in one transaction, and retires its file. This store must have no tasks.
-    fn import(&self, file: &Path, on_progress: &mut dyn FnMut(ImportProgress)) -> Result<ImportOutcome>;
+    /// Copies another store in one transaction, and retires it. This store must have no tasks.
+    fn import(&self, source: &dyn ImportSource, on_progress: &mut dyn FnMut(ImportProgress)) -> Result<ImportOutcome>;
+}
+
+/// Whether a store needs a migration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SchemaState {
+    /// It has no tables.
+    Missing,
+    /// They are older than this program.
+    Outdated,
+    /// They have this version or a newer one.
+    Present,
+}
+
+/// What a migration has done to the tables.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MigrationOutcome {
+    /// They did not exist.
+    Created,
+    /// They had an older version.
+    Upgraded,
+    /// Something was missing, or the counts were wrong.
+    Repaired,
+    /// Nothing.
+    UpToDate,
+}
+
+/// A stopped store that can be imported.
+pub trait ImportSource {
+    /// Describes it.
+    fn summary(&self) -> Result<SourceSummary>;
+
+    /// Passes all its data to `sink`.
+    fn read(&self, sink: &mut RowSink<'_>) -> Result<()>;
+
+    /// Makes programs reject it, so that a forgotten one cannot run its tasks a second time, or add new ones.
+    fn retire(&self, target: &str) -> Result<()>;
+}
+
+/// Takes the name of a table of the Postgres store, and some of its rows as objects with the same fields. Instants and intervals are in
+/// milliseconds, and bytes are hexadecimal.
+pub type RowSink<'a> = dyn FnMut(&'static str, Vec<Value>) -> Result<()> + 'a;
+
+/// Describes an [`ImportSource`].
+#[derive(Debug)]
+pub struct SourceSummary {
+    /// Its id, by which a repeated import recognizes its copy.
+    pub identity: String,
+    /// The target of an earlier import, which has retired it.
+    pub imported_into: Option<String>,
+    /// The number of rows that it passes on.
+    pub rows: u64,
+    /// The highest number that it has used for a task or a position.
+    pub last_number: i64,
 }
 
 /// How far an import has come.
@@ -31,7 +84,7 @@ pub struct ImportProgress {
 /// The result of an import.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ImportOutcome {
-    /// The store was copied. Each table has this number of rows in both stores.
+    /// The store was copied. Each table has got this number of rows.
     Copied(std::collections::BTreeMap<&'static str, u64>),
     /// An earlier call has copied it.
     AlreadyCopied,

@@ -239,7 +239,8 @@ pub struct QueueFull {
 }
 
 /// The tasks that a [`Claim`] delivers, or that a [`WaitRequest`] waits for.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum ClaimKind {
     /// All tasks except resumptions.
     #[default]

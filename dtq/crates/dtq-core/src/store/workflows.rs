@@ -94,7 +94,7 @@ impl KeptStep {
 }
 
 /// A position in a history. The default is its beginning.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryCursor {
     /// The number of entries before the position.
     pub position: usize,
@@ -312,7 +312,8 @@ pub struct SignalRequest {
 }
 
 /// The reply to a [`SignalRequest`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum SignalOutcome {
     /// The signal is stored.
     Stored,

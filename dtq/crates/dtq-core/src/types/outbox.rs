@@ -93,7 +93,7 @@ impl DatabaseProblem {
 fn table_remedy(message: &str) -> Option<&'static str> {
     if message.contains(".dtq_") {
         return Some(
-            "if this is the database of the Postgres store, run the `migrate` command; if it is another one, add \
+            "if this is the database of the Postgres store, run the `migrate` command or `Client::migrate`; if it is another one, add \
              separate_outbox=true to the store's URL",
         );
     }

@@ -30,6 +30,7 @@ use clap::{ArgMatches, FromArgMatches};
 use commands::StoreCommand;
 use commands::completions::named;
 use dtq_core::internal::{boxed_local, suggest};
+use dtq_core::store::{SchemaState, ServerSchema};
 use dtq_runtime::admin::unavailable::Unavailable;
 use dtq_runtime::client::Client;
 use dtq_runtime::environment::connect;
@@ -260,11 +261,17 @@ impl StoreSettings {
 
     /// Returns an error if the file or the tables of the store do not exist, so that a mistyped URL creates none.
     fn exists(&self) -> CliResult {
-        // The command itself reports a database that cannot be used.
-        let lacks_tables =
-            |client: &Client| client.store().schema().is_some_and(|schema| matches!(schema.exists(), Ok(false)));
         let missing = match self.postgres_client()? {
-            Some(client) => lacks_tables(&client).then(|| client.store().location().address.clone()),
+            Some(client) => match client.store().schema().map(ServerSchema::state) {
+                Some(Ok(SchemaState::Missing)) => Some(client.store().location().address.clone()),
+                Some(Ok(SchemaState::Outdated)) => {
+                    return Err(CliError::failure(
+                        "the store is older than this program: use the version that your workers run, or upgrade it with `migrate`",
+                    ));
+                }
+                // The command itself reports a database that cannot be used.
+                _ => None,
+            },
             None => connect::missing_file(&self.url.value).map(|file| file.display().to_string()),
         };
         let Some(place) = missing else { return Ok(()) };

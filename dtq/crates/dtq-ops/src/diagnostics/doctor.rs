@@ -68,14 +68,21 @@ impl CheckResult {
 
 /// Runs all checks. `registry` has the tasks of the program, and `program` is the name of the command in remedies.
 pub(crate) async fn report(client: &Client, registry: Option<&Registry>, program: &str) -> Vec<CheckResult> {
-    match check_all(client, registry, program).await {
-        Ok(results) => results,
+    let error = match check_all(client, registry, program).await {
+        Ok(results) => return results,
+        // The store's own check may know the cause, such as the holder of a lock.
+        Err(error @ (StoreError::Refused { .. } | StoreError::Unusable { .. })) => {
+            client.check().await.err().unwrap_or(error)
+        }
+        Err(error) => error,
+    };
+    match error {
         // The server is loading its data, for example.
-        Err(StoreError::Refused { detail, remedy, .. }) => {
+        StoreError::Refused { detail, remedy, .. } => {
             let message = format!("The store rejects all calls: {detail}");
             vec![CheckResult::problem("store", message, remedy.trim_start_matches("; "))]
         }
-        Err(error) => {
+        error => {
             let remedy = "check the server and the URL; all other checks were skipped";
             vec![CheckResult::problem("store", error.to_string(), remedy)]
         }

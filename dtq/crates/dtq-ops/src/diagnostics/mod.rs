@@ -252,11 +252,7 @@ impl Finding {
                      `{program} queue purge` deletes a backlog that you do not need"
                 )
             }
-            Kind::Settings => {
-                "see docs/reference/guarantees.md, and docs/operations/sentinel-and-cluster.md for Sentinel and \
-                 Cluster"
-                    .into()
-            }
+            Kind::Settings => "see docs/reference/guarantees.md, and the chapter on your store in docs/operations".into(),
             Kind::MixedVersions => "finish the deployment, or roll it back".into(),
         }
     }

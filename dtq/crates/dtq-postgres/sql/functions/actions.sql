@@ -3,7 +3,7 @@
 -- `name` names a `TaskAction`, and `statuses` are those that it applies to.
 CREATE TYPE action AS (
     name text, statuses status[], includes_discarded boolean, mode text, reason text, payload_hash bigint, has_secrets boolean,
-    dry_run boolean
+    force boolean, dry_run boolean
 );
 
 CREATE FUNCTION outcome(_name text, _other text DEFAULT NULL) RETURNS jsonb STABLE
@@ -18,15 +18,24 @@ DECLARE
     _other text := holder_of(_task.queue, '{latest_call}', _task.unique_key, _task.names, _task.public_id);
 BEGIN
     IF _merges AND _other IS NOT NULL AND _action.mode IN ('continue', 'restart') THEN
-        RETURN outcome(CASE WHEN is_dead_letter(_task) AND _action.payload_hash IS NULL THEN 'obsolete' ELSE 'superseded' END, _other);
+        RETURN outcome(CASE WHEN is_dead_letter(_task) AND _action.payload_hash IS NULL AND NOT _task.workflow_started
+                            THEN 'obsolete' ELSE 'superseded' END, _other);
     ELSIF _task.is_pruned THEN
         RETURN outcome('pruned');
+    ELSIF _task.workflow_started AND has_steps(_task.id) THEN
+        RETURN outcome('has_steps');
     END IF;
-    _other := coalesce(
-        holder_of(_task.queue, '{idempotency}', _task.idempotency_key, _task.names, _task.public_id),
-        CASE WHEN _merges THEN (SELECT public_id FROM tasks WHERE id = (SELECT last_in_order(_task.queue, 'merge', _task.unique_key, _task.names)))
-             ELSE holder_of(_task.queue, '{unique,unique_for_period}', _task.unique_key, _task.names, _task.public_id) END);
+    _other := key_conflict(_task);
     RETURN CASE WHEN _other IS NOT NULL THEN outcome('key_conflict', _other) END;
+END $$;
+
+-- Returns why only force cancels a task, if that is so.
+CREATE FUNCTION protection_of(_task tasks) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    _parent parents := CASE WHEN _task.is_step THEN parent_of(_task.id) END;
+BEGIN
+    RETURN CASE WHEN has_committed(_task) THEN outcome('too_late')
+                WHEN is_protected(_task, _parent) OR _parent.inherits_protection THEN outcome('protected') END;
 END $$;
 
 -- Returns why an action does not apply to a task, or NULL if it does.
@@ -38,10 +47,12 @@ BEGIN
         WHEN _task.id IS NULL THEN outcome('not_found')
         WHEN _needs_finished AND to_millis(_task.finished_at) <> _seen_finished_at THEN outcome('changed')
         WHEN _needs_finished AND _task.discarded_at IS NOT NULL AND NOT _action.includes_discarded THEN outcome('discarded')
+        WHEN _action.name = 'run_now' AND _task.status = 'waiting' AND (workflow_of(_task.id)).has_unreadable_signals THEN NULL
         WHEN _task.status <> ALL (_action.statuses) THEN outcome('invalid_status', _task.status::text)
         -- The next claim records the expiry.
         WHEN _action.name = 'run_now' AND has_expired(_task) THEN outcome('invalid_status', 'expired')
-        WHEN _action.name = 'drop_signals' THEN outcome('no_unreadable_signals')
+        WHEN _action.name = 'drop_signals' AND (workflow_of(_task.id)).has_unreadable_signals IS NOT TRUE THEN outcome('no_unreadable_signals')
+        WHEN _action.name IN ('cancel', 'purge_backlog') AND _action.force IS NOT TRUE THEN protection_of(_task)
         WHEN _action.name = 'requeue' THEN refusal_of_requeue(_task, _action)
     END;
 END $$;
@@ -52,7 +63,15 @@ BEGIN
     PERFORM record_change(_task, NULL, _was => 'dead_lettered'), leave_order(ARRAY[_task.id]);
 END $$;
 
+CREATE FUNCTION reopen_workflow(_workflow bigint, _restarts boolean, _skips_failed boolean) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE workflows SET is_forced = false, has_committed = has_committed AND NOT _restarts WHERE task = _workflow;
+    PERFORM append_entry(_workflow, 'requeue', json_build_object('restart', _restarts, 'skip_failed', _skips_failed));
+END $$;
+
 CREATE FUNCTION requeue(_task tasks, _action action, _payload bytea) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _restarts boolean := _action.mode = 'restart' OR _task.status = 'succeeded';
 BEGIN
     PERFORM record_change(_task, NULL, CASE WHEN is_dead_letter(_task) THEN _task.status END, NULL, -_task.prunable_bytes);
     PERFORM take_keys(ARRAY[_task.id]), join_order(ARRAY[_task.id]);
@@ -60,13 +79,19 @@ BEGIN
     IF _payload IS NOT NULL THEN
         UPDATE tasks SET payload = _payload, payload_hash = _action.payload_hash, has_secrets = _action.has_secrets WHERE id = _task.id;
     END IF;
-    IF _payload IS NOT NULL OR _action.mode = 'restart' OR _task.status = 'succeeded' THEN
+    IF _payload IS NOT NULL OR _restarts THEN
         PERFORM drop_checkpoint(_task);
+    END IF;
+    IF _task.is_step THEN
+        UPDATE parents SET check_at = NULL, is_only_for_steps = false, is_dropped = false, inherits_protection = false WHERE task = _task.id;
+    END IF;
+    IF _task.workflow_started THEN
+        PERFORM reopen_workflow(_task.id, _restarts, _skips_failed => _action.mode = 'skip_failed');
     END IF;
 
     _task.requeues := _task.requeues + 1;
     _task.requeued_at := clock();
-    _task.expires_at := _task.requeued_at + millis(_task.ttl_ms);
+    _task.expires_at := CASE WHEN NOT _task.workflow_started THEN _task.requeued_at + millis(_task.ttl_ms) END;
     _task.earlier_attempts := least(coalesce(_task.earlier_attempts, 0) + _task.attempt, 4294967295);
     _task.attempt := 1;
     _task.crashes := 0;
@@ -78,30 +103,28 @@ BEGIN
     _task.cancel_reason := NULL;
     _task.result := NULL;
     PERFORM CASE WHEN is_first(_task.id) THEN make_ready(_task, 'requeued') ELSE delay(_task, 'waiting', 'infinity', 'requeued') END;
-    PERFORM cancel(lock_task(_task.id), _action.reason) WHERE _action.mode = 'cancel';
+    PERFORM request_cancellation(lock_task(_task.id), _action.reason) WHERE _action.mode = 'cancel';
 END $$;
 
 CREATE FUNCTION apply_action(_task tasks, _action action, _payload bytea) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
-    IF _task.status = 'running' THEN
-        IF _task.cancel_reason IS NOT NULL THEN
-            RETURN outcome('requested_before');
-        END IF;
-        UPDATE tasks SET cancel_reason = _action.reason WHERE id = _task.id;
-        INSERT INTO cancellations (queue, task) VALUES (_task.queue, _task.id);
-        PERFORM notify('{"kind": "cancellation"}');
-        RETURN outcome('requested');
+    IF _action.name = 'purge_backlog' AND NOT _task.workflow_started THEN
+        _task.retention_ms := 0;
     END IF;
-
     CASE _action.name
-        WHEN 'cancel' THEN PERFORM cancel(_task, _action.reason);
-        WHEN 'run_now' THEN PERFORM promote(_task);
+        WHEN 'cancel', 'purge_backlog' THEN
+            PERFORM forbid_revival(_task) WHERE _task.is_step;
+            RETURN outcome(request_cancellation(_task, _action.reason, _action.force IS TRUE));
+        WHEN 'run_now' THEN
+            IF _task.status = 'waiting' THEN
+                PERFORM wake(_task.id);
+            ELSE
+                PERFORM promote(_task);
+            END IF;
+        WHEN 'drop_signals' THEN PERFORM append_entries(_task.id, ARRAY['"drop_signals"']), wake(_task.id);
         WHEN 'requeue' THEN PERFORM requeue(_task, _action, _payload);
         WHEN 'discard' THEN PERFORM discard_dead_letter(_task);
         WHEN 'purge' THEN PERFORM delete_records(_task.queue, ARRAY[_task.id]);
-        WHEN 'purge_backlog' THEN
-            _task.retention_ms := 0;
-            PERFORM cancel(_task, _action.reason);
     END CASE;
     RETURN outcome('done');
 END $$;

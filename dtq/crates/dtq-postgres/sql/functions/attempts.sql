@@ -41,8 +41,9 @@ CREATE FUNCTION read_cancellations(_request jsonb) RETURNS json LANGUAGE plpgsql
 BEGIN
     RETURN coalesce(json_agg(page), '[]') FROM queues, LATERAL (
         SELECT queues.id AS log, number, public_id AS id
-        FROM cancellations, LATERAL (SELECT public_id, lease FROM tasks WHERE id = cancellations.task LIMIT 1) AS task
-        WHERE queue = queues.id AND number > coalesce((_request -> 'after' -> queues.id::text)::bigint, 0) AND lease IS NOT NULL
+        FROM cancellations, task_with_id(task)
+        WHERE cancellations.queue = queues.id AND number > coalesce((_request -> 'after' -> queues.id::text)::bigint, 0)
+          AND lease IS NOT NULL AND cancel_reason IS NOT NULL
         ORDER BY number LIMIT 1000) AS page
     WHERE name = ANY (texts(_request -> 'queues'));
 END $$;

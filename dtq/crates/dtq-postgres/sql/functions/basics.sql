@@ -33,3 +33,18 @@ CREATE TYPE reply AS (body json, attachments bytea[]);
 CREATE FUNCTION find_task(_public_id text, _now timestamptz) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
     SELECT * FROM tasks WHERE id = id_of(_public_id) AND public_id = _public_id AND coalesce(delete_at, 'infinity') > _now
 $$;
+
+-- In a join, this is always one lookup for each row.
+CREATE FUNCTION task_with_id(_id bigint) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+    SELECT * FROM tasks WHERE id = _id LIMIT 1
+$$;
+
+-- Undoes the escapes of src/json.rs, for JSON that becomes part of an attachment.
+CREATE FUNCTION unescaped(_value json) RETURNS text IMMUTABLE
+RETURN replace(replace(_value::text, E'\\u0001\\u0001', E'\\u0000'), E'\\u0001\\u0002', E'\\u0001');
+
+-- A transaction keeps sets of queues in settings, which end with it.
+CREATE FUNCTION noted(_setting text) RETURNS int[] RETURN coalesce(nullif(current_setting(_setting, true), ''), '{}')::int[];
+
+CREATE FUNCTION note(_setting text, _queue int) RETURNS text
+RETURN set_config(_setting, (array_remove(noted(_setting), _queue) || _queue)::text, true);

@@ -53,6 +53,9 @@ BEGIN
     IF NOT EXISTS (SELECT FROM changes WHERE queue = _queue) THEN
         RETURN true;
     END IF;
+    IF _queue = 0 THEN
+        INSERT INTO totals VALUES (0) ON CONFLICT DO NOTHING;
+    END IF;
     SELECT events INTO _events FROM totals WHERE queue = _queue FOR UPDATE;
 
     WITH moved AS (

@@ -48,7 +48,7 @@ BEGIN
     _more := false;
     _claim.lease := nextval('numbers');
     FOR _task IN SELECT id, length(payload) AS bytes FROM tasks
-                 WHERE queue = _claim.queue AND lease_until IS NOT NULL AND worker = _claim.worker
+                 WHERE queue = _claim.queue AND lease_until IS NOT NULL AND worker = _claim.worker AND is_resumption = _claim.is_for_resumptions
                    AND NOT _claim.holding @> jsonb_build_array(jsonb_build_object('id', public_id, 'lease', lease))
                  ORDER BY lease_until, id FOR NO KEY UPDATE
     LOOP
@@ -80,6 +80,11 @@ CREATE TYPE claim_report AS (
     next_due_ms bigint, next_upkeep_ms bigint
 );
 
+CREATE FUNCTION protects_steps(_step bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM parents WHERE task = _step AND (kind IN ('pivot', 'cleanup') OR inherits_protection));
+END $$;
+
 CREATE FUNCTION claim_reply(_claim claim, _report claim_report) RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
     _tasks json;
@@ -88,13 +93,14 @@ DECLARE
 BEGIN
     IF _claim.started <> '{}' THEN
         SELECT json_agg(delivery), array_agg(task.payload) INTO _tasks, _payloads
-        FROM unnest(_claim.started) AS own, LATERAL (SELECT * FROM tasks WHERE id = own LIMIT 1) AS task, LATERAL (
+        FROM unnest(_claim.started) AS own, task_with_id(own) AS task, LATERAL (
             SELECT public_id AS id, name, attempt, priority, crashes, metadata, is_reclaimed, is_suspect, has_checkpoint,
-                   names IS NOT NULL AS has_keys, to_millis(waiting_since) AS ready_at, to_millis(expires_at) AS expires_at,
+                   concerns_others(names, is_step, is_shared), is_step AND protects_steps(id) AS protects_steps,
+                   to_millis(waiting_since) AS ready_at, to_millis(expires_at) AS expires_at,
                    max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow) AS delivery;
     END IF;
     -- A worker with free slots looks for lost tasks while any are running.
-    IF _report.next_upkeep_ms IS NULL AND _report.paused IS NOT TRUE THEN
+    IF _report.next_upkeep_ms IS NULL AND _report.paused IS NOT TRUE AND NOT _claim.is_for_resumptions THEN
         IF _claim.started <> '{}' THEN
             _report.next_upkeep_ms := 1000;
         ELSE
@@ -186,17 +192,13 @@ END $$;
 
 CREATE FUNCTION claim(_queue queues, _request jsonb, _events_to_keep bigint) RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
-    _claim claim := jsonb_populate_record(NULL::claim, _request);
+    _claim claim := new_claim(_queue.id, _request, _is_for_resumptions => false);
     _report claim_report;
     _is_clean boolean := clean_up_after(_queue.id, '1 s', _events_to_keep);
     _timer timestamptz := first_timer(_queue.id);
     _now timestamptz := clock();
     _has_lost_tasks boolean := _claim.reclaim_until_ms IS NOT NULL AND EXISTS (SELECT FROM tasks WHERE queue = _queue.id AND lease_until <= _now);
 BEGIN
-    _claim.queue := _queue.id;
-    _claim.started := '{}';
-    _claim.skips_left := batch_size();
-    _claim.bytes_left := 4 << 20;
     IF _queue.id IS NULL THEN
         RETURN claim_reply(_claim, ROW(false, false, false, false, false, NULL, NULL, NULL));
     END IF;
@@ -245,6 +247,8 @@ END $$;
 CREATE FUNCTION next_work(_request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN to_json(ARRAY(
-        SELECT (SELECT millis_until(next_work_in(queues, unknown, with_checks)) FROM queues WHERE name = own AND pause IS NULL)
-        FROM jsonb_to_record(_request) AS request (names text[], unknown text[], with_checks boolean), unnest(names) AS own));
+        SELECT (SELECT millis_until(CASE WHEN claims = 'resumptions' THEN next_resumption(queues)
+                                         WHEN pause IS NULL THEN next_work_in(queues, unknown, with_checks) END)
+                FROM queues WHERE name = own)
+        FROM jsonb_to_record(_request) AS request (claims text, names text[], unknown text[], with_checks boolean), unnest(names) AS own));
 END $$;

@@ -1,12 +1,24 @@
 -- Deletes what has reached the end of its retention, and prunes records before that.
 
+CREATE FUNCTION delete_details(_ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _workflow bigint;
+BEGIN
+    DELETE FROM reports WHERE task = ANY (_ids);
+    DELETE FROM parents WHERE task = ANY (_ids);
+    FOR _workflow IN DELETE FROM workflows WHERE task = ANY (_ids) RETURNING task LOOP
+        DELETE FROM history WHERE task = _workflow;
+        -- A locked step is just ending in another queue.
+        DELETE FROM steps WHERE ctid = ANY (ARRAY(SELECT ctid FROM steps WHERE workflow = _workflow FOR UPDATE SKIP LOCKED));
+    END LOOP;
+END $$;
+
 CREATE FUNCTION delete_records(_queue int, _ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     IF _ids = '{}' THEN
         RETURN;
     END IF;
-    PERFORM leave_order(_ids);
-    DELETE FROM reports WHERE task = ANY (_ids);
+    PERFORM leave_order(_ids), delete_details(_ids);
     WITH deleted AS (DELETE FROM tasks WHERE id = ANY (_ids) RETURNING public_id, status, discarded_at, prunable_bytes)
     INSERT INTO changes (queue, at, was, prunable_bytes, subjects, attempts)
     SELECT _queue, clock(), 'dead_lettered', -sum(prunable_bytes),
@@ -34,6 +46,7 @@ BEGIN
         SELECT id FROM tasks WHERE queue = _queue AND status = own AND delete_at <= _now LIMIT _max_rows) AS old LIMIT _max_rows);
     PERFORM delete_records(_queue, _ids), unlock_early();
     DELETE FROM cancellations WHERE queue = _queue AND (SELECT lease FROM tasks WHERE id = task) IS NULL;
+    DELETE FROM outbox_names WHERE queue = _queue AND expires_at <= _now;
     WITH old_keys AS (
         DELETE FROM keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM keys WHERE queue = _queue AND expires_at <= _now
                                                  ORDER BY expires_at LIMIT _max_rows))

@@ -25,7 +25,9 @@ BEGIN
     WHERE id = ANY (ARRAY(SELECT id FROM tasks WHERE queue = _queue AND status < 'queued' AND timer_at > _now AND due_at < 'infinity'
                           AND waiting_since > _now AND NOT due_is_absolute LIMIT _max_delays));
     GET DIAGNOSTICS _delays := ROW_COUNT;
-    PERFORM note_work();
+    UPDATE workflows SET resume_at = (SELECT due_at FROM tasks WHERE id = task)
+    WHERE queue = _queue AND resume_at > _now AND resume_at <> (SELECT due_at FROM tasks WHERE id = task);
+    PERFORM note_work(_queue), note_work(_queue, 'resumptions');
     RETURN _delays < _max_delays;
 END $$;
 

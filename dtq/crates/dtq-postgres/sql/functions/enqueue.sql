@@ -7,6 +7,7 @@ CREATE TYPE call AS (
     max_attempts bigint, max_crashes bigint, timeout_ms bigint, retention_ms bigint, ttl_ms bigint, dead_letter boolean,
     workflow boolean, idempotency_key text, key_retention_ms bigint, unique_key text, unique_period_ms bigint, ordering text,
     payload_hash bigint, has_secrets boolean, schedule text, origin origin, uses_outbox boolean, expires_on_arrival boolean,
+    is_step boolean,
     is_repeated boolean  -- an earlier call of the request has one of its keys, or its ordered group
 );
 
@@ -33,7 +34,7 @@ BEGIN
     ), inserted AS (
         INSERT INTO tasks (
             id, queue, public_id, status, enqueued_at, waiting_since, due_at, expires_at, timer_at, level, position,
-            group_name, has_group, has_secrets,
+            group_name, has_group, has_secrets, is_step,
             name, names, priority, metadata, on_failure, payload, payload_hash,
             max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
             idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, due_is_absolute)
@@ -41,7 +42,7 @@ BEGIN
                CASE WHEN _wait THEN 'waiting' WHEN due_at IS NULL THEN 'queued' ELSE 'delayed'::status END,
                _now, _now, due_at, expires_at, least(due_at, expires_at),
                CASE WHEN due_at IS NULL THEN level_of(priority) END, CASE WHEN due_at IS NULL THEN id END,
-               coalesce(group_name, ''), (group_name <> '') IS TRUE, has_secrets IS TRUE,
+               coalesce(group_name, ''), (group_name <> '') IS TRUE, has_secrets IS TRUE, is_step IS TRUE,
                name, names, priority, metadata, on_failure, payload, payload_hash,
                max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
                idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, (due_at_ms > to_millis(_now)) IS TRUE
@@ -65,7 +66,7 @@ BEGIN
     IF _with_order IS NOT NULL THEN
         PERFORM join_order(_with_order), set_latest_calls(_queue.id, _calls, _ids);
     END IF;
-    PERFORM note_work();
+    PERFORM note_work(_queue.id);
     RETURN _ids;
 END $$;
 
@@ -88,6 +89,7 @@ CREATE FUNCTION task_of_key(_queue queues, _call call, _payload bytea) RETURNS j
 DECLARE
     _holder text := holder_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names);
     _is_repeated boolean := _holder IS NOT NULL;
+    _task record;
 BEGIN
     IF NOT _is_repeated AND _call.expires_on_arrival THEN
         RETURN NULL;
@@ -98,9 +100,15 @@ BEGIN
     IF _holder IS NULL THEN
         RETURN NULL;
     END IF;
-    RETURN json_build_object('holder', _holder, 'other_arguments', (payload_hash <> _call.payload_hash) IS TRUE,
-                             'in_progress', _is_repeated AND status <= 'running')
-    FROM (SELECT) AS always LEFT JOIN tasks ON id = id_of(_holder);
+
+    SELECT id, status, is_step, payload_hash INTO _task FROM tasks WHERE id = id_of(_holder);
+    IF _task.is_step AND _task.status <= 'running' AND _call.is_step IS NOT TRUE THEN
+        -- From now on, this caller relies on the task too.
+        UPDATE parents SET is_only_for_steps = false WHERE task = _task.id AND kind <> 'undoable';
+        UPDATE tasks SET dead_letter = true WHERE id = _task.id AND FOUND AND _call.dead_letter AND NOT dead_letter;
+    END IF;
+    RETURN json_build_object('holder', _holder, 'other_arguments', (_task.payload_hash <> _call.payload_hash) IS TRUE,
+                             'in_progress', _is_repeated AND _task.status <= 'running');
 END $$;
 
 -- Returns the positions of the calls that may meet another task with their key or in their ordered group.
@@ -166,6 +174,7 @@ DECLARE
     _kind text := last_failure(_task.failures) ->> 'kind';
     _message text := last_failure(_task.failures) ->> 'message';
     _opening text;
+    _ids text[];
 BEGIN
     IF _task.status = 'expired' THEN
         _kind := 'expired';
@@ -173,9 +182,10 @@ BEGIN
     END IF;
     _call.metadata := _task.metadata;
     _opening := format('{%s:{"id":"%s","error":{"kind":"%s","message":%s},"args":',
-                       _task.on_failure -> 'argument', _task.public_id, _kind, to_json(_message));
-    -- A payload is not text, so no client undoes the escapes of src/json.rs in it.
-    _opening := replace(replace(_opening, E'\\u0001\\u0001', E'\\u0000'), E'\\u0001\\u0002', E'\\u0001');
-    PERFORM insert_tasks(queues, ARRAY[_call], ARRAY[convert_to(_opening, 'UTF8') || _task.payload || '}}'::bytea])
+                       _task.on_failure -> 'argument', _task.public_id, _kind, unescaped(to_json(_message)));
+    SELECT insert_tasks(queues, ARRAY[_call], ARRAY[convert_to(_opening, 'UTF8') || _task.payload || '}}'::bytea]) INTO _ids
     FROM queues WHERE id = _task.queue;
+    IF _task.workflow_started THEN
+        PERFORM append_entry(_task.id, 'on_failure', json_build_object('name', _call.name, 'task', _ids[1]));
+    END IF;
 END $$;

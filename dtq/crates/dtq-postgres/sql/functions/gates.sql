@@ -56,7 +56,7 @@ DECLARE
     _rate_used_to timestamptz;
 BEGIN
     IF _queue.concurrency IS NOT NULL THEN
-        SELECT count(*) INTO _running FROM tasks WHERE queue = _queue.id AND lease_until IS NOT NULL;
+        SELECT count(*) INTO _running FROM tasks WHERE queue = _queue.id AND lease_until IS NOT NULL AND NOT is_resumption;
     END IF;
     IF _queue.rate IS NOT NULL THEN
         SELECT rate_used_to INTO _rate_used_to FROM claim_states WHERE queue = _queue.id;
@@ -81,7 +81,8 @@ DECLARE
     _running bigint;
 BEGIN
     IF _limits.concurrency IS NOT NULL THEN
-        SELECT count(*) INTO _running FROM tasks WHERE queue = _limits.queue AND lease_until IS NOT NULL AND name = ANY (_limits.names);
+        SELECT count(*) INTO _running FROM tasks
+        WHERE queue = _limits.queue AND lease_until IS NOT NULL AND NOT is_resumption AND name = ANY (_limits.names);
     END IF;
     RETURN gate_of(_limits.concurrency, _running, _limits.rate, _limits.rate_used_to, _limits.held_until);
 END $$;
@@ -110,7 +111,7 @@ BEGIN
 
     IF _concurrency IS NOT NULL THEN
         SELECT count(*) INTO _running FROM tasks
-        WHERE queue = _limits.queue AND status = 'running' AND has_group AND group_name = _group AND name = ANY (_limits.names);
+        WHERE queue = _limits.queue AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group AND name = ANY (_limits.names);
     END IF;
     SELECT max(rate_used_to) AS rate_used_to, max(held_until) AS held_until INTO _state
     FROM group_states WHERE queue = _limits.queue AND group_name = _group AND name = ANY (_limits.names);

@@ -11,20 +11,28 @@ RETURN json_build_object(
     'waiting_since', to_millis(_task.waiting_since), 'timer_at', to_millis(_task.timer_at), 'started_at', to_millis(_task.started_at),
     'finished_at', to_millis(_task.finished_at), 'discarded_at', to_millis(_task.discarded_at),
     'requeued_at', to_millis(_task.requeued_at), 'requeues', _task.requeues, 'earlier_attempts', _task.earlier_attempts,
-    'cancel_requested', _task.status = 'running' AND _task.cancel_reason IS NOT NULL,
+    'cancel_requested', _task.status <= 'running' AND _task.cancel_reason IS NOT NULL,
+    'is_step', _task.is_step, 'is_shared', _task.is_shared, 'workflow_started', _task.workflow_started,
+    'waits_for', CASE WHEN _task.workflow_started THEN (workflow_of(_task.id)).waits_for END,
     'failures', coalesce(last_items(_task.failures, _failures), '{}'));
 
 CREATE FUNCTION get_task(_id text, OUT _reply reply) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
 BEGIN
-    SELECT json_build_object('task', task_json(own, 20), 'progress', progress, 'log', coalesce(log, '{}')), ARRAY[payload, result, checkpoint]
+    SELECT json_build_object('task', task_json(own, 20), 'progress', progress, 'log', coalesce(log, '{}'),
+                             'parent', CASE WHEN is_step THEN parent_of(id) END),
+           ARRAY[payload, result, checkpoint]
     INTO _reply FROM find_task(_id, _now) AS own LEFT JOIN reports ON task = id;
+    -- Other calls see a transition before it is durable, but a caller may act on a result.
+    IF _reply.body #>> '{task,finished_at}' IS NOT NULL THEN
+        PERFORM set_config('dtq.needs_flush', 'on', true) WHERE has_sequence_privilege('flushes', 'UPDATE');
+    END IF;
 END $$;
 
--- Returns a page of tasks, each with its position as an object that `after` accepts. The order and its direction vary, so the statement
+-- Returns a page of tasks, each with its position, which `after` accepts. The order and its direction vary, so the statement
 -- is put together here.
-CREATE FUNCTION list_tasks(_queue int, _request jsonb, OUT _reply reply) LANGUAGE plpgsql AS $$
+CREATE FUNCTION list_tasks(_queue int, _request jsonb, OUT _reply reply) LANGUAGE plpgsql SET timezone = 'UTC' AS $$
 DECLARE
     _now timestamptz := clock();
     _status status := _request ->> 'status';
@@ -43,13 +51,14 @@ DECLARE
     _position tasks;
 BEGIN
     BEGIN
-        _position := jsonb_populate_record(NULL::tasks, (_request ->> 'after')::jsonb);
+        _position := jsonb_populate_record(NULL::tasks, jsonb_object(_columns, string_to_array(_request ->> 'after', '_')));
     EXCEPTION WHEN data_exception THEN
         RETURN;
     END;
     EXECUTE format(
         $page$SELECT json_build_object('now', to_millis($3), 'tasks', coalesce(json_agg(json_build_object(
-                         'task', task_json(tasks, 1), 'position', jsonb_build_object(%1$L, page.%1$I, %2$L, page.%2$I)::text)), '[]')),
+                         'task', task_json(tasks, 1),
+                         'position', replace(to_jsonb(page.%1$I) #>> '{}', '+00:00', 'Z') || '_' || page.%2$I)), '[]')),
                      array_agg(substr((tasks).payload, 1, $6))
               FROM (SELECT * FROM (%3$s) AS parts %4$s) AS page$page$,
         _columns[1], _columns[2],
@@ -66,7 +75,7 @@ BEGIN
         'next_due_ms', millis_until(first_timer(_queue)),
         'failing_since', (SELECT to_millis(failing_since) FROM tasks WHERE queue = _queue AND failing_since IS NOT NULL
                           ORDER BY failing_since LIMIT 1),
-        'oldest_ready', (SELECT to_millis(min(waiting_since)) FROM generate_series(-1, level_of(0)) AS own,
+        'oldest_ready', (SELECT to_millis(min(waiting_since)) FROM generate_series(-3, level_of(0)) AS own,
                          unnest('{t,f}'::boolean[]) AS kind, LATERAL (
             SELECT waiting_since FROM tasks WHERE queue = _queue AND has_group = kind AND level = own AND position IS NOT NULL
             ORDER BY position LIMIT 1) AS first));
@@ -139,7 +148,3 @@ CREATE FUNCTION read_audit(_queue int, _request jsonb) RETURNS json STABLE
 RETURN (SELECT coalesce(json_agg(entry), '[]') FROM (
     SELECT number, to_millis(at) AS at, tasks, action, target, actor, reason FROM audit
     WHERE queue = _queue AND number < (_request -> 'before')::bigint ORDER BY number DESC LIMIT (_request -> 'limit')::bigint) AS entry);
-
-CREATE FUNCTION describe_server() RETURNS json
-RETURN json_build_object('now', to_millis(clock()), 'version', split_part(current_setting('server_version'), ' ', 1),
-                         'fsync', current_setting('fsync'), 'synchronous_commit', current_setting('synchronous_commit'));

@@ -35,7 +35,8 @@ CREATE FUNCTION keep_latest_call(_queue int, _key text, _names text[], _until ti
 BEGIN
     UPDATE keys
     SET keep_until = greatest(keep_until, _until),
-        expires_at = CASE WHEN (SELECT task FROM members_of(queue, true, key, name) LIMIT 1) IS NULL THEN greatest(keep_until, _until) END
+        expires_at = CASE WHEN (SELECT task FROM members_of(queue, true, key, name) ORDER BY position LIMIT 1) IS NULL
+                          THEN greatest(keep_until, _until) END
     WHERE queue = _queue AND key = _key AND name = ANY (_names) AND kind = 'latest_call';
 END $$;
 
@@ -59,6 +60,23 @@ BEGIN
             DELETE FROM keys WHERE queue = _task.queue AND key = _task.unique_key AND kind <> 'idempotency' AND holder = _task.public_id;
         END IF;
     END LOOP;
+END $$;
+
+-- Returns false if the task did not hold one.
+CREATE FUNCTION release_idempotency_key(_task tasks) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    DELETE FROM keys WHERE queue = _task.queue AND key = _task.idempotency_key AND kind = 'idempotency' AND holder = _task.public_id;
+    RETURN FOUND;
+END $$;
+
+-- Returns another task that holds a key of this finished one.
+CREATE FUNCTION key_conflict(_task tasks) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN coalesce(
+        holder_of(_task.queue, '{idempotency}', _task.idempotency_key, _task.names, _task.public_id),
+        CASE _task.ordering
+            WHEN 'merge' THEN (SELECT public_id FROM tasks WHERE id = (SELECT last_in_order(_task.queue, 'merge', _task.unique_key, _task.names)))
+            ELSE holder_of(_task.queue, '{unique,unique_for_period}', _task.unique_key, _task.names, _task.public_id) END);
 END $$;
 
 CREATE FUNCTION find_by_key(_queue int, _key text) RETURNS json LANGUAGE plpgsql AS $$

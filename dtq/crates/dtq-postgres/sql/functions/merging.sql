@@ -57,7 +57,7 @@ BEGIN
     END IF;
     IF _task.status = 'retrying' AND _max_backoff IS NOT NULL THEN
         _task.due_at := least(_task.due_at, greatest(least(_task.waiting_since, _now) + _max_backoff, due_time(_call, _now)));
-        PERFORM note_work();
+        PERFORM note_work(_task.queue);
     END IF;
     IF _needs_position THEN
         _task := dequeue(_task);
@@ -100,12 +100,12 @@ DECLARE
     _last tasks := lock_task(last_in_order(_queue.id, 'merge', _call.unique_key, _call.names));
     _first tasks;
 BEGIN
-    IF _last.id IS NULL OR _last.status = 'running' THEN
+    IF _last.id IS NULL OR _last.status = 'running' OR _last.workflow_started THEN
         RETURN NULL;
     END IF;
     IF _last.status IN ('waiting', 'delayed') THEN
         SELECT first.* INTO _first FROM unnest(_call.names) AS own, lock_task(first_in_order(_queue.id, true, _call.unique_key, own)) AS first
-        WHERE first.id <> _last.id AND first.status < 'running';
+        WHERE first.id <> _last.id AND first.status < 'running' AND NOT has_history(first.id);
         PERFORM merge_into(_first, _call, _payload) WHERE FOUND;
     END IF;
     IF merge_into(_last, _call, _payload) THEN
@@ -128,7 +128,7 @@ CREATE FUNCTION successor_of(_task tasks, _would_run_again boolean) RETURNS task
 DECLARE
     _successor tasks;
 BEGIN
-    IF _task.ordering = 'merge' THEN
+    IF _task.ordering = 'merge' AND NOT has_history(_task.id) THEN
         _successor := lock_task(last_in_order(_task.queue, 'merge', _task.unique_key, _task.names));
     END IF;
     IF _successor.id IS NULL OR _successor.status >= 'queued' THEN

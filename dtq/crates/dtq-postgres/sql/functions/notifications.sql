@@ -4,18 +4,18 @@
 -- change. A busy one asks its workers to poll for half a second, and is silent meanwhile. It tells them their number, so that
 -- together they poll at the same rate however many they are. src/notifications.rs is the other side.
 
--- Notes that a claim may find more work after this transaction, now or at a new time.
-CREATE FUNCTION note_work() RETURNS text RETURN set_config('dtq.has_work', 'on', true);
+-- Notes that a claim may find more work after this transaction, now or at a new time. `_claims` is a `ClaimKind`.
+CREATE FUNCTION note_work(_queue int, _claims text DEFAULT 'tasks') RETURNS text RETURN note('dtq.' || _claims, _queue);
 
 CREATE FUNCTION notify(_message json) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM pg_notify('dtq.' || current_schema, _message::text), unlock_early();
 END $$;
 
-CREATE FUNCTION announce_work(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION announce_work(_queue queues, _claims text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _period constant interval := '500 ms';
-    _quiet_until timestamptz := (SELECT quiet_until FROM notifications WHERE queue = _queue.id);
+    _quiet_until timestamptz := (SELECT quiet_until FROM notifications WHERE queue = _queue.id AND claims = _claims);
     _now timestamptz := clock_timestamp();
     _is_busy boolean := _now BETWEEN _quiet_until AND _quiet_until + interval '50 ms';
 BEGIN
@@ -23,12 +23,31 @@ BEGIN
         RETURN;
     END IF;
     UPDATE notifications SET quiet_until = CASE WHEN _is_busy THEN _now + _period ELSE _now END
-    WHERE queue = (SELECT queue FROM notifications WHERE queue = _queue.id FOR UPDATE SKIP LOCKED);
+    WHERE ctid = (SELECT ctid FROM notifications WHERE queue = _queue.id AND claims = _claims FOR UPDATE SKIP LOCKED);
 
     IF _is_busy THEN
-        PERFORM notify(json_build_object('kind', 'busy', 'queue', _queue.name, 'workers', count(*)))
+        PERFORM notify(json_build_object('kind', 'busy', 'queue', _queue.name, 'claims', _claims, 'workers', count(*)))
         FROM members WHERE _queue.name = ANY (queues) AND expires_at > _now;
     ELSE
-        PERFORM notify(json_build_object('kind', 'work', 'queue', _queue.name));
+        PERFORM notify(json_build_object('kind', 'work', 'queue', _queue.name, 'claims', _claims));
     END IF;
+END $$;
+
+-- Announces what this transaction has noted. Returns it too, because the caller's process wakes its own workers even if a queue is silent.
+CREATE FUNCTION announce_noted_work(_own queues, OUT _topics json[]) LANGUAGE plpgsql AS $$
+DECLARE
+    _claims text;
+    _id int;
+    _queue queues := _own;
+BEGIN
+    FOREACH _claims IN ARRAY '{tasks,resumptions}'::text[] LOOP
+        FOREACH _id IN ARRAY noted('dtq.' || _claims) LOOP
+            IF _id IS DISTINCT FROM _queue.id THEN
+                SELECT * INTO _queue FROM queues WHERE id = _id;
+                CONTINUE WHEN NOT FOUND;
+            END IF;
+            PERFORM announce_work(_queue, _claims);
+            _topics := _topics || json_build_object('queue', _queue.name, 'claims', _claims);
+        END LOOP;
+    END LOOP;
 END $$;

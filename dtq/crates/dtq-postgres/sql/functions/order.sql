@@ -44,7 +44,7 @@ CREATE FUNCTION start_if_first(_id bigint) RETURNS void LANGUAGE plpgsql STRICT 
 DECLARE
     _task tasks := lock_task(_id);
 BEGIN
-    IF _task.status = 'waiting' AND NOT has_expired(_task) AND is_first(_id) THEN
+    IF _task.status = 'waiting' AND NOT _task.workflow_started AND NOT has_expired(_task) AND is_first(_id) THEN
         PERFORM promote(_task);
     END IF;
 END $$;

@@ -21,7 +21,8 @@ DECLARE
     _outcome json;
 BEGIN
     IF _newer.holder IS NOT NULL AND holder_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names) IS NULL THEN
-        SELECT * INTO _source FROM find_task(_newer.holder, clock()) WHERE status <> 'cancelled' AND cancel_reason IS NULL AND NOT is_pruned;
+        SELECT * INTO _source FROM find_task(_newer.holder, clock())
+        WHERE status <> 'cancelled' AND cancel_reason IS NULL AND NOT is_pruned AND (workflow_of(id)).has_continued IS NOT TRUE;
         IF FOUND THEN
             _payload := _source.payload;
             _call.payload_hash := _source.payload_hash;
@@ -62,30 +63,46 @@ BEGIN
     ON CONFLICT (queue, token) DO UPDATE SET at = excluded.at, expires_at = excluded.expires_at;
 END $$;
 
+-- Returns the workflow that a signal names by its `id`, or by its `names` and its `key`.
+CREATE FUNCTION receiver_of(_queue int, _signal jsonb) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    _key text := _signal ->> 'key';
+    _names text[] := texts(_signal -> 'names');
+BEGIN
+    RETURN coalesce(
+        _signal ->> 'id', holder_of(_queue, '{idempotency}', _key, _names), holder_of(_queue, '{unique,unique_for_period}', _key, _names),
+        -- A successor must not take the signal that the running workflow waits for.
+        (SELECT public_id FROM tasks WHERE id = (SELECT min(first_in_order(_queue, true, _key, own)) FROM unnest(_names) AS own)));
+END $$;
+
 -- The times are `CallOrigin::OUTBOX_NAME_RETENTION` and `RECEIPT_RETENTION`.
 CREATE FUNCTION relay(_queue queues, _rows jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
     _row record;
     _age bigint;
+    _outcome jsonb;
     _refused text[] := '{}';
-    _outcomes json[] := '{}';
+    _outcomes jsonb[] := '{}';
 BEGIN
     INSERT INTO outbox_names (queue, name, expires_at)
     SELECT _queue.id, name #>> '{}', clock() + interval '720 hours'
     FROM jsonb_path_query(_rows, '$[*].call ? (@.ordering == "merge").names[*]') AS name GROUP BY name
     ON CONFLICT (queue, name) DO UPDATE SET expires_at = excluded.expires_at;
 
-    FOR _row IN SELECT * FROM ROWS FROM (jsonb_to_recordset(_rows) AS (token text, order_key text, call call)) WITH ORDINALITY LOOP
+    FOR _row IN SELECT * FROM ROWS FROM (jsonb_to_recordset(_rows) AS (token text, order_key text, call call, signal jsonb)) WITH ORDINALITY LOOP
         _age := receipt_age(_queue.id, _row.token);
-        IF _age IS NOT NULL THEN
-            _outcomes := _outcomes || json_build_object('repeated', _age);
-        ELSIF _row.call IS NULL OR _row.order_key = ANY (_refused) THEN
-            _outcomes := _outcomes || '"not_applied"'::json;
+        _outcome := CASE
+            WHEN _age IS NOT NULL THEN jsonb_build_object('repeated', _age)
+            WHEN _row.call IS NULL AND _row.signal IS NULL OR _row.order_key = ANY (_refused) THEN '"not_applied"'
+            WHEN _row.signal IS NULL THEN jsonb_build_object('enqueue', relay_task(_queue, _row.call, _payloads[_row.ordinality]))
+            ELSE jsonb_build_object('signal', add_signal(_queue.id, receiver_of(_queue.id, _row.signal), _payloads[_row.ordinality],
+                                                         (_row.signal -> 'age_ms')::bigint)) END;
+        IF _outcome IN ('"not_applied"', '{"signal": "not_found"}', '{"signal": "too_many"}') THEN
             _refused := _refused || _row.order_key;
-        ELSE
-            _outcomes := _outcomes || json_build_object('enqueue', relay_task(_queue, _row.call, _payloads[_row.ordinality]));
+        ELSIF _age IS NULL THEN
             PERFORM add_receipt(_queue.id, _row.token, '2160 hours');
         END IF;
+        _outcomes := _outcomes || _outcome;
     END LOOP;
     RETURN to_json(_outcomes);
 END $$;
@@ -100,4 +117,10 @@ CREATE FUNCTION identify(_proposed text) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO identity VALUES (_proposed) ON CONFLICT DO NOTHING;
     RETURN id FROM identity;
+END $$;
+
+-- Runs a statement of the built-in outbox, with the rights of the caller. The relay has the same statements for every outbox.
+CREATE FUNCTION query_outbox(_statement text, _parameter text) RETURNS SETOF text LANGUAGE plpgsql SET enable_seqscan = on AS $$
+BEGIN
+    RETURN QUERY EXECUTE _statement USING _parameter;
 END $$;

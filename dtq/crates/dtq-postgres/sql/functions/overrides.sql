@@ -21,7 +21,7 @@ DECLARE
 BEGIN
     FOREACH _group IN ARRAY _groups LOOP
         UPDATE group_states SET held_until = NULL WHERE queue = _queue.id AND group_name = _group;
-        PERFORM recheck_turns(_queue.id, _group), note_work();
+        PERFORM recheck_turns(_queue.id, _group), note_work(_queue.id);
     END LOOP;
     RETURN cardinality(_groups);
 END $$;
@@ -87,6 +87,7 @@ BEGIN
         _has_changed := FOUND;
     ELSIF _request -> 'paused' = 'false' THEN
         UPDATE queues SET pause = NULL WHERE id = _queue.id;
+        PERFORM note_work(_queue.id, 'resumptions');
         UPDATE limits SET held_until = NULL WHERE queue = _queue.id AND held_until > clock();
         _has_changed := release_held_groups(_queue) > 0 OR FOUND OR _queue.pause IS NOT NULL;
     ELSE

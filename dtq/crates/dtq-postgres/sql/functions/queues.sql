@@ -1,13 +1,13 @@
 -- The locks. None outlasts a call, so none is held during a round trip, and a frozen client holds none.
 --
 -- Three things need no more than the rows of their tasks: the enqueue and the claim of tasks without a group or a limit, a success
--- without a key or an order, and a renewal. Every other transition takes the lock of its queue, so the rules that relate tasks run
+-- without a key, an order or a step, and a renewal. Every other transition takes the lock of its queue, so the rules that relate tasks run
 -- one at a time, as on the other stores.
 --
 -- There is no deadlock, because a transaction waits for locks only in this order:
---   1. one row of `locks`
---   2. one queue
---   3. the tasks of that queue; without the queue's lock, it either skips locked tasks or locks only one
+--   1. rows of `locks`, of which `numbers` is the first
+--   2. queues, by id; see `also_lock`
+--   3. the tasks of those queues; without the queue's lock, it either skips locked tasks or locks only one
 --   4. rows of `totals`, by queue
 
 -- Lets this transaction free its locks before its commit is on disk. `run` waits for the disk afterwards.
@@ -15,13 +15,48 @@ CREATE FUNCTION unlock_early() RETURNS text RETURN set_config('synchronous_commi
 
 CREATE FUNCTION lock_queue(_id int, OUT _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM unlock_early();
+    PERFORM unlock_early(), set_config('dtq.queue', _id::text, true);
     SELECT * INTO _queue FROM queues WHERE id = _id FOR NO KEY UPDATE;
+END $$;
+
+-- Returns the queue of this call once it is locked.
+CREATE FUNCTION own_queue() RETURNS int RETURN nullif(current_setting('dtq.queue', true), '')::int;
+
+-- A workflow and its steps may be in different queues, and waiting for a second lock could deadlock. So if that is taken, this returns
+-- false, and the caller leaves that queue alone. `run` then rolls the call back, takes all its locks in order, and repeats it.
+CREATE FUNCTION also_lock(_queue int) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    IF _queue = own_queue() THEN
+        RETURN true;
+    END IF;
+    PERFORM note('dtq.other_queues', _queue);
+    IF EXISTS (SELECT FROM queues WHERE id = _queue FOR NO KEY UPDATE SKIP LOCKED) OR NOT EXISTS (SELECT FROM queues WHERE id = _queue) THEN
+        RETURN true;
+    END IF;
+    PERFORM set_config('dtq.lacks_lock', 'on', true);
+    RETURN false;
+END $$;
+
+-- The same for a sorted list of names. It creates missing queues.
+CREATE FUNCTION also_lock_all(_names jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    IF _names = '[]' THEN
+        RETURN true;
+    END IF;
+    RETURN bool_and(also_lock((create_queue(name)).id)) FROM unnest(texts(_names)) AS name;
 END $$;
 
 CREATE FUNCTION lock_task(_id bigint, OUT _task tasks) LANGUAGE plpgsql STRICT AS $$
 BEGIN
     SELECT * INTO _task FROM tasks WHERE id = _id FOR NO KEY UPDATE;
+END $$;
+
+-- The same for a public id, unless the retention of the task is over.
+CREATE FUNCTION lock_record(_public_id text) RETURNS tasks LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+BEGIN
+    RETURN lock_task((SELECT id FROM find_task(_public_id, _now)));
 END $$;
 
 CREATE FUNCTION lock_named(_name text) RETURNS void LANGUAGE plpgsql AS $$
@@ -30,23 +65,29 @@ BEGIN
     PERFORM unlock_early() FROM locks WHERE name = _name FOR UPDATE;
 END $$;
 
+CREATE FUNCTION add_queue_rows(_queue int) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO claim_states (queue, cleaned_at) VALUES (_queue, clock()) ON CONFLICT DO NOTHING;
+    INSERT INTO totals VALUES (_queue) ON CONFLICT DO NOTHING;
+    INSERT INTO notifications VALUES (_queue, 'tasks'), (_queue, 'resumptions') ON CONFLICT DO NOTHING;
+END $$;
+
+-- Returns a queue, which it creates if necessary. After an import or logical replication, the next ids may be taken.
 CREATE FUNCTION create_queue(_name text, OUT _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO queues (name) VALUES (_name) ON CONFLICT DO NOTHING RETURNING * INTO _queue;
-    IF FOUND THEN
-        INSERT INTO claim_states (queue, cleaned_at) VALUES (_queue.id, clock());
-        INSERT INTO totals VALUES (_queue.id);
-        INSERT INTO notifications VALUES (_queue.id);
-    ELSE
+    LOOP
         SELECT * INTO _queue FROM queues WHERE name = _name;
-    END IF;
+        EXIT WHEN FOUND;
+        INSERT INTO queues (name) VALUES (_name) ON CONFLICT DO NOTHING RETURNING * INTO _queue;
+        PERFORM add_queue_rows(_queue.id) WHERE FOUND;
+    END LOOP;
 END $$;
 
 -- Call this after a pause, a limit or a hold has changed. A claim without the lock then starts nothing under the old rules.
 CREATE FUNCTION rules_changed(_queue int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE queues SET revision = revision + 1 WHERE id = _queue;
-    PERFORM note_work();
+    PERFORM note_work(_queue);
 END $$;
 
 -- `_entry` has the action, its target, the actor and the reason. Keeps `AuditEntry::MAX_KEPT` entries.

@@ -59,7 +59,7 @@ END $$;
 -- After the clock was set back, a heartbeat may be in the future. It counts only if it is less than its timeout ahead.
 CREATE FUNCTION fleet() RETURNS json
 RETURN json_build_object(
-    'members', ARRAY(SELECT json_build_object('id', id, 'is_worker', is_worker, 'version', version, 'queues', queues, 'report', report,
+    'members', ARRAY(SELECT json_build_object('id', id, 'is_worker', is_worker, 'report', report,
                                               'started_at', to_millis(started_at), 'seen_at', to_millis(seen_at))
                      FROM members WHERE expires_at > clock() AND seen_at - clock() < expires_at - seen_at
                      ORDER BY CASE WHEN is_worker THEN started_at END, id),
@@ -93,7 +93,7 @@ BEGIN
     RETURN json_build_object('now', to_millis(_now), 'points', ARRAY(
         SELECT json_build_object('task', task, 'at', to_millis(at), 'numbers', to_json(numbers)::text) FROM series
         WHERE queue = _queue AND span = _request ->> 'span'
-          AND task BETWEEN coalesce(_request ->> 'task', ' ') AND coalesce(_request ->> 'task', U&'\+10FFFF')
+          AND task BETWEEN coalesce(_request ->> 'task', ' ') AND coalesce(_request ->> 'task', chr(127))
           AND at BETWEEN date_bin(_step, _now, 'epoch') - _step * (_request -> 'earlier_steps')::int AND _now));
 END $$;
 

@@ -27,7 +27,7 @@ CREATE FUNCTION restart_schedule(_queue int, _name text) RETURNS void LANGUAGE p
 BEGIN
     UPDATE schedules SET revision = nextval('numbers'), since = clock(), next_at = NULL, check_at = CASE WHEN NOT paused THEN clock() END
     WHERE queue = _queue AND name = _name;
-    PERFORM note_work();
+    PERFORM note_work(_queue);
 END $$;
 
 -- Stores a new or changed definition. Returns false if the queue has `MAX_SCHEDULES` others.
@@ -53,7 +53,7 @@ BEGIN
         RETURN 'taken';
     ELSIF _old.spec = _spec THEN
         -- The runs of a suspended schedule were missed, as if no worker had been running.
-        PERFORM note_work() WHERE _old.is_suspended;
+        PERFORM note_work(_queue) WHERE _old.is_suspended;
         UPDATE schedules SET is_suspended = false, check_at = CASE WHEN NOT paused THEN coalesce(next_at, clock()) END
         WHERE queue = _queue AND name = _name AND is_suspended;
     ELSIF _old_stamp >= _stamp THEN
@@ -124,7 +124,8 @@ BEGIN
     END LOOP;
 END $$;
 
-CREATE FUNCTION yields_to_later_runs(_task tasks) RETURNS boolean IMMUTABLE RETURN _task.schedule IS NOT NULL AND _task.requeues = 0;
+CREATE FUNCTION yields_to_later_runs(_task tasks) RETURNS boolean IMMUTABLE
+RETURN _task.schedule IS NOT NULL AND _task.requeues = 0 AND NOT _task.workflow_started;
 
 -- Returns the latest run of a task's schedule, if that replaces the retries of the task.
 CREATE FUNCTION later_run(_task tasks) RETURNS text STABLE
@@ -182,6 +183,6 @@ BEGIN
         last_at = coalesce(CASE WHEN NOT _is_skipped THEN from_millis((_request -> 'latest')::bigint) END, last_at),
         enqueued = enqueued + cardinality(_ids), skipped = skipped + (_request -> 'missed')::bigint + _is_skipped::int
     WHERE queue = _queue.id AND name = _own.name;
-    PERFORM write_audit(_queue.id, _request -> 'audit', cardinality(_ids)), note_work();
+    PERFORM write_audit(_queue.id, _request -> 'audit', cardinality(_ids)), note_work(_queue.id);
     RETURN CASE WHEN _is_skipped THEN '"skipped"' ELSE json_build_object('applied', _ids) END;
 END $$;

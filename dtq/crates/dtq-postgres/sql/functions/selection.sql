@@ -5,11 +5,21 @@ CREATE TYPE claim AS (
     worker text, lease_ms bigint, slots int, unknown text[], quota_names text[], quota int, manifest text, reclaim_until_ms bigint,
     accepts_suspect boolean, skips_last_chances boolean, holding jsonb,
     -- Set by the store:
-    queue int, lease bigint, started bigint[], bytes_left bigint, due_schedules schedules[],
+    queue int, is_for_resumptions boolean, lease bigint, started bigint[], bytes_left bigint, due_schedules schedules[],
     skips_left int,     -- how many more tasks it may end, or groups it may put off
     restricted text[],  -- the names that have a limit or a hold, or that it may have to skip
     by_name boolean     -- true if such a name has queued tasks without a group
 );
+
+CREATE FUNCTION new_claim(_queue int, _request jsonb, _is_for_resumptions boolean, OUT _claim claim) LANGUAGE plpgsql AS $$
+BEGIN
+    _claim := jsonb_populate_record(NULL::claim, _request);
+    _claim.queue := _queue;
+    _claim.is_for_resumptions := _is_for_resumptions;
+    _claim.started := '{}';
+    _claim.skips_left := batch_size();
+    _claim.bytes_left := 4 << 20;
+END $$;
 
 -- A queued task, with how many tasks its name, its group and its batch had room for when it was read.
 CREATE TYPE candidate AS (
@@ -20,7 +30,7 @@ CREATE TYPE candidate AS (
 CREATE FUNCTION skipped_names(_claim claim) RETURNS text[] IMMUTABLE
 RETURN _claim.unknown || CASE WHEN _claim.quota <= 0 THEN _claim.quota_names END;
 
--- The queued tasks without a group, apart from suspects.
+-- The queued tasks without a group, apart from suspects and resumptions.
 CREATE FUNCTION ungrouped(_queue int) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
     SELECT * FROM tasks WHERE queue = _queue AND NOT has_group AND level >= 0 AND position IS NOT NULL
 $$;
@@ -53,12 +63,14 @@ BEGIN
     WITH started AS (
         UPDATE tasks
         SET status = 'running', level = NULL, position = NULL, timer_at = NULL, settled_lease = NULL, started_at = _now,
-            lease = _claim.lease, lease_ms = _claim.lease_ms, lease_until = _now + millis(_claim.lease_ms), worker = _claim.worker
+            lease = _claim.lease, lease_ms = _claim.lease_ms, lease_until = _now + millis(_claim.lease_ms), worker = _claim.worker,
+            is_resumption = _claim.is_for_resumptions
         WHERE id = ANY (_ids)
-        RETURNING public_id, attempt
+        RETURNING id, public_id, attempt
     )
     INSERT INTO changes (queue, at, event, was, became, subjects, attempts)
-    SELECT _claim.queue, _now, 'started', 'queued', 'running', array_agg(public_id), array_agg(attempt) FROM started;
+    SELECT _claim.queue, _now, 'started', 'queued', 'running', array_agg(public_id), array_agg(attempt)
+    FROM (SELECT * FROM started ORDER BY array_position(_ids, id)) AS in_order;
     _claim.started := _claim.started || _ids;
     _claim.slots := CASE WHEN _claim.bytes_left > 0 THEN _claim.slots - cardinality(_ids) ELSE 0 END;
 END $$;
@@ -208,6 +220,7 @@ DECLARE
     _turn candidate;
     _has_batches boolean := false;
     _share int;
+    _slots int := _claim.slots;
 BEGIN
     IF _turns = '{}' THEN
         RETURN;
@@ -228,6 +241,15 @@ BEGIN
                 SELECT id FROM queued_with_name(_claim.queue, turn.group_name, turn.name) WHERE level = _level
                 ORDER BY position LIMIT least(coalesce(batch_room, _share), group_room, name_room, _count)) AS first) AS task
         ORDER BY CASE WHEN NOT _has_batches THEN round END, ordinality, round), _count);
+
+    -- A group whose tasks were deleted by hand would keep its turn forever.
+    IF _claim.slots = _slots THEN
+        FOREACH _turn IN ARRAY _turns LOOP
+            DELETE FROM turns WHERE (queue, group_name, name, level) = (_claim.queue, _turn.group_name, _turn.name, _level)
+              AND NOT EXISTS (SELECT FROM queued_with_name(_claim.queue, _turn.group_name, _turn.name) WHERE level = _level);
+            _claim.skips_left := _claim.skips_left - FOUND::int;
+        END LOOP;
+    END IF;
 END $$;
 
 -- Starts up to `_count` tasks: those of the groups at a level, or those without a group up to that level.

@@ -3,7 +3,7 @@
 -- `outcome` names a `Transition`.
 CREATE TYPE settlement AS (
     id text, lease bigint, attempt bigint, outcome text, delay_ms bigint, kind text, message text, is_suspect boolean,
-    workflow boolean
+    workflow boolean, suspension jsonb
 );
 
 -- Returns a task to the backlog as if it had never started.
@@ -29,6 +29,8 @@ DECLARE
 BEGIN
     IF _outcome = 'rate_limited' THEN
         PERFORM hold(_task, _due_at);
+        _due_at := clock();
+    ELSIF _outcome = 'retry' AND _task.workflow_started AND (workflow_of(_task.id)).is_interrupted THEN
         _due_at := clock();
     END IF;
     IF _successor.id IS NOT NULL THEN
@@ -81,20 +83,27 @@ BEGIN
     IF _settlement.outcome = 'succeeded' THEN
         _task.result := _result;
         RETURN finish(_task, 'succeeded');
-    ELSIF _settlement.outcome = 'cancelled' OR _task.cancel_reason IS NOT NULL THEN
+    ELSIF _settlement.outcome = 'cancelled' OR _task.cancel_reason IS NOT NULL AND NOT _task.workflow_started THEN
+        -- Another attempt would ignore the request. A workflow reads it, and decides itself when it ends.
         RETURN cancel(_task, coalesce(_task.cancel_reason, _settlement.message));
+    ELSIF _settlement.outcome = 'suspend' THEN
+        RETURN suspend(_task, _settlement.suspension);
     END IF;
     RETURN follow_up(_task, _settlement);
 END $$;
 
--- Does what `finish` does for many successes at once. Skips locked tasks, and without the queue's lock those that concern other tasks.
--- Returns the positions of the settlements that it has applied.
+CREATE FUNCTION concerns_others(_names text[], _is_step boolean, _is_shared boolean) RETURNS boolean IMMUTABLE
+RETURN _names IS NOT NULL OR _is_step OR _is_shared;
+
+-- Does what `finish` does for many successes at once. Skips locked tasks, kept steps, and without the queue's lock those that concern
+-- other tasks. Returns the positions of the settlements that it has applied.
 CREATE FUNCTION settle_successes(_queue int, _settlements jsonb, _results bytea[], _has_lock boolean) RETURNS bigint[]
 LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _applied bigint[];
     _with_keys bigint[];
+    _awaited bigint[];
 BEGIN
     WITH finished AS (
         UPDATE tasks
@@ -104,16 +113,21 @@ BEGIN
                                   THEN prunable_size(coalesce(idempotency_key, unique_key) IS NOT NULL, payload, _results[ordinality]) END
         FROM jsonb_populate_recordset(NULL::settlement, _settlements) WITH ORDINALITY AS own, LATERAL (
             SELECT ctid FROM tasks
-            WHERE id = id_of(own.id) AND (public_id, lease, attempt) = (own.id, own.lease, own.attempt) AND (names IS NULL OR _has_lock)
+            WHERE id = id_of(own.id) AND (public_id, lease, attempt) = (own.id, own.lease, own.attempt)
+              AND (_has_lock OR NOT concerns_others(names, is_step, is_shared)) AND NOT (is_step AND requeues > 0)
             FOR NO KEY UPDATE SKIP LOCKED) AS locked
         WHERE own.outcome = 'succeeded' AND tasks.ctid = locked.ctid
-        RETURNING ordinality, tasks.id, names, public_id, tasks.attempt, prunable_bytes
+        RETURNING ordinality, tasks.id, names, public_id, tasks.attempt, prunable_bytes, is_step OR is_shared AS is_awaited
     ), recorded AS (
         INSERT INTO changes (queue, at, event, was, became, prunable_bytes, subjects, attempts)
         SELECT _queue, _now, 'succeeded', 'running', 'succeeded', sum(prunable_bytes), array_agg(public_id), array_agg(attempt)
         FROM finished HAVING count(*) > 0
     )
-    SELECT array_agg(ordinality), array_agg(id) FILTER (WHERE names IS NOT NULL) INTO _applied, _with_keys FROM finished;
+    SELECT array_agg(ordinality), array_agg(id) FILTER (WHERE names IS NOT NULL), array_agg(id) FILTER (WHERE is_awaited)
+    INTO _applied, _with_keys, _awaited FROM finished;
+    IF _awaited IS NOT NULL THEN
+        PERFORM end_steps(_awaited);
+    END IF;
     IF _with_keys IS NOT NULL THEN
         PERFORM leave_order(_with_keys), release_keys(_with_keys);
     END IF;
@@ -125,9 +139,8 @@ CREATE FUNCTION note_free_permits(_queue queues, _settlements jsonb) RETURNS voi
 BEGIN
     -- A task that arrives while this waits for the disk must find the permit free.
     PERFORM unlock_early();
-    PERFORM note_work() WHERE _queue.concurrency IS NOT NULL OR EXISTS (
-        SELECT FROM jsonb_populate_recordset(NULL::settlement, _settlements) AS own,
-                    LATERAL (SELECT name, group_name FROM tasks WHERE id = id_of(own.id) LIMIT 1) AS task
+    PERFORM note_work(_queue.id) WHERE _queue.concurrency IS NOT NULL OR EXISTS (
+        SELECT FROM jsonb_populate_recordset(NULL::settlement, _settlements) AS own, task_with_id(id_of(own.id)) AS task
         WHERE (SELECT true FROM turns WHERE queue = _queue.id AND group_name = task.group_name LIMIT 1)
            OR (SELECT concurrency IS NOT NULL FROM limits WHERE queue = _queue.id AND name = task.name));
 END $$;
@@ -164,10 +177,10 @@ DECLARE
     _failure jsonb := failure_of(_task, 'worker_lost', _reason);
     _crashes_left bigint := CASE WHEN _task.workflow THEN 4294967295 ELSE _task.max_crashes - _task.crashes - 1 END;
     _left bigint := least(_crashes_left, _task.max_attempts - _task.attempt);
-    _level int := CASE WHEN _task.is_reclaimed OR _left = 1 THEN -1 ELSE 0 END;
+    _level int := CASE WHEN _task.is_reclaimed OR _left = 1 THEN -1 WHEN NOT _task.workflow_started THEN 0 END;
     _successor tasks;
 BEGIN
-    IF _task.cancel_reason IS NOT NULL THEN
+    IF _task.cancel_reason IS NOT NULL AND NOT _task.workflow_started THEN
         RETURN cancel(_task, _task.cancel_reason);
     END IF;
     _task.crashes := _task.crashes + 1;
@@ -180,7 +193,7 @@ BEGIN
 
     PERFORM record_change(_task, 'reclaimed');
     _task := add_failure(_task, _failure);
-    _task.attempt := _task.attempt + 1;
+    _task.attempt := least(_task.attempt + 1, 4294967295);
     _task.waiting_since := clock();
     _task.is_reclaimed := true;
     RETURN set_status(_task, 'queued', NULL, _level);

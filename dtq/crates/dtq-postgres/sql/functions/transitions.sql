@@ -4,9 +4,13 @@
 
 CREATE FUNCTION level_of(_priority int) RETURNS int IMMUTABLE RETURN 10 - _priority;
 
+CREATE FUNCTION resumption_level(_is_cancelled boolean) RETURNS int IMMUTABLE RETURN CASE WHEN _is_cancelled THEN -3 ELSE -2 END;
+
+CREATE FUNCTION was_claimed(_task tasks) RETURNS boolean IMMUTABLE RETURN _task.started_at IS NOT NULL;
+
 CREATE FUNCTION has_expired(_task tasks) RETURNS boolean RETURN NOT _task.is_reclaimed AND (_task.expires_at <= clock()) IS TRUE;
 
--- Writes everything that can change, except for the payload.
+-- Writes what a transition can change. The payload, `has_checkpoint` and the flags of steps and workflows are updated directly.
 CREATE FUNCTION save(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE tasks
@@ -21,7 +25,8 @@ BEGIN
         max_attempts = _task.max_attempts, max_crashes = _task.max_crashes, timeout_ms = _task.timeout_ms,
         retention_ms = _task.retention_ms, ttl_ms = _task.ttl_ms, dead_letter = _task.dead_letter, workflow = _task.workflow,
         is_reclaimed = _task.is_reclaimed, is_suspect = _task.is_suspect, group_name = _task.group_name, has_group = _task.group_name <> '',
-        due_is_absolute = _task.due_is_absolute AND _task.status = 'delayed', metadata = _task.metadata, on_failure = _task.on_failure
+        due_is_absolute = _task.due_is_absolute AND (_task.status = 'delayed' OR _task.status = 'waiting' AND _task.workflow_started),
+        metadata = _task.metadata, on_failure = _task.on_failure
     WHERE id = _task.id;
 END $$;
 
@@ -49,13 +54,17 @@ BEGIN
         _task.due_at := NULL;
     END IF;
     IF _status = 'queued' THEN
-        _task.level := coalesce(_level, level_of(_task.priority));
+        _task.level := coalesce(_level, CASE WHEN _task.workflow_started THEN resumption_level(_task.cancel_reason IS NOT NULL)
+                                             ELSE level_of(_task.priority) END);
         _task.position := coalesce(_position, nextval('numbers'));
-        IF _task.group_name <> '' AND NOT _task.is_suspect THEN
+        IF _task.group_name <> '' AND _task.level >= 0 THEN
             PERFORM join_turns(_task.queue, ARRAY[(_task.name, _task.group_name, _task.level)::lane]);
         END IF;
     END IF;
-    PERFORM save(_task), CASE WHEN _status < 'running' THEN note_work() END;
+    PERFORM save(_task), CASE WHEN _task.level >= -1 OR _status < 'queued' AND NOT _task.workflow_started THEN note_work(_task.queue) END;
+    IF _task.workflow_started THEN
+        PERFORM track_resumption(_task);
+    END IF;
     RETURN _status;
 END $$;
 
@@ -99,6 +108,10 @@ END $$;
 CREATE FUNCTION prunable_size(_has_key boolean, _payload bytea, _result bytea) RETURNS bigint IMMUTABLE
 RETURN CASE WHEN NOT _has_key THEN length(_payload) + coalesce(length(_result), 0) + 150 WHEN length(_payload) > 256 THEN length(_payload) END;
 
+-- See `KeptStep`.
+CREATE FUNCTION is_kept_step(_task tasks, _status status) RETURNS boolean IMMUTABLE
+RETURN _task.is_step AND CASE _status WHEN 'succeeded' THEN _task.requeues > 0 ELSE _task.workflow_started END;
+
 CREATE FUNCTION finish(_task tasks, _status status) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
     _has_key boolean := coalesce(_task.idempotency_key, _task.unique_key) IS NOT NULL;
@@ -111,10 +124,16 @@ BEGIN
         _task.delete_at := greatest(_task.finished_at + interval '720 hours', interval '1 us' + (
             SELECT delete_at FROM tasks WHERE queue = _task.queue AND status = 'dead_lettered' AND delete_at IS NOT NULL
             ORDER BY delete_at DESC LIMIT 1));
+    ELSIF is_kept_step(_task, _status) THEN
+        UPDATE parents SET check_at = _task.delete_at WHERE task = _task.id;
+        _task.delete_at := greatest(_task.delete_at, _task.finished_at + interval '720 hours');
     ELSIF _task.requeues = 0 AND _task.retention_ms > 0 THEN
         _task.prunable_bytes := prunable_size(_has_key, _task.payload, _task.result);
     END IF;
     PERFORM set_status(_task, _status, _status::text);
+    IF _task.is_step OR _task.is_shared THEN
+        PERFORM end_steps(ARRAY[_task.id], failure_stage(_task, _status));
+    END IF;
     _task.status := _status;
 
     IF _task.on_failure IS NOT NULL AND _status IN ('failed', 'dead_lettered', 'expired') THEN
@@ -131,11 +150,14 @@ BEGIN
     RETURN _status;
 END $$;
 
-CREATE FUNCTION fail(_task tasks, _failure jsonb) RETURNS status
-RETURN finish(add_failure(_task, _failure), CASE WHEN _task.dead_letter THEN 'dead_lettered' ELSE 'failed'::status END);
-
-CREATE FUNCTION cancel(_task tasks, _reason text) RETURNS status
-RETURN finish(add_failure(_task, failure_of(_task, 'cancelled', _reason)), 'cancelled');
+CREATE FUNCTION fail(_task tasks, _failure jsonb) RETURNS status LANGUAGE plpgsql AS $$
+DECLARE
+    -- The parent of a cancelled workflow may no longer wait for it, so its failure would go unnoticed.
+    _is_abandoned boolean := _task.is_step AND _task.workflow_started AND _task.cancel_reason IS NOT NULL;
+    _is_kept boolean := _task.dead_letter OR _is_abandoned OR may_owe_cleanups(_task, _failure ->> 'kind');
+BEGIN
+    RETURN finish(add_failure(_task, _failure), CASE WHEN _is_kept THEN 'dead_lettered' ELSE 'failed'::status END);
+END $$;
 
 CREATE FUNCTION finish_as_superseded(_task tasks, _by text) RETURNS status
 RETURN finish(add_failure(_task, failure_of(_task, 'superseded', 'superseded by task ' || _by)), 'cancelled');
@@ -148,7 +170,7 @@ BEGIN
     ELSIF _task.status = 'retrying' THEN
         _task.attempt := least(_task.attempt + 1, 4294967295);
         RETURN make_ready(_task, 'retried');
-    ELSIF _task.status = 'delayed' AND _task.ordering IS NOT DISTINCT FROM 'merge' AND NOT is_first(_task.id) THEN
+    ELSIF _task.status = 'delayed' AND _task.ordering IS NOT DISTINCT FROM 'merge' AND NOT _task.workflow_started AND NOT is_first(_task.id) THEN
         RETURN delay(_task, 'waiting', 'infinity', NULL);
     END IF;
     RETURN make_ready(_task, 'queued');

@@ -8,8 +8,12 @@ use tokio_postgres::error::{Severity, SqlState};
 
 use super::tls;
 
+/// The codes that dtq's own SQL raises. The message of the first includes a remedy.
+const UNUSABLE: &str = "DQ000";
+const OUTDATED: &str = "DQ001";
+
 /// Describes an error. The server's detail is left out, because it may quote a row with its payload.
-pub fn detail(error: &Error) -> String {
+pub(crate) fn detail(error: &Error) -> String {
     match (error.as_db_error(), error.source()) {
         (Some(error), _) => error.message().to_owned(),
         (None, Some(cause)) => format!("{error}: {cause}"),
@@ -25,14 +29,26 @@ pub(crate) fn is_in_doubt(error: &Error) -> bool {
     })
 }
 
+pub(crate) fn is_server_full(error: &Error) -> bool {
+    error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) || detail(error).contains("no more connections allowed")
+}
+
+/// Returns true if the store is missing or has an older version.
+pub(crate) fn needs_migration(error: &Error) -> bool {
+    let Some(error) = error.as_db_error() else { return false };
+    let lacks_entry_point = matches!(*error.code(), SqlState::INVALID_SCHEMA_NAME | SqlState::UNDEFINED_FUNCTION)
+        && error.where_().is_none();
+    lacks_entry_point || error.code().code() == OUTDATED
+}
+
 /// Converts the error of an operation that has changed nothing.
-pub fn convert(error: &Error, operation: &'static str, store: &str) -> StoreError {
+pub(crate) fn convert(error: &Error, operation: &'static str, store: &str) -> StoreError {
     let detail = detail(error);
     let unreachable =
         || StoreError::Unreachable { operation, store: store.to_owned(), detail: detail.clone(), sent: false };
     let refused = |remedy| StoreError::Refused { operation, store: store.to_owned(), detail: detail.clone(), remedy };
     let unusable = |remedy| StoreError::Unusable { store: store.to_owned(), detail: format!("{detail}; {remedy}") };
-    if error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) || detail.contains("no more connections allowed") {
+    if is_server_full(error) {
         return refused("; raise the server's connection limit, lower pool_size in the URL, or use a pooler");
     }
 
@@ -44,20 +60,33 @@ pub fn convert(error: &Error, operation: &'static str, store: &str) -> StoreErro
             None => unreachable(),
         };
     };
+    if code.code() == UNUSABLE {
+        return StoreError::Unusable { store: store.to_owned(), detail };
+    }
     match *code {
+        SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_FUNCTION | SqlState::UNDEFINED_OBJECT => {
+            unusable("run `migrate` as the owner of dtq's tables, which restores what is missing")
+        }
+        SqlState::INSUFFICIENT_PRIVILEGE if detail.contains("row-level security") => {
+            unusable("disable row-level security on that table")
+        }
+        SqlState::OBJECT_IN_USE => refused("; wait for its transaction, or end it"),
         SqlState::DISK_FULL => refused("; free some disk space on the server"),
         SqlState::READ_ONLY_SQL_TRANSACTION => refused(NEEDS_PRIMARY),
         SqlState::LOCK_NOT_AVAILABLE => refused(
             "; another session holds a lock: if this lasts, the `doctor` command or `pg_blocking_pids` finds it",
         ),
-        SqlState::INVALID_PASSWORD => unusable("check the user and the password in the URL, or PGUSER and PGPASSWORD"),
+        SqlState::INVALID_PASSWORD => unusable(
+            "check the user and the password in the URL, its password_file, the credentials callback, or PGUSER and PGPASSWORD",
+        ),
         SqlState::INVALID_AUTHORIZATION_SPECIFICATION => {
             unusable("check the user and sslmode in the URL, and the server's pg_hba.conf")
         }
         SqlState::INVALID_CATALOG_NAME => unusable("create that database, or correct the URL or PGDATABASE"),
-        SqlState::INSUFFICIENT_PRIVILEGE => {
-            unusable("run the command `migrate --grant USER` as the owner of dtq's tables")
-        }
+        SqlState::INSUFFICIENT_PRIVILEGE => unusable(
+            "run `migrate --grant USER` as the owner of dtq's tables; if the schema has the tables of another program, choose \
+                 another one with schema=NAME in the URL",
+        ),
         SqlState::ADMIN_SHUTDOWN | SqlState::CRASH_SHUTDOWN => unreachable(),
         // The classes are listed in Appendix A of the PostgreSQL manual.
         _ => match code.code().get(..2).unwrap_or_default() {

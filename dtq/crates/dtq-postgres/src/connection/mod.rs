@@ -1,8 +1,10 @@
-//! Reaches the server. The public parts also serve the Postgres engine of `dtq-sql`.
+//! Reaches the server.
 
-pub mod errors;
+pub(crate) mod errors;
+pub(crate) mod io_thread;
 pub(crate) mod options;
 mod parameters;
 pub(crate) mod pool;
-pub mod tls;
-pub mod url;
+pub(crate) mod session;
+mod tls;
+pub(crate) mod url;

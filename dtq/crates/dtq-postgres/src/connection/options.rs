@@ -1,10 +1,11 @@
 //! Options of the Postgres store.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use dtq_core::internal::clock::Clock;
+use dtq_core::store::credentials::CredentialsProvider;
 
 /// Options of a Postgres store, for [`Client::postgres`]. A URL parameter with the same name overrides each of them.
 ///
@@ -15,31 +16,25 @@ use dtq_core::internal::clock::Clock;
 /// [`Client::postgres`]: https://docs.rs/dtq/latest/dtq/struct.Client.html#method.postgres
 #[derive(Debug, Clone)]
 pub struct PostgresOptions {
-    #[doc(hidden)]
-    pub schema: String,
-    #[doc(hidden)]
-    pub pool_size: usize,
-    #[doc(hidden)]
-    pub connect_timeout: Duration,
-    #[doc(hidden)]
-    pub response_timeout: Duration,
-    #[doc(hidden)]
-    pub stall_timeout: Duration,
-    #[doc(hidden)]
-    pub poll_interval: Duration,
-    #[doc(hidden)]
-    pub event_log_size: u64,
-    #[doc(hidden)]
-    pub separate_outbox: bool,
-    /// Selects [`PostgresStore`](crate::PostgresStore) instead of the engine in `dtq-sql`.
-    #[doc(hidden)]
-    pub native: bool,
-    #[doc(hidden)]
-    pub round_trips: Arc<AtomicUsize>,
-    #[doc(hidden)]
-    pub is_busy: Arc<AtomicBool>,
-    #[doc(hidden)]
-    pub clock: Clock,
+    pub(crate) schema: String,
+    pub(crate) pool_size: usize,
+    pub(crate) connect_timeout: Duration,
+    pub(crate) response_timeout: Duration,
+    pub(crate) credentials: Option<CredentialsProvider>,
+    pub(crate) poll_interval: Duration,
+    pub(crate) event_log_size: u64,
+    pub(crate) separate_outbox: bool,
+    pub(crate) counts: Arc<CallCounts>,
+    pub(crate) clock: Clock,
+}
+
+/// The calls of a store.
+#[derive(Debug, Default)]
+pub struct CallCounts {
+    /// How many have begun. Each is one statement.
+    pub total: AtomicUsize,
+    /// How many have not ended.
+    pub in_flight: AtomicUsize,
 }
 
 impl Default for PostgresOptions {
@@ -49,13 +44,11 @@ impl Default for PostgresOptions {
             pool_size: 5,
             connect_timeout: Duration::from_secs(5),
             response_timeout: Duration::from_secs(5),
-            stall_timeout: Duration::from_secs(2),
+            credentials: None,
             poll_interval: Duration::from_secs(1),
             event_log_size: 100_000,
             separate_outbox: false,
-            native: false,
-            round_trips: Arc::default(),
-            is_busy: Arc::default(),
+            counts: Arc::default(),
             clock: Clock::default(),
         }
     }
@@ -89,17 +82,17 @@ impl PostgresOptions {
         Self { connect_timeout, ..self }
     }
 
-    /// Sets how long the reply to a statement may take, including the wait for a queue's lock. Default: 5 seconds.
+    /// Sets how long the server may be silent during a call, including the wait for a lock. Default: 5 seconds.
     #[must_use]
     pub fn response_timeout(self, response_timeout: Duration) -> Self {
         Self { response_timeout, ..self }
     }
 
-    /// Sets how long a process may stall within a transaction before it is ended. A frozen process blocks its queue for about this
-    /// long. Use the same value in all programs, because the lowest one may apply to the others. Default: 2 seconds.
+    /// Sets a callback that returns the login for each new connection, for passwords and tokens that change. The URL must then have no
+    /// `password_file`. Default: the login of the URL.
     #[must_use]
-    pub fn stall_timeout(self, stall_timeout: Duration) -> Self {
-        Self { stall_timeout, ..self }
+    pub fn credentials(self, credentials: CredentialsProvider) -> Self {
+        Self { credentials: Some(credentials), ..self }
     }
 
     /// Sets how often a waiting call checks the store if it gets no notifications, such as behind a pooler. Default: 1 second.
@@ -121,18 +114,11 @@ impl PostgresOptions {
         Self { separate_outbox, ..self }
     }
 
-    /// Counts the round trips for which callers wait, for the project's own tests. A connection needs more when it prepares a new statement.
+    /// Counts the calls, for the project's own tests.
     #[doc(hidden)]
     #[must_use]
-    pub fn count_round_trips(self, round_trips: Arc<AtomicUsize>) -> Self {
-        Self { round_trips, ..self }
-    }
-
-    /// Sets a flag while any call is waiting or running, for the project's own tests.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn report_activity(self, is_busy: Arc<AtomicBool>) -> Self {
-        Self { is_busy, ..self }
+    pub fn count_calls(self, counts: Arc<CallCounts>) -> Self {
+        Self { counts, ..self }
     }
 
     /// Replaces the server's clock, for the project's own tests.

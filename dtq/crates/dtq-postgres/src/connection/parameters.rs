@@ -33,7 +33,7 @@ const VARIABLES: [(&str, &str); 15] = [
 ];
 
 /// The parameters that only a URL sets.
-const URL_ONLY: [&str; 15] = [
+const URL_ONLY: [&str; 14] = [
     // These belong to the driver.
     "keepalives",
     "keepalives_idle",
@@ -44,13 +44,34 @@ const URL_ONLY: [&str; 15] = [
     "tcp_user_timeout",
     // These belong to `PostgresOptions`.
     "event_log_size",
-    "native",
+    "password_file",
     "poll_interval",
     "pool_size",
     "response_timeout",
     "schema",
     "separate_outbox",
-    "stall_timeout",
+];
+
+/// The names that sqlx also accepts, each with that of libpq.
+const ALIASES: [(&str, &str); 5] = [
+    ("ssl-mode", "sslmode"),
+    ("ssl-root-cert", "sslrootcert"),
+    ("ssl-ca", "sslrootcert"),
+    ("ssl-cert", "sslcert"),
+    ("ssl-key", "sslkey"),
+];
+
+/// The parameters of other clients and of hosting providers that protect nothing, so that an application's URL works unchanged.
+const IGNORED: [&str; 9] = [
+    "client_encoding",
+    "connection_limit",
+    "fallback_application_name",
+    "pgbouncer",
+    "pool_timeout",
+    "socket_timeout",
+    "statement-cache-capacity",
+    "statement_cache_size",
+    "supa",
 ];
 
 /// The variables that can demand a protection which dtq lacks, each with its harmless values.
@@ -136,6 +157,10 @@ impl Parameters {
         let mut follows_password = false;
         for pair in query.split_terminator('&') {
             let (name, value) = pair.split_once('=').ok_or(WRONG_SEPARATOR)?;
+            if IGNORED.contains(&name) || name == "gssencmode" && matches!(value, "disable" | "prefer") {
+                continue;
+            }
+            let name = ALIASES.into_iter().find(|(alias, _)| *alias == name).map_or(name, |(_, name)| name);
             let mut known = VARIABLES.into_iter().map(|(name, _)| name).chain(URL_ONLY);
             let Some(name) = known.find(|known| *known == name) else {
                 return Err(unknown_parameter(name, follows_password));
@@ -254,6 +279,8 @@ fn unknown_parameter(name: &str, follows_password: bool) -> String {
     let is_word = name.chars().all(|char| char.is_ascii_alphanumeric() || matches!(char, '_' | '-'));
     if follows_password {
         "a parameter after the password is unknown: check its name, or write %26 for & in the password".into()
+    } else if name == "gssencmode" {
+        "dtq has no GSSAPI encryption: replace gssencmode with sslmode=verify-full".into()
     } else if is_word {
         format!("unknown option `{name}`: correct the URL")
     } else {

@@ -1,110 +1,115 @@
-//! Opens connections, and keeps them for further calls.
+//! Keeps connections for further calls.
 
-use std::fmt;
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use deadpool::managed::{self, BuildError, Manager, Metrics, QueueMode, RecycleError, RecycleResult};
-use tokio::sync::mpsc;
-use tokio_postgres::{AsyncMessage, Client, Config, Notification};
-use tokio_util::task::AbortOnDropHandle;
+use deadpool::managed::{
+    self, BuildError, Manager, Metrics, Object, PoolError, QueueMode, RecycleError, RecycleResult,
+};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{sleep, timeout};
 
 use super::errors;
+use super::session::{ConnectError, Session};
 use super::url::Target;
 
 /// A connection is not used again after this time without a call, because a firewall may have dropped it silently.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(300);
 
-/// How long a call waits for the end of an abandoned one before it takes another connection.
-const ABANDONED_CALL_TIMEOUT: Duration = Duration::from_millis(100);
+/// A connection is closed after this time without a call if others are in use.
+const SPARE_TIME: Duration = Duration::from_secs(20);
 
-pub(crate) type Pool = managed::Pool<Connector>;
+/// How often a call looks for a free connection if the server accepts no further one.
+const SHARING_PAUSE: Duration = Duration::from_millis(10);
 
-pub(crate) fn new(target: &Arc<Target>) -> Result<Pool, BuildError> {
-    // The connection that was used last has the most plans in its cache.
-    Pool::builder(Connector(Arc::clone(target))).max_size(target.options.pool_size).queue_mode(QueueMode::Lifo).build()
+pub(crate) struct Pool {
+    pub(crate) target: Arc<Target>,
+    sessions: managed::Pool<Connector>,
+    /// Leaves one connection to the vital calls.
+    ordinary_calls: Semaphore,
+    polls: Semaphore,
 }
 
-pub(crate) struct Connection {
-    pub(crate) client: Client,
-    /// Ends with the connection.
-    pub(crate) notifications: mpsc::Receiver<Notification>,
-    /// Stays true if its caller is dropped during a call.
-    pub(crate) awaits_reply: bool,
-    _io: AbortOnDropHandle<()>,
+/// Decides how many connections the calls of one kind may use.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Urgency {
+    /// Heartbeats and renewals.
+    Vital,
+    Ordinary,
+    /// Periodic calls that wait for no queue. They take turns, so that an idle worker needs few connections.
+    Poll,
 }
 
-#[derive(Debug)]
-pub(crate) enum ConnectError {
-    Driver(tokio_postgres::Error),
-    Timeout(Duration),
+/// A connection in use.
+pub(crate) struct Borrowed<'a> {
+    pub(crate) session: Object<Connector>,
+    _permits: [Option<SemaphorePermit<'a>>; 2],
 }
 
-impl fmt::Display for ConnectError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Driver(error) => f.write_str(&errors::detail(error)),
-            Self::Timeout(after) => write!(f, "no reply within {}", humantime::format_duration(*after)),
-        }
-    }
-}
-
-impl Connection {
-    /// Tries each host. The driver could do this too, but it would wait forever for a host that accepts the socket and does not reply.
-    pub(crate) async fn open(target: &Target) -> Result<Self, ConnectError> {
-        let limit = target.options.connect_timeout;
-        let mut best_error = ConnectError::Timeout(limit);
-        for (index, host) in target.hosts() {
-            match tokio::time::timeout(limit, Self::open_to(target, host)).await {
-                Ok(Ok(connection)) => {
-                    target.set_primary(index);
-                    return Ok(connection);
-                }
-                // The error of a server that has replied says more than that of one which is down.
-                Ok(Err(error)) if error.code().is_some() || matches!(best_error, ConnectError::Timeout(_)) => {
-                    best_error = ConnectError::Driver(error);
-                }
-                _ => {}
-            }
-        }
-        Err(best_error)
+impl Pool {
+    pub(crate) fn new(target: &Arc<Target>) -> Result<Self, BuildError> {
+        let size = target.options.pool_size;
+        // The connection that was used last has the most plans in its cache.
+        let sessions =
+            managed::Pool::builder(Connector(Arc::clone(target))).max_size(size).queue_mode(QueueMode::Lifo).build()?;
+        Ok(Self {
+            target: Arc::clone(target),
+            sessions,
+            ordinary_calls: Semaphore::new(size - 1),
+            polls: Semaphore::new(1),
+        })
     }
 
-    async fn open_to(target: &Target, host: &Config) -> Result<Self, tokio_postgres::Error> {
-        let (client, mut socket) = host.connect(target.tls.clone()).await?;
-        let (sender, notifications) = mpsc::channel(4096);
-        let io = tokio::spawn(async move {
-            while let Some(Ok(message)) = poll_fn(|cx| socket.poll_message(cx)).await {
-                // A listener that has fallen behind connects again, and then checks all queues.
-                if let AsyncMessage::Notification(notification) = message
-                    && sender.try_send(notification).is_err()
-                {
-                    return;
-                }
-            }
+    pub(crate) async fn borrow(&self, urgency: Urgency) -> Result<Borrowed<'_>, ConnectError> {
+        let limit = self.target.time_to_connect().saturating_add(self.target.options.response_timeout);
+        let borrowed = timeout(limit, async {
+            let poll = if urgency == Urgency::Poll { self.polls.acquire().await.ok() } else { None };
+            let call = if urgency == Urgency::Vital { None } else { self.ordinary_calls.acquire().await.ok() };
+            let session = self.session().await?;
+            self.sessions.retain(|_, metrics| metrics.last_used() < SPARE_TIME);
+            Ok(Borrowed { session, _permits: [poll, call] })
         });
-        Ok(Self { client, notifications, awaits_reply: false, _io: AbortOnDropHandle::new(io) })
+        borrowed.await.map_err(|_| ConnectError::timeout("connection", limit))?
+    }
+
+    async fn session(&self) -> Result<Object<Connector>, ConnectError> {
+        let has_sessions = || self.sessions.status().size > 0;
+        loop {
+            match self.sessions.get().await {
+                Ok(session) => return Ok(session),
+                Err(PoolError::Backend(ConnectError::Driver(error)))
+                    if errors::is_server_full(&error) && has_sessions() =>
+                {
+                    while has_sessions() && self.sessions.status().available == 0 {
+                        sleep(SHARING_PAUSE).await;
+                    }
+                }
+                Err(PoolError::Backend(error)) => return Err(error),
+                Err(error) => return Err(ConnectError::Unreachable(format!("{error:?}"))),
+            }
+        }
+    }
+
+    /// Removes a connection that has failed. The idle ones go too, because each would otherwise fail another call.
+    pub(crate) fn discard(&self, borrowed: Borrowed<'_>) -> Session {
+        self.sessions.retain(|_, _| false);
+        Object::take(borrowed.session)
     }
 }
 
 pub(crate) struct Connector(Arc<Target>);
 
 impl Manager for Connector {
-    type Type = Connection;
+    type Type = Session;
     type Error = ConnectError;
 
-    async fn create(&self) -> Result<Connection, ConnectError> {
-        Connection::open(&self.0).await
+    async fn create(&self) -> Result<Session, ConnectError> {
+        Box::pin(Session::open(&self.0, self.0.application_name())).await
     }
 
-    async fn recycle(&self, connection: &mut Connection, metrics: &Metrics) -> RecycleResult<ConnectError> {
-        if connection.client.is_closed() || metrics.last_used() > MAX_IDLE_TIME {
+    async fn recycle(&self, session: &mut Session, metrics: &Metrics) -> RecycleResult<ConnectError> {
+        if session.client.is_closed() || metrics.last_used() > MAX_IDLE_TIME {
             return Err(RecycleError::message("the connection has ended"));
-        }
-        if connection.awaits_reply {
-            let check = tokio::time::timeout(ABANDONED_CALL_TIMEOUT, connection.client.check_connection()).await;
-            check.map_err(|_| ConnectError::Timeout(ABANDONED_CALL_TIMEOUT))?.map_err(ConnectError::Driver)?;
         }
         Ok(())
     }

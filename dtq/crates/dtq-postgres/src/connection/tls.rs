@@ -10,12 +10,14 @@ use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, ve
 use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use tokio_rustls::rustls::{
+    AlertDescription, CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
 
 use super::parameters::Parameters;
 
 /// Starts TLS on a socket.
-pub type Connector = tokio_postgres_rustls::MakeRustlsConnect;
+pub(crate) type Connector = tokio_postgres_rustls::MakeRustlsConnect;
 
 /// Takes the TLS parameters of a URL, and reads their files. The error describes the problem and its remedy.
 pub(super) fn configure(parameters: &mut Parameters) -> Result<(SslMode, Connector), String> {
@@ -65,6 +67,15 @@ pub(super) fn remedy(error: &tokio_postgres::Error) -> Option<&'static str> {
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             Some("set sslrootcert=FILE in the URL to the certificate of the server's CA")
         }
+        Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
+            Some("renew the server's certificate")
+        }
+        Error::InvalidCertificate(_)
+        | Error::PeerIncompatible(_)
+        | Error::AlertReceived(AlertDescription::HandshakeFailure) => Some(
+            "the server needs a valid X.509 v3 certificate that is not marked as a CA, with an RSA, P-256, P-384 or Ed25519 key; for a \
+             self-signed one, add `-addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:HOST` to `openssl req -x509`",
+        ),
         _ => None,
     }
 }

@@ -4,9 +4,9 @@ use std::error::Error as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use dtq_core::store::credentials;
+use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
-use tokio_postgres::types::Type;
-use tokio_postgres::{Client, Config};
 
 use super::options::PostgresOptions;
 use super::parameters::{Environment, Parameters};
@@ -20,20 +20,16 @@ const MAX_SCHEMA: usize = MAX_NAME - "dtq.".len();
 
 const DEFAULT_PORT: u16 = 5432;
 
-/// A pooler shares its server connections, so it cannot pass a client's application name on when such a connection starts.
-const IS_POOLED: &str =
-    "SELECT source <> 'client' OR reset_val <> $1 FROM pg_catalog.pg_settings WHERE name = 'application_name'";
-
 /// The database of a store.
-pub struct Target {
+pub(crate) struct Target {
     /// The settings for each host of the URL.
     hosts: Vec<Config>,
     /// The host that has last accepted a connection.
     primary: AtomicUsize,
     /// The TLS settings of the URL.
-    pub tls: tls::Connector,
+    pub(crate) tls: tls::Connector,
     /// The options, as the URL has changed them.
-    pub options: PostgresOptions,
+    pub(crate) options: PostgresOptions,
 }
 
 impl Parameters {
@@ -54,21 +50,26 @@ impl Parameters {
         if self.text("connect_timeout").parse().is_ok_and(|seconds: i64| seconds <= 0) {
             self.take("connect_timeout");
         }
+        let file = self.take("password_file").map(|path| credentials::from_file("password_file", &path)).transpose()?;
+        if file.is_some() && given.credentials.is_some() {
+            return Err("it has a credentials callback: remove the password_file from its URL".into());
+        }
         let options = PostgresOptions {
             schema: self.take("schema").unwrap_or(given.schema),
             pool_size: self.take_parsed("pool_size", given.pool_size, "a whole number")?,
             connect_timeout: self.take_duration("connect_timeout", given.connect_timeout)?,
             response_timeout: self.take_duration("response_timeout", given.response_timeout)?,
-            stall_timeout: self.take_duration("stall_timeout", given.stall_timeout)?,
+            credentials: file.or(given.credentials),
             poll_interval: self.take_duration("poll_interval", given.poll_interval)?,
             event_log_size: self.take_parsed("event_log_size", given.event_log_size, "a whole number")?,
             separate_outbox: self.take_parsed("separate_outbox", given.separate_outbox, "true or false")?,
-            native: self.take_parsed("native", given.native, "true or false")?,
             ..given
         };
         check_schema(&options.schema)?;
-        if options.pool_size < 2 {
-            return Err("pool_size must be at least 2, so that heartbeats do not wait for a queue".into());
+        if !(2..=1000).contains(&options.pool_size) {
+            return Err(
+                "pool_size must be at least 2, so that heartbeats do not wait for other calls, and at most 1000".into(),
+            );
         }
         Ok(options)
     }
@@ -87,7 +88,7 @@ fn check_schema(name: &str) -> Result<(), String> {
 
 impl Target {
     /// The error describes the problem and its remedy. It does not contain the URL, which may have a password.
-    pub fn new(url: &str, options: PostgresOptions) -> Result<Self, String> {
+    pub(crate) fn new(url: &str, options: PostgresOptions) -> Result<Self, String> {
         Self::in_environment(url, options, &|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()))
     }
 
@@ -106,14 +107,14 @@ impl Target {
     }
 
     /// Returns the hosts with their indexes, beginning with the last one that has accepted a connection.
-    pub fn hosts(&self) -> impl Iterator<Item = (usize, &Config)> {
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = (usize, &Config)> {
         let first = self.primary.load(Ordering::Relaxed);
         let others = (0..self.hosts.len()).filter(move |&index| index != first);
         std::iter::once(first).chain(others).map(|index| (index, &self.hosts[index]))
     }
 
     /// Notes that a host has accepted a connection.
-    pub fn set_primary(&self, index: usize) {
+    pub(crate) fn set_primary(&self, index: usize) {
         self.primary.store(index, Ordering::Relaxed);
     }
 
@@ -122,13 +123,12 @@ impl Target {
         self.options.connect_timeout.saturating_mul(self.hosts.len().try_into().unwrap_or(u32::MAX))
     }
 
-    /// Returns true if a new connection leads to a pooler.
-    pub async fn is_pooled(&self, client: &Client) -> Result<bool, tokio_postgres::Error> {
-        client.query_typed_one(IS_POOLED, &[(&self.hosts[0].get_application_name(), Type::TEXT)]).await?.try_get(0)
+    pub(crate) fn application_name(&self) -> &str {
+        self.hosts[0].get_application_name().unwrap_or_default()
     }
 
     /// Returns the URL without the user, the password and all parameters but the schema.
-    pub fn address(&self) -> String {
+    pub(crate) fn address(&self) -> String {
         let host = |config: &Config| {
             let port = config.get_ports().last().unwrap_or(&DEFAULT_PORT);
             if let Some(&address) = config.get_hostaddrs().first() {
@@ -148,17 +148,17 @@ impl Target {
     }
 
     /// Returns the name of the schema as SQL.
-    pub fn quoted_schema(&self) -> String {
+    pub(crate) fn quoted_schema(&self) -> String {
         format!("\"{}\"", self.options.schema)
     }
 
     /// Returns the name of an object in the schema as SQL.
-    pub fn qualify(&self, name: &str) -> String {
+    pub(crate) fn qualify(&self, name: &str) -> String {
         format!("{}.{name}", self.quoted_schema())
     }
 
     /// Returns the channel of notifications.
-    pub fn channel(&self) -> String {
+    pub(crate) fn channel(&self) -> String {
         format!("dtq.{}", self.options.schema)
     }
 }
@@ -312,6 +312,16 @@ mod tests {
     }
 
     #[test]
+    fn the_url_of_another_client_works_unless_a_protection_would_be_lost() {
+        let url = "postgres://h/d?pgbouncer=true&supa=base-pooler.x&ssl-mode=require&statement-cache-capacity=0&gssencmode=disable\
+                   &client_encoding=utf8&connect_timeout=0";
+        assert_eq!(target(url).unwrap().hosts[0].get_ssl_mode(), SslMode::Require);
+        for parameter in ["ssl_mode=require", "gssencmode=require"] {
+            assert!(target(&format!("postgres://h/d?{parameter}")).is_err(), "{parameter}");
+        }
+    }
+
+    #[test]
     fn the_application_name_is_one_that_the_server_keeps() {
         let target = target(&format!("postgres://u@h/d?application_name=caf%C3%A9{}", "x".repeat(70))).unwrap();
         assert_eq!(target.hosts[0].get_application_name().unwrap(), format!("caf?{}", "x".repeat(59)));
@@ -324,7 +334,7 @@ mod tests {
             ("@h/d?schema=a%22b", "lowercase letters"),
             ("@h/d?schema=public", "of its own"),
             ("@h/d?pool_size=1", "at least 2"),
-            ("@h/d?stall_timeout=0", "above zero"),
+            ("@h/d?poll_interval=0", "above zero"),
             ("@h/d?sslmode=yes", "verify-full"),
             ("@h/d?sslmode=", "is empty"),
             ("/d", "the port must be"),

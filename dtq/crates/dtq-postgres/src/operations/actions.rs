@@ -26,6 +26,9 @@ enum Outcome {
     Obsolete(TaskId),
     NoUnreadableSignals,
     Pruned,
+    HasSteps,
+    Protected,
+    TooLate,
     NotFound,
 }
 
@@ -41,8 +44,13 @@ impl PostgresStore {
             "audit": (!actor.name.is_empty()).then(|| audit_json(action.audited_as(), description, actor)),
         };
         let payload = if let TaskAction::Requeue { payload, .. } = action { payload.as_ref() } else { None };
-        let outcomes: Vec<Outcome> =
-            self.call("act", merge(common, action_json(action))).in_queue(queue).attach([payload]).send().await?;
+        let outcomes: Vec<Outcome> = self
+            .call("act", merge(common, action_json(action)))
+            .labelled(action.audited_as().as_str())
+            .in_queue(queue)
+            .attach([payload])
+            .send()
+            .await?;
         Ok(outcomes.into_iter().map(ActionOutcome::from).collect())
     }
 }
@@ -57,7 +65,7 @@ fn action_json(action: &TaskAction) -> Value {
         object! { "name": name, "statuses": Vec::from_iter(statuses), "includes_discarded": from.allows(Status::DeadLettered, true) }
     };
     match action {
-        TaskAction::Cancel { statuses, .. } => on_unfinished("cancel", statuses),
+        TaskAction::Cancel { statuses, force } => merge(on_unfinished("cancel", statuses), object! { "force": force }),
         TaskAction::PurgeBacklog { statuses } => on_unfinished("purge_backlog", statuses),
         TaskAction::RunNow => on_unfinished("run_now", &[Status::Delayed, Status::Retrying]),
         TaskAction::DropSignals => on_unfinished("drop_signals", &[]),
@@ -91,6 +99,9 @@ impl From<Outcome> for ActionOutcome {
             Outcome::Obsolete(by) => Self::Superseded { by, discarded: true },
             Outcome::NoUnreadableSignals => Self::NoUnreadableSignals,
             Outcome::Pruned => Self::Pruned,
+            Outcome::HasSteps => Self::HasSteps,
+            Outcome::Protected => Self::Protected,
+            Outcome::TooLate => Self::TooLate,
             Outcome::NotFound => Self::NotFound,
         }
     }

@@ -49,7 +49,7 @@ impl AdminStore for PostgresStore {
     }
 
     async fn act(&self, request: ActionRequest) -> Result<Vec<ActionOutcome>> {
-        in_batches(&request.targets, |_| &request.queue, |_, targets| self.act_on(&request, targets)).await
+        in_batches(&request.targets, |_| &request.queue, |_| None, |_, targets| self.act_on(&request, targets)).await
     }
 
     async fn change_queue(&self, request: QueueRequest) -> Result<bool> {

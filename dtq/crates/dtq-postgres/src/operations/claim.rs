@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dtq_core::store::{
-    BATCH, Claim, ClaimKind, ClaimReply, DueSchedule, LostAttempt, RenewOutcome, Renewal, Result, StoreError,
-};
+use dtq_core::store::{BATCH, Claim, ClaimReply, DueSchedule, LostAttempt, RenewOutcome, Renewal, Result, StoreError};
 use dtq_core::types::{Delivery, Lease, Metadata, Policy, Priority, Status, TaskId, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
@@ -16,8 +14,8 @@ use super::schedules::StoredSchedule;
 use crate::PostgresStore;
 use crate::json::{Time, millis, object};
 
-/// A token is `TASK.LEASE`. It ends with this if the task has a key or an order.
-const HAS_KEYS: &str = "k";
+/// A token is `TASK.LEASE`. It ends with this if the task has a key, an order or a step, so that its success needs a lock.
+const CONCERNS_OTHERS: &str = "k";
 
 /// The pause before the renewal of a locked task is repeated.
 const RENEWAL_PAUSE: Duration = Duration::from_millis(10);
@@ -26,15 +24,15 @@ const RENEWAL_PAUSE: Duration = Duration::from_millis(10);
 pub(super) fn lease_json(lease: &Lease) -> Value {
     let parts = lease
         .token
-        .trim_end_matches(HAS_KEYS)
+        .trim_end_matches(CONCERNS_OTHERS)
         .split_once('.')
         .filter(|(task, _)| task.parse() == Ok(lease.task_id.number()));
     let number: i64 = parts.and_then(|(_, number)| number.parse().ok()).unwrap_or(0);
     object! { "id": lease.task_id, "lease": number, "attempt": lease.attempt }
 }
 
-pub(super) fn has_keys(lease: &Lease) -> bool {
-    lease.token.ends_with(HAS_KEYS)
+pub(super) fn concerns_others(lease: &Lease) -> bool {
+    lease.token.ends_with(CONCERNS_OTHERS)
 }
 
 #[derive(Deserialize)]
@@ -70,7 +68,8 @@ struct StartedTask {
     is_reclaimed: bool,
     is_suspect: bool,
     has_checkpoint: bool,
-    has_keys: bool,
+    concerns_others: bool,
+    protects_steps: bool,
     ready_at: Time,
     expires_at: Option<Time>,
     #[serde(flatten)]
@@ -96,10 +95,7 @@ struct HeldLease {
 
 impl PostgresStore {
     pub(super) async fn claim_tasks(&self, claim: &Claim) -> Result<ClaimReply> {
-        if claim.kind == ClaimKind::Resumptions {
-            return Ok(ClaimReply::default());
-        }
-        let call = self.call("claim", claim_json(claim)).in_queue(&claim.queue);
+        let call = self.call(claim.kind.operation(), claim_json(claim)).in_queue(&claim.queue);
         let (Reply { now, lease, tasks, schedules, report }, mut payloads) = call.send_for_attachments().await?;
         let (now, report) = (now.into(), report.unwrap_or_default());
         let deliver =
@@ -174,7 +170,7 @@ fn claim_json(claim: &Claim) -> Value {
 
 impl StartedTask {
     fn into_delivery(self, lease: i64, payload: Bytes, now: Timestamp) -> Delivery {
-        let token = format!("{}.{lease}{}", self.id.number(), if self.has_keys { HAS_KEYS } else { "" });
+        let token = format!("{}.{lease}{}", self.id.number(), if self.concerns_others { CONCERNS_OTHERS } else { "" });
         let grant = (self.id.number(), lease);
         Delivery {
             enqueued_at: enqueued_at(&self.id),
@@ -190,7 +186,7 @@ impl StartedTask {
             suspect: self.is_suspect,
             last_chance: self.is_suspect && self.policy.is_last_chance(self.attempt, self.crashes),
             resumes: self.has_checkpoint,
-            protects_steps: false,
+            protects_steps: self.protects_steps,
             metadata: self.metadata.unwrap_or_default(),
         }
     }

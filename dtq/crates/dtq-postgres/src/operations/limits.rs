@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use dtq_core::store::override_text::{EVERY_TASK, Pause};
 use dtq_core::store::{DeclaredLimits, QueueManifest, schedule_text};
 use dtq_core::types::{
-    Actor, DeclaredQueueLimits, GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, NonExhaustive, PauseInfo,
+    DeclaredQueueLimits, GroupLimits, GroupOverride, HeldGroup, Limit, LimitChanges, NonExhaustive, PauseInfo,
     PausedGroup, QueueLimits, QueueStats, QueuedGroup, Rate, TaskId, TaskLimit, Timestamp,
 };
 use serde::{Deserialize, Deserializer};
@@ -12,9 +13,6 @@ use serde_json::{Map, Value};
 
 use super::telemetry::Counts;
 use crate::json::{Time, object};
-
-/// The name under which a group has the limit for all of its tasks.
-const EVERY_TASK: &str = "";
 
 fn rate_json(rate: Rate) -> Value {
     let [starts, seconds, burst] = rate.parts();
@@ -74,19 +72,6 @@ struct StoredRate {
 impl From<StoredRate> for Rate {
     fn from(StoredRate { starts, seconds, burst }: StoredRate) -> Self {
         Self::of_parts([starts, seconds, burst])
-    }
-}
-
-#[derive(Deserialize)]
-struct Pause {
-    since: Time,
-    actor: String,
-    reason: String,
-}
-
-impl From<Pause> for PauseInfo {
-    fn from(Pause { since, actor, reason }: Pause) -> Self {
-        Self { since: since.into(), actor: Actor::new(actor, reason), _non_exhaustive: NonExhaustive }
     }
 }
 

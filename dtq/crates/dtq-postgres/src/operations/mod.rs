@@ -11,27 +11,30 @@ mod schedules;
 mod settle;
 mod tasks;
 mod telemetry;
-mod unsupported;
 mod wait;
 mod workers;
+mod workflows;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dtq_core::store::{Result, SessionId, SessionStore, Store, StoreInfo, StoreLocation, StoreWarning};
+use dtq_core::store::{Result, ServerSchema, SessionId, SessionStore, Store, StoreInfo, StoreLocation, StoreWarning};
 use dtq_core::types::Timestamp;
 use serde::Deserialize;
 
 use crate::PostgresStore;
 use crate::json::{Time, millis, object};
 
+const SETTINGS: [&str; 4] = ["fsync", "synchronous_commit", "synchronous_standby_names", "max_connections"];
+
 #[derive(Deserialize)]
 struct Server {
     now: Time,
     version: String,
-    fsync: String,
-    synchronous_commit: String,
+    /// The values of [`SETTINGS`].
+    settings: Vec<String>,
+    size_bytes: u64,
 }
 
 #[async_trait]
@@ -41,25 +44,32 @@ impl Store for PostgresStore {
     }
 
     async fn probe(&self) -> Result<Vec<StoreWarning>> {
-        let unsafe_settings = self.describe().await?.settings.into_iter().filter(|(_, value)| value == "off");
-        let warn = |(name, _)| {
-            StoreWarning::new(format!("{name} is off, so a crash of the server can lose accepted tasks: turn it on"))
-        };
-        Ok(unsafe_settings.map(warn).collect())
+        let options = &self.target.options;
+        let request = object! { "separate_outbox": options.separate_outbox, "connections": options.pool_size + 1 };
+        Ok(self.call("probe", request).send::<Vec<String>>().await?.into_iter().map(StoreWarning::new).collect())
     }
 
     async fn describe(&self) -> Result<StoreInfo> {
-        let Server { now, version, fsync, synchronous_commit } = self.call("describe", ()).send().await?;
-        let settings = vec![("fsync", fsync), ("synchronous_commit", synchronous_commit)];
+        let Server { now, version, settings, size_bytes } = self.call("describe", SETTINGS).send().await?;
+        let mut settings = Vec::from_iter(SETTINGS.into_iter().zip(settings).filter(|(_, value)| !value.is_empty()));
+        settings.push(("size_bytes", size_bytes.to_string()));
+        if !self.target.options.separate_outbox {
+            settings.push(("outbox", self.target.qualify("dtq_outbox")));
+        }
         Ok(StoreInfo { product: "Postgres", version, now: now.into(), settings })
     }
 
     async fn now(&self) -> Result<Timestamp> {
-        Ok(self.describe().await?.now)
+        Ok(self.call("now", ()).send::<Time>().await?.into())
+    }
+
+    fn schema(&self) -> Option<&dyn ServerSchema> {
+        Some(self)
     }
 
     async fn dedicated(&self) -> Result<Arc<dyn Store>> {
-        Ok(Arc::new(Self::with_new_pool(Arc::clone(&self.target), Arc::clone(&self.notifications))?))
+        // All I/O already runs on the store's own thread.
+        Ok(Arc::new(self.clone()))
     }
 }
 

@@ -1,15 +1,21 @@
 //! The client's side of outbox.sql.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dtq_core::store::{OutboxRow, OutboxStore, RelayOutcome, Result, RowAction};
+use bytes::Bytes;
+use dtq_core::store::{
+    BuiltInOutbox, OutboxRow, OutboxStore, RelayOutcome, Result, RowAction, SignalOutcome, WorkflowRef,
+};
 use dtq_core::types::QueueName;
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::enqueue::{self, call_json};
+use super::workflows::signal_entry;
 use crate::PostgresStore;
-use crate::json::object;
+use crate::json::{merge, millis, object};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -17,6 +23,7 @@ enum Outcome {
     /// With the age of the receipt in milliseconds.
     Repeated(u64),
     Enqueue(enqueue::Outcome),
+    Signal(SignalOutcome),
     NotApplied,
 }
 
@@ -24,24 +31,21 @@ enum Outcome {
 impl OutboxStore for PostgresStore {
     async fn relay(&self, queue: &QueueName, rows: Vec<OutboxRow>) -> Result<Vec<RelayOutcome>> {
         let (mut request, mut payloads) = (Vec::new(), Vec::new());
-        for OutboxRow { token, action, order_key } in &rows {
-            let task = match action {
-                RowAction::Enqueue(task) => Some(&**task),
-                RowAction::Signal { .. } => return self.unsupported("workflows"),
-                RowAction::Unknown => None,
-            };
-            request.push(object! { "token": token, "order_key": order_key, "call": task.map(call_json) });
-            payloads.push(task.map(|task| &task.payload));
+        for OutboxRow { token, action, order_key } in rows {
+            let (action, payload) = action_json(action);
+            request.push(merge(object! { "token": token, "order_key": order_key }, action));
+            payloads.push(payload);
         }
         let read = |outcome| match outcome {
             Outcome::Repeated(age) => RelayOutcome::Repeated { age: Duration::from_millis(age) },
             Outcome::Enqueue(outcome) => RelayOutcome::Enqueue(outcome.in_queue(queue)),
+            Outcome::Signal(outcome) => RelayOutcome::Signal(outcome),
             Outcome::NotApplied => RelayOutcome::NotApplied,
         };
         Ok(self
             .call("relay", request)
             .in_queue(queue)
-            .attach(payloads)
+            .attach(payloads.iter().map(Option::as_ref))
             .send::<Vec<_>>()
             .await?
             .into_iter()
@@ -55,5 +59,39 @@ impl OutboxStore for PostgresStore {
 
     async fn identity(&self, proposed: &str) -> Result<String> {
         self.call("identity", proposed).send().await
+    }
+
+    async fn record_postgres_outbox(&self) -> Result<()> {
+        self.call("record_postgres_outbox", ()).send().await
+    }
+
+    fn built_in_outbox(&self) -> Option<Arc<dyn BuiltInOutbox>> {
+        if self.target.options.separate_outbox { None } else { Some(Arc::new(self.clone())) }
+    }
+}
+
+#[async_trait]
+impl BuiltInOutbox for PostgresStore {
+    fn schema(&self) -> String {
+        self.target.quoted_schema()
+    }
+
+    async fn query(&self, sql: &'static str, parameter: String) -> Result<Vec<String>> {
+        self.call("outbox", object! { "statement": sql, "parameter": parameter }).send().await
+    }
+}
+
+/// Returns the fields of a row that say what it does, and its attachment.
+fn action_json(action: RowAction) -> (Value, Option<Bytes>) {
+    match action {
+        RowAction::Enqueue(task) => (object! { "call": call_json(&task) }, Some(task.payload)),
+        RowAction::Signal { workflow, name, value, age } => {
+            let signal = match workflow {
+                WorkflowRef::Id(id) => object! { "id": id, "age_ms": millis(age) },
+                WorkflowRef::Key { names, key } => object! { "names": names, "key": key, "age_ms": millis(age) },
+            };
+            (object! { "signal": signal }, Some(signal_entry(name, value)))
+        }
+        RowAction::Unknown => (Value::Null, None),
     }
 }

@@ -3,7 +3,7 @@
 use dtq_core::store::{BATCH, ListOrder, ListedTasks, Result, StoreError, TaskQuery};
 use dtq_core::types::{
     Attempt, ErrorKind, Failure, FailureHandler, Fraction, LogLine, Metadata, NonExhaustive, Policy, Priority,
-    Progress, Record, RequeueInfo, Status, TaskId, TaskSummary, Timestamp, WorkerId,
+    Progress, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary, Timestamp, WorkerId,
 };
 use serde::Deserialize;
 
@@ -37,6 +37,10 @@ struct Task {
     requeues: u32,
     earlier_attempts: Option<u32>,
     cancel_requested: bool,
+    is_step: bool,
+    is_shared: bool,
+    workflow_started: bool,
+    waits_for: Option<String>,
     failures: Vec<FailedAttempt>,
 }
 
@@ -55,6 +59,13 @@ struct TaskWithReports {
     task: Task,
     progress: Option<StoredProgress>,
     log: Vec<StoredLine>,
+    parent: Option<Parent>,
+}
+
+#[derive(Deserialize)]
+struct Parent {
+    workflow: String,
+    kind: StepKind,
 }
 
 #[derive(Deserialize)]
@@ -149,6 +160,9 @@ impl Task {
     }
 
     fn waits_for(&self) -> Option<String> {
+        if self.workflow_started {
+            return self.waits_for.clone();
+        }
         let earlier = if self.ordering.as_ref()? == "merge" { Record::WAITS_FOR_KEY } else { Record::WAITS_FOR_GROUP };
         (self.status == Status::Waiting).then(|| earlier.to_owned())
     }
@@ -176,7 +190,7 @@ impl Task {
             last_failure: self.failures.pop().map(|attempt| Attempt::from(attempt).failure),
             requeues: self.requeues,
             requeued_at: self.requeued_at.map(Timestamp::from),
-            is_step: false,
+            is_step: self.is_step,
             has_on_failure: self.on_failure.is_some(),
             cancel_requested: self.cancel_requested,
             _non_exhaustive: NonExhaustive,
@@ -186,7 +200,7 @@ impl Task {
 
 impl TaskWithReports {
     fn into_record(self, mut attachments: Attachments) -> Record {
-        let Self { task, progress, log } = self;
+        let Self { task, progress, log, parent } = self;
         let [payload, result, checkpoint] = std::array::from_fn(|_| attachments.take());
         let has_attempt = matches!(task.status, Status::Running | Status::Succeeded);
         let line =
@@ -204,9 +218,9 @@ impl TaskWithReports {
             payload: payload.unwrap_or_default(),
             metadata: task.metadata.unwrap_or_default(),
             result,
-            parent: None,
-            is_shared: false,
-            step_kind: None,
+            parent: parent.as_ref().and_then(|parent| parent.workflow.parse().ok()),
+            is_shared: task.is_shared,
+            step_kind: parent.map(|parent| parent.kind).filter(|kind| *kind != StepKind::Run),
             on_failure: task.on_failure,
             started_at: task.started_at.filter(|_| has_attempt).map(Timestamp::from),
             worker: task.worker.filter(|_| has_attempt).map(WorkerId::named),

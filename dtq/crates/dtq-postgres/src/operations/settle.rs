@@ -1,13 +1,14 @@
 //! The client's side of settle.sql.
 
-use dtq_core::store::{Result, SettleOutcome, Settlement, Transition};
-use dtq_core::types::{ErrorKind, Failure, QueueName, Status};
+use bytes::Bytes;
+use dtq_core::store::{Result, SettleOutcome, Settlement, Suspension, Transition};
+use dtq_core::types::{ErrorKind, Failure, QueueName, Status, Timestamp};
 use serde_json::Value;
 
-use super::claim::{has_keys, lease_json};
+use super::claim::{concerns_others, lease_json};
 use crate::PostgresStore;
 use crate::call::partially_applied;
-use crate::json::{merge, millis, object};
+use crate::json::{bigint, merge, millis, object};
 
 impl PostgresStore {
     pub(super) async fn settle_batch(&self, queue: &QueueName, batch: Vec<&Settlement>) -> Result<Vec<SettleOutcome>> {
@@ -29,42 +30,46 @@ impl PostgresStore {
         batch: &[&Settlement],
         locks: bool,
     ) -> Result<Vec<Option<Status>>> {
-        let settlements: Vec<_> =
-            batch.iter().map(|settlement| self.settlement_json(settlement)).collect::<Result<_>>()?;
-        let results = Vec::from_iter(batch.iter().map(|settlement| match &settlement.transition {
-            Transition::Succeeded { result } => result.as_ref(),
-            _ => None,
-        }));
+        let settlements: Value = batch.iter().copied().map(settlement_json).collect();
         self.call("settle", object! { "locks": locks, "settlements": settlements })
             .in_queue(queue)
-            .attach(results)
+            .attach(batch.iter().copied().map(result_of))
             .send()
             .await
     }
+}
 
-    /// Returns a value of the SQL type `settlement`.
-    fn settlement_json(&self, settlement: &Settlement) -> Result<Value> {
-        let Settlement { delivery, transition } = settlement;
-        let outcome = match transition {
-            Transition::Succeeded { .. } => object! { "outcome": "succeeded" },
-            Transition::Retry { delay, .. } => object! { "outcome": "retry", "delay_ms": millis(*delay) },
-            Transition::Snooze { delay } => object! { "outcome": "snooze", "delay_ms": millis(*delay) },
-            Transition::Postpone { delay, .. } => object! { "outcome": "postpone", "delay_ms": millis(*delay) },
-            Transition::RateLimited { delay, .. } => object! { "outcome": "rate_limited", "delay_ms": millis(*delay) },
-            Transition::Failed { .. } => object! { "outcome": "failed" },
-            Transition::Cancelled { reason } => object! { "outcome": "cancelled", "message": cancel_reason(reason) },
-            Transition::Release => object! { "outcome": "release", "is_suspect": delivery.suspect },
-            Transition::Suspend(_) => return self.unsupported("workflows"),
-        };
-        let failure = transition.failure().map(|failure| {
+/// Returns a value of the SQL type `settlement`.
+fn settlement_json(settlement: &Settlement) -> Value {
+    let Settlement { delivery, transition } = settlement;
+    let outcome = match transition {
+        Transition::Succeeded { .. } => object! { "outcome": "succeeded" },
+        Transition::Retry { delay, .. } => object! { "outcome": "retry", "delay_ms": millis(*delay) },
+        Transition::Snooze { delay } => object! { "outcome": "snooze", "delay_ms": millis(*delay) },
+        Transition::Postpone { delay, .. } => object! { "outcome": "postpone", "delay_ms": millis(*delay) },
+        Transition::RateLimited { delay, .. } => object! { "outcome": "rate_limited", "delay_ms": millis(*delay) },
+        Transition::Failed { .. } => object! { "outcome": "failed" },
+        Transition::Cancelled { reason } => object! { "outcome": "cancelled", "message": cancel_reason(reason) },
+        Transition::Release => object! { "outcome": "release", "is_suspect": delivery.suspect },
+        Transition::Suspend(Suspension { until, wakes, writes, waits_for }) => {
+            let until = until.filter(|until| *until < Timestamp::NEVER).map(Timestamp::as_millis);
+            let suspension =
+                object! { "until": until, "wakes": bigint(*wakes), "writes": bigint(*writes), "waits_for": waits_for };
+            object! { "outcome": "suspend", "suspension": suspension }
+        }
+    };
+    let failure = transition.failure().map(|failure| {
             object! { "kind": failure.kind.as_str(), "message": failure.message, "workflow": settlement.is_workflow_failure() }
         });
-        Ok(merge(merge(lease_json(&delivery.lease), outcome), failure.into()))
-    }
+    merge(merge(lease_json(&delivery.lease), outcome), failure.into())
+}
+
+pub(super) fn result_of(settlement: &Settlement) -> Option<&Bytes> {
+    if let Transition::Succeeded { result } = &settlement.transition { result.as_ref() } else { None }
 }
 
 fn needs_lock(settlement: &Settlement) -> bool {
-    !matches!(settlement.transition, Transition::Succeeded { .. }) || has_keys(&settlement.delivery.lease)
+    !matches!(settlement.transition, Transition::Succeeded { .. }) || concerns_others(&settlement.delivery.lease)
 }
 
 /// Cuts a reason to the length of a failure's message.

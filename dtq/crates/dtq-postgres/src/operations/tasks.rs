@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::claim::lease_json;
+use super::settle::result_of;
 use crate::PostgresStore;
 use crate::call::in_batches;
 use crate::json::{merge, millis, object};
@@ -35,7 +36,13 @@ enum OnceReply {
 #[async_trait]
 impl TaskStore for PostgresStore {
     async fn enqueue(&self, tasks: Vec<NewTask>) -> Result<Vec<EnqueueOutcome>> {
-        in_batches(&tasks, |task| &task.queue, |queue, batch| self.enqueue_batch(queue, batch)).await
+        in_batches(
+            &tasks,
+            |task| &task.queue,
+            |task| Some(&task.payload),
+            |queue, batch| self.enqueue_batch(queue, batch),
+        )
+        .await
     }
 
     async fn find_by_key(&self, queue: &QueueName, key: &str) -> Result<KeyMatches> {
@@ -63,6 +70,7 @@ impl TaskStore for PostgresStore {
         in_batches(
             &settlements,
             |settlement| settlement.delivery.lease.task_id.queue(),
+            result_of,
             |queue, batch| self.settle_batch(queue, batch),
         )
         .await
@@ -88,6 +96,7 @@ impl TaskStore for PostgresStore {
         in_batches(
             &reports,
             |report| report.lease.task_id.queue(),
+            |report| report.checkpoint.as_ref(),
             |queue, batch| {
                 let request: Value = batch.iter().copied().map(report_json).collect();
                 self.call("report", request)

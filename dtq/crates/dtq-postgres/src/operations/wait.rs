@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use dtq_core::store::positions::Positions;
-use dtq_core::store::{CancellationQuery, Cancellations, ClaimKind, Result, WaitRequest, WorkQuery};
+use dtq_core::store::{CancellationQuery, Cancellations, Result, WaitRequest, WorkQuery};
 use dtq_core::types::{QueueName, TaskId};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::PostgresStore;
 use crate::json::object;
-use crate::notifications::{Message, Subscription};
+use crate::notifications::{Message, Subscription, Topic};
 
 #[derive(Deserialize)]
 struct Cancellation {
@@ -21,19 +21,12 @@ struct Cancellation {
 
 impl PostgresStore {
     pub(super) async fn times_until_work(&self, query: &WorkQuery, with_checks: bool) -> Result<Vec<Option<Duration>>> {
-        if query.kind == ClaimKind::Resumptions {
-            return Ok(vec![None; query.queues.len()]);
-        }
-        let request = object! { "names": query.queues, "unknown": query.unknown, "with_checks": with_checks };
+        let request = object! { "claims": query.kind, "names": query.queues, "unknown": query.unknown, "with_checks": with_checks };
         let times: Vec<Option<u64>> = self.call("next_work", request).send().await?;
         Ok(times.into_iter().map(|time| time.map(Duration::from_millis)).collect())
     }
 
     pub(super) async fn wait_for_work(&self, wait: WaitRequest) -> Result<Vec<QueueName>> {
-        if wait.kind == ClaimKind::Resumptions {
-            sleep(wait.timeout).await;
-            return Ok(Vec::new());
-        }
         let began = Instant::now();
         let time_left = || wait.timeout.saturating_sub(began.elapsed());
         let query = WorkQuery { kind: wait.kind, queues: wait.queues, unknown: wait.unknown };
@@ -41,8 +34,9 @@ impl PostgresStore {
             let mut messages = self.notifications.subscribe();
             let clock_step = self.target.options.clock.next_step();
             let poll_interval = self.notifications.poll_interval();
-            let pauses =
-                Vec::from_iter(query.queues.iter().filter_map(|queue| self.notifications.pause_if_busy(queue)));
+            let pauses = Vec::from_iter(
+                query.queues.iter().filter_map(|queue| self.notifications.pause_if_busy(queue, query.kind)),
+            );
             let mut pause = pauses.iter().copied().chain(poll_interval).fold(time_left(), Duration::min);
 
             // A claim of a busy queue probably finds a task, so asking first would only add a call.
@@ -58,11 +52,13 @@ impl PostgresStore {
             }
             tokio::select! {
                 biased;
-                queue = next_with_work(&mut messages, &query.queues) => if let Some(queue) = queue {
+                queue = next_with_work(&mut messages, &query) => if let Some(queue) = queue {
                     return Ok(vec![queue.clone()]);
                 },
                 () = sleep(pause) => if claims_blindly {
                     return Ok(query.queues.clone());
+                } else if time_left().is_zero() {
+                    return Ok(Vec::new());
                 },
                 () = clock_step => {}
             }
@@ -90,12 +86,13 @@ impl PostgresStore {
 }
 
 /// Waits for a message about one of these queues. Returns `None` if the caller must decide again how to wait.
-async fn next_with_work<'a>(messages: &mut Subscription, queues: &'a [QueueName]) -> Option<&'a QueueName> {
-    let find = |name: &str| queues.iter().find(|queue| queue.as_str() == name);
+async fn next_with_work<'a>(messages: &mut Subscription, query: &'a WorkQuery) -> Option<&'a QueueName> {
+    let find =
+        |topic: &Topic| query.queues.iter().find(|queue| topic.claims == query.kind && queue.as_str() == topic.queue);
     loop {
         match messages.next().await {
-            Message::Work { queue } if find(&queue).is_some() => return find(&queue),
-            Message::Busy { queue, .. } if find(&queue).is_some() => return None,
+            Message::Work(topic) if find(&topic).is_some() => return find(&topic),
+            Message::Busy { topic, .. } if find(&topic).is_some() => return None,
             Message::Unknown => return None,
             _ => {}
         }

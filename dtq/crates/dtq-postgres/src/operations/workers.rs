@@ -5,29 +5,15 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use dtq_core::store::{
     Declaration, DeclareOutcome, DeclareReply, Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, ManifestPart, Member,
-    Result, WorkerStore, read_relay,
+    Result, WorkerStore, read_relay, worker_text,
 };
-use dtq_core::types::{NonExhaustive, ProgramVersion, QueueName, RunningTask, Timestamp, WorkerId, WorkerInfo};
-use serde::{Deserialize, Serialize};
+use dtq_core::types::{NonExhaustive, ProgramVersion, Timestamp};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::limits::manifest_json;
 use crate::PostgresStore;
 use crate::json::{Time, merge, millis, object};
-
-/// The part of a [`WorkerInfo`] that the store does not read.
-#[derive(Serialize, Deserialize)]
-struct WorkerReport {
-    tasks: Vec<String>,
-    concurrency: u32,
-    running: u32,
-    threads: u32,
-    busy_threads: u32,
-    hanging: u32,
-    stalled: Option<String>,
-    longest_running: Vec<RunningTask>,
-    manifest: String,
-}
 
 #[derive(Deserialize)]
 struct Acknowledgement {
@@ -52,8 +38,6 @@ struct StoredFleet {
 struct StoredMember {
     id: String,
     is_worker: bool,
-    version: String,
-    queues: Vec<String>,
     report: String,
     started_at: Time,
     seen_at: Time,
@@ -71,54 +55,8 @@ fn member_json(member: Member) -> Value {
             object! { "id": relay.id, "is_worker": false, "version": "", "queues": [], "report": json!(relay).to_string() }
         }
         Member::Worker(worker) => {
-            let WorkerInfo {
-                tasks,
-                concurrency,
-                running,
-                threads,
-                busy_threads,
-                hanging,
-                stalled,
-                longest_running,
-                manifest,
-                ..
-            } = worker;
-            let report = json!(WorkerReport {
-                tasks,
-                concurrency,
-                running,
-                threads,
-                busy_threads,
-                hanging,
-                stalled,
-                longest_running,
-                manifest
-            });
-            object! { "id": worker.id, "is_worker": true, "version": worker.version, "queues": worker.queues, "report": report.to_string() }
+            object! { "id": worker.id, "is_worker": true, "version": worker.version, "queues": worker.queues, "report": worker_text::write(&worker) }
         }
-    }
-}
-
-impl StoredMember {
-    fn into_worker(self) -> Result<WorkerInfo, Box<dyn std::error::Error>> {
-        let report: WorkerReport = serde_json::from_str(&self.report)?;
-        Ok(WorkerInfo {
-            id: WorkerId::named(self.id),
-            queues: self.queues.iter().map(|name| QueueName::new(name)).collect::<Result<_, _>>()?,
-            tasks: report.tasks,
-            concurrency: report.concurrency,
-            running: report.running,
-            threads: report.threads,
-            busy_threads: report.busy_threads,
-            hanging: report.hanging,
-            stalled: report.stalled,
-            version: self.version,
-            longest_running: report.longest_running,
-            started_at: self.started_at.into(),
-            last_heartbeat_at: self.seen_at.into(),
-            manifest: report.manifest,
-            _non_exhaustive: NonExhaustive,
-        })
     }
 }
 
@@ -161,11 +99,13 @@ impl WorkerStore for PostgresStore {
     async fn fleet(&self) -> Result<Fleet> {
         let StoredFleet { members, versions } = self.call("fleet", ()).send().await?;
         let (workers, relays): (Vec<_>, Vec<_>) = members.into_iter().partition(|member| member.is_worker);
-        let workers: Result<_, _> = workers.into_iter().map(StoredMember::into_worker).collect();
+        let read =
+            |own: StoredMember| worker_text::read(&own.id, &own.report, own.started_at.into(), own.seen_at.into());
+        let workers: Option<_> = workers.into_iter().map(read).collect();
         let version =
             |Version { name, since }| ProgramVersion { name, since: since.into(), _non_exhaustive: NonExhaustive };
         Ok(Fleet {
-            workers: workers.map_err(|error| self.corrupt("fleet", error))?,
+            workers: workers.ok_or_else(|| self.corrupt("fleet", "the description of a worker is damaged"))?,
             relays: relays.iter().filter_map(|relay| read_relay(&relay.report)).collect(),
             versions: versions.into_iter().map(version).collect(),
         })

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use dtq_core::store::StoreError;
+use dtq_core::store::credentials::{self, CredentialsProvider};
 use redis::{ConnectionAddr, ConnectionInfo, ProtocolVersion, RedisConnectionInfo};
 
 use super::tls::Tls;
-use crate::credentials::{Credentials, CredentialsProvider};
 
 /// A host name or an IP address, and a port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,8 +70,7 @@ impl Address {
     /// Returns the address with the login for a new connection.
     pub(crate) async fn with_current_login(self) -> io::Result<Self> {
         let Some(provider) = &self.credentials else { return Ok(self) };
-        let Credentials { user, password } = provider
-            .fetch()
+        let (user, password) = credentials::fetch(provider)
             .await
             .map_err(|error| io::Error::other(format!("the credentials could not be fetched: {error}")))?;
         let login = self.login().clone().set_password(password);

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use dtq_core::store::credentials;
 use dtq_core::store::{Result, StoreError};
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisConnectionInfo};
 
 use super::address::{Address, Host};
 use super::sentinels::Sentinels;
 use super::tls::Tls;
-use crate::credentials::CredentialsProvider;
 
 /// Shown in place of an address that could not be parsed, because it may contain a password anywhere.
 const HIDDEN_ADDRESS: &str = "(address not shown)";
@@ -99,7 +99,7 @@ impl Url {
         let replicas = replicas.map_err(|_| "its replicas option is not a number: write replicas=1, for example")?;
 
         let tls = encrypted.then(|| Tls::new(option)).transpose()?;
-        let file = |name| option(name).map(|path| CredentialsProvider::file(name, path)).transpose();
+        let file = |name| option(name).map(|path| credentials::from_file(name, path)).transpose();
         if option("password_file").is_some() && info.redis_settings().password().is_some() {
             return Err("its URL has both a password and a password_file: remove one of them".into());
         }

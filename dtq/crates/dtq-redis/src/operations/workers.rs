@@ -2,36 +2,14 @@
 
 use std::time::Duration;
 
-use dtq_core::store::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, Result, read_relay};
-use dtq_core::types::{NonExhaustive, ProgramVersion, QueueName, RunningTask, WorkerId, WorkerInfo};
-use serde::{Deserialize, Serialize};
+use dtq_core::store::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, Result, read_relay, worker_text};
+use dtq_core::types::{NonExhaustive, ProgramVersion, QueueName, WorkerInfo};
 use serde_json::{Value, json};
 
 use crate::RedisStore;
 use crate::library::LIBRARY;
 use crate::protocol::Fields;
 use crate::task_format::{self, millis};
-
-/// The stored data of a worker.
-#[derive(Serialize, Deserialize)]
-struct StoredWorker {
-    concurrency: u32,
-    running: u32,
-    #[serde(default)]
-    threads: u32,
-    #[serde(default)]
-    busy_threads: u32,
-    hanging: u32,
-    stalled: Option<String>,
-    queues: Vec<String>,
-    tasks: Vec<String>,
-    #[serde(default)]
-    version: String,
-    #[serde(default)]
-    longest: Vec<RunningTask>,
-    #[serde(default)]
-    manifest: String,
-}
 
 pub(super) async fn heartbeat(store: &RedisStore, Heartbeat { scope, manifest }: &Heartbeat) -> Result<HeartbeatReply> {
     let request = match scope {
@@ -54,26 +32,10 @@ pub(super) async fn heartbeat(store: &RedisStore, Heartbeat { scope, manifest }:
 
 fn entry(member: &Member, ttl: Duration) -> Value {
     let (kind, id, description, version) = match member {
-        Member::Worker(worker) => ("workers", worker.id.as_str(), describe(worker), Some(&worker.version)),
+        Member::Worker(worker) => ("workers", worker.id.as_str(), worker_text::write(worker), Some(&worker.version)),
         Member::Relay(relay) => ("relays", relay.id.as_str(), task_format::json(relay), None),
     };
     json!({ "kind": kind, "id": id, "ttl": millis(ttl), "description": description, "version": version })
-}
-
-fn describe(worker: &WorkerInfo) -> String {
-    task_format::json(&StoredWorker {
-        concurrency: worker.concurrency,
-        running: worker.running,
-        threads: worker.threads,
-        busy_threads: worker.busy_threads,
-        hanging: worker.hanging,
-        stalled: worker.stalled.clone(),
-        queues: worker.queues.iter().map(ToString::to_string).collect(),
-        tasks: worker.tasks.clone(),
-        version: worker.version.clone(),
-        longest: worker.longest_running.clone(),
-        manifest: worker.manifest.clone(),
-    })
 }
 
 pub(super) async fn deregister(store: &RedisStore, id: &str) -> Result<()> {
@@ -99,35 +61,10 @@ fn version(fields: Fields<'_>) -> Option<ProgramVersion> {
 }
 
 fn worker(member: Fields<'_>) -> Option<WorkerInfo> {
-    let StoredWorker {
-        concurrency,
-        running,
-        threads,
-        busy_threads,
-        hanging,
-        stalled,
-        queues,
-        tasks,
-        version,
-        longest,
-        manifest,
-    } = serde_json::from_slice(member.text("description")?.as_bytes()).ok()?;
-    let queues = queues.iter().map(|name| QueueName::new(name).ok()).collect::<Option<_>>()?;
-    Some(WorkerInfo {
-        id: WorkerId::named(member.text("id")?),
-        queues,
-        tasks,
-        concurrency,
-        running,
-        threads,
-        busy_threads,
-        hanging,
-        stalled,
-        version,
-        longest_running: longest,
-        manifest,
-        started_at: member.time("started_at")?,
-        last_heartbeat_at: member.time("seen_at")?,
-        _non_exhaustive: NonExhaustive,
-    })
+    worker_text::read(
+        member.text("id")?,
+        member.text("description")?,
+        member.time("started_at")?,
+        member.time("seen_at")?,
+    )
 }

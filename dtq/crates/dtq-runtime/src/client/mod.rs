@@ -382,6 +382,18 @@ impl Client {
         &self.encoder.limits
     }
 
+    /// Creates or upgrades the tables of a Postgres store. The other stores need nothing.
+    ///
+    /// Each call that reaches the store does this too, but `in_transaction` uses only your own connection. So call this where
+    /// your program applies its migrations. Many processes can do so at once.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Unusable`] if the user may not change the tables, or a [transient](StoreError::is_transient) error if
+    /// the store is unavailable.
+    pub async fn migrate(&self) -> Result<(), StoreError> {
+        self.inner.store.now().await.map(drop)
+    }
+
     /// Connects to the store and returns a warning for each setting that can lose tasks.
     ///
     /// # Errors

@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 #[cfg(feature = "subscribers")]
 use dtq_core::store::messages::Broker;
-use dtq_core::store::{Store, StoreError};
+use dtq_core::store::{ImportSource, Store, StoreError};
 #[cfg(feature = "postgres")]
 pub use dtq_postgres::PostgresOptions;
 #[cfg(feature = "redis")]
-use dtq_redis::RedisStore;
+pub use dtq_redis::RedisOptions;
 #[cfg(feature = "redis")]
-pub use dtq_redis::{Credentials, CredentialsProvider, RedisOptions};
-#[cfg(any(feature = "sqlite", feature = "postgres"))]
-use dtq_sql::SqlStore;
+use dtq_redis::RedisStore;
 #[cfg(feature = "sqlite")]
-pub use dtq_sql::SqliteOptions;
+pub use dtq_sqlite::SqliteOptions;
 #[cfg(feature = "sqlite")]
-pub use dtq_sql::Synchronous;
+use dtq_sqlite::SqliteStore;
+#[cfg(feature = "sqlite")]
+pub use dtq_sqlite::Synchronous;
 
 /// Default store URL.
 pub const DEFAULT_URL: &str = "sqlite:dtq.db";
@@ -141,7 +141,7 @@ fn sqlite_path(rest: &str, is_windows: bool) -> Result<&str, String> {
 /// Opens a SQLite file, or `:memory:`.
 #[cfg(feature = "sqlite")]
 pub(crate) fn sqlite(file: &Path, options: SqliteOptions) -> Result<Arc<dyn Store>, StoreError> {
-    Ok(Arc::new(SqlStore::open(file, options)?))
+    Ok(Arc::new(SqliteStore::open(file, options)?))
 }
 
 /// Opens a store in this process's memory that uses the given clock.
@@ -153,13 +153,21 @@ pub(crate) fn in_memory(clock: dtq_core::internal::clock::Clock) -> Result<Arc<d
 /// Creates a store in the Postgres database at a URL.
 #[cfg(feature = "postgres")]
 pub(crate) fn postgres(url: &str, options: PostgresOptions) -> Result<Arc<dyn Store>, StoreError> {
-    let target =
-        dtq_postgres::connection::url::Target::new(url, options).map_err(|problem| unusable("that URL", &problem))?;
-    Ok(if target.options.native {
-        Arc::new(dtq_postgres::PostgresStore::new(target)?)
-    } else {
-        Arc::new(SqlStore::at(target))
-    })
+    Ok(Arc::new(dtq_postgres::PostgresStore::new(url, options)?))
+}
+
+/// Opens and locks a SQLite file, to import it.
+///
+/// # Errors
+/// When the file is missing or in use.
+pub fn import_source(file: &Path) -> Result<Box<dyn ImportSource>, StoreError> {
+    #[cfg(feature = "sqlite")]
+    return Ok(Box::new(dtq_sqlite::Export::open(file)?));
+    #[cfg(not(feature = "sqlite"))]
+    Err(unusable(
+        &file.to_string_lossy(),
+        "this program was built without dtq's `sqlite` feature: enable it for the import",
+    ))
 }
 
 /// Creates a store on the server at a URL.

@@ -50,17 +50,11 @@ impl Tables {
         statement: Statement,
         parameter: String,
     ) -> BoxFuture<'a, Result<u64, DatabaseError>> {
-        let client = self.client(transaction.dialect());
         let executed = self.sql(transaction.dialect(), statement).map(|sql| transaction.execute(sql, parameter));
-        Box::pin(async move {
-            if let Some(outbox) = client?.and_then(|client| client.store().built_in_outbox()) {
-                outbox.prepare().await;
-            }
-            executed?.await.map_err(DatabaseError::new)
-        })
+        Box::pin(async move { executed?.await.map_err(DatabaseError::new) })
     }
 
-    /// The same for a synchronous driver. It does not create missing tables.
+    /// The same for a synchronous driver.
     pub(super) fn execute_blocking<M>(
         &self,
         transaction: impl BlockingTransaction<M>,

@@ -14,7 +14,7 @@ const NO_OUTBOX: &str = "the test has no outbox: call `t.outbox(pool.clone()).aw
 
 /// Finds the schema of the table `$1` in the search path, or else those of all built-in outboxes.
 const FIND_SCHEMAS: &str = "SELECT relnamespace::regnamespace::text FROM pg_class AS own WHERE relname = $1::text
-    AND coalesce(oid = to_regclass($1::text), relnamespace IN (SELECT relnamespace FROM pg_class WHERE relname = 'queue_states'))";
+    AND coalesce(oid = to_regclass($1::text), relnamespace IN (SELECT relnamespace FROM pg_class WHERE relname = 'claim_states'))";
 
 /// A pool whose outbox may be outside of its search path.
 struct InSchema<D>(D, String);
@@ -47,8 +47,8 @@ impl TestApp {
         let schema = match pool.query(FIND_SCHEMAS, "dtq_outbox".into()).await.as_deref() {
             Ok([schema]) => schema.clone(),
             Ok([]) => panic!(
-                "the test's database has no outbox: add the output of `migrate --print` to its migrations, or that of \
-                 `outbox schema postgres` if your store is elsewhere"
+                "the test's database has no outbox: call `Client::migrate` for it, or add the output of `migrate --print` to its \
+                 migrations, or that of `outbox schema postgres` if your store is elsewhere"
             ),
             Ok(schemas) => panic!("the test's database has several stores: add one of {schemas:?} to its search_path"),
             Err(error) => panic!("cannot find the test's outbox: {error}"),

@@ -96,7 +96,7 @@ const POSTGRES: Statements = Statements {
     read_due: "WITH due AS (
             SELECT *, least(greatest(extract(epoch FROM now()) - extract(epoch FROM created_at), 0), 1e10) AS age,
                 octet_length(task)::bigint + octet_length(payload) + octet_length(options) AS size
-            FROM dtq_outbox WHERE due_at <= now() AND NOT jsonb_exists((SELECT $1::text::jsonb -> text 'queues'), queue)
+            FROM dtq_outbox WHERE due_at <= now() AND NOT jsonb_exists((SELECT $1::text::jsonb -> text 'queues'), left(queue, 100))
                 AND NOT jsonb_exists((SELECT $1::text::jsonb -> text 'tokens'), token::text)
             ORDER BY due_at, seq LIMIT 128
         ), sized AS (
@@ -105,14 +105,14 @@ const POSTGRES: Statements = Statements {
         )
         SELECT encode(pg_catalog.convert_to(
             CASE WHEN fits THEN pg_catalog.json_build_array(token, seq, may_wait::int, age, extract(epoch FROM now()),
-                    error, left(queue, 100), task, payload, options)
+                    left(error, 10000), left(queue, 100), task, payload, options)
                 ELSE pg_catalog.json_build_array(token, seq, may_wait::int, age, extract(epoch FROM now()),
-                    error, left(queue, 100)) END::text,
+                    left(error, 10000), left(queue, 100)) END::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT *, sum(size * fits::int) OVER (ORDER BY due_at, seq) - (size * fits::int)::numeric AS bytes_before FROM sized) AS batch
         WHERE bytes_before < (SELECT ($1::text::jsonb ->> text 'batch_size')::numeric)
         ORDER BY due_at, seq",
-    read_waiting: "SELECT encode(pg_catalog.convert_to(pg_catalog.json_build_array(token, seq, 0, 0, 0, error, left(queue, 100), task, payload, options)::text,
+    read_waiting: "SELECT encode(pg_catalog.convert_to(pg_catalog.json_build_array(token, seq, 0, 0, 0, left(error, 10000), left(queue, 100), task, payload, options)::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT * FROM dtq_outbox WHERE seq > ($1::text::jsonb ->> text 'after')::bigint AND (due_at = '-infinity' OR error IS NOT NULL)
                 AND (octet_length(task)::bigint + octet_length(payload) + octet_length(options))::numeric
@@ -141,7 +141,7 @@ const POSTGRES: Statements = Statements {
         RETURNING token::text",
     count: "SELECT encode(pg_catalog.convert_to(
             pg_catalog.json_build_array(waiting, least(greatest(extract(epoch FROM now()) - extract(epoch FROM oldest), 0), 1e10),
-                failing, CASE WHEN failing > 0 THEN (SELECT error FROM dtq_outbox WHERE seq = newest LIMIT 1) END)::text,
+                failing, CASE WHEN failing > 0 THEN (SELECT left(error, 10000) FROM dtq_outbox WHERE seq = newest LIMIT 1) END)::text,
             CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END), 'hex')
         FROM (SELECT count(*) FILTER (WHERE due_at = '-infinity') AS waiting,
                 min(created_at) FILTER (WHERE due_at = '-infinity') AS oldest,

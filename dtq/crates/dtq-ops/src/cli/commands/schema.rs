@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use dtq_core::store::{ImportOutcome, ImportProgress};
+use dtq_core::store::{ImportOutcome, ImportProgress, MigrationOutcome};
 use dtq_runtime::client::Client;
+use dtq_runtime::environment::connect;
 
 use crate::cli::error::{CliError, CliResult};
 use crate::cli::output::{Output, note};
@@ -15,7 +16,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Subcommand)]
 pub(in crate::cli) enum SchemaCommand {
-    /// Create the tables of a Postgres store, or print their SQL
+    /// Create, upgrade or repair the tables of a Postgres store, or print their SQL
     Migrate {
         /// Print the SQL for your own migration tool, and do not connect
         #[arg(long)]
@@ -50,22 +51,25 @@ impl SchemaCommand {
         match self {
             Self::Migrate { print: true, grant } => out.write(&schema.script(&grant)),
             Self::Migrate { grant, .. } => {
-                let state = if schema.migrate(&grant)? { "were created" } else { "are up to date" };
+                let state = match schema.migrate(&grant)? {
+                    MigrationOutcome::Created => "were created",
+                    MigrationOutcome::Upgraded => "were upgraded",
+                    MigrationOutcome::Repaired => "were repaired",
+                    MigrationOutcome::UpToDate => "are up to date",
+                };
                 out.line(&format!("the tables at {store} {state}"))?;
                 grant.iter().try_for_each(|user| out.line(&format!("the user {user} may use them")))
             }
             Self::Import { file } => {
                 let name = file.display();
-                match schema.import(&file, &mut progress_notes())? {
+                match schema.import(&*connect::import_source(&file)?, &mut progress_notes())? {
                     ImportOutcome::AlreadyCopied => {
                         out.line(&format!("{name} was already imported into {store}; nothing has changed"))
                     }
                     ImportOutcome::Copied(rows) => {
                         let [tasks, keys, schedules] = ["task", "key", "schedule"]
                             .map(|noun| count(rows.get(&*format!("{noun}s")).copied().unwrap_or(0), noun));
-                        out.line(&format!(
-                            "imported {tasks}, {keys} and {schedules} into {store}; the row counts of all tables match"
-                        ))?;
+                        out.line(&format!("imported {tasks}, {keys} and {schedules} into {store}"))?;
                         out.line(&format!("{name} is retired: start your programs with the new URL"))
                     }
                 }

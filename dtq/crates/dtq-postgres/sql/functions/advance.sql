@@ -1,0 +1,219 @@
+-- `WorkflowStore::advance`, which states the rules.
+
+-- A `WorkflowStep`.
+CREATE TYPE new_step AS (
+    workflow text, number bigint, part bigint, previous text, first_after_requeue bigint, declared_at_ms bigint, kind text,
+    inherits_protection boolean
+);
+
+-- Returns the row of a step that waits for a task.
+CREATE FUNCTION step_row(_step new_step, _task bigint, _is_shared boolean, OUT _row steps) LANGUAGE plpgsql AS $$
+BEGIN
+    _row.task := _task;
+    _row.position := nextval('numbers');
+    _row.workflow := id_of(_step.workflow);
+    _row.workflow_queue := own_queue();
+    _row.number := _step.number;
+    _row.part := _step.part;
+    _row.is_shared := _is_shared;
+    _row.is_pivot := _step.kind = 'pivot';
+    _row.has_dropped := false;
+END $$;
+
+-- Stores that each step has created the task at its position in `_ids`.
+CREATE FUNCTION adopt_tasks(_queue int, _steps new_step[], _ids text[]) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    WITH adopted AS (
+        INSERT INTO parents (task, queue, workflow, number, kind, inherits_protection)
+        SELECT id_of(_ids[ordinality]), _queue, workflow, number, kind, inherits_protection FROM unnest(_steps) WITH ORDINALITY
+        ON CONFLICT (task) DO UPDATE
+        SET workflow = excluded.workflow, number = excluded.number, kind = excluded.kind,
+            inherits_protection = excluded.inherits_protection, is_only_for_steps = true
+    )
+    INSERT INTO steps SELECT step.* FROM generate_subscripts(_ids, 1) AS n, step_row(_steps[n], id_of(_ids[n]), false) AS step;
+END $$;
+
+-- Fails a step that gets no task because of another one.
+CREATE FUNCTION refusal_of_step(_step new_step, _other text, _reason text) RETURNS step_end
+RETURN (step_row(_step, NULL, true), _other, 'failed', 'never_started',
+        to_json(format('not enqueued, because task %s %s', _other, _reason)))::step_end;
+
+CREATE FUNCTION refusal_of_arguments(_step new_step, _holder text) RETURNS step_end
+RETURN refusal_of_step(_step, _holder, 'has the same key but other arguments: use another key, or pass the same arguments');
+
+-- Lets a step end as another task does. 10,000 is `MAX_WAITING_STEPS`.
+--
+-- Like the following functions, this returns the end of the step if that is known already, and otherwise NULL.
+CREATE FUNCTION share_task(_step new_step, _task tasks) RETURNS step_end LANGUAGE plpgsql AS $$
+BEGIN
+    IF (SELECT count(*) FROM steps WHERE task = _task.id) >= 10000 THEN
+        RETURN refusal_of_step(_step, _task.public_id, 'holds its key, and 10000 steps already wait for that task');
+    END IF;
+    UPDATE tasks SET is_shared = true WHERE id = _task.id AND NOT is_shared AND status <> 'succeeded';
+    IF _task.status > 'running' THEN
+        RETURN (step_row(_step, _task.id, true), _task.public_id, _task.status, failure_stage(_task, _task.status),
+                end_value(_task.status, _task.result, _task.failures))::step_end;
+    END IF;
+    INSERT INTO steps SELECT * FROM step_row(_step, _task.id, true);
+    RETURN NULL;
+END $$;
+
+-- See `WorkflowStep::declared_at` and `WorkflowStep::first_after_requeue`.
+CREATE FUNCTION gives_up_keys(_holder tasks, _step new_step) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    _parent parents := parent_of(_holder.id);
+    _is_repeated boolean := _holder.status > 'succeeded' OR _holder.status = 'succeeded' AND _step.kind IN ('undoable', 'cleanup');
+BEGIN
+    RETURN (_holder.finished_at < from_millis(_step.declared_at_ms)
+            OR _is_repeated AND _parent.workflow = _step.workflow AND _parent.number < _step.first_after_requeue) IS TRUE;
+END $$;
+
+CREATE FUNCTION create_step(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end LANGUAGE plpgsql AS $$
+DECLARE
+    _outcome json := coalesce(task_of_key(_queue, _call, _payload), insert_task(_queue, _call, _payload));
+    _holder tasks;
+BEGIN
+    IF json_typeof(_outcome) = 'string' THEN
+        PERFORM adopt_tasks(_queue.id, ARRAY[_step], ARRAY[_outcome #>> '{}']);
+        RETURN NULL;
+    END IF;
+
+    _holder := lock_record(_outcome ->> 'holder');
+    IF _holder.id IS NULL THEN
+        RETURN refusal_of_step(_step, _outcome ->> 'holder', 'holds its unique key, and its record is deleted');
+    ELSIF gives_up_keys(_holder, _step) THEN
+        IF release_idempotency_key(_holder) THEN
+            RETURN create_step(_queue, _call, _step, _payload);
+        END IF;
+    END IF;
+    IF (_outcome ->> 'other_arguments')::boolean THEN
+        RETURN refusal_of_arguments(_step, _holder.public_id);
+    ELSIF 'undoable' IN (_step.kind, (parent_of(_holder.id)).kind) THEN
+        RETURN refusal_of_step(_step, _holder.public_id,
+                               'has the same key, and a step with a compensation cannot be shared: give each call its own key');
+    END IF;
+    RETURN share_task(_step, _holder);
+END $$;
+
+CREATE FUNCTION create_detached(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end LANGUAGE plpgsql AS $$
+DECLARE
+    _holder text := holder_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names);
+    _outcome json := coalesce(task_of_key(_queue, _call, _payload), insert_task(_queue, _call, _payload));
+BEGIN
+    IF _holder IS NOT NULL AND _step.kind = 'detached' AND (_outcome ->> 'other_arguments')::boolean THEN
+        RETURN refusal_of_arguments(_step, _holder);
+    END IF;
+    RETURN NULL;
+END $$;
+
+-- Returns true if the unsuccessful task of a reopened step is a workflow that can continue for this call.
+CREATE FUNCTION can_continue(_task tasks, _call call, _payload bytea) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    IF NOT _task.workflow_started OR _task.is_pruned THEN
+        RETURN false;
+    ELSIF _task.status = 'cancelled' AND holder_of(_task.queue, '{idempotency}', _call.idempotency_key, _call.names) <> _task.public_id THEN
+        -- It has released its key, and another task has taken that.
+        RETURN false;
+    END IF;
+    -- Its group and its keys were built from its own arguments.
+    RETURN (workflow_of(_task.id)).has_continued OR coalesce(_task.payload_hash = _call.payload_hash, _task.payload = _payload)
+        OR (_task.idempotency_key, _task.unique_key, _task.group_name)
+           IS NOT DISTINCT FROM (_call.idempotency_key, _call.unique_key, coalesce(_call.group_name, ''));
+END $$;
+
+-- See `WorkflowStep::previous`.
+CREATE FUNCTION reopen_step(_queue queues, _call call, _step new_step, _payload bytea) RETURNS step_end LANGUAGE plpgsql AS $$
+DECLARE
+    _previous tasks := lock_record(_step.previous);
+    _action action;
+BEGIN
+    IF _previous.status <= 'succeeded' THEN
+        RETURN share_task(_step, _previous);
+    ELSIF _previous.id IS NULL OR NOT can_continue(_previous, _call, _payload) THEN
+        RETURN create_step(_queue, _call, _step, _payload);
+    ELSIF has_steps(_previous.id) THEN
+        RETURN refusal_of_step(_step, _previous.public_id, 'has steps that have not ended');
+    ELSIF key_conflict(_previous) IS NOT NULL THEN
+        RETURN refusal_of_step(_step, key_conflict(_previous), 'holds one of its keys');
+    END IF;
+
+    _action.mode := 'continue';
+    _action.payload_hash := _call.payload_hash;
+    _action.has_secrets := _call.has_secrets IS TRUE;
+    PERFORM requeue(_previous, _action, CASE WHEN NOT (workflow_of(_previous.id)).has_continued THEN _payload END);
+    UPDATE tasks SET is_step = true WHERE id = _previous.id;
+    PERFORM adopt_tasks(_previous.queue, ARRAY[_step], ARRAY[_previous.public_id]);
+    RETURN NULL;
+END $$;
+
+-- A batch has either one call, or steps in one queue that can meet no other task.
+CREATE FUNCTION enqueue_steps(_batches jsonb, _payloads bytea[]) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _batch record;
+    _queue queues;
+    _end step_end;
+    _ends step_end[];
+BEGIN
+    FOR _batch IN SELECT * FROM jsonb_to_recordset(_batches) AS batch (queue text, is_plain boolean, calls call[], steps new_step[]) LOOP
+        SELECT * INTO _queue FROM queues WHERE name = _batch.queue;
+        IF _batch.is_plain THEN
+            PERFORM adopt_tasks(_queue.id, _batch.steps, insert_tasks(_queue, _batch.calls, _payloads));
+        ELSE
+            _end := CASE
+                WHEN _batch.calls[1].is_step IS NOT TRUE THEN create_detached(_queue, _batch.calls[1], _batch.steps[1], _payloads[1])
+                WHEN _batch.steps[1].previous IS NULL THEN create_step(_queue, _batch.calls[1], _batch.steps[1], _payloads[1])
+                ELSE reopen_step(_queue, _batch.calls[1], _batch.steps[1], _payloads[1]) END;
+            IF _end.task IS NOT NULL THEN
+                _ends := _ends || _end;
+            END IF;
+        END IF;
+        _payloads := _payloads[cardinality(_batch.calls) + 1:];
+    END LOOP;
+    PERFORM record_ends(_ends);
+END $$;
+
+CREATE FUNCTION advance(_queue queues, _request jsonb, _attachments bytea[]) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    _lease lease := jsonb_populate_record(NULL::lease, _request);
+    _task tasks := lock_task((SELECT id FROM leased_task(_lease)));
+    _writes bigint := coalesce((workflow_of(_task.id)).writes, 0);
+    _arguments bytea := _attachments[1];  -- NULL unless it continues as new
+    _entry bytea := _attachments[2];
+    _rest bytea[] := _attachments[3:];    -- the entries that a replacement keeps, or else the payloads of the tasks
+BEGIN
+    IF _task.lease IS NULL THEN
+        RETURN false;
+    ELSIF _writes > (_request -> 'writes')::bigint THEN
+        -- The reply to an earlier copy of this call was lost.
+        RETURN true;
+    ELSIF _writes < (_request -> 'writes')::bigint OR NOT has_cursor(_task.id, _request -> 'read') THEN
+        RETURN false;
+    ELSIF _task.cancel_reason IS NOT NULL AND ((_request -> 'unless_cancelled')::boolean OR NOT _task.workflow_started) THEN
+        RETURN false;
+    ELSIF NOT also_lock_all(_request -> 'other_queues') THEN
+        RETURN NULL;
+    END IF;
+
+    IF NOT _task.workflow_started THEN
+        INSERT INTO workflows (task, queue) VALUES (_task.id, _queue.id) ON CONFLICT DO NOTHING;
+        UPDATE tasks SET workflow = true, workflow_started = true, max_attempts = NULL, timeout_ms = NULL, expires_at = NULL WHERE id = _task.id;
+    END IF;
+    UPDATE workflows
+    SET writes = writes + 1, handled_signals = (_request -> 'handled_signals')::bigint,
+        has_unreadable_signals = (_request -> 'has_unreadable_signals')::boolean, has_continued = has_continued OR _arguments IS NOT NULL,
+        has_committed = (has_committed OR _request @> '{"milestone": "committed"}') AND NOT _request ? 'replacement_times'
+    WHERE task = _task.id;
+    IF _request ->> 'milestone' = 'compensating' THEN
+        PERFORM forbid_revival(_task);
+    END IF;
+
+    IF _request ? 'replacement_times' THEN
+        PERFORM replace_history(_task.id, (_request #> '{read,position}')::int, _entry || _rest, _request -> 'replacement_times');
+        UPDATE tasks SET payload = _arguments, payload_hash = (_request -> 'payload_hash')::bigint, has_secrets = (_request -> 'has_secrets')::boolean
+        WHERE id = _task.id AND _arguments IS NOT NULL;
+    ELSE
+        PERFORM append_entries(_task.id, ARRAY[convert_from(_entry, 'UTF8')]);
+        PERFORM enqueue_steps(_request -> 'batches', _rest);
+    END IF;
+    RETURN true;
+END $$;

@@ -1,0 +1,139 @@
+-- The history of a workflow, its signals, and how it is suspended and woken. The caller holds the lock of its queue.
+
+-- All fields are NULL for a task without a history.
+CREATE FUNCTION workflow_of(_task bigint, OUT _workflow workflows) LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    SELECT * INTO _workflow FROM workflows WHERE task = _task;
+END $$;
+
+CREATE FUNCTION has_history(_task bigint) RETURNS boolean STABLE RETURN (workflow_of(_task)).task IS NOT NULL;
+
+CREATE FUNCTION has_committed(_task tasks) RETURNS boolean STABLE RETURN _task.workflow_started AND (workflow_of(_task.id)).has_committed;
+
+CREATE FUNCTION history_length(_workflow bigint) RETURNS int LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN coalesce((SELECT position FROM history WHERE task = _workflow ORDER BY position DESC LIMIT 1), 0);
+END $$;
+
+CREATE FUNCTION append_entries(_workflow bigint, _entries text[], _at timestamptz DEFAULT clock()) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _length int := history_length(_workflow);
+BEGIN
+    INSERT INTO history (task, position, at, entry)
+    SELECT _workflow, _length + ordinality, _at, entry FROM unnest(_entries) WITH ORDINALITY AS own (entry);
+END $$;
+
+CREATE FUNCTION append_entry(_workflow bigint, _kind text, _fields json) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM append_entries(_workflow, ARRAY[unescaped(json_build_object(_kind, _fields))]);
+END $$;
+
+-- Returns a `HistoryCursor`.
+CREATE FUNCTION cursor_at(_workflow bigint, _position bigint) RETURNS jsonb LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN coalesce((SELECT jsonb_build_object('position', position, 'fingerprint', nonce::text) FROM history
+                     WHERE task = _workflow AND position = _position), '{"position": 0, "fingerprint": ""}');
+END $$;
+
+CREATE FUNCTION has_cursor(_workflow bigint, _cursor jsonb) RETURNS boolean STABLE
+RETURN cursor_at(_workflow, (_cursor -> 'position')::bigint) = _cursor;
+
+-- It is STABLE, so all its statements have one snapshot.
+CREATE FUNCTION read_history(_request jsonb, _now timestamptz, OUT _reply reply) LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    _own workflows := workflow_of((SELECT id FROM find_task(_request ->> 'workflow', _now)));
+    _known bigint := CASE WHEN has_cursor(_own.task, _request -> 'after') THEN _request #> '{after,position}' ELSE '0' END;
+BEGIN
+    SELECT json_build_object('now', to_millis(_now), 'times', coalesce(array_agg(to_millis(at)), '{}'),
+                             'end', cursor_at(_own.task, _known + count(*)),
+                             'writes', coalesce(_own.writes, 0), 'wakes', coalesce(_own.wakes, 0), 'signals', coalesce(_own.signals, 0)),
+           array_agg(convert_to(entry, 'UTF8'))
+    INTO _reply FROM (SELECT * FROM history WHERE task = _own.task AND position > _known ORDER BY position) AS entries;
+END $$;
+
+-- Replaces the first `_count` entries. A new entry without a time gets the current one.
+CREATE FUNCTION replace_history(_workflow bigint, _count int, _entries bytea[], _times jsonb) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _later history[] := ARRAY(SELECT history FROM history WHERE task = _workflow AND position > _count ORDER BY position);
+BEGIN
+    DELETE FROM history WHERE task = _workflow;
+    INSERT INTO history (task, position, at, entry)
+    SELECT _workflow, ordinality, coalesce(from_millis((_times ->> ordinality::int - 1)::bigint), clock()), convert_from(entry, 'UTF8')
+    FROM unnest(_entries) WITH ORDINALITY AS own (entry)
+    UNION ALL
+    SELECT _workflow, cardinality(_entries) + ordinality, at, entry FROM unnest(_later) WITH ORDINALITY;
+END $$;
+
+-- Makes a workflow due that waits for an entry, a retry or a time.
+CREATE FUNCTION resume(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    _task.due_at := clock();
+    _task.waiting_since := _task.due_at;
+    _task.due_is_absolute := false;
+    PERFORM save(_task), track_resumption(_task);
+END $$;
+
+-- Counts reasons to resume a workflow, and resumes it if it is suspended.
+CREATE FUNCTION wake(_workflow bigint, _reasons bigint DEFAULT 1) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _is_suspended boolean;
+BEGIN
+    UPDATE workflows SET wakes = wakes + _reasons WHERE task = _workflow RETURNING waits_for IS NOT NULL INTO _is_suspended;
+    IF _is_suspended THEN
+        PERFORM resume(lock_task(_workflow));
+    END IF;
+END $$;
+
+-- The workflow is due at once if it has not read all reasons to resume.
+CREATE FUNCTION suspend(_task tasks, _suspension jsonb) RETURNS status LANGUAGE plpgsql AS $$
+DECLARE
+    _own workflows := workflow_of(_task.id);
+BEGIN
+    -- It has made progress, so the next failure is the first.
+    _task.attempt := 1;
+    _task.failing_since := NULL;
+    IF (coalesce(_own.wakes, 0), coalesce(_own.writes, 0)) <> ((_suspension -> 'wakes')::bigint, (_suspension -> 'writes')::bigint) THEN
+        RETURN delay(_task, 'waiting', clock(), 'suspended');
+    END IF;
+    _task.due_is_absolute := true;
+    PERFORM delay(_task, 'waiting', coalesce(from_millis((_suspension -> 'until')::bigint), 'infinity'), 'suspended');
+    UPDATE workflows SET waits_for = _suspension ->> 'waits_for' WHERE task = _task.id;
+    RETURN 'waiting';
+END $$;
+
+-- Returns a `SignalOutcome`. 1,000 is `MAX_UNREAD_SIGNALS`.
+CREATE FUNCTION add_signal(_queue int, _workflow text, _entry bytea, _age_ms bigint) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _task tasks := lock_task((SELECT id FROM find_task(_workflow, _now) WHERE queue = _queue));
+BEGIN
+    IF _task.id IS NULL THEN
+        RETURN '"not_found"';
+    ELSIF _task.status > 'running' AND NOT is_dead_letter(_task) THEN
+        RETURN jsonb_build_object('finished', _task.status);
+    END IF;
+    INSERT INTO workflows AS old (task, queue, signals) VALUES (_task.id, _queue, 1)
+    ON CONFLICT (task) DO UPDATE SET signals = old.signals + 1 WHERE old.signals - old.handled_signals < 1000;
+    IF NOT FOUND THEN
+        RETURN '"too_many"';
+    END IF;
+    PERFORM append_entries(_task.id, ARRAY[convert_from(_entry, 'UTF8')], _now - millis(_age_ms)), wake(_task.id);
+    RETURN '"stored"';
+END $$;
+
+-- A receipt recognizes a repeated call, for `RELEASED_RECEIPT_RETENTION`.
+CREATE FUNCTION signal(_queue queues, _request jsonb, _entry bytea) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    _token text := concat_ws(' ', 'signal', _request ->> 'workflow', _request ->> 'id');
+    _outcome jsonb := '"stored"';
+BEGIN
+    IF receipt_age(_queue.id, _token) IS NULL THEN
+        _outcome := add_signal(_queue.id, _request ->> 'workflow', _entry, 0);
+        PERFORM add_receipt(_queue.id, _token, '10 min') WHERE _outcome = '"stored"';
+    END IF;
+    RETURN _outcome;
+END $$;
+
+CREATE FUNCTION with_unreadable_signals(_queue int, _limit bigint) RETURNS json STABLE
+RETURN to_json(ARRAY(SELECT public_id FROM workflows, task_with_id(task) AS own
+                     WHERE workflows.queue = _queue AND has_unreadable_signals AND status <= 'running' LIMIT _limit));

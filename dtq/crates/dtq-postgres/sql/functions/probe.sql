@@ -1,0 +1,136 @@
+-- `Store::probe` and `Store::describe`: the settings and conditions of the server that endanger tasks or slow them down.
+
+CREATE FUNCTION own_tables() RETURNS TABLE (id oid, name text) LANGUAGE sql STABLE AS $$
+    SELECT oid, format('%I.%I', current_schema, relname) FROM pg_class
+    WHERE relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = current_schema) AND relkind = 'r'
+$$;
+
+CREATE FUNCTION describe_process(_pid int) RETURNS text
+RETURN coalesce((SELECT format('process %s (user %s, application %L)', pid, usename, application_name) FROM pg_stat_activity WHERE pid = _pid),
+                'a prepared transaction');
+
+-- Stopping the workers would not uncover the tables, so after the installation this is only a warning.
+CREATE FUNCTION shadowing() RETURNS SETOF text LANGUAGE sql AS $$
+@shadowing@
+$$;
+
+CREATE FUNCTION unsafe_settings() RETURNS SETOF text LANGUAGE sql AS $$
+    SELECT format('%s is off: %s; set it to on', name, consequence) FROM (VALUES
+        ('fsync', 'a power loss can corrupt the database'),
+        ('full_page_writes', 'a power loss can corrupt the database, unless its storage never writes partial pages'),
+        ('synchronous_commit', 'a crash of the server can lose the most recent acknowledged tasks'),
+        ('autovacuum', 'dtq''s tables grow without limit')) AS needed (name, consequence)
+    WHERE current_setting(name) = 'off'
+    UNION ALL
+    SELECT 'synchronous_standby_names is set, and no replica is connected, so commits wait; start a replica, or clear that setting'
+    WHERE current_setting('synchronous_standby_names') <> '' AND current_setting('synchronous_commit') NOT IN ('off', 'local')
+      AND NOT EXISTS (SELECT FROM pg_stat_replication)
+$$;
+
+CREATE FUNCTION scarce_connections(_needed bigint) RETURNS SETOF text LANGUAGE sql AS $$
+    WITH clients AS (SELECT usename, datname FROM pg_stat_activity WHERE datname IS NOT NULL AND usename IS NOT NULL)
+    SELECT format('%s of %s connections are in use, and another worker needs up to %s; raise %s, lower pool_size in the URL, or use a pooler',
+                  used, most, _needed, what)
+    FROM (
+        SELECT 'max_connections', (SELECT count(*) FROM clients),
+               current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+        UNION ALL
+        SELECT 'the connection limit of this user', (SELECT count(*) FROM clients WHERE usename = rolname), rolconnlimit
+        FROM pg_roles WHERE rolname = session_user
+        UNION ALL
+        SELECT 'the connection limit of this database', (SELECT count(*) FROM clients WHERE datname = own.datname), datconnlimit
+        FROM pg_database AS own WHERE datname = current_database()
+    ) AS all_limits (what, used, most)
+    WHERE most >= 0 AND most - used < _needed
+$$;
+
+-- The age is counted in transactions, because an ordinary user cannot see when those of others began. Every snapshot is as old as the
+-- oldest transaction that has written, so such a transaction gets one more, and is the one that is named.
+CREATE FUNCTION old_snapshots() RETURNS SETOF text LANGUAGE sql AS $$
+    SELECT format('%s holds a snapshot that is %s transactions old: vacuum cannot remove newer dead rows, so dtq''s tables grow and claims '
+                  'slow down; end its transaction, or let its replica catch up', holder, lag)
+    FROM (
+        SELECT describe_process(pid), greatest(age(backend_xmin), age(backend_xid) + 1) FROM pg_stat_activity
+        WHERE usename IS NOT NULL AND (coalesce(datname = current_database(), true) OR backend_xid IS NOT NULL)
+        UNION ALL SELECT format('the replication slot %s', slot_name), age(xmin) FROM pg_replication_slots
+        UNION ALL SELECT format('the prepared transaction %L', gid), age(transaction) + 1 FROM pg_prepared_xacts
+    ) AS holders (holder, lag)
+    WHERE lag > 20000 ORDER BY lag DESC LIMIT 1
+$$;
+
+-- A task leaves two dead rows before it finishes. `changes` has hardly any live ones, and would always seem bloated.
+CREATE FUNCTION bloat() RETURNS SETOF text LANGUAGE sql AS $$
+    SELECT format('the table %s has %s dead rows and %s live ones; if this lasts for minutes, end old transactions, check that autovacuum '
+                  'keeps up, and run VACUUM %1$s', name, dead, live)
+    FROM own_tables(), pg_stat_get_dead_tuples(id) AS dead, pg_stat_get_live_tuples(id) AS live
+    WHERE dead > greatest(100000, 5 * live) AND id <> to_regclass('changes') ORDER BY dead DESC LIMIT 1
+$$;
+
+CREATE FUNCTION table_locks(_modes text[], _effect text) RETURNS SETOF text LANGUAGE sql AS $$
+    SELECT format('%s locks %s, so dtq cannot %s it', describe_process(pid), min(name), _effect)
+    FROM pg_locks JOIN own_tables() ON id = relation
+    WHERE locktype = 'relation' AND mode = ANY (_modes) AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+    GROUP BY pid
+$$;
+
+-- Finds the transactions that keep the row of a queue locked for half a second. Those of dtq take milliseconds.
+CREATE FUNCTION queue_locks() RETURNS SETOF text LANGUAGE plpgsql AS $$
+DECLARE
+    _holders xid[] := ARRAY(SELECT xmax FROM queues);
+BEGIN
+    FOR _check IN 1..25 LOOP
+        IF NOT EXISTS (SELECT FROM pg_locks WHERE transactionid = ANY (_holders)) THEN
+            RETURN;
+        END IF;
+        PERFORM pg_sleep(0.02);
+    END LOOP;
+    RETURN QUERY
+    SELECT format('%s holds the lock of queue %s; wait for its transaction, or end it', describe_process(pid), min(name))
+    FROM queues JOIN pg_locks ON transactionid = queues.xmax WHERE granted AND transactionid = ANY (_holders) GROUP BY pid;
+END $$;
+
+-- Finds rows in the built-in outbox for which there is no relay to report them.
+CREATE FUNCTION unrelayed_rows(_has_separate_outbox boolean) RETURNS SETOF text LANGUAGE sql AS $$
+    SELECT format('rows are waiting in %I.dtq_outbox (%s); %s', current_schema, count(*), CASE
+        WHEN _has_separate_outbox THEN 'a program lacks separate_outbox=true: correct its URL, and move the rows to your own outbox'
+        ELSE 'they are enqueued once a worker runs' END)
+    FROM dtq_outbox
+    WHERE _has_separate_outbox OR created_at < now() - interval '1 min' AND NOT EXISTS (SELECT FROM members WHERE NOT is_worker AND expires_at > now())
+    HAVING count(*) > 0
+$$;
+
+-- Returns the warnings, or raises an error if the store cannot work.
+CREATE FUNCTION probe(_request jsonb) RETURNS json LANGUAGE plpgsql SET enable_seqscan = on SET enable_hashjoin = on AS $$
+DECLARE
+    _has_separate_outbox boolean := _request -> 'separate_outbox';
+    _problem text;
+BEGIN
+    FOR _problem IN SELECT table_locks('{AccessExclusiveLock}', 'read') LOOP
+        RAISE object_in_use USING MESSAGE = _problem;
+    END LOOP;
+    FOR _problem IN
+        SELECT format('%I.%I is missing; run `migrate` as the owner of dtq''s tables', current_schema, name)
+        FROM unnest('@relations@'::text[]) AS name WHERE to_regclass(name) IS NULL
+        UNION ALL
+        SELECT format('row-level security hides rows of %s from this user; run ALTER TABLE %1$s DISABLE ROW LEVEL SECURITY', name)
+        FROM own_tables() WHERE row_security_active(id)
+    LOOP
+        RAISE SQLSTATE 'DQ000' USING MESSAGE = _problem;
+    END LOOP;
+    -- As after an import. The rows of that outbox would never be relayed, and `first_time` would forget its keys.
+    IF NOT _has_separate_outbox AND (SELECT has_postgres_outbox FROM identity) THEN
+        RAISE SQLSTATE 'DQ000' USING MESSAGE = 'the application already has its own outbox for this store; keep `app.outbox` and add '
+            'separate_outbox=true to the URL of every program, or follow "Switching to the built-in outbox" in the book';
+    END IF;
+
+    RETURN to_json(ARRAY(
+        SELECT unsafe_settings() UNION ALL SELECT shadowing() UNION ALL SELECT unrelayed_rows(_has_separate_outbox)
+        UNION ALL SELECT scarce_connections((_request -> 'connections')::bigint) UNION ALL SELECT old_snapshots() UNION ALL SELECT bloat()
+        UNION ALL SELECT table_locks('{ShareLock,ShareRowExclusiveLock,ExclusiveLock}', 'write to') || '; wait for its transaction, or end it'
+        UNION ALL SELECT queue_locks()));
+END $$;
+
+CREATE FUNCTION describe_server(_settings text[]) RETURNS json SET enable_seqscan = on
+RETURN json_build_object('now', to_millis(clock()), 'version', split_part(current_setting('server_version'), ' ', 1),
+                         'settings', ARRAY(SELECT current_setting(unnest(_settings))),
+                         'size_bytes', (SELECT sum(pg_total_relation_size(id)) FROM own_tables()));

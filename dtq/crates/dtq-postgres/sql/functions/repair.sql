@@ -1,0 +1,102 @@
+-- Recovers from changes that dtq did not make.
+
+-- Logical replication copies rows, but not sequences. Positions and leases are newer than the last id, so this leaves a wide gap.
+CREATE FUNCTION catch_up_numbers() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _last_id bigint := coalesce((SELECT id FROM tasks ORDER BY id DESC LIMIT 1),
+                                greatest((SELECT max(number) FROM changes), (SELECT max(number) FROM versions)));
+BEGIN
+    IF _last_id >= (SELECT last_value + is_called::int FROM numbers) THEN
+        PERFORM lock_named('numbers');
+        PERFORM setval('numbers', _last_id + 1000000000) FROM numbers WHERE _last_id >= last_value + is_called::int;
+    END IF;
+END $$;
+
+-- Returns what the counts of a queue lack. Every transition changes both sides alike, so this needs no lock.
+CREATE FUNCTION count_errors(_queue int) RETURNS TABLE (name text, error numeric) LANGUAGE sql STABLE AS $$
+    WITH actual AS (
+        SELECT count(*) FILTER (WHERE status = 'delayed') AS delayed, count(*) FILTER (WHERE status = 'retrying') AS retrying,
+               count(*) FILTER (WHERE status = 'waiting') AS waiting, count(*) FILTER (WHERE status = 'queued') AS queued,
+               count(*) FILTER (WHERE status = 'running') AS running, coalesce(sum(prunable_bytes), 0) AS prunable_bytes,
+               count(*) FILTER (WHERE status = 'dead_lettered' AND discarded_at IS NULL) AS dead_letters
+        FROM tasks WHERE queue = _queue
+    )
+    SELECT key, value::numeric - coalesce((counted -> key)::numeric, 0) FROM actual, jsonb_each(to_jsonb(actual)), counts_of(_queue) AS counted
+$$;
+
+CREATE FUNCTION is_missing(_task bigint) RETURNS boolean STABLE RETURN NOT EXISTS (SELECT FROM tasks WHERE id = _task);
+
+-- Builds the counts and the turns of a queue from its tasks, and deletes what belongs to missing tasks.
+CREATE FUNCTION rebuild(_queue int) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM add_queue_rows(_queue);
+    DELETE FROM turns WHERE queue = _queue;
+    PERFORM join_turns(_queue, ARRAY(SELECT (name, group_name, level)::lane FROM tasks
+                                     WHERE queue = _queue AND has_group AND level >= 0 AND position IS NOT NULL ORDER BY position));
+    PERFORM leave_order(ARRAY(SELECT task FROM order_members WHERE queue = _queue AND is_missing(task)));
+    DELETE FROM keys WHERE queue = _queue AND expires_at IS NULL AND is_missing(id_of(holder));
+    PERFORM FROM totals WHERE queue = _queue FOR UPDATE;
+    UPDATE totals SET counts = counts || (SELECT jsonb_object_agg(name, coalesce((counts -> name)::numeric, 0) + error) FROM count_errors(_queue))
+    WHERE queue = _queue;
+END $$;
+
+CREATE FUNCTION needs_rebuild(_queue int) RETURNS boolean STABLE
+RETURN EXISTS (SELECT FROM count_errors(_queue) WHERE error <> 0)
+    OR NOT EXISTS (SELECT FROM claim_states JOIN totals USING (queue) JOIN notifications USING (queue) WHERE queue = _queue)
+    OR EXISTS (SELECT FROM (
+           SELECT name, group_name, level, -queued FROM turns WHERE queue = _queue
+           UNION ALL SELECT name, group_name, level, 1 FROM tasks WHERE queue = _queue AND has_group AND level >= 0 AND position IS NOT NULL
+       ) AS lanes (name, group_name, level, tasks) GROUP BY name, group_name, level HAVING sum(tasks) <> 0);
+
+-- Gives tasks a queue again whose own row was deleted. An enqueue may have created another one with its name since.
+CREATE FUNCTION restore_queue(_id int, _name text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _other int := (SELECT id FROM queues WHERE name = _name FOR NO KEY UPDATE);
+BEGIN
+    IF _other IS NULL THEN
+        INSERT INTO queues (id, name) VALUES (_id, _name);
+        RETURN;
+    END IF;
+    UPDATE tasks SET queue = _other WHERE queue = _id;
+    UPDATE order_members SET queue = _other WHERE queue = _id;
+    UPDATE workflows SET queue = _other WHERE queue = _id;
+    UPDATE parents SET queue = _other WHERE queue = _id;
+    UPDATE steps SET workflow_queue = _other WHERE workflow_queue = _id;
+    UPDATE keys AS own SET queue = _other WHERE queue = _id AND NOT EXISTS (SELECT FROM keys_named(_other, own.key, ARRAY[own.name]));
+END $$;
+
+-- Returns true if anything was wrong. Only then does it take locks.
+CREATE FUNCTION repair() RETURNS boolean LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+DECLARE
+    _queue int;
+    _queues int[];
+    _step steps;
+BEGIN
+    -- The id of a task begins with the name of its queue.
+    PERFORM restore_queue(queue, substring(min(public_id), '^(.*):')) FROM tasks WHERE queue NOT IN (SELECT id FROM queues) GROUP BY queue;
+    _queues := ARRAY(SELECT id FROM queues WHERE needs_rebuild(id) ORDER BY id);
+    IF _queues = '{}' THEN
+        RETURN false;
+    END IF;
+
+    PERFORM catch_up_numbers();
+    PERFORM FROM queues ORDER BY id FOR NO KEY UPDATE;
+    FOREACH _queue IN ARRAY _queues LOOP
+        PERFORM rebuild(_queue);
+    END LOOP;
+    PERFORM delete_details(ARRAY(SELECT task FROM (SELECT task FROM reports UNION SELECT task FROM workflows UNION SELECT task FROM parents) AS known
+                                 WHERE is_missing(task)));
+    FOR _step IN DELETE FROM steps WHERE is_missing(task) RETURNING * LOOP
+        PERFORM record_ends(ARRAY[(_step, NULL, 'failed', 'in_doubt', '"its task was deleted from the database"')::step_end]);
+    END LOOP;
+    RETURN true;
+END $$;
+
+-- An upgrade keeps the trigger, because dropping it would wait for every reader of the table.
+CREATE OR REPLACE FUNCTION repair_after_truncation() RETURNS trigger LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+BEGIN
+    PERFORM repair();
+    RETURN NULL;
+END $$;
+
+CREATE OR REPLACE TRIGGER repair_after_truncation AFTER TRUNCATE ON tasks EXECUTE FUNCTION repair_after_truncation();

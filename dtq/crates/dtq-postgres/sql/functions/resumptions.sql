@@ -1,0 +1,91 @@
+-- The claim of started workflows, see `ClaimKind::Resumptions`. They have their own levels and their own index of due times, so they
+-- never wait behind other tasks.
+
+-- Call this whenever the status or the due time of a started workflow has changed. That also ends its suspension or its attempt.
+CREATE FUNCTION track_resumption(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE workflows
+    SET waits_for = NULL, is_interrupted = false,
+        resume_at = CASE WHEN _task.cancel_reason IS NOT NULL AND _task.due_at <= clock() THEN '-infinity' ELSE nullif(_task.due_at, 'infinity') END
+    WHERE task = _task.id;
+    IF _task.due_at < 'infinity' OR _task.level < -1 THEN
+        PERFORM note_work(_task.queue, 'resumptions');
+    END IF;
+END $$;
+
+-- A pause stops all but the cancelled ones.
+CREATE FUNCTION ready_resumptions(_queue queues, _count int) RETURNS SETOF bigint LANGUAGE sql STABLE AS $$
+    SELECT id FROM unnest('{f,t}'::boolean[]) AS kind, LATERAL (
+        SELECT id, level, position FROM tasks
+        WHERE queue = _queue.id AND has_group = kind AND level <= resumption_level(_queue.pause IS NOT NULL) AND position IS NOT NULL
+        ORDER BY level, position LIMIT _count) AS first
+    ORDER BY level, position LIMIT _count
+$$;
+
+CREATE FUNCTION next_resumption(_queue queues) RETURNS timestamptz LANGUAGE plpgsql AS $$
+DECLARE
+    _first timestamptz := (SELECT resume_at FROM workflows WHERE queue = _queue.id AND resume_at IS NOT NULL ORDER BY resume_at LIMIT 1);
+BEGIN
+    IF _first = '-infinity' OR EXISTS (SELECT FROM ready_resumptions(_queue, 1)) THEN
+        RETURN clock();
+    END IF;
+    RETURN CASE WHEN _queue.pause IS NULL THEN _first END;
+END $$;
+
+CREATE FUNCTION start_resumptions(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
+DECLARE
+    _due_by timestamptz := CASE WHEN _queue.pause IS NULL THEN clock() ELSE '-infinity' END;
+    _id bigint;
+    _task tasks;
+    _ids bigint[];
+BEGIN
+    FOR _id IN SELECT task FROM workflows WHERE queue = _queue.id AND resume_at <= _due_by ORDER BY resume_at, task LIMIT batch_size() LOOP
+        _task := lock_task(_id);
+        IF _task.status < 'queued' THEN
+            PERFORM promote(_task);
+        ELSE
+            -- Its task was changed or deleted by hand.
+            UPDATE workflows SET resume_at = NULL WHERE task = _id;
+        END IF;
+    END LOOP;
+
+    FOR _id IN SELECT * FROM ready_resumptions(_queue, _claim.slots) LOOP
+        EXIT WHEN _claim.bytes_left <= 0;
+        _task := lock_task(_id);
+        IF _task.name = ANY (_claim.unknown) THEN
+            _task.is_reclaimed := false;
+            PERFORM set_status(_task, 'queued', NULL, level_of(_task.priority));
+        ELSE
+            _ids := _ids || _id;
+            _claim.bytes_left := _claim.bytes_left - length(_task.payload);
+        END IF;
+    END LOOP;
+    _claim := start_tasks(_claim, _ids);
+END $$;
+
+CREATE FUNCTION claim_resumptions(_queue queues, _request jsonb, _events_to_keep bigint) RETURNS reply LANGUAGE plpgsql AS $$
+DECLARE
+    _claim claim := new_claim(_queue.id, _request, _is_for_resumptions => true);
+    _report claim_report;
+    _next timestamptz;
+    _result record;
+BEGIN
+    PERFORM clean_up_after(_queue.id, '1 s', _events_to_keep) WHERE clock_was_set_back(_queue.id);
+    _next := next_resumption(_queue);
+    IF _next <= clock() OR _claim.holding IS NOT NULL THEN
+        _queue := lock_queue(_queue.id);
+        IF _claim.holding IS NOT NULL THEN
+            _result := redeliver(_claim);
+            _claim := _result._claim;
+            _report.more := _result._more;
+        END IF;
+        _claim := start_resumptions(_claim, _queue);
+        _next := next_resumption(_queue);
+        -- Other workers need no notification of workflows that this claim has promoted and then taken.
+        PERFORM set_config('dtq.resumptions', '', true) WHERE (_next <= clock()) IS NOT TRUE;
+    END IF;
+    _report.next_due_ms := millis_until(_next);
+    _report.more := (_report.more OR _report.next_due_ms = 0) IS TRUE;
+    _report.paused := _queue.pause IS NOT NULL AND NOT _report.more;
+    RETURN claim_reply(_claim, _report);
+END $$;

@@ -1,0 +1,107 @@
+-- Creates, upgrades or repairs the tables and functions of dtq, in schema version @version@. It can run again at any time.
+--
+-- This is one statement, so a tool that continues after an error neither creates nor grants anything.
+DO $install$
+DECLARE
+    _users text[] := ARRAY[@users@]::text[];
+    _callers_path text := pg_catalog.current_setting('search_path');
+    _callers_timeout text := pg_catalog.current_setting('lock_timeout');
+    _namespace oid;
+    _is_store boolean;
+    _is_used boolean;
+    _installed int;
+    _functions text[];
+    _types text[];
+    _lacks_tables boolean;
+    _lacks_functions boolean;
+    _shadowing text;
+    _text text;
+BEGIN
+SET LOCAL search_path = pg_catalog, pg_temp;
+_shadowing := (
+@shadowing@
+);
+
+-- The second attempt finds the store that another process has created meanwhile.
+FOR _attempt IN 1..2 LOOP
+    SELECT oid, EXISTS (SELECT FROM pg_class WHERE relnamespace = own.oid AND relname = 'schema_version' AND relkind = 'v'),
+           EXISTS (SELECT FROM pg_class WHERE relnamespace = own.oid UNION ALL SELECT FROM pg_proc WHERE pronamespace = own.oid)
+    INTO _namespace, _is_store, _is_used FROM pg_namespace AS own WHERE nspname = '@name@';
+    _text := CASE
+        WHEN _is_store THEN CASE WHEN _users <> '{}' THEN _shadowing END
+        WHEN _is_used THEN 'the schema @name@ has functions or tables of another program; give dtq its own with schema=NAME in the URL'
+        WHEN current_setting('server_version_num')::int < 140000 THEN
+            format('it runs Postgres %s; upgrade it to version 14 or later', current_setting('server_version'))
+        WHEN getdatabaseencoding() NOT IN ('UTF8', 'SQL_ASCII') THEN
+            format('the database has the encoding %s, which cannot store all text; use a database with UTF8', getdatabaseencoding())
+        ELSE _shadowing END;
+    IF _text IS NOT NULL THEN
+        RAISE SQLSTATE 'DQ000' USING MESSAGE = _text;
+    END IF;
+    EXIT WHEN _is_store;
+
+    BEGIN
+        -- `IF NOT EXISTS` would need the right to create schemas, even if an administrator has created this one.
+        IF _namespace IS NULL THEN
+            CREATE SCHEMA @schema@;
+        END IF;
+        CREATE VIEW @schema@.schema_version AS SELECT 0 AS oldest, 0 AS newest, '{}'::text[] AS functions, '{}'::text[] AS types;
+        EXIT;
+    EXCEPTION WHEN unique_violation OR duplicate_schema OR duplicate_table OR duplicate_object THEN
+        CONTINUE;
+    END;
+END LOOP;
+
+-- Migrations take turns. For any further lock they wait only briefly, because other statements queue up behind them.
+LOCK @schema@.schema_version IN SHARE UPDATE EXCLUSIVE MODE;
+SET LOCAL lock_timeout = '3s';
+SELECT newest, functions, types INTO _installed, _functions, _types FROM @schema@.schema_version;
+SET LOCAL search_path = @schema@, pg_temp;
+_lacks_tables := _installed = @version@ AND NOT '@relations@' <@ ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = _namespace);
+_lacks_functions := _installed = @version@ AND NOT _functions || '{run}' <@ ARRAY(SELECT proname::text FROM pg_proc WHERE pronamespace = _namespace);
+
+IF _installed < @version@ OR _lacks_tables OR _lacks_functions THEN
+
+-- A program can use the store if its own schema version is between `oldest` and `newest`. Each call reads this view first, so replacing
+-- it waits for the running calls, and lets new ones wait.
+CREATE OR REPLACE VIEW schema_version AS
+SELECT @oldest_version@ AS oldest, @version@ AS newest, '@routines@'::text[] AS functions, '@types@'::text[] AS types;
+
+-- These hold no data, so each version replaces them all. That fails if an object of the application depends on one.
+FOR _text IN
+    SELECT 'DROP ROUTINE ' || string_agg(oid::regprocedure::text, ', ') FROM pg_proc
+    WHERE pronamespace = _namespace AND proname = ANY (_functions) HAVING count(*) > 0
+    UNION ALL
+    SELECT 'DROP TYPE ' || string_agg(oid::regtype::text, ', ') FROM pg_type
+    WHERE typnamespace = _namespace AND typname = ANY (_types) HAVING count(*) > 0
+LOOP
+    EXECUTE _text;
+END LOOP;
+
+@migrations@
+@functions@
+-- Earlier users need the new objects, too.
+_users := _users || ARRAY(SELECT DISTINCT rolname::text FROM pg_class, aclexplode(relacl) JOIN pg_roles ON pg_roles.oid = grantee
+                          WHERE pg_class.oid = 'schema_version'::regclass AND privilege_type = 'UPDATE' AND grantee <> relowner);
+PERFORM set_config('dtq.migration', CASE _installed WHEN 0 THEN 'created' WHEN @version@ THEN 'repaired' ELSE 'upgraded' END, true);
+
+END IF;
+
+-- Anyone else's GRANT would only give a warning.
+IF _users <> '{}' AND NOT pg_has_role((SELECT relowner FROM pg_class WHERE oid = 'schema_version'::regclass), 'USAGE') THEN
+    RAISE SQLSTATE 'DQ000' USING MESSAGE = 'only the owner of dtq''s tables can grant rights on them: connect as that user';
+END IF;
+FOREACH _text IN ARRAY _users LOOP
+    IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = _text) THEN
+        RAISE SQLSTATE 'DQ000' USING MESSAGE = format('the role %I does not exist: create it, or correct --grant', _text);
+    END IF;
+    EXECUTE format('
+GRANT USAGE ON SCHEMA @schema@ TO %1$I;
+GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA @schema@ TO %1$I;
+GRANT SELECT, UPDATE ON ALL SEQUENCES IN SCHEMA @schema@ TO %1$I;
+GRANT EXECUTE ON ALL ROUTINES IN SCHEMA @schema@ TO %1$I;
+', _text);
+END LOOP;
+
+PERFORM set_config('lock_timeout', _callers_timeout, true), set_config('search_path', _callers_path, true);
+END $install$;

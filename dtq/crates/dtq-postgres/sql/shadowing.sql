@@ -1,0 +1,16 @@
+-- Finds a search path in which dtq's tables would hide those of the application: that of this connection, or for each role its most
+-- specific setting or else the default, which begins with the schema that has the role's name.
+SELECT 'the schema @name@ precedes another one in the search path of the role ' || role || ' (' || path || '), '
+    || 'so its tables can hide those of the application; give a new store another schema with schema=NAME in the URL, '
+    || 'or remove this one from the path; for the default path, run ALTER ROLE ' || quote_ident(role) || ' SET search_path = public'
+FROM (
+    SELECT current_user::text AS role, reset_val AS path FROM pg_settings WHERE name = 'search_path'
+    UNION ALL
+    SELECT rolname::text, coalesce((
+        SELECT substring(setting, '=(.*)') FROM pg_db_role_setting, unnest(setconfig) AS setting
+        WHERE starts_with(setting, 'search_path=') AND setrole IN (0, pg_roles.oid)
+          AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+        ORDER BY setrole DESC, setdatabase DESC LIMIT 1
+    ), '"$user", public') FROM pg_roles
+) AS paths
+WHERE replace(path, '$user', role) ~* '(^|,)[ "]*@name@[ "]*,' LIMIT 1

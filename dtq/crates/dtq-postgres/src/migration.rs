@@ -1,0 +1,129 @@
+//! Runs the script of `schema.rs`, on first use or ahead of it.
+
+use std::time::Duration;
+
+use dtq_core::store::{
+    ImportOutcome, ImportProgress, ImportSource, MigrationOutcome, Result, SchemaState, ServerSchema, StoreError,
+};
+use tokio::time::Instant;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Error, SimpleQueryMessage};
+
+use crate::connection::errors;
+use crate::connection::session::Session;
+use crate::{PostgresStore, schema};
+
+/// How long one statement of a migration or an import may take. Some read a whole table.
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// While an upgrade waits for a lock, so do the calls of all programs. So one that has timed out is not repeated at once.
+const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(15);
+
+impl ServerSchema for PostgresStore {
+    fn state(&self) -> Result<SchemaState> {
+        self.io.handle.block_on(async {
+            let session = self.open_session("connect").await?;
+            let sql =
+                format!("SELECT FROM {} WHERE newest < {}", self.target.qualify("schema_version"), schema::VERSION);
+            let query = async {
+                match session.client.query_typed(&sql, &[]).await {
+                    Ok(rows) if rows.is_empty() => Ok(SchemaState::Present),
+                    Ok(_) => Ok(SchemaState::Outdated),
+                    Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(SchemaState::Missing),
+                    Err(error) => Err(error),
+                }
+            };
+            self.wait_for("connect", self.target.options.response_timeout, query).await
+        })
+    }
+
+    fn script(&self, users: &[String]) -> String {
+        schema::script(&self.target, users)
+    }
+
+    fn migrate(&self, users: &[String]) -> Result<MigrationOutcome> {
+        self.io.handle.block_on(async {
+            let session = self.open_session("migrate").await?;
+            let outcome = self.install(&session, users).await?;
+            let repair = format!("{PRELUDE}; SELECT {}()", self.target.qualify("repair"));
+            let reply = self.wait_long("migrate", session.client.simple_query(&repair)).await?;
+            let has_repaired = first_value(&reply) == Some("t");
+            Ok(if has_repaired { MigrationOutcome::Repaired } else { outcome })
+        })
+    }
+
+    fn import(&self, source: &dyn ImportSource, on_progress: &mut dyn FnMut(ImportProgress)) -> Result<ImportOutcome> {
+        self.import_from(source, on_progress)
+    }
+}
+
+/// Begins a query with several statements, which is one transaction that never waits for the client.
+const PRELUDE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = 0";
+
+impl PostgresStore {
+    pub(crate) async fn open_session(&self, operation: &'static str) -> Result<Session> {
+        let opened = Box::pin(Session::open(&self.target, self.target.application_name())).await;
+        opened.map_err(|error| error.convert(operation, &self.location.address))
+    }
+
+    /// Installs the tables for a call that has missed them. Calls take turns, and pause after a refusal.
+    pub(crate) async fn install_on_first_use(&self, session: &Session) -> Result<()> {
+        let mut refusal = self.refused_migration.lock().await;
+        if let Some((at, error)) = &*refusal
+            && at.elapsed() < PAUSE_AFTER_REFUSAL
+        {
+            return Err(error.clone());
+        }
+        let result = self.install(session, &[]).await;
+        if let Err(error @ StoreError::Refused { .. }) = &result {
+            *refusal = Some((Instant::now(), error.clone()));
+        }
+        result.map(drop)
+    }
+
+    pub(crate) async fn install(&self, session: &Session, users: &[String]) -> Result<MigrationOutcome> {
+        let script =
+            format!("{PRELUDE}; {} SELECT pg_catalog.current_setting('dtq.migration', true)", self.script(users));
+        let reply = match self.wait_long("migrate", async { Ok(session.client.simple_query(&script).await) }).await? {
+            Ok(reply) => reply,
+            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+                return Err(self.unusable(format!(
+                    "this user may not create or upgrade dtq's tables ({}); run `migrate --grant USER` as their owner \
+                         or that of the database, or add `--print` and give the SQL to your migration tool",
+                    errors::detail(&error)
+                )));
+            }
+            Err(error) => return Err(errors::convert(&error, "migrate", &self.location.address)),
+        };
+        Ok(match first_value(&reply) {
+            Some("created") => MigrationOutcome::Created,
+            Some("upgraded") => MigrationOutcome::Upgraded,
+            Some("repaired") => MigrationOutcome::Repaired,
+            _ => MigrationOutcome::UpToDate,
+        })
+    }
+
+    pub(crate) async fn wait_long<T>(
+        &self,
+        operation: &'static str,
+        reply: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T> {
+        self.wait_for(operation, TIMEOUT, reply).await
+    }
+
+    async fn wait_for<T>(
+        &self,
+        operation: &'static str,
+        limit: Duration,
+        reply: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T> {
+        let store = &self.location.address;
+        let reply = tokio::time::timeout(limit, reply).await;
+        let reply = reply.map_err(|_| StoreError::Timeout { operation, store: store.clone(), after: limit })?;
+        reply.map_err(|error| errors::convert(&error, operation, store))
+    }
+}
+
+fn first_value(reply: &[SimpleQueryMessage]) -> Option<&str> {
+    reply.iter().find_map(|message| if let SimpleQueryMessage::Row(row) = message { row.get(0) } else { None })
+}

@@ -1,0 +1,139 @@
+//! A connection, with helpers that run cached statements.
+
+use std::cell::Cell;
+
+use rusqlite::Params;
+
+use super::row::{FromColumn, Row};
+use crate::errors::{JobError, JobResult};
+
+/// Free pages are kept for reuse up to a quarter of the file, and at least up to this number: 4 MB.
+const SPARE_PAGES: i64 = 1024;
+/// The number of pages by which the file shrinks in one step.
+const SHRINK_PAGES: i64 = 256;
+
+/// An open connection.
+pub(crate) struct Connection {
+    pub(crate) raw: rusqlite::Connection,
+    /// Identifies the open file; `None` for an in-memory database.
+    file: Option<FileId>,
+    /// How many rows the connection had changed when the transaction began.
+    changes_before: Cell<u64>,
+    /// True if the file has shrunk since the last checkpoint.
+    pub(super) has_shrunk: Cell<bool>,
+}
+
+impl Connection {
+    pub(super) fn new(raw: rusqlite::Connection) -> Self {
+        Self { file: file_id(&raw), raw, changes_before: Cell::default(), has_shrunk: Cell::default() }
+    }
+
+    /// Runs a statement.
+    pub(crate) fn execute(&self, sql: &str, params: impl Params) -> JobResult<()> {
+        self.count_changes(sql, params).map(drop)
+    }
+
+    /// Runs a statement, and returns the number of rows that it has changed.
+    pub(crate) fn count_changes(&self, sql: &str, params: impl Params) -> JobResult<usize> {
+        Ok(self.raw.prepare_cached(sql)?.execute(params)?)
+    }
+
+    /// Returns all rows of a query.
+    pub(crate) fn query_all<T>(
+        &self,
+        sql: &str,
+        params: impl Params,
+        read: impl Fn(&Row<'_>) -> JobResult<T>,
+    ) -> JobResult<Vec<T>> {
+        let mut statement = self.raw.prepare_cached(sql)?;
+        let mut rows = statement.query(params)?;
+        let mut all = Vec::new();
+        while let Some(row) = rows.next()? {
+            all.push(read(&Row(row))?);
+        }
+        Ok(all)
+    }
+
+    /// Returns the row of a query that has at most one.
+    pub(crate) fn query_optional<T>(
+        &self,
+        sql: &str,
+        params: impl Params,
+        read: impl Fn(&Row<'_>) -> JobResult<T>,
+    ) -> JobResult<Option<T>> {
+        let mut statement = self.raw.prepare_cached(sql)?;
+        let mut rows = statement.query(params)?;
+        let mut found = None;
+        // A statement with `RETURNING` can still fail after its row, so this runs it to the end.
+        while let Some(row) = rows.next()? {
+            found = Some(read(&Row(row))?);
+        }
+        Ok(found)
+    }
+
+    /// Returns the row of a query that has exactly one.
+    pub(crate) fn query_one<T>(
+        &self,
+        sql: &str,
+        params: impl Params,
+        read: impl Fn(&Row<'_>) -> JobResult<T>,
+    ) -> JobResult<T> {
+        self.query_optional(sql, params, read)?.ok_or_else(|| JobError::Data("a row is missing".into()))
+    }
+
+    /// Returns true if a query has any row.
+    pub(crate) fn exists(&self, sql: &str, params: impl Params) -> JobResult<bool> {
+        Ok(self.raw.prepare_cached(sql)?.exists(params)?)
+    }
+
+    /// Reads a pragma.
+    pub(super) fn pragma<T: FromColumn>(&self, name: &str) -> JobResult<T> {
+        self.query_one(&format!("PRAGMA {name}"), (), |row| row.get(0))
+    }
+
+    /// Begins a write transaction.
+    pub(super) fn begin(&self) -> JobResult<()> {
+        self.changes_before.set(self.raw.total_changes());
+        // IMMEDIATE, because a deferred transaction that reads and then writes fails if another process writes.
+        self.execute("BEGIN IMMEDIATE", ())
+    }
+
+    /// Returns true if the transaction has changed a row.
+    pub(crate) fn has_changes(&self) -> bool {
+        self.raw.total_changes() != self.changes_before.get()
+    }
+
+    /// Returns true if the open file is no longer at its path.
+    pub(super) fn has_moved(&self) -> bool {
+        self.file.is_some() && file_id(&self.raw) != self.file
+    }
+
+    /// Returns some unused space to the file system. Returns true if there may be more.
+    pub(crate) fn shrink(&self) -> JobResult<bool> {
+        let free: i64 = self.pragma("freelist_count")?;
+        if free <= SPARE_PAGES || free <= self.pragma::<i64>("page_count")? / 4 {
+            return Ok(false);
+        }
+        // The pragma returns a row for each page.
+        let pages = self.query_all(&format!("PRAGMA incremental_vacuum({SHRINK_PAGES})"), (), |_| Ok(()))?;
+        self.has_shrunk.set(self.has_shrunk.get() || !pages.is_empty());
+        Ok(!pages.is_empty())
+    }
+}
+
+/// The device and the number of a file.
+type FileId = (u64, u64);
+
+/// Returns the file that is now at the path of the connection.
+#[cfg(unix)]
+fn file_id(conn: &rusqlite::Connection) -> Option<FileId> {
+    use std::os::unix::fs::MetadataExt;
+    let file = std::fs::metadata(conn.path().filter(|path| !path.is_empty())?).ok()?;
+    Some((file.dev(), file.ino()))
+}
+
+/// On other platforms an open file cannot be moved.
+#[cfg(not(unix))]
+fn file_id(_: &rusqlite::Connection) -> Option<FileId> {
+    None
+}

@@ -1,0 +1,45 @@
+//! Runs the writer without a thread, on simulated time, behind the network of the calling process.
+
+use std::sync::Mutex;
+
+use dtq_core::internal::lock;
+use dtq_core::internal::simulation::{Fate, Process};
+use dtq_core::store::StoreError;
+
+use super::writer::Writer;
+use crate::database::job::Job;
+use crate::errors::{JobError, unusable};
+
+/// The name of the store in errors.
+const STORE: &str = ":memory:";
+
+/// Applies a job at once if it reaches the store, and replies later.
+pub(crate) fn send(writer: &Mutex<Writer>, mut job: Job) {
+    let operation = job.operation;
+    let Some(process) = Process::current() else {
+        let detail = format!("{operation} was called outside a simulated process: wrap the future in `Process::run`");
+        return job.answer(Some(&JobError::Simulated(unusable(STORE, detail))));
+    };
+    let fate = process.fate(operation);
+
+    let mut failure = None;
+    if matches!(fate, Fate::Reply(_) | Fate::ReplyLost(_)) {
+        (job, failure) = lock(writer).run_alone(job);
+    }
+
+    let (delay, failure) = match fate {
+        Fate::Reply(delay) => (delay, failure),
+        Fate::Refused(delay) => {
+            let detail = "connection refused".to_owned();
+            let error = StoreError::Unreachable { operation, store: STORE.into(), detail, sent: false };
+            (delay, Some(JobError::Simulated(error)))
+        }
+        Fate::RequestLost(after) | Fate::ReplyLost(after) => {
+            (after, Some(JobError::Simulated(StoreError::Timeout { operation, store: STORE.into(), after })))
+        }
+    };
+    tokio::spawn(process.run(async move {
+        tokio::time::sleep(delay).await;
+        job.answer(failure.as_ref());
+    }));
+}

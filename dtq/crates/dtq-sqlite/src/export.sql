@@ -1,0 +1,163 @@
+-- One query for each table of the Postgres store, under its name. export.rs explains the labels of the columns, and defines the
+-- parameters. Workers, relays and manifests are left out, because all programs have stopped.
+
+-- name: identity
+SELECT id, has_postgres_outbox FROM identity;
+
+-- name: queues
+SELECT id, queues.name, 1 AS revision,
+       iif(paused_at IS NULL, NULL, json_object('since', paused_at, 'actor', paused_by, 'reason', paused_reason)) AS "pause:json",
+       0 + depths.declared AS "declared.max_depth", iif(depths.overridden, coalesce(max_depth, -1), NULL) AS "overrides.max_depth:limit",
+       0 + permits.declared AS "declared.concurrency", iif(permits.overridden, coalesce(concurrency, -1), NULL) AS "overrides.concurrency:limit",
+       rates.declared AS "declared.rate:rate", iif(rates.overridden, coalesce(rate, '-1'), NULL) AS "overrides.rate:rate"
+FROM queues
+LEFT JOIN queue_limits AS depths ON (depths.queue, depths.name) = (id, 'max_depth')
+LEFT JOIN queue_limits AS permits ON (permits.queue, permits.name) = (id, 'concurrency')
+LEFT JOIN queue_limits AS rates ON (rates.queue, rates.name) = (id, 'rate');
+
+-- name: claim_states
+SELECT queue, tat / 1000 AS rate_used_to, written_at AS cleaned_at FROM queue_states;
+
+-- name: totals
+-- The import counts the current tasks itself. Events keep their numbers, so that cursors stay valid.
+SELECT logs.queue, coalesce((SELECT upto - iif(queue = 0, 1, length(batch) / :EVENT_SIZE) FROM events WHERE queue = logs.queue ORDER BY upto), 0) AS events,
+       succeeded AS "counts.succeeded", failed AS "counts.failed", dead_lettered AS "counts.dead_lettered",
+       cancelled AS "counts.cancelled", expired AS "counts.expired", retries AS "counts.retries"
+FROM (SELECT id AS queue FROM queues UNION SELECT 0) AS logs LEFT JOIN queue_states USING (queue);
+
+-- name: tasks
+WITH derived AS (
+    SELECT *, status IN (:delayed, :retrying, :waiting) AS has_due_time, status NOT IN (:delayed, :retrying, :waiting, :queued, :running) AS has_finished,
+           flags & (:KNOWN_AS_WORKFLOW | :STARTED) <> 0 AS is_workflow, (key & ~:PARKED) >> :SEQUENCE_BITS AS rank,
+           iif(flags & :STARTED, NULL, coalesce(ttl_from, max(enqueued_at, requeued_at)) + min(ttl_ms, :NEVER)) AS ttl_end,
+           substr(payload, 1, 8) = CAST('"pruned:' AS BLOB) AS is_pruned
+    FROM tasks
+), own_keys AS NOT MATERIALIZED (
+    SELECT task, kind, until, time_ms, substr(key, 1, instr(key, '/') - 1) AS alias, substr(key, instr(key, '/') + 1) AS bare_key
+    FROM keys WHERE until <> :MERGED
+)
+SELECT seq AS id, queue, (SELECT name FROM queues WHERE id = queue) || ':' || priority || '-' || enqueued_at || '-' || seq AS public_id,
+       status AS "status:status", name, attempt, coalesce(raised_to, priority) AS priority, enqueued_at, started_at AS waiting_since,
+       ttl_end AS expires_at,
+       CASE WHEN has_due_time AND key = ttl_end THEN coalesce(started_at + min(wait_ms, :NEVER), :NEVER) WHEN has_due_time THEN key END AS due_at,
+       CASE WHEN has_due_time THEN key WHEN status = :queued AND NOT flags & :RECLAIMED THEN ttl_end END AS timer_at,
+       has_due_time AND wait_ms IS NULL AS due_is_absolute,
+       iif(status = :queued, (key & :SEQUENCE_MASK) - :FIRST_SEQUENCE, NULL) AS position,
+       CASE WHEN status <> :queued THEN NULL WHEN flags & :SUSPECT THEN -1 WHEN key >= :RESUMED THEN -2 WHEN key >= :CANCELLED THEN -3 ELSE rank END AS level,
+       iif(status = :running, token - :FIRST_SEQUENCE, NULL) AS lease, iif(status = :running, key, NULL) AS lease_until,
+       iif(status = :running, coalesce(wait_ms, key - started_at), NULL) AS lease_ms,
+       iif(worker = :NO_WORKER, NULL, started_at) AS started_at, (SELECT id FROM workers WHERE workers.seq = worker) AS worker,
+       iif(has_finished, finished_at, NULL) AS finished_at, iif(has_finished, key, NULL) AS delete_at, discarded_at,
+       (SELECT since FROM failing WHERE task = derived.seq) AS failing_since,
+       nullif(requeued_at, 0) AS requeued_at, iif(requeues > 0, earlier, NULL) AS earlier_attempts, requeues, crashes,
+       iif(is_workflow, NULL, max_attempts) AS max_attempts, iif(is_workflow, NULL, timeout_ms) AS timeout_ms,
+       max_crashes, retention_ms, ttl_ms, dead_letter, is_workflow AS workflow, schedule, cancel_reason,
+       grp IS NOT NULL AS has_group, coalesce(grp, '') AS group_name,
+       flags & :CHECKPOINT <> 0 AS has_checkpoint, flags & :RECLAIMED <> 0 AS is_reclaimed, flags & :SUSPECT <> 0 AS is_suspect,
+       flags & :STARTED <> 0 AS workflow_started, flags & :RESUMING <> 0 AS is_resumption,
+       flags & :STEP <> 0 AS is_step, flags & :SHARED <> 0 AS is_shared, is_pruned,
+       CASE WHEN flags & :MERGES THEN 'merge' WHEN flags & :HOLDS_GROUP THEN 'hold' WHEN flags & :ORDERED THEN 'release' END AS ordering,
+       (SELECT nullif(json_group_array(alias), '[]') FROM (
+           SELECT alias FROM own_keys WHERE task = derived.seq UNION SELECT rtrim(name, '/') FROM group_order WHERE task = derived.seq)) AS "names:json",
+       (SELECT bare_key FROM own_keys WHERE task = derived.seq AND kind = :IDEMPOTENCY) AS idempotency_key,
+       (SELECT time_ms FROM own_keys WHERE task = derived.seq AND kind = :IDEMPOTENCY) AS key_retention_ms,
+       iif(flags & :MERGES, (SELECT grp FROM group_order WHERE task = derived.seq),
+           (SELECT bare_key FROM own_keys WHERE task = derived.seq AND kind <> :IDEMPOTENCY)) AS unique_key,
+       (SELECT time_ms FROM own_keys WHERE task = derived.seq AND until = :UNTIL_PERIOD_ENDS) AS unique_period_ms,
+       meta AS "metadata:json",
+       iif(json_valid(on_failure), json_insert(on_failure, '$.name', on_failure ->> 'task', '$.workflow', json('false')), NULL) AS "on_failure:json",
+       (SELECT nullif(json_group_array(json_object('number', number, 'kind', kind, 'message', message, 'started_at', started_at,
+                                                   'ended_at', ended_at, 'worker', worker)), '[]')
+        FROM attempts WHERE task = derived.seq) AS "failures:json",
+       payload, payload AS "payload_hash:hash", payload AS "has_secrets:secrets", result
+FROM derived;
+
+-- name: reports
+SELECT task, checkpoint, 0 AS log_lease, 0 AS log_lines,
+       iif(done IS NULL, NULL, json_object('millionths', done, 'message', message, 'attempt', attempt, 'at', at)) AS "progress:json",
+       (SELECT json_group_array(json_object('at', at, 'attempt', attempt, 'text', text)) FROM log WHERE task = reports.task) AS "log:json"
+FROM reports;
+
+-- name: keys
+SELECT queue, CASE WHEN kind = :IDEMPOTENCY THEN 'idempotency' WHEN until = :UNTIL_PERIOD_ENDS THEN 'unique_for_period' ELSE 'unique' END AS kind,
+       substr(key, 1, instr(key, '/') - 1) AS name, substr(key, instr(key, '/') + 1) AS key, iif(expires_at < :NEVER, expires_at, NULL) AS expires_at,
+       (SELECT name FROM queues WHERE id = queue) || ':' || priority || '-' || enqueued_at || '-' || task AS holder
+FROM keys WHERE held;
+
+-- name: keys
+SELECT queue, 'latest_call' AS kind, rtrim(name, '/') AS name, grp AS key, task AS holder,
+       iif(is_open, NULL, expires_at) AS expires_at, expires_at AS keep_until, called_at AS "origin.called_at_ms",
+       row_seq AS "origin.row_number", sender AS "origin.sender", number AS "origin.number", arguments AS "origin.arguments"
+FROM latest_calls;
+
+-- name: order_members
+SELECT task, queue, position - :FIRST_SEQUENCE AS position, held_until, name LIKE '%/' AS merges, rtrim(name, '/') AS name, grp AS key
+FROM group_order WHERE position IS NOT NULL;
+
+-- name: workflows
+SELECT task, workflows.queue, writes, wakes, signals, handled AS handled_signals, unreadable AS has_unreadable_signals, timer AS resume_at,
+       flags & :COMMITTED <> 0 AS has_committed, flags & :CONTINUED <> 0 AS has_continued, flags & :FORCED <> 0 AS is_forced,
+       flags & :INTERRUPTED <> 0 AS is_interrupted, iif(flags & :SUSPENDED, coalesce(waits, ''), NULL) AS waits_for
+FROM workflows JOIN tasks ON seq = task;
+
+-- name: history
+SELECT task, n + 1 AS position, at, entry FROM history;
+
+-- name: steps
+SELECT task, seq AS position, workflow, (SELECT id FROM queues WHERE name = origin) AS workflow_queue, number, part,
+       shared AS is_shared, pivot AS is_pivot, dropped AS has_dropped
+FROM steps;
+
+-- name: parents
+SELECT task, parents.queue, workflow, number, check_at, flags & :INHERITS_PROTECTION <> 0 AS inherits_protection,
+       flags & :ONLY_FOR_STEPS <> 0 AS is_only_for_steps, flags & :DROPPED <> 0 AS is_dropped,
+       CASE WHEN flags & :UNDOABLE THEN 'undoable' WHEN flags & :PIVOT THEN 'pivot' WHEN flags & :CLEANUP THEN 'cleanup' ELSE 'run' END AS kind
+FROM parents JOIN tasks ON seq = task;
+
+-- name: limits
+SELECT queue, name, json_array(name) AS "names:json", counted_as, tat / 1000 AS rate_used_to, held_until, held_ms AS held_for,
+       declared AS "declared.concurrency", declared_rate AS "declared.rate:rate", batch_size AS "declared.batch_size",
+       iif(groups IS NULL, NULL, 'true') AS "declared.has_groups:json", nullif(CAST(groups AS INTEGER), 0) AS "declared.group_concurrency",
+       nullif(substr(groups, instr(groups, ' ') + 1), '0 0 0') AS "declared.group_rate:rate",
+       setting AS "overrides.concurrency:limit", rate AS "overrides.rate:rate"
+FROM limits;
+
+-- name: group_states
+SELECT queue, grp AS group_name, name, tat / 1000 AS rate_used_to, held_until, held_ms AS held_for
+FROM group_rates FULL JOIN group_holds USING (queue, grp, name);
+
+-- name: group_overrides
+SELECT queue, grp AS group_name, json -> 'paused' AS "pause:json",
+       (SELECT json_group_object(key, nullif(value, -1)) FROM json_each(own.json, '$.concurrency')) AS "concurrency:json",
+       (SELECT json_group_object(key, json(iif(type = 'array', json_object('starts', value ->> 0, 'seconds', value ->> 1, 'burst', value ->> 2), NULL)))
+        FROM json_each(own.json, '$.rate')) AS "rates:json"
+FROM group_overrides AS own;
+
+-- name: schedules
+SELECT queue, name, spec, payload, revision, paused, since, next_at, check_at, last_at, last_task, enqueued, skipped,
+       iif(in_code, declared_until, NULL) AS declared_until, undeclared_at IS NOT NULL AS is_suspended
+FROM schedules;
+
+-- name: once
+SELECT queue, key, 0 AS task, 0 AS lease, 0 AS run, result, expires_at FROM once WHERE result IS NOT NULL;
+
+-- name: receipts
+SELECT queue, token, at, expires_at FROM receipts;
+
+-- name: outbox_names
+SELECT queue, rtrim(name, '/') AS name, expires_at FROM outbox_names;
+
+-- name: audit
+SELECT queue, row_number() OVER (PARTITION BY queue ORDER BY seq) AS number, at, tasks, action, target, actor, reason FROM audit;
+
+-- name: versions
+SELECT seq AS number, name, since FROM versions;
+
+-- name: definitions
+SELECT name, json AS definition, 0 AS stamp, 0 AS declared_at FROM definitions;
+
+-- name: series
+SELECT queue, span, task, at, expires_at, numbers AS "numbers:json" FROM series;
+
+-- name: sessions
+SELECT owner, hash, expires_at FROM sessions;

@@ -1,0 +1,58 @@
+//! The names of one task. Holds, starts and overrides are written under all of them, and count under any, so that they outlast the
+//! addition and the removal of an alias.
+
+use std::collections::BTreeMap;
+
+use dtq_core::types::LimitChanges;
+use rusqlite::params;
+
+use crate::errors::JobResult;
+use crate::transaction::QueueTxn;
+
+impl QueueTxn<'_> {
+    /// Computes the column `aliases` after a declaration has changed `counted_as`.
+    pub(crate) fn link_aliases(&self) -> JobResult<()> {
+        let sql = "SELECT name, counted_as FROM limits WHERE queue = ?1 AND coalesce(counted_as, aliases) IS NOT NULL ORDER BY name";
+        let names: Vec<(String, Option<String>)> =
+            self.conn.query_all(sql, [self.queue.id], |row| Ok((row.get(0)?, row.get(1)?)))?;
+        for (name, counted_as) in &names {
+            let others =
+                names.iter().filter(|(other, counted)| other != name && counted.is_some() && counted == counted_as);
+            let aliases: Vec<_> = others.map(|(other, _)| other.as_str()).collect();
+            if self.set_limit(name, "aliases", &counted_as.as_ref().map(|_| aliases.join(" ")))? {
+                aliases.iter().try_for_each(|alias| self.inherit(name, alias))?;
+                self.begin_rescoring(name)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a name the overrides that it lacks and its alias has, and the longer hold.
+    fn inherit(&self, name: &str, alias: &str) -> JobResult<()> {
+        let sql = "SELECT setting, rate, held_until, held_ms FROM limits WHERE queue = ?1 AND name = ?2";
+        let (setting, rate, held_until, held_ms): (Option<i64>, Option<String>, i64, i64) =
+            self.conn.query_one(sql, params![self.queue.id, alias], |row| {
+                Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?))
+            })?;
+        let sql = "UPDATE limits SET setting = coalesce(setting, ?3), rate = coalesce(rate, ?4), held_until = max(held_until, ?5),
+                       held_ms = max(held_ms, ?6) WHERE queue = ?1 AND name = ?2";
+        self.conn.execute(sql, params![self.queue.id, name, setting, rate, held_until, held_ms])
+    }
+
+    /// Returns an operator's changes, with a copy for each other name of their tasks that has no such change itself.
+    pub(crate) fn for_all_names(&self, changes: &LimitChanges) -> JobResult<LimitChanges> {
+        let mut all = changes.clone();
+        self.copy_to_aliases(&mut all.tasks)?;
+        self.copy_to_aliases(&mut all.rates)?;
+        Ok(all)
+    }
+
+    fn copy_to_aliases<T: Copy>(&self, limits: &mut BTreeMap<String, T>) -> JobResult<()> {
+        for (name, limit) in limits.clone() {
+            for alias in self.rules(&name)?.aliases {
+                limits.entry(alias).or_insert(limit);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,147 @@
+//! The configured limits of task names, in the table `limits`. Those of the whole queue are in its row.
+//!
+//! `queue_states.by_name` is set while any name has a limit, a hold or parked tasks. Other claims skip all of `limits/`.
+
+use std::sync::LazyLock;
+
+use dtq_core::types::{GroupLimits, Priority, Rate, Timestamp};
+use rusqlite::{ToSql, params};
+
+use crate::database::connection::Connection;
+use crate::database::row::Row;
+use crate::errors::JobResult;
+use crate::limit_format::{effective_limit, rate_at, read_groups};
+use crate::transaction::QueueTxn;
+
+/// The effective limits of one task name.
+#[derive(Default)]
+pub(super) struct Rules {
+    pub(super) name: String,
+    /// The name under which its permits are counted.
+    pub(super) counted_as: String,
+    /// The other names of the task, see `aliases.rs`.
+    pub(super) aliases: Vec<String>,
+    pub(super) concurrency: Option<u32>,
+    pub(super) rate: Option<Rate>,
+    pub(super) held_until: Timestamp,
+    /// The declared limits of each group.
+    pub(super) groups: Option<GroupLimits>,
+    pub(super) batch_size: Option<u32>,
+    /// A bit for each priority at which it may have groups with parked tasks.
+    pub(super) priorities: i64,
+}
+
+impl Rules {
+    pub(super) const COLUMNS: &str =
+        "name, coalesce(counted_as, name), declared, setting, coalesce(rate, declared_rate),
+        held_until, groups, batch_size, priorities, coalesce(aliases, '')";
+
+    pub(super) fn read(row: &Row<'_>) -> JobResult<Self> {
+        Ok(Self {
+            name: row.get(0)?,
+            counted_as: row.get(1)?,
+            concurrency: effective_limit(row.get(2)?, row.get(3)?),
+            rate: rate_at(row, 4)?,
+            held_until: Timestamp::from_millis(row.get(5)?),
+            groups: row.get::<Option<String>>(6)?.as_deref().and_then(read_groups),
+            batch_size: row.get(7)?,
+            priorities: row.get(8)?,
+            aliases: row.get::<String>(9)?.split_whitespace().map(str::to_owned).collect(),
+        })
+    }
+
+    pub(super) fn load(conn: &Connection, queue: i64, name: &str) -> JobResult<Self> {
+        static SQL: LazyLock<String> =
+            LazyLock::new(|| format!("SELECT {} FROM limits WHERE queue = ?1 AND name = ?2", Rules::COLUMNS));
+        Ok(conn.query_optional(&SQL, params![queue, name], Self::read)?.unwrap_or_else(|| Self::none(name)))
+    }
+
+    /// Returns the rules of a name that has no row.
+    pub(super) fn none(name: &str) -> Self {
+        Self { name: name.to_owned(), counted_as: name.to_owned(), ..Self::default() }
+    }
+
+    /// Returns this name, followed by the other names of the task.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> + Clone {
+        std::iter::once(&self.name).chain(&self.aliases).map(String::as_str)
+    }
+
+    /// Returns true if the name itself has a limit or a hold.
+    pub(super) fn is_limited(&self, now: Timestamp) -> bool {
+        self.concurrency.is_some() || self.rate.is_some() || self.held_until > now
+    }
+
+    pub(super) fn has_priority(&self, priority: Priority) -> bool {
+        self.priorities & 1 << priority.level() != 0
+    }
+}
+
+/// Returns the priorities whose bits are set, highest first.
+pub(super) fn priorities(bits: i64) -> Vec<Priority> {
+    let levels = (0..=Priority::HIGHEST.level()).rev().filter(|level| bits & 1 << level != 0);
+    levels.filter_map(|level| Priority::new(level).ok()).collect()
+}
+
+impl QueueTxn<'_> {
+    /// Returns true if a column of a task name's limits has a value.
+    fn has_limit(&self, name: &str, column: &str, value: &dyn ToSql) -> JobResult<bool> {
+        let sql = format!("SELECT ?3 IS (SELECT {column} FROM limits WHERE queue = ?1 AND name = ?2)");
+        self.conn.query_one(&sql, params![self.queue.id, name, value], |row| row.get(0))
+    }
+
+    /// Sets a column of a task name's limits. Returns false if the value is unchanged.
+    pub(crate) fn set_limit(&self, name: &str, column: &str, value: &dyn ToSql) -> JobResult<bool> {
+        if self.has_limit(name, column, value)? {
+            return Ok(false);
+        }
+        let sql = format!(
+            "INSERT INTO limits (queue, name, {column}) VALUES (?1, ?2, ?3)
+             ON CONFLICT (queue, name) DO UPDATE SET {column} = excluded.{column}"
+        );
+        self.conn.execute(&sql, params![self.queue.id, name, value])?;
+        Ok(true)
+    }
+
+    pub(super) fn rules(&self, name: &str) -> JobResult<Rules> {
+        Rules::load(self.conn, self.queue.id, name)
+    }
+
+    /// Returns true if a task name has a row.
+    pub(crate) fn has_name(&self, name: &str) -> JobResult<bool> {
+        self.conn.exists("SELECT 1 FROM limits WHERE queue = ?1 AND name = ?2", params![self.queue.id, name])
+    }
+
+    /// Returns the rules of the names that may have groups with parked tasks.
+    pub(super) fn rules_with_groups(&self) -> JobResult<Vec<Rules>> {
+        let sql = format!("SELECT {} FROM limits WHERE queue = ?1 AND priorities <> 0", Rules::COLUMNS);
+        self.conn.query_all(&sql, [self.queue.id], Rules::read)
+    }
+
+    /// Computes `by_name` again after limits have changed, and notifies the workers, because parked tasks may start now.
+    pub(crate) fn limits_changed(&mut self) -> JobResult<()> {
+        self.queue.wakes.all();
+        self.delete_unused_limits()?;
+        let sql = "SELECT EXISTS (SELECT 1 FROM limits WHERE queue = ?1
+                               AND (coalesce(setting, declared, -1) >= 0 OR coalesce(rate, declared_rate, '-1') <> '-1'
+                                    OR held_until > ?2 OR groups IS NOT NULL OR priorities <> 0))
+                       OR EXISTS (SELECT 1 FROM parked WHERE queue = ?1)";
+        self.queue.state.by_name = self.conn.query_one(sql, [self.queue.id, self.now.as_millis()], |row| row.get(0))?;
+        Ok(())
+    }
+
+    /// Ends the limits of a queue. Claims then no longer check task names.
+    pub(crate) fn end_limits(&mut self) -> JobResult<()> {
+        self.delete_unused_limits()?;
+        self.queue.state.by_name = false;
+        Ok(())
+    }
+
+    /// Deletes the rows of names without limits, aliases, holds and parked tasks. Recent starts keep a row, because they count
+    /// if the name gets a rate again.
+    fn delete_unused_limits(&self) -> JobResult<()> {
+        let sql = "DELETE FROM limits WHERE queue = ?1 AND coalesce(declared, setting) IS NULL
+                   AND coalesce(declared_rate, rate, groups, counted_as) IS NULL AND held_until <= ?2 AND tat <= ?2 * 1000
+                   AND priorities = 0 AND NOT EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name)";
+        self.conn.execute(sql, [self.queue.id, self.now.as_millis()])
+    }
+}

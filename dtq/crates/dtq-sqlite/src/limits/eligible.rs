@@ -1,0 +1,389 @@
+//! Combines all limits to find the tasks that may start now.
+
+use std::collections::HashMap;
+
+use dtq_core::types::{Priority, Timestamp, WorkerId};
+
+use super::config::{Rules, priorities};
+use super::lane;
+use super::parked::{self, Candidate};
+use super::permits::Permits;
+use super::round_robin::{GroupState, Rotation, Turn};
+use crate::database::connection::Connection;
+use crate::database::row::Row;
+use crate::errors::JobResult;
+use crate::task_format::{Body, Head, SEQUENCE_MASK, head_and_body, place};
+use crate::transaction::QueueTxn;
+use crate::transaction::queue_row::Queue;
+
+/// A task name that has limits or parked tasks.
+struct NameState {
+    rules: Rules,
+    /// Whether tasks without a group were parked when the limits were read.
+    has_parked: bool,
+    rescore_after: Option<String>,
+}
+
+/// Returns true if the claiming worker cannot run the tasks with a name.
+pub(crate) type IsSkipped<'a> = &'a dyn Fn(&str) -> bool;
+
+/// The tasks of the next groups.
+pub(crate) struct Round {
+    pub(crate) tasks: Vec<Candidate>,
+    /// How many groups could not start after all, and have moved to a later time.
+    pub(crate) deferred: usize,
+}
+
+/// The task names of one queue that have limits or parked tasks, as one claim sees them.
+#[derive(Default)]
+pub(crate) struct TaskLimits {
+    queue: i64,
+    now: Timestamp,
+    names: Vec<NameState>,
+    permits: Permits,
+    /// The theoretical arrival times by counted lane, see `rate.rs`: those of all names, and of the groups that this claim has served.
+    tats: HashMap<String, i64>,
+    /// The turns of the current round, by lane.
+    turns: HashMap<String, Turn>,
+}
+
+impl TaskLimits {
+    /// Reads the limits.
+    pub(crate) fn load(conn: &Connection, now: Timestamp, queue: &Queue) -> JobResult<Self> {
+        let mut limits = Self::without_names(now, queue);
+        let sql = format!(
+            "SELECT {}, EXISTS (SELECT 1 FROM parked WHERE queue = ?1 AND lane = limits.name), rescore_after, tat,
+                 EXISTS (SELECT 1 FROM group_overrides WHERE queue = ?1)
+             FROM limits WHERE queue = ?1 ORDER BY name",
+            Rules::COLUMNS
+        );
+        let read = |row: &Row<'_>| {
+            let state = NameState { rules: Rules::read(row)?, has_parked: row.get(10)?, rescore_after: row.get(11)? };
+            Ok((state, row.get::<i64>(12)?, row.get::<bool>(13)?))
+        };
+        let mut has_permits = false;
+        for (state, tat, has_overrides) in conn.query_all(&sql, [queue.id], read)? {
+            let Rules { counted_as, concurrency, groups, .. } = &state.rules;
+            has_permits |= has_overrides || concurrency.or(groups.unwrap_or_default().concurrency).is_some();
+            let latest = limits.tats.entry(counted_as.clone()).or_default();
+            *latest = tat.max(*latest);
+            limits.names.push(state);
+        }
+        if has_permits {
+            let counted_as = limits.all_rules().map(|rules| (rules.name.as_str(), rules.counted_as.as_str())).collect();
+            limits.permits = Permits::count(conn, queue, &counted_as)?;
+        }
+        Ok(limits)
+    }
+
+    /// Returns the limits of a queue in which no name has any.
+    pub(crate) fn without_names(now: Timestamp, queue: &Queue) -> Self {
+        Self { queue: queue.id, now, ..Self::default() }
+    }
+
+    /// Continues the rescoring of groups. Returns false if there was none.
+    pub(crate) fn catch_up(&self, txn: &QueueTxn<'_>) -> JobResult<bool> {
+        let mut has_rescored = false;
+        for state in &self.names {
+            if let Some(after) = &state.rescore_after {
+                txn.continue_rescoring(&state.rules, after)?;
+                has_rescored = true;
+            }
+        }
+        Ok(has_rescored)
+    }
+
+    fn all_rules(&self) -> impl Iterator<Item = &Rules> {
+        self.names.iter().map(|state| &state.rules)
+    }
+
+    fn rules(&self, name: &str) -> Option<&Rules> {
+        self.all_rules().find(|rules| rules.name == name)
+    }
+
+    fn tat(&self, rules: &Rules) -> i64 {
+        self.tats.get(&rules.counted_as).copied().unwrap_or(0)
+    }
+
+    /// Returns from when the limits of a name permit a start; `None` if it needs a permit first.
+    fn name_start_time(&self, rules: &Rules) -> Option<Timestamp> {
+        let by_rate = rules.rate.map(|rate| rate.next_start(self.tat(rules), self.now)).unwrap_or_default();
+        self.permits.is_available(&rules.counted_as, rules.concurrency).then_some(by_rate.max(rules.held_until))
+    }
+
+    /// Returns how many of `wanted` tasks the limits of a name let start now.
+    fn allowance(&self, rules: &Rules, wanted: usize) -> usize {
+        if self.name_start_time(rules).is_none_or(|time| time > self.now) {
+            return 0;
+        }
+        let by_rate = rules.rate.map(|rate| rate.permitted(self.tat(rules), self.now).max(1));
+        at_most(at_most(wanted, by_rate), self.permits.free(&rules.counted_as, rules.concurrency))
+    }
+
+    /// Returns the number of running tasks of a name with a concurrency limit, and how many of its `parked` tasks wait for a limit
+    /// instead of a worker. An unused rate delays none.
+    pub(crate) fn running_and_throttled(&self, name: &str, parked: u64) -> (u64, u64) {
+        let Some(rules) = self.rules(name) else { return (0, 0) };
+        let is_slowed =
+            rules.held_until > self.now || rules.rate.is_some() && self.tat(rules) / 1000 > self.now.as_millis();
+        let may_start = if is_slowed {
+            self.allowance(rules, usize::MAX) as u64
+        } else {
+            self.permits.free(&rules.counted_as, rules.concurrency).unwrap_or(parked)
+        };
+        (rules.concurrency.map_or(0, |_| self.permits.in_use(&rules.counted_as)), parked.saturating_sub(may_start))
+    }
+
+    /// Returns the state of a group after the starts of this claim.
+    fn group_state(&self, conn: &Connection, rules: &Rules, group: &str) -> JobResult<GroupState> {
+        let state = match self.turns.get(&lane(&rules.name, group)) {
+            Some(turn) => turn.state,
+            None => GroupState::load(conn, self.queue, rules, group)?,
+        };
+        Ok(GroupState { tat: self.tats.get(&lane(&rules.counted_as, group)).copied().unwrap_or(state.tat), ..state })
+    }
+
+    fn has_permit(&self, rules: &Rules, group: &str, state: &GroupState) -> bool {
+        self.permits.is_available(&lane(&rules.counted_as, group), state.limits.concurrency)
+    }
+
+    /// Returns when a task may start by the limits of its name and its group; `None` if it needs a permit first.
+    pub(crate) fn start_time(&self, conn: &Connection, task: &Body) -> JobResult<Option<Timestamp>> {
+        let rules = match (self.rules(&task.name), &task.group) {
+            (Some(rules), _) => rules,
+            (None, Some(_)) => &Rules::none(&task.name),
+            (None, None) => return Ok(Some(self.now)),
+        };
+        let by_name = self.name_start_time(rules);
+        let Some((by_name, group)) = by_name.zip(task.group.as_deref()) else { return Ok(by_name) };
+        let state = self.group_state(conn, rules, group)?;
+        Ok(self.has_permit(rules, group, &state).then(|| by_name.max(state.start_time(self.now))))
+    }
+
+    /// Returns true if a candidate may start after those that have started since it was read.
+    pub(crate) fn may_start(&self, conn: &Connection, task: &Candidate) -> JobResult<bool> {
+        Ok(self.start_time(conn, &task.body)?.is_some_and(|time| time <= self.now))
+    }
+
+    /// Returns the first `count` parked tasks without a group that may start now, up to a place.
+    pub(crate) fn first_parked(
+        &self,
+        conn: &Connection,
+        last: i64,
+        count: usize,
+        is_skipped: IsSkipped<'_>,
+    ) -> JobResult<Vec<Candidate>> {
+        let mut tasks = Vec::new();
+        for NameState { rules, .. } in
+            self.names.iter().filter(|state| state.has_parked && !is_skipped(&state.rules.name))
+        {
+            let last = tasks.get(count - 1).map_or(last, |task: &Candidate| task.head.place());
+            tasks.extend(parked::first(conn, self.queue, &rules.name, None, 0..=last, self.allowance(rules, count))?);
+            tasks.sort_by_key(|task| task.head.place());
+            tasks.truncate(count);
+        }
+        Ok(tasks)
+    }
+
+    pub(crate) fn has_parked_without_group(&self) -> bool {
+        self.names.iter().any(|state| state.has_parked)
+    }
+
+    /// Returns the priorities at which groups may have parked tasks, highest first.
+    pub(crate) fn group_priorities(&self) -> Vec<Priority> {
+        priorities(self.all_rules().fold(0, |bits, rules| bits | rules.priorities))
+    }
+
+    /// Returns the first `count` groups of a rotation that have a free permit.
+    fn first_turns(&self, conn: &Connection, rotation: Rotation<'_>, count: usize) -> JobResult<Vec<Turn>> {
+        // This skips few groups: each group at its limit has a running task.
+        let mut wanted = count + self.permits.lanes_at(rotation.rules.groups.unwrap_or_default().concurrency);
+        loop {
+            let mut turns = rotation.first_turns(conn, wanted)?;
+            let is_complete = turns.len() < wanted;
+            turns.retain(|turn| self.has_permit(rotation.rules, &turn.group, &turn.state));
+            if is_complete || turns.len() >= count {
+                turns.truncate(count);
+                return Ok(turns);
+            }
+            wanted *= 4;
+        }
+    }
+
+    /// Returns the turn that a worker can continue, or else the next `slots` turns whose time has come.
+    fn next_turns<'a>(
+        &self,
+        conn: &Connection,
+        rotations: &[Rotation<'a>],
+        slots: usize,
+        worker: &WorkerId,
+    ) -> JobResult<Vec<(Rotation<'a>, Turn)>> {
+        for &rotation in rotations.iter().filter(|rotation| rotation.rules.batch_size.is_some()) {
+            if let Some(turn) = rotation.open_turn(conn, worker, self.now)?
+                && self.has_permit(rotation.rules, &turn.group, &turn.state)
+            {
+                return Ok(vec![(rotation, turn)]);
+            }
+        }
+        let mut turns = Vec::new();
+        for &rotation in rotations {
+            for turn in self.first_turns(conn, rotation, self.allowance(rotation.rules, slots))? {
+                if turn.next_start <= self.now {
+                    turns.push((rotation, turn));
+                }
+            }
+        }
+        turns.sort_by_key(|(_, turn)| (turn.next_start, turn.sequence));
+        turns.truncate(slots);
+        Ok(turns)
+    }
+
+    /// Returns up to `slots` tasks of the next groups of a priority, one of each group in turn. If there are more slots than
+    /// groups, the rotation repeats. A group whose tasks run in batches gets one whole batch instead.
+    pub(crate) fn next_round(
+        &mut self,
+        txn: &mut QueueTxn<'_>,
+        priority: Priority,
+        slots: usize,
+        worker: &WorkerId,
+        is_skipped: IsSkipped<'_>,
+    ) -> JobResult<Round> {
+        let may_start =
+            |rules: &&Rules| rules.has_priority(priority) && !is_skipped(&rules.name) && self.allowance(rules, 1) > 0;
+        let rotations: Vec<_> =
+            self.all_rules().filter(may_start).map(|rules| Rotation { queue: self.queue, rules, priority }).collect();
+        let turns = self.next_turns(txn.conn, &rotations, slots, worker)?;
+        let has_batches = turns.iter().any(|(_, turn)| turn.size.is_some());
+        let even_share = slots.div_ceil(turns.len().max(1));
+
+        let mut shares = Vec::new();
+        let mut deferred = 0;
+        let mut slots_left = slots;
+        for (rotation, turn) in turns {
+            let start_time = turn.state.start_time(self.now);
+            if start_time > self.now {
+                txn.move_to_back(rotation, &turn.group, start_time, None)?;
+                deferred += 1;
+            } else if !has_batches {
+                let share = at_most(even_share, turn.state.limits.concurrency.map(u64::from));
+                shares.push((rotation.rules, turn, self.allowance(rotation.rules, share)));
+            } else if slots_left > 0 {
+                let share = at_most(slots_left, Some(turn.size.unwrap_or(1).into()));
+                slots_left -= at_most(share, turn.parked.try_into().ok());
+                shares.push((rotation.rules, turn, share));
+            }
+        }
+
+        let mut tasks = Vec::new();
+        for (rules, turn, share) in &shares {
+            let places = place(priority, 0)..=place(priority, SEQUENCE_MASK);
+            let of_group = parked::first(txn.conn, self.queue, &rules.name, Some(&turn.group), places, *share)?;
+            tasks.extend(of_group.into_iter().enumerate());
+        }
+        if !has_batches {
+            tasks.sort_by_key(|(position, _)| *position);
+        }
+        self.turns = shares.into_iter().map(|(rules, turn, _)| (lane(&rules.name, &turn.group), turn)).collect();
+        Ok(Round { tasks: tasks.into_iter().take(slots).map(|(_, task)| task).collect(), deferred })
+    }
+
+    /// Returns the earliest time at which a parked task may start, among those that wait only for a time.
+    pub(crate) fn next_start(&self, conn: &Connection, is_skipped: IsSkipped<'_>) -> JobResult<Option<Timestamp>> {
+        let mut times = Vec::new();
+        for NameState { rules, has_parked, rescore_after } in &self.names {
+            if is_skipped(&rules.name) {
+                continue;
+            }
+            let Some(by_name) = self.name_start_time(rules) else { continue };
+            if rescore_after.is_some() || *has_parked && parked::any(conn, self.queue, &rules.name)? {
+                times.push(by_name);
+                continue;
+            }
+            for priority in priorities(rules.priorities) {
+                let first = self.first_turns(conn, Rotation { queue: self.queue, rules, priority }, 1)?;
+                times.extend(first.iter().map(|turn| by_name.max(turn.next_start)));
+            }
+        }
+        Ok(times.into_iter().min())
+    }
+
+    /// Returns true if no name has a limit, a hold or parked tasks.
+    pub(crate) fn are_unused(&self) -> bool {
+        self.names.iter().all(|NameState { rules, has_parked, .. }| {
+            !rules.is_limited(self.now) && rules.groups.is_none() && rules.priorities == 0 && !has_parked
+        })
+    }
+
+    /// Moves the group of a task to the back, although it has started none.
+    pub(crate) fn end_turn(&self, txn: &mut QueueTxn<'_>, Candidate { head, body }: &Candidate) -> JobResult<()> {
+        let Some((rules, group)) = self.rules(&body.name).zip(body.group.as_deref()) else { return Ok(()) };
+        let next_start = self.group_state(txn.conn, rules, group)?.start_time(self.now);
+        txn.move_to_back(Rotation { queue: self.queue, rules, priority: head.priority }, group, next_start, None)
+    }
+
+    /// Counts a task that starts towards the limits of its name and its group.
+    pub(crate) fn count_start(
+        &mut self,
+        txn: &mut QueueTxn<'_>,
+        task: &Body,
+        priority: Priority,
+        worker: &WorkerId,
+    ) -> JobResult<()> {
+        let rules = match (self.names.iter().find(|state| state.rules.name == task.name), &task.group) {
+            (Some(state), _) => &state.rules,
+            (None, Some(_)) => &Rules::none(&task.name),
+            (None, None) => return Ok(()),
+        };
+        self.permits.acquire(&rules.counted_as, task.group.as_deref(), 1);
+        if let Some(rate) = rules.rate {
+            let tat = txn.count_name_start(rules, rate, self.tat(rules))?;
+            self.tats.insert(rules.counted_as.clone(), tat);
+        }
+        let Some(group) = &task.group else { return Ok(()) };
+
+        let mut state = self.group_state(txn.conn, rules, group)?;
+        if let Some(rate) = state.limits.rate {
+            state.tat = rate.start(state.tat, self.now, 1);
+            txn.set_group_tat(rules, group, state.tat)?;
+            self.tats.insert(lane(&rules.counted_as, group), state.tat);
+        }
+
+        let next_start = state.start_time(self.now);
+        let mut open_turn = None;
+        if let Some(Turn { size: Some(left), .. }) = self.turns.get_mut(&lane(&rules.name, group)) {
+            *left = left.saturating_sub(1);
+            open_turn = (*left > 0 && next_start == self.now).then_some((worker, *left));
+        }
+        txn.move_to_back(Rotation { queue: self.queue, rules, priority }, group, next_start, open_turn)
+    }
+}
+
+/// Returns true if the name or the group of a task is held, paused or limited to zero.
+pub(crate) fn is_stopped(conn: &Connection, now: Timestamp, head: &Head) -> JobResult<bool> {
+    let sql = "SELECT queue, name, grp FROM tasks WHERE seq = ?1";
+    let (queue, name, group): (i64, String, Option<String>) =
+        conn.query_one(sql, [head.seq], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;
+    let rules = Rules::load(conn, queue, &name)?;
+    if rules.concurrency == Some(0) || rules.held_until > now {
+        return Ok(true);
+    }
+    let Some(group) = group else { return Ok(false) };
+    let state = GroupState::load(conn, queue, &rules, &group)?;
+    Ok(state.limits.concurrency == Some(0) || state.held_until > now)
+}
+
+impl QueueTxn<'_> {
+    /// Returns true if a ready task waits for a limit, a hold or a pause instead of a worker.
+    pub(crate) fn is_blocked(&self, head: &Head) -> JobResult<bool> {
+        if self.queue.free_permits() == Some(0) || self.available_by_rate() == Some(0) {
+            return Ok(true);
+        }
+        let sql = concat!("SELECT ", head_and_body!(), " FROM tasks WHERE seq = ?1");
+        let task = self.conn.query_one(sql, [head.seq], Candidate::read)?;
+        Ok(!TaskLimits::load(self.conn, self.now, self.queue)?.may_start(self.conn, &task)?)
+    }
+}
+
+fn at_most(count: usize, limit: Option<u64>) -> usize {
+    limit.and_then(|limit| usize::try_from(limit).ok()).map_or(count, |limit| limit.min(count))
+}

@@ -1,0 +1,256 @@
+//! Serves groups round-robin, so that one group's backlog cannot starve the others.
+//!
+//! The table `round_robin` has a *rotation* for each priority, in the order of `next_start` and `sequence`. The first group with a
+//! free permit is served next. A group that joins or has started a task moves to the back: its `next_start` becomes the current
+//! time, or a later one if its rate or a hold requires that.
+//!
+//! That time can be too early, because the group also starts tasks in other rotations, so each turn checks the limits. If times
+//! may be too late, claims compute them again in batches.
+
+use dtq_core::store::{BATCH, override_text};
+use dtq_core::types::{GroupLimits, Priority, Timestamp, WorkerId};
+use rusqlite::params;
+
+use super::config::{Rules, priorities};
+use crate::database::connection::Connection;
+use crate::database::row::Row;
+use crate::errors::JobResult;
+use crate::task_format::sql_int;
+use crate::transaction::QueueTxn;
+
+/// The columns of a [`GroupState`], given the queue `?1` and the name `?2`.
+macro_rules! group_state {
+    ($group:literal) => {
+        concat!(
+            "(SELECT json FROM group_overrides WHERE queue = ?1 AND grp = ",
+            $group,
+            "),
+             (SELECT tat FROM group_rates WHERE queue = ?1 AND name = ?2 AND grp = ",
+            $group,
+            "),
+             (SELECT held_until FROM group_holds WHERE queue = ?1 AND name = ?2 AND grp = ",
+            $group,
+            ")"
+        )
+    };
+}
+
+/// Selects each [`Turn`] of the priority `?3` whose time is before `?4`.
+macro_rules! turns {
+    () => {
+        concat!(
+            "SELECT ",
+            group_state!("round_robin.grp"),
+            ", grp, next_start, sequence, turn_left, parked
+             FROM round_robin WHERE queue = ?1 AND name = ?2 AND priority = ?3 AND next_start < ?4"
+        )
+    };
+}
+
+/// The effective limits of a task name in one group, and what counts towards them besides permits.
+#[derive(Clone, Copy)]
+pub(super) struct GroupState {
+    pub(super) limits: GroupLimits,
+    /// The theoretical arrival time, see `rate.rs`.
+    pub(super) tat: i64,
+    pub(super) held_until: Timestamp,
+}
+
+impl GroupState {
+    pub(super) fn load(conn: &Connection, queue: i64, rules: &Rules, group: &str) -> JobResult<Self> {
+        Self::under_name(conn, queue, rules, &rules.name, group)?.with_aliases(conn, queue, rules, group)
+    }
+
+    fn under_name(conn: &Connection, queue: i64, rules: &Rules, name: &str, group: &str) -> JobResult<Self> {
+        conn.query_one(concat!("SELECT ", group_state!("?3")), params![queue, name, group], |row| {
+            Self::read(row, rules)
+        })
+    }
+
+    /// Adds the starts and the hold under the other names of the task.
+    fn with_aliases(mut self, conn: &Connection, queue: i64, rules: &Rules, group: &str) -> JobResult<Self> {
+        for alias in &rules.aliases {
+            let other = Self::under_name(conn, queue, rules, alias, group)?;
+            self.tat = self.tat.max(other.tat);
+            self.held_until = self.held_until.max(other.held_until);
+        }
+        Ok(self)
+    }
+
+    fn read(row: &Row<'_>, rules: &Rules) -> JobResult<Self> {
+        let declared = rules.groups.unwrap_or_default();
+        let own = row.get::<Option<String>>(0)?.map(|json| override_text::read(String::new(), &json));
+        Ok(Self {
+            limits: own.map_or(declared, |own| {
+                let GroupLimits { concurrency, rate, .. } = own.limits_of_any(&rules.names(), declared);
+                // An operator's limit counts whole batches.
+                GroupLimits::new(concurrency.map(|max| max.saturating_mul(rules.batch_size.unwrap_or(1))), rate)
+            }),
+            tat: row.get::<Option<i64>>(1)?.unwrap_or(0),
+            held_until: Timestamp::from_millis(row.get::<Option<i64>>(2)?.unwrap_or(0)),
+        })
+    }
+
+    /// Returns from when the rate and the hold permit a start, but not before now. A paused group never starts.
+    pub(super) fn start_time(&self, now: Timestamp) -> Timestamp {
+        if self.limits.concurrency == Some(0) {
+            return Timestamp::NEVER;
+        }
+        self.limits.rate.map_or(now, |rate| rate.next_start(self.tat, now)).max(self.held_until).max(now)
+    }
+}
+
+/// A group in a rotation.
+pub(super) struct Turn {
+    pub(super) group: String,
+    pub(super) state: GroupState,
+    pub(super) next_start: Timestamp,
+    pub(super) sequence: i64,
+    pub(super) parked: i64,
+    /// How many tasks it may take, if they are for a batch.
+    pub(super) size: Option<u32>,
+}
+
+impl Turn {
+    fn read(row: &Row<'_>, rules: &Rules) -> JobResult<Self> {
+        Ok(Self {
+            state: GroupState::read(row, rules)?,
+            group: row.get(3)?,
+            next_start: Timestamp::from_millis(row.get(4)?),
+            sequence: row.get(5)?,
+            parked: row.get(7)?,
+            size: rules.batch_size,
+        })
+    }
+}
+
+/// The groups of one task name that have parked tasks with one priority.
+#[derive(Clone, Copy)]
+pub(super) struct Rotation<'a> {
+    pub(super) queue: i64,
+    pub(super) rules: &'a Rules,
+    pub(super) priority: Priority,
+}
+
+impl Rotation<'_> {
+    /// Returns the first groups that are not paused.
+    pub(super) fn first_turns(self, conn: &Connection, count: usize) -> JobResult<Vec<Turn>> {
+        let Self { queue, rules, priority } = self;
+        let sql = concat!(turns!(), " ORDER BY next_start, sequence LIMIT ?5");
+        let params = params![queue, rules.name, priority.level(), Timestamp::NEVER.as_millis(), sql_int(count)];
+        self.with_aliases(conn, conn.query_all(sql, params, |row| Turn::read(row, rules))?)
+    }
+
+    fn with_aliases(self, conn: &Connection, mut turns: Vec<Turn>) -> JobResult<Vec<Turn>> {
+        for turn in &mut turns {
+            turn.state = turn.state.with_aliases(conn, self.queue, self.rules, &turn.group)?;
+        }
+        Ok(turns)
+    }
+
+    /// Returns the rest of a turn that a worker had too few slots for.
+    pub(super) fn open_turn(self, conn: &Connection, worker: &WorkerId, now: Timestamp) -> JobResult<Option<Turn>> {
+        let Self { queue, rules, priority } = self;
+        let sql = concat!(turns!(), " AND turn_worker = ?5 LIMIT 1");
+        let params = params![queue, rules.name, priority.level(), now.as_millis() + 1, worker.as_str()];
+        let turns = conn.query_all(sql, params, |row| {
+            Ok(Turn { size: Some(row.get::<u32>(6)?.max(1)), ..Turn::read(row, rules)? })
+        })?;
+        Ok(self.with_aliases(conn, turns)?.pop())
+    }
+}
+
+impl QueueTxn<'_> {
+    pub(super) fn group_state(&self, rules: &Rules, group: &str) -> JobResult<GroupState> {
+        GroupState::load(self.conn, self.queue.id, rules, group)
+    }
+
+    /// Moves a group to the back of a rotation. `open_turn`: the worker that lacks tasks for its batch, and their number.
+    pub(super) fn move_to_back(
+        &mut self,
+        rotation: Rotation<'_>,
+        group: &str,
+        next_start: Timestamp,
+        open_turn: Option<(&WorkerId, u32)>,
+    ) -> JobResult<()> {
+        let Rotation { queue, rules, priority } = rotation;
+        let sequence = self.queue.next_sequence();
+        let (worker, left) = open_turn.map_or((None, 0), |(worker, left)| (Some(worker.as_str()), left));
+        let sql = "UPDATE round_robin SET next_start = ?5, sequence = ?6, turn_worker = ?7, turn_left = ?8
+                   WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND priority = ?4";
+        self.conn.execute(
+            sql,
+            params![queue, rules.name, group, priority.level(), next_start.as_millis(), sequence, worker, left],
+        )
+    }
+
+    /// Computes again when a group may start a task. If it could and still can, it keeps its position.
+    pub(super) fn rescore(&self, rules: &Rules, group: &str) -> JobResult<()> {
+        let next_start = self.group_state(rules, group)?.start_time(self.now);
+        let sql = "UPDATE round_robin SET next_start = ?4 WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND max(next_start, ?4) > ?5";
+        rules.names().try_for_each(|name| {
+            self.conn.execute(sql, params![self.queue.id, name, group, next_start.as_millis(), self.now.as_millis()])
+        })
+    }
+
+    /// Lets claims [rescore](Self::rescore) all groups of a name.
+    pub(crate) fn begin_rescoring(&self, name: &str) -> JobResult<()> {
+        let sql = "UPDATE limits SET rescore_after = '' WHERE queue = ?1 AND name = ?2 AND priorities <> 0";
+        self.conn.execute(sql, params![self.queue.id, name])
+    }
+
+    /// Continues with up to [`BATCH`] groups.
+    pub(super) fn continue_rescoring(&self, rules: &Rules, after: &str) -> JobResult<()> {
+        let sql = "SELECT grp FROM round_robin WHERE queue = ?1 AND name = ?2 AND grp > ?3 ORDER BY grp LIMIT ?4";
+        let groups: Vec<String> =
+            self.conn.query_all(sql, params![self.queue.id, rules.name, after, sql_int(BATCH)], |row| row.get(0))?;
+        for name in rules.names() {
+            groups.iter().try_for_each(|group| self.restart_group_hold(name, group))?;
+        }
+        groups.iter().try_for_each(|group| self.rescore(rules, group))?;
+        self.set_limit(&rules.name, "rescore_after", &groups.get(BATCH - 1).cloned()).map(drop)
+    }
+
+    /// Called when a task of a group is parked. A group without other tasks of that priority joins at the back.
+    pub(super) fn join_group(&mut self, name: &str, group: &str, priority: Priority) -> JobResult<()> {
+        let rules = self.rules(name)?;
+        let next_start = self.group_state(&rules, group)?.start_time(self.now).as_millis();
+        let sequence = self.queue.next_sequence();
+        let sql = "INSERT INTO round_robin (queue, name, grp, priority, parked, next_start, sequence) VALUES (?1, ?2, ?3, ?4, 1, ?5, ?6)
+                   ON CONFLICT (queue, name, grp, priority) DO UPDATE SET parked = max(round_robin.parked, 0) + 1";
+        self.conn.execute(sql, params![self.queue.id, name, group, priority.level(), next_start, sequence])?;
+
+        if !rules.has_priority(priority) {
+            self.set_limit(name, "priorities", &(rules.priorities | 1 << priority.level()))?;
+        }
+        self.queue.state.by_name = true;
+        Ok(())
+    }
+
+    /// Called when a parked task of a group starts, or is not ready any more.
+    pub(super) fn leave_group(&self, name: &str, group: &str, priority: Priority) -> JobResult<()> {
+        let level = priority.level();
+        let sql =
+            "DELETE FROM round_robin WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND priority = ?4 AND parked <= 1";
+        self.conn.execute(sql, params![self.queue.id, name, group, level])?;
+        let sql =
+            "UPDATE round_robin SET parked = parked - 1 WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND priority = ?4";
+        self.conn.execute(sql, params![self.queue.id, name, group, level])
+    }
+
+    /// Forgets the priorities at which a name has no parked groups. Returns false if there were none.
+    pub(crate) fn remove_unused_priorities(&self) -> JobResult<bool> {
+        let sql = "SELECT 1 FROM round_robin WHERE queue = ?1 AND name = ?2 AND priority = ?3";
+        let mut has_changed = false;
+        for rules in self.rules_with_groups()? {
+            let mut used = 0_i64;
+            for priority in priorities(rules.priorities) {
+                if self.conn.exists(sql, params![self.queue.id, rules.name, priority.level()])? {
+                    used |= 1 << priority.level();
+                }
+            }
+            has_changed |= self.set_limit(&rules.name, "priorities", &used)?;
+        }
+        Ok(has_changed)
+    }
+}

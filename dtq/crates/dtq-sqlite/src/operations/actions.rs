@@ -1,0 +1,292 @@
+//! `act`: manual actions on many tasks in one transition.
+
+use std::time::Duration;
+
+use dtq_core::store::{ActionOutcome, ActionRequest, HistoryEntry, RequeueFrom, RequeueMode, Target, TaskAction};
+use dtq_core::types::{AuditAction, ErrorKind, EventKind, Failure, Status, Timestamp};
+use rusqlite::params;
+
+use super::cancellations;
+use super::claim::promote_task;
+use super::transitions::TaskEnd;
+use crate::errors::JobResult;
+use crate::task_format::{DISCARDED, Head, OPEN, RESUMED, TaskFlags, place, status_code};
+use crate::transaction::{QueueTxn, Shared, Txn, View};
+
+/// The reply for one task, and whether the task changed.
+type Reply = (ActionOutcome, bool);
+
+/// Applies the action to the targets in order and writes one audit entry.
+pub(super) fn act(txn: &mut Txn<'_>, request: &ActionRequest, targets: &[Target]) -> JobResult<Vec<ActionOutcome>> {
+    let Some(mut queue_txn) = txn.queue(&request.queue)? else {
+        return Ok(vec![ActionOutcome::NotFound; targets.len()]);
+    };
+    let replies = targets.iter().map(|target| one(&mut queue_txn, request, target)).collect::<JobResult<Vec<_>>>()?;
+    let changed_tasks = replies.iter().filter(|(_, changed)| *changed).count();
+    let discarded = replies.iter().filter(|(outcome, _)| discards(outcome)).count();
+    for (action, count) in [(AuditAction::Discard, discarded), (request.action.audited_as(), changed_tasks)] {
+        if count > 0 && !request.actor.name.is_empty() {
+            queue_txn.audit(action, &request.description, count, &request.actor)?;
+        }
+    }
+    Ok(replies.into_iter().map(|(outcome, _)| outcome).collect())
+}
+
+/// Returns the outcome that the action would have for each target alone.
+pub(super) fn dry_run(view: &View<'_>, shared: &Shared, request: &ActionRequest) -> JobResult<Vec<ActionOutcome>> {
+    let outcomes = view.inspect(shared, &request.queue, |txn| {
+        let outcome = |target: &Target| {
+            let Some(head) = txn.find_task(&target.id)? else { return Ok(ActionOutcome::NotFound) };
+            Ok(refusal(txn, &head, &request.action, target)?.unwrap_or(ActionOutcome::Done))
+        };
+        request.targets.iter().map(outcome).collect()
+    })?;
+    Ok(outcomes.unwrap_or_else(|| vec![ActionOutcome::NotFound; request.targets.len()]))
+}
+
+/// Returns true if a requeue discards a dead letter instead.
+fn discards(outcome: &ActionOutcome) -> bool {
+    matches!(outcome, ActionOutcome::Superseded { discarded: true, .. })
+}
+
+fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobResult<Reply> {
+    let Some(mut head) = txn.find_task(&target.id)? else {
+        return Ok((ActionOutcome::NotFound, false));
+    };
+    if let Some(refusal) = refusal(txn, &head, &request.action, target)? {
+        if discards(&refusal) {
+            discard(txn, &head)?;
+        }
+        return Ok((refusal, false));
+    }
+
+    // No later call revives a task that an operator has cancelled.
+    if head.flags.is_dropped() && matches!(request.action, TaskAction::Cancel { .. } | TaskAction::PurgeBacklog { .. })
+    {
+        txn.clear_flags(head.seq, TaskFlags::DROPPED)?;
+        head.flags.0 &= !TaskFlags::DROPPED;
+    }
+
+    let reason = &request.actor.reason;
+    match &request.action {
+        TaskAction::Cancel { force, .. } => return cancel(txn, head, reason, *force),
+        TaskAction::PurgeBacklog { .. } => {
+            // The row keeps its retention, which applies if the task ends later.
+            head.policy.retention = Duration::ZERO;
+            return cancel(txn, head, reason, false);
+        }
+        TaskAction::RunNow if head.status == Status::Waiting => txn.wake(head.seq)?,
+        TaskAction::RunNow => promote_task(txn, &head)?,
+        TaskAction::DropSignals => {
+            txn.append(head.seq, &HistoryEntry::DropSignals)?;
+            txn.wake(head.seq)?;
+        }
+        TaskAction::Requeue { payload, mode, .. } => {
+            requeue(txn, &head, payload.as_deref(), *mode)?;
+            if *mode == RequeueMode::Cancel
+                && let Some(head) = txn.by_row(head.seq)?
+            {
+                cancel(txn, head, reason, false)?;
+            }
+        }
+        TaskAction::Purge => purge(txn, &head)?,
+        TaskAction::Discard => discard(txn, &head)?,
+    }
+    Ok((ActionOutcome::Done, true))
+}
+
+/// Cancels an unfinished task, or requests the cancellation of a running task or a workflow. The record keeps the first reason.
+/// `force`: a workflow ends without compensation.
+pub(super) fn cancel(txn: &mut QueueTxn<'_>, mut head: Head, reason: &str, force: bool) -> JobResult<Reply> {
+    let reason = Failure::new(ErrorKind::Cancelled, reason);
+    if head.status != Status::Running && !head.flags.is_started_workflow() {
+        txn.finish(&head, &TaskEnd::by_store(&head, Status::Cancelled, Some(reason)))?;
+        return Ok((ActionOutcome::Done, true));
+    }
+
+    let is_first = head.cancel_reason.is_none();
+    let reason = head.cancel_reason.get_or_insert(reason.message).clone();
+    txn.conn.execute("UPDATE tasks SET cancel_reason = ?2 WHERE seq = ?1", params![head.seq, reason])?;
+    if !head.flags.is_started_workflow() {
+        cancellations::add(txn, &head)?;
+        return Ok((ActionOutcome::Requested, is_first));
+    }
+
+    if force {
+        txn.set_flags(head.seq, TaskFlags::FORCED)?;
+        head.flags.0 |= TaskFlags::FORCED;
+    }
+    if force && head.status != Status::Running && !txn.has_steps(head.seq)? {
+        // This needs no worker, so it also ends a workflow whose function no longer exists.
+        txn.append(head.seq, &HistoryEntry::Cancel { reason: reason.clone(), force })?;
+        txn.set_timer(&head, None)?;
+        txn.clear_flags(head.seq, TaskFlags::SUSPENDED)?;
+        txn.finish(
+            &head,
+            &TaskEnd::by_store(&head, Status::Cancelled, Some(Failure::new(ErrorKind::Cancelled, reason))),
+        )?;
+        return Ok((ActionOutcome::Done, true));
+    }
+
+    // A workflow learns of the request from its history. It cancels its steps, and may compensate.
+    if head.status.has_due_time() {
+        txn.resume(&head)?;
+    } else if head.status == Status::Running {
+        txn.set_flags(head.seq, TaskFlags::INTERRUPTED)?;
+    } else if is_first {
+        txn.make_ready(&head, head.attempt, head.settled, txn.now)?;
+    }
+    if is_first || force {
+        txn.append(head.seq, &HistoryEntry::Cancel { reason, force })?;
+        txn.wake(head.seq)?;
+    }
+    Ok((ActionOutcome::Requested, is_first || force))
+}
+
+/// Returns why the action does not apply to this task, or `None` if it applies.
+fn refusal(txn: &QueueTxn<'_>, head: &Head, action: &TaskAction, target: &Target) -> JobResult<Option<ActionOutcome>> {
+    let applies = match action {
+        TaskAction::Cancel { statuses, .. } | TaskAction::PurgeBacklog { statuses } => {
+            let is_selected = !head.status.is_terminal() && (statuses.is_empty() || statuses.contains(&head.status));
+            if is_selected && !matches!(action, TaskAction::Cancel { force: true, .. }) {
+                return Ok(head.protection());
+            }
+            is_selected
+        }
+        TaskAction::DropSignals if head.status.is_terminal() => false,
+        TaskAction::DropSignals => {
+            return Ok((!txn.has_unreadable_signals(head)?).then_some(ActionOutcome::NoUnreadableSignals));
+        }
+        TaskAction::RunNow if head.status == Status::Waiting => txn.has_unreadable_signals(head)?,
+        TaskAction::RunNow if !matches!(head.status, Status::Delayed | Status::Retrying) => false,
+        // The next claim records the expiry.
+        TaskAction::RunNow => {
+            return Ok(head.expired(txn.now).then_some(ActionOutcome::InvalidStatus(Status::Expired)));
+        }
+        _ if head.status.is_terminal() => return refusal_of_finished(txn, head, action, target),
+        _ => false,
+    };
+    Ok((!applies).then_some(ActionOutcome::InvalidStatus(head.status)))
+}
+
+fn refusal_of_finished(
+    txn: &QueueTxn<'_>,
+    head: &Head,
+    action: &TaskAction,
+    target: &Target,
+) -> JobResult<Option<ActionOutcome>> {
+    if let Some(seen) = target.finished_at
+        && finished_at(txn, head)? != seen
+    {
+        return Ok(Some(ActionOutcome::Changed));
+    }
+    let from = if let TaskAction::Requeue { from, .. } = action { *from } else { RequeueFrom::DeadLetters };
+    if !from.allows(head.status, head.discarded) {
+        return Ok(Some(if head.discarded {
+            ActionOutcome::Discarded
+        } else {
+            ActionOutcome::InvalidStatus(head.status)
+        }));
+    }
+    let TaskAction::Requeue { mode, payload, .. } = action else { return Ok(None) };
+    if mode.goes_forward()
+        && let Some(by) = txn.later_call(head)?
+    {
+        let is_dead_letter = head.status == Status::DeadLettered && !head.discarded;
+        let discarded = is_dead_letter && payload.is_none() && !head.flags.is_started_workflow();
+        return Ok(Some(ActionOutcome::Superseded { by, discarded }));
+    }
+    if txn.is_pruned(head.seq)? {
+        return Ok(Some(ActionOutcome::Pruned));
+    }
+    if head.flags.is_started_workflow() && txn.has_steps(head.seq)? {
+        return Ok(Some(ActionOutcome::HasSteps));
+    }
+    let holder = txn.key_conflict(head)?;
+    Ok(holder.map(|id| ActionOutcome::KeyConflict(id.in_queue(target.id.queue()))))
+}
+
+pub(super) fn finished_at(txn: &QueueTxn<'_>, head: &Head) -> JobResult<Timestamp> {
+    let sql = "SELECT finished_at FROM tasks WHERE seq = ?1";
+    txn.conn.query_one(sql, [head.seq], |row| row.get(0).map(Timestamp::from_millis))
+}
+
+/// Returns a finished task to the end of its priority level. The record of its attempts is kept.
+pub(super) fn requeue(txn: &mut QueueTxn<'_>, head: &Head, payload: Option<&[u8]>, mode: RequeueMode) -> JobResult<()> {
+    txn.uncount_record(head);
+    txn.reassign_keys(head)?;
+    let must_wait = head.flags.is_ordered() && txn.would_follow(head)?;
+    let sequence = txn.queue.next_sequence();
+    let key = if head.flags.is_started_workflow() { RESUMED | sequence } else { place(head.priority, sequence) };
+    let key = if must_wait { key } else { txn.park_if_needed(head, key)? };
+    let sql = "UPDATE tasks SET status = ?2, key = ?3, settled = ?4, attempt = 1, requeues = requeues + 1,
+                   earlier = earlier + attempt, requeued_at = ?5, started_at = ?5, discarded_at = NULL,
+                   cancel_reason = NULL, result = NULL, crashes = 0,
+                   flags = flags & ~?6, wait_ms = NULL, ttl_from = NULL
+               WHERE seq = ?1";
+    let now = txn.now.as_millis();
+    let restart = mode == RequeueMode::Restart || head.status == Status::Succeeded;
+    let committed = if restart { TaskFlags::COMMITTED } else { 0 };
+    let cleared = TaskFlags::OF_ATTEMPT
+        | TaskFlags::ONLY_FOR_STEPS
+        | TaskFlags::DROPPED
+        | TaskFlags::FORCED
+        | TaskFlags::INHERITS_PROTECTION
+        | committed;
+    txn.conn.execute(sql, [head.seq, status_code(Status::Queued), key, OPEN, now, cleared])?;
+    if let Some(payload) = payload {
+        txn.conn.execute("UPDATE tasks SET payload = ?2 WHERE seq = ?1", params![head.seq, payload])?;
+    }
+    if restart || payload.is_some() {
+        txn.drop_checkpoint(head)?;
+    }
+    if head.flags.is_step() {
+        txn.check_step_at(head.seq, None)?;
+    }
+    unlist(txn, head);
+    if head.flags.is_started_workflow() {
+        txn.append(head.seq, &HistoryEntry::Requeue { restart, skip_failed: mode == RequeueMode::SkipFailed })?;
+        txn.notify_resumptions();
+    }
+    txn.queue.count_transition(None, Status::Queued);
+    txn.queue.event(EventKind::Requeued, 1, head.id());
+    if head.flags.is_ordered() {
+        txn.rejoin_order(head.seq)?;
+    }
+    if must_wait {
+        let requeued = Head {
+            status: Status::Queued,
+            key,
+            attempt: 1,
+            cancel_reason: None,
+            flags: TaskFlags(head.flags.0 & !cleared),
+            requeued_at: txn.now,
+            ttl_from: None,
+            ..head.clone()
+        };
+        txn.delay(&requeued, Status::Waiting, Timestamp::NEVER, None, OPEN)?;
+    }
+    Ok(())
+}
+
+/// Updates the number of dead letters for a finished task that may leave their list.
+fn unlist(txn: &mut QueueTxn<'_>, head: &Head) {
+    if head.status == Status::DeadLettered && !head.discarded {
+        txn.queue.dead_letter_removed();
+    }
+}
+
+pub(super) fn purge(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
+    unlist(txn, head);
+    if head.status == Status::DeadLettered && head.flags.holds_group() {
+        txn.leave_order(head.seq)?;
+    }
+    txn.delete(head.seq, true, head.keyed, head.flags)
+}
+
+fn discard(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
+    unlist(txn, head);
+    let sql = "UPDATE tasks SET status = ?2, discarded_at = ?3 WHERE seq = ?1";
+    txn.conn.execute(sql, params![head.seq, DISCARDED, txn.now.as_millis()])?;
+    if head.flags.is_ordered() { txn.leave_order(head.seq) } else { Ok(()) }
+}

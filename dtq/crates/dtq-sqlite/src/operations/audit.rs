@@ -1,0 +1,60 @@
+//! The audit log of manual actions. Entries are written in the transition of the action, and their number is bounded.
+
+use dtq_core::store::AuditQuery;
+use dtq_core::types::{Actor, AuditAction, AuditEntry, NonExhaustive, Timestamp};
+use rusqlite::params;
+
+use crate::database::row::Row;
+use crate::errors::{JobError, JobResult};
+use crate::transaction::{QueueTxn, View};
+
+/// How many entries are written between two trims. Each trim scans all entries that are kept.
+const TRIM_EVERY: i64 = 100;
+
+impl QueueTxn<'_> {
+    /// Writes an audit entry with the number of tasks that the action changed.
+    pub(super) fn audit(&mut self, action: AuditAction, target: &str, tasks: usize, actor: &Actor) -> JobResult<()> {
+        let sql = "INSERT INTO audit (queue, at, action, target, tasks, actor, reason)
+                   VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7) RETURNING seq";
+        let tasks = i64::try_from(tasks).unwrap_or(i64::MAX);
+        let at = self.now.as_millis();
+        let values = params![self.queue.id, at, action.as_str(), target, tasks, actor.name, actor.reason];
+        let seq: i64 = self.conn.query_one(sql, values, |row| row.get(0))?;
+        if seq % TRIM_EVERY == 0 {
+            self.trim_audit()?;
+        }
+        Ok(())
+    }
+
+    fn trim_audit(&self) -> JobResult<()> {
+        let sql = "DELETE FROM audit WHERE queue = ?1 AND seq <=
+                   (SELECT seq FROM audit WHERE queue = ?1 ORDER BY seq DESC LIMIT 1 OFFSET ?2)";
+        let kept = i64::try_from(AuditEntry::MAX_KEPT).unwrap_or(i64::MAX);
+        self.conn.execute(sql, [self.queue.id, kept])
+    }
+}
+
+/// Returns a page of a queue's audit log, newest first.
+pub(super) fn list(view: &View<'_>, query: &AuditQuery) -> JobResult<Vec<AuditEntry>> {
+    let sql = "SELECT seq, at, action, target, tasks, actor, reason FROM audit
+               WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND seq < ?2 ORDER BY seq DESC LIMIT ?3";
+    let before = match &query.before {
+        None => i64::MAX,
+        Some(position) => position.parse().map_err(|_| JobError::InvalidCursor(position.clone()))?,
+    };
+    let read = |row: &Row<'_>| {
+        Ok(AuditEntry {
+            position: row.get::<i64>(0)?.to_string(),
+            at: Timestamp::from_millis(row.get(1)?),
+            queue: query.queue.clone(),
+            action: AuditAction::from_name(&row.get::<String>(2)?),
+            target: row.get(3)?,
+            tasks: row.get(4)?,
+            actor: Actor::new(row.get::<String>(5)?, row.get::<String>(6)?),
+            _non_exhaustive: NonExhaustive,
+        })
+    };
+    let limit = i64::try_from(query.limit).unwrap_or(i64::MAX);
+    let params = params![query.queue.as_str(), before, limit];
+    view.conn.query_all(sql, params, read)
+}

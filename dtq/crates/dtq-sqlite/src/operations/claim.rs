@@ -1,0 +1,176 @@
+//! `claim`: promotes due tasks, reclaims lost ones, then claims ready tasks.
+
+use std::time::Duration;
+
+use dtq_core::store::{Claim, ClaimKind, ClaimReply};
+use dtq_core::types::{EventKind, Status, Timestamp};
+
+use super::deliveries::Deliveries;
+use super::transitions::TaskEnd;
+use super::{clock_steps, declared_limits, reclaim, redelivery, resumptions, schedule_runs, selection, suspects};
+use crate::errors::JobResult;
+use crate::task_format::{Head, PARKED, SEQUENCE_MASK, TaskFlags, status_code};
+use crate::transaction::expiry::{expires_at, from_expiring};
+use crate::transaction::{QueueTxn, Txn};
+
+/// How often a worker with free slots checks for lost tasks while tasks of the queue are running.
+pub(super) const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Claims tasks of one queue.
+pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
+    let Some(mut queue_txn) = txn.queue(&claim.queue)? else {
+        return Ok(ClaimReply::default());
+    };
+
+    clock_steps::recover(&mut queue_txn)?;
+    if claim.kind == ClaimKind::Resumptions {
+        return resumptions::claim(&mut queue_txn, claim);
+    }
+
+    let next_sweep = queue_txn.sweep_expired()?;
+    let mut claimed = Deliveries::new(&queue_txn, claim);
+    let paused = queue_txn.queue.paused;
+    if paused || !declared_limits::are_stored(&queue_txn, claim)? {
+        redelivery::run(&mut queue_txn, &mut claimed)?;
+        return Ok(ClaimReply {
+            deliveries: claimed.deliveries,
+            paused,
+            needs_manifest: !paused,
+            more: !paused,
+            next_upkeep: next_sweep,
+            ..ClaimReply::default()
+        });
+    }
+
+    let needs_upkeep = needs_upkeep(&queue_txn)?;
+    if needs_upkeep {
+        expire_ready(&mut queue_txn)?;
+    }
+    queue_txn.release_expired_holds()?;
+    if needs_upkeep {
+        promote(&mut queue_txn)?;
+    }
+    let due_schedules = schedule_runs::due(&mut queue_txn, &claim.queue)?;
+    redelivery::run(&mut queue_txn, &mut claimed)?;
+    if needs_upkeep {
+        reclaim::run(&mut queue_txn, &mut claimed)?;
+    }
+    queue_txn.start_followers()?;
+    let has_suspects = start_tasks(&mut queue_txn, &mut claimed, needs_upkeep)?;
+
+    let next_due = next_due(&queue_txn, claimed.next_start)?;
+    // A check costs little, so the store does not compute when a lease expires.
+    let waits = claimed.deliveries.is_empty() || claimed.free_slots() > 0;
+    let next_upkeep = next_sweep.or((waits && queue_txn.queue.running() > 0).then_some(RECLAIM_INTERVAL));
+    let Deliveries { deliveries, more, over_quota, lost, .. } = claimed;
+    Ok(ClaimReply {
+        deliveries,
+        more: more || queue_txn.queue.state.restart_after.is_some(),
+        has_suspects,
+        next_due,
+        next_upkeep,
+        over_quota,
+        paused: false,
+        needs_manifest: false,
+        due_schedules,
+        lost,
+    })
+}
+
+/// Returns true if a ready task has expired, a task is due, a lease has expired, or a suspect is waiting. Most claims find
+/// none of these, so one statement checks for all of them.
+fn needs_upkeep(txn: &QueueTxn<'_>) -> JobResult<bool> {
+    if txn.queue.state.counts.unfinished() == 0 {
+        return Ok(false);
+    }
+    let sql = concat!("SELECT 1", from_expiring!(), " AND ", expires_at!(), " <= ?2
+          UNION ALL SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?3 AND key <= ?2
+          UNION ALL SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?4 AND key <= ?2
+          UNION ALL SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?5 AND key <= ?2
+          UNION ALL SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?6 AND key <= ?2
+          UNION ALL SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?7 AND key BETWEEN ?8 AND ?9 AND flags & ?10 <> 0");
+    let params = [
+        txn.queue.id,
+        txn.now.as_millis(),
+        status_code(Status::Delayed),
+        status_code(Status::Retrying),
+        status_code(Status::Waiting),
+        status_code(Status::Running),
+        status_code(Status::Queued),
+        PARKED,
+        PARKED | SEQUENCE_MASK,
+        TaskFlags::SUSPECT,
+    ];
+    txn.conn.exists(sql, params)
+}
+
+/// Starts a suspect, then other ready tasks, as far as the limits of the queue permit. Returns true if suspects are waiting.
+fn start_tasks(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>, may_have_suspects: bool) -> JobResult<bool> {
+    let had_more = claimed.more;
+    let redelivered = claimed.deliveries.len();
+    let is_capped = claimed.limit_to(txn.queue.free_permits().into_iter().chain(txn.available_by_rate()).min());
+
+    let has_suspects = may_have_suspects && suspects::run(txn, claimed)?;
+    selection::run(txn, claimed)?;
+    txn.count_queue_starts(claimed.deliveries.len() - redelivered);
+
+    if is_capped && claimed.deliveries.len() == claimed.max {
+        // A limit of the queue is reached. The end of a running task notifies a worker, so the caller need not claim
+        // again before the rate permits the next start.
+        if claimed.more || has_suspects {
+            claimed.record_next_start(txn.next_start_by_rate());
+        }
+        claimed.more = had_more;
+    }
+    if claimed.claim.max == 0 && claimed.more {
+        // This worker takes no task, but it may have received the notification for one. It passes the notification on.
+        txn.queue.wakes.one();
+    }
+    Ok(has_suspects)
+}
+
+/// Ends a batch of the ready tasks whose time to live is over, wherever they wait.
+fn expire_ready(txn: &mut QueueTxn<'_>) -> JobResult<()> {
+    let expired = txn.queue.expired_tasks(txn.conn, txn.now)?;
+    for head in &expired {
+        txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None))?;
+    }
+    Ok(())
+}
+
+/// Promotes due tasks, earliest first. Takes a batch of each status, so that a retry does not wait for a backlog of delayed
+/// tasks.
+fn promote(txn: &mut QueueTxn<'_>) -> JobResult<()> {
+    let mut due = Vec::new();
+    for status in txn.queue.statuses_with_due_time() {
+        due.extend(txn.overdue(status_code(status))?);
+    }
+    due.sort_by_key(|head| head.key);
+    due.iter().try_for_each(|head| promote_task(txn, head))
+}
+
+/// Makes a task ready, unless its time to live has ended or it must wait for an earlier task.
+pub(super) fn promote_task(txn: &mut QueueTxn<'_>, head: &Head) -> JobResult<()> {
+    if head.expired(txn.now) {
+        return txn.finish(head, &TaskEnd::by_store(head, Status::Expired, None)).map(drop);
+    }
+
+    let may_follow = head.flags.merges_calls() && head.status == Status::Delayed && !head.flags.is_started_workflow();
+    if may_follow && !txn.is_first(head.seq)? {
+        return txn.delay(head, Status::Waiting, Timestamp::NEVER, None, head.settled);
+    }
+
+    let is_retry = head.status == Status::Retrying;
+    let attempt = if is_retry { head.attempt.saturating_add(1) } else { head.attempt };
+    txn.make_ready(head, attempt, head.settled, txn.now)?;
+    txn.queue.event(if is_retry { EventKind::Retried } else { EventKind::Queued }, attempt, head.id());
+    Ok(())
+}
+
+/// Returns the time until the next task, or the next run of a schedule, is due, or a task may start by
+/// the rate of its name.
+fn next_due(txn: &QueueTxn<'_>, next_start: Option<Timestamp>) -> JobResult<Option<Duration>> {
+    let due = [txn.queue.first_due(txn.conn)?, txn.queue.state.schedules_at].into_iter().flatten().min();
+    let due = due.map(Timestamp::from_millis).into_iter().chain(next_start).min().filter(|due| *due < Timestamp::NEVER);
+    Ok(due.map(|due| due.since(txn.now)))
+}

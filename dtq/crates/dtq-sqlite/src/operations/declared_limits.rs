@@ -1,0 +1,118 @@
+//! The limits in the manifests of workers. The strictest apply, see [`WorkerStore::declare`](dtq_core::store::WorkerStore::declare).
+
+use std::collections::BTreeMap;
+
+use dtq_core::store::{Claim, DECLARATION_TTL, DeclaredLimits, QueueManifest, Strictest};
+use dtq_core::types::{DeclaredQueueLimits, GroupLimits, QueueName, Rate};
+use rusqlite::params;
+
+use crate::database::row::Row;
+use crate::errors::JobResult;
+use crate::limit_format::{rate_at, read_declared, read_groups, write_declared};
+use crate::task_format::millis;
+use crate::transaction::{QueueTxn, Txn};
+
+/// Returns false if a claim needs limits that are not declared.
+pub(super) fn are_stored(txn: &QueueTxn<'_>, claim: &Claim) -> JobResult<bool> {
+    let Some(hash) = &claim.manifest else { return Ok(true) };
+    txn.conn.exists("SELECT 1 FROM declared_limits WHERE queue = ?1 AND manifest = ?2", [claim.queue.as_str(), hash])
+}
+
+/// Stores the limits of a manifest, or withdraws them if `own` is `None`, and applies the result.
+pub(super) fn set(txn: &mut Txn<'_>, queue: &QueueName, hash: &str, own: Option<&QueueManifest>) -> JobResult<()> {
+    let (name, now) = (queue.as_str(), txn.now.as_millis());
+    // The clock may have been set back.
+    txn.conn.execute(
+        "UPDATE declared_limits SET declared_at = ?2 WHERE queue = ?1 AND declared_at > ?2",
+        params![name, now],
+    )?;
+    let sql = "SELECT declared_at FROM declared_limits WHERE queue = ?1 AND manifest = ?2";
+    let previous: i64 = txn.conn.query_optional(sql, [name, hash], |row| row.get(0))?.unwrap_or(now);
+    let sql = "DELETE FROM declared_limits WHERE queue = ?1 AND (manifest = ?2 OR declared_at <= ?3)";
+    txn.conn.execute(sql, params![name, hash, previous.saturating_sub(millis(DECLARATION_TTL))])?;
+    if let Some(own) = own {
+        let sql = "INSERT INTO declared_limits (queue, manifest, json, declared_at) VALUES (?1, ?2, ?3, ?4)";
+        txn.conn.execute(sql, params![name, hash, write_declared(own), now])?;
+    }
+
+    let sql = "SELECT json FROM declared_limits WHERE queue = ?1 ORDER BY manifest";
+    let current = txn.conn.query_all(sql, [name], |row| Ok(read_declared(queue, &row.get::<String>(0)?)))?;
+    let mut of_queue = None;
+    let mut tasks: BTreeMap<String, DeclaredLimits> = BTreeMap::new();
+    for manifest in current.into_iter().flatten() {
+        of_queue = of_queue.strictest(manifest.queue_limits);
+        for (name, limits) in manifest.limits {
+            let merged = tasks.entry(name).or_default();
+            *merged = std::mem::take(merged).strictest(limits);
+        }
+    }
+    let with_aliases: Vec<_> = tasks.values().filter(|limits| limits.counted_as.is_some()).cloned().collect();
+    for own in tasks.values_mut() {
+        let shared = with_aliases.iter().filter(|other| other.counted_as == own.counted_as);
+        *own = shared.cloned().fold(own.clone(), Strictest::strictest);
+    }
+
+    // A declaration without limits does not create the queue.
+    let is_limited = of_queue.unwrap_or_default() != DeclaredQueueLimits::default()
+        || tasks.values().any(|limits| *limits != DeclaredLimits::default());
+    if !is_limited && txn.queue(queue)?.is_none() {
+        return Ok(());
+    }
+    apply(&mut txn.queue_or_create(queue)?, of_queue, &Vec::from_iter(tasks))
+}
+
+fn apply(
+    txn: &mut QueueTxn<'_>,
+    of_queue: Option<DeclaredQueueLimits>,
+    tasks: &[(String, DeclaredLimits)],
+) -> JobResult<()> {
+    let mut changed = of_queue.map_or(Ok(false), |limits| txn.declare_queue_limits(&limits))?;
+    let sql =
+        "SELECT declared, declared_rate, groups, batch_size, counted_as FROM limits WHERE queue = ?1 AND name = ?2";
+    let mut stored = Vec::new();
+    for (name, _) in tasks {
+        stored.push(txn.conn.query_optional(sql, params![txn.queue.id, name], read)?);
+    }
+
+    for ((name, new), old) in tasks.iter().zip(&stored) {
+        let old = old.clone().unwrap_or_default();
+        let new =
+            DeclaredLimits { counted_as: new.counted_as.clone().or_else(|| former_link(&old, &stored)), ..new.clone() };
+        if new == old {
+            continue;
+        }
+        let sql = "INSERT INTO limits (queue, name, declared, declared_rate, groups, batch_size, counted_as)
+                   VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)
+                   ON CONFLICT (queue, name) DO UPDATE SET declared = excluded.declared, declared_rate = excluded.declared_rate,
+                       groups = excluded.groups, batch_size = excluded.batch_size, counted_as = excluded.counted_as";
+        let (rate, groups) = (new.rate.map(Rate::write), new.groups.map(GroupLimits::write));
+        txn.conn
+            .execute(sql, params![txn.queue.id, name, new.concurrency, rate, groups, new.batch_size, new.counted_as])?;
+        if new.groups.unwrap_or_default().rate != old.groups.unwrap_or_default().rate {
+            txn.begin_rescoring(name)?;
+        }
+        changed = true;
+    }
+    if changed {
+        txn.link_aliases()?;
+    }
+    changed |= txn.remove_unused_priorities()?;
+    if changed { txn.limits_changed() } else { Ok(()) }
+}
+
+/// Returns the stored `counted_as` of a task that declares no alias. The names stay linked, because a deployment may have been rolled
+/// back, unless the other name is now a task of its own. `all` has the stored limits of the declared names.
+fn former_link(own: &DeclaredLimits, all: &[Option<DeclaredLimits>]) -> Option<String> {
+    let linked = all.iter().flatten().filter(|other| other.counted_as == own.counted_as);
+    own.counted_as.clone().filter(|_| linked.count() == 1)
+}
+
+fn read(row: &Row<'_>) -> JobResult<DeclaredLimits> {
+    Ok(DeclaredLimits {
+        concurrency: row.get(0)?,
+        rate: rate_at(row, 1)?,
+        groups: row.get::<Option<String>>(2)?.as_deref().and_then(read_groups),
+        batch_size: row.get(3)?,
+        counted_as: row.get(4)?,
+    })
+}

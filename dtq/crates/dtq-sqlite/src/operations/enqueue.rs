@@ -1,0 +1,197 @@
+//! `enqueue`: stores new tasks.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtq_core::store::{EnqueueOutcome, HistoryEntry, QueueFull, Refusal};
+use dtq_core::types::{Delay, EventKind, Failure, FailureHandler, Metadata, NewTask, Status, TaskId, Timestamp};
+use rusqlite::params;
+
+use super::task_keys::Kind;
+use crate::errors::JobResult;
+use crate::task_format::{Head, LocalId, NewRow, PARKED, metadata_at, millis, place};
+use crate::transaction::{QueueTxn, Txn};
+
+/// Stores tasks of any number of queues.
+pub(crate) fn run(txn: &mut Txn<'_>, tasks: &[NewTask]) -> JobResult<Vec<EnqueueOutcome>> {
+    prepare(txn, tasks)?;
+    tasks.iter().map(|task| enqueue(&mut txn.queue_or_create(&task.queue)?, task)).collect()
+}
+
+/// Creates and cleans up the queues of new tasks.
+pub(super) fn prepare<'a>(txn: &mut Txn<'_>, tasks: impl IntoIterator<Item = &'a NewTask>) -> JobResult<()> {
+    let mut queues: Vec<_> = tasks.into_iter().map(|task| &task.queue).collect();
+    queues.dedup();
+    for queue in queues {
+        txn.queue_or_create(queue)?.sweep_expired()?;
+    }
+    Ok(())
+}
+
+/// Stores a task, unless another task has one of its keys or the queue is full.
+fn enqueue(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<EnqueueOutcome> {
+    within_depth(txn, task, txn.queue.max_depth)
+}
+
+/// Like [`enqueue`], with this depth limit instead of that of the queue.
+pub(super) fn within_depth(
+    txn: &mut QueueTxn<'_>,
+    task: &NewTask,
+    max_depth: Option<u32>,
+) -> JobResult<EnqueueOutcome> {
+    if task.has_keys()
+        && let Some(reply) = task_of_key(txn, task)?
+    {
+        return Ok(reply);
+    }
+    let depth = txn.queue.depth();
+    match max_depth {
+        Some(limit) if depth >= limit.into() => {
+            let full = QueueFull { queue: task.queue.clone(), depth, limit };
+            Ok(EnqueueOutcome::Refused(Refusal::Full(full)))
+        }
+        _ => Ok(EnqueueOutcome::New(insert(txn, task)?)),
+    }
+}
+
+/// Returns the reply for a task if another task has its idempotency key.
+pub(super) fn duplicate(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<Option<EnqueueOutcome>> {
+    if let Some(idempotency) = &task.idempotency
+        && let Some((holder, Some(head))) = txn.holder_for(task, Kind::Idempotency, &idempotency.key)?
+    {
+        let id = holder.task.in_queue(&task.queue);
+        let other_arguments = txn.differs(holder.task, &task.payload)?;
+        return Ok(Some(if head.status.is_terminal() {
+            EnqueueOutcome::Existing { id, other_arguments }
+        } else {
+            txn.join(&head, task)?;
+            EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments })
+        }));
+    }
+    Ok(None)
+}
+
+/// Returns the reply for a task if another task has one of its keys.
+pub(super) fn task_of_key(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<Option<EnqueueOutcome>> {
+    if let Some(reply) = duplicate(txn, task)? {
+        return Ok(Some(reply));
+    }
+    let Some(unique) = task.unique.as_ref().filter(|_| !task.expires_on_arrival()) else { return Ok(None) };
+    if unique.mode.merges_calls() {
+        return txn.merge(task);
+    }
+    let Some((holder, head)) = txn.holder_for(task, Kind::Unique, &unique.key)? else {
+        return Ok(None);
+    };
+    let head = head.filter(|head| !head.status.is_terminal());
+    if head.is_none() && !holder.has_period() {
+        return Ok(None);
+    }
+
+    if let Some(head) = &head {
+        txn.join(head, task)?;
+    }
+    let id = holder.task.in_queue(&task.queue);
+    Ok(Some(EnqueueOutcome::Existing { id, other_arguments: txn.differs(holder.task, &task.payload)? }))
+}
+
+/// Returns true if a task is in another group than a call.
+pub(super) fn has_other_group(txn: &QueueTxn<'_>, head: &Head, call: &NewTask) -> JobResult<bool> {
+    let sql = "SELECT 1 FROM tasks WHERE seq = ?1 AND grp IS NOT ?2";
+    txn.conn.exists(sql, params![head.seq, call.group])
+}
+
+/// Returns true if a new task goes straight to its lane, and makes sure that claims find it there.
+fn prepare_lane(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<bool> {
+    if task.group.is_some() || txn.parks(&task.task)? {
+        return Ok(true);
+    }
+    if task.is_limited && !txn.has_name(&task.task)? {
+        txn.add_name(&task.task)?;
+    }
+    txn.queue.state.by_name |= task.is_limited;
+    Ok(task.is_limited)
+}
+
+/// Stores a task and its keys.
+pub(super) fn insert(txn: &mut QueueTxn<'_>, task: &NewTask) -> JobResult<TaskId> {
+    let sequence = txn.queue.next_sequence();
+    // A task that expires before it is due is checked at its expiry.
+    let ttl_from = txn.now.minus(task.age);
+    let limit = task.policy.ttl.map(|ttl| ttl_from.plus(ttl));
+    let due = due(task.delay(), txn.now).map(|due| limit.map_or(due, |limit| limit.min(due)));
+    let merges = task.merge_key().is_some();
+    let may_wait = task.ordered.is_some() || merges && due.is_none();
+    let (status, key) = if may_wait && txn.has_predecessor(task)? {
+        (Status::Waiting, limit.map_or(Timestamp::NEVER, |limit| limit.min(Timestamp::NEVER)).as_millis())
+    } else if let Some(due) = due {
+        (Status::Delayed, due.as_millis())
+    } else {
+        (Status::Queued, place(task.priority, sequence) | if prepare_lane(txn, task)? { PARKED } else { 0 })
+    };
+
+    let wait = due.and(delay(task.delay()));
+    let seq = NewRow { task, queue: txn.queue.id, status, key, sequence, now: txn.now, wait }.insert(txn.conn)?;
+
+    let id = LocalId { seq, priority: task.priority, enqueued_at: txn.now };
+    if status == Status::Queued && key >= PARKED {
+        txn.enter_lane(seq, key & !PARKED, &task.task, task.group.as_deref())?;
+    }
+    if task.has_keys() {
+        txn.assign_keys(id, task)?;
+    }
+    if task.ordered.is_some() || merges {
+        txn.join_order(seq, task)?;
+    }
+    if merges {
+        txn.set_latest_call(id, task)?;
+    }
+    txn.queue.count_transition(None, status);
+    txn.queue.event(EventKind::Queued, 1, id);
+    if status != Status::Queued {
+        txn.queue.wakes.due_at(key);
+    }
+    Ok(id.in_queue(&task.queue))
+}
+
+/// Returns the stored failure handler of a task, with the payload and the metadata that it gets.
+pub(super) fn failure_handler_of(txn: &QueueTxn<'_>, head: &Head) -> JobResult<(Option<String>, Bytes, Metadata)> {
+    let sql = "SELECT on_failure, payload, meta FROM tasks WHERE seq = ?1";
+    txn.conn.query_one(sql, [head.seq], |row| Ok((row.get(0)?, row.get(1)?, metadata_at(row, 2)?)))
+}
+
+/// Enqueues the task that handles the permanent failure or the expiry of another one.
+pub(super) fn insert_failure_handler(txn: &mut QueueTxn<'_>, failed: &Head, failure: &Failure) -> JobResult<()> {
+    let (handler, payload, metadata) = failure_handler_of(txn, failed)?;
+    let id = failed.id().in_queue(&txn.queue.name);
+    let Some(handler) = handler.and_then(|text| serde_json::from_str::<FailureHandler>(&text).ok()) else {
+        tracing::error!(task_id = %id, "on_failure task not enqueued: its stored form is damaged");
+        return Ok(());
+    };
+
+    let task = handler.task_for(&id, &payload, failure);
+    let task = insert(txn, &NewTask { metadata, ..task })?;
+    if failed.flags.is_started_workflow() {
+        txn.append(failed.seq, &HistoryEntry::OnFailure { name: handler.task, task })?;
+    }
+    Ok(())
+}
+
+/// Returns the length of the delay, or `None` if the task waits for an instant.
+pub(super) fn delay(delay: Delay) -> Option<Duration> {
+    match delay {
+        Delay::None => Some(Duration::ZERO),
+        Delay::After(delay) => Some(delay),
+        Delay::At(_) => None,
+    }
+}
+
+/// Returns the time at which the task becomes ready, or `None` for immediately.
+pub(super) fn due(delay: Delay, now: Timestamp) -> Option<Timestamp> {
+    let due = match delay {
+        Delay::None => return None,
+        Delay::After(delay) => Timestamp::from_millis(now.as_millis().saturating_add(millis(delay))),
+        Delay::At(at) => at,
+    };
+    (due > now).then_some(due)
+}

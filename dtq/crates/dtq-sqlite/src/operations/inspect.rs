@@ -1,0 +1,173 @@
+//! `get`, `stats`, `queues`: read-only queries.
+
+use bytes::Bytes;
+use dtq_core::store::QueueStatus;
+use dtq_core::types::{
+    Attempt, ErrorKind, Failure, FailureHandler, NonExhaustive, QueueName, QueueStats, Record, RequeueInfo, Status,
+    TaskId, Timestamp, WorkerId,
+};
+use rusqlite::params;
+
+use super::reports::Reports;
+use super::{failing, reports, steps, task_keys, workers, workflows};
+use crate::database::row::Row;
+use crate::errors::JobResult;
+use crate::task_format::{
+    Body, HEAD_AND_BODY, Head, LocalId, SEQUENCE_MASK, count_at, head_and_body, queue_name, status_code,
+};
+use crate::transaction::View;
+use crate::transaction::queue_row::Queue;
+
+/// The columns that only the record of a task needs.
+struct RecordColumns {
+    payload: Bytes,
+    finished_at: Timestamp,
+    result: Option<Bytes>,
+    requeues: u32,
+    earlier: u32,
+    discarded_at: Option<Timestamp>,
+    on_failure: Option<FailureHandler>,
+}
+
+/// Returns the record of a task.
+pub(super) fn get(view: &View<'_>, id: &TaskId) -> JobResult<Option<Record>> {
+    let sql = concat!(
+        "SELECT ",
+        head_and_body!(),
+        ", finished_at, result, requeues, earlier, discarded_at, on_failure, payload FROM tasks
+           WHERE seq = ?1 AND (SELECT name FROM queues WHERE id = queue) = ?2"
+    );
+    let read = |row: &Row<'_>| Ok((Head::read(row)?, Body::read(row)?, RecordColumns::read(row)?));
+    let local = LocalId::of(id);
+    let found = view.conn.query_optional(sql, params![local.seq, id.queue().as_str()], read);
+    match found? {
+        Some((head, body, tail)) if head.id() == local && !head.is_past_retention(view.now) => {
+            let attempts = attempts(view, head.seq)?;
+            let (idempotency_key, unique_key) = task_keys::of_task(view, &head)?;
+            let reports = reports::of_task(view, &head)?;
+            let waits_for = workflows::waits_for(view, &head)?;
+            let parent = steps::parent(view.conn, &head)?.map(|(workflow, _)| workflow);
+            let has_attempt = matches!(head.status, Status::Running | Status::Succeeded);
+            let started_at = has_attempt.then_some(head.started_at);
+            let worker = if has_attempt { workers::id_of(view.conn, head.worker)? } else { None };
+            let record = record(id.clone(), head, body, tail, attempts, reports);
+            Ok(Some(Record { idempotency_key, unique_key, waits_for, parent, started_at, worker, ..record }))
+        }
+        _ => Ok(None),
+    }
+}
+
+impl RecordColumns {
+    fn read(row: &Row<'_>) -> JobResult<Self> {
+        let result = row.get(HEAD_AND_BODY + 1)?;
+        Ok(Self {
+            finished_at: Timestamp::from_millis(row.get(HEAD_AND_BODY)?),
+            result,
+            payload: row.get(HEAD_AND_BODY + 6)?,
+            requeues: count_at(row, HEAD_AND_BODY + 2)?,
+            earlier: count_at(row, HEAD_AND_BODY + 3)?,
+            discarded_at: row.get::<Option<i64>>(HEAD_AND_BODY + 4)?.map(Timestamp::from_millis),
+            on_failure: row.get::<Option<String>>(HEAD_AND_BODY + 5)?.and_then(|text| serde_json::from_str(&text).ok()),
+        })
+    }
+}
+
+fn record(id: TaskId, head: Head, body: Body, tail: RecordColumns, attempts: Vec<Attempt>, reports: Reports) -> Record {
+    let due_at = head.due_at();
+    let RecordColumns { requeues, earlier, discarded_at, .. } = tail;
+    Record {
+        requeued: head.was_requeued().then_some(RequeueInfo {
+            times: requeues,
+            attempts: earlier,
+            at: head.requeued_at,
+            _non_exhaustive: NonExhaustive,
+        }),
+        discarded_at,
+        id,
+        task: body.name,
+        status: head.status,
+        attempt: head.attempt,
+        priority: head.priority,
+        policy: head.policy,
+        payload: tail.payload,
+        metadata: body.metadata,
+        result: tail.result,
+        enqueued_at: head.enqueued_at,
+        due_at,
+        waits_for: None,
+        parent: None,
+        is_shared: head.flags.is_shared(),
+        step_kind: head.flags.step_kind(),
+        on_failure: tail.on_failure,
+        started_at: None,
+        worker: None,
+        finished_at: head.status.is_terminal().then_some(tail.finished_at),
+        attempts,
+        cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
+        idempotency_key: None,
+        unique_key: None,
+        group: body.group,
+        progress: reports.progress,
+        log: reports.log,
+        checkpoint: reports.checkpoint,
+        _non_exhaustive: NonExhaustive,
+    }
+}
+
+fn attempts(view: &View<'_>, seq: i64) -> JobResult<Vec<Attempt>> {
+    let sql = "SELECT number, started_at, ended_at, kind, message, worker FROM attempts WHERE task = ?1 ORDER BY n";
+    let read = |row: &Row<'_>| {
+        Ok(Attempt {
+            number: count_at(row, 0)?,
+            started_at: Timestamp::from_millis(row.get(1)?),
+            ended_at: Timestamp::from_millis(row.get(2)?),
+            worker: row.get::<Option<String>>(5)?.map(WorkerId::named),
+            failure: read_failure(row, 3)?,
+            _non_exhaustive: NonExhaustive,
+        })
+    };
+    view.conn.query_all(sql, [seq], read)
+}
+
+pub(super) fn read_failure(row: &Row<'_>, first: usize) -> JobResult<Failure> {
+    Ok(Failure::new(ErrorKind::from_name(&row.get::<String>(first)?), row.get::<String>(first + 1)?))
+}
+
+pub(super) fn queue_status(view: &View<'_>, name: &QueueName) -> JobResult<QueueStatus> {
+    let Some(queue) = Queue::load(view.conn, name)? else {
+        return Ok(QueueStatus {
+            stats: QueueStats::default(),
+            oldest_ready: None,
+            failing_since: None,
+            next_due: None,
+        });
+    };
+    let due = queue.first_due(view.conn)?.into_iter().chain(queue.state.schedules_at).min();
+    Ok(QueueStatus {
+        stats: queue.state.counts,
+        oldest_ready: oldest_ready(view, &queue)?,
+        failing_since: failing::since(view, name)?,
+        next_due: due.map(|due| Timestamp::from_millis(due).since(view.now)),
+    })
+}
+
+/// Returns since when the oldest ready task is ready. Reads the first task and the first skipped task of each priority.
+fn oldest_ready(view: &View<'_>, queue: &Queue) -> JobResult<Option<Timestamp>> {
+    let sql = "SELECT key, started_at FROM tasks WHERE queue = ?1 AND status = ?2 AND key > ?3 ORDER BY key LIMIT 1";
+    let read = |row: &Row<'_>| Ok((row.get::<i64>(0)?, Timestamp::from_millis(row.get(1)?)));
+    let mut times = Vec::new();
+    let mut after = -1;
+    while let Some((key, since)) =
+        view.conn.query_optional(sql, [queue.id, status_code(Status::Queued), after], read)?
+    {
+        times.push(since);
+        // This is the last possible key with the same priority.
+        after = key | SEQUENCE_MASK;
+    }
+    Ok(times.into_iter().min())
+}
+
+/// Returns all queues, sorted by name.
+pub(super) fn queues(view: &View<'_>) -> JobResult<Vec<QueueName>> {
+    view.conn.query_all("SELECT name FROM queues ORDER BY name", (), |row| queue_name(&row.get::<String>(0)?))
+}

@@ -1,0 +1,164 @@
+//! `list`: lists the tasks that have one queue and status.
+
+use bytes::Bytes;
+use dtq_core::store::{ListOrder, ListedTasks, TaskQuery};
+use dtq_core::types::{Failure, NonExhaustive, Status, TaskSummary, Timestamp};
+use rusqlite::params;
+
+use super::inspect::read_failure;
+use super::{task_keys, workflows};
+use crate::database::connection::Connection;
+use crate::database::row::Row;
+use crate::errors::{JobError, JobResult};
+use crate::task_format::{HEAD, Head, PARKED, count_at, head, metadata_at, sql_int, status_code};
+use crate::transaction::View;
+
+/// A payload of this size counts as another examined task, because SQLite reads all of it.
+const BYTES_PER_TASK: u64 = 64 << 10;
+
+/// A position among the tasks of one status.
+#[derive(Clone, Copy)]
+struct Cursor {
+    key: i64,
+    seq: i64,
+}
+
+impl Cursor {
+    fn read(text: &str) -> Option<Self> {
+        let (key, seq) = text.split_once(' ')?;
+        Some(Self { key: key.parse().ok()?, seq: seq.parse().ok()? })
+    }
+}
+
+impl std::fmt::Display for Cursor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.key, self.seq)
+    }
+}
+
+/// Reads tasks until the page is full or [`TaskQuery::max_scan`] were examined.
+pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks> {
+    let newest = query.order == ListOrder::NewestFirst;
+    let first = if newest { i64::MAX } else { i64::MIN };
+    let mut last = match &query.after {
+        Some(cursor) => Cursor::read(cursor).ok_or_else(|| JobError::InvalidCursor(cursor.clone()))?,
+        None => Cursor { key: first, seq: first },
+    };
+    // The key of a finished task is the end of its retention. Expired rows must not use up the scan.
+    let now = view.now.as_millis();
+    if query.status.is_terminal() && !newest && last.key <= now {
+        last = Cursor { key: now, seq: i64::MAX };
+    }
+
+    // One more than the limit, to find out whether there are more.
+    let params =
+        params![query.queue.as_str(), status_code(query.status), last.key, last.seq, sql_int(query.max_scan + 1)];
+    let rows: Vec<i64> = view.conn.query_all(&statement(query.status, newest), params, |row| row.get(0))?;
+
+    let mut page = ListedTasks { tasks: Vec::new(), next: None, now: view.now };
+    let mut examined = 0;
+    for seq in rows {
+        if examined >= query.max_scan as u64 || page.tasks.len() >= query.limit {
+            page.next = Some(last.to_string());
+            break;
+        }
+        let (task, head) = read_task(view, query, seq)?;
+        examined += 1 + head.payload_len / BYTES_PER_TASK;
+        last = Cursor { key: head.place(), seq };
+        if head.is_past_retention(view.now) {
+            break;
+        }
+        if (query.predicate)(&task, view.now) {
+            page.tasks.push(task);
+        }
+    }
+    Ok(page)
+}
+
+fn read_task(view: &View<'_>, query: &TaskQuery, seq: i64) -> JobResult<(TaskSummary, Head)> {
+    let sql = concat!(
+        "SELECT ",
+        head!(),
+        ", name, finished_at, requeues, substr(payload, 1, ?2), meta, grp FROM tasks WHERE seq = ?1"
+    );
+    view.conn.query_one(sql, params![seq, sql_int(TaskSummary::PAYLOAD_PREVIEW)], |row| {
+        let head = Head::read(row)?;
+        Ok((summary(view, query, row, &head)?, head))
+    })
+}
+
+/// Returns the query for one status. It reads only the index, and tasks are ordered by key.
+///
+/// The key of a running task changes with each renewal. Running tasks are therefore sorted by the order in which they
+/// were enqueued; there are no more of them than the workers have slots.
+///
+/// Ready tasks that were skipped are in another part of the index. The query reads each part only as far as the page
+/// needs.
+fn statement(status: Status, newest: bool) -> String {
+    let (sign, order) = if newest { ("<", " DESC") } else { (">", "") };
+    let part = |place: &str, by: &str| {
+        format!(
+            "SELECT seq, key FROM tasks WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND status = ?2
+             AND {place} ORDER BY {by} LIMIT ?5"
+        )
+    };
+    let by = format!("key{order}, seq{order}");
+    match status {
+        // The sums keep the planner from reading all tasks in the order of the primary key.
+        Status::Running => part(&format!("seq + 0 {sign} ?4"), &format!("seq + 0{order}")),
+        Status::Queued => {
+            // One bound of each part is the position itself, limited to that part. The index then serves both bounds.
+            let (ready_too, parked_too) = if newest {
+                (String::new(), format!("key >= {PARKED} AND "))
+            } else {
+                (format!("key < {PARKED} AND "), String::new())
+            };
+            let ready = part(&format!("{ready_too}(key, seq) {sign} (min(?3, {PARKED} - 1), ?4)"), &by);
+            let parked = part(&format!("{parked_too}(key, seq) {sign} (max(?3, 0) | {PARKED}, ?4)"), &by);
+            format!(
+                "SELECT * FROM (SELECT * FROM ({ready}) UNION ALL SELECT * FROM ({parked}))
+                 ORDER BY key & ~{PARKED}{order}, seq{order} LIMIT ?5"
+            )
+        }
+        _ => part(&format!("(key, seq) {sign} (?3, ?4)"), &by),
+    }
+}
+
+fn summary(view: &View<'_>, query: &TaskQuery, row: &Row<'_>, head: &Head) -> JobResult<TaskSummary> {
+    let finished_at = head.status.is_terminal().then_some(row.get(HEAD + 1).map(Timestamp::from_millis)?);
+    let (idempotency_key, unique_key) = task_keys::of_task(view, head)?;
+    Ok(TaskSummary {
+        id: head.id().in_queue(&query.queue),
+        task: row.get(HEAD)?,
+        status: head.status,
+        attempt: head.attempt,
+        max_attempts: head.policy.max_attempts,
+        is_workflow: head.policy.workflow,
+        priority: head.priority,
+        enqueued_at: head.enqueued_at,
+        status_since: match head.status {
+            Status::Running => None,
+            _ => finished_at.or(Some(head.started_at)),
+        },
+        payload_preview: TaskSummary::start_of(&row.get::<Option<Bytes>>(HEAD + 3)?.unwrap_or_default()),
+        metadata: metadata_at(row, HEAD + 4)?,
+        idempotency_key,
+        unique_key,
+        group: row.get(HEAD + 5)?,
+        due_at: head.due_at(),
+        waits_for: workflows::waits_for(view, head)?,
+        finished_at,
+        last_failure: last_failure(view.conn, head.seq)?,
+        requeues: count_at(row, HEAD + 2)?,
+        requeued_at: head.was_requeued().then_some(head.requeued_at),
+        is_step: head.flags.is_step(),
+        has_on_failure: head.flags.has_failure_handler(),
+        cancel_requested: !head.status.is_terminal() && head.cancel_reason.is_some(),
+        _non_exhaustive: NonExhaustive,
+    })
+}
+
+pub(super) fn last_failure(conn: &Connection, seq: i64) -> JobResult<Option<Failure>> {
+    let sql = "SELECT kind, message FROM attempts WHERE task = ?1 ORDER BY n DESC LIMIT 1";
+    conn.query_optional(sql, [seq], |row| read_failure(row, 0))
+}

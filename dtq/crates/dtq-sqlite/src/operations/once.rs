@@ -1,0 +1,119 @@
+//! Work that is done at most once per key.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dtq_core::store::{BeginOnceRequest, EndOnceRequest, ONCE_IN_PROGRESS_TTL, OnceState};
+use dtq_core::types::Status;
+use rusqlite::params;
+
+use crate::database::row::Row;
+use crate::errors::JobResult;
+use crate::lease_token::Token;
+use crate::task_format::millis;
+use crate::transaction::{QueueTxn, Txn};
+
+/// The stored record of a key.
+struct OnceRecord {
+    holder: Holder,
+    result: Option<Bytes>,
+}
+
+/// The attempt that began the work: the row of its task, the number of its grant, and the number of the run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Holder {
+    row: i64,
+    grant: i64,
+    run: u64,
+}
+
+impl Holder {
+    fn of(token: &Token, run: u64) -> Self {
+        Self { row: token.row, grant: token.grant, run }
+    }
+
+    fn is_same_attempt(self, other: Self) -> bool {
+        (self.row, self.grant) == (other.row, other.grant)
+    }
+
+    fn read(text: &str) -> Option<Self> {
+        let (row, rest) = text.split_once('.')?;
+        let (grant, run) = rest.split_once('.')?;
+        Some(Self { row: row.parse().ok()?, grant: grant.parse().ok()?, run: run.parse().ok()? })
+    }
+
+    fn write(self) -> String {
+        format!("{}.{}.{}", self.row, self.grant, self.run)
+    }
+
+    /// Returns true if the attempt's lease is current.
+    fn is_current(self, txn: &QueueTxn<'_>) -> JobResult<bool> {
+        let head = txn.by_row(self.row)?;
+        Ok(head.is_some_and(|head| head.status == Status::Running && head.token == self.grant))
+    }
+}
+
+/// Begins the work, if no other attempt did.
+pub(super) fn begin(txn: &mut Txn<'_>, request: &BeginOnceRequest) -> JobResult<OnceState> {
+    let Some((queue_txn, attempt)) = requester(txn, request)? else { return Ok(OnceState::Lost) };
+    match read_record(&queue_txn, &request.key)? {
+        Some(OnceRecord { result: Some(result), .. }) => return Ok(OnceState::Done(result)),
+        Some(OnceRecord { holder, .. }) if !holder.is_same_attempt(attempt) && holder.is_current(&queue_txn)? => {
+            return Ok(OnceState::Busy);
+        }
+        _ => {}
+    }
+    write(&queue_txn, &request.key, attempt, None, ONCE_IN_PROGRESS_TTL)?;
+    Ok(OnceState::Begun)
+}
+
+/// Ends the work.
+pub(super) fn end(txn: &mut Txn<'_>, end: &EndOnceRequest) -> JobResult<bool> {
+    let Ok(token) = end.lease.token.parse::<Token>() else { return Ok(false) };
+    let attempt = Holder::of(&token, end.run);
+    let Some(queue_txn) = txn.queue(end.lease.task_id.queue())? else { return Ok(false) };
+    let Some(known) = read_record(&queue_txn, &end.key)?.filter(|known| known.holder == attempt) else {
+        return Ok(false);
+    };
+    match &end.done {
+        // A repeated call: the reply to the first one was lost.
+        done if known.result.is_some() => Ok(done.is_some()),
+        None => {
+            let sql = "DELETE FROM once WHERE queue = ?1 AND key = ?2";
+            queue_txn.conn.execute(sql, params![queue_txn.queue.id, end.key])?;
+            Ok(true)
+        }
+        Some((result, ttl)) if attempt.is_current(&queue_txn)? => {
+            write(&queue_txn, &end.key, attempt, Some(result), *ttl)?;
+            Ok(true)
+        }
+        Some(_) => Ok(false),
+    }
+}
+
+/// Returns the attempt of the request if its lease is current.
+fn requester<'t>(txn: &'t mut Txn<'_>, request: &BeginOnceRequest) -> JobResult<Option<(QueueTxn<'t>, Holder)>> {
+    let lease = &request.lease;
+    let Some(queue_txn) = txn.queue(lease.task_id.queue())? else { return Ok(None) };
+    let held = queue_txn.find_lease(lease)?.filter(|(head, token)| head.held_by(lease, token));
+    Ok(held.map(|(_, token)| (queue_txn, Holder::of(&token, request.run))))
+}
+
+fn read_record(txn: &QueueTxn<'_>, key: &str) -> JobResult<Option<OnceRecord>> {
+    let sql = "SELECT holder, result FROM once WHERE queue = ?1 AND key = ?2 AND expires_at > ?3";
+    let params = params![txn.queue.id, key, txn.now.as_millis()];
+    let read = |row: &Row<'_>| {
+        let result = row.get(1)?;
+        Ok((row.get::<String>(0)?, result))
+    };
+    let found = txn.conn.query_optional(sql, params, read)?;
+    Ok(found.and_then(|(holder, result)| Some(OnceRecord { holder: Holder::read(&holder)?, result })))
+}
+
+fn write(txn: &QueueTxn<'_>, key: &str, holder: Holder, result: Option<&Bytes>, ttl: Duration) -> JobResult<()> {
+    let sql = "INSERT INTO once (queue, key, holder, result, expires_at) VALUES (?1, ?2, ?3, ?4, ?5)
+               ON CONFLICT (queue, key) DO UPDATE SET holder = ?3, result = ?4, expires_at = ?5";
+    let expires_at = txn.now.as_millis().saturating_add(millis(ttl));
+    let result = result.map(AsRef::<[u8]>::as_ref);
+    txn.conn.execute(sql, params![txn.queue.id, key, holder.write(), result, expires_at])
+}

@@ -1,0 +1,241 @@
+//! Ordered groups. Only the first unfinished task of such a group is ready, running or delayed. The others are `waiting`, so no
+//! retry, release or reclaim can change the order.
+//!
+//! A task is in the group of its name and of each of its aliases, so that the order holds while it is renamed. It starts when it is
+//! the first in all of them.
+//!
+//! The tasks with a unique key that merges calls form such a group, too.
+
+use std::collections::BTreeMap;
+
+use dtq_core::store::BATCH;
+use dtq_core::types::{HeldGroup, NewTask, NonExhaustive, QueueName, QueuedGroup, Status, TaskId, Timestamp};
+use rusqlite::{ToSql, params};
+
+use super::claim::promote_task;
+use crate::database::connection::Connection;
+use crate::database::row::Row;
+use crate::errors::JobResult;
+use crate::task_format::{Head, LocalId, head, sql_int};
+use crate::transaction::{QueueTxn, View};
+
+/// The rows of the tasks that are in the same group as the row `own`.
+const SAME_GROUP: &str =
+    "group_order WHERE queue = own.queue AND name = own.name AND grp = own.grp AND position IS NOT NULL";
+
+/// Returns the columns `name` and `grp` of each row of a new task.
+pub(super) fn groups(task: &NewTask) -> impl Iterator<Item = (String, &str)> {
+    std::iter::once(&task.task).chain(&task.aliases).map(|name| match task.merge_key() {
+        Some(key) => (format!("{name}/"), key),
+        None => (name.clone(), task.group.as_deref().unwrap_or_default()),
+    })
+}
+
+impl QueueTxn<'_> {
+    /// Returns the last task of the group that a new task would join.
+    pub(super) fn last_in_order(&self, task: &NewTask) -> JobResult<Option<Head>> {
+        self.last_among(groups(task))
+    }
+
+    fn last_among(&self, groups: impl IntoIterator<Item = (String, impl ToSql)>) -> JobResult<Option<Head>> {
+        let sql = "SELECT position, task FROM group_order WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND position IS NOT NULL
+                   ORDER BY position DESC LIMIT 1";
+        let mut last: Option<(i64, i64)> = None;
+        for (name, group) in groups {
+            last = last.max(
+                self.conn
+                    .query_optional(sql, params![self.queue.id, name, group], |row| Ok((row.get(0)?, row.get(1)?)))?,
+            );
+        }
+        last.map_or(Ok(None), |(_, seq)| self.by_row(seq))
+    }
+
+    /// Returns true if the group that a new task would join has a task.
+    pub(super) fn has_predecessor(&self, task: &NewTask) -> JobResult<bool> {
+        let sql = "SELECT 1 FROM group_order own JOIN tasks ON seq = task
+                   WHERE own.queue = ?1 AND own.name = ?2 AND own.grp = ?3 AND position IS NOT NULL";
+        for (name, group) in groups(task) {
+            if self.conn.exists(sql, params![self.queue.id, name, group])? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the last task of the group to which a task belongs or has belonged.
+    pub(super) fn last_in_order_of(&self, head: &Head) -> JobResult<Option<Head>> {
+        self.last_among(self.groups_of(head.seq)?)
+    }
+
+    /// Adds a new task to the end of its group.
+    pub(super) fn join_order(&mut self, seq: i64, task: &NewTask) -> JobResult<()> {
+        let position = self.queue.next_sequence();
+        let sql = "INSERT INTO group_order (task, name, grp, queue, position) VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT DO NOTHING";
+        for (name, group) in groups(task) {
+            self.conn.execute(sql, params![seq, name, group, self.queue.id, position])?;
+        }
+        Ok(())
+    }
+
+    /// Returns a requeued task to its group: to the front if it held the group, else to the end.
+    pub(super) fn rejoin_order(&mut self, seq: i64) -> JobResult<()> {
+        let position = self.queue.next_sequence();
+        let sql = "UPDATE group_order SET position = coalesce(position, ?2), held_until = NULL WHERE task = ?1";
+        self.conn.execute(sql, [seq, position])?;
+        self.reopen_latest_call(&self.groups_of(seq)?)
+    }
+
+    /// Returns true if a finished task would have to wait for another one after [`Self::rejoin_order`].
+    pub(super) fn would_follow(&self, head: &Head) -> JobResult<bool> {
+        let sql = "SELECT task FROM group_order WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND position IS NOT NULL
+                   ORDER BY position LIMIT 1";
+        for (name, group) in self.groups_of(head.seq)? {
+            let first = self.conn.query_optional(sql, params![self.queue.id, name, group], |row| row.get::<i64>(0))?;
+            if first.is_some_and(|first| first != head.seq) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Called when an ordered task finishes. `delete_at` is the end of its retention.
+    pub(super) fn finish_in_order(&mut self, head: &Head, status: Status, delete_at: Option<i64>) -> JobResult<()> {
+        if status == Status::DeadLettered && head.flags.holds_group() {
+            return self
+                .conn
+                .execute("UPDATE group_order SET held_until = ?2 WHERE task = ?1", params![head.seq, delete_at]);
+        }
+        let groups = self.groups_of(head.seq)?;
+        self.leave_order(head.seq)?;
+        self.keep_latest_call(&groups, delete_at.unwrap_or(0))
+    }
+
+    /// Returns the columns `name` and `grp` of the groups to which a task belongs or has belonged.
+    pub(super) fn groups_of(&self, seq: i64) -> JobResult<Vec<(String, String)>> {
+        let sql = "SELECT name, grp FROM group_order WHERE task = ?1";
+        self.conn.query_all(sql, [seq], |row| Ok((row.get(0)?, row.get(1)?)))
+    }
+
+    /// Takes a task out of its group. [`Self::start_followers`] makes the next one ready.
+    pub(super) fn leave_order(&mut self, seq: i64) -> JobResult<()> {
+        let sql = "UPDATE group_order SET position = NULL, held_until = NULL WHERE task = ?1";
+        self.conn.execute(sql, [seq])?;
+        for group in self.groups_of(seq)? {
+            self.follow_ups.left_groups.push((self.queue.name.clone(), group));
+        }
+        Ok(())
+    }
+
+    pub(super) fn first_in_order(&self, name: &str, group: &str) -> JobResult<Option<Head>> {
+        let sql = concat!(
+            "SELECT ",
+            head!(),
+            " FROM tasks WHERE seq = (SELECT task FROM group_order
+              WHERE queue = ?1 AND name = ?2 AND grp = ?3 AND position IS NOT NULL ORDER BY position LIMIT 1)"
+        );
+        self.conn.query_optional(sql, params![self.queue.id, name, group], Head::read)
+    }
+
+    /// Makes the first task ready in each group of this queue that another task has left.
+    pub(super) fn start_followers(&mut self) -> JobResult<()> {
+        let left: Vec<_> = self.follow_ups.left_groups.extract_if(.., |(queue, _)| *queue == self.queue.name).collect();
+        let mut firsts = Vec::new();
+        for (_, (name, group)) in &left {
+            firsts.extend(self.first_in_order(name, group)?);
+        }
+        firsts.iter().try_for_each(|head| self.start_if_first(head.seq))
+    }
+
+    /// Makes a waiting task ready if no other precedes it. A task whose time to live has ended is left to the next promotion, so that
+    /// one transition does not expire a whole group.
+    pub(super) fn start_if_first(&mut self, seq: i64) -> JobResult<()> {
+        let Some(head) = self.by_row(seq)? else { return Ok(()) };
+        if head.waits_for_group() && !head.expired(self.now) && self.is_first(seq)? {
+            promote_task(self, &head)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_first(&self, seq: i64) -> JobResult<bool> {
+        let sql = format!(
+            "SELECT 1 FROM group_order own WHERE task = ?1 AND EXISTS (SELECT 1 FROM {SAME_GROUP} AND position < own.position)"
+        );
+        Ok(!self.conn.exists(&sql, [seq])?)
+    }
+
+    /// Releases up to [`BATCH`] groups whose dead letters have reached the end of their retention.
+    pub(super) fn release_expired_holds(&mut self) -> JobResult<()> {
+        self.expired_holds()?.into_iter().try_for_each(|seq| self.leave_order(seq))
+    }
+
+    fn expired_holds(&self) -> JobResult<Vec<i64>> {
+        if self.queue.waiting() == 0 {
+            return Ok(Vec::new());
+        }
+        let sql = "SELECT task FROM group_order WHERE queue = ?1 AND held_until <= ?2 LIMIT ?3";
+        self.conn.query_all(sql, params![self.queue.id, self.now.as_millis(), sql_int(BATCH)], |row| row.get(0))
+    }
+}
+
+/// Returns the unique key of a task, if it merges calls.
+pub(super) fn merge_key(conn: &Connection, head: &Head) -> JobResult<Option<String>> {
+    if !head.flags.merges_calls() {
+        return Ok(None);
+    }
+    conn.query_optional("SELECT grp FROM group_order WHERE task = ?1 LIMIT 1", [head.seq], |row| row.get(0))
+}
+
+/// Returns the unfinished tasks with a unique key that merges calls: by task name, and newest first.
+pub(super) fn with_merge_key(
+    view: &View<'_>,
+    queue: &QueueName,
+    key: &str,
+) -> JobResult<BTreeMap<String, Vec<TaskId>>> {
+    let in_queue = "own.queue = (SELECT id FROM queues WHERE name = ?1) AND position IS NOT NULL";
+    let next_name = format!("SELECT min(name) FROM group_order own WHERE {in_queue} AND name > ?2");
+    let members = format!(
+        "SELECT seq, priority, enqueued_at FROM group_order own JOIN tasks ON seq = task
+         WHERE {in_queue} AND own.name = ?2 AND own.grp = ?3 ORDER BY position DESC"
+    );
+
+    let mut found = BTreeMap::<_, Vec<_>>::new();
+    let mut name = String::new();
+    while let Some(next) = view.conn.query_one(&next_name, [queue.as_str(), &name], |row| row.get(0))? {
+        name = next;
+        let Some(task) = name.strip_suffix('/') else { continue };
+        for id in view.conn.query_all(&members, [queue.as_str(), &name, key], |row| LocalId::read(row, 0))? {
+            found.entry(task.to_owned()).or_default().push(id.in_queue(queue));
+        }
+    }
+    Ok(found)
+}
+
+/// Returns when the first hold of a queue ends by itself.
+pub(super) fn first_hold_end(conn: &Connection, queue: i64) -> JobResult<Option<i64>> {
+    let sql =
+        "SELECT held_until FROM group_order WHERE queue = ?1 AND held_until IS NOT NULL ORDER BY held_until LIMIT 1";
+    conn.query_optional(sql, [queue], |row| row.get(0))
+}
+
+/// Returns the number of held groups, and those that have been held longest.
+pub(super) fn held_groups(conn: &Connection, queue: i64, name: &QueueName) -> JobResult<(u64, Vec<HeldGroup>)> {
+    let holders = "FROM group_order own JOIN tasks ON tasks.seq = own.task AND tasks.name = own.name
+                   WHERE own.queue = ?1 AND held_until IS NOT NULL";
+    let count = conn.query_one(&format!("SELECT count(*) {holders}"), [queue], |row| row.get::<u64>(0))?;
+
+    let sql = format!(
+        "SELECT seq, priority, enqueued_at, own.name, own.grp, finished_at, (SELECT count(*) - 1 FROM {SAME_GROUP})
+         {holders} ORDER BY held_until LIMIT ?2"
+    );
+    let read = |row: &Row<'_>| {
+        Ok(HeldGroup {
+            dead_letter: LocalId::read(row, 0)?.in_queue(name),
+            task: row.get(3)?,
+            group: row.get(4)?,
+            since: Timestamp::from_millis(row.get(5)?),
+            waiting: row.get::<u64>(6)?,
+            _non_exhaustive: NonExhaustive,
+        })
+    };
+    Ok((count, conn.query_all(&sql, params![queue, sql_int(QueuedGroup::LISTED)], read)?))
+}

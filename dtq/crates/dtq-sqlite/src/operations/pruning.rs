@@ -1,0 +1,158 @@
+//! `prune`: deletes the records of finished tasks before their retention ends. The row of each queue has their total size,
+//! and a key that no such record precedes. A scan starts there, because many records that may not be pruned can come first.
+
+use std::time::Duration;
+
+use dtq_core::internal::canonical::payload_hash;
+use dtq_core::store::{PruneReport, PruneRequest, RECORD_OVERHEAD, SMALL_PAYLOAD};
+use dtq_core::types::{AuditAction, NonExhaustive, QueueName, Status};
+use rusqlite::params;
+
+use crate::errors::JobResult;
+use crate::task_format::{Head, TaskFlags, head, sql_int, status_code};
+use crate::transaction::queue_row::Queue;
+use crate::transaction::{QueueTxn, Txn, View};
+
+/// The number of tasks and of bytes after which a call stops.
+const MAX_TASKS: usize = 1024;
+const MAX_BYTES: u64 = 4 << 20;
+
+/// The start of a payload that was pruned.
+const PRUNED: &str = "\"pruned:";
+
+/// The codes of the statuses whose records may be pruned.
+const STATUSES: [i64; 4] = [
+    status_code(Status::Succeeded),
+    status_code(Status::Failed),
+    status_code(Status::Cancelled),
+    status_code(Status::Expired),
+];
+
+/// Returns the flags of a task with this status whose record a workflow may need: a child workflow that did not succeed.
+fn needed_flags(status: i64) -> i64 {
+    // No task has all bits.
+    if status == status_code(Status::Succeeded) { -1 } else { TaskFlags::STEP | TaskFlags::STARTED }
+}
+
+/// Returns the bytes that pruning a record frees, or `None` if it may not be pruned. [`next_records`] has the same conditions.
+fn freed_bytes(head: &Head) -> Option<u64> {
+    let status = status_code(head.status);
+    let is_needed = head.flags.0 & needed_flags(status) == needed_flags(status);
+    if !STATUSES.contains(&status) || head.was_requeued() || is_needed {
+        None
+    } else if head.keyed {
+        Some(head.payload_len).filter(|&len| len > SMALL_PAYLOAD.into())
+    } else {
+        Some(head.payload_len + head.result_len + RECORD_OVERHEAD)
+    }
+}
+
+/// Deletes records. Of a task with a key, deletes only the payload.
+fn prune(txn: &mut QueueTxn<'_>, records: Vec<Head>) -> JobResult<()> {
+    for head in records {
+        if head.keyed {
+            let payload = pruned_payload(&txn.arguments_of(&head)?);
+            txn.conn.execute("UPDATE tasks SET payload = ?2 WHERE seq = ?1", params![head.seq, payload])?;
+        } else {
+            txn.delete(head.seq, true, head.keyed, head.flags)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns what replaces a payload that is pruned: a JSON string with its hash. Equal arguments have the same one.
+pub(super) fn pruned_payload(payload: &[u8]) -> Vec<u8> {
+    format!("{PRUNED}{:016x}\"", payload_hash(payload)).into_bytes()
+}
+
+/// Returns the hash in such a replacement.
+pub(crate) fn hash_of_pruned(payload: &[u8]) -> Option<u64> {
+    let digits = payload.strip_prefix(PRUNED.as_bytes())?.strip_suffix(b"\"")?;
+    u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
+}
+
+pub(super) fn prunable_bytes(view: &View<'_>, queue: &QueueName) -> JobResult<u64> {
+    Ok(Queue::load(view.conn, queue)?.map_or(0, |queue| queue.state.retained))
+}
+
+pub(super) fn run(txn: &mut Txn<'_>, request: &PruneRequest, keep: u64) -> JobResult<PruneReport> {
+    let Some(mut queue_txn) = txn.queue(&request.queue)? else { return Ok(PruneReport::default()) };
+    let before = queue_txn.queue.state.retained;
+    if before <= keep {
+        return Ok(PruneReport { kept_bytes: before, ..PruneReport::default() });
+    }
+
+    let mut records = Vec::new();
+    for record in next_records(&queue_txn, request.min_age, MAX_TASKS)? {
+        if queue_txn.queue.state.retained <= keep || before - queue_txn.queue.state.retained >= MAX_BYTES {
+            break;
+        }
+        queue_txn.uncount_record(&record);
+        records.push(record);
+    }
+    let tasks = records.iter().filter(|record| record.key > queue_txn.now.as_millis()).count();
+    prune(&mut queue_txn, records)?;
+
+    match next_records(&queue_txn, Duration::ZERO, 1)?.first() {
+        Some(first) => queue_txn.queue.state.prune_from = first.key,
+        // This also corrects the size if another program has deleted records.
+        None => queue_txn.queue.state.retained = 0,
+    }
+
+    if let Some(actor) = request.actor.as_ref().filter(|_| tasks > 0) {
+        queue_txn.audit(AuditAction::Prune, &PruneRequest::description(keep), tasks, actor)?;
+    }
+    let kept = queue_txn.queue.state.retained;
+    Ok(PruneReport {
+        tasks: tasks as u64,
+        freed_bytes: before - kept,
+        kept_bytes: kept,
+        _non_exhaustive: NonExhaustive,
+    })
+}
+
+/// Returns up to `count` records that are at least `min_age` old, starting with those that expire soonest.
+fn next_records(txn: &QueueTxn<'_>, min_age: Duration, count: usize) -> JobResult<Vec<Head>> {
+    let sql = concat!(
+        "SELECT ",
+        head!(),
+        " FROM tasks WHERE status = ?1 AND requeues = 0 AND (keyed = 0 OR length(payload) > ?2) AND flags & ?3 <> ?3
+          AND queue = ?4 AND key >= ?5 AND NOT (finished_at > ?6 AND finished_at <= ?7) ORDER BY key, seq LIMIT ?8"
+    );
+    let queue = txn.queue.id;
+    let from = txn.queue.state.prune_from;
+    let new_after = txn.now.minus(min_age).as_millis();
+    let now = txn.now.as_millis();
+
+    // The index has the records of each status in order.
+    let mut records = Vec::new();
+    for status in STATUSES {
+        let params = params![status, SMALL_PAYLOAD, needed_flags(status), queue, from, new_after, now, sql_int(count)];
+        records.extend(txn.conn.query_all(sql, params, Head::read)?);
+    }
+    records.sort_by_key(|record| record.key);
+    records.truncate(count);
+    Ok(records)
+}
+
+impl QueueTxn<'_> {
+    /// Counts the record of a task that has just finished.
+    pub(super) fn count_record(&mut self, head: &Head) {
+        if let Some(size) = freed_bytes(head) {
+            self.queue.state.retained += size;
+            self.queue.state.prune_from = self.queue.state.prune_from.min(head.key);
+        }
+    }
+
+    /// Stops counting the record of a finished task that is about to be pruned, deleted or requeued.
+    pub(super) fn uncount_record(&mut self, head: &Head) {
+        self.queue.state.retained = self.queue.state.retained.saturating_sub(freed_bytes(head).unwrap_or(0));
+    }
+
+    /// Returns true if the payload of a task was pruned.
+    pub(super) fn is_pruned(&self, seq: i64) -> JobResult<bool> {
+        let sql = "SELECT status FROM tasks WHERE seq = ?1 AND substr(payload, 1, length(?2)) = ?2";
+        let status = self.conn.query_optional(sql, params![seq, PRUNED.as_bytes()], |row| row.get(0))?;
+        Ok(status.is_some_and(|status| STATUSES.contains(&status)))
+    }
+}

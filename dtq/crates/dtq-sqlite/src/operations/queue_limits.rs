@@ -1,0 +1,93 @@
+//! The limits of a whole queue. Workers declare them, and an operator can override each.
+
+use dtq_core::types::{DeclaredQueueLimits, Limit, LimitChanges, NonExhaustive, Rate};
+use rusqlite::params;
+
+use crate::database::connection::Connection;
+use crate::database::row::Row;
+use crate::errors::JobResult;
+use crate::limit_format::{rate_at, read_rate};
+use crate::transaction::QueueTxn;
+
+/// The origin of one limit.
+#[derive(Default, PartialEq)]
+struct Origin {
+    declared: Option<String>,
+    is_overridden: bool,
+}
+
+fn origin(conn: &Connection, queue: i64, column: &str) -> JobResult<Origin> {
+    let sql = "SELECT declared, overridden FROM queue_limits WHERE queue = ?1 AND name = ?2";
+    let read = |row: &Row<'_>| Ok(Origin { declared: row.get(0)?, is_overridden: row.get(1)? });
+    Ok(conn.query_optional(sql, params![queue, column], read)?.unwrap_or_default())
+}
+
+pub(super) fn declared(conn: &Connection, queue: i64) -> JobResult<DeclaredQueueLimits> {
+    Ok(DeclaredQueueLimits {
+        max_depth: origin(conn, queue, "max_depth")?.declared.and_then(|text| text.parse().ok()),
+        concurrency: origin(conn, queue, "concurrency")?.declared.and_then(|text| text.parse().ok()),
+        rate: origin(conn, queue, "rate")?.declared.as_deref().and_then(read_rate),
+        _non_exhaustive: NonExhaustive,
+    })
+}
+
+impl QueueTxn<'_> {
+    /// Stores the limits that a worker declares. Returns true if any has changed.
+    pub(super) fn declare_queue_limits(&mut self, limits: &DeclaredQueueLimits) -> JobResult<bool> {
+        let mut changed = false;
+        for (column, declared) in [
+            ("max_depth", limits.max_depth.map(|max| max.to_string())),
+            ("concurrency", limits.concurrency.map(|max| max.to_string())),
+            ("rate", limits.rate.map(Rate::write)),
+        ] {
+            let old = origin(self.conn, self.queue.id, column)?;
+            changed |= !old.is_overridden && self.set_column(column, declared.as_deref())?;
+            changed |= self.set_origin(column, &old, &Origin { declared, ..old })?;
+        }
+        Ok(changed)
+    }
+
+    /// Applies the changes of an operator. Returns true if any limit has changed.
+    pub(super) fn override_queue_limits(&mut self, changes: &LimitChanges) -> JobResult<bool> {
+        Ok(self.override_limit("max_depth", changes.depth, |max| max.to_string())?
+            | self.override_limit("concurrency", changes.concurrency, |max| max.to_string())?
+            | self.override_limit("rate", changes.rate, Rate::write)?)
+    }
+
+    fn override_limit<T: Copy>(
+        &mut self,
+        column: &str,
+        change: Option<Option<Limit<T>>>,
+        write: fn(T) -> String,
+    ) -> JobResult<bool> {
+        let Some(limit) = change else { return Ok(false) };
+        let old = origin(self.conn, self.queue.id, column)?;
+        let value = limit.map_or_else(|| old.declared.clone(), |limit| limit.bound().map(write));
+        // Removing a limit must not override one that is declared later.
+        let is_overridden = limit.is_some() && (value.is_some() || old.declared.is_some());
+        let new = Origin { declared: old.declared.clone(), is_overridden };
+        Ok(self.set_column(column, value.as_deref())? | self.set_origin(column, &old, &new)?)
+    }
+
+    fn set_origin(&self, column: &str, old: &Origin, new: &Origin) -> JobResult<bool> {
+        let sql = "INSERT INTO queue_limits (queue, name, declared, overridden) VALUES (?1, ?2, ?3, ?4)
+                   ON CONFLICT (queue, name) DO UPDATE SET declared = ?3, overridden = ?4";
+        Ok(new != old
+            && self.conn.count_changes(sql, params![self.queue.id, column, new.declared, new.is_overridden])? > 0)
+    }
+
+    /// Sets the effective limit. Returns true if it has changed.
+    fn set_column(&mut self, column: &str, value: Option<&str>) -> JobResult<bool> {
+        let new = if column == "rate" { "?2" } else { "CAST(?2 AS INTEGER)" };
+        let sql = format!(
+            "UPDATE queues SET {column} = {new} WHERE id = ?1 AND {column} IS NOT {new}
+             RETURNING max_depth, concurrency, rate"
+        );
+        let read = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?, rate_at(row, 2)?));
+        let Some(limits) = self.conn.query_optional(&sql, params![self.queue.id, value], read)? else {
+            return Ok(false);
+        };
+        (self.queue.max_depth, self.queue.concurrency, self.queue.rate) = limits;
+        Ok(true)
+    }
+}

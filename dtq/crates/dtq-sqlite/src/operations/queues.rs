@@ -1,0 +1,167 @@
+//! `change_queue`, `limits`: pauses and limits queues.
+
+use dtq_core::store::{QueueChange, QueueRequest};
+use dtq_core::types::{
+    Actor, AuditAction, GroupLimits, Limit, LimitChanges, NonExhaustive, PauseInfo, QueueLimits, QueueName,
+    QueuedGroup, Rate, TaskLimit, Timestamp,
+};
+use rusqlite::params;
+
+use super::{order, queue_limits};
+use crate::database::row::Row;
+use crate::errors::JobResult;
+use crate::limit_format::{effective_limit, manual_limit, rate_at, read_groups, read_rate};
+use crate::limits::eligible::TaskLimits;
+use crate::limits::overrides;
+use crate::task_format::sql_int;
+use crate::transaction::queue_row::Queue;
+use crate::transaction::{QueueTxn, Txn, View};
+
+/// Applies a manual change. Returns false if the queue is already in that state.
+pub(super) fn change(txn: &mut Txn<'_>, request: &QueueRequest) -> JobResult<bool> {
+    let mut queue_txn = txn.queue_or_create(&request.queue)?;
+    let has_changed = match (&request.group, &request.change) {
+        (Some(group), change) => queue_txn.override_group(group, change, &request.actor)?,
+        (None, QueueChange::Paused(pause)) => set_paused(&mut queue_txn, &request.actor, *pause)?,
+        (None, QueueChange::Limits(changes)) => set_limits(&mut queue_txn, changes)?,
+    };
+    if has_changed {
+        let action = match request.change {
+            QueueChange::Paused(true) => AuditAction::Pause,
+            QueueChange::Paused(false) => AuditAction::Resume,
+            QueueChange::Limits(_) => AuditAction::SetLimits,
+        };
+        queue_txn.audit(action, &request.description(), 0, &request.actor)?;
+    }
+    Ok(has_changed)
+}
+
+fn set_paused(txn: &mut QueueTxn<'_>, actor: &Actor, pause: bool) -> JobResult<bool> {
+    let was_held = !pause && (txn.release_held_names()? | (txn.release_held_groups()? > 0));
+    if txn.queue.paused == pause && !was_held {
+        return Ok(false);
+    }
+
+    let since = pause.then_some(txn.now.as_millis());
+    let (name, reason) = if pause { (actor.name.as_str(), actor.reason.as_str()) } else { ("", "") };
+    let sql = "UPDATE queues SET paused_at = ?2, paused_by = ?3, paused_reason = ?4 WHERE id = ?1";
+    txn.conn.execute(sql, params![txn.queue.id, since, name, reason])?;
+    txn.queue.paused = pause;
+    if !pause {
+        txn.queue.wakes.all();
+    }
+    Ok(true)
+}
+
+fn set_limits(txn: &mut QueueTxn<'_>, changes: &LimitChanges) -> JobResult<bool> {
+    let changes = &txn.for_all_names(changes)?;
+    let mut changed = txn.override_queue_limits(changes)?;
+    for (name, limit) in &changes.tasks {
+        let setting = limit.map(|limit| limit.bound().map_or(-1, i64::from));
+        changed |= txn.set_limit(name, "setting", &setting)?;
+    }
+    for (name, rate) in &changes.rates {
+        let rate = rate.map(|rate| rate.bound().map_or_else(|| "-1".to_owned(), Rate::write));
+        changed |= txn.set_limit(name, "rate", &rate)?;
+    }
+    if changed {
+        txn.limits_changed()?;
+    }
+    Ok(changed)
+}
+
+/// Returns the limits of a queue and whether it is paused.
+pub(super) fn limits(view: &View<'_>, queue: &QueueName) -> JobResult<QueueLimits> {
+    let sql =
+        "SELECT id, paused_at, paused_by, paused_reason, max_depth, concurrency, rate FROM queues WHERE name = ?1";
+    let read = |row: &Row<'_>| {
+        let actor = Actor::new(row.get::<String>(2)?, row.get::<String>(3)?);
+        let since = row.get::<Option<i64>>(1)?.map(Timestamp::from_millis);
+        let paused = since.map(|since| PauseInfo { since, actor, _non_exhaustive: NonExhaustive });
+        let max_depth = row.get(4)?;
+        let concurrency = row.get(5)?;
+        let rate = rate_at(row, 6)?;
+        let limits = QueueLimits { paused, max_depth, concurrency, rate, ..QueueLimits::default() };
+        Ok((row.get(0)?, limits))
+    };
+    let found = view.conn.query_optional(sql, [queue.as_str()], read)?;
+    let Some((id, mut limits)) = found else { return Ok(QueueLimits::default()) };
+    let Some(row) = Queue::load(view.conn, queue)? else { return Ok(limits) };
+    let stats = row.state.counts;
+    limits.depth = stats.backlog();
+    limits.running = stats.running;
+    limits.declared = queue_limits::declared(view.conn, id)?;
+    limits.tasks = tasks(view, id, &TaskLimits::load(view.conn, view.now, &row)?)?;
+    overrides::summarize(view.conn, id, &mut limits)?;
+    (limits.held_group_count, limits.held_groups) = order::held_groups(view.conn, id, queue)?;
+    Ok(limits)
+}
+
+fn tasks(view: &View<'_>, queue: i64, in_use: &TaskLimits) -> JobResult<Vec<TaskLimit>> {
+    let sql = "SELECT name, declared, setting, declared_rate, rate,
+                      (SELECT count(*) FROM parked WHERE queue = limits.queue AND lane = limits.name), held_until,
+                      groups, priorities <> 0
+               FROM limits WHERE queue = ?1 ORDER BY name";
+    let read = |row: &Row<'_>| {
+        let task: String = row.get(0)?;
+        let declared = row.get(1)?;
+        let setting = row.get(2)?;
+
+        let limited = effective_limit(declared, setting).is_some();
+        let parked = row.get(5)?;
+        let (running, throttled) = in_use.running_and_throttled(&task, parked);
+        let rate = |column| row.get::<Option<String>>(column);
+        let set_rate = rate(4)?.map(|text| read_rate(&text).map_or(Limit::Unlimited, Limit::AtMost));
+        let declared_rate = rate(3)?.as_deref().and_then(read_rate);
+        let set = manual_limit(setting);
+        let held_until = Some(Timestamp::from_millis(row.get(6)?)).filter(|time| *time > view.now);
+        let groups = row.get::<Option<String>>(7)?.as_deref().and_then(read_groups);
+        let groups = groups.or(row.get::<bool>(8)?.then(GroupLimits::default));
+        let (queued_groups, busiest_groups) =
+            if groups.is_some() { queued_groups(view, queue, &task)? } else { Default::default() };
+        // A name keeps its row for a while after a worker has skipped it.
+        let is_limited = limited || set.is_some() || declared_rate.is_some() || set_rate.is_some() || groups.is_some();
+        if !is_limited && held_until.is_none() && parked == 0 {
+            return Ok(None);
+        }
+        Ok(Some(TaskLimit {
+            task,
+            declared_concurrency: declared,
+            concurrency_override: set,
+            declared_rate,
+            rate_override: set_rate,
+            groups,
+            queued_groups,
+            busiest_groups,
+            rate_limited_until: held_until,
+            running,
+            throttled,
+            _non_exhaustive: NonExhaustive,
+        }))
+    };
+    Ok(view.conn.query_all(sql, [queue], read)?.into_iter().flatten().collect())
+}
+
+/// Returns the number of groups with queued tasks, and those of them with the most.
+fn queued_groups(view: &View<'_>, queue: i64, name: &str) -> JobResult<(u64, Vec<QueuedGroup>)> {
+    const MAX_COUNTED: u32 = 100_000;
+    let sql = "SELECT count(*) FROM (SELECT 1 FROM round_robin WHERE queue = ?1 AND name = ?2 LIMIT ?3)";
+    let count = view.conn.query_one(sql, params![queue, name, MAX_COUNTED], |row| row.get(0))?;
+    // A group has up to ten rows, one for each priority.
+    let sql = "SELECT DISTINCT grp,
+            (SELECT sum(parked) FROM round_robin WHERE queue = ?1 AND name = ?2 AND grp = largest.grp) AS total,
+            coalesce((SELECT held_until FROM group_holds WHERE queue = ?1 AND name = ?2 AND grp = largest.grp), 0)
+        FROM (SELECT grp FROM round_robin WHERE queue = ?1 AND name = ?2
+              ORDER BY parked DESC, grp DESC LIMIT 10 * ?3) AS largest
+        ORDER BY total DESC, grp DESC LIMIT ?3";
+    let read = |row: &Row<'_>| {
+        let held_until = Some(Timestamp::from_millis(row.get(2)?)).filter(|time| *time > view.now);
+        Ok(QueuedGroup {
+            group: row.get(0)?,
+            queued: row.get(1)?,
+            rate_limited_until: held_until,
+            _non_exhaustive: NonExhaustive,
+        })
+    };
+    Ok((count, view.conn.query_all(sql, params![queue, name, sql_int(QueuedGroup::LISTED)], read)?))
+}

@@ -1,0 +1,201 @@
+//! The stored rows of schedules.
+
+use bytes::Bytes;
+use dtq_core::store::{Schedules, schedule_text};
+use dtq_core::types::{NonExhaustive, QueueName, Schedule, ScheduleId, ScheduleOrigin, TaskId, Timestamp};
+use rusqlite::params;
+
+use crate::database::connection::Connection;
+use crate::database::row::Row;
+use crate::errors::JobResult;
+use crate::transaction::{QueueTxn, View};
+
+/// The columns that [`StoredSchedule::read`] reads.
+const COLUMNS: &str = "name, spec, payload, in_code, revision, paused, undeclared_at, declared_until, since, next_at,
+    check_at, last_at, last_task, enqueued, skipped";
+
+/// The row of a schedule. Instants are milliseconds.
+#[derive(Debug, Clone)]
+pub(super) struct StoredSchedule {
+    pub(super) name: String,
+    pub(super) spec: String,
+    pub(super) payload: Bytes,
+    pub(super) in_code: bool,
+    pub(super) revision: i64,
+    pub(super) paused: bool,
+    pub(super) undeclared_at: Option<i64>,
+    pub(super) declared_until: i64,
+    pub(super) since: i64,
+    pub(super) next_at: Option<i64>,
+    pub(super) check_at: Option<i64>,
+    pub(super) last_at: Option<i64>,
+    pub(super) last_task: Option<TaskId>,
+    pub(super) enqueued: i64,
+    pub(super) skipped: i64,
+}
+
+impl StoredSchedule {
+    /// Creates an empty schedule. Its revision was never used before, because a worker may still compute a run of a
+    /// removed schedule with the same name.
+    pub(super) fn new(name: &str, now: Timestamp) -> Self {
+        Self {
+            name: name.to_owned(),
+            spec: String::new(),
+            payload: Bytes::new(),
+            in_code: false,
+            revision: now.as_millis(),
+            paused: false,
+            undeclared_at: None,
+            declared_until: 0,
+            since: 0,
+            next_at: None,
+            check_at: None,
+            last_at: None,
+            last_task: None,
+            enqueued: 0,
+            skipped: 0,
+        }
+    }
+
+    fn read(row: &Row<'_>) -> JobResult<Self> {
+        let last_task: Option<String> = row.get(12)?;
+        Ok(Self {
+            name: row.get(0)?,
+            spec: row.get(1)?,
+            payload: row.get(2)?,
+            in_code: row.get(3)?,
+            revision: row.get(4)?,
+            paused: row.get(5)?,
+            undeclared_at: row.get(6)?,
+            declared_until: row.get(7)?,
+            since: row.get(8)?,
+            next_at: row.get(9)?,
+            check_at: row.get(10)?,
+            last_at: row.get(11)?,
+            last_task: last_task.and_then(|id| id.parse().ok()),
+            enqueued: row.get(13)?,
+            skipped: row.get(14)?,
+        })
+    }
+
+    /// Returns true if a worker currently declares the schedule in code.
+    pub(super) fn declared(&self, now: Timestamp) -> bool {
+        self.in_code && now.as_millis() < self.declared_until
+    }
+
+    /// Starts a changed or resumed schedule again. The next worker that claims computes the next run.
+    pub(super) fn restart(&mut self, now: Timestamp) {
+        self.revision += 1;
+        self.since = now.as_millis();
+        self.next_at = None;
+        self.check_at = (!self.paused).then_some(self.since);
+    }
+
+    /// Returns the schedule. Logs it and returns `None` if its stored form cannot be read.
+    pub(super) fn schedule(&self, queue: &QueueName, now: Timestamp) -> Option<Schedule> {
+        let id = ScheduleId::new(queue.clone(), &self.name).ok();
+        let Some(spec) = id.and_then(|id| schedule_text::read(id, &self.spec, self.payload.clone())) else {
+            tracing::error!(%queue, name = self.name, "schedule ignored: it is damaged, or a newer version wrote it");
+            return None;
+        };
+        let number = |number| u64::try_from(number).unwrap_or(0);
+        Some(Schedule {
+            spec,
+            origin: if self.in_code { ScheduleOrigin::Code } else { ScheduleOrigin::Client },
+            revision: number(self.revision),
+            paused: self.paused,
+            declared: !self.in_code || (self.undeclared_at.is_none() && self.declared(now)),
+            since: Timestamp::from_millis(self.since),
+            next_run_at: self.next_at.map(Timestamp::from_millis),
+            last_run_at: self.last_at.map(Timestamp::from_millis),
+            last_task_id: self.last_task.clone(),
+            enqueued: number(self.enqueued),
+            skipped: number(self.skipped),
+            _non_exhaustive: NonExhaustive,
+        })
+    }
+}
+
+impl QueueTxn<'_> {
+    /// Returns the schedule with this name.
+    pub(super) fn stored_schedule(&self, name: &str) -> JobResult<Option<StoredSchedule>> {
+        let sql = format!("SELECT {COLUMNS} FROM schedules WHERE queue = ?1 AND name = ?2");
+        self.conn.query_optional(&sql, params![self.queue.id, name], StoredSchedule::read)
+    }
+
+    /// Returns up to `most` schedules that must be checked now.
+    pub(super) fn due_schedules(&self, most: i64) -> JobResult<Vec<StoredSchedule>> {
+        let sql = format!(
+            "SELECT {COLUMNS} FROM schedules WHERE queue = ?1 AND check_at <= ?2 ORDER BY check_at, name LIMIT ?3"
+        );
+        let params = params![self.queue.id, self.now.as_millis(), most];
+        self.conn.query_all(&sql, params, StoredSchedule::read)
+    }
+
+    /// Returns the number of schedules in the queue.
+    pub(super) fn count_schedules(&self) -> JobResult<i64> {
+        self.conn.query_one("SELECT count(*) FROM schedules WHERE queue = ?1", [self.queue.id], |row| row.get(0))
+    }
+
+    /// Inserts or updates a schedule.
+    pub(super) fn save_schedule(&mut self, stored: &StoredSchedule) -> JobResult<()> {
+        let sql = "REPLACE INTO schedules (queue, name, spec, payload, in_code, revision, paused, undeclared_at,
+                       declared_until, since, next_at, check_at, last_at, last_task, enqueued, skipped)
+                   VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16)";
+        self.conn.execute(
+            sql,
+            params![
+                self.queue.id,
+                stored.name,
+                stored.spec,
+                &stored.payload[..],
+                stored.in_code,
+                stored.revision,
+                stored.paused,
+                stored.undeclared_at,
+                stored.declared_until,
+                stored.since,
+                stored.next_at,
+                stored.check_at,
+                stored.last_at,
+                stored.last_task.as_ref().map(ToString::to_string),
+                stored.enqueued,
+                stored.skipped,
+            ],
+        )?;
+        self.follow_ups.changed_schedules.insert(self.queue.name.clone());
+        Ok(())
+    }
+
+    /// Deletes a schedule.
+    pub(super) fn delete_schedule(&mut self, stored: &StoredSchedule) -> JobResult<()> {
+        self.conn
+            .execute("DELETE FROM schedules WHERE queue = ?1 AND name = ?2", params![self.queue.id, stored.name])?;
+        self.follow_ups.changed_schedules.insert(self.queue.name.clone());
+        Ok(())
+    }
+
+    /// Updates the queue's next check of schedules. Wakes waiting calls if it is earlier than before.
+    pub(super) fn update_next_check(&mut self) -> JobResult<()> {
+        let sql = "SELECT min(check_at) FROM schedules WHERE queue = ?1 AND check_at IS NOT NULL";
+        let first: Option<i64> = self.conn.query_one(sql, [self.queue.id], |row| row.get(0))?;
+        if first.is_some_and(|first| self.queue.state.schedules_at.is_none_or(|known| first < known)) {
+            self.queue.wakes.all();
+        }
+        self.queue.state.schedules_at = first;
+        Ok(())
+    }
+}
+
+/// Returns the schedules of a queue.
+pub(super) fn list(view: &View<'_>, queue: &QueueName) -> JobResult<Schedules> {
+    let schedules =
+        stored_schedules(view.conn, queue)?.iter().filter_map(|stored| stored.schedule(queue, view.now)).collect();
+    Ok(Schedules { now: view.now, schedules })
+}
+
+fn stored_schedules(conn: &Connection, queue: &QueueName) -> JobResult<Vec<StoredSchedule>> {
+    let sql =
+        format!("SELECT {COLUMNS} FROM schedules WHERE queue = (SELECT id FROM queues WHERE name = ?1) ORDER BY name");
+    conn.query_all(&sql, [queue.as_str()], StoredSchedule::read)
+}

@@ -1,0 +1,210 @@
+//! Chooses the tasks of a claim, in the order that `TaskStore::claim` states. It reads a window of candidates at a time.
+
+use dtq_core::store::BATCH;
+use dtq_core::types::Priority;
+
+use super::deliveries::{Deliveries, first_queued};
+use super::transitions::TaskEnd;
+use crate::errors::JobResult;
+use crate::limits::eligible::{Round, TaskLimits};
+use crate::limits::parked::Candidate;
+use crate::task_format::{PARKED, SEQUENCE_MASK, place};
+use crate::transaction::QueueTxn;
+
+/// Starts ready tasks until the claim is full. Parks or ends a bounded number of tasks on the way.
+pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<()> {
+    let mut limits = limits_of(txn)?;
+    if limits.catch_up(txn)? {
+        limits = limits_of(txn)?;
+    }
+    let mut selection = Selection { limits, claimed, skips_left: BATCH, unparked: Unparked::default() };
+    for priority in selection.limits.group_priorities() {
+        selection.start_ungrouped(txn, place(priority, 0) - 1)?;
+        if selection.skips_left == 0 || selection.claimed.free_slots() == 0 {
+            break;
+        }
+        selection.take_turns(txn, priority)?;
+    }
+    let is_drained = selection.start_ungrouped(txn, PARKED - 1)?;
+    selection.claimed.more |= !is_drained;
+    selection.report_parked(txn)
+}
+
+/// The first ready tasks that are in no lane, as far as a claim has read and not used them.
+#[derive(Default)]
+struct Unparked {
+    tasks: Vec<Candidate>,
+    /// True if there are no others.
+    is_complete: bool,
+}
+
+impl Unparked {
+    /// Returns at least `count` tasks, or all.
+    fn first(&mut self, txn: &QueueTxn<'_>, count: usize) -> JobResult<&mut Vec<Candidate>> {
+        if self.tasks.len() < count && !self.is_complete {
+            self.tasks = first_queued(txn, 0..=PARKED - 1, count)?;
+            self.is_complete = self.tasks.len() < count;
+        }
+        Ok(&mut self.tasks)
+    }
+
+    /// Takes back tasks that were not used.
+    fn restore(&mut self, tasks: impl Iterator<Item = Candidate>) {
+        self.tasks.splice(..0, tasks.filter(|task| !task.head.is_parked()));
+    }
+}
+
+fn limits_of(txn: &QueueTxn<'_>) -> JobResult<TaskLimits> {
+    if txn.queue.state.by_name {
+        TaskLimits::load(txn.conn, txn.now, txn.queue)
+    } else {
+        Ok(TaskLimits::without_names(txn.now, txn.queue))
+    }
+}
+
+struct Selection<'a, 'b> {
+    claimed: &'a mut Deliveries<'b>,
+    limits: TaskLimits,
+    /// How many more tasks the claim may park or end.
+    skips_left: usize,
+    unparked: Unparked,
+}
+
+impl Selection<'_, '_> {
+    /// Starts the tasks of a priority with and without a group. Those whose turn it is get half of the slots, and then what the
+    /// others have left.
+    fn take_turns(&mut self, txn: &mut QueueTxn<'_>, priority: Priority) -> JobResult<()> {
+        let bit = 1 << priority.level();
+        let groups_first = txn.queue.state.groups_first & bit != 0;
+        let slots = self.claimed.free_slots();
+        let has_ungrouped = self.limits.has_parked_without_group() || !self.unparked.first(txn, slots + 1)?.is_empty();
+        let reserved = if has_ungrouped { slots / 2 } else { 0 };
+        self.claimed.max -= reserved;
+        self.take_turn(txn, priority, groups_first)?;
+        self.claimed.max += reserved;
+        if self.claimed.free_slots() < slots {
+            txn.queue.state.groups_first ^= bit;
+        }
+
+        // Many tasks to park or to end on one side must not delay the other.
+        let skips_left = std::mem::replace(&mut self.skips_left, BATCH);
+        self.take_turn(txn, priority, !groups_first)?;
+        self.skips_left = self.skips_left.min(skips_left);
+        self.take_turn(txn, priority, groups_first)
+    }
+
+    fn take_turn(&mut self, txn: &mut QueueTxn<'_>, priority: Priority, is_grouped: bool) -> JobResult<()> {
+        if !is_grouped {
+            return self.start_ungrouped(txn, place(priority, SEQUENCE_MASK)).map(drop);
+        }
+        while self.claimed.free_slots() > 0 && self.skips_left > 0 {
+            let claimed = &*self.claimed;
+            let is_skipped = |name: &str| claimed.skips(name);
+            let Round { tasks, deferred } =
+                self.limits.next_round(txn, priority, claimed.free_slots(), &claimed.claim.worker, &is_skipped)?;
+            if tasks.is_empty() && deferred == 0 || !self.start_each(txn, tasks)? {
+                break;
+            }
+            self.skips_left = self.skips_left.saturating_sub(deferred);
+        }
+        Ok(())
+    }
+
+    /// Starts the tasks without a group up to a place. Returns false if the claim is full before that is done.
+    fn start_ungrouped(&mut self, txn: &mut QueueTxn<'_>, last: i64) -> JobResult<bool> {
+        loop {
+            // One more than fits, to find out whether more tasks are ready. After skipping some, more are likely to follow.
+            let wanted = self.claimed.free_slots() + 1 + self.skips_left.min(BATCH - self.skips_left);
+            let mut window = self.limits.first_parked(txn.conn, last, wanted, &|name| self.claimed.skips(name))?;
+            window.extend(self.unparked.first(txn, wanted)?.extract_if(.., |task| task.head.key <= last));
+            window.sort_by_key(|task| task.head.place());
+            self.unparked.restore(window.drain(wanted.min(window.len())..));
+
+            let (is_last, skips_before) = (window.len() < wanted, self.skips_left);
+            if !self.start_each(txn, window)? {
+                return Ok(false);
+            }
+            if is_last && self.skips_left == skips_before {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Starts, ends or parks the tasks of a window. Returns false if the claim is full before that is done.
+    fn start_each(&mut self, txn: &mut QueueTxn<'_>, window: Vec<Candidate>) -> JobResult<bool> {
+        let mut window = window.into_iter();
+        let mut unused = None;
+        let mut has_ended = false;
+        for task in window.by_ref() {
+            let Candidate { head, body } = &task;
+            let end = TaskEnd::before_start(head, body, txn.now);
+            let is_skipped = self.claimed.skips(&body.name);
+            let may_start = !is_skipped && self.limits.may_start(txn.conn, &task)?;
+            let stays_parked = !may_start && head.is_parked();
+            if self.skips_left == 0 || end.is_none() && !stays_parked && self.claimed.free_slots() == 0 {
+                unused = Some(task);
+                break;
+            }
+
+            match end {
+                Some(end) => {
+                    has_ended = true;
+                    self.skips_left -= 1;
+                    txn.finish(head, &end)?;
+                    // An ended task does not use the turn of its group, unless so many have ended that others would wait.
+                    if self.skips_left == 0 {
+                        self.limits.end_turn(txn, &task)?;
+                    }
+                }
+                None if stays_parked => {}
+                None if may_start => self.start(txn, task)?,
+                None => {
+                    self.skips_left -= 1;
+                    txn.park(&task)?;
+                    if is_skipped {
+                        txn.add_name(&body.name)?;
+                    }
+                }
+            }
+        }
+
+        let is_done = unused.is_none();
+        self.unparked.restore(unused.into_iter().chain(window));
+        if has_ended {
+            // The end of a task can make others ready.
+            txn.start_followers()?;
+            self.unparked = Unparked::default();
+        }
+        Ok(is_done)
+    }
+
+    fn start(&mut self, txn: &mut QueueTxn<'_>, task: Candidate) -> JobResult<()> {
+        if task.head.is_parked() {
+            txn.leave_lane(&task.head, &task.body.name, task.body.group.as_deref())?;
+        }
+        self.limits.count_start(txn, &task.body, task.head.priority, &self.claimed.claim.worker)?;
+        self.claimed.grant(txn, &task.head, task.body)
+    }
+
+    /// Tells the worker when the tasks that are still parked may start.
+    fn report_parked(self, txn: &mut QueueTxn<'_>) -> JobResult<()> {
+        let Self { claimed, limits, skips_left, .. } = self;
+        let limits = if skips_left < BATCH { limits_of(txn)? } else { limits };
+        claimed.over_quota = limits.next_start(txn.conn, &|name| !claimed.exceeds_quota(name))?.is_some();
+        if limits.next_start(txn.conn, &|name| !claimed.skips(name))?.is_some() {
+            // This worker may have received the notification for a task that only others can run.
+            txn.queue.wakes.all();
+        }
+        match limits.next_start(txn.conn, &|name| claimed.skips(name))? {
+            Some(time) if time <= txn.now => claimed.more = true,
+            Some(time) if !claimed.more => {
+                claimed.record_next_start(Some(time));
+                // Waiting calls learn of the time.
+                txn.queue.wakes.all();
+            }
+            None if txn.queue.state.by_name && limits.are_unused() => txn.end_limits()?,
+            _ => {}
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,144 @@
+//! `settle`: records how attempts ended.
+
+use std::time::Duration;
+
+use dtq_core::store::{SettleOutcome, Settlement, Transition};
+use dtq_core::types::{ErrorKind, EventKind, Failure, Lease, Status, Timestamp};
+
+use super::schedule_runs::{later_run, supersede_run};
+use super::suspects;
+use super::transitions::TaskEnd;
+use crate::errors::JobResult;
+use crate::task_format::{Head, TaskFlags, millis, transition_code};
+use crate::transaction::{QueueTxn, Txn};
+
+/// Settles attempts in any number of queues.
+pub(super) fn run(txn: &mut Txn<'_>, settlements: &[Settlement]) -> JobResult<Vec<SettleOutcome>> {
+    settlements.iter().map(|settlement| settle(txn, settlement)).collect()
+}
+
+fn settle(txn: &mut Txn<'_>, settlement: &Settlement) -> JobResult<SettleOutcome> {
+    let lease = &settlement.delivery.lease;
+    let Some(mut queue_txn) = txn.queue(lease.task_id.queue())? else {
+        return Ok(SettleOutcome::Stale);
+    };
+    let Some((head, token)) = queue_txn.find_lease(lease)? else {
+        return absorb_duplicate(&mut queue_txn, lease);
+    };
+    if head.held_by(lease, &token) {
+        return apply(&mut queue_txn, &head, settlement).map(SettleOutcome::Applied);
+    }
+    if head.token == token.grant && head.settled == transition_code(&settlement.transition) {
+        // A repeated call: the reply to the first one was lost.
+        return Ok(SettleOutcome::Applied(head.status));
+    }
+    absorb_duplicate(&mut queue_txn, lease)
+}
+
+/// Writes the event of a stale settlement. Writes no event if the task is deleted, because this settlement may have
+/// been the one that ended it.
+fn absorb_duplicate(txn: &mut QueueTxn<'_>, lease: &Lease) -> JobResult<SettleOutcome> {
+    if let Some(head) = txn.find_task(&lease.task_id)? {
+        txn.queue.event(EventKind::DuplicateAbsorbed, lease.attempt, head.id());
+    }
+    Ok(SettleOutcome::Stale)
+}
+
+fn apply(txn: &mut QueueTxn<'_>, head: &Head, settlement: &Settlement) -> JobResult<Status> {
+    let Settlement { delivery, transition } = settlement;
+    let settled = transition_code(transition);
+    if settlement.is_workflow_failure() && !head.policy.workflow {
+        txn.set_flags(head.seq, TaskFlags::KNOWN_AS_WORKFLOW)?;
+    }
+    let may_be_superseded =
+        !matches!(transition, Transition::Succeeded { .. } | Transition::Cancelled { .. } | Transition::Suspend(_));
+    if may_be_superseded
+        && let Some(successor) = txn.successor(head)?
+        && (matches!(transition, Transition::Failed { .. }) || !txn.continue_before(head, &successor)?)
+    {
+        if let Transition::RateLimited { delay, .. } = transition {
+            txn.hold(head, *delay)?;
+        }
+        return txn.supersede(head, successor, transition, settled);
+    }
+    if let Some(end) = task_end(head, transition, settled) {
+        return txn.finish(head, &end);
+    }
+
+    if let Transition::Retry { failure, .. } = transition
+        && let Some(later) = later_run(txn, head)?
+    {
+        txn.add_attempt(head, failure)?;
+        return supersede_run(txn, head, &later, settled);
+    }
+    if let Some(failure) = transition.failure() {
+        txn.add_attempt(head, failure)?;
+        txn.mark_failing(head, head)?;
+    } else if *transition != Transition::Release {
+        txn.unmark_failing(head)?;
+    }
+    match transition {
+        Transition::Retry { delay, .. } => {
+            let delay = if head.flags.is_interrupted() { Duration::ZERO } else { *delay };
+            delay_task(txn, head, Status::Retrying, delay, settled)
+        }
+        Transition::Snooze { delay } => delay_task(txn, head, Status::Delayed, *delay, settled),
+        Transition::Postpone { delay, .. } => {
+            txn.set_flags(head.seq, TaskFlags::HAS_FAILURES)?;
+            delay_task(txn, head, Status::Delayed, *delay, settled)
+        }
+        Transition::RateLimited { delay, .. } => {
+            txn.set_flags(head.seq, TaskFlags::HAS_FAILURES)?;
+            txn.hold(head, *delay)?;
+            txn.make_ready_first(head, head.attempt, settled, true)?;
+            txn.queue.event(EventKind::Released, head.attempt, head.id());
+            Ok(Status::Queued)
+        }
+        Transition::Suspend(suspension) => txn.suspend(head, suspension, settled),
+        _ => {
+            if delivery.suspect {
+                suspects::release(txn, head, settled)?;
+            } else {
+                txn.make_ready(head, head.attempt, settled, delivery.ready_at)?;
+            }
+            txn.queue.event(EventKind::Released, head.attempt, head.id());
+            Ok(Status::Queued)
+        }
+    }
+}
+
+/// Returns how the transition ends the task, or `None` if the task will run again.
+fn task_end<'a>(head: &Head, transition: &'a Transition, settled: i64) -> Option<TaskEnd<'a>> {
+    let cancelled = |reason: &str| {
+        let failure = Some(Failure::new(ErrorKind::Cancelled, reason));
+        TaskEnd { status: Status::Cancelled, failure, result: None, settled }
+    };
+    match transition {
+        // A cancellation was requested and the attempt did not succeed. Another attempt would ignore the request, unless it
+        // is one of a workflow, which decides itself when it ends.
+        _ if !matches!(transition, Transition::Succeeded { .. })
+            && head.cancel_reason.is_some()
+            && (!head.flags.is_started_workflow() || matches!(transition, Transition::Cancelled { .. })) =>
+        {
+            head.cancel_reason.as_deref().map(cancelled)
+        }
+        Transition::Succeeded { result } => {
+            Some(TaskEnd { status: Status::Succeeded, failure: None, result: result.as_deref(), settled })
+        }
+        Transition::Failed { failure } => Some(TaskEnd::failed(head, failure.clone(), settled)),
+        Transition::Cancelled { reason } => Some(cancelled(reason)),
+        Transition::Retry { .. }
+        | Transition::Snooze { .. }
+        | Transition::Postpone { .. }
+        | Transition::RateLimited { .. }
+        | Transition::Suspend(_)
+        | Transition::Release => None,
+    }
+}
+
+fn delay_task(txn: &mut QueueTxn<'_>, head: &Head, status: Status, delay: Duration, settled: i64) -> JobResult<Status> {
+    let due = Timestamp::from_millis(txn.now.as_millis().saturating_add(millis(delay)));
+    txn.delay(head, status, due, Some(delay), settled)?;
+    txn.queue.event(EventKind::RetryScheduled, head.attempt, head.id());
+    Ok(status)
+}

@@ -1,0 +1,148 @@
+//! Reclaimed tasks that may have crashed their worker, see [`Delivery::suspect`](dtq_core::types::Delivery::suspect).
+//!
+//! A waiting suspect is queued, and has the key of a parked task. It is in no lane, so only this file starts it.
+
+use std::time::Duration;
+
+use dtq_core::store::BATCH;
+use dtq_core::types::{Priority, Status, Timestamp};
+
+use super::deliveries::Deliveries;
+use super::transitions::TaskEnd;
+use crate::database::connection::Connection;
+use crate::errors::JobResult;
+use crate::limits::eligible::TaskLimits;
+use crate::limits::parked::Candidate;
+use crate::task_format::{Head, PARKED, SEQUENCE_MASK, TaskFlags, head_and_body, millis, place, sql_int, status_code};
+use crate::transaction::QueueTxn;
+use crate::transaction::queue_row::{FIRST_SEQUENCE, Queue};
+
+/// How long a reclaimed task that is no suspect keeps the suspects waiting for its start.
+const PRECEDENCE: Duration = Duration::from_secs(60);
+
+/// The waiting suspects. [`parameters`] returns the parameters.
+macro_rules! waiting {
+    () => {
+        " FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?4 AND flags & ?5 <> 0 ORDER BY key"
+    };
+}
+
+fn parameters(queue: i64) -> [i64; 5] {
+    [queue, status_code(Status::Queued), PARKED, PARKED | SEQUENCE_MASK, TaskFlags::SUSPECT]
+}
+
+/// Makes a task a suspect that waits for this attempt. `since` is when it became ready.
+pub(super) fn add(txn: &mut QueueTxn<'_>, head: &Head, attempt: u32, settled: i64, since: Timestamp) -> JobResult<()> {
+    let key = PARKED | txn.queue.next_sequence();
+    txn.make_ready_at(head, key, attempt, settled, since)?;
+    txn.set_flags(head.seq, TaskFlags::SUSPECT | TaskFlags::RECLAIMED)
+}
+
+/// Lets a running task wait as a suspect. It counts as ready since its reclaim, so that it awaits no further leases.
+pub(super) fn release(txn: &mut QueueTxn<'_>, head: &Head, settled: i64) -> JobResult<()> {
+    let sql = "SELECT max(ended_at) FROM attempts WHERE task = ?1";
+    let reclaimed_at: Option<i64> = txn.conn.query_one(sql, [head.seq], |row| row.get(0))?;
+    let since = reclaimed_at.map_or(head.started_at, Timestamp::from_millis).min(head.started_at);
+    add(txn, head, head.attempt, settled, since)
+}
+
+/// Delivers a suspect if the claim accepts one. Returns true if suspects are waiting afterwards.
+pub(super) fn run(txn: &mut QueueTxn<'_>, claimed: &mut Deliveries<'_>) -> JobResult<bool> {
+    if !any_waiting(txn.conn, txn.queue)? {
+        return Ok(false);
+    }
+    if !claimed.claim.accepts_suspect || claimed.free_slots() == 0 || others_start_first(txn)? {
+        return Ok(true);
+    }
+
+    let mut limits = TaskLimits::load(txn.conn, txn.now, txn.queue)?;
+    let Some(Candidate { head, body }) = first_permitted(txn, &limits, claimed)? else { return Ok(true) };
+    if let Some(end) = TaskEnd::of_damaged(&head, &body) {
+        txn.finish(&head, &end)?;
+    } else {
+        limits.count_start(txn, &body, head.priority, &claimed.claim.worker)?;
+        claimed.grant(txn, &head, body)?;
+    }
+
+    let has_more = any_waiting(txn.conn, txn.queue)?;
+    if has_more {
+        // Another worker can run the next one.
+        txn.queue.wakes.one();
+    }
+    Ok(has_more)
+}
+
+/// Returns true if a queue has a waiting suspect.
+pub(super) fn any_waiting(conn: &Connection, queue: &Queue) -> JobResult<bool> {
+    Ok(queue.state.counts.queued > 0 && conn.exists(concat!("SELECT 1", waiting!()), parameters(queue.id))?)
+}
+
+/// Returns true if other reclaimed tasks are waiting. One of them may have caused the crash, and must not join a suspect.
+/// They count only for a while, because a limit may keep them waiting for long.
+fn others_start_first(txn: &QueueTxn<'_>) -> JobResult<bool> {
+    let sql = "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?4
+               AND flags & ?5 = ?6 AND started_at BETWEEN ?7 AND ?8";
+    let queued = status_code(Status::Queued);
+    let bits = TaskFlags::OF_ATTEMPT;
+    let reclaimed = TaskFlags::RECLAIMED;
+    let from = txn.now.minus(PRECEDENCE).as_millis();
+    let now = txn.now.as_millis();
+    let mut ranges = vec![(0, SEQUENCE_MASK), (PARKED, PARKED | SEQUENCE_MASK)];
+    // One that waits for its group is at the front of its priority.
+    for priority in (0..=Priority::HIGHEST.level()).flat_map(Priority::new) {
+        ranges.push((PARKED | place(priority, 0), PARKED | place(priority, FIRST_SEQUENCE - 1)));
+    }
+    for (first, last) in ranges {
+        if txn.conn.exists(sql, [txn.queue.id, queued, first, last, bits, reclaimed, from, now])? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns true if an overdue lease was about to expire when a suspect was reclaimed. Its task may have crashed the same worker.
+fn awaits_overdue_lease(txn: &QueueTxn<'_>, suspect: &Head, own_lease: Duration) -> JobResult<bool> {
+    let sql = "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2
+               AND key - min(coalesce(wait_ms, key - started_at), ?4) / 2 <= ?3";
+    // The clock may have been set back since.
+    let reclaimed_at = suspect.started_at.min(txn.now);
+    txn.conn.exists(sql, [txn.queue.id, status_code(Status::Running), reclaimed_at.as_millis(), millis(own_lease)])
+}
+
+/// Returns the first suspect that the worker can run and the limits permit. Examines up to [`BATCH`] suspects. If none of them may
+/// start, the next claim continues after them.
+fn first_permitted(
+    txn: &mut QueueTxn<'_>,
+    limits: &TaskLimits,
+    claimed: &mut Deliveries<'_>,
+) -> JobResult<Option<Candidate>> {
+    let [queue, status, first, last, flag] = parameters(txn.queue.id);
+    let from = first.max(std::mem::take(&mut txn.queue.state.suspects_from));
+    // Payloads are read one at a time, because they may be large.
+    let sql = concat!("SELECT key, seq, name", waiting!(), " LIMIT ?6");
+    let waiting: Vec<(i64, i64, String)> =
+        txn.conn.query_all(sql, [queue, status, from, last, flag, sql_int(BATCH + 1)], |row| {
+            Ok((row.get(0)?, row.get(1)?, row.get(2)?))
+        })?;
+    let next = waiting.get(BATCH).map_or(0, |(key, ..)| *key);
+    for (_, seq, name) in waiting.into_iter().take(BATCH) {
+        if claimed.skips(&name) {
+            continue;
+        }
+        let sql = concat!("SELECT ", head_and_body!(), " FROM tasks WHERE seq = ?1");
+        let Candidate { head, body } = txn.conn.query_one(sql, [seq], Candidate::read)?;
+        if claimed.claim.skips_last_chances && head.policy.is_last_chance(head.attempt, head.crashes) {
+            continue;
+        }
+        match limits.start_time(txn.conn, &body)? {
+            Some(time) if time <= txn.now => {
+                if !awaits_overdue_lease(txn, &head, claimed.claim.lease)? {
+                    return Ok(Some(Candidate { head, body }));
+                }
+            }
+            later => claimed.record_next_start(later),
+        }
+    }
+    txn.queue.state.suspects_from = next;
+    Ok(None)
+}

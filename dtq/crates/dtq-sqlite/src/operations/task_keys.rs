@@ -1,0 +1,279 @@
+//! Idempotency keys and unique keys of tasks. A task has a row for each key under its name and under each of its aliases,
+//! so that the key stays valid while the task is renamed. Unique keys that merge calls are in `merging.rs` instead.
+
+use std::collections::BTreeMap;
+
+use dtq_core::store::KeyMatches;
+use dtq_core::types::{Idempotency, NewTask, QueueName, Status, TaskId, Timestamp, Unique, UniqueMode};
+use rusqlite::params;
+
+use super::order;
+use crate::database::row::Row;
+use crate::errors::JobResult;
+use crate::task_format::{Head, LocalId, millis};
+use crate::transaction::{QueueTxn, View};
+
+/// The expiry of a key that does not expire.
+const NEVER: i64 = i64::MAX;
+
+/// The stored kinds of keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Idempotency = 2,
+    Unique = 3,
+}
+
+impl Kind {
+    fn read(code: i64) -> Self {
+        if code == Self::Idempotency as i64 { Self::Idempotency } else { Self::Unique }
+    }
+}
+
+/// The codes in `until` for unique keys.
+const UNTIL_FINISHED: i64 = 3;
+pub(crate) const UNTIL_PERIOD_ENDS: i64 = 4;
+
+/// The code in `until` for the idempotency key of a call that was merged into the task. Its expiry never changes.
+pub(crate) const MERGED: i64 = 5;
+
+/// Returns the stored form of a key. Task names contain no slash.
+fn scoped(name: &str, key: &str) -> String {
+    format!("{name}/{key}")
+}
+
+/// Returns the stored forms of a new task's key.
+fn scoped_keys<'a>(task: &'a NewTask, key: &'a str) -> impl Iterator<Item = String> {
+    std::iter::once(&task.task).chain(&task.aliases).map(move |name| scoped(name, key))
+}
+
+/// A key and the task that holds it.
+pub(super) struct KeyHolder {
+    /// The task; it may be deleted.
+    pub(super) task: LocalId,
+    until: i64,
+}
+
+impl KeyHolder {
+    fn read(row: &Row<'_>) -> JobResult<Self> {
+        Ok(Self { task: LocalId::read(row, 0)?, until: row.get(3)? })
+    }
+
+    /// Returns true if the key is held for a period, even if its task is deleted.
+    pub(super) fn has_period(&self) -> bool {
+        self.until == UNTIL_PERIOD_ENDS
+    }
+}
+
+impl QueueTxn<'_> {
+    /// Returns the holder of a new task's key under any of its names, and the holding task if that still exists. Returns
+    /// `None` if the key is free.
+    pub(super) fn holder_for(
+        &self,
+        task: &NewTask,
+        kind: Kind,
+        key: &str,
+    ) -> JobResult<Option<(KeyHolder, Option<Head>)>> {
+        self.holder_among(std::iter::once(&task.task).chain(&task.aliases), kind, key)
+    }
+
+    /// Like [`Self::holder_for`], for the first of these task names that has the key.
+    pub(super) fn holder_among<'n>(
+        &self,
+        names: impl IntoIterator<Item = &'n String>,
+        kind: Kind,
+        key: &str,
+    ) -> JobResult<Option<(KeyHolder, Option<Head>)>> {
+        for name in names {
+            let found =
+                self.holder(kind, &scoped(name, key))?.filter(|(holder, head)| head.is_some() || holder.has_period());
+            if found.is_some() {
+                return Ok(found);
+            }
+        }
+        Ok(None)
+    }
+
+    fn holder(&self, kind: Kind, key: &str) -> JobResult<Option<(KeyHolder, Option<Head>)>> {
+        let sql = "SELECT task, priority, enqueued_at, until FROM keys
+                   WHERE queue = ?1 AND kind = ?2 AND key = ?3 AND held = 1 AND expires_at > ?4";
+        let params = params![self.queue.id, kind as i64, key, self.now.as_millis()];
+        let Some(holder) = self.conn.query_optional(sql, params, KeyHolder::read)? else { return Ok(None) };
+        let head = self.by_row(holder.task.seq)?.filter(|head| !head.is_past_retention(self.now));
+        Ok(Some((holder, head)))
+    }
+
+    /// Assigns the keys of a new task. A previous holder loses them.
+    pub(super) fn assign_keys(&self, id: LocalId, task: &NewTask) -> JobResult<()> {
+        if let Some(Idempotency { key, keep, _non_exhaustive: _ }) = &task.idempotency {
+            self.take(id, task, Kind::Idempotency, key, (0, millis(*keep), NEVER))?;
+        }
+        if let Some(Unique { key, mode, .. }) = &task.unique
+            && !mode.merges_calls()
+        {
+            let period = if let UniqueMode::Period(period) = mode { Some(millis(*period)) } else { None };
+            let expires_at = period.map_or(NEVER, |period| self.now.as_millis().saturating_add(period));
+            let times = (period.map_or(UNTIL_FINISHED, |_| UNTIL_PERIOD_ENDS), period.unwrap_or(0), expires_at);
+            self.take(id, task, Kind::Unique, key, times)?;
+        }
+        Ok(())
+    }
+
+    /// Assigns the idempotency key of a call to the task into which the call was merged.
+    pub(super) fn assign_merged_key(&self, id: LocalId, call: &NewTask) -> JobResult<()> {
+        let Some(Idempotency { key, keep, _non_exhaustive: _ }) = &call.idempotency else { return Ok(()) };
+        let expires_at = self.now.as_millis().saturating_add(millis(*keep));
+        self.take(id, call, Kind::Idempotency, key, (MERGED, millis(*keep), expires_at))
+    }
+
+    fn take(&self, id: LocalId, task: &NewTask, kind: Kind, key: &str, times: (i64, i64, i64)) -> JobResult<()> {
+        let sql = "INSERT INTO keys (queue, kind, key, held, task, priority, enqueued_at, until, time_ms, expires_at)
+                   VALUES (?1, ?2, ?3, ?10, ?4, ?5, ?6, ?7, ?8, ?9)";
+        let (until, time, expires_at) = times;
+        // SQL adds the current time to it, and must not overflow.
+        let time = time.min(Timestamp::NEVER.as_millis());
+        let priority = id.priority.level();
+        let enqueued_at = id.enqueued_at.as_millis();
+        // A task that expires on arrival only remembers its unique key, for a requeue.
+        let held = matches!(kind, Kind::Idempotency) || !task.expires_on_arrival();
+        for key in scoped_keys(task, key) {
+            if held {
+                self.free_key(kind, &key)?;
+            }
+            let row =
+                params![self.queue.id, kind as i64, key, id.seq, priority, enqueued_at, until, time, expires_at, held];
+            self.conn.execute(sql, row)?;
+        }
+        Ok(())
+    }
+
+    fn free_key(&self, kind: Kind, key: &str) -> JobResult<()> {
+        let free = "UPDATE keys SET held = 0 WHERE queue = ?1 AND kind = ?2 AND key = ?3 AND held = 1";
+        self.conn.execute(free, params![self.queue.id, kind as i64, key])
+    }
+
+    /// Starts the retention of the idempotency key of a finished task, and releases its unique key.
+    pub(super) fn release_at_end(&self, head: &Head, status: Status) -> JobResult<()> {
+        if !head.keyed {
+            return Ok(());
+        }
+        let sql =
+            "UPDATE keys SET expires_at = ?3 + time_ms WHERE task = ?1 AND kind = ?2 AND held = 1 AND until <> ?4";
+        self.conn.execute(sql, params![head.seq, Kind::Idempotency as i64, self.now.as_millis(), MERGED])?;
+        // A succeeded task keeps its unique key for the rest of the period.
+        let last = if status == Status::Succeeded { UNTIL_FINISHED } else { UNTIL_PERIOD_ENDS };
+        let sql = "UPDATE keys SET held = 0 WHERE task = ?1 AND kind = ?2 AND until <= ?3 AND held = 1";
+        self.conn.execute(sql, params![head.seq, Kind::Unique as i64, last])
+    }
+
+    /// Returns another task that holds this task's idempotency key or, failing that, its unique key.
+    pub(super) fn key_conflict(&self, head: &Head) -> JobResult<Option<LocalId>> {
+        if !head.keyed {
+            return Ok(None);
+        }
+        let sql = "SELECT kind, key FROM keys WHERE task = ?1 AND until <> ?2 ORDER BY kind, key";
+        let read = |row: &Row<'_>| Ok((Kind::read(row.get(0)?), row.get::<String>(1)?));
+        for (kind, key) in self.conn.query_all(sql, [head.seq, MERGED], read)? {
+            if let Some(other) = self.other_holder(head, kind, &key)? {
+                return Ok(Some(other));
+            }
+        }
+        if head.flags.merges_calls() { Ok(self.last_in_order_of(head)?.map(|last| last.id())) } else { Ok(None) }
+    }
+
+    fn other_holder(&self, head: &Head, kind: Kind, key: &str) -> JobResult<Option<LocalId>> {
+        let others = |(holder, other): &(KeyHolder, Option<Head>)| {
+            holder.task != head.id() && (other.is_some() || holder.has_period())
+        };
+        Ok(self.holder(kind, key)?.filter(others).map(|(holder, _)| holder.task))
+    }
+
+    /// Assigns the keys of a requeued task again. The caller has checked [`Self::key_conflict`].
+    pub(crate) fn reassign_keys(&self, head: &Head) -> JobResult<()> {
+        if !head.keyed {
+            return Ok(());
+        }
+        let sql = "SELECT seq, kind, key, CASE WHEN until = ?2 THEN ?3 + time_ms ELSE ?4 END FROM keys
+                   WHERE task = ?1 AND until <> ?5";
+        let params = [head.seq, UNTIL_PERIOD_ENDS, self.now.as_millis(), NEVER, MERGED];
+        let keys: Vec<(i64, Kind, String, i64)> = self
+            .conn
+            .query_all(sql, params, |row| Ok((row.get(0)?, Kind::read(row.get(1)?), row.get(2)?, row.get(3)?)))?;
+        for (row, kind, key, expires_at) in keys {
+            self.free_key(kind, &key)?;
+            self.conn.execute("UPDATE keys SET held = 1, expires_at = ?2 WHERE seq = ?1", [row, expires_at])?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the keys of a deleted task, except a key whose period has not ended.
+    pub(super) fn delete_keys(&self, seq: i64) -> JobResult<()> {
+        let sql = "DELETE FROM keys WHERE task = ?1 AND NOT (held = 1 AND until = ?2 AND expires_at > ?3)";
+        self.conn.execute(sql, params![seq, UNTIL_PERIOD_ENDS, self.now.as_millis()])?;
+        self.conn.execute("UPDATE keys SET orphaned = 1 WHERE task = ?1", [seq])
+    }
+}
+
+pub(super) fn find(view: &View<'_>, queue: &QueueName, key: &str) -> JobResult<KeyMatches> {
+    let mut unique = order::with_merge_key(view, queue, key)?;
+    for (name, id) in holders(view, queue, Kind::Unique, key)? {
+        unique.entry(name).or_default().push(id);
+    }
+    Ok(KeyMatches { idempotent: holders(view, queue, Kind::Idempotency, key)?, unique })
+}
+
+/// Returns the tasks that hold a key, by task name.
+fn holders(view: &View<'_>, queue: &QueueName, kind: Kind, key: &str) -> JobResult<BTreeMap<String, TaskId>> {
+    let mut found = BTreeMap::new();
+    let mut from = String::new();
+    while let Some(name) = first_name(view, queue, kind, &from)? {
+        // `0` follows the slash, so this skips all keys of the name.
+        from = format!("{name}0");
+        if let Some(id) = find_scoped(view, queue, kind, &scoped(&name, key))? {
+            found.insert(name, id);
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the task name of the first stored key that is not less than `from`.
+fn first_name(view: &View<'_>, queue: &QueueName, kind: Kind, from: &str) -> JobResult<Option<String>> {
+    let sql = "SELECT key FROM keys WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND kind = ?2 AND key >= ?3
+               AND held = 1 ORDER BY key LIMIT 1";
+    let params = params![queue.as_str(), kind as i64, from];
+    let key: Option<String> = view.conn.query_optional(sql, params, |row| row.get(0))?;
+    Ok(key.and_then(|key| Some(key.split_once('/')?.0.to_owned())))
+}
+
+fn find_scoped(view: &View<'_>, queue: &QueueName, kind: Kind, key: &str) -> JobResult<Option<TaskId>> {
+    let sql = "SELECT t.seq, t.priority, t.enqueued_at, t.status, t.key FROM keys k JOIN tasks t ON t.seq = k.task
+               WHERE k.queue = (SELECT id FROM queues WHERE name = ?1) AND k.kind = ?2 AND k.key = ?3 AND k.held = 1
+                     AND k.expires_at > ?4";
+    let params = params![queue.as_str(), kind as i64, key, view.now.as_millis()];
+    let read = |row: &Row<'_>| {
+        let status = crate::task_format::status_of(row.get(3)?)?;
+        let next_cleanup = status.is_terminal() && row.get::<i64>(4)? <= view.now.as_millis();
+        Ok((!next_cleanup).then_some(LocalId::read(row, 0)?))
+    };
+    let id = view.conn.query_optional(sql, params, read)?.flatten();
+    Ok(id.map(|id| id.in_queue(queue)))
+}
+
+/// Returns the idempotency key and the unique key of a task, for its record.
+pub(super) fn of_task(view: &View<'_>, head: &Head) -> JobResult<(Option<String>, Option<String>)> {
+    let mut keys = (None, order::merge_key(view.conn, head)?);
+    if !head.keyed {
+        return Ok(keys);
+    }
+    let sql = "SELECT kind, key FROM keys WHERE task = ?1 AND until <> ?2";
+    for (kind, key) in
+        view.conn.query_all(sql, [head.seq, MERGED], |row| Ok((Kind::read(row.get(0)?), row.get::<String>(1)?)))?
+    {
+        let key = key.split_once('/').map(|(_, key)| key.to_owned());
+        if kind == Kind::Idempotency {
+            keys.0 = key;
+        } else {
+            keys.1 = key;
+        }
+    }
+    Ok(keys)
+}

@@ -1,0 +1,246 @@
+//! The history and the signals of workflows, and how they are suspended and resumed.
+
+use std::time::Duration;
+
+use dtq_core::store::{
+    AdvanceRequest, History, HistoryCursor, HistoryEntry, MAX_UNREAD_SIGNALS, Milestone, Replacement, SignalOutcome,
+    Suspension,
+};
+use dtq_core::types::{EventKind, QueueName, Record, Status, TaskId, Timestamp};
+use rusqlite::params;
+use serde_json::value::RawValue;
+
+use super::transitions::BacklogState;
+use super::{enqueue, steps};
+use crate::database::connection::Connection;
+use crate::database::row::Row;
+use crate::errors::{JobError, JobResult};
+use crate::task_format::{Head, LocalId, TaskFlags, sql_int, status_code};
+use crate::transaction::{QueueTxn, Txn, View};
+
+/// The counters in the row of a workflow. All are zero before the row exists.
+#[derive(Default)]
+struct Counters {
+    writes: u64,
+    wakes: u64,
+    signals: u64,
+    handled: u64,
+}
+
+impl Counters {
+    fn read(conn: &Connection, workflow: i64) -> JobResult<Self> {
+        let read = |row: &Row<'_>| {
+            Ok(Self { writes: row.get(0)?, wakes: row.get(1)?, signals: row.get(2)?, handled: row.get(3)? })
+        };
+        let sql = "SELECT writes, wakes, signals, handled FROM workflows WHERE task = ?1";
+        Ok(conn.query_optional(sql, [workflow], read)?.unwrap_or_default())
+    }
+}
+
+/// Returns the cursor at a position, or at the end of a shorter history. Its fingerprint is the nonce of the entry before it.
+fn cursor_at(conn: &Connection, workflow: i64, position: usize) -> JobResult<HistoryCursor> {
+    let sql = "SELECT n + 1, nonce FROM history WHERE task = ?1 AND n < ?2 ORDER BY n DESC LIMIT 1";
+    let read = |row: &Row<'_>| {
+        Ok(HistoryCursor { position: row.get::<u32>(0)? as usize, fingerprint: row.get::<i64>(1)?.to_string() })
+    };
+    Ok(conn.query_optional(sql, params![workflow, sql_int(position)], read)?.unwrap_or_default())
+}
+
+/// Returns the entries of a history that follow a cursor.
+pub(super) fn history(view: &View<'_>, workflow: &TaskId, after: &HistoryCursor) -> JobResult<History> {
+    let (conn, seq) = (view.conn, LocalId::of(workflow).seq);
+    let known = cursor_at(conn, seq, after.position)?;
+    let end = cursor_at(conn, seq, usize::MAX)?;
+    let entries = entries_from(conn, seq, if known == *after { after.position } else { 0 })?;
+    let Counters { writes, wakes, signals, .. } = Counters::read(conn, seq)?;
+    Ok(History { entries, end, now: view.now, writes, wakes, signals })
+}
+
+fn entries_from(conn: &Connection, workflow: i64, start: usize) -> JobResult<Vec<(Timestamp, HistoryEntry)>> {
+    let read = |row: &Row<'_>| Ok((Timestamp::from_millis(row.get(0)?), HistoryEntry::read(&row.get::<String>(1)?)));
+    conn.query_all(
+        "SELECT at, entry FROM history WHERE task = ?1 AND n >= ?2 ORDER BY n",
+        params![workflow, sql_int(start)],
+        read,
+    )
+}
+
+/// Returns what a suspended workflow waits for.
+pub(super) fn waits_for(view: &View<'_>, head: &Head) -> JobResult<Option<String>> {
+    if head.waits_for_group() {
+        let earlier = if head.flags.merges_calls() { Record::WAITS_FOR_KEY } else { Record::WAITS_FOR_GROUP };
+        return Ok(Some(earlier.to_owned()));
+    }
+    if !head.flags.is_suspended() {
+        return Ok(None);
+    }
+    let sql = "SELECT waits FROM workflows WHERE task = ?1";
+    Ok(view.conn.query_optional(sql, [head.seq], |row| row.get(0))?.flatten())
+}
+
+/// Adds a worker's entry to a history, and enqueues tasks.
+pub(super) fn advance(txn: &mut Txn<'_>, advance: &AdvanceRequest) -> JobResult<bool> {
+    let lease = &advance.lease;
+    let Some(queue_txn) = txn.queue(lease.task_id.queue())? else { return Ok(false) };
+    let Some((head, _)) = queue_txn.find_lease(lease)?.filter(|(head, token)| head.held_by(lease, token)) else {
+        return Ok(false);
+    };
+
+    let conn = queue_txn.conn;
+    let counters = Counters::read(conn, head.seq)?;
+    if counters.writes > advance.writes {
+        return Ok(true);
+    }
+    if counters.writes < advance.writes || cursor_at(conn, head.seq, advance.read.position)? != advance.read {
+        return Ok(false);
+    }
+    let has_started = head.flags.is_started_workflow();
+    if head.cancel_reason.is_some() && (advance.unless_cancelled || !has_started) {
+        return Ok(false);
+    }
+    if !has_started {
+        queue_txn.create_workflow(&head, TaskFlags::STARTED)?;
+    }
+    match advance.milestone {
+        Some(Milestone::Committed) => queue_txn.set_flags(head.seq, TaskFlags::COMMITTED)?,
+        Some(Milestone::Compensating) => queue_txn.clear_flags(head.seq, TaskFlags::DROPPED)?,
+        None => {}
+    }
+
+    let handled = i64::try_from(advance.handled_signals).unwrap_or(i64::MAX);
+    let update = "UPDATE workflows SET writes = writes + 1, handled = ?2, unreadable = ?3 WHERE task = ?1";
+    queue_txn.conn.execute(update, [head.seq, handled, advance.has_unreadable_signals.into()])?;
+    let entry = HistoryEntry::Worker(advance.entry.clone());
+    match &advance.replace {
+        Some(replacement) => queue_txn.replace_history(head.seq, advance.read.position, &entry, replacement)?,
+        None => {
+            queue_txn.append(head.seq, &entry)?;
+            enqueue::prepare(txn, &advance.tasks)?;
+            advance.tasks.iter().try_for_each(|task| steps::enqueue(txn, task))?;
+        }
+    }
+    Ok(true)
+}
+
+/// Returns unfinished workflows that have unreadable signals.
+pub(super) fn with_unreadable_signals(view: &View<'_>, queue: &QueueName, limit: usize) -> JobResult<Vec<TaskId>> {
+    let unfinished = Status::UNFINISHED.map(|status| status_code(status).to_string()).join(", ");
+    let sql = format!("SELECT seq, priority, enqueued_at FROM workflows JOIN tasks ON seq = task
+         WHERE workflows.queue = (SELECT id FROM queues WHERE name = ?1) AND unreadable = 1 AND status IN ({unfinished}) LIMIT ?2");
+    let read = |row: &Row<'_>| Ok(LocalId::read(row, 0)?.in_queue(queue));
+    view.conn.query_all(&sql, params![queue.as_str(), sql_int(limit)], read)
+}
+
+/// Sends a signal that counts from `age` ago.
+pub(super) fn signal(
+    txn: &mut Txn<'_>,
+    workflow: &TaskId,
+    name: &str,
+    value: &RawValue,
+    age: Duration,
+) -> JobResult<SignalOutcome> {
+    let Some(mut queue_txn) = txn.queue(workflow.queue())? else { return Ok(SignalOutcome::NotFound) };
+    let Some(head) = queue_txn.find_task(workflow)? else { return Ok(SignalOutcome::NotFound) };
+    if head.status.is_terminal() && (head.status != Status::DeadLettered || head.discarded) {
+        return Ok(SignalOutcome::Finished(head.status));
+    }
+    let counters = Counters::read(queue_txn.conn, head.seq)?;
+    if counters.signals.saturating_sub(counters.handled) >= MAX_UNREAD_SIGNALS {
+        return Ok(SignalOutcome::TooMany);
+    }
+
+    queue_txn.create_workflow(&head, 0)?;
+    queue_txn.conn.execute("UPDATE workflows SET signals = signals + 1 WHERE task = ?1", [head.seq])?;
+    let entry = HistoryEntry::Signal { name: name.to_owned(), value: value.to_owned() };
+    queue_txn.append_at(head.seq, queue_txn.now.minus(age), &entry)?;
+    queue_txn.wake(head.seq)?;
+    Ok(SignalOutcome::Stored)
+}
+
+impl QueueTxn<'_> {
+    /// Creates the row of a workflow unless it exists, and sets further bits of [`TaskFlags`].
+    fn create_workflow(&self, head: &Head, flags: i64) -> JobResult<()> {
+        let insert = "INSERT INTO workflows (task, queue) VALUES (?1, ?2) ON CONFLICT DO NOTHING";
+        self.conn.execute(insert, [head.seq, self.queue.id])?;
+        self.set_flags(head.seq, TaskFlags::WORKFLOW | flags)
+    }
+
+    pub(super) fn has_unreadable_signals(&self, head: &Head) -> JobResult<bool> {
+        self.conn.exists("SELECT 1 FROM workflows WHERE task = ?1 AND unreadable = 1", [head.seq])
+    }
+
+    /// Adds an entry to the history of a workflow in any queue.
+    pub(super) fn append(&self, workflow: i64, entry: &HistoryEntry) -> JobResult<()> {
+        self.append_at(workflow, self.now, entry)
+    }
+
+    fn append_at(&self, workflow: i64, at: Timestamp, entry: &HistoryEntry) -> JobResult<()> {
+        let entry = serde_json::to_string(entry).map_err(|error| JobError::Data(error.to_string()))?;
+        let sql = "INSERT INTO history (task, n, at, entry, nonce)
+                   VALUES (?1, (SELECT coalesce(max(n) + 1, 0) FROM history WHERE task = ?1), ?2, ?3, random())";
+        self.conn.execute(sql, params![workflow, at.as_millis(), entry])
+    }
+
+    /// Replaces the first `count` entries of a history.
+    fn replace_history(&self, workflow: i64, count: usize, first: &HistoryEntry, new: &Replacement) -> JobResult<()> {
+        let later = entries_from(self.conn, workflow, count)?;
+        self.conn.execute("DELETE FROM history WHERE task = ?1", [workflow])?;
+        self.append(workflow, first)?;
+        for (at, entry) in new.kept.iter().chain(&later) {
+            self.append_at(workflow, *at, entry)?;
+        }
+
+        self.clear_flags(workflow, TaskFlags::COMMITTED)?;
+        if let Some(payload) = &new.payload {
+            self.conn.execute("UPDATE tasks SET payload = ?2 WHERE seq = ?1", params![workflow, &payload[..]])?;
+            self.set_flags(workflow, TaskFlags::CONTINUED)?;
+        }
+        Ok(())
+    }
+
+    /// Counts a reason to resume a workflow, and resumes it if it is suspended.
+    pub(super) fn wake(&mut self, workflow: i64) -> JobResult<()> {
+        self.wake_for(workflow, 1)
+    }
+
+    /// Like [`Self::wake`], for several reasons.
+    pub(super) fn wake_for(&mut self, workflow: i64, reasons: u32) -> JobResult<()> {
+        self.conn.execute("UPDATE workflows SET wakes = wakes + ?2 WHERE task = ?1", params![workflow, reasons])?;
+        self.by_row(workflow)?.filter(|head| head.flags.is_suspended()).map_or(Ok(()), |head| self.resume(&head))
+    }
+
+    /// Makes a workflow due that waits for an entry, a retry or a time.
+    pub(super) fn resume(&mut self, head: &Head) -> JobResult<()> {
+        let now = self.now.as_millis();
+        let sql = "UPDATE tasks SET key = ?2, wait_ms = 0, flags = flags & ~?3 WHERE seq = ?1";
+        self.conn.execute(sql, [head.seq, now, TaskFlags::SUSPENDED])?;
+        self.set_timer(head, Some(now))
+    }
+
+    /// Suspends a workflow. It is due at once if it has not read all reasons to resume.
+    pub(super) fn suspend(&mut self, head: &Head, suspension: &Suspension, settled: i64) -> JobResult<Status> {
+        let counters = Counters::read(self.conn, head.seq)?;
+        let waits = counters.wakes == suspension.wakes && counters.writes == suspension.writes;
+        let due = if waits { suspension.until.unwrap_or(Timestamp::NEVER).min(Timestamp::NEVER) } else { self.now };
+        let delay = (!waits).then_some(Duration::ZERO);
+
+        // It has made progress, so the next failure is the first.
+        let state = BacklogState {
+            status: Status::Waiting,
+            key: due.as_millis(),
+            attempt: 1,
+            settled,
+            since: self.now,
+            delay,
+            takes_turn: false,
+        };
+        self.move_to_backlog(head, &state)?;
+        if waits {
+            self.set_flags(head.seq, TaskFlags::SUSPENDED)?;
+            let sql = "UPDATE workflows SET waits = ?2 WHERE task = ?1";
+            self.conn.execute(sql, params![head.seq, suspension.waits_for])?;
+        }
+        self.queue.event(EventKind::Suspended, 1, head.id());
+        Ok(Status::Waiting)
+    }
+}

@@ -1,0 +1,60 @@
+//! Finds the ready tasks whose time to live ends. Any other task in the backlog is due at that time.
+//!
+//! The index `tasks_by_expiry` applies only to statements that repeat its text exactly.
+
+use dtq_core::store::BATCH;
+use dtq_core::types::Timestamp;
+use rusqlite::params;
+
+use super::queue_row::Queue;
+use crate::database::connection::Connection;
+use crate::errors::JobResult;
+use crate::task_format::{Head, head, sql_int};
+
+/// [`Head::expires_at`] in SQL.
+macro_rules! expires_at {
+    () => {
+        "coalesce(ttl_from, CASE WHEN requeued_at > enqueued_at THEN requeued_at ELSE enqueued_at END) + ttl_ms"
+    };
+}
+
+/// The queued tasks of the queue `?1` with a time to live, except reclaimed tasks (128) and started workflows (512). The bound
+/// prevents an overflow.
+macro_rules! from_expiring {
+    () => {
+        " FROM tasks INDEXED BY tasks_by_expiry
+          WHERE queue = ?1 AND ttl_ms < 99999999999999 AND status = 3 AND flags & 640 = 0"
+    };
+}
+
+pub(crate) use {expires_at, from_expiring};
+
+impl Queue {
+    /// Returns when the next ready task expires.
+    pub(super) fn first_expiry(&self, conn: &Connection) -> JobResult<Option<i64>> {
+        if self.state.counts.queued == 0 {
+            return Ok(None);
+        }
+        let sql = concat!("SELECT ", head!(), from_expiring!(), " ORDER BY ", expires_at!(), " LIMIT 1");
+        let first = conn.query_optional(sql, [self.id], Head::read)?;
+        Ok(first.and_then(|head| head.expires_at()).map(Timestamp::as_millis))
+    }
+
+    /// Returns up to [`BATCH`] ready tasks whose time to live has ended.
+    pub(crate) fn expired_tasks(&self, conn: &Connection, now: Timestamp) -> JobResult<Vec<Head>> {
+        if self.state.counts.queued == 0 {
+            return Ok(Vec::new());
+        }
+        let sql = concat!(
+            "SELECT ",
+            head!(),
+            from_expiring!(),
+            " AND ",
+            expires_at!(),
+            " <= ?2 ORDER BY ",
+            expires_at!(),
+            ", seq LIMIT ?3"
+        );
+        conn.query_all(sql, params![self.id, now.as_millis(), sql_int(BATCH)], Head::read)
+    }
+}

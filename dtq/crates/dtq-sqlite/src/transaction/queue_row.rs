@@ -1,0 +1,327 @@
+//! The rows of a queue. They are read once per transaction. Its state is updated in memory, and written back once.
+
+use std::ops::{Range, RangeInclusive};
+use std::time::Duration;
+
+use dtq_core::types::{EventKind, NonExhaustive, QueueName, QueueStats, Rate, Status, Timestamp};
+use rusqlite::params;
+
+use super::notifications::Notifications;
+use crate::database::connection::Connection;
+use crate::database::row::Row;
+use crate::errors::{JobError, JobResult};
+use crate::event_log;
+use crate::limit_format::rate_at;
+use crate::task_format::{LocalId, sql_int, status_code};
+use crate::waiters::Wake;
+
+/// The first number that a queue assigns. SQLite stores numbers from here to 2^47 in six bytes, so the columns keep
+/// their width.
+pub(crate) const FIRST_SEQUENCE: i64 = 1 << 31;
+
+/// How often the time is recorded while there are writes. A shorter step of the clock may go unnoticed.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The row in `queue_states`. `schema.sql` describes its columns.
+#[derive(Clone, PartialEq)]
+pub(crate) struct QueueState {
+    sequence: i64,
+    last_dead: i64,
+    events: i64,
+    resuming: u64,
+    pub(crate) tat: i64,
+    pub(crate) by_name: bool,
+    pub(crate) groups_first: i64,
+    pub(crate) schedules_at: Option<i64>,
+    pub(crate) retained: u64,
+    pub(crate) prune_from: i64,
+    pub(crate) written_at: Timestamp,
+    pub(crate) counts: QueueStats,
+    pub(crate) suspects_from: i64,
+    pub(crate) restart_after: Option<i64>,
+}
+
+/// The columns of a [`QueueState`], in order.
+macro_rules! state_columns {
+    () => {
+        "sequence, last_dead, events, resuming, tat, by_name, groups_first, schedules_at, retained, prune_from, written_at,
+         delayed, queued, running, retrying, waiting, succeeded, failed, dead_lettered, cancelled, expired, retries, dead_letters,
+         suspects_from, restart_after"
+    };
+}
+
+impl QueueState {
+    const COLUMNS: usize = 25;
+
+    fn read(row: &Row<'_>) -> JobResult<Self> {
+        Ok(Self {
+            sequence: row.get(0)?,
+            last_dead: row.get(1)?,
+            events: row.get(2)?,
+            resuming: row.get(3)?,
+            tat: row.get(4)?,
+            by_name: row.get(5)?,
+            groups_first: row.get(6)?,
+            schedules_at: row.get(7)?,
+            retained: row.get(8)?,
+            prune_from: row.get(9)?,
+            written_at: Timestamp::from_millis(row.get(10)?),
+            suspects_from: row.get(23)?,
+            restart_after: row.get(24)?,
+            counts: QueueStats {
+                delayed: row.get(11)?,
+                queued: row.get(12)?,
+                running: row.get(13)?,
+                retrying: row.get(14)?,
+                waiting: row.get(15)?,
+                succeeded: row.get(16)?,
+                failed: row.get(17)?,
+                dead_lettered: row.get(18)?,
+                cancelled: row.get(19)?,
+                expired: row.get(20)?,
+                retries: row.get(21)?,
+                dead_letters: row.get(22)?,
+                _non_exhaustive: NonExhaustive,
+            },
+        })
+    }
+
+    fn write(&self, conn: &Connection, queue: i64) -> JobResult<()> {
+        let sql = concat!(
+            "UPDATE queue_states SET (",
+            state_columns!(),
+            ") = (?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14,
+                  ?15, ?16, ?17, ?18, ?19, ?20, ?21, ?22, ?23, ?24, ?25, ?26) WHERE queue = ?1"
+        );
+        let counts = &self.counts;
+        conn.execute(
+            sql,
+            params![
+                queue,
+                self.sequence,
+                self.last_dead,
+                self.events,
+                sql_int(self.resuming),
+                self.tat,
+                self.by_name,
+                self.groups_first,
+                self.schedules_at,
+                sql_int(self.retained),
+                self.prune_from,
+                self.written_at.as_millis(),
+                sql_int(counts.delayed),
+                sql_int(counts.queued),
+                sql_int(counts.running),
+                sql_int(counts.retrying),
+                sql_int(counts.waiting),
+                sql_int(counts.succeeded),
+                sql_int(counts.failed),
+                sql_int(counts.dead_lettered),
+                sql_int(counts.cancelled),
+                sql_int(counts.expired),
+                sql_int(counts.retries),
+                sql_int(counts.dead_letters),
+                self.suspects_from,
+                self.restart_after
+            ],
+        )
+    }
+}
+
+/// A queue within a transaction.
+pub(crate) struct Queue {
+    pub(crate) id: i64,
+    pub(crate) name: QueueName,
+    pub(crate) paused: bool,
+    pub(crate) max_depth: Option<u32>,
+    pub(crate) concurrency: Option<u32>,
+    pub(crate) rate: Option<Rate>,
+    pub(crate) state: QueueState,
+    /// The state in the database.
+    saved: QueueState,
+    /// The events that are not written yet.
+    batch: Vec<u8>,
+    pub(crate) wakes: Notifications,
+}
+
+impl Queue {
+    /// Reads the queue with this name.
+    pub(crate) fn load(conn: &Connection, name: &QueueName) -> JobResult<Option<Self>> {
+        let sql = concat!(
+            "SELECT ",
+            state_columns!(),
+            ", id, paused_at IS NOT NULL, max_depth, concurrency, rate
+             FROM queues JOIN queue_states ON queue = id WHERE name = ?1"
+        );
+        let read = |row: &Row<'_>| {
+            let state = QueueState::read(row)?;
+            Ok(Self {
+                id: row.get(QueueState::COLUMNS)?,
+                name: name.clone(),
+                paused: row.get(QueueState::COLUMNS + 1)?,
+                max_depth: row.get(QueueState::COLUMNS + 2)?,
+                concurrency: row.get(QueueState::COLUMNS + 3)?,
+                rate: rate_at(row, QueueState::COLUMNS + 4)?,
+                saved: state.clone(),
+                state,
+                batch: Vec::new(),
+                wakes: Notifications::default(),
+            })
+        };
+        conn.query_optional(sql, [name.as_str()], read)
+    }
+
+    /// Creates the queue with this name.
+    pub(crate) fn create(conn: &Connection, name: &QueueName) -> JobResult<Self> {
+        conn.execute("INSERT INTO queues (name) VALUES (?1)", [name.as_str()])?;
+        let sql = "INSERT INTO queue_states (queue, sequence) SELECT id, ?2 FROM queues WHERE name = ?1";
+        conn.execute(sql, params![name.as_str(), FIRST_SEQUENCE])?;
+        Self::load(conn, name)?.ok_or_else(|| JobError::Data(format!("the new queue {name} is missing")))
+    }
+
+    /// Returns the size of the backlog.
+    pub(crate) fn depth(&self) -> u64 {
+        self.state.counts.backlog()
+    }
+
+    /// Returns how many more tasks the concurrency limit permits; `None` means no limit.
+    pub(crate) fn free_permits(&self) -> Option<u64> {
+        let running = self.state.counts.running.saturating_sub(self.state.resuming);
+        self.concurrency.map(|most| u64::from(most).saturating_sub(running))
+    }
+
+    /// Returns true if the end of a running task permits another one to start.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.state.by_name || self.concurrency.is_some()
+    }
+
+    /// Writes the state if it has changed.
+    pub(crate) fn save(&mut self, conn: &Connection, now: Timestamp) -> JobResult<()> {
+        // Any write may have started a wait, see `operations/clock_steps.rs`.
+        if conn.has_changes() && now >= self.state.written_at.plus(CLOCK_INTERVAL) {
+            self.state.written_at = now;
+        }
+        if self.state == self.saved {
+            return Ok(());
+        }
+        self.saved = self.state.clone();
+        self.state.write(conn, self.id)
+    }
+
+    /// Returns the statuses with a due time that any task has.
+    pub(crate) fn statuses_with_due_time(&self) -> Vec<Status> {
+        let QueueStats { delayed, retrying, waiting, .. } = self.state.counts;
+        let counts = [(Status::Delayed, delayed), (Status::Retrying, retrying), (Status::Waiting, waiting)];
+        counts.into_iter().filter(|(_, count)| *count > 0).map(|(status, _)| status).collect()
+    }
+
+    /// Returns the lowest key among the tasks with a status.
+    pub(crate) fn first_key(&self, conn: &Connection, status: Status) -> JobResult<Option<i64>> {
+        let sql = "SELECT min(key) FROM tasks WHERE queue = ?1 AND status = ?2";
+        conn.query_one(sql, [self.id, status_code(status)], |row| row.get(0))
+    }
+
+    /// Returns true if a queued task has a key in this range.
+    pub(crate) fn has_queued(&self, conn: &Connection, keys: RangeInclusive<i64>) -> JobResult<bool> {
+        if self.state.counts.queued == 0 {
+            return Ok(false);
+        }
+        let sql = "SELECT 1 FROM tasks WHERE queue = ?1 AND status = ?2 AND key BETWEEN ?3 AND ?4";
+        conn.exists(sql, [self.id, status_code(Status::Queued), *keys.start(), *keys.end()])
+    }
+
+    /// Returns the earliest time at which a task is due or expires.
+    pub(crate) fn first_due(&self, conn: &Connection) -> JobResult<Option<i64>> {
+        let mut first = self.first_expiry(conn)?;
+        for status in self.statuses_with_due_time() {
+            first = first.into_iter().chain(self.first_key(conn, status)?).min();
+        }
+        Ok(first)
+    }
+
+    /// Returns the next number, which is used for the order of ready tasks and for grants.
+    pub(crate) fn next_sequence(&mut self) -> i64 {
+        self.state.sequence += 1;
+        self.state.sequence
+    }
+
+    /// Returns the key of the next dead letter. Keys strictly increase, so that a key can be the position of a page.
+    pub(crate) fn next_dead(&mut self, delete_at: i64) -> i64 {
+        self.state.last_dead = delete_at.max(self.state.last_dead.saturating_add(1));
+        self.state.last_dead
+    }
+
+    /// Updates the counts for a change of status. `from` is `None` for a new task.
+    pub(crate) fn count_transition(&mut self, from: Option<Status>, to: Status) {
+        if let Some(from) = from {
+            let count = self.count(from);
+            *count = count.saturating_sub(1);
+        }
+        *self.count(to) += 1;
+        let frees_permit = from == Some(Status::Running) && to != Status::Running && self.is_limited();
+        if to == Status::Queued || frees_permit {
+            self.wakes.one();
+        }
+        if to == Status::Retrying {
+            self.state.counts.retries += 1;
+        }
+        if to == Status::DeadLettered {
+            self.state.counts.dead_letters += 1;
+        }
+    }
+
+    /// Returns the number of waiting tasks.
+    pub(crate) fn waiting(&self) -> u64 {
+        self.state.counts.waiting
+    }
+
+    /// Counts a resumption that starts (1) or ends (-1).
+    pub(crate) fn count_resumption(&mut self, change: i64) {
+        self.state.resuming = self.state.resuming.saturating_add_signed(change);
+    }
+
+    /// Updates the counts for a dead letter that is requeued, discarded or deleted.
+    pub(crate) fn dead_letter_removed(&mut self) {
+        self.state.counts.dead_letters = self.state.counts.dead_letters.saturating_sub(1);
+    }
+
+    /// Returns the number of running tasks.
+    pub(crate) fn running(&self) -> u64 {
+        self.state.counts.running
+    }
+
+    fn count(&mut self, status: Status) -> &mut u64 {
+        let counts = &mut self.state.counts;
+        match status {
+            Status::Delayed => &mut counts.delayed,
+            Status::Queued => &mut counts.queued,
+            Status::Running => &mut counts.running,
+            Status::Retrying => &mut counts.retrying,
+            Status::Waiting => &mut counts.waiting,
+            Status::Succeeded => &mut counts.succeeded,
+            Status::Failed => &mut counts.failed,
+            Status::DeadLettered => &mut counts.dead_lettered,
+            Status::Cancelled => &mut counts.cancelled,
+            Status::Expired => &mut counts.expired,
+        }
+    }
+
+    /// Returns the calls to wake after all changes are written.
+    pub(crate) fn take_wake(&mut self, conn: &Connection) -> JobResult<Option<Wake>> {
+        let may_start = !self.paused && self.free_permits() != Some(0);
+        // Tasks that this transaction claimed are no longer counted as queued.
+        let ready = if may_start { self.state.counts.queued } else { 0 };
+        std::mem::take(&mut self.wakes).of(|| self.first_due(conn), ready)
+    }
+
+    /// Records an event. The events of a transaction are written together.
+    pub(crate) fn event(&mut self, kind: EventKind, attempt: u32, id: LocalId) {
+        self.state.events += 1;
+        event_log::encode(&mut self.batch, kind, attempt, id);
+    }
+
+    /// Returns the events since the last [`Self::save`], and the range of their numbers.
+    pub(crate) fn take_events(&mut self) -> Option<(Vec<u8>, Range<i64>)> {
+        (!self.batch.is_empty()).then(|| (std::mem::take(&mut self.batch), self.saved.events..self.state.events))
+    }
+}
