@@ -5,7 +5,7 @@
 //! cargo run --release -p dtq-tools --bin bench -- --phase delayed
 //! ```
 //!
-//! Each phase uses a new store: a SQLite file in a temporary folder, or a Redis server on a free local port. On Redis,
+//! Each phase uses a new store: a SQLite file in a temporary folder, or a server on a free local port. On Redis,
 //! the plain stream commands are measured in the same run for comparison. Every task is checked by its number: `lost`
 //! and `duplicates` are counted.
 
@@ -18,6 +18,7 @@ mod options;
 mod part;
 mod phases;
 mod process;
+mod profile;
 mod report;
 mod setting;
 mod slow_line;
@@ -25,20 +26,27 @@ mod usage;
 
 use clap::Parser;
 
-use options::Options;
+use options::{Args, Options};
 
-#[tokio::main]
-async fn main() -> anyhow::Result<()> {
+fn main() -> anyhow::Result<()> {
     let options = Options::parse();
     options.check()?;
     let runs = options.runs();
+    match (options.profile, runs.first()) {
+        (Some(step), Some(args)) => profile::run(step, args, options.part.as_deref()),
+        _ => run_phases(&options, &runs),
+    }
+}
+
+#[tokio::main]
+async fn run_phases(options: &Options, runs: &[Args]) -> anyhow::Result<()> {
     if let (Some(place), Some(args)) = (&options.part, runs.first()) {
         return part::serve(args, place).await;
     }
     let mut lines = Vec::new();
     for phase in phases::chosen(&options.phase) {
         let mut of_phase = Vec::new();
-        for args in &runs {
+        for args in runs {
             of_phase.push(phases::run(phase, args).await?);
         }
         let done = compare::with_shares(of_phase);

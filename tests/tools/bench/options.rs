@@ -3,6 +3,7 @@
 use clap::{Parser, ValueEnum};
 
 use crate::phases::Phase;
+use crate::profile::Step;
 
 #[derive(Debug, Parser)]
 #[command(about = "Measures dtq")]
@@ -11,10 +12,11 @@ pub(crate) struct Options {
     #[arg(long, value_enum, value_delimiter = ',', default_values = ["single", "concurrent", "batch"])]
     pub(crate) phase: Vec<Phase>,
     /// How durable a reply of the store is, separated by commas: each phase runs with each. On SQLite, always is
-    /// `synchronous = FULL`, and the others are NORMAL. The files are in TMPDIR
+    /// `synchronous = FULL`, and the others are NORMAL. On Postgres, the others turn `synchronous_commit` off.
+    /// The files are in TMPDIR
     #[arg(long, value_enum, value_delimiter = ',', default_value = "always")]
     persistence: Vec<Persistence>,
-    /// Round trips to add between dtq and the Redis server, in milliseconds, separated by commas: each phase runs with each
+    /// Round trips to add between dtq and the server, in milliseconds, separated by commas: each phase runs with each
     #[arg(long, value_name = "MS", value_delimiter = ',', default_value = "0")]
     round_trip: Vec<f64>,
     #[command(flatten)]
@@ -22,6 +24,9 @@ pub(crate) struct Options {
     /// Print one JSON object per line instead of a table
     #[arg(long)]
     pub(crate) json: bool,
+    /// Instead of the phases, run only this step on one thread, for a profiler
+    #[arg(long, value_enum, value_name = "STEP", conflicts_with = "phase")]
+    pub(crate) profile: Option<Step>,
     /// Run the second process of a phase, on the store at this place
     #[arg(long, hide = true, value_name = "PLACE")]
     pub(crate) part: Option<String>,
@@ -66,6 +71,7 @@ pub(crate) struct Args {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum StoreKind {
     Sqlite,
+    Postgres,
     Redis,
 }
 
@@ -73,6 +79,7 @@ impl StoreKind {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Sqlite => "sqlite",
+            Self::Postgres => "postgres",
             Self::Redis => "redis",
         }
     }
@@ -109,8 +116,11 @@ impl Options {
         anyhow::ensure!(usable, "--round-trip must lie between 0 and 1000 ms");
         let sqlite = args.store == StoreKind::Sqlite;
         let delayed = self.round_trip.iter().any(|&ms| ms > 0.0);
-        anyhow::ensure!(!(sqlite && delayed), "--round-trip is for --store redis: a file has none");
-        anyhow::ensure!(!(sqlite && self.phase.contains(&Phase::Cluster)), "the phase cluster is for --store redis");
+        anyhow::ensure!(!(sqlite && delayed), "--round-trip needs a server: a file has none");
+        anyhow::ensure!(
+            args.store == StoreKind::Redis || !self.phase.contains(&Phase::Cluster),
+            "the phase cluster is for --store redis"
+        );
         Ok(())
     }
 

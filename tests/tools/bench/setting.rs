@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use dtq::{Client, SqliteOptions, StoreError, Synchronous};
-use dtq_tests::{Appendonly, Cluster, RedisServer, ServerConfig};
+use dtq_tests::{Appendonly, Cluster, PostgresServer, RedisServer, ServerConfig};
 
 use crate::floor::Floor;
 use crate::options::{Args, Persistence, StoreKind};
@@ -13,6 +13,7 @@ use crate::usage::Usage;
 /// An empty store.
 pub(crate) enum Setting {
     Sqlite { folder: tempfile::TempDir, client: Client },
+    Postgres { server: PostgresServer, line: Option<SlowLine> },
     Redis { server: RedisServer, line: Option<SlowLine> },
     Cluster(Cluster),
 }
@@ -25,6 +26,11 @@ impl Setting {
                 let client = open(args, &folder.path().join(FILE))?;
                 Ok(Self::Sqlite { folder, client })
             }
+            StoreKind::Postgres => {
+                let commit = format!("synchronous_commit={}", args.persistence == Persistence::Always);
+                let server = PostgresServer::start_in(tempfile::tempdir()?, &[&commit, "max_wal_size=1GB"])?;
+                Ok(Self::Postgres { line: slow_line(args, server.port())?, server })
+            }
             StoreKind::Redis => {
                 let appendonly = match args.persistence {
                     Persistence::None => Appendonly::No,
@@ -35,23 +41,25 @@ impl Setting {
                 // The time of a rewrite is random, so it would affect only some runs.
                 let never = ["SET", "auto-aof-rewrite-percentage", "0"];
                 redis::cmd("CONFIG").arg(&never).exec(&mut server.connection()?)?;
-                let delay = std::time::Duration::from_secs_f64(args.round_trip / 2000.0);
-                let line = (!delay.is_zero()).then(|| SlowLine::to(server.port(), delay)).transpose()?;
-                Ok(Self::Redis { server, line })
+                Ok(Self::Redis { line: slow_line(args, server.port())?, server })
             }
         }
     }
 
-    /// A client. On Redis it has its own connections.
+    /// A client. With a server, it has its own connections.
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
         Ok(match self {
             Self::Sqlite { client, .. } => client.clone(),
-            Self::Redis { .. } | Self::Cluster(_) => Client::connect(&self.url())?,
+            Self::Postgres { .. } | Self::Redis { .. } | Self::Cluster(_) => Client::connect(&self.url())?,
         })
     }
 
     fn url(&self) -> String {
         match self {
+            Self::Postgres { server, line } => {
+                let port = line.as_ref().map_or(server.port(), SlowLine::port);
+                format!("postgres://app@127.0.0.1:{port}/postgres?separate_outbox=true")
+            }
             Self::Redis { line: Some(line), .. } => format!("redis://127.0.0.1:{}", line.port()),
             Self::Redis { server, .. } => server.url(),
             Self::Cluster(cluster) => cluster.url(),
@@ -62,7 +70,7 @@ impl Setting {
     /// The address for [`connect`] in another process.
     pub(crate) fn place(&self) -> String {
         match self {
-            Self::Redis { .. } | Self::Cluster(_) => self.url(),
+            Self::Postgres { .. } | Self::Redis { .. } | Self::Cluster(_) => self.url(),
             Self::Sqlite { folder, .. } => folder.path().join(FILE).to_string_lossy().into_owned(),
         }
     }
@@ -70,6 +78,7 @@ impl Setting {
     /// The resources that the store has used.
     pub(crate) fn usage(&self) -> anyhow::Result<Usage> {
         match self {
+            Self::Postgres { server, .. } => Usage::of_database(&server.url()),
             Self::Redis { server, .. } => Usage::of(std::slice::from_ref(server)),
             Self::Cluster(cluster) => Usage::of(cluster.nodes()),
             Self::Sqlite { folder, .. } => Usage::of_file(&folder.path().join(FILE)),
@@ -97,8 +106,13 @@ impl Setting {
 pub(crate) fn connect(args: &Args, place: &str) -> Result<Client, StoreError> {
     match args.store {
         StoreKind::Sqlite => open(args, Path::new(place)),
-        StoreKind::Redis => Client::connect(place),
+        StoreKind::Postgres | StoreKind::Redis => Client::connect(place),
     }
+}
+
+fn slow_line(args: &Args, port: u16) -> anyhow::Result<Option<SlowLine>> {
+    let delay = std::time::Duration::from_secs_f64(args.round_trip / 2000.0);
+    Ok(if delay.is_zero() { None } else { Some(SlowLine::to(port, delay)?) })
 }
 
 fn open(args: &Args, file: &Path) -> Result<Client, StoreError> {

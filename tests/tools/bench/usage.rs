@@ -3,15 +3,15 @@
 use std::path::Path;
 
 use anyhow::Context;
-use dtq_tests::RedisServer;
+use dtq_tests::{RedisServer, SqlSession};
 use rusqlite::{Connection, OpenFlags};
 
 /// Load and memory.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Usage {
-    /// The memory of the server, or the used pages of the file.
+    /// The memory of Redis, or the used pages of a database.
     pub(crate) bytes: u64,
-    /// `None` where there is no server.
+    /// Only for Redis.
     pub(crate) server: Option<Server>,
 }
 
@@ -46,6 +46,11 @@ impl Usage {
             bytes += field(&about, "used_memory")? as u64;
         }
         Ok(Self { bytes, server: Some(sum) })
+    }
+
+    pub(crate) fn of_database(url: &str) -> anyhow::Result<Self> {
+        let size = SqlSession::open(url).run("SELECT pg_database_size(current_database())");
+        Ok(Self { bytes: size.concat().parse()?, server: None })
     }
 
     pub(crate) fn of_file(path: &Path) -> anyhow::Result<Self> {
