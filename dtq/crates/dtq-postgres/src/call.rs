@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dtq_core::internal::clock::Clock;
@@ -150,7 +151,7 @@ impl Call {
             }
             None => {
                 pool.discard(connection).abandon(target);
-                Err(StoreError::Timeout { operation, store: store.clone(), after: target.options.response_timeout })
+                Err(StoreError::Timeout { operation, store: store.clone(), after: self.longest_silence() })
             }
         }
     }
@@ -175,7 +176,17 @@ impl Call {
             (&Vec::from_iter(self.attachments.iter().map(Option::as_deref)), Type::BYTEA_ARRAY),
             (&options.to_string(), Type::TEXT),
         ];
-        session.unless_silent(target.options.response_timeout, session.client.query_typed_one(&sql, &parameters)).await
+        session.unless_silent(self.longest_silence(), session.client.query_typed_one(&sql, &parameters)).await
+    }
+
+    /// The end of a large request waits in the buffer of the socket, where its progress cannot be seen. This allows for a line of
+    /// about 1 Mbit/s.
+    fn longest_silence(&self) -> Duration {
+        const SOCKET_BUFFER: usize = 4 << 20;
+        const BYTES_PER_SECOND: usize = 128 << 10;
+        let buffered = self.attachments.iter().flatten().map(Bytes::len).sum::<usize>().min(SOCKET_BUFFER);
+        let time_to_send = Duration::from_secs((buffered / BYTES_PER_SECOND) as u64);
+        self.store.target.options.response_timeout.saturating_add(time_to_send)
     }
 }
 

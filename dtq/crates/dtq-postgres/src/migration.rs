@@ -89,7 +89,7 @@ impl PostgresStore {
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
                 return Err(self.unusable(format!(
                     "this user may not create or upgrade dtq's tables ({}); run `migrate --grant USER` as their owner \
-                         or that of the database, or add `--print` and give the SQL to your migration tool",
+                     or that of the database, or add `--print` and give the SQL to your migration tool",
                     errors::detail(&error)
                 )));
             }

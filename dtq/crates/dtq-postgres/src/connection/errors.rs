@@ -85,7 +85,7 @@ pub(crate) fn convert(error: &Error, operation: &'static str, store: &str) -> St
         SqlState::INVALID_CATALOG_NAME => unusable("create that database, or correct the URL or PGDATABASE"),
         SqlState::INSUFFICIENT_PRIVILEGE => unusable(
             "run `migrate --grant USER` as the owner of dtq's tables; if the schema has the tables of another program, choose \
-                 another one with schema=NAME in the URL",
+             another one with schema=NAME in the URL",
         ),
         SqlState::ADMIN_SHUTDOWN | SqlState::CRASH_SHUTDOWN => unreachable(),
         // The classes are listed in Appendix A of the PostgreSQL manual.
