@@ -5,6 +5,7 @@ mod fleet;
 mod operator;
 mod state;
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +35,7 @@ pub(crate) async fn drive(platform: &dyn Platform, database: &SimulatedDatabase,
         version: Version::V1,
         cursor: EventCursor::start(),
         listing: Vec::new(),
+        last_read: RefCell::default(),
         limits: LimitMonitor::default(),
         schedules: ScheduleMonitor::default(),
         witnesses: BTreeSet::new(),
@@ -58,6 +60,8 @@ struct Driver<'a> {
     cursor: EventCursor,
     /// All tasks at the latest inspection.
     listing: Vec<TaskSummary>,
+    /// The latest listing, with the [revision](Platform::revision) that it has.
+    last_read: RefCell<Option<(String, Vec<TaskSummary>)>>,
     limits: LimitMonitor,
     schedules: ScheduleMonitor,
     /// The witnesses at the latest inspection.

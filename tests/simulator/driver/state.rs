@@ -68,6 +68,17 @@ impl Driver<'_> {
     }
 
     async fn list_all(&self) -> Checked<Vec<TaskSummary>> {
+        // A listing is consistent if the revision is the same before and after it.
+        while let Some(revision) = self.platform.revision() {
+            if let Some((known, listing)) = &*self.last_read.borrow()
+                && *known == revision
+            {
+                return Ok(listing.clone());
+            }
+            let listing = self.client.tasks().list(ALL).await?;
+            self.last_read.replace(Some((revision, listing)));
+        }
+
         let mut listing = self.client.tasks().list(ALL).await?;
         // In real time, a call that a worker sent before it was frozen can still arrive.
         while self.platform.is_real_time() {

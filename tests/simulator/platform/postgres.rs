@@ -6,23 +6,31 @@ use std::time::Duration;
 use dtq::clock::{Clock, ManualClock};
 use dtq::store::postgres::CallCounts;
 use dtq::{Client, PostgresOptions};
-use dtq_tests::PostgresSchema;
+use dtq_tests::{PostgresSchema, SqlSession};
 
 use super::real_time::{PATIENCE, Server};
 use super::simulated::LASTING_TABLES;
 
 /// The further tables that keep their rows after all tasks are gone.
 const OWN_LASTING_TABLES: &[&str] =
-    &["changes", "claim_states", "duties", "event_batches", "locks", "members", "notifications", "totals"];
+    &["changes", "claim_states", "cleanups", "duties", "event_batches", "locks", "members", "notifications", "totals"];
 
 pub(crate) struct Postgres {
+    session: SqlSession,
     schema: PostgresSchema,
     clock: ManualClock,
 }
 
 impl Server for Postgres {
     fn start() -> Self {
-        Self { schema: PostgresSchema::create(), clock: ManualClock::running() }
+        let schema = PostgresSchema::create();
+        let session = schema.session();
+        // A scenario is too small to need the bounds of bounds.sql, so this turns them on for most of the time.
+        session.run(
+            "CREATE OR REPLACE FUNCTION needs_bounds(_queue queues) RETURNS boolean RETURN random() < 0.9;
+             CREATE OR REPLACE FUNCTION events_between_marks() RETURNS int IMMUTABLE RETURN 1",
+        );
+        Self { session, schema, clock: ManualClock::running() }
     }
 
     fn port(&self) -> u16 {
@@ -51,14 +59,20 @@ impl Server for Postgres {
         self.clock.set(self.clock.now().minus(by));
     }
 
+    fn revision(&self) -> Option<String> {
+        let now = self.clock.now().as_millis();
+        let row_versions = self.session.run(&format!(
+            "SELECT concat(xmin, ctid, delete_at > from_millis({now})) FROM tasks UNION ALL SELECT concat(xmin, ctid) FROM workflows"
+        ));
+        Some(row_versions.join(" "))
+    }
+
     fn task_data(&self) -> Vec<String> {
         let tables = self
             .schema
             .tables()
             .iter()
             .filter(|table| ![LASTING_TABLES, OWN_LASTING_TABLES].concat().contains(&table.as_str()));
-        self.schema
-            .session()
-            .run(&tables.map(|table| format!("SELECT '{table}' FROM {table} LIMIT 1;")).collect::<String>())
+        self.session.run(&tables.map(|table| format!("SELECT '{table}' FROM {table} LIMIT 1;")).collect::<String>())
     }
 }

@@ -48,6 +48,11 @@ pub(crate) trait Server {
 
     fn set_back(&self, by: Duration);
 
+    /// See [`Platform::revision`].
+    fn revision(&self) -> Option<String> {
+        None
+    }
+
     /// See [`Platform::task_data`].
     fn task_data(&self) -> Vec<String>;
 }
@@ -95,6 +100,10 @@ impl<S: Server> Platform for RealTime<S> {
 
     fn is_real_time(&self) -> bool {
         true
+    }
+
+    fn revision(&self) -> Option<String> {
+        self.server.revision()
     }
 
     fn config(&self) -> WorkerConfig {

@@ -1,5 +1,6 @@
 //! What is particular to the Postgres store. The checks that all stores share run on it too.
 
+mod dead_rows;
 mod doctor;
 mod faults;
 mod import;

@@ -19,8 +19,8 @@ macro_rules! functions {
 
 /// A file may use the types of those before it.
 const FUNCTIONS: &str = functions! {
-    basics queues notifications changes gates turns transitions history step_ends order keys enqueue merging schedules outbox
-    clock_steps settle selection suspects claim resumptions cleanup attempts cancellation actions advance overrides manifests
+    basics bounds queues notifications changes gates turns transitions history step_ends order keys enqueue merging schedules
+    outbox clock_steps settle selection suspects claim resumptions cleanup attempts cancellation actions advance overrides manifests
     registry inspect repair import probe entry_point
 };
 

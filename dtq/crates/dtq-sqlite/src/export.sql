@@ -16,7 +16,10 @@ LEFT JOIN queue_limits AS permits ON (permits.queue, permits.name) = (id, 'concu
 LEFT JOIN queue_limits AS rates ON (rates.queue, rates.name) = (id, 'rate');
 
 -- name: claim_states
-SELECT queue, tat / 1000 AS rate_used_to, written_at AS cleaned_at FROM queue_states;
+SELECT queue, tat / 1000 AS rate_used_to FROM queue_states;
+
+-- name: cleanups
+SELECT queue, written_at AS cleaned_at FROM queue_states;
 
 -- name: totals
 -- The import counts the current tasks itself. Events keep their numbers, so that cursors stay valid.

@@ -15,7 +15,8 @@ DECLARE
     _replies json[] := '{}';
 BEGIN
     FOR _own IN SELECT * FROM jsonb_populate_recordset(NULL::lease, _request -> 'leases') LOOP
-        UPDATE tasks SET lease_ms = _lease_ms, lease_until = clock() + millis(_lease_ms)
+        -- The mark is later only if the clock was set back. `restart_waits` then shortens the lease.
+        UPDATE tasks SET lease_ms = _lease_ms, lease_until = greatest(clock() + millis(_lease_ms), (SELECT (mark).at FROM queue_with_id(queue)))
         WHERE id = (SELECT id FROM tasks WHERE id = id_of(_own.id)
                     AND (public_id, lease, attempt, worker) = (_own.id, _own.lease, _own.attempt, _request ->> 'worker')
                     FOR NO KEY UPDATE SKIP LOCKED);

@@ -19,6 +19,8 @@ CREATE FUNCTION millis_until(_at timestamptz) RETURNS bigint RETURN int8larger(t
 -- `BATCH` of the store contract.
 CREATE FUNCTION batch_size() RETURNS int IMMUTABLE RETURN 128;
 
+CREATE FUNCTION level_of(_priority int) RETURNS int IMMUTABLE RETURN 10 - _priority;
+
 CREATE FUNCTION id_of(_public_id text) RETURNS bigint IMMUTABLE RETURN left(split_part(_public_id, '-', -1), 18)::bigint;
 
 CREATE FUNCTION texts(_array jsonb) RETURNS text[] IMMUTABLE RETURN ARRAY(SELECT jsonb_array_elements_text(_array));

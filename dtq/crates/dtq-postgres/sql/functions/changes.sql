@@ -31,13 +31,17 @@ BEGIN
         FROM (SELECT name, sum(amount) AS total FROM amounts WHERE name IS NOT NULL GROUP BY name) AS sums);
 END $$;
 
+CREATE FUNCTION pending_changes(_queue queues) RETURNS SETOF changes LANGUAGE sql STABLE AS $$
+    SELECT * FROM changes WHERE queue = _queue.id AND number >= _queue.min_change
+$$;
+
 -- Exact in the caller's snapshot.
-CREATE FUNCTION counts_of(_queue int) RETURNS jsonb LANGUAGE plpgsql STABLE AS $$
+CREATE FUNCTION counts_of(_queue queues) RETURNS jsonb LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    RETURN add_counts((SELECT counts FROM totals WHERE queue = _queue), ARRAY(SELECT changes FROM changes WHERE queue = _queue));
+    RETURN add_counts((SELECT counts FROM totals WHERE queue = _queue.id), ARRAY(SELECT own FROM pending_changes(_queue) AS own));
 END $$;
 
-CREATE FUNCTION depth_of(_queue int) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+CREATE FUNCTION depth_of(_queue queues) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN coalesce(sum(value::bigint), 0) FROM jsonb_each(counts_of(_queue)) WHERE key IN ('delayed', 'retrying', 'waiting', 'queued');
 END $$;
@@ -47,10 +51,11 @@ CREATE FUNCTION sum_up_changes(_queue int, _events_to_keep bigint) RETURNS boole
 DECLARE
     _max_changes constant int := 4096;
     _batch_events constant bigint := least(1024, _events_to_keep / 8 + 1);
+    _first bigint := coalesce((SELECT min_change FROM queues WHERE id = _queue), 0);
     _changes changes[];
     _events bigint;
 BEGIN
-    IF NOT EXISTS (SELECT FROM changes WHERE queue = _queue) THEN
+    IF NOT EXISTS (SELECT FROM changes WHERE queue = _queue AND number >= _first) THEN
         RETURN true;
     END IF;
     IF _queue = 0 THEN
@@ -59,7 +64,8 @@ BEGIN
     SELECT events INTO _events FROM totals WHERE queue = _queue FOR UPDATE;
 
     WITH moved AS (
-        DELETE FROM changes WHERE ctid = ANY (ARRAY(SELECT ctid FROM changes WHERE queue = _queue ORDER BY number LIMIT _max_changes))
+        DELETE FROM changes
+        WHERE ctid = ANY (ARRAY(SELECT ctid FROM changes WHERE queue = _queue AND number >= _first ORDER BY number LIMIT _max_changes))
         RETURNING number, event, cardinality(subjects) AS size, changes AS change
     ), numbered AS (
         SELECT *, _events + sum(size) OVER (ORDER BY number) AS last_event FROM moved WHERE event IS NOT NULL

@@ -1,34 +1,33 @@
 -- `TaskStore::claim` and `TaskStore::next_work`. Claims also do the chores of their queue, so there is no leader.
 
 -- Returns when a claim must next promote a task, let one expire, return a schedule, or release a group that a dead letter holds.
-CREATE FUNCTION first_timer(_queue int) RETURNS timestamptz LANGUAGE plpgsql AS $$
+-- Returns `_until` if there is nothing before it, and it is finite.
+CREATE FUNCTION first_timer(_queue queues, _until timestamptz) RETURNS timestamptz LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN least(min(timer_at),
-                 (SELECT check_at FROM schedules WHERE queue = _queue AND check_at IS NOT NULL ORDER BY check_at LIMIT 1),
-                 (SELECT held_until FROM order_members WHERE queue = _queue AND held_until IS NOT NULL ORDER BY held_until LIMIT 1))
+    RETURN least(min(timer_at), nullif(_until, 'infinity'),
+                 (SELECT check_at FROM schedules WHERE queue = _queue.id AND check_at IS NOT NULL ORDER BY check_at LIMIT 1),
+                 (SELECT held_until FROM order_members WHERE queue = _queue.id AND held_until IS NOT NULL ORDER BY held_until LIMIT 1))
     FROM unnest('{delayed,retrying,waiting,queued}'::status[]) AS own, LATERAL (
-        SELECT timer_at FROM tasks WHERE queue = _queue AND status = own AND timer_at < 'infinity' ORDER BY timer_at LIMIT 1) AS first;
+        SELECT timer_at FROM tasks WHERE queue = _queue.id AND status = own AND timer_at >= _queue.min_time AND timer_at < _until
+        ORDER BY timer_at LIMIT 1) AS first;
 END $$;
+
+CREATE FUNCTION next_timer(_queue queues) RETURNS timestamptz RETURN first_timer(_queue, horizon(_queue, clock()));
 
 -- `_known` was the first timer before the claim. It may have been the expiry of a task that has now started.
-CREATE FUNCTION time_to_timer(_claim claim, _known timestamptz) RETURNS bigint
-RETURN millis_until(CASE WHEN _known IS NOT NULL THEN first_timer(_claim.queue) END);
-
-CREATE FUNCTION first_lease_end(_queue int) RETURNS timestamptz LANGUAGE plpgsql AS $$
-BEGIN
-    RETURN lease_until FROM tasks WHERE queue = _queue AND lease_until IS NOT NULL ORDER BY lease_until LIMIT 1;
-END $$;
+CREATE FUNCTION time_to_timer(_queue queues, _known timestamptz) RETURNS bigint
+RETURN millis_until(CASE WHEN _known < horizon(_queue, clock()) THEN next_timer(_queue) ELSE _known END);
 
 -- Takes a batch of each status, so that a retry does not wait for a backlog of delayed tasks.
-CREATE FUNCTION fire_timers(_queue int) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION fire_timers(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _id bigint;
     _task tasks;
 BEGIN
-    PERFORM leave_order(ARRAY(SELECT task FROM order_members WHERE queue = _queue AND held_until <= _now ORDER BY held_until LIMIT batch_size()));
+    PERFORM leave_order(ARRAY(SELECT task FROM order_members WHERE queue = _queue.id AND held_until <= _now ORDER BY held_until LIMIT batch_size()));
     FOR _id IN SELECT id FROM unnest('{delayed,retrying,waiting,queued}'::status[]) AS own, LATERAL (
-                   SELECT id, timer_at FROM tasks WHERE queue = _queue AND status = own AND timer_at <= _now
+                   SELECT id, timer_at FROM tasks WHERE queue = _queue.id AND status = own AND timer_at BETWEEN _queue.min_time AND _now
                    ORDER BY timer_at, id LIMIT batch_size()) AS due
                ORDER BY own <> 'queued', timer_at, own, id
     LOOP
@@ -40,7 +39,7 @@ BEGIN
 END $$;
 
 -- Gives new leases to the tasks that the worker owns but does not know of, because a reply was lost.
-CREATE FUNCTION redeliver(INOUT _claim claim, OUT _more boolean) LANGUAGE plpgsql AS $$
+CREATE FUNCTION redeliver(INOUT _claim claim, _queue queues, OUT _more boolean) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _task record;
@@ -48,7 +47,7 @@ BEGIN
     _more := false;
     _claim.lease := nextval('numbers');
     FOR _task IN SELECT id, length(payload) AS bytes FROM tasks
-                 WHERE queue = _claim.queue AND lease_until IS NOT NULL AND worker = _claim.worker AND is_resumption = _claim.is_for_resumptions
+                 WHERE queue = _queue.id AND lease_until >= _queue.min_time AND worker = _claim.worker AND is_resumption = _claim.is_for_resumptions
                    AND NOT _claim.holding @> jsonb_build_array(jsonb_build_object('id', public_id, 'lease', lease))
                  ORDER BY lease_until, id FOR NO KEY UPDATE
     LOOP
@@ -63,14 +62,20 @@ BEGIN
     END LOOP;
 END $$;
 
-CREATE FUNCTION note_restrictions(INOUT _claim claim) LANGUAGE plpgsql AS $$
+CREATE FUNCTION has_ungrouped_with_name(_queue queues, _name text) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM generate_series(0, level_of(0)) AS own WHERE (SELECT true FROM ungrouped(_queue, own, _name) LIMIT 1));
+END $$;
+
+CREATE FUNCTION note_restrictions(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
     _claim.restricted := _claim.unknown || CASE WHEN _claim.quota < _claim.slots + 1 THEN _claim.quota_names END || ARRAY(
         SELECT name FROM limits WHERE queue = _claim.queue AND (concurrency IS NOT NULL OR rate IS NOT NULL OR held_until > clock()));
     _claim.by_name := false;
     IF _claim.restricted <> '{}' THEN
-        _claim.by_name := EXISTS (SELECT FROM unnest(_claim.restricted) AS own
-                                  WHERE (SELECT true FROM queued_with_name(_claim.queue, '', own) LIMIT 1));
+        _claim.by_name := EXISTS (SELECT FROM unnest(_claim.restricted) AS own WHERE CASE
+            WHEN _queue.min_by_name ? own THEN has_ungrouped_with_name(_queue, own)
+            ELSE (SELECT true FROM tasks WHERE queue = _queue.id AND status = 'queued' AND group_name = '' AND name = own AND level >= 0 LIMIT 1) END);
     END IF;
 END $$;
 
@@ -85,7 +90,7 @@ BEGIN
     RETURN EXISTS (SELECT FROM parents WHERE task = _step AND (kind IN ('pivot', 'cleanup') OR inherits_protection));
 END $$;
 
-CREATE FUNCTION claim_reply(_claim claim, _report claim_report) RETURNS reply LANGUAGE plpgsql AS $$
+CREATE FUNCTION claim_reply(_queue queues, _claim claim, _report claim_report) RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
     _tasks json;
     _schedules json;
@@ -104,7 +109,7 @@ BEGIN
         IF _claim.started <> '{}' THEN
             _report.next_upkeep_ms := 1000;
         ELSE
-            _report.next_upkeep_ms := 1000 FROM tasks WHERE queue = _claim.queue AND lease_until IS NOT NULL ORDER BY lease_until DESC LIMIT 1;
+            _report.next_upkeep_ms := 1000 FROM running_tasks(_queue) ORDER BY lease_until DESC LIMIT 1;
         END IF;
     END IF;
     IF _claim.due_schedules IS NOT NULL THEN
@@ -125,11 +130,11 @@ DECLARE
     _next_start timestamptz;
 BEGIN
     _claim.slots := least(_claim.slots, _gate.room);
-    _report.has_suspects := has_suspects(_queue.id);
+    _report.has_suspects := has_suspects(_queue);
     IF _report.has_suspects AND _claim.accepts_suspect AND _claim.slots > 0 THEN
-        SELECT * INTO _suspect, _suspect_at FROM next_suspect(_claim);
+        SELECT * INTO _suspect, _suspect_at FROM next_suspect(_claim, _queue);
         _claim := start_candidates(_claim, _suspect, 1);
-        _report.has_suspects := has_suspects(_queue.id);
+        _report.has_suspects := has_suspects(_queue);
     END IF;
     _claim := start_in_order(_claim, _queue);
     IF _gate.rate IS NOT NULL AND cardinality(_claim.started) > _redelivered THEN
@@ -138,7 +143,7 @@ BEGIN
     END IF;
 
     SELECT min(_start_at) FILTER (WHERE _name <> ALL (skipped_names(_claim))), bool_or(_claim.quota <= 0 AND _name = ANY (_claim.quota_names))
-    INTO _next_start, _report.over_quota FROM start_times(_queue.id);
+    INTO _next_start, _report.over_quota FROM start_times(_queue);
     IF _is_capped AND _claim.slots = 0 AND (_next_start IS NOT NULL OR _report.has_suspects) THEN
         -- The end of a running task wakes the workers, so only the rate gives a time.
         _next_start := greatest(_next_start, (queue_gate(_queue)).start_at);
@@ -155,7 +160,7 @@ DECLARE
     _result record;
 BEGIN
     IF _claim.holding IS NOT NULL THEN
-        _result := redeliver(_claim);
+        _result := redeliver(_claim, _queue);
         _claim := _result._claim;
         _report.more := _result._more;
     END IF;
@@ -163,48 +168,50 @@ BEGIN
         _report.paused := _queue.pause IS NOT NULL;
         _report.needs_manifest := NOT _report.paused;
         _report.more := NOT _report.paused;
-        RETURN claim_reply(_claim, _report);
+        RETURN claim_reply(_queue, _claim, _report);
     END IF;
 
     IF _timer <= clock() THEN
-        PERFORM fire_timers(_queue.id);
+        PERFORM fire_timers(_queue);
         _claim.due_schedules := take_due_schedules(_queue.id);
-        _timer := first_timer(_queue.id);
+        _timer := next_timer(_queue);
     END IF;
     IF _has_lost_tasks AND clock() <= from_millis(_claim.reclaim_until_ms) THEN
-        _report.lost := reclaim(_queue.id);
-        _timer := first_timer(_queue.id);
+        _report.lost := reclaim(_queue);
+        _timer := next_timer(_queue);
     END IF;
     IF _queue.recheck_after IS NOT NULL THEN
         PERFORM continue_recheck(_queue);
         _report.more := _report.more OR (SELECT recheck_after IS NOT NULL FROM queues WHERE id = _queue.id);
     END IF;
 
-    _claim := note_restrictions(_claim);
+    _claim := note_restrictions(_claim, _queue);
     -- Only that way are expired tasks ended, instead of being passed over by every claim.
     _claim.by_name := _claim.by_name OR (_timer <= clock()) IS TRUE;
     _result := start_within_limits(_claim, _report, _queue);
     _claim := _result._claim;
     _report := _result._report;
-    _report.next_due_ms := least(_report.next_due_ms, time_to_timer(_claim, _timer));
-    RETURN claim_reply(_claim, _report);
+    _report.next_due_ms := least(_report.next_due_ms, time_to_timer(_queue, _timer));
+    RETURN claim_reply(_queue, _claim, _report);
 END $$;
 
-CREATE FUNCTION claim(_queue queues, _request jsonb, _events_to_keep bigint) RETURNS reply LANGUAGE plpgsql AS $$
+CREATE FUNCTION claim(_queue queues, _request jsonb, _is_clean boolean) RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
     _claim claim := new_claim(_queue.id, _request, _is_for_resumptions => false);
     _report claim_report;
-    _is_clean boolean := clean_up_after(_queue.id, '1 s', _events_to_keep);
-    _timer timestamptz := first_timer(_queue.id);
+    _timer timestamptz := next_timer(_queue);
     _now timestamptz := clock();
-    _has_lost_tasks boolean := _claim.reclaim_until_ms IS NOT NULL AND EXISTS (SELECT FROM tasks WHERE queue = _queue.id AND lease_until <= _now);
+    _has_lost_tasks boolean := false;
 BEGIN
     IF _queue.id IS NULL THEN
-        RETURN claim_reply(_claim, ROW(false, false, false, false, false, NULL, NULL, NULL));
+        RETURN claim_reply(_queue, _claim, ROW(false, false, false, false, false, NULL, NULL, NULL));
     END IF;
 
     IF NOT _is_clean THEN
         _report.next_upkeep_ms := 1;
+    END IF;
+    IF _claim.reclaim_until_ms IS NOT NULL THEN
+        _has_lost_tasks := EXISTS (SELECT FROM running_tasks(_queue) WHERE lease_until <= _now);
     END IF;
     IF _claim.manifest IS NOT NULL THEN
         _report.needs_manifest := NOT EXISTS (SELECT FROM manifests WHERE queue = _queue.name AND hash = _claim.manifest);
@@ -212,35 +219,37 @@ BEGIN
 
     IF _timer <= clock() OR _has_lost_tasks OR _report.needs_manifest
        OR num_nonnulls(_claim.holding, _queue.pause, _queue.concurrency, _queue.rate, _queue.recheck_after) > 0
-       OR has_turns(_queue.id) OR has_suspects(_queue.id)
+       OR has_turns(_queue) OR has_suspects(_queue)
     THEN
         RETURN claim_with_lock(_claim, _report, _timer, _has_lost_tasks);
     END IF;
-    _claim := note_restrictions(_claim);
+    _claim := note_restrictions(_claim, _queue);
     IF _claim.by_name THEN
         RETURN claim_with_lock(_claim, _report, _timer, _has_lost_tasks);
     END IF;
 
     _claim := start_unrestricted(_claim, _queue, level_of(0), _claim.slots);
-    _report.more := _claim.slots = 0 AND has_ungrouped(_queue.id);
-    _report.next_due_ms := time_to_timer(_claim, _timer);
-    RETURN claim_reply(_claim, _report);
+    _report.more := _claim.slots = 0 AND has_ungrouped(_queue);
+    _report.next_due_ms := time_to_timer(_queue, _timer);
+    RETURN claim_reply(_queue, _claim, _report);
 END $$;
 
 -- Returns when a claim that skips some names has work. `_with_checks` adds the checks for lost tasks and suspects.
 CREATE FUNCTION next_work_in(_queue queues, _unknown text[], _with_checks boolean) RETURNS timestamptz LANGUAGE plpgsql AS $$
 DECLARE
-    _next timestamptz := (SELECT min(_start_at) FROM start_times(_queue.id) WHERE _name <> ALL (_unknown));
+    _next timestamptz := (SELECT min(_start_at) FROM start_times(_queue) WHERE _name <> ALL (_unknown));
     _gate gate;
+    _lease_end timestamptz;
 BEGIN
     IF _next IS NOT NULL THEN
         _gate := queue_gate(_queue);
         _next := CASE WHEN _gate.has_permit THEN greatest(_next, _gate.start_at) END;
     END IF;
-    IF _with_checks AND (first_lease_end(_queue.id) IS NOT NULL OR has_suspects(_queue.id)) THEN
-        _next := least(_next, first_lease_end(_queue.id), clock() + interval '1 s');
+    _lease_end := lease_until FROM running_tasks(_queue) WHERE _with_checks ORDER BY lease_until LIMIT 1;
+    IF _with_checks AND (_lease_end IS NOT NULL OR has_suspects(_queue)) THEN
+        _next := least(_next, _lease_end, clock() + interval '1 s');
     END IF;
-    RETURN least(_next, first_timer(_queue.id),
+    RETURN least(_next, next_timer(_queue),
                  CASE WHEN _queue.recheck_after IS NOT NULL OR clock_was_set_back(_queue.id) THEN clock() END);
 END $$;
 

@@ -26,29 +26,41 @@ BEGIN
     FROM deleted;
 END $$;
 
--- Cleans up a queue if that was last done longer ago than `_pause`, and nobody else is at it. Returns false if work is left.
-CREATE FUNCTION clean_up_after(_queue int, _pause interval, _events_to_keep bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+-- Returns up to `_count` of each status.
+CREATE FUNCTION expired_records(_queue queues, _now timestamptz, _count int) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+    SELECT old.* FROM unnest(enum_range('succeeded'::status, NULL)) AS own, LATERAL (
+        SELECT * FROM tasks WHERE queue = _queue.id AND status = own AND delete_at BETWEEN _queue.min_time AND _now
+        ORDER BY delete_at LIMIT _count) AS old
+$$;
+
+-- The clock may have been set back.
+CREATE FUNCTION is_within(_pause interval, _at timestamptz) RETURNS boolean RETURN (clock() - _at < _pause AND _at - clock() < _pause) IS TRUE;
+
+-- Cleans up a queue, unless it is locked. Returns false if work is left.
+CREATE FUNCTION clean_up(_queue int, _events_to_keep bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _max_rows constant int := 1024;
     _now timestamptz := clock();
     _ids bigint[];
+    _locked queues;
     _is_done boolean;
 BEGIN
-    IF (SELECT _now > cleaned_at - _pause AND _now < cleaned_at + _pause FROM claim_states WHERE queue = _queue) THEN
-        RETURN true;
-    END IF;
-    PERFORM FROM queues WHERE id = _queue FOR NO KEY UPDATE SKIP LOCKED;
+    SELECT * INTO _locked FROM queues WHERE id = _queue FOR NO KEY UPDATE SKIP LOCKED;
     IF NOT FOUND THEN
         RETURN true;
     END IF;
 
-    _ids := ARRAY(SELECT id FROM unnest(enum_range('succeeded'::status, NULL)) AS own, LATERAL (
-        SELECT id FROM tasks WHERE queue = _queue AND status = own AND delete_at <= _now LIMIT _max_rows) AS old LIMIT _max_rows);
+    IF has_future_bounds(_locked) THEN
+        _locked := drop_bounds(_queue);
+    END IF;
+    PERFORM update_bounds(_locked);
+
+    _ids := ARRAY(SELECT id FROM expired_records(_locked, _now, _max_rows) LIMIT _max_rows);
     PERFORM delete_records(_queue, _ids), unlock_early();
     DELETE FROM cancellations WHERE queue = _queue AND (SELECT lease FROM tasks WHERE id = task) IS NULL;
     DELETE FROM outbox_names WHERE queue = _queue AND expires_at <= _now;
     WITH old_keys AS (
-        DELETE FROM keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM keys WHERE queue = _queue AND expires_at <= _now
+        DELETE FROM keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM keys WHERE queue = _queue AND expires_at BETWEEN _locked.min_time AND _now
                                                  ORDER BY expires_at LIMIT _max_rows))
         RETURNING 1
     ), old_states AS (
@@ -74,24 +86,59 @@ BEGIN
     IF EXISTS (SELECT FROM totals WHERE queue = _queue FOR UPDATE SKIP LOCKED) THEN
         _is_done := sum_up_changes(_queue, _events_to_keep) AND _is_done;
     END IF;
-    UPDATE claim_states SET cleaned_at = _now WHERE queue = _queue AND _is_done;
+    UPDATE cleanups SET cleaned_at = _now, cleaned_number = pg_sequence_last_value('numbers') WHERE queue = _queue AND _is_done;
     RETURN _is_done;
+END $$;
+
+CREATE FUNCTION clean_up_after(_queue int, _pause interval, _events_to_keep bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN is_within(_pause, (SELECT cleaned_at FROM cleanups WHERE queue = _queue)) OR clean_up(_queue, _events_to_keep);
+END $$;
+
+CREATE FUNCTION prunable_bytes_of(_queue queues) RETURNS bigint RETURN coalesce((counts_of(_queue) -> 'prunable_bytes')::bigint, 0);
+
+-- In the order of their deletion. The expression selects the index `tasks_to_prune`.
+CREATE FUNCTION prunable_records(_queue int, _from timestamptz) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+    SELECT * FROM tasks WHERE queue = _queue AND prunable_bytes IS NOT NULL AND coalesce(delete_at, 'infinity') >= _from
+    ORDER BY coalesce(delete_at, 'infinity'), id
+$$;
+
+-- Returns where those begin. This has no bound, because a new record may have a shorter retention than all others. So a queue with
+-- many dead rows continues where it has last found one, and goes back to the beginning once a minute.
+CREATE FUNCTION first_to_prune(_queue queues) RETURNS timestamptz LANGUAGE plpgsql AS $$
+DECLARE
+    _last timestamptz := (SELECT pruned_from FROM cleanups WHERE queue = _queue.id AND (_queue.mark).at IS NOT NULL
+                          AND date_trunc('minute', pruned_at) = date_trunc('minute', clock()));
+BEGIN
+    RETURN coalesce((SELECT delete_at FROM prunable_records(_queue.id, _last) LIMIT 1),
+                    (SELECT delete_at FROM prunable_records(_queue.id, '-infinity') LIMIT 1));
 END $$;
 
 CREATE FUNCTION prune(_queue queues, _request jsonb) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
-    _now timestamptz := clock();
-    _before bigint := coalesce((counts_of(_queue.id) -> 'prunable_bytes')::bigint, 0);
-    _wanted bigint := least(_before - (_request -> 'keep')::bigint, 4 << 20);
+    _now timestamptz;
+    _before bigint := prunable_bytes_of(_queue);
+    _keep bigint := _request -> 'keep';
+    _first timestamptz;
+    _wanted bigint;
     _freed bigint := 0;
     _tasks int := 0;
     _ids bigint[] := '{}';
     _task record;
 BEGIN
-    FOR _task IN SELECT id, prunable_bytes, delete_at, coalesce(idempotency_key, unique_key) IS NOT NULL AS has_key FROM tasks
-                 WHERE queue = _queue.id AND prunable_bytes IS NOT NULL AND _wanted > 0
-                   AND (finished_at <= _now - millis((_request -> 'min_age_ms')::bigint) OR finished_at > _now)
-                 ORDER BY delete_at, id LIMIT 1024
+    IF _before <= _keep THEN
+        RETURN json_build_object('tasks', 0, 'freed_bytes', 0, 'kept_bytes', greatest(_before, 0));
+    END IF;
+    -- This may have to pass many dead entries, so it comes before the lock. An operator's request always sees all records.
+    _first := CASE WHEN _request ? 'audit' THEN '-infinity' ELSE first_to_prune(_queue) END;
+    _queue := lock_queue(_queue.id);
+    _now := clock();
+    _before := prunable_bytes_of(_queue);
+    _wanted := least(_before - _keep, 4 << 20);
+
+    FOR _task IN SELECT id, prunable_bytes, delete_at, coalesce(idempotency_key, unique_key) IS NOT NULL AS has_key
+                 FROM prunable_records(_queue.id, _first)
+                 WHERE finished_at <= _now - millis((_request -> 'min_age_ms')::bigint) OR finished_at > _now LIMIT 1024
     LOOP
         EXIT WHEN _freed >= _wanted;
         _freed := _freed + _task.prunable_bytes;
@@ -105,6 +152,7 @@ BEGIN
             _ids := _ids || _task.id;
         END IF;
     END LOOP;
+    UPDATE cleanups SET pruned_at = _now, pruned_from = _first WHERE queue = _queue.id;
     PERFORM delete_records(_queue.id, _ids), write_audit(_queue.id, _request -> 'audit', nullif(_tasks, 0));
     RETURN json_build_object('tasks', _tasks, 'freed_bytes', _freed, 'kept_bytes', greatest(_before - _freed, 0));
 END $$;

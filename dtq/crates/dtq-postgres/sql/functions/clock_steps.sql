@@ -21,7 +21,8 @@ BEGIN
 
     UPDATE tasks
     SET (waiting_since, due_at, timer_at) = (
-        SELECT _now, due, least(due, expires_at) FROM from_millis(to_millis(_now) + to_millis(due_at) - to_millis(waiting_since)) AS due)
+        SELECT _now, due, least(due, timestamptz_larger(expires_at, _now))
+        FROM from_millis(to_millis(_now) + to_millis(due_at) - to_millis(waiting_since)) AS due)
     WHERE id = ANY (ARRAY(SELECT id FROM tasks WHERE queue = _queue AND status < 'queued' AND timer_at > _now AND due_at < 'infinity'
                           AND waiting_since > _now AND NOT due_is_absolute LIMIT _max_delays));
     GET DIAGNOSTICS _delays := ROW_COUNT;
@@ -33,5 +34,5 @@ END $$;
 
 CREATE FUNCTION clock_was_set_back(_queue int) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN cleaned_at >= clock() + interval '1 s' FROM claim_states WHERE queue = _queue;
+    RETURN cleaned_at >= clock() + interval '1 s' FROM cleanups WHERE queue = _queue;
 END $$;

@@ -40,7 +40,7 @@ BEGIN
             idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, due_is_absolute)
         SELECT id, _queue.id, concat(_queue.name, ':', priority, '-', to_millis(_now), '-', id),
                CASE WHEN _wait THEN 'waiting' WHEN due_at IS NULL THEN 'queued' ELSE 'delayed'::status END,
-               _now, _now, due_at, expires_at, least(due_at, expires_at),
+               _now, _now, due_at, expires_at, least(due_at, timestamptz_larger(expires_at, _now)),
                CASE WHEN due_at IS NULL THEN level_of(priority) END, CASE WHEN due_at IS NULL THEN id END,
                coalesce(group_name, ''), (group_name <> '') IS TRUE, has_secrets IS TRUE, is_step IS TRUE,
                name, names, priority, metadata, on_failure, payload, payload_hash,
@@ -53,7 +53,7 @@ BEGIN
         INSERT INTO changes (queue, at, event, became, subjects, attempts)
         SELECT _queue.id, _now, 'queued', status, array_agg(public_id), array_agg(1::bigint) FROM inserted GROUP BY status
     )
-    SELECT array_agg(public_id), array_agg((name, group_name, level)::lane) FILTER (WHERE has_group AND status = 'queued'),
+    SELECT array_agg(public_id), array_agg((name, group_name, level, id)::lane) FILTER (WHERE has_group AND status = 'queued'),
            array_agg(id) FILTER (WHERE holds_keys), array_agg(id) FILTER (WHERE ordering IS NOT NULL)
     INTO _ids, _lanes, _with_keys, _with_order FROM inserted;
 
@@ -139,7 +139,7 @@ BEGIN
         _queue := lock_queue(_queue.id);
     END IF;
     IF _queue.max_depth IS NOT NULL THEN
-        _depth := depth_of(_queue.id);
+        _depth := depth_of(_queue);
     END IF;
     IF _depth + cardinality(_calls) > _queue.max_depth THEN
         _one_by_one := ARRAY(SELECT generate_subscripts(_calls, 1));

@@ -17,26 +17,41 @@ DECLARE
     _lock_timeout_ms int := least((_options -> 'lock_timeout_ms')::int,
                                   nullif(date_part('epoch', current_setting('statement_timeout')::interval), 0) * 750);
     _queue queues;
+    _found record;
+    _cleaned_at timestamptz;
+    _pause interval;
     _reply reply;
 BEGIN
     PERFORM set_config('lock_timeout', _lock_timeout_ms::text, true),
             set_config('dtq.test_time', coalesce(from_millis((_options -> 'test_time')::bigint)::text, ''), true);
     IF _name IS NOT NULL THEN
-        PERFORM catch_up_numbers();
-        SELECT * INTO _queue FROM queues WHERE name = _name;
-        IF NOT FOUND AND (_operation IN ('enqueue', 'change_queue') OR _operation = 'relay' AND _request @? '$[*].call'
-                          OR _operation = 'change_schedule' AND _request ->> 'action' = 'add') THEN
+        SELECT queues, cleaned_at, cleaned_number INTO _found FROM queues LEFT JOIN cleanups ON queue = id WHERE name = _name;
+        _queue := _found.queues;
+        _cleaned_at := _found.cleaned_at;
+        -- A recent cleanup shows that the sequence is not behind, which saves a busy queue the search.
+        IF (is_within('5 s', _cleaned_at) AND _found.cleaned_number <= pg_sequence_last_value('numbers')) IS NOT TRUE THEN
+            PERFORM catch_up_numbers(greatest(_found.cleaned_number, (_queue.mark).number));
+        END IF;
+        IF _queue.id IS NULL AND (_operation IN ('enqueue', 'change_queue') OR _operation = 'relay' AND _request @? '$[*].call'
+                                  OR _operation = 'change_schedule' AND _request ->> 'action' = 'add') THEN
             _queue := create_queue(_name);
         END IF;
     END IF;
     IF _locks IS NOT NULL THEN
         PERFORM unlock_early() FROM queues WHERE id = ANY (_locks) ORDER BY id FOR NO KEY UPDATE;
     END IF;
+    IF _operation IN ('enqueue', 'settle', 'claim') THEN
+        -- See `running_calls`.
+        LOCK cleanups IN ROW SHARE MODE;
+        IF has_future_bounds(_queue) THEN
+            _queue := lock_queue(_queue.id);
+        END IF;
+    END IF;
 
     CASE _operation
         WHEN 'enqueue' THEN _reply.body := enqueue(_queue, _request, _attachments);
         WHEN 'settle' THEN _reply.body := settle(_queue, _request, _attachments);
-        WHEN 'claim' THEN _reply := claim(_queue, _request, _events_to_keep);
+        WHEN 'claim' THEN _reply := claim(_queue, _request, is_within('1 s', _cleaned_at) OR clean_up(_queue.id, _events_to_keep));
         WHEN 'claim_resumptions' THEN _reply := claim_resumptions(_queue, _request, _events_to_keep);
         WHEN 'next_work' THEN _reply.body := next_work(_request);
         WHEN 'renew' THEN _reply.body := renew(_request);
@@ -75,17 +90,17 @@ BEGIN
             _reply.body := coalesce(json_object_agg(name, definition), '{}') FROM definitions WHERE name = coalesce(_request #>> '{}', name);
 
         WHEN 'queues' THEN _reply.body := to_json(ARRAY(SELECT name FROM queues ORDER BY name));
-        WHEN 'list' THEN _reply := list_tasks(_queue.id, _request);
+        WHEN 'list' THEN _reply := list_tasks(_queue, _request);
         WHEN 'act' THEN _reply.body := act(_queue.id, _request, _attachments[1]);
         WHEN 'change_queue' THEN _reply.body := to_json(change_queue(lock_queue(_queue.id), _request));
         WHEN 'release_held_groups' THEN _reply.body := to_json(release_held_groups(lock_queue(_queue.id)));
         WHEN 'limits' THEN _reply.body := describe_limits(_queue);
         WHEN 'group_overrides' THEN _reply.body := read_overrides(_queue.id, _request);
-        WHEN 'prune' THEN _reply.body := prune(lock_queue(_queue.id), _request);
-        WHEN 'counts' THEN _reply.body := counts_of(_queue.id);
+        WHEN 'prune' THEN _reply.body := prune(_queue, _request);
+        WHEN 'counts' THEN _reply.body := counts_of(_queue);
         WHEN 'audit' THEN _reply.body := read_audit(_queue.id, _request);
 
-        WHEN 'queue_status' THEN _reply.body := queue_status(_queue.id);
+        WHEN 'queue_status' THEN _reply.body := queue_status(_queue);
         WHEN 'events' THEN _reply.body := read_events(_request, _events_to_keep);
         WHEN 'add_to_series' THEN PERFORM add_to_series(_name, _request);
         WHEN 'series' THEN _reply.body := read_series(_name, _request);
@@ -102,7 +117,10 @@ BEGIN
 
     -- The queue may have no worker, or claims may always find it locked. A depth limit reads all changes that are not summed up.
     IF _operation IN ('enqueue', 'relay') OR _operation = 'claim' AND own_queue() IS NOT NULL THEN
-        PERFORM clean_up_after(_queue.id, CASE WHEN _queue.max_depth IS NULL THEN interval '5 s' ELSE '200 ms' END, _events_to_keep);
+        _pause := CASE WHEN _queue.max_depth IS NOT NULL THEN interval '200 ms' WHEN _operation = 'claim' THEN '2 s' ELSE '5 s' END;
+        IF NOT is_within(_pause, _cleaned_at) THEN
+            PERFORM clean_up_after(_queue.id, _pause, _events_to_keep);
+        END IF;
     END IF;
     IF current_setting('dtq.lacks_lock', true) = 'on' THEN
         _locks := _locks || _queue.id || noted('dtq.other_queues');

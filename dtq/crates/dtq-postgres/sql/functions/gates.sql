@@ -50,13 +50,17 @@ BEGIN
     END IF;
 END $$;
 
+CREATE FUNCTION running_tasks(_queue queues) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+    SELECT * FROM tasks WHERE queue = _queue.id AND lease_until >= _queue.min_time
+$$;
+
 CREATE FUNCTION queue_gate(_queue queues) RETURNS gate LANGUAGE plpgsql AS $$
 DECLARE
     _running bigint;
     _rate_used_to timestamptz;
 BEGIN
     IF _queue.concurrency IS NOT NULL THEN
-        SELECT count(*) INTO _running FROM tasks WHERE queue = _queue.id AND lease_until IS NOT NULL AND NOT is_resumption;
+        SELECT count(*) INTO _running FROM running_tasks(_queue) WHERE NOT is_resumption;
     END IF;
     IF _queue.rate IS NOT NULL THEN
         SELECT rate_used_to INTO _rate_used_to FROM claim_states WHERE queue = _queue.id;
@@ -81,8 +85,9 @@ DECLARE
     _running bigint;
 BEGIN
     IF _limits.concurrency IS NOT NULL THEN
-        SELECT count(*) INTO _running FROM tasks
-        WHERE queue = _limits.queue AND lease_until IS NOT NULL AND NOT is_resumption AND name = ANY (_limits.names);
+        SELECT count(*) INTO _running FROM unnest(_limits.names) AS own, LATERAL (
+            SELECT FROM tasks WHERE queue = _limits.queue AND name = own AND NOT is_resumption
+              AND lease_until >= (SELECT min_time FROM queue_with_id(_limits.queue)) OFFSET 0) AS running;
     END IF;
     RETURN gate_of(_limits.concurrency, _running, _limits.rate, _limits.rate_used_to, _limits.held_until);
 END $$;
@@ -111,7 +116,8 @@ BEGIN
 
     IF _concurrency IS NOT NULL THEN
         SELECT count(*) INTO _running FROM tasks
-        WHERE queue = _limits.queue AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group AND name = ANY (_limits.names);
+        WHERE queue = _limits.queue AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group AND name = ANY (_limits.names)
+          AND coalesce(lease_until, 'infinity') >= (SELECT min_time FROM queue_with_id(_limits.queue));
     END IF;
     SELECT max(rate_used_to) AS rate_used_to, max(held_until) AS held_until INTO _state
     FROM group_states WHERE queue = _limits.queue AND group_name = _group AND name = ANY (_limits.names);

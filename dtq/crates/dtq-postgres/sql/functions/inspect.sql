@@ -30,55 +30,81 @@ BEGIN
     END IF;
 END $$;
 
--- Returns a page of tasks, each with its position, which `after` accepts. The order and its direction vary, so the statement
--- is put together here.
-CREATE FUNCTION list_tasks(_queue int, _request jsonb, OUT _reply reply) LANGUAGE plpgsql SET timezone = 'UTC' AS $$
+-- Returns the columns by which the tasks with a status are listed.
+CREATE FUNCTION listing_order(_status status) RETURNS text[] IMMUTABLE
+RETURN CASE WHEN _status < 'queued' THEN '{timer_at,id}' WHEN _status = 'queued' THEN '{level,position}'
+            WHEN _status = 'running' THEN '{enqueued_at,id}' ELSE '{delete_at,id}'::text[] END;
+
+CREATE FUNCTION has_tasks_with(_queue queues, _status status) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    IF _status < 'queued' THEN
+        RETURN EXISTS (SELECT FROM tasks WHERE queue = _queue.id AND status = _status AND timer_at >= _queue.min_time);
+    ELSIF _status = 'queued' THEN
+        RETURN EXISTS (SELECT FROM tasks WHERE queue = _queue.id AND position IS NOT NULL);
+    ELSIF _status = 'running' THEN
+        RETURN EXISTS (SELECT FROM running_tasks(_queue));
+    END IF;
+    RETURN EXISTS (SELECT FROM tasks WHERE queue = _queue.id AND status = _status AND delete_at >= _queue.min_time);
+END $$;
+
+-- Returns the ids and the positions of a page. The order and its direction vary, so the statement is put together here.
+CREATE FUNCTION page_of(_queue queues, _request jsonb, _after tasks, _now timestamptz) RETURNS TABLE (_id bigint, _position text)
+LANGUAGE plpgsql STABLE SET timezone = 'UTC' AS $$
+DECLARE
+    _status status := _request ->> 'status';
+    _is_reversed boolean := _request -> 'newest_first';
+    _columns text[] := listing_order(_status);
+    _parts text[] := CASE
+        WHEN _status < 'queued' THEN ARRAY['status = $2 AND timer_at >= $6']
+        WHEN _status = 'queued' THEN ARRAY['NOT has_group AND position IS NOT NULL', 'has_group AND position IS NOT NULL']
+        WHEN _status = 'running' THEN ARRAY['lease_until >= $6']
+        ELSE ARRAY['status = $2 AND delete_at > $3 AND discarded_at IS NULL'] END;
+    _order text := format('ORDER BY major %1$s, minor %1$s LIMIT $5', CASE WHEN _is_reversed THEN 'DESC' END);
+    _range text := CASE WHEN _request ? 'after' THEN
+        format('AND (%I, %I) %s (($4).%1$I, ($4).%2$I)', _columns[1], _columns[2], CASE WHEN _is_reversed THEN '<' ELSE '>' END) END;
+BEGIN
+    RETURN QUERY EXECUTE format(
+        $page$SELECT id, replace(to_jsonb(major) #>> '{}', '+00:00', 'Z') || '_' || minor FROM (%s) AS parts %s$page$,
+        (SELECT string_agg(format('(SELECT id, %I AS major, %I AS minor FROM tasks WHERE queue = $1 AND %s %s %s)',
+                                  _columns[1], _columns[2], part, _range, _order), ' UNION ALL ') FROM unnest(_parts) AS part),
+        _order)
+    USING _queue.id, _status, _now, _after, (_request -> 'limit')::int, _queue.min_time;
+END $$;
+
+-- Returns a page of tasks, each with its position, which `after` accepts. Returns NULL if that is invalid.
+CREATE FUNCTION list_tasks(_queue queues, _request jsonb, OUT _reply reply) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _status status := _request ->> 'status';
-    _is_reversed boolean := _request -> 'newest_first';
-    _columns text[] := CASE WHEN _status < 'queued' THEN '{timer_at,id}' WHEN _status = 'queued' THEN '{level,position}'
-                            WHEN _status = 'running' THEN '{enqueued_at,id}' ELSE '{delete_at,id}'::text[] END;
-    _parts text[] := CASE
-        WHEN _status < 'queued' THEN ARRAY['status = $2 AND timer_at IS NOT NULL']
-        WHEN _status = 'queued' THEN ARRAY['NOT has_group AND position IS NOT NULL',
-                                           'has_group AND position IS NOT NULL']
-        WHEN _status = 'running' THEN ARRAY['lease_until IS NOT NULL']
-        ELSE ARRAY['status = $2 AND delete_at > $3 AND discarded_at IS NULL'] END;
-    _order text := format('ORDER BY %I %3$s, %2$I %3$s LIMIT $5', _columns[1], _columns[2], CASE WHEN _is_reversed THEN 'DESC' END);
-    _after text := CASE WHEN _request ? 'after' THEN
-        format('AND (%I, %I) %s (($4).%1$I, ($4).%2$I)', _columns[1], _columns[2], CASE WHEN _is_reversed THEN '<' ELSE '>' END) END;
-    _position tasks;
+    _after tasks;
+    _tasks json;
 BEGIN
     BEGIN
-        _position := jsonb_populate_record(NULL::tasks, jsonb_object(_columns, string_to_array(_request ->> 'after', '_')));
+        _after := jsonb_populate_record(NULL::tasks, jsonb_object(listing_order(_status), string_to_array(_request ->> 'after', '_')));
     EXCEPTION WHEN data_exception THEN
         RETURN;
     END;
-    EXECUTE format(
-        $page$SELECT json_build_object('now', to_millis($3), 'tasks', coalesce(json_agg(json_build_object(
-                         'task', task_json(tasks, 1),
-                         'position', replace(to_jsonb(page.%1$I) #>> '{}', '+00:00', 'Z') || '_' || page.%2$I)), '[]')),
-                     array_agg(substr((tasks).payload, 1, $6))
-              FROM (SELECT * FROM (%3$s) AS parts %4$s) AS page$page$,
-        _columns[1], _columns[2],
-        (SELECT string_agg(format('(SELECT tasks, %I, %I FROM tasks WHERE queue = $1 AND %s %s %s)', _columns[1], _columns[2], part, _after, _order),
-                           ' UNION ALL ') FROM unnest(_parts) AS part),
-        _order)
-    INTO _reply USING _queue, _status, _now, _position, (_request -> 'limit')::int, (_request -> 'preview')::int;
+    -- A listing of all tasks asks for each status, and planning a page costs much more than this check.
+    IF has_tasks_with(_queue, _status) THEN
+        SELECT json_agg(json_build_object('task', task_json(own, 1), 'position', _position)),
+               array_agg(substr(payload, 1, (_request -> 'preview')::int))
+        INTO _tasks, _reply.attachments FROM page_of(_queue, _request, _after, _now), task_with_id(_id) AS own;
+    END IF;
+    _reply.body := json_build_object('now', to_millis(_now), 'tasks', coalesce(_tasks, '[]'));
 END $$;
 
-CREATE FUNCTION queue_status(_queue int) RETURNS json LANGUAGE plpgsql AS $$
+CREATE FUNCTION queue_status(_queue queues) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN json_build_object(
         'counts', counts_of(_queue),
-        'next_due_ms', millis_until(first_timer(_queue)),
-        'failing_since', (SELECT to_millis(failing_since) FROM tasks WHERE queue = _queue AND failing_since IS NOT NULL
+        'next_due_ms', millis_until(first_timer(_queue, 'infinity')),
+        'failing_since', (SELECT to_millis(failing_since) FROM tasks WHERE queue = _queue.id AND failing_since IS NOT NULL
                           ORDER BY failing_since LIMIT 1),
-        'oldest_ready', (SELECT to_millis(min(waiting_since)) FROM generate_series(-3, level_of(0)) AS own,
-                         unnest('{t,f}'::boolean[]) AS kind, LATERAL (
-            SELECT waiting_since FROM tasks WHERE queue = _queue AND has_group = kind AND level = own AND position IS NOT NULL
-            ORDER BY position LIMIT 1) AS first));
+        'oldest_ready', (SELECT to_millis(min(waiting_since)) FROM generate_series(-3, level_of(0)) AS own, LATERAL (
+            (SELECT waiting_since FROM queued_at(_queue, own, false) ORDER BY position LIMIT 1)
+            UNION ALL
+            (SELECT waiting_since FROM tasks WHERE queue = _queue.id AND level = own AND has_group AND position IS NOT NULL
+             ORDER BY position LIMIT 1)) AS first));
 END $$;
 
 -- Here and below, a list has `QueuedGroup::LISTED` entries, and a count stops at 100,000.
@@ -93,14 +119,14 @@ BEGIN
     RETURN (
         WITH groups AS (
             SELECT group_name, sum(queued) AS queued
-            FROM (SELECT * FROM turns WHERE queue = _limits.queue AND name = _limits.name LIMIT 100000) AS counted GROUP BY group_name
+            FROM (SELECT * FROM turns_of(_limits.queue) WHERE name = _limits.name LIMIT 100000) AS counted GROUP BY group_name
         )
         SELECT json_build_object(
             'name', _limits.name, 'declared', coalesce(_limits.declared, '{}'), 'overrides', coalesce(_limits.overrides, '{}'),
             'held_until', CASE WHEN _limits.held_until > _now THEN to_millis(_limits.held_until) END,
             'running', coalesce(_gate.running, 0),
-            'throttled', (SELECT count(*) FROM (SELECT FROM queued_with_name(_limits.queue, '', _limits.name)
-                                                WHERE _room IS NOT NULL OFFSET _room LIMIT 100000) AS counted),
+            'throttled', (SELECT count(*) FROM (SELECT FROM tasks WHERE queue = _limits.queue AND status = 'queued' AND group_name = ''
+                                                AND name = _limits.name AND level >= 0 AND _room IS NOT NULL OFFSET _room LIMIT 100000) AS counted),
             'queued_groups', (SELECT count(*) FROM groups),
             'busiest_groups', ARRAY(
                 SELECT json_build_object('group', group_name, 'queued', queued, 'held_until', (
@@ -115,7 +141,7 @@ BEGIN
         WITH names AS (
             SELECT name FROM limits
             WHERE queue = _queue.id AND ((declared - 'batch_size') || overrides <> '{}' OR held_until > clock())
-            UNION SELECT name FROM (SELECT name FROM turns WHERE queue = _queue.id LIMIT 100000) AS counted
+            UNION SELECT name FROM (SELECT name FROM turns_of(_queue.id) LIMIT 100000) AS counted
         ), overridden AS (
             SELECT * FROM group_overrides WHERE queue = _queue.id
         ), holders AS (
@@ -124,13 +150,13 @@ BEGIN
             WHERE member.queue = _queue.id AND held_until IS NOT NULL
         )
         SELECT json_build_object(
-            'pause', _queue.pause, 'declared', _queue.declared, 'effective', _queue.declared || _queue.overrides, 'counts', counts_of(_queue.id),
+            'pause', _queue.pause, 'declared', _queue.declared, 'effective', _queue.declared || _queue.overrides, 'counts', counts_of(_queue),
             'tasks', ARRAY(SELECT describe_name(limits_of(_queue.id, name)) FROM names ORDER BY name),
             'overridden_group_count', (SELECT count(*) FROM overridden),
             'paused_group_count', (SELECT count(pause) FROM overridden),
             'paused_groups', ARRAY(
                 SELECT json_build_object('group', group_name, 'pause', pause, 'queued', (
-                    SELECT coalesce(sum(queued), 0) FROM turns WHERE queue = _queue.id AND group_name = paused.group_name))
+                    SELECT coalesce(sum(queued), 0) FROM turns_of(_queue.id) WHERE group_name = paused.group_name))
                 FROM (SELECT * FROM overridden WHERE pause IS NOT NULL ORDER BY pause -> 'since', group_name LIMIT 20) AS paused),
             'held_group_count', (SELECT count(*) FROM holders),
             'held_groups', ARRAY(

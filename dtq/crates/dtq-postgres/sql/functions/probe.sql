@@ -19,6 +19,7 @@ CREATE FUNCTION unsafe_settings() RETURNS SETOF text LANGUAGE sql AS $$
         ('fsync', 'a power loss can corrupt the database'),
         ('full_page_writes', 'a power loss can corrupt the database, unless its storage never writes partial pages'),
         ('synchronous_commit', 'a crash of the server can lose the most recent acknowledged tasks'),
+        ('track_counts', 'autovacuum does not work, and claims slow down'),
         ('autovacuum', 'dtq''s tables grow without limit')) AS needed (name, consequence)
     WHERE current_setting(name) = 'off'
     UNION ALL

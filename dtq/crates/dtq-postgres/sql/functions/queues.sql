@@ -17,6 +17,9 @@ CREATE FUNCTION lock_queue(_id int, OUT _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM unlock_early(), set_config('dtq.queue', _id::text, true);
     SELECT * INTO _queue FROM queues WHERE id = _id FOR NO KEY UPDATE;
+    IF has_future_bounds(_queue) THEN
+        _queue := drop_bounds(_id);
+    END IF;
 END $$;
 
 -- Returns the queue of this call once it is locked.
@@ -31,6 +34,7 @@ BEGIN
     END IF;
     PERFORM note('dtq.other_queues', _queue);
     IF EXISTS (SELECT FROM queues WHERE id = _queue FOR NO KEY UPDATE SKIP LOCKED) OR NOT EXISTS (SELECT FROM queues WHERE id = _queue) THEN
+        PERFORM drop_bounds(id) FROM queues WHERE id = _queue AND has_future_bounds(queues);
         RETURN true;
     END IF;
     PERFORM set_config('dtq.lacks_lock', 'on', true);
@@ -67,7 +71,8 @@ END $$;
 
 CREATE FUNCTION add_queue_rows(_queue int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO claim_states (queue, cleaned_at) VALUES (_queue, clock()) ON CONFLICT DO NOTHING;
+    INSERT INTO claim_states VALUES (_queue) ON CONFLICT DO NOTHING;
+    INSERT INTO cleanups (queue, cleaned_at) VALUES (_queue, clock()) ON CONFLICT DO NOTHING;
     INSERT INTO totals VALUES (_queue) ON CONFLICT DO NOTHING;
     INSERT INTO notifications VALUES (_queue, 'tasks'), (_queue, 'resumptions') ON CONFLICT DO NOTHING;
 END $$;

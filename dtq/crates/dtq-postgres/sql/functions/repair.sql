@@ -1,10 +1,11 @@
 -- Recovers from changes that dtq did not make.
 
 -- Logical replication copies rows, but not sequences. Positions and leases are newer than the last id, so this leaves a wide gap.
-CREATE FUNCTION catch_up_numbers() RETURNS void LANGUAGE plpgsql AS $$
+-- `_known` is a further number that was given out.
+CREATE FUNCTION catch_up_numbers(_known bigint DEFAULT NULL) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    _last_id bigint := coalesce((SELECT id FROM tasks ORDER BY id DESC LIMIT 1),
-                                greatest((SELECT max(number) FROM changes), (SELECT max(number) FROM versions)));
+    _last_id bigint := greatest(_known, coalesce(
+        (SELECT id FROM tasks ORDER BY id DESC LIMIT 1), greatest((SELECT max(number) FROM changes), (SELECT max(number) FROM versions))));
 BEGIN
     IF _last_id >= (SELECT last_value + is_called::int FROM numbers) THEN
         PERFORM lock_named('numbers');
@@ -21,7 +22,8 @@ CREATE FUNCTION count_errors(_queue int) RETURNS TABLE (name text, error numeric
                count(*) FILTER (WHERE status = 'dead_lettered' AND discarded_at IS NULL) AS dead_letters
         FROM tasks WHERE queue = _queue
     )
-    SELECT key, value::numeric - coalesce((counted -> key)::numeric, 0) FROM actual, jsonb_each(to_jsonb(actual)), counts_of(_queue) AS counted
+    SELECT key, value::numeric - coalesce((counted -> key)::numeric, 0) FROM actual, jsonb_each(to_jsonb(actual)),
+           (SELECT counts_of(queues) FROM queues WHERE id = _queue OFFSET 0) AS own (counted)
 $$;
 
 CREATE FUNCTION is_missing(_task bigint) RETURNS boolean STABLE RETURN NOT EXISTS (SELECT FROM tasks WHERE id = _task);
@@ -29,9 +31,9 @@ CREATE FUNCTION is_missing(_task bigint) RETURNS boolean STABLE RETURN NOT EXIST
 -- Builds the counts and the turns of a queue from its tasks, and deletes what belongs to missing tasks.
 CREATE FUNCTION rebuild(_queue int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM add_queue_rows(_queue);
+    PERFORM add_queue_rows(_queue), drop_bounds(_queue);
     DELETE FROM turns WHERE queue = _queue;
-    PERFORM join_turns(_queue, ARRAY(SELECT (name, group_name, level)::lane FROM tasks
+    PERFORM join_turns(_queue, ARRAY(SELECT (name, group_name, level, position)::lane FROM tasks
                                      WHERE queue = _queue AND has_group AND level >= 0 AND position IS NOT NULL ORDER BY position));
     PERFORM leave_order(ARRAY(SELECT task FROM order_members WHERE queue = _queue AND is_missing(task)));
     DELETE FROM keys WHERE queue = _queue AND expires_at IS NULL AND is_missing(id_of(holder));
@@ -42,9 +44,10 @@ END $$;
 
 CREATE FUNCTION needs_rebuild(_queue int) RETURNS boolean STABLE
 RETURN EXISTS (SELECT FROM count_errors(_queue) WHERE error <> 0)
-    OR NOT EXISTS (SELECT FROM claim_states JOIN totals USING (queue) JOIN notifications USING (queue) WHERE queue = _queue)
+    OR NOT EXISTS (SELECT FROM claim_states JOIN cleanups USING (queue) JOIN totals USING (queue) JOIN notifications USING (queue)
+                   WHERE queue = _queue)
     OR EXISTS (SELECT FROM (
-           SELECT name, group_name, level, -queued FROM turns WHERE queue = _queue
+           SELECT name, group_name, level, -queued FROM turns_of(_queue)
            UNION ALL SELECT name, group_name, level, 1 FROM tasks WHERE queue = _queue AND has_group AND level >= 0 AND position IS NOT NULL
        ) AS lanes (name, group_name, level, tasks) GROUP BY name, group_name, level HAVING sum(tasks) <> 0);
 
@@ -74,12 +77,12 @@ DECLARE
 BEGIN
     -- The id of a task begins with the name of its queue.
     PERFORM restore_queue(queue, substring(min(public_id), '^(.*):')) FROM tasks WHERE queue NOT IN (SELECT id FROM queues) GROUP BY queue;
-    _queues := ARRAY(SELECT id FROM queues WHERE needs_rebuild(id) ORDER BY id);
+    _queues := ARRAY(SELECT id FROM queues WHERE needs_rebuild(id) OR has_rows_below_bounds(queues) ORDER BY id);
     IF _queues = '{}' THEN
         RETURN false;
     END IF;
 
-    PERFORM catch_up_numbers();
+    PERFORM catch_up_numbers(max((mark).number)) FROM queues;
     PERFORM FROM queues ORDER BY id FOR NO KEY UPDATE;
     FOREACH _queue IN ARRAY _queues LOOP
         PERFORM rebuild(_queue);

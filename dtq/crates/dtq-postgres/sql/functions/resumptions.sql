@@ -15,21 +15,30 @@ END $$;
 
 -- A pause stops all but the cancelled ones.
 CREATE FUNCTION ready_resumptions(_queue queues, _count int) RETURNS SETOF bigint LANGUAGE sql STABLE AS $$
-    SELECT id FROM unnest('{f,t}'::boolean[]) AS kind, LATERAL (
-        SELECT id, level, position FROM tasks
-        WHERE queue = _queue.id AND has_group = kind AND level <= resumption_level(_queue.pause IS NOT NULL) AND position IS NOT NULL
-        ORDER BY level, position LIMIT _count) AS first
-    ORDER BY level, position LIMIT _count
+    SELECT id FROM generate_series(-3, resumption_level(_queue.pause IS NOT NULL)) AS own, unnest('{f,t}'::boolean[]) AS kind, LATERAL (
+        SELECT id, position FROM queued_at(_queue, own, kind) ORDER BY position LIMIT _count) AS first
+    ORDER BY own, position LIMIT _count
+$$;
+
+CREATE FUNCTION cancelled_workflows_due(_queue queues) RETURNS SETOF workflows LANGUAGE sql STABLE AS $$
+    SELECT * FROM workflows WHERE queue = _queue.id AND resume_at = '-infinity' ORDER BY task
+$$;
+
+-- The others.
+CREATE FUNCTION workflows_due(_queue queues, _until timestamptz) RETURNS SETOF workflows LANGUAGE sql STABLE AS $$
+    SELECT * FROM workflows WHERE queue = _queue.id AND resume_at BETWEEN greatest(_queue.min_time, 'epoch') AND _until ORDER BY resume_at, task
 $$;
 
 CREATE FUNCTION next_resumption(_queue queues) RETURNS timestamptz LANGUAGE plpgsql AS $$
 DECLARE
-    _first timestamptz := (SELECT resume_at FROM workflows WHERE queue = _queue.id AND resume_at IS NOT NULL ORDER BY resume_at LIMIT 1);
+    _horizon timestamptz := horizon(_queue, clock());
 BEGIN
-    IF _first = '-infinity' OR EXISTS (SELECT FROM ready_resumptions(_queue, 1)) THEN
+    IF EXISTS (SELECT FROM cancelled_workflows_due(_queue)) OR EXISTS (SELECT FROM ready_resumptions(_queue, 1)) THEN
         RETURN clock();
+    ELSIF _queue.pause IS NOT NULL THEN
+        RETURN NULL;
     END IF;
-    RETURN CASE WHEN _queue.pause IS NULL THEN _first END;
+    RETURN coalesce((SELECT resume_at FROM workflows_due(_queue, _horizon) LIMIT 1), nullif(_horizon, 'infinity'));
 END $$;
 
 CREATE FUNCTION start_resumptions(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
@@ -39,7 +48,7 @@ DECLARE
     _task tasks;
     _ids bigint[];
 BEGIN
-    FOR _id IN SELECT task FROM workflows WHERE queue = _queue.id AND resume_at <= _due_by ORDER BY resume_at, task LIMIT batch_size() LOOP
+    FOR _id IN SELECT task FROM cancelled_workflows_due(_queue) UNION ALL SELECT task FROM workflows_due(_queue, _due_by) LIMIT batch_size() LOOP
         _task := lock_task(_id);
         IF _task.status < 'queued' THEN
             PERFORM promote(_task);
@@ -70,12 +79,12 @@ DECLARE
     _next timestamptz;
     _result record;
 BEGIN
-    PERFORM clean_up_after(_queue.id, '1 s', _events_to_keep) WHERE clock_was_set_back(_queue.id);
+    PERFORM clean_up(_queue.id, _events_to_keep) WHERE clock_was_set_back(_queue.id);
     _next := next_resumption(_queue);
     IF _next <= clock() OR _claim.holding IS NOT NULL THEN
         _queue := lock_queue(_queue.id);
         IF _claim.holding IS NOT NULL THEN
-            _result := redeliver(_claim);
+            _result := redeliver(_claim, _queue);
             _claim := _result._claim;
             _report.more := _result._more;
         END IF;
@@ -87,5 +96,5 @@ BEGIN
     _report.next_due_ms := millis_until(_next);
     _report.more := (_report.more OR _report.next_due_ms = 0) IS TRUE;
     _report.paused := _queue.pause IS NOT NULL AND NOT _report.more;
-    RETURN claim_reply(_claim, _report);
+    RETURN claim_reply(_queue, _claim, _report);
 END $$;

@@ -21,34 +21,52 @@ BEGIN
     _claim.bytes_left := 4 << 20;
 END $$;
 
--- A queued task, with how many tasks its name, its group and its batch had room for when it was read.
+-- A queued task, with how many tasks its name, its group and its batch had room for when it was read. Without an id, it is
+-- the turn of a group whose tasks begin at `position`.
 CREATE TYPE candidate AS (
     id bigint, name text COLLATE "C", counted_as text, group_name text COLLATE "C", level int, name_room bigint, group_room bigint,
-    batch_room bigint, has_rate boolean
+    batch_room bigint, has_rate boolean, position bigint
 );
 
 CREATE FUNCTION skipped_names(_claim claim) RETURNS text[] IMMUTABLE
 RETURN _claim.unknown || CASE WHEN _claim.quota <= 0 THEN _claim.quota_names END;
 
--- The queued tasks without a group, apart from suspects and resumptions.
-CREATE FUNCTION ungrouped(_queue int) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
-    SELECT * FROM tasks WHERE queue = _queue AND NOT has_group AND level >= 0 AND position IS NOT NULL
+-- The queued tasks of a level that have no group, or are suspects or resumptions.
+CREATE FUNCTION queued_at(_queue queues, _level int, _has_group boolean) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+    SELECT * FROM tasks WHERE queue = _queue.id AND has_group = _has_group AND level = _level AND position >= min_position(_queue, _level)
 $$;
 
-CREATE FUNCTION queued_with_name(_queue int, _group text, _name text) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
-    SELECT * FROM tasks WHERE queue = _queue AND status = 'queued' AND group_name = _group AND name = _name AND level >= 0
+-- The queued tasks of a lane, in their order. The expression selects the index `tasks_by_name`.
+CREATE FUNCTION queued_in_lane(_queue int, _group text, _name text, _level int, _from bigint) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+    SELECT * FROM tasks
+    WHERE queue = _queue AND status = 'queued' AND (group_name, name, level) = (_group, _name, _level) AND coalesce(position, 0) >= _from
+    ORDER BY coalesce(position, 0)
 $$;
 
--- Returns the names that have queued tasks without a group, with one lookup for each.
-CREATE FUNCTION ungrouped_names(_queue int) RETURNS SETOF text LANGUAGE sql STABLE AS $$
-    WITH RECURSIVE found (name) AS (
-        SELECT '' COLLATE "C"
+CREATE FUNCTION ungrouped(_queue queues, _level int, _name text) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+    SELECT * FROM queued_in_lane(_queue.id, '', _name, _level, min_position_of_name(_queue, _level, _name))
+$$;
+
+-- Returns the levels that have queued tasks without a group, apart from suspects and resumptions.
+CREATE FUNCTION ungrouped_levels(_queue queues, _last_level int DEFAULT level_of(0)) RETURNS SETOF int LANGUAGE sql STABLE AS $$
+    SELECT own FROM generate_series(0, _last_level) AS own, LATERAL (
+        SELECT FROM queued_at(_queue, own, false) ORDER BY position LIMIT 1) AS first
+$$;
+
+-- Returns the names of those tasks at each level. A loose index scan finds the names between the frequent ones, which have bounds.
+-- Names are ASCII.
+CREATE FUNCTION ungrouped_lanes(_queue queues) RETURNS TABLE (level int, name text) LANGUAGE sql STABLE AS $$
+    WITH RECURSIVE found (name, next_frequent) AS (
+        SELECT name, lead(name, 1, chr(127)) OVER (ORDER BY name)
+        FROM (SELECT '' COLLATE "C" UNION ALL SELECT jsonb_object_keys(_queue.min_by_name)) AS frequent (name)
         UNION ALL
-        SELECT next.name FROM found, LATERAL (
-            SELECT name FROM tasks WHERE queue = _queue AND status = 'queued' AND group_name = '' AND name > found.name AND level >= 0
+        SELECT next.name, next_frequent FROM found, LATERAL (
+            SELECT name FROM tasks
+            WHERE queue = _queue.id AND status = 'queued' AND group_name = '' AND name > found.name AND name < next_frequent
             ORDER BY name LIMIT 1) AS next
     )
-    SELECT name FROM found WHERE name <> ''
+    SELECT own, lane.name FROM ungrouped_levels(_queue) AS own, LATERAL (
+        SELECT name FROM found WHERE name <> '' AND (SELECT true FROM ungrouped(_queue, own, found.name) LIMIT 1) OFFSET 0) AS lane
 $$;
 
 -- Gives queued tasks a lease. Their rows are locked.
@@ -84,12 +102,13 @@ DECLARE
 BEGIN
     SELECT array_agg(id), coalesce(sum(bytes), 0) INTO _ids, _bytes FROM (
         SELECT *, sum(bytes) OVER (ROWS UNBOUNDED PRECEDING) - bytes AS bytes_before FROM (
-            SELECT id, length(payload) AS bytes FROM tasks
-            WHERE queue = _queue.id AND NOT has_group AND level BETWEEN 0 AND _last_level AND position IS NOT NULL
-              AND name <> ALL (_claim.restricted) AND coalesce(timer_at, 'infinity') > _now
-              AND _queue.revision = (SELECT revision FROM queues WHERE id = _queue.id)
-            ORDER BY level, position LIMIT _count
-            FOR NO KEY UPDATE SKIP LOCKED) AS locked) AS sized
+            SELECT id, bytes FROM generate_series(0, _last_level) AS own, LATERAL (
+                SELECT id, length(payload) AS bytes FROM tasks
+                WHERE queue = _queue.id AND NOT has_group AND level = own AND position >= min_position(_queue, own)
+                  AND name <> ALL (_claim.restricted) AND coalesce(timer_at, 'infinity') > _now
+                ORDER BY position FOR NO KEY UPDATE SKIP LOCKED) AS of_level
+            WHERE _queue.revision = (SELECT revision FROM queue_with_id(_queue.id))
+            LIMIT _count) AS locked) AS sized
     WHERE bytes_before < _claim.bytes_left;
     _claim.bytes_left := _claim.bytes_left - _bytes;
     _claim := start_tasks(_claim, _ids);
@@ -117,20 +136,23 @@ END $$;
 CREATE FUNCTION count_starts(_claim claim, _started candidate[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
     _now timestamptz := clock();
+    _generation bigint := generation_of(_claim.queue);
     _own record;
     _start_at timestamptz;
 BEGIN
-    FOR _own IN SELECT name, group_name, level, count(*) AS starts, min(batch_room) - count(*) AS batch_left, bool_or(has_rate) AS has_rate
+    FOR _own IN SELECT name, group_name, level, count(*) AS starts, min(batch_room) - count(*) AS batch_left, bool_or(has_rate) AS has_rate,
+                       max(position) AS last_position
                 FROM unnest(_started) WITH ORDINALITY GROUP BY name, group_name, level ORDER BY max(ordinality)
     LOOP
         _start_at := CASE WHEN _own.has_rate THEN use_rates(limits_of(_claim.queue, _own.name), _own.group_name, _own.starts) ELSE _now END;
         CONTINUE WHEN _own.group_name = '';
-        DELETE FROM turns WHERE (queue, group_name, name, level) = (_claim.queue, _own.group_name, _own.name, _own.level) AND queued <= _own.starts;
+        DELETE FROM turns WHERE (queue, generation, group_name, name, level) = (_claim.queue, _generation, _own.group_name, _own.name, _own.level)
+          AND queued <= _own.starts;
         CONTINUE WHEN FOUND;
         UPDATE turns
         SET queued = queued - _own.starts, start_at = _start_at, position = nextval('numbers'), batch_left = _own.batch_left,
-            batch_worker = CASE WHEN _own.batch_left > 0 AND _start_at <= clock() THEN _claim.worker END
-        WHERE (queue, group_name, name, level) = (_claim.queue, _own.group_name, _own.name, _own.level);
+            min_position = _own.last_position, batch_worker = CASE WHEN _own.batch_left > 0 AND _start_at <= clock() THEN _claim.worker END
+        WHERE (queue, generation, group_name, name, level) = (_claim.queue, _generation, _own.group_name, _own.name, _own.level);
     END LOOP;
 END $$;
 
@@ -173,14 +195,13 @@ BEGIN
 END $$;
 
 -- Merges the first tasks of each name that may start, so that the backlog of another name costs nothing.
-CREATE FUNCTION first_of_each_name(_claim claim, _last_level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
+CREATE FUNCTION first_of_each_name(_claim claim, _queue queues, _last_level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
-        SELECT (task.id, limits.name, limits.counted_as, '', task.level, gate.room, NULL, NULL, gate.rate IS NOT NULL)::candidate
-        FROM ungrouped_names(_claim.queue) AS own, limits_of(_claim.queue, own) AS limits, name_gate(limits) AS gate, LATERAL (
-            SELECT id, level, position FROM queued_with_name(_claim.queue, '', own) WHERE level <= _last_level
-            ORDER BY level, position LIMIT least(_count, gate.room)) AS task
-        WHERE own <> ALL (skipped_names(_claim))
+        SELECT (task.id, limits.name, limits.counted_as, '', task.level, gate.room, NULL, NULL, gate.rate IS NOT NULL, task.position)::candidate
+        FROM ungrouped_lanes(_queue) AS own, limits_of(_queue.id, own.name) AS limits, name_gate(limits) AS gate, LATERAL (
+            SELECT id, level, position FROM ungrouped(_queue, own.level, own.name) LIMIT least(_count, gate.room)) AS task
+        WHERE own.level <= _last_level AND own.name <> ALL (skipped_names(_claim))
         ORDER BY task.level, task.position LIMIT _count);
 END $$;
 
@@ -192,8 +213,9 @@ DECLARE
     _turns candidate[];
 BEGIN
     _turns := ARRAY(
-        SELECT (NULL, turn.name, limits.counted_as, turn.group_name, _level, of_name.room, of_group.room, turn.batch_left, true)::candidate
-        FROM (SELECT * FROM turns WHERE queue = _claim.queue AND batch_worker = _claim.worker ORDER BY batch_worker) AS turn,
+        SELECT (NULL, turn.name, limits.counted_as, turn.group_name, _level, of_name.room, of_group.room, turn.batch_left, true,
+                turn.min_position)::candidate
+        FROM (SELECT * FROM turns_of(_claim.queue) WHERE batch_worker = _claim.worker ORDER BY batch_worker) AS turn,
              limits_of(_claim.queue, turn.name) AS limits, name_gate(limits) AS of_name, group_gate(limits, turn.group_name) AS of_group
         WHERE turn.level = _level AND turn.name <> ALL (skipped_names(_claim)) AND least(of_name.room, of_group.room, 1) > 0
         LIMIT 1);
@@ -203,7 +225,7 @@ BEGIN
 
     RETURN ARRAY(
         SELECT (NULL, own.name, limits.counted_as, turn.group_name, _level, of_name.room, turn.room, limits.declared ->> 'batch_size',
-                coalesce(of_name.rate, turn.rate) IS NOT NULL)::candidate
+                coalesce(of_name.rate, turn.rate) IS NOT NULL, turn.min_position)::candidate
         FROM rotations(_claim.queue) AS own, limits_of(_claim.queue, own.name) AS limits, name_gate(limits) AS of_name, LATERAL (
             SELECT turn.*, of_group.room, of_group.rate
             FROM rotation(_claim.queue, _level, own.name, _now) AS turn, group_gate(limits, turn.group_name) AS of_group
@@ -235,18 +257,19 @@ BEGIN
 
     _share := CASE WHEN _has_batches THEN 1 ELSE (_count - 1) / cardinality(_turns) + 1 END;
     _claim := start_candidates(_claim, ARRAY(
-        SELECT (task.id, name, counted_as, group_name, level, name_room, group_room, batch_room, has_rate)::candidate
+        SELECT (task.id, name, counted_as, group_name, level, name_room, group_room, batch_room, has_rate, task.position)::candidate
         FROM unnest(_turns) WITH ORDINALITY AS turn, LATERAL (
-            SELECT id, row_number() OVER () AS round FROM (
-                SELECT id FROM queued_with_name(_claim.queue, turn.group_name, turn.name) WHERE level = _level
-                ORDER BY position LIMIT least(coalesce(batch_room, _share), group_room, name_room, _count)) AS first) AS task
+            SELECT *, row_number() OVER () AS round FROM (
+                SELECT id, position FROM queued_in_lane(_claim.queue, turn.group_name, turn.name, _level, turn.position)
+                LIMIT least(coalesce(batch_room, _share), group_room, name_room, _count)) AS first) AS task
         ORDER BY CASE WHEN NOT _has_batches THEN round END, ordinality, round), _count);
 
     -- A group whose tasks were deleted by hand would keep its turn forever.
     IF _claim.slots = _slots THEN
         FOREACH _turn IN ARRAY _turns LOOP
-            DELETE FROM turns WHERE (queue, group_name, name, level) = (_claim.queue, _turn.group_name, _turn.name, _level)
-              AND NOT EXISTS (SELECT FROM queued_with_name(_claim.queue, _turn.group_name, _turn.name) WHERE level = _level);
+            DELETE FROM turns
+            WHERE (queue, generation, group_name, name, level) = (_claim.queue, generation_of(_claim.queue), _turn.group_name, _turn.name, _level)
+              AND NOT EXISTS (SELECT FROM queued_in_lane(_claim.queue, _turn.group_name, _turn.name, _level, _turn.position));
             _claim.skips_left := _claim.skips_left - FOUND::int;
         END LOOP;
     END IF;
@@ -263,9 +286,9 @@ BEGIN
         _count := _claim.slots - _slots_to_leave;
         IF _of_groups THEN
             _claim := start_round(_claim, _level, _count);
-            EXIT WHEN NOT EXISTS (SELECT FROM turns WHERE queue = _queue.id AND level = _level AND start_at < 'infinity');
+            EXIT WHEN NOT EXISTS (SELECT FROM turns WHERE (queue, generation) = (_queue.id, _queue.generation) AND level = _level AND start_at < 'infinity');
         ELSIF _claim.by_name THEN
-            _claim := start_candidates(_claim, first_of_each_name(_claim, _level, _count), _count);
+            _claim := start_candidates(_claim, first_of_each_name(_claim, _queue, _level, _count), _count);
         ELSE
             _claim := start_unrestricted(_claim, _queue, _level, _count);
             EXIT;
@@ -301,11 +324,9 @@ BEGIN
     END IF;
 END $$;
 
--- It reads backwards, because the entries of started tasks stay at the front of the index until the next vacuum.
-CREATE FUNCTION has_ungrouped(_queue int, _last_level int DEFAULT level_of(0)) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION has_ungrouped(_queue queues, _last_level int DEFAULT level_of(0)) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM FROM ungrouped(_queue) WHERE level <= _last_level ORDER BY level DESC, position DESC LIMIT 1;
-    RETURN FOUND;
+    RETURN EXISTS (SELECT FROM ungrouped_levels(_queue, _last_level));
 END $$;
 
 CREATE FUNCTION start_in_order(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
@@ -313,29 +334,29 @@ DECLARE
     _level int;
 BEGIN
     FOR _level IN SELECT DISTINCT level FROM rotations(_queue.id) ORDER BY level LOOP
-        IF has_ungrouped(_queue.id, _level - 1) THEN
+        IF has_ungrouped(_queue, _level - 1) THEN
             _claim := start_some(_claim, _queue, _level - 1, _claim.slots, _of_groups => false);
         END IF;
         EXIT WHEN _claim.slots = 0 OR _claim.skips_left <= 0;
         _claim := take_turns(_claim, _queue, _level);
     END LOOP;
-    IF _claim.slots > 0 AND has_ungrouped(_queue.id) THEN
+    IF _claim.slots > 0 AND has_ungrouped(_queue) THEN
         _claim := start_some(_claim, _queue, level_of(0), _claim.slots, _of_groups => false);
     END IF;
 END $$;
 
 -- Returns for each name the earliest time at which its limits let a queued task start, among those that need no permit first.
-CREATE FUNCTION start_times(_queue int) RETURNS TABLE (_name text, _start_at timestamptz) LANGUAGE plpgsql AS $$
+CREATE FUNCTION start_times(_queue queues) RETURNS TABLE (_name text, _start_at timestamptz) LANGUAGE plpgsql AS $$
 BEGIN
     IF NOT has_ungrouped(_queue) AND NOT has_turns(_queue) THEN
         RETURN;
     END IF;
     RETURN QUERY
-    SELECT own, gate.start_at FROM ungrouped_names(_queue) AS own, name_gate(limits_of(_queue, own)) AS gate WHERE gate.has_permit
+    SELECT own.name, gate.start_at FROM ungrouped_lanes(_queue) AS own, name_gate(limits_of(_queue.id, own.name)) AS gate WHERE gate.has_permit
     UNION ALL
     SELECT own.name, greatest(gate.start_at, turn.start_at)
-    FROM rotations(_queue) AS own, limits_of(_queue, own.name) AS limits, name_gate(limits) AS gate, LATERAL (
-        SELECT turn.start_at FROM rotation(_queue, own.level, own.name, 'infinity') AS turn, group_gate(limits, turn.group_name) AS of_group
+    FROM rotations(_queue.id) AS own, limits_of(_queue.id, own.name) AS limits, name_gate(limits) AS gate, LATERAL (
+        SELECT turn.start_at FROM rotation(_queue.id, own.level, own.name, 'infinity') AS turn, group_gate(limits, turn.group_name) AS of_group
         WHERE of_group.has_permit LIMIT 1) AS turn
     WHERE gate.has_permit;
 END $$;

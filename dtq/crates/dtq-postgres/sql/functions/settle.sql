@@ -53,6 +53,8 @@ BEGIN
         RETURN delay(_task, CASE _outcome WHEN 'retry' THEN 'retrying' ELSE 'delayed'::status END, _due_at, 'retry_scheduled');
     ELSIF _task.group_name = '' THEN
         RETURN make_ready(_task, 'released', _level => 0);
+    ELSIF _task.workflow_started THEN
+        RETURN make_ready(_task, 'released');
     END IF;
     -- A negative position is before all tasks that have not started.
     RETURN make_ready(_task, 'released', _position => nextval('numbers') - (1::bigint << 62));
@@ -141,7 +143,7 @@ BEGIN
     PERFORM unlock_early();
     PERFORM note_work(_queue.id) WHERE _queue.concurrency IS NOT NULL OR EXISTS (
         SELECT FROM jsonb_populate_recordset(NULL::settlement, _settlements) AS own, task_with_id(id_of(own.id)) AS task
-        WHERE (SELECT true FROM turns WHERE queue = _queue.id AND group_name = task.group_name LIMIT 1)
+        WHERE (SELECT true FROM turns_of(_queue.id) WHERE group_name = task.group_name LIMIT 1)
            OR (SELECT concurrency IS NOT NULL FROM limits WHERE queue = _queue.id AND name = task.name));
 END $$;
 
@@ -200,14 +202,14 @@ BEGIN
 END $$;
 
 -- Returns each `LostAttempt`. A locked task is being renewed or settled.
-CREATE FUNCTION reclaim(_queue int, OUT _lost json[]) LANGUAGE plpgsql AS $$
+CREATE FUNCTION reclaim(_queue queues, OUT _lost json[]) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _task tasks;
     _reason text;
 BEGIN
-    FOR _task IN SELECT * FROM tasks WHERE queue = _queue AND lease_until <= _now ORDER BY lease_until, id LIMIT batch_size()
-                 FOR NO KEY UPDATE SKIP LOCKED
+    FOR _task IN SELECT * FROM tasks WHERE queue = _queue.id AND lease_until BETWEEN _queue.min_time AND _now
+                 ORDER BY lease_until, id LIMIT batch_size() FOR NO KEY UPDATE SKIP LOCKED
     LOOP
         _reason := format('worker %s died or was paused longer than its lease', _task.worker);
         _lost := _lost || json_build_object('id', _task.public_id, 'name', _task.name, 'attempt', _task.attempt, 'reason', _reason,

@@ -1,24 +1,21 @@
 -- Reclaimed tasks that may have crashed their worker, see `Delivery::suspect`.
 
-CREATE FUNCTION queued_at_level(_queue int, _level int) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
-    SELECT * FROM tasks WHERE queue = _queue AND NOT has_group AND level = _level AND position IS NOT NULL
-    UNION ALL
-    SELECT * FROM tasks WHERE queue = _queue AND has_group AND level = _level AND position IS NOT NULL
+CREATE FUNCTION suspects(_queue queues) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+    SELECT * FROM queued_at(_queue, -1, false) UNION ALL SELECT * FROM queued_at(_queue, -1, true)
 $$;
 
-CREATE FUNCTION has_suspects(_queue int) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION has_suspects(_queue queues) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN EXISTS (SELECT FROM queued_at_level(_queue, -1));
+    RETURN EXISTS (SELECT FROM suspects(_queue));
 END $$;
 
 -- Returns true if an overdue lease was about to expire when a suspect was reclaimed. Its task may have crashed the same worker.
-CREATE FUNCTION awaits_overdue_lease(_claim claim, _reclaimed_at timestamptz) RETURNS boolean
-RETURN EXISTS (SELECT FROM tasks WHERE queue = _claim.queue AND lease_until IS NOT NULL
-               AND lease_until - millis(least(lease_ms, _claim.lease_ms) / 2) <= _reclaimed_at);
+CREATE FUNCTION awaits_overdue_lease(_claim claim, _queue queues, _reclaimed_at timestamptz) RETURNS boolean
+RETURN EXISTS (SELECT FROM running_tasks(_queue) WHERE lease_until - millis(least(lease_ms, _claim.lease_ms) / 2) <= _reclaimed_at);
 
 -- Returns the first suspect that the worker can run and the limits permit, or else when a rate or a hold lets one start. Examines
 -- a batch of them. If none may start, the next claim continues after those.
-CREATE FUNCTION next_suspect(_claim claim, OUT _found candidate[], OUT _start_at timestamptz) LANGUAGE plpgsql AS $$
+CREATE FUNCTION next_suspect(_claim claim, _queue queues, OUT _found candidate[], OUT _start_at timestamptz) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _after bigint := (SELECT suspects_after FROM claim_states WHERE queue = _claim.queue);
@@ -29,12 +26,13 @@ DECLARE
 BEGIN
     _found := '{}';
     -- Another reclaimed task may have caused the crash. It counts only for a while, because a limit may keep it waiting for long.
-    IF EXISTS (SELECT FROM queued_at_level(_claim.queue, 0) WHERE is_reclaimed AND waiting_since BETWEEN _now - interval '1 min' AND _now) THEN
+    IF EXISTS (SELECT FROM tasks WHERE queue = _queue.id AND has_group = ANY ('{f,t}') AND level = 0 AND position IS NOT NULL
+               AND is_reclaimed AND waiting_since BETWEEN _now - interval '1 min' AND _now) THEN
         RETURN;
     END IF;
 
     FOR _task IN SELECT id, name, group_name, position, waiting_since, attempt >= max_attempts OR crashes + 1 >= max_crashes AS is_last_chance
-                 FROM queued_at_level(_claim.queue, -1) WHERE position > _after ORDER BY position LIMIT batch_size()
+                 FROM suspects(_queue) WHERE position > _after ORDER BY position LIMIT batch_size()
     LOOP
         _examined := _examined + 1;
         _after := _task.position;
@@ -45,8 +43,8 @@ BEGIN
 
         IF 0 IN (_of_name.room, _of_group.room) THEN
             _start_at := least(_start_at, greatest(_of_name.start_at, _of_group.start_at));
-        ELSIF NOT awaits_overdue_lease(_claim, least(_task.waiting_since, _now)) THEN
-            _found := ARRAY[(_task.id, _task.name, _task.name, _task.group_name, -1, 1, 1, NULL, true)::candidate];
+        ELSIF NOT awaits_overdue_lease(_claim, _queue, least(_task.waiting_since, _now)) THEN
+            _found := ARRAY[(_task.id, _task.name, _task.name, _task.group_name, -1, 1, 1, NULL, true, _task.position)::candidate];
             EXIT;
         END IF;
     END LOOP;

@@ -2,8 +2,6 @@
 --
 -- A caller changes its copy of the row, except for the status and the level, and passes it on.
 
-CREATE FUNCTION level_of(_priority int) RETURNS int IMMUTABLE RETURN 10 - _priority;
-
 CREATE FUNCTION resumption_level(_is_cancelled boolean) RETURNS int IMMUTABLE RETURN CASE WHEN _is_cancelled THEN -3 ELSE -2 END;
 
 CREATE FUNCTION was_claimed(_task tasks) RETURNS boolean IMMUTABLE RETURN _task.started_at IS NOT NULL;
@@ -14,7 +12,8 @@ CREATE FUNCTION has_expired(_task tasks) RETURNS boolean RETURN NOT _task.is_rec
 CREATE FUNCTION save(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE tasks
-    SET timer_at = CASE WHEN _task.status < 'running' AND NOT _task.is_reclaimed THEN least(_task.due_at, _task.expires_at) END,
+    SET timer_at = CASE WHEN _task.status < 'running' AND NOT _task.is_reclaimed
+                        THEN least(_task.due_at, timestamptz_larger(_task.expires_at, least(timer_at, clock()))) END,
         status = _task.status, attempt = _task.attempt, waiting_since = _task.waiting_since, due_at = _task.due_at,
         expires_at = _task.expires_at, position = _task.position, level = _task.level, priority = _task.priority,
         lease = _task.lease, lease_until = _task.lease_until, settled_lease = _task.settled_lease, settled_as = _task.settled_as,
@@ -58,7 +57,7 @@ BEGIN
                                              ELSE level_of(_task.priority) END);
         _task.position := coalesce(_position, nextval('numbers'));
         IF _task.group_name <> '' AND _task.level >= 0 THEN
-            PERFORM join_turns(_task.queue, ARRAY[(_task.name, _task.group_name, _task.level)::lane]);
+            PERFORM join_turns(_task.queue, ARRAY[(_task.name, _task.group_name, _task.level, _task.position)::lane]);
         END IF;
     END IF;
     PERFORM save(_task), CASE WHEN _task.level >= -1 OR _status < 'queued' AND NOT _task.workflow_started THEN note_work(_task.queue) END;
@@ -81,7 +80,7 @@ CREATE FUNCTION delay(_task tasks, _status status, _due_at timestamptz, _event t
 BEGIN
     _task.waiting_since := clock();
     _task.is_reclaimed := false;
-    _task.due_at := _due_at;
+    _task.due_at := greatest(_due_at, _task.waiting_since);
     RETURN set_status(_task, _status, _event);
 END $$;
 

@@ -5,28 +5,37 @@
 -- That time can be too early, because the group also starts tasks in other rotations, so each turn checks the limits.
 
 -- Where a queued task of a group waits.
-CREATE TYPE lane AS (name text COLLATE "C", group_name text COLLATE "C", level int);
+CREATE TYPE lane AS (name text COLLATE "C", group_name text COLLATE "C", level int, position bigint);
+
+CREATE FUNCTION turns_of(_queue int) RETURNS SETOF turns LANGUAGE sql STABLE AS $$
+    SELECT * FROM turns WHERE queue = _queue AND generation = (SELECT generation FROM queue_with_id(_queue))
+$$;
 
 -- Counts a new queued task in each of these lanes.
 CREATE FUNCTION join_turns(_queue int, _lanes lane[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
 BEGIN
-    INSERT INTO turns AS old (queue, group_name, name, level, queued, start_at)
-    SELECT _queue, group_name, name, level, count(*),
+    INSERT INTO turns AS old (queue, generation, group_name, name, level, queued, min_position, start_at)
+    SELECT _queue, (SELECT generation FROM queue_with_id(_queue)), group_name, name, level, count(*), min(position),
            CASE WHEN (SELECT true FROM group_overrides WHERE queue = _queue AND group_name = own.group_name)
                   OR (SELECT true FROM group_states WHERE queue = _queue AND group_name = own.group_name LIMIT 1)
                 THEN (group_gate(limits_of(_queue, name), group_name)).start_at ELSE _now END
     FROM unnest(_lanes) WITH ORDINALITY AS own GROUP BY group_name, name, level ORDER BY min(ordinality)
-    ON CONFLICT (queue, group_name, name, level) DO UPDATE SET queued = old.queued + excluded.queued;
+    ON CONFLICT (queue, generation, group_name, name, level) DO UPDATE
+    SET queued = old.queued + excluded.queued, min_position = least(old.min_position, excluded.min_position);
 END $$;
 
 -- For a task that leaves its lane without a start.
 CREATE FUNCTION leave_turns(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _generation bigint := generation_of(_task.queue);
 BEGIN
-    DELETE FROM turns WHERE (queue, group_name, name, level) = (_task.queue, _task.group_name, _task.name, _task.level) AND queued = 1;
+    DELETE FROM turns
+    WHERE (queue, generation, group_name, name, level) = (_task.queue, _generation, _task.group_name, _task.name, _task.level) AND queued = 1;
     IF NOT FOUND THEN
-        UPDATE turns SET queued = queued - 1 WHERE (queue, group_name, name, level) = (_task.queue, _task.group_name, _task.name, _task.level);
+        UPDATE turns SET queued = queued - 1
+        WHERE (queue, generation, group_name, name, level) = (_task.queue, _generation, _task.group_name, _task.name, _task.level);
     END IF;
 END $$;
 
@@ -34,7 +43,7 @@ END $$;
 CREATE FUNCTION move_to_back(_limits limits, _group text, _level int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE turns SET start_at = (group_gate(_limits, _group)).start_at, position = nextval('numbers'), batch_worker = NULL
-    WHERE (queue, group_name, name, level) = (_limits.queue, _group, _limits.name, _level);
+    WHERE (queue, generation, group_name, name, level) = (_limits.queue, generation_of(_limits.queue), _group, _limits.name, _level);
 END $$;
 
 -- Computes again when a group may start a task. If it could and still can, it keeps its position.
@@ -43,22 +52,24 @@ BEGIN
     UPDATE turns
     SET start_at = (SELECT CASE WHEN greatest(gate.start_at, turns.start_at) > clock() THEN gate.start_at ELSE turns.start_at END
                     FROM group_gate(limits_of(_queue, name), _group) AS gate)
-    WHERE queue = _queue AND group_name = _group;
+    WHERE (queue, generation, group_name) = (_queue, generation_of(_queue), _group);
 END $$;
 
 -- Does that for the next batch of groups.
 CREATE FUNCTION continue_recheck(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    _groups text[] := ARRAY(SELECT group_name FROM turns WHERE queue = _queue.id AND group_name > _queue.recheck_after
+    _groups text[] := ARRAY(SELECT group_name FROM turns_of(_queue.id) WHERE group_name > _queue.recheck_after
                             ORDER BY group_name LIMIT batch_size());
 BEGIN
     PERFORM recheck_turns(_queue.id, unnest(_groups));
     UPDATE queues SET recheck_after = _groups[batch_size()] WHERE id = _queue.id;
 END $$;
 
-CREATE FUNCTION has_turns(_queue int) RETURNS boolean LANGUAGE plpgsql AS $$
+-- Without the lock, the caller's copy of the queue may have an earlier generation.
+CREATE FUNCTION has_turns(_queue queues) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM FROM turns WHERE queue = _queue AND start_at < 'infinity' ORDER BY level DESC, name DESC, start_at DESC LIMIT 1;
+    PERFORM FROM turns WHERE queue = _queue.id AND generation >= _queue.generation AND start_at < 'infinity'
+    ORDER BY generation DESC, level DESC, name DESC, start_at DESC LIMIT 1;
     RETURN FOUND;
 END $$;
 
@@ -68,13 +79,13 @@ CREATE FUNCTION rotations(_queue int) RETURNS TABLE (level int, name text) LANGU
         SELECT -1, '' COLLATE "C"
         UNION ALL
         SELECT next.* FROM found, LATERAL (
-            SELECT level, name FROM turns WHERE queue = _queue AND start_at < 'infinity' AND (level, name) > (found.level, found.name)
+            SELECT level, name FROM turns_of(_queue) WHERE start_at < 'infinity' AND (level, name) > (found.level, found.name)
             ORDER BY level, name LIMIT 1) AS next
     )
     SELECT * FROM found WHERE level >= 0
 $$;
 
 CREATE FUNCTION rotation(_queue int, _level int, _name text, _until timestamptz) RETURNS SETOF turns LANGUAGE sql STABLE AS $$
-    SELECT * FROM turns WHERE (queue, level, name) = (_queue, _level, _name) AND start_at < 'infinity' AND start_at <= _until
+    SELECT * FROM turns_of(_queue) WHERE (level, name) = (_level, _name) AND start_at < 'infinity' AND start_at <= _until
     ORDER BY start_at, position
 $$;

@@ -28,6 +28,11 @@ CREATE SEQUENCE IF NOT EXISTS numbers;
 -- See `run` in entry_point.sql.
 CREATE SEQUENCE IF NOT EXISTS flushes;
 
+-- A moment: its time, its value of `numbers`, the events of a queue until then, and the calls that were running.
+IF to_regtype('mark') IS NULL THEN
+    CREATE TYPE mark AS (at timestamptz, number bigint, events bigint, calls text[]);
+END IF;
+
 -- A row is also the queue's lock, see queues.sql.
 --
 -- Here and in `limits`, `declared` has the strictest limits in the code of the workers, and `overrides` those of an operator, in
@@ -42,16 +47,32 @@ CREATE TABLE IF NOT EXISTS queues (
     concurrency   bigint GENERATED ALWAYS AS (((declared || overrides) ->> 'concurrency')::bigint) STORED,
     rate          jsonb GENERATED ALWAYS AS (nullif((declared || overrides) -> 'rate', 'null')) STORED,
     revision      bigint NOT NULL DEFAULT 0,  -- increases with each pause, limit and hold
-    recheck_after text COLLATE "C"            -- while claims compute `turns.start_at` again: the last group that is done
-);
+    recheck_after text COLLATE "C",           -- while claims compute `turns.start_at` again: the last group that is done
+
+    -- See bounds.sql.
+    generation    bigint NOT NULL DEFAULT 0,
+    min_time      timestamptz NOT NULL DEFAULT '-infinity',
+    min_change    bigint NOT NULL DEFAULT 0,
+    min_positions bigint[],  -- from the first level on
+    min_by_name   jsonb,     -- the same for each frequent name
+    mark          mark
+) WITH (fillfactor = 50, toast_tuple_target = 8160);
 
 -- What changes while a queue is busy, and only the holder of its lock writes.
 CREATE TABLE IF NOT EXISTS claim_states (
     queue          int PRIMARY KEY,
     rate_used_to   timestamptz,                  -- see gates.sql
     groups_second  int[] NOT NULL DEFAULT '{}',  -- the levels at which the next claim begins with the tasks without a group
-    suspects_after bigint NOT NULL DEFAULT 0,    -- the position at which the search for a suspect continues
-    cleaned_at     timestamptz NOT NULL
+    suspects_after bigint NOT NULL DEFAULT 0     -- the position at which the search for a suspect continues
+) WITH (fillfactor = 20);
+
+-- See cleanup.sql. Each call reads this, so it is separate from the row that each claim may change.
+CREATE TABLE IF NOT EXISTS cleanups (
+    queue          int PRIMARY KEY,
+    cleaned_at     timestamptz NOT NULL,
+    cleaned_number bigint,  -- the value of `numbers` at that time
+    pruned_at      timestamptz,
+    pruned_from    timestamptz  -- the first `delete_at` at that time
 ) WITH (fillfactor = 20);
 
 -- See notifications.sql.
@@ -143,14 +164,15 @@ CREATE TABLE IF NOT EXISTS tasks (
     CONSTRAINT only_finished_tasks_are_deleted CHECK ((status > 'running') = (delete_at IS NOT NULL))
 ) WITH (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_cost_delay = 0, vacuum_truncate = off);
 
--- Each has its own condition, so a query can use only the intended one, whatever the statistics say.
+-- Each has its own condition or expression, so a query can use only the intended one, whatever the statistics say.
 CREATE INDEX IF NOT EXISTS tasks_in_order ON tasks (queue, has_group, level, position) WHERE position IS NOT NULL;
-CREATE INDEX IF NOT EXISTS tasks_by_name ON tasks (queue, group_name, name, level, position) WHERE status = 'queued';
-CREATE INDEX IF NOT EXISTS tasks_running_in_groups ON tasks (queue, group_name, name) WHERE status = 'running' AND has_group;
+CREATE INDEX IF NOT EXISTS tasks_by_name ON tasks (queue, group_name, name, level, coalesce(position, 0)) WHERE status = 'queued';
+CREATE INDEX IF NOT EXISTS tasks_running_in_groups ON tasks (queue, group_name, coalesce(lease_until, 'infinity'))
+    WHERE status = 'running' AND has_group;
 CREATE INDEX IF NOT EXISTS tasks_by_timer ON tasks (queue, status, timer_at, id) WHERE timer_at IS NOT NULL;
-CREATE INDEX IF NOT EXISTS tasks_by_lease ON tasks (queue, lease_until) WHERE lease_until IS NOT NULL;
+CREATE INDEX IF NOT EXISTS tasks_by_lease ON tasks (queue, lease_until, name) WHERE lease_until IS NOT NULL;
 CREATE INDEX IF NOT EXISTS tasks_by_deletion ON tasks (queue, status, delete_at, id) WHERE delete_at IS NOT NULL;
-CREATE INDEX IF NOT EXISTS tasks_to_prune ON tasks (queue, delete_at) WHERE prunable_bytes IS NOT NULL;
+CREATE INDEX IF NOT EXISTS tasks_to_prune ON tasks (queue, coalesce(delete_at, 'infinity')) WHERE prunable_bytes IS NOT NULL;
 CREATE INDEX IF NOT EXISTS tasks_failing ON tasks (queue, failing_since) WHERE failing_since IS NOT NULL;
 
 CREATE TABLE IF NOT EXISTS reports (
@@ -309,6 +331,8 @@ CREATE TABLE IF NOT EXISTS group_overrides (
 CREATE TABLE IF NOT EXISTS turns (
     queue        int,
     level        int,
+    generation   bigint,  -- that of its queue
+    min_position bigint NOT NULL,  -- of its tasks
     start_at     timestamptz NOT NULL,
     position     bigint NOT NULL DEFAULT nextval('numbers'),
     queued       bigint NOT NULL CHECK (queued > 0),
@@ -316,10 +340,10 @@ CREATE TABLE IF NOT EXISTS turns (
     batch_worker text,
     group_name   text COLLATE "C",
     name         text COLLATE "C",
-    PRIMARY KEY (queue, group_name, name, level)
+    PRIMARY KEY (queue, generation, group_name, name, level)
 ) WITH (fillfactor = 70);
-CREATE INDEX IF NOT EXISTS turns_in_order ON turns (queue, level, name, start_at, position) WHERE start_at < 'infinity';
-CREATE INDEX IF NOT EXISTS turns_with_open_batch ON turns (queue, batch_worker) WHERE batch_worker IS NOT NULL;
+CREATE INDEX IF NOT EXISTS turns_in_order ON turns (queue, generation, level, name, start_at, position) WHERE start_at < 'infinity';
+CREATE INDEX IF NOT EXISTS turns_with_open_batch ON turns (queue, generation, batch_worker) WHERE batch_worker IS NOT NULL;
 
 -- Work that is done at most once per key.
 CREATE TABLE IF NOT EXISTS once (

@@ -1,0 +1,157 @@
+-- Keeps claims fast while vacuum cannot remove dead rows, such as during a backup or a long transaction.
+--
+-- Each task leaves dead entries at the front of the indexes that claims read. So while there are many, the cleanup records in the row
+-- of a busy queue where the live entries begin, and scans start at these *bounds*:
+--
+--   `min_positions`  the queued tasks of each level; a group has its own bound in `turns`
+--   `min_by_name`    the same for frequent names, so that the backlog of one name does not hold the others back
+--   `min_time`       the ends of leases, timers, resumptions, and the deletion of records and keys
+--   `min_change`     the rows of `changes`
+--
+-- No live row may be below a bound. So these positions come from `numbers`, and no transition writes a time from before its call,
+-- apart from a `resume_at` of '-infinity', which has its own scan. But calls without the queue's lock commit in any order, so a bound
+-- rises at most to the last *mark*, and only after all calls of that moment have ended.
+--
+-- `turns` has no such order. Its few live rows move to a new *generation* instead, which leaves the dead ones behind.
+
+-- It reads the statistics only every ten seconds, because Postgres 14 has to ask another process for them.
+CREATE FUNCTION needs_bounds(_queue queues) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    IF (SELECT date_bin('10 s', cleaned_at, 'epoch') = date_bin('10 s', clock(), 'epoch') FROM cleanups WHERE queue = _queue.id) THEN
+        RETURN (_queue.mark).at IS NOT NULL;
+    END IF;
+    RETURN pg_stat_get_dead_tuples(to_regclass('tasks')) >= 10000;
+END $$;
+
+-- A quiet queue gets few marks.
+CREATE FUNCTION events_between_marks() RETURNS int IMMUTABLE RETURN 1000;
+
+-- Levels begin at -3, see `tasks.level`. Without a bound, this is the smallest number.
+CREATE FUNCTION min_position(_queue queues, _level int) RETURNS bigint IMMUTABLE
+RETURN coalesce(_queue.min_positions[_level + 4], 1::bigint << 63);
+
+CREATE FUNCTION min_position_of_name(_queue queues, _level int, _name text) RETURNS bigint IMMUTABLE
+RETURN greatest(min_position(_queue, _level), (_queue.min_by_name -> _name ->> _level::text)::bigint);
+
+-- A task that starts before its time to live ends leaves a dead entry in the future. So a busy queue looks for timers only this far.
+CREATE FUNCTION horizon(_queue queues, _now timestamptz) RETURNS timestamptz STABLE
+RETURN CASE WHEN _now < (_queue.mark).at + interval '5 s' THEN (_queue.mark).at + interval '10 s' ELSE 'infinity' END;
+
+-- Each mark leaves a dead version of the row. Reading the index backwards usually finds the latest one first.
+CREATE FUNCTION queue_with_id(_id int) RETURNS SETOF queues LANGUAGE sql STABLE AS $$
+    SELECT * FROM queues WHERE id BETWEEN _id AND _id ORDER BY id DESC LIMIT 1
+$$;
+
+CREATE FUNCTION generation_of(_queue int) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN generation FROM queue_with_id(_queue);
+END $$;
+
+CREATE FUNCTION drop_bounds(_id int, OUT _queue queues) LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE queues SET min_time = DEFAULT, min_change = DEFAULT, min_positions = NULL, min_by_name = NULL, mark = NULL
+    WHERE id = _id RETURNING * INTO _queue;
+END $$;
+
+-- Returns true if the clock was set back, so that a transition could write below a bound.
+CREATE FUNCTION has_future_bounds(_queue queues) RETURNS boolean RETURN (_queue.mark).at > clock() + interval '1 s';
+
+-- Returns the other calls that may write without the lock of their queue. `dispatch` marks them with a table lock that blocks nothing.
+CREATE FUNCTION running_calls() RETURNS text[]
+RETURN ARRAY(SELECT DISTINCT virtualtransaction FROM pg_locks
+             WHERE relation = to_regclass('cleanups') AND mode = 'RowShareLock' AND pid <> pg_backend_pid()
+               AND database = (SELECT oid FROM pg_database WHERE datname = current_database()));
+
+-- Returns the position of the first queued task of each level, or at most the mark. Only the tasks that take no turns count.
+CREATE FUNCTION first_positions(_queue queues) RETURNS bigint[] LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT least((_queue.mark).number, (SELECT position FROM queued_at(_queue, own, false) ORDER BY position LIMIT 1),
+                     (SELECT position FROM queued_at(_queue, own, true) WHERE own < 0 ORDER BY position LIMIT 1))
+        FROM generate_series(-3, level_of(0)) AS own);
+END $$;
+
+-- The same for frequent names, at the levels that have a backlog. It finds further ones by picking a task from each recent change.
+CREATE FUNCTION first_positions_by_name(_queue queues) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    _max_names constant int := 64;
+BEGIN
+    RETURN jsonb_object_agg(own.name, (
+        SELECT jsonb_object_agg(own_level, least((_queue.mark).number, (SELECT position FROM ungrouped(_queue, own_level, own.name) LIMIT 1)))
+        FROM generate_series(0, level_of(0)) AS own_level WHERE min_position(_queue, own_level) < (_queue.mark).number))
+    FROM (
+        SELECT name FROM (
+            SELECT task.name, 1 AS weight
+            FROM (SELECT * FROM pending_changes(_queue) ORDER BY number DESC LIMIT _max_names) AS change,
+                 task_with_id(id_of(subjects[1 + number % greatest(cardinality(subjects), 1)])) AS task
+            UNION ALL
+            SELECT jsonb_object_keys(_queue.min_by_name), 0) AS seen
+        GROUP BY name ORDER BY sum(weight) DESC LIMIT _max_names) AS own;
+END $$;
+
+-- Returns the earliest time from `min_time` on that is still to be handled, or at most `_until`.
+CREATE FUNCTION first_time(_queue queues, _until timestamptz) RETURNS timestamptz LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN least(
+        _until, first_timer(_queue, _until),
+        (SELECT lease_until FROM running_tasks(_queue) WHERE lease_until < _until ORDER BY lease_until LIMIT 1),
+        (SELECT resume_at FROM workflows_due(_queue, _until) LIMIT 1),
+        (SELECT min(delete_at) FROM expired_records(_queue, _until, 1)),
+        (SELECT expires_at FROM keys WHERE queue = _queue.id AND expires_at BETWEEN _queue.min_time AND _until ORDER BY expires_at LIMIT 1));
+END $$;
+
+-- Moves the turns of a queue once there were 16 events for each of them, which keeps the cost small, unless they are too many for one
+-- call. Returns their generation, which is the number of events at their last move.
+CREATE FUNCTION next_generation(_queue queues, _events bigint) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    _max_turns constant bigint := least((_events - _queue.generation) / 16, 20000);
+BEGIN
+    IF _max_turns < 1 OR EXISTS (SELECT FROM turns_of(_queue.id) OFFSET greatest(_max_turns, 0)) THEN
+        RETURN _queue.generation;
+    END IF;
+    UPDATE turns SET generation = _events WHERE (queue, generation) = (_queue.id, _queue.generation);
+    RETURN _events;
+END $$;
+
+-- The caller holds the lock of the queue.
+CREATE FUNCTION update_bounds(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _last mark := _queue.mark;
+    _mark mark;
+BEGIN
+    IF NOT needs_bounds(_queue) THEN
+        PERFORM drop_bounds(_queue.id) WHERE _last.at IS NOT NULL;
+        RETURN;
+    END IF;
+    _mark.events := events FROM totals WHERE queue = _queue.id;
+    IF abs(_mark.events - coalesce(_last.events, 0)) < events_between_marks() THEN
+        RETURN;
+    END IF;
+
+    -- In this order: a call that is not in the list has ended, or gets later times and numbers.
+    _mark.at := clock();
+    _mark.number := nextval('numbers');
+    _mark.calls := running_calls();
+    IF _mark.calls && _last.calls THEN
+        RETURN;
+    ELSIF _last.at IS NOT NULL THEN
+        _queue.min_positions := first_positions(_queue);
+        _queue.min_by_name := first_positions_by_name(_queue);
+        -- The margin is that of `has_future_bounds`.
+        _queue.min_time := first_time(_queue, least(_last.at, _mark.at) - interval '1 s');
+        _queue.min_change := least(_last.number, (SELECT number FROM pending_changes(_queue) ORDER BY number LIMIT 1));
+        _queue.generation := next_generation(_queue, _mark.events);
+    END IF;
+    UPDATE queues
+    SET min_positions = _queue.min_positions, min_by_name = _queue.min_by_name, min_time = _queue.min_time, min_change = _queue.min_change,
+        generation = _queue.generation, mark = _mark
+    WHERE id = _queue.id;
+END $$;
+
+-- Finds rows that were changed by hand.
+CREATE FUNCTION has_rows_below_bounds(_queue queues) RETURNS boolean STABLE
+RETURN EXISTS (SELECT FROM tasks LEFT JOIN turns USING (queue, group_name, name, level) WHERE queue = _queue.id AND (
+           least(timer_at, lease_until, delete_at) < _queue.min_time
+           OR tasks.position < coalesce(turns.min_position, min_position_of_name(_queue, level, name))))
+    OR EXISTS (SELECT FROM workflows WHERE queue = _queue.id AND resume_at > '-infinity' AND resume_at < _queue.min_time)
+    OR EXISTS (SELECT FROM keys WHERE queue = _queue.id AND expires_at < _queue.min_time);
