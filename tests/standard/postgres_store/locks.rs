@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use dtq::store::{Claim, ClaimKind, HistoryCursor, RenewOutcome, SignalRequest, Suspension, Transition};
+use dtq::store::{Claim, ClaimKind, HistoryCursor, RenewOutcome, Settlement, SignalRequest, Suspension, Transition};
 use dtq::types::limits::LimitChanges;
 use dtq::types::{Delivery, OnDeadLetter, Status, WorkflowStep};
 use dtq_tests::{
-    Program, ProgramFixture, Reply, TIMEOUT, TaskBuilder, World, claim_request, drains, eventually, info, lasting,
-    promptly, task, with,
+    Fault, Program, ProgramFixture, Proxy, Reply, TIMEOUT, TaskBuilder, World, claim_request, drains, eventually, info,
+    lasting, promptly, task, with,
 };
 use futures_util::future::join_all;
+use serde_json::json;
 
-use super::{own_server, url_of};
+use super::{KINDS, own_server, url_of};
 use crate::workflow_requests::{first_advance, json};
 
 /// Stops a call after it has read and before it writes, and then starts another one. Both continue once that has to wait, too.
@@ -171,7 +172,7 @@ async fn workflows_that_cross_queues_in_both_directions_do_not_deadlock() {
     )
     .await;
     let errand = |(own, of_steps): (&str, &str)| {
-        let payload = serde_json::json!({ "folder": fixture.folder.path(), "steps": 4, "queue": of_steps });
+        let payload = json!({ "folder": fixture.folder.path(), "steps": 4, "queue": of_steps });
         fixture.send::<u32>(task("errand").workflow().queue(own).payload(payload.to_string()).build())
     };
     let handles = join_all([("a", "b"), ("b", "a")].repeat(15).into_iter().map(errand)).await;
@@ -210,4 +211,84 @@ async fn the_first_claim_after_a_long_lock_reclaims_nothing() {
         handle.record().await.unwrap().unwrap().started_at
     };
     assert!(started(&next).await < started(&running).await);
+}
+
+/// Runs `second` in the middle of another transaction, which runs `rest` and commits once `second` waits. Returns the result of `check`.
+async fn interleave_sql([first, second, rest, check]: [&str; 4]) -> Vec<String> {
+    let w = World::postgres().await;
+    w.enqueue(task("a")).await;
+    let [one, other, observer] = [(); 3].map(|()| w.schema().unwrap().session());
+    one.run(&format!("BEGIN; {first}"));
+    let is_waiting =
+        format!("SELECT 1 FROM pg_locks WHERE NOT granted AND pid = {}", other.run("SELECT pg_backend_pid()")[0]);
+    let second = second.to_owned();
+    let second = std::thread::spawn(move || other.run(&second));
+    eventually("the second call waits", async || observer.run(is_waiting.as_str()).pop()).await;
+    one.run(&format!("{rest}; COMMIT"));
+    second.join().unwrap();
+    observer.run(check)
+}
+
+#[tokio::test]
+async fn the_stricter_of_two_simultaneous_manifests_applies() {
+    let declare = |limit| {
+        let manifest = json!({ "hash": limit, "withdraws": false, "queue": { "concurrency": limit }, "tasks": {}, "schedules": [] });
+        format!("SELECT declare_queue('default', '{manifest}', NULL)")
+    };
+    assert_eq!(interleave_sql([&declare(1), &declare(2), "", "SELECT concurrency FROM queues"]).await, ["1"]);
+}
+
+#[tokio::test]
+async fn two_workers_that_start_together_record_their_version_once() {
+    let start = |id| {
+        let worker =
+            json!({ "id": id, "is_worker": true, "version": "2", "queues": [], "report": "", "ttl_ms": 600_000 });
+        format!("SELECT heartbeat('{worker}', 100)")
+    };
+    assert_eq!(interleave_sql([&start("a"), &start("b"), "", "SELECT name FROM versions"]).await, ["2"]);
+}
+
+#[tokio::test]
+async fn definitions_in_different_orders_do_not_deadlock() {
+    let declare = |definitions| format!("SELECT declare_definitions('{}')", json!({ "definitions": definitions }));
+    let [first, second, rest] = [json!({ "b": "1" }), json!({ "a": "2", "b": "2" }), json!({ "a": "1" })].map(declare);
+    assert_eq!(interleave_sql([&first, &second, &rest, "SELECT definition FROM definitions"]).await, ["2", "2"]);
+}
+
+#[tokio::test]
+async fn a_session_can_be_renewed_twice_at_once() {
+    let renew = r#"SELECT set_session('{"owner": "a", "hash": "b", "ttl_ms": 600000}')"#;
+    assert_eq!(interleave_sql([renew, renew, "", "SELECT hash FROM sessions"]).await, ["b"]);
+}
+
+#[tokio::test]
+async fn two_readers_of_events_do_not_give_out_the_same_numbers() {
+    let add_event = "SELECT record_change(tasks, 'queued') FROM tasks; SELECT sum_up_changes(id, 100) FROM queues";
+    assert_eq!(interleave_sql([add_event, add_event, "", "SELECT events FROM totals"]).await, ["3"]);
+}
+
+#[tokio::test]
+async fn a_sequence_that_has_caught_up_is_not_set_back() {
+    let steps = [
+        "SELECT setval('numbers', 1, false), lock_named('numbers')",
+        "SELECT catch_up_numbers()",
+        "SELECT setval('numbers', 5000000000)",
+        "SELECT last_value FROM numbers",
+    ];
+    assert_eq!(interleave_sql(steps).await, ["5000000000"]);
+}
+
+/// The server ends any session that holds a transaction open for half of this round trip.
+#[tokio::test]
+async fn a_distant_worker_holds_no_transaction_open_across_the_network() {
+    let (server, admin) = own_server(&[]);
+    admin.run("ALTER USER jobs SET idle_in_transaction_session_timeout = '40ms'");
+    let proxy = Proxy::to(server.port()).await.unwrap();
+    proxy.set(Fault::Delay(Duration::from_millis(40)));
+    let client = dtq::Client::connect(&format!("postgres://jobs@127.0.0.1:{}/postgres", proxy.port())).unwrap();
+    client.store().enqueue(KINDS.iter().zip(0..).map(|((_, like), n)| like(n).build()).collect()).await.unwrap();
+    let deliveries = client.store().claim(claim_request(10)).await.unwrap().deliveries;
+    let succeed = |delivery| Settlement { delivery, transition: Transition::Succeeded { result: None } };
+    assert_eq!(client.store().settle(deliveries.into_iter().map(succeed).collect()).await.unwrap().len(), KINDS.len());
+    assert!(!server.log().contains("idle-in-transaction"), "{}", server.log());
 }
