@@ -81,12 +81,14 @@ impl PostgresSchema {
         SHARED.server.port()
     }
 
+    /// Returns the port that the store connects to, which is that of the pooler if there is one.
+    pub fn store_port(&self) -> u16 {
+        SHARED.pooler.as_ref().map_or(self.port(), PgBouncer::port)
+    }
+
     /// Returns the URL of the store.
     pub fn url(&self) -> String {
-        match &SHARED.pooler {
-            Some(pooler) => self.url_at(pooler.port()) + "&poll_interval=50ms",
-            None => self.url_at(self.port()),
-        }
+        self.url_at(self.store_port()) + if SHARED.pooler.is_some() { "&poll_interval=50ms" } else { "" }
     }
 
     /// The same with another port, such as that of a proxy. The application name identifies the store's connections.

@@ -34,7 +34,7 @@ impl Server for Postgres {
     }
 
     fn port(&self) -> u16 {
-        self.schema.port()
+        self.schema.store_port()
     }
 
     fn connect(&self, port: u16, calls: Arc<CallCounts>) -> Client {
