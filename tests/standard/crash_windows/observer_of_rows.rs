@@ -24,7 +24,7 @@ const LOOK_ON_POSTGRES: &str = "SELECT * FROM (
             count(*) FILTER (WHERE status = 'succeeded' AND encode(payload, 'escape')::int % 4 = 0), coalesce(sum(cardinality(failures)), 0),
             (SELECT sum(events) FROM totals) + (SELECT count(event) FROM changes, unnest(subjects))
         FROM tasks) AS counted,
-    jsonb_to_record(jsonb_build_object('retrying', 0, 'dead_lettered', 0) || counts_of(1))
+    jsonb_to_record(jsonb_build_object('retrying', 0, 'dead_lettered', 0) || (SELECT counts_of(queues) FROM queues))
         AS (queued int, running int, retrying int, succeeded int, dead_lettered int)";
 
 /// Reads once. Returns the number of running tasks, and of tasks that ended or wait for a retry.
