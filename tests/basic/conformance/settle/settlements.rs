@@ -152,6 +152,14 @@ async fn the_same_settlement_twice_in_one_batch_is_applied_once(w: &World) {
     assert_eq!(events, [EventKind::Queued, EventKind::Started, EventKind::Succeeded]);
 }
 
+async fn the_first_settlement_of_a_lease_in_one_batch_wins(w: &World) {
+    let delivery = w.running(task("a")).await;
+    let settlements = [Transition::Release, Transition::Succeeded { result: None }]
+        .map(|transition| Settlement { delivery: delivery.clone(), transition });
+    let answers = w.store().settle(settlements.into()).await.unwrap();
+    assert_eq!(answers, [SettleOutcome::Applied(Status::Queued), SettleOutcome::Stale]);
+}
+
 async fn a_record_is_kept_for_its_retention_and_no_longer(w: &World) {
     let delivery = w.running(task("a")).await;
     w.succeed(&delivery).await;
@@ -193,6 +201,7 @@ on_all_stores! {
     answers_stand_in_the_order_of_the_settlements_across_queues,
     no_settlements_get_no_answers,
     the_same_settlement_twice_in_one_batch_is_applied_once,
+    the_first_settlement_of_a_lease_in_one_batch_wins,
     a_record_is_kept_for_its_retention_and_no_longer,
     retention_begins_at_the_end,
     a_forgotten_task_settles_as_stale_at_most_and_stays_forgotten,

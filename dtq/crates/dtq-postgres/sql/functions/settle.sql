@@ -158,7 +158,10 @@ BEGIN
     IF _locks THEN
         _queue := lock_queue(_queue.id);
     END IF;
-    _done := settle_successes(_queue.id, _settlements, _results, _locks);
+    -- A success must not overtake an earlier settlement of its task.
+    IF (_request -> 'has_repeats')::boolean IS NOT TRUE THEN
+        _done := settle_successes(_queue.id, _settlements, _results, _locks);
+    END IF;
     IF cardinality(_done) = cardinality(_results) THEN
         _statuses := array_fill('succeeded'::status, ARRAY[cardinality(_done)]);
     ELSE

@@ -1,5 +1,7 @@
 //! The client's side of settle.sql.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use dtq_core::store::{Result, SettleOutcome, Settlement, Suspension, Transition};
 use dtq_core::types::{ErrorKind, Failure, QueueName, Status, Timestamp};
@@ -31,7 +33,9 @@ impl PostgresStore {
         locks: bool,
     ) -> Result<Vec<Option<Status>>> {
         let settlements: Value = batch.iter().copied().map(settlement_json).collect();
-        self.call("settle", object! { "locks": locks, "settlements": settlements })
+        let tasks: HashSet<_> = batch.iter().map(|settlement| &settlement.delivery.lease.task_id).collect();
+        let has_repeats = tasks.len() < batch.len();
+        self.call("settle", object! { "locks": locks, "has_repeats": has_repeats, "settlements": settlements })
             .in_queue(queue)
             .attach(batch.iter().copied().map(result_of))
             .send()
