@@ -36,7 +36,7 @@ pub(super) struct Task {
     pub(super) failed_at: Ticks,
     /// When it was last reclaimed.
     pub(super) lost_at: Ticks,
-    /// True while it runs after it was reclaimed, or waits for that as a resumption.
+    /// True while it runs after it was reclaimed, or waits for that as a suspect or a resumption.
     pub(super) reclaimed: bool,
     /// True while it waits as a suspect.
     pub(super) suspect: bool,

@@ -113,7 +113,9 @@ impl Model {
             End::Release => {
                 self.change(number, Status::Queued);
                 self.becomes_ready(number);
-                self.task(number).suspect = self.grants[grant].suspect;
+                let is_suspect = self.grants[grant].suspect;
+                let task = self.task(number);
+                (task.suspect, task.reclaimed) = (is_suspect, is_suspect);
                 self.event(number, EventKind::Released);
                 Status::Queued
             }
