@@ -150,11 +150,11 @@ async fn a_worker_that_freezes_during_a_claim_holds_no_lock() {
     let w = World::postgres().await;
     w.enqueue(task("quick").group("a").payload(vec![b' '; 8 << 20])).await;
     let [blocker, observer] = [(); 2].map(|()| w.schema().unwrap().session());
-    blocker.run("BEGIN; SELECT FROM tasks FOR UPDATE");
+    let holder = blocker.run("BEGIN; SELECT pg_backend_pid() FROM tasks FOR UPDATE").remove(0);
     let worker = Program::start(Program::command(&[]).env("DTQ_URL", format!("{}&response_timeout=60s", w.place())));
-    let blocked =
-        "SELECT pid FROM pg_stat_activity WHERE application_name = current_schema AND wait_event = 'transactionid'";
-    eventually("its claim waits", async || observer.run(blocked).pop()).await;
+    // The first calls of a worker can also wait for each other.
+    let blocked = format!("SELECT pid FROM pg_stat_activity WHERE {holder} = ANY (pg_blocking_pids(pid))");
+    eventually("its claim waits", async || observer.run(&blocked).pop()).await;
     worker.signal("STOP");
     blocker.run("COMMIT");
 
