@@ -18,7 +18,14 @@ const OWN_LASTING_TABLES: &[&str] =
 pub(crate) struct Postgres {
     session: SqlSession,
     schema: PostgresSchema,
+    /// Its steps only wake the waiting workers. The server has the time.
     clock: ManualClock,
+}
+
+impl Postgres {
+    fn step_server_clock(&self, millis: i128) {
+        self.session.run(&format!("SELECT setval('clock_offset', last_value + {millis}) FROM clock_offset"));
+    }
 }
 
 impl Server for Postgres {
@@ -29,6 +36,14 @@ impl Server for Postgres {
         session.run(
             "CREATE OR REPLACE FUNCTION needs_bounds(_queue queues) RETURNS boolean RETURN random() < 0.9;
              CREATE OR REPLACE FUNCTION events_between_marks() RETURNS int IMMUTABLE RETURN 1",
+        );
+        // Calls overtake each other, so with a time from each client, the holders of a lock would see it run backwards.
+        session.run(
+            "CREATE SEQUENCE IF NOT EXISTS clock_offset MINVALUE -1000000000000;
+             SELECT setval('clock_offset', 0);
+             GRANT SELECT ON clock_offset TO PUBLIC;
+             CREATE OR REPLACE FUNCTION clock() RETURNS timestamptz
+             RETURN date_bin('1 ms', clock_timestamp(), 'epoch') + millis(pg_sequence_last_value('clock_offset'))",
         );
         Self { session, schema, clock: ManualClock::running() }
     }
@@ -52,18 +67,19 @@ impl Server for Postgres {
     }
 
     fn advance(&self, by: Duration) {
+        self.step_server_clock(by.as_millis().cast_signed());
         self.clock.advance(by);
     }
 
     fn set_back(&self, by: Duration) {
+        self.step_server_clock(-by.as_millis().cast_signed());
         self.clock.set(self.clock.now().minus(by));
     }
 
     fn revision(&self) -> Option<String> {
-        let now = self.clock.now().as_millis();
-        let row_versions = self.session.run(&format!(
-            "SELECT concat(xmin, ctid, delete_at > from_millis({now})) FROM tasks UNION ALL SELECT concat(xmin, ctid) FROM workflows"
-        ));
+        let row_versions = self.session.run(
+            "SELECT concat(xmin, ctid, delete_at > clock()) FROM tasks UNION ALL SELECT concat(xmin, ctid) FROM workflows"
+        );
         Some(row_versions.join(" "))
     }
 
