@@ -33,7 +33,8 @@ BEGIN
         SELECT EXISTS (
             SELECT FROM leased_task(own) AS task JOIN queues ON queues.id = task.queue, limits_of(task.queue, task.name) AS limits
             WHERE queues.pause IS NULL AND queues.concurrency IS DISTINCT FROM 0 AND task.cancel_reason IS NULL AND NOT has_expired(task)
-              AND NOT (name_gate(limits)).is_stopped AND (task.group_name = '' OR NOT (group_gate(limits, task.group_name)).is_stopped))
+              AND NOT (name_gate(queues, limits)).is_stopped
+              AND (task.group_name = '' OR NOT (group_gate(queues, limits, task.group_name)).is_stopped))
         FROM jsonb_populate_recordset(NULL::lease, _leases) AS own));
 END $$;
 

@@ -42,9 +42,10 @@ CREATE FUNCTION queue_with_id(_id int) RETURNS SETOF queues LANGUAGE sql STABLE 
     SELECT * FROM queues WHERE id BETWEEN _id AND _id ORDER BY id DESC LIMIT 1
 $$;
 
-CREATE FUNCTION generation_of(_queue int) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+-- The same as a value, for callers that have only the id.
+CREATE FUNCTION read_queue(_id int, OUT _queue queues) LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    RETURN generation FROM queue_with_id(_queue);
+    SELECT * INTO _queue FROM queue_with_id(_id);
 END $$;
 
 CREATE FUNCTION drop_bounds(_id int, OUT _queue queues) LANGUAGE plpgsql AS $$
@@ -53,8 +54,19 @@ BEGIN
     WHERE id = _id RETURNING * INTO _queue;
 END $$;
 
--- Returns true if the clock was set back, so that a transition could write below a bound.
-CREATE FUNCTION has_future_bounds(_queue queues) RETURNS boolean RETURN (_queue.mark).at > clock() + interval '1 s';
+-- How far the clock may be set back without harm to the bounds.
+CREATE FUNCTION clock_margin() RETURNS interval IMMUTABLE RETURN interval '1 s';
+
+-- Returns true if the clock was set back further, so that a transition could write below a bound.
+CREATE FUNCTION has_future_bounds(_queue queues) RETURNS boolean RETURN (_queue.mark).at > clock() + clock_margin();
+
+-- Whoever takes the lock of a queue calls this.
+CREATE FUNCTION drop_future_bounds(_queue queues) RETURNS queues
+RETURN CASE WHEN has_future_bounds(_queue) THEN drop_bounds(_queue.id) ELSE _queue END;
+
+-- Returns the `timer_at` of a task. An expiry in the past would be below the bound, so that timer fires at `_earliest`.
+CREATE FUNCTION timer_of(_due_at timestamptz, _expires_at timestamptz, _earliest timestamptz) RETURNS timestamptz IMMUTABLE
+RETURN least(_due_at, timestamptz_larger(_expires_at, _earliest));
 
 -- Returns the other calls that may write without the lock of their queue. `dispatch` marks them with a table lock that blocks nothing.
 CREATE FUNCTION running_calls() RETURNS text[]
@@ -106,7 +118,7 @@ CREATE FUNCTION next_generation(_queue queues, _events bigint) RETURNS bigint LA
 DECLARE
     _max_turns constant bigint := least((_events - _queue.generation) / 16, 20000);
 BEGIN
-    IF _max_turns < 1 OR EXISTS (SELECT FROM turns_of(_queue.id) OFFSET greatest(_max_turns, 0)) THEN
+    IF _max_turns < 1 OR EXISTS (SELECT FROM turns_of(_queue) OFFSET greatest(_max_turns, 0)) THEN
         RETURN _queue.generation;
     END IF;
     UPDATE turns SET generation = _events WHERE (queue, generation) = (_queue.id, _queue.generation);
@@ -137,8 +149,7 @@ BEGIN
     ELSIF _last.at IS NOT NULL THEN
         _queue.min_positions := first_positions(_queue);
         _queue.min_by_name := first_positions_by_name(_queue);
-        -- The margin is that of `has_future_bounds`.
-        _queue.min_time := first_time(_queue, least(_last.at, _mark.at) - interval '1 s');
+        _queue.min_time := first_time(_queue, least(_last.at, _mark.at) - clock_margin());
         _queue.min_change := least(_last.number, (SELECT number FROM pending_changes(_queue) ORDER BY number LIMIT 1));
         _queue.generation := next_generation(_queue, _mark.events);
     END IF;

@@ -51,7 +51,7 @@ CREATE FUNCTION sum_up_changes(_queue int, _events_to_keep bigint) RETURNS boole
 DECLARE
     _max_changes constant int := 4096;
     _batch_events constant bigint := least(1024, _events_to_keep / 8 + 1);
-    _first bigint := coalesce((SELECT min_change FROM queues WHERE id = _queue), 0);
+    _first bigint := coalesce((SELECT min_change FROM queue_with_id(_queue)), 0);
     _changes changes[];
     _events bigint;
 BEGIN

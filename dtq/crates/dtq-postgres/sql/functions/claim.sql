@@ -75,7 +75,7 @@ BEGIN
     IF _claim.restricted <> '{}' THEN
         _claim.by_name := EXISTS (SELECT FROM unnest(_claim.restricted) AS own WHERE CASE
             WHEN _queue.min_by_name ? own THEN has_ungrouped_with_name(_queue, own)
-            ELSE (SELECT true FROM tasks WHERE queue = _queue.id AND status = 'queued' AND group_name = '' AND name = own AND level >= 0 LIMIT 1) END);
+            ELSE (SELECT true FROM queued_with_name(_queue.id, own) LIMIT 1) END);
     END IF;
 END $$;
 
@@ -133,7 +133,7 @@ BEGIN
     _report.has_suspects := has_suspects(_queue);
     IF _report.has_suspects AND _claim.accepts_suspect AND _claim.slots > 0 THEN
         SELECT * INTO _suspect, _suspect_at FROM next_suspect(_claim, _queue);
-        _claim := start_candidates(_claim, _suspect, 1);
+        _claim := start_candidates(_claim, _queue, _suspect, 1);
         _report.has_suspects := has_suspects(_queue);
     END IF;
     _claim := start_in_order(_claim, _queue);
@@ -235,7 +235,7 @@ BEGIN
 END $$;
 
 -- Returns when a claim that skips some names has work. `_with_checks` adds the checks for lost tasks and suspects.
-CREATE FUNCTION next_work_in(_queue queues, _unknown text[], _with_checks boolean) RETURNS timestamptz LANGUAGE plpgsql AS $$
+CREATE FUNCTION next_work_in(_queue queues, _unknown text[], _with_checks boolean) RETURNS timestamptz LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _next timestamptz := (SELECT min(_start_at) FROM start_times(_queue) WHERE _name <> ALL (_unknown));
     _gate gate;

@@ -50,9 +50,7 @@ BEGIN
         RETURN true;
     END IF;
 
-    IF has_future_bounds(_locked) THEN
-        _locked := drop_bounds(_queue);
-    END IF;
+    _locked := drop_future_bounds(_locked);
     PERFORM update_bounds(_locked);
 
     _ids := ARRAY(SELECT id FROM expired_records(_locked, _now, _max_rows) LIMIT _max_rows);
@@ -90,10 +88,22 @@ BEGIN
     RETURN _is_done;
 END $$;
 
-CREATE FUNCTION clean_up_after(_queue int, _pause interval, _events_to_keep bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION cleanup_time(_queue int) RETURNS timestamptz LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN is_within(_pause, (SELECT cleaned_at FROM cleanups WHERE queue = _queue)) OR clean_up(_queue, _events_to_keep);
+    RETURN cleaned_at FROM cleanups WHERE queue = _queue;
 END $$;
+
+-- Cleans up if a pause has passed since the last time. `_known` is from the start of the call, and usually saves reading that again.
+CREATE FUNCTION clean_up_after(_pause interval, _queue int, _known timestamptz, _events_to_keep bigint) RETURNS boolean
+RETURN is_within(_pause, _known) OR is_within(_pause, cleanup_time(_queue)) OR clean_up(_queue, _events_to_keep);
+
+-- Each claim begins with a cleanup if one is due. But a queue may have no worker, or claims may always find it locked, so some calls
+-- also end with one. Returns their pause, or NULL for other calls. A depth limit reads all changes that are not summed up.
+CREATE FUNCTION late_cleanup_pause(_operation text, _queue queues) RETURNS interval
+RETURN CASE WHEN NOT (_operation IN ('enqueue', 'relay') OR _operation = 'claim' AND own_queue() IS NOT NULL) THEN NULL
+            WHEN _queue.max_depth IS NOT NULL THEN interval '200 ms'
+            WHEN _operation = 'claim' THEN interval '2 s'
+            ELSE interval '5 s' END;
 
 CREATE FUNCTION prunable_bytes_of(_queue queues) RETURNS bigint RETURN coalesce((counts_of(_queue) -> 'prunable_bytes')::bigint, 0);
 
@@ -129,8 +139,8 @@ BEGIN
     IF _before <= _keep THEN
         RETURN json_build_object('tasks', 0, 'freed_bytes', 0, 'kept_bytes', greatest(_before, 0));
     END IF;
-    -- This may have to pass many dead entries, so it comes before the lock. An operator's request always sees all records.
-    _first := CASE WHEN _request ? 'audit' THEN '-infinity' ELSE first_to_prune(_queue) END;
+    -- This may have to pass many dead entries, so it comes before the lock.
+    _first := CASE WHEN _request -> 'sees_all' = 'true' THEN '-infinity' ELSE first_to_prune(_queue) END;
     _queue := lock_queue(_queue.id);
     _now := clock();
     _before := prunable_bytes_of(_queue);

@@ -21,7 +21,7 @@ BEGIN
 
     UPDATE tasks
     SET (waiting_since, due_at, timer_at) = (
-        SELECT _now, due, least(due, timestamptz_larger(expires_at, _now))
+        SELECT _now, due, timer_of(due, expires_at, _now)
         FROM from_millis(to_millis(_now) + to_millis(due_at) - to_millis(waiting_since)) AS due)
     WHERE id = ANY (ARRAY(SELECT id FROM tasks WHERE queue = _queue AND status < 'queued' AND timer_at > _now AND due_at < 'infinity'
                           AND waiting_since > _now AND NOT due_is_absolute LIMIT _max_delays));

@@ -40,7 +40,7 @@ BEGIN
             idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, due_is_absolute)
         SELECT id, _queue.id, concat(_queue.name, ':', priority, '-', to_millis(_now), '-', id),
                CASE WHEN _wait THEN 'waiting' WHEN due_at IS NULL THEN 'queued' ELSE 'delayed'::status END,
-               _now, _now, due_at, expires_at, least(due_at, timestamptz_larger(expires_at, _now)),
+               _now, _now, due_at, expires_at, timer_of(due_at, expires_at, _now),
                CASE WHEN due_at IS NULL THEN level_of(priority) END, CASE WHEN due_at IS NULL THEN id END,
                coalesce(group_name, ''), (group_name <> '') IS TRUE, has_secrets IS TRUE, is_step IS TRUE,
                name, names, priority, metadata, on_failure, payload, payload_hash,

@@ -20,6 +20,7 @@ DECLARE
     _found record;
     _cleaned_at timestamptz;
     _pause interval;
+    _is_clean boolean;
     _reply reply;
 BEGIN
     PERFORM set_config('lock_timeout', _lock_timeout_ms::text, true),
@@ -28,8 +29,7 @@ BEGIN
         SELECT queues, cleaned_at, cleaned_number INTO _found FROM queues LEFT JOIN cleanups ON queue = id WHERE name = _name;
         _queue := _found.queues;
         _cleaned_at := _found.cleaned_at;
-        -- A recent cleanup shows that the sequence is not behind, which saves a busy queue the search.
-        IF (is_within('5 s', _cleaned_at) AND _found.cleaned_number <= pg_sequence_last_value('numbers')) IS NOT TRUE THEN
+        IF numbers_may_lag(_cleaned_at, _found.cleaned_number) THEN
             PERFORM catch_up_numbers(greatest(_found.cleaned_number, (_queue.mark).number));
         END IF;
         IF _queue.id IS NULL AND (_operation IN ('enqueue', 'change_queue') OR _operation = 'relay' AND _request @? '$[*].call'
@@ -51,7 +51,9 @@ BEGIN
     CASE _operation
         WHEN 'enqueue' THEN _reply.body := enqueue(_queue, _request, _attachments);
         WHEN 'settle' THEN _reply.body := settle(_queue, _request, _attachments);
-        WHEN 'claim' THEN _reply := claim(_queue, _request, is_within('1 s', _cleaned_at) OR clean_up(_queue.id, _events_to_keep));
+        WHEN 'claim' THEN
+            _is_clean := clean_up_after('1 s', _queue.id, _cleaned_at, _events_to_keep);
+            _reply := claim(_queue, _request, _is_clean);
         WHEN 'claim_resumptions' THEN _reply := claim_resumptions(_queue, _request, _events_to_keep);
         WHEN 'next_work' THEN _reply.body := next_work(_request);
         WHEN 'renew' THEN _reply.body := renew(_request);
@@ -94,7 +96,7 @@ BEGIN
         WHEN 'act' THEN _reply.body := act(_queue.id, _request, _attachments[1]);
         WHEN 'change_queue' THEN _reply.body := to_json(change_queue(lock_queue(_queue.id), _request));
         WHEN 'release_held_groups' THEN _reply.body := to_json(release_held_groups(lock_queue(_queue.id)));
-        WHEN 'limits' THEN _reply.body := describe_limits(_queue);
+        WHEN 'limits' THEN _reply.body := describe_limits(_queue.id);
         WHEN 'group_overrides' THEN _reply.body := read_overrides(_queue.id, _request);
         WHEN 'prune' THEN _reply.body := prune(_queue, _request);
         WHEN 'counts' THEN _reply.body := counts_of(_queue);
@@ -115,12 +117,9 @@ BEGIN
         WHEN 'now' THEN _reply.body := to_json(to_millis(clock()));
     END CASE;
 
-    -- The queue may have no worker, or claims may always find it locked. A depth limit reads all changes that are not summed up.
-    IF _operation IN ('enqueue', 'relay') OR _operation = 'claim' AND own_queue() IS NOT NULL THEN
-        _pause := CASE WHEN _queue.max_depth IS NOT NULL THEN interval '200 ms' WHEN _operation = 'claim' THEN '2 s' ELSE '5 s' END;
-        IF NOT is_within(_pause, _cleaned_at) THEN
-            PERFORM clean_up_after(_queue.id, _pause, _events_to_keep);
-        END IF;
+    _pause := late_cleanup_pause(_operation, _queue);
+    IF _pause IS NOT NULL THEN
+        _is_clean := clean_up_after(_pause, _queue.id, _cleaned_at, _events_to_keep);
     END IF;
     IF current_setting('dtq.lacks_lock', true) = 'on' THEN
         _locks := _locks || _queue.id || noted('dtq.other_queues');

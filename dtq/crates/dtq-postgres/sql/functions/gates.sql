@@ -80,14 +80,13 @@ BEGIN
     _limits.counted_as := coalesce(_limits.counted_as, _name);
 END $$;
 
-CREATE FUNCTION name_gate(_limits limits) RETURNS gate LANGUAGE plpgsql AS $$
+CREATE FUNCTION name_gate(_queue queues, _limits limits) RETURNS gate LANGUAGE plpgsql AS $$
 DECLARE
     _running bigint;
 BEGIN
     IF _limits.concurrency IS NOT NULL THEN
         SELECT count(*) INTO _running FROM unnest(_limits.names) AS own, LATERAL (
-            SELECT FROM tasks WHERE queue = _limits.queue AND name = own AND NOT is_resumption
-              AND lease_until >= (SELECT min_time FROM queue_with_id(_limits.queue)) OFFSET 0) AS running;
+            SELECT FROM running_tasks(_queue) WHERE name = own AND NOT is_resumption OFFSET 0) AS running;
     END IF;
     RETURN gate_of(_limits.concurrency, _running, _limits.rate, _limits.rate_used_to, _limits.held_until);
 END $$;
@@ -96,7 +95,7 @@ END $$;
 CREATE FUNCTION override_for(_overrides jsonb, _names text[]) RETURNS jsonb IMMUTABLE
 RETURN (SELECT _overrides -> name FROM unnest(_names || ''::text) AS name WHERE _overrides ? name LIMIT 1);
 
-CREATE FUNCTION group_gate(_limits limits, _group text) RETURNS gate LANGUAGE plpgsql AS $$
+CREATE FUNCTION group_gate(_queue queues, _limits limits, _group text) RETURNS gate LANGUAGE plpgsql AS $$
 DECLARE
     _concurrency bigint := _limits.declared ->> 'group_concurrency';
     _rate jsonb := _limits.declared -> 'group_rate';
@@ -117,7 +116,7 @@ BEGIN
     IF _concurrency IS NOT NULL THEN
         SELECT count(*) INTO _running FROM tasks
         WHERE queue = _limits.queue AND status = 'running' AND has_group AND NOT is_resumption AND group_name = _group AND name = ANY (_limits.names)
-          AND coalesce(lease_until, 'infinity') >= (SELECT min_time FROM queue_with_id(_limits.queue));
+          AND coalesce(lease_until, 'infinity') >= _queue.min_time;
     END IF;
     SELECT max(rate_used_to) AS rate_used_to, max(held_until) AS held_until INTO _state
     FROM group_states WHERE queue = _limits.queue AND group_name = _group AND name = ANY (_limits.names);
@@ -148,7 +147,7 @@ BEGIN
         PERFORM rules_changed(_task.queue);
     ELSE
         -- After that time, its tasks start at the even rate.
-        _gate := group_gate(_limits, _task.group_name);
+        _gate := group_gate(read_queue(_task.queue), _limits, _task.group_name);
         PERFORM set_group_state(_limits, _task.group_name, greatest(_until, nullif(_gate.start_at, 'infinity')) + time_of_burst(_gate.rate), _until);
         PERFORM recheck_turns(_task.queue, _task.group_name);
     END IF;

@@ -108,10 +108,10 @@ BEGIN
 END $$;
 
 -- Here and below, a list has `QueuedGroup::LISTED` entries, and a count stops at 100,000.
-CREATE FUNCTION describe_name(_limits limits) RETURNS json LANGUAGE plpgsql AS $$
+CREATE FUNCTION describe_name(_queue queues, _limits limits) RETURNS json LANGUAGE plpgsql STABLE AS $$
 DECLARE
     _now timestamptz := clock();
-    _gate gate := name_gate(_limits);
+    _gate gate := name_gate(_queue, _limits);
     -- An unused rate delays no task.
     _room bigint := CASE WHEN _gate.is_stopped OR _limits.rate_used_to >= _now + interval '1 ms' THEN _gate.room
                          ELSE int8larger(_limits.concurrency - _gate.running, 0) END;
@@ -119,14 +119,14 @@ BEGIN
     RETURN (
         WITH groups AS (
             SELECT group_name, sum(queued) AS queued
-            FROM (SELECT * FROM turns_of(_limits.queue) WHERE name = _limits.name LIMIT 100000) AS counted GROUP BY group_name
+            FROM (SELECT * FROM turns_of(_queue) WHERE name = _limits.name LIMIT 100000) AS counted GROUP BY group_name
         )
         SELECT json_build_object(
             'name', _limits.name, 'declared', coalesce(_limits.declared, '{}'), 'overrides', coalesce(_limits.overrides, '{}'),
             'held_until', CASE WHEN _limits.held_until > _now THEN to_millis(_limits.held_until) END,
             'running', coalesce(_gate.running, 0),
-            'throttled', (SELECT count(*) FROM (SELECT FROM tasks WHERE queue = _limits.queue AND status = 'queued' AND group_name = ''
-                                                AND name = _limits.name AND level >= 0 AND _room IS NOT NULL OFFSET _room LIMIT 100000) AS counted),
+            'throttled', (SELECT count(*) FROM (SELECT FROM queued_with_name(_queue.id, _limits.name)
+                                                WHERE _room IS NOT NULL OFFSET _room LIMIT 100000) AS counted),
             'queued_groups', (SELECT count(*) FROM groups),
             'busiest_groups', ARRAY(
                 SELECT json_build_object('group', group_name, 'queued', queued, 'held_until', (
@@ -135,13 +135,15 @@ BEGIN
                 FROM (SELECT * FROM groups ORDER BY queued DESC, group_name DESC LIMIT 20) AS busiest)));
 END $$;
 
-CREATE FUNCTION describe_limits(_queue queues) RETURNS json LANGUAGE plpgsql AS $$
+CREATE FUNCTION describe_limits(_id int) RETURNS json LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    _queue queues := read_queue(_id);
 BEGIN
     RETURN (
         WITH names AS (
             SELECT name FROM limits
             WHERE queue = _queue.id AND ((declared - 'batch_size') || overrides <> '{}' OR held_until > clock())
-            UNION SELECT name FROM (SELECT name FROM turns_of(_queue.id) LIMIT 100000) AS counted
+            UNION SELECT name FROM (SELECT name FROM turns_of(_queue) LIMIT 100000) AS counted
         ), overridden AS (
             SELECT * FROM group_overrides WHERE queue = _queue.id
         ), holders AS (
@@ -151,12 +153,12 @@ BEGIN
         )
         SELECT json_build_object(
             'pause', _queue.pause, 'declared', _queue.declared, 'effective', _queue.declared || _queue.overrides, 'counts', counts_of(_queue),
-            'tasks', ARRAY(SELECT describe_name(limits_of(_queue.id, name)) FROM names ORDER BY name),
+            'tasks', ARRAY(SELECT describe_name(_queue, limits_of(_queue.id, name)) FROM names ORDER BY name),
             'overridden_group_count', (SELECT count(*) FROM overridden),
             'paused_group_count', (SELECT count(pause) FROM overridden),
             'paused_groups', ARRAY(
                 SELECT json_build_object('group', group_name, 'pause', pause, 'queued', (
-                    SELECT coalesce(sum(queued), 0) FROM turns_of(_queue.id) WHERE group_name = paused.group_name))
+                    SELECT coalesce(sum(queued), 0) FROM turns_of(_queue) WHERE group_name = paused.group_name))
                 FROM (SELECT * FROM overridden WHERE pause IS NOT NULL ORDER BY pause -> 'since', group_name LIMIT 20) AS paused),
             'held_group_count', (SELECT count(*) FROM holders),
             'held_groups', ARRAY(

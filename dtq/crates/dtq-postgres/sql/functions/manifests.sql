@@ -61,7 +61,7 @@ BEGIN
     ON CONFLICT (queue, name) DO UPDATE SET declared = excluded.declared, counted_as = excluded.counted_as;
     IF FOUND THEN
         PERFORM link_aliases(_queue), rules_changed(_queue);
-        UPDATE queues SET recheck_after = '' WHERE id = _queue AND EXISTS (SELECT FROM turns_of(_queue));
+        UPDATE queues SET recheck_after = '' WHERE id = _queue AND EXISTS (SELECT FROM turns_of(queues));
     END IF;
     RETURN _queue;
 END $$;

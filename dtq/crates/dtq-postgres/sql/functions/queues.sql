@@ -17,9 +17,7 @@ CREATE FUNCTION lock_queue(_id int, OUT _queue queues) LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM unlock_early(), set_config('dtq.queue', _id::text, true);
     SELECT * INTO _queue FROM queues WHERE id = _id FOR NO KEY UPDATE;
-    IF has_future_bounds(_queue) THEN
-        _queue := drop_bounds(_id);
-    END IF;
+    _queue := drop_future_bounds(_queue);
 END $$;
 
 -- Returns the queue of this call once it is locked.
@@ -34,7 +32,7 @@ BEGIN
     END IF;
     PERFORM note('dtq.other_queues', _queue);
     IF EXISTS (SELECT FROM queues WHERE id = _queue FOR NO KEY UPDATE SKIP LOCKED) OR NOT EXISTS (SELECT FROM queues WHERE id = _queue) THEN
-        PERFORM drop_bounds(id) FROM queues WHERE id = _queue AND has_future_bounds(queues);
+        PERFORM drop_future_bounds(queues) FROM queues WHERE id = _queue;
         RETURN true;
     END IF;
     PERFORM set_config('dtq.lacks_lock', 'on', true);

@@ -13,6 +13,10 @@ BEGIN
     END IF;
 END $$;
 
+-- A recent cleanup shows that the sequence is not behind, which saves a busy queue that search.
+CREATE FUNCTION numbers_may_lag(_cleaned_at timestamptz, _cleaned_number bigint) RETURNS boolean
+RETURN (is_within('5 s', _cleaned_at) AND _cleaned_number <= pg_sequence_last_value(to_regclass('numbers'))) IS NOT TRUE;
+
 -- Returns what the counts of a queue lack. Every transition changes both sides alike, so this needs no lock.
 CREATE FUNCTION count_errors(_queue int) RETURNS TABLE (name text, error numeric) LANGUAGE sql STABLE AS $$
     WITH actual AS (
@@ -47,7 +51,7 @@ RETURN EXISTS (SELECT FROM count_errors(_queue) WHERE error <> 0)
     OR NOT EXISTS (SELECT FROM claim_states JOIN cleanups USING (queue) JOIN totals USING (queue) JOIN notifications USING (queue)
                    WHERE queue = _queue)
     OR EXISTS (SELECT FROM (
-           SELECT name, group_name, level, -queued FROM turns_of(_queue)
+           SELECT name, group_name, level, -queued FROM turns_of(read_queue(_queue))
            UNION ALL SELECT name, group_name, level, 1 FROM tasks WHERE queue = _queue AND has_group AND level >= 0 AND position IS NOT NULL
        ) AS lanes (name, group_name, level, tasks) GROUP BY name, group_name, level HAVING sum(tasks) <> 0);
 

@@ -139,8 +139,8 @@ END $$;
 
 -- Returns true if a queued task waits for a limit, a hold or a pause of its group.
 CREATE FUNCTION is_blocked(_queue queues, _task tasks) RETURNS boolean
-RETURN (0 IN ((queue_gate(_queue)).room, (name_gate(limits_of(_queue.id, _task.name))).room,
-              CASE WHEN _task.group_name <> '' THEN (group_gate(limits_of(_queue.id, _task.name), _task.group_name)).room END)) IS TRUE;
+RETURN (0 IN ((queue_gate(_queue)).room, (name_gate(_queue, limits_of(_queue.id, _task.name))).room,
+              CASE WHEN _task.group_name <> '' THEN (group_gate(_queue, limits_of(_queue.id, _task.name), _task.group_name)).room END)) IS TRUE;
 
 -- Returns a `RunOutcome`. A run has an `audit` entry if it was requested by hand.
 CREATE FUNCTION run_schedule(_queue queues, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$

@@ -22,7 +22,7 @@ BEGIN
 END $$;
 
 -- A queued task, with how many tasks its name, its group and its batch had room for when it was read. Without an id, it is
--- the turn of a group whose tasks begin at `position`.
+-- the turn of a group. Either way, the rest of its lane begins at `position`.
 CREATE TYPE candidate AS (
     id bigint, name text COLLATE "C", counted_as text, group_name text COLLATE "C", level int, name_room bigint, group_room bigint,
     batch_room bigint, has_rate boolean, position bigint
@@ -45,6 +45,11 @@ $$;
 
 CREATE FUNCTION ungrouped(_queue queues, _level int, _name text) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
     SELECT * FROM queued_in_lane(_queue.id, '', _name, _level, min_position_of_name(_queue, _level, _name))
+$$;
+
+-- The same at all levels, without an order or a bound.
+CREATE FUNCTION queued_with_name(_queue int, _name text) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
+    SELECT * FROM tasks WHERE queue = _queue AND status = 'queued' AND group_name = '' AND name = _name AND level >= 0
 $$;
 
 -- Returns the levels that have queued tasks without a group, apart from suspects and resumptions.
@@ -115,28 +120,27 @@ BEGIN
 END $$;
 
 -- Counts starts towards the rates of a name and a group. Returns when the group may start the next task.
-CREATE FUNCTION use_rates(_limits limits, _group text, _starts bigint) RETURNS timestamptz LANGUAGE plpgsql AS $$
+CREATE FUNCTION use_rates(_queue queues, _limits limits, _group text, _starts bigint) RETURNS timestamptz LANGUAGE plpgsql AS $$
 DECLARE
     _gate gate;
 BEGIN
     IF _limits.rate IS NOT NULL THEN
-        _gate := name_gate(_limits);
+        _gate := name_gate(_queue, _limits);
         UPDATE limits SET rate_used_to = _gate.rate_used_to + time_of_starts(_gate.rate, _starts)
         WHERE queue = _limits.queue AND name = ANY (_limits.names);
     END IF;
-    _gate := CASE WHEN _group <> '' THEN group_gate(_limits, _group) END;
+    _gate := CASE WHEN _group <> '' THEN group_gate(_queue, _limits, _group) END;
     IF _gate.rate IS NULL THEN
         RETURN clock();
     END IF;
     PERFORM set_group_state(_limits, _group, _gate.rate_used_to + time_of_starts(_gate.rate, _starts), NULL);
-    RETURN (group_gate(_limits, _group)).start_at;
+    RETURN (group_gate(_queue, _limits, _group)).start_at;
 END $$;
 
 -- Counts tasks towards their rates, and moves their groups to the back. A worker keeps the turn if it lacks tasks for its batch.
-CREATE FUNCTION count_starts(_claim claim, _started candidate[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
+CREATE FUNCTION count_starts(_claim claim, _queue queues, _started candidate[]) RETURNS void LANGUAGE plpgsql STRICT AS $$
 DECLARE
     _now timestamptz := clock();
-    _generation bigint := generation_of(_claim.queue);
     _own record;
     _start_at timestamptz;
 BEGIN
@@ -144,20 +148,20 @@ BEGIN
                        max(position) AS last_position
                 FROM unnest(_started) WITH ORDINALITY GROUP BY name, group_name, level ORDER BY max(ordinality)
     LOOP
-        _start_at := CASE WHEN _own.has_rate THEN use_rates(limits_of(_claim.queue, _own.name), _own.group_name, _own.starts) ELSE _now END;
+        _start_at := CASE WHEN _own.has_rate THEN use_rates(_queue, limits_of(_queue.id, _own.name), _own.group_name, _own.starts) ELSE _now END;
         CONTINUE WHEN _own.group_name = '';
-        DELETE FROM turns WHERE (queue, generation, group_name, name, level) = (_claim.queue, _generation, _own.group_name, _own.name, _own.level)
+        DELETE FROM turns WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _own.group_name, _own.name, _own.level)
           AND queued <= _own.starts;
         CONTINUE WHEN FOUND;
         UPDATE turns
         SET queued = queued - _own.starts, start_at = _start_at, position = nextval('numbers'), batch_left = _own.batch_left,
             min_position = _own.last_position, batch_worker = CASE WHEN _own.batch_left > 0 AND _start_at <= clock() THEN _claim.worker END
-        WHERE (queue, generation, group_name, name, level) = (_claim.queue, _generation, _own.group_name, _own.name, _own.level);
+        WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _own.group_name, _own.name, _own.level);
     END LOOP;
 END $$;
 
 -- Starts up to `_count` candidates, as far as the limits permit them together. Ends those whose time to live is over.
-CREATE FUNCTION start_candidates(INOUT _claim claim, _candidates candidate[], _count int) LANGUAGE plpgsql AS $$
+CREATE FUNCTION start_candidates(INOUT _claim claim, _queue queues, _candidates candidate[], _count int) LANGUAGE plpgsql AS $$
 DECLARE
     _next candidate;
     _task record;
@@ -180,7 +184,7 @@ BEGIN
             PERFORM finish(lock_task(_next.id), 'expired');
             _claim.skips_left := _claim.skips_left - 1;
             -- This does not use the turn of its group, unless so many have ended that others would wait.
-            PERFORM move_to_back(limits_of(_claim.queue, _next.name), _next.group_name, _next.level) WHERE _claim.skips_left = 0;
+            PERFORM move_to_back(_queue, _next.name, _next.group_name, _next.level) WHERE _claim.skips_left = 0;
         ELSE
             _chosen := _chosen || _next;
             _ids := _ids || _next.id;
@@ -191,7 +195,7 @@ BEGIN
         END IF;
     END LOOP;
     _claim := start_tasks(_claim, _ids);
-    PERFORM count_starts(_claim, _chosen);
+    PERFORM count_starts(_claim, _queue, _chosen);
 END $$;
 
 -- Merges the first tasks of each name that may start, so that the backlog of another name costs nothing.
@@ -199,7 +203,7 @@ CREATE FUNCTION first_of_each_name(_claim claim, _queue queues, _last_level int,
 BEGIN
     RETURN ARRAY(
         SELECT (task.id, limits.name, limits.counted_as, '', task.level, gate.room, NULL, NULL, gate.rate IS NOT NULL, task.position)::candidate
-        FROM ungrouped_lanes(_queue) AS own, limits_of(_queue.id, own.name) AS limits, name_gate(limits) AS gate, LATERAL (
+        FROM ungrouped_lanes(_queue) AS own, limits_of(_queue.id, own.name) AS limits, name_gate(_queue, limits) AS gate, LATERAL (
             SELECT id, level, position FROM ungrouped(_queue, own.level, own.name) LIMIT least(_count, gate.room)) AS task
         WHERE own.level <= _last_level AND own.name <> ALL (skipped_names(_claim))
         ORDER BY task.level, task.position LIMIT _count);
@@ -207,7 +211,7 @@ END $$;
 
 -- Returns the turn of a batch that the worker can continue, or else the next turns of groups with a free permit. The latter skips
 -- few groups, because each one without a permit has a running task.
-CREATE FUNCTION next_turns(_claim claim, _level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
+CREATE FUNCTION next_turns(_claim claim, _queue queues, _level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _turns candidate[];
@@ -215,8 +219,8 @@ BEGIN
     _turns := ARRAY(
         SELECT (NULL, turn.name, limits.counted_as, turn.group_name, _level, of_name.room, of_group.room, turn.batch_left, true,
                 turn.min_position)::candidate
-        FROM (SELECT * FROM turns_of(_claim.queue) WHERE batch_worker = _claim.worker ORDER BY batch_worker) AS turn,
-             limits_of(_claim.queue, turn.name) AS limits, name_gate(limits) AS of_name, group_gate(limits, turn.group_name) AS of_group
+        FROM (SELECT * FROM turns_of(_queue) WHERE batch_worker = _claim.worker ORDER BY batch_worker) AS turn,
+             limits_of(_queue.id, turn.name) AS limits, name_gate(_queue, limits) AS of_name, group_gate(_queue, limits, turn.group_name) AS of_group
         WHERE turn.level = _level AND turn.name <> ALL (skipped_names(_claim)) AND least(of_name.room, of_group.room, 1) > 0
         LIMIT 1);
     IF _turns <> '{}' THEN
@@ -226,9 +230,9 @@ BEGIN
     RETURN ARRAY(
         SELECT (NULL, own.name, limits.counted_as, turn.group_name, _level, of_name.room, turn.room, limits.declared ->> 'batch_size',
                 coalesce(of_name.rate, turn.rate) IS NOT NULL, turn.min_position)::candidate
-        FROM rotations(_claim.queue) AS own, limits_of(_claim.queue, own.name) AS limits, name_gate(limits) AS of_name, LATERAL (
+        FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits, name_gate(_queue, limits) AS of_name, LATERAL (
             SELECT turn.*, of_group.room, of_group.rate
-            FROM rotation(_claim.queue, _level, own.name, _now) AS turn, group_gate(limits, turn.group_name) AS of_group
+            FROM rotation(_queue, _level, own.name, _now) AS turn, group_gate(_queue, limits, turn.group_name) AS of_group
             WHERE of_group.has_permit LIMIT least(_count, of_name.room)) AS turn
         WHERE own.level = _level AND own.name <> ALL (skipped_names(_claim))
         ORDER BY turn.start_at, turn.position LIMIT _count);
@@ -236,9 +240,9 @@ END $$;
 
 -- Starts one task of each of the next groups in turn. If there are more slots than groups, the rotation repeats. A group whose tasks
 -- run in batches gets one whole batch instead.
-CREATE FUNCTION start_round(INOUT _claim claim, _level int, _count int) LANGUAGE plpgsql AS $$
+CREATE FUNCTION start_round(INOUT _claim claim, _queue queues, _level int, _count int) LANGUAGE plpgsql AS $$
 DECLARE
-    _turns candidate[] := next_turns(_claim, _level, _count);
+    _turns candidate[] := next_turns(_claim, _queue, _level, _count);
     _turn candidate;
     _has_batches boolean := false;
     _share int;
@@ -250,17 +254,17 @@ BEGIN
     FOREACH _turn IN ARRAY _turns LOOP
         _has_batches := _has_batches OR _turn.batch_room IS NOT NULL;
         IF _turn.group_room = 0 THEN
-            PERFORM move_to_back(limits_of(_claim.queue, _turn.name), _turn.group_name, _level);
+            PERFORM move_to_back(_queue, _turn.name, _turn.group_name, _level);
             _claim.skips_left := _claim.skips_left - 1;
         END IF;
     END LOOP;
 
     _share := CASE WHEN _has_batches THEN 1 ELSE (_count - 1) / cardinality(_turns) + 1 END;
-    _claim := start_candidates(_claim, ARRAY(
+    _claim := start_candidates(_claim, _queue, ARRAY(
         SELECT (task.id, name, counted_as, group_name, level, name_room, group_room, batch_room, has_rate, task.position)::candidate
         FROM unnest(_turns) WITH ORDINALITY AS turn, LATERAL (
             SELECT *, row_number() OVER () AS round FROM (
-                SELECT id, position FROM queued_in_lane(_claim.queue, turn.group_name, turn.name, _level, turn.position)
+                SELECT id, position FROM queued_in_lane(_queue.id, turn.group_name, turn.name, _level, turn.position)
                 LIMIT least(coalesce(batch_room, _share), group_room, name_room, _count)) AS first) AS task
         ORDER BY CASE WHEN NOT _has_batches THEN round END, ordinality, round), _count);
 
@@ -268,8 +272,8 @@ BEGIN
     IF _claim.slots = _slots THEN
         FOREACH _turn IN ARRAY _turns LOOP
             DELETE FROM turns
-            WHERE (queue, generation, group_name, name, level) = (_claim.queue, generation_of(_claim.queue), _turn.group_name, _turn.name, _level)
-              AND NOT EXISTS (SELECT FROM queued_in_lane(_claim.queue, _turn.group_name, _turn.name, _level, _turn.position));
+            WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _turn.group_name, _turn.name, _level)
+              AND NOT EXISTS (SELECT FROM queued_in_lane(_queue.id, _turn.group_name, _turn.name, _level, _turn.position));
             _claim.skips_left := _claim.skips_left - FOUND::int;
         END LOOP;
     END IF;
@@ -285,10 +289,10 @@ BEGIN
         _before := _claim.slots + _claim.skips_left;
         _count := _claim.slots - _slots_to_leave;
         IF _of_groups THEN
-            _claim := start_round(_claim, _level, _count);
-            EXIT WHEN NOT EXISTS (SELECT FROM turns WHERE (queue, generation) = (_queue.id, _queue.generation) AND level = _level AND start_at < 'infinity');
+            _claim := start_round(_claim, _queue, _level, _count);
+            EXIT WHEN NOT EXISTS (SELECT FROM turns_of(_queue) WHERE level = _level AND start_at < 'infinity');
         ELSIF _claim.by_name THEN
-            _claim := start_candidates(_claim, first_of_each_name(_claim, _queue, _level, _count), _count);
+            _claim := start_candidates(_claim, _queue, first_of_each_name(_claim, _queue, _level, _count), _count);
         ELSE
             _claim := start_unrestricted(_claim, _queue, _level, _count);
             EXIT;
@@ -333,7 +337,7 @@ CREATE FUNCTION start_in_order(INOUT _claim claim, _queue queues) LANGUAGE plpgs
 DECLARE
     _level int;
 BEGIN
-    FOR _level IN SELECT DISTINCT level FROM rotations(_queue.id) ORDER BY level LOOP
+    FOR _level IN SELECT DISTINCT level FROM rotations(_queue) ORDER BY level LOOP
         IF has_ungrouped(_queue, _level - 1) THEN
             _claim := start_some(_claim, _queue, _level - 1, _claim.slots, _of_groups => false);
         END IF;
@@ -346,17 +350,18 @@ BEGIN
 END $$;
 
 -- Returns for each name the earliest time at which its limits let a queued task start, among those that need no permit first.
-CREATE FUNCTION start_times(_queue queues) RETURNS TABLE (_name text, _start_at timestamptz) LANGUAGE plpgsql AS $$
+CREATE FUNCTION start_times(_queue queues) RETURNS TABLE (_name text, _start_at timestamptz) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     IF NOT has_ungrouped(_queue) AND NOT has_turns(_queue) THEN
         RETURN;
     END IF;
     RETURN QUERY
-    SELECT own.name, gate.start_at FROM ungrouped_lanes(_queue) AS own, name_gate(limits_of(_queue.id, own.name)) AS gate WHERE gate.has_permit
+    SELECT own.name, gate.start_at
+    FROM (SELECT DISTINCT name FROM ungrouped_lanes(_queue)) AS own, name_gate(_queue, limits_of(_queue.id, own.name)) AS gate WHERE gate.has_permit
     UNION ALL
     SELECT own.name, greatest(gate.start_at, turn.start_at)
-    FROM rotations(_queue.id) AS own, limits_of(_queue.id, own.name) AS limits, name_gate(limits) AS gate, LATERAL (
-        SELECT turn.start_at FROM rotation(_queue.id, own.level, own.name, 'infinity') AS turn, group_gate(limits, turn.group_name) AS of_group
+    FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits, name_gate(_queue, limits) AS gate, LATERAL (
+        SELECT turn.start_at FROM rotation(_queue, own.level, own.name, 'infinity') AS turn, group_gate(_queue, limits, turn.group_name) AS of_group
         WHERE of_group.has_permit LIMIT 1) AS turn
     WHERE gate.has_permit;
 END $$;

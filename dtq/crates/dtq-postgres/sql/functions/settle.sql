@@ -141,9 +141,10 @@ CREATE FUNCTION note_free_permits(_queue queues, _settlements jsonb) RETURNS voi
 BEGIN
     -- A task that arrives while this waits for the disk must find the permit free.
     PERFORM unlock_early();
-    PERFORM note_work(_queue.id) WHERE _queue.concurrency IS NOT NULL OR EXISTS (
+    -- Without the lock, the turns may have moved since the queue was read.
+    PERFORM note_work(_queue.id) WHERE _queue.concurrency IS NOT NULL OR _queue.generation <> (SELECT generation FROM queue_with_id(_queue.id)) OR EXISTS (
         SELECT FROM jsonb_populate_recordset(NULL::settlement, _settlements) AS own, task_with_id(id_of(own.id)) AS task
-        WHERE (SELECT true FROM turns_of(_queue.id) WHERE group_name = task.group_name LIMIT 1)
+        WHERE (SELECT true FROM turns_of(_queue) WHERE group_name = task.group_name LIMIT 1)
            OR (SELECT concurrency IS NOT NULL FROM limits WHERE queue = _queue.id AND name = task.name));
 END $$;
 
@@ -159,7 +160,7 @@ BEGIN
         _queue := lock_queue(_queue.id);
     END IF;
     -- A success must not overtake an earlier settlement of its task.
-    IF (_request -> 'has_repeats')::boolean IS NOT TRUE THEN
+    IF NOT (_request -> 'has_repeats')::boolean THEN
         _done := settle_successes(_queue.id, _settlements, _results, _locks);
     END IF;
     IF cardinality(_done) = cardinality(_results) THEN

@@ -37,8 +37,8 @@ BEGIN
         _examined := _examined + 1;
         _after := _task.position;
         CONTINUE WHEN _task.name = ANY (skipped_names(_claim)) OR _claim.skips_last_chances AND _task.is_last_chance;
-        _of_name := name_gate(limits_of(_claim.queue, _task.name));
-        _of_group := CASE _task.group_name WHEN '' THEN _of_name ELSE group_gate(limits_of(_claim.queue, _task.name), _task.group_name) END;
+        _of_name := name_gate(_queue, limits_of(_claim.queue, _task.name));
+        _of_group := CASE _task.group_name WHEN '' THEN _of_name ELSE group_gate(_queue, limits_of(_claim.queue, _task.name), _task.group_name) END;
         CONTINUE WHEN NOT (_of_name.has_permit AND _of_group.has_permit);
 
         IF 0 IN (_of_name.room, _of_group.room) THEN

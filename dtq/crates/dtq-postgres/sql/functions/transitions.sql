@@ -13,7 +13,7 @@ CREATE FUNCTION save(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE tasks
     SET timer_at = CASE WHEN _task.status < 'running' AND NOT _task.is_reclaimed
-                        THEN least(_task.due_at, timestamptz_larger(_task.expires_at, least(timer_at, clock()))) END,
+                        THEN timer_of(_task.due_at, _task.expires_at, least(timer_at, clock())) END,
         status = _task.status, attempt = _task.attempt, waiting_since = _task.waiting_since, due_at = _task.due_at,
         expires_at = _task.expires_at, position = _task.position, level = _task.level, priority = _task.priority,
         lease = _task.lease, lease_until = _task.lease_until, settled_lease = _task.settled_lease, settled_as = _task.settled_as,

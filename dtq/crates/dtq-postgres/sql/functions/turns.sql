@@ -7,8 +7,9 @@
 -- Where a queued task of a group waits.
 CREATE TYPE lane AS (name text COLLATE "C", group_name text COLLATE "C", level int, position bigint);
 
-CREATE FUNCTION turns_of(_queue int) RETURNS SETOF turns LANGUAGE sql STABLE AS $$
-    SELECT * FROM turns WHERE queue = _queue AND generation = (SELECT generation FROM queue_with_id(_queue))
+-- The caller holds the lock of the queue, or has read its row in the same snapshot.
+CREATE FUNCTION turns_of(_queue queues) RETURNS SETOF turns LANGUAGE sql STABLE AS $$
+    SELECT * FROM turns WHERE (queue, generation) = (_queue.id, _queue.generation)
 $$;
 
 -- Counts a new queued task in each of these lanes.
@@ -20,7 +21,7 @@ BEGIN
     SELECT _queue, (SELECT generation FROM queue_with_id(_queue)), group_name, name, level, count(*), min(position),
            CASE WHEN (SELECT true FROM group_overrides WHERE queue = _queue AND group_name = own.group_name)
                   OR (SELECT true FROM group_states WHERE queue = _queue AND group_name = own.group_name LIMIT 1)
-                THEN (group_gate(limits_of(_queue, name), group_name)).start_at ELSE _now END
+                THEN (group_gate(read_queue(_queue), limits_of(_queue, name), group_name)).start_at ELSE _now END
     FROM unnest(_lanes) WITH ORDINALITY AS own GROUP BY group_name, name, level ORDER BY min(ordinality)
     ON CONFLICT (queue, generation, group_name, name, level) DO UPDATE
     SET queued = old.queued + excluded.queued, min_position = least(old.min_position, excluded.min_position);
@@ -29,7 +30,7 @@ END $$;
 -- For a task that leaves its lane without a start.
 CREATE FUNCTION leave_turns(_task tasks) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    _generation bigint := generation_of(_task.queue);
+    _generation bigint := (read_queue(_task.queue)).generation;
 BEGIN
     DELETE FROM turns
     WHERE (queue, generation, group_name, name, level) = (_task.queue, _generation, _task.group_name, _task.name, _task.level) AND queued = 1;
@@ -40,25 +41,27 @@ BEGIN
 END $$;
 
 -- Ends the turn of a group that has started no task.
-CREATE FUNCTION move_to_back(_limits limits, _group text, _level int) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION move_to_back(_queue queues, _name text, _group text, _level int) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    UPDATE turns SET start_at = (group_gate(_limits, _group)).start_at, position = nextval('numbers'), batch_worker = NULL
-    WHERE (queue, generation, group_name, name, level) = (_limits.queue, generation_of(_limits.queue), _group, _limits.name, _level);
+    UPDATE turns SET start_at = (group_gate(_queue, limits_of(_queue.id, _name), _group)).start_at, position = nextval('numbers'), batch_worker = NULL
+    WHERE (queue, generation, group_name, name, level) = (_queue.id, _queue.generation, _group, _name, _level);
 END $$;
 
 -- Computes again when a group may start a task. If it could and still can, it keeps its position.
-CREATE FUNCTION recheck_turns(_queue int, _group text) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION recheck_turns(_id int, _group text) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _queue queues := read_queue(_id);
 BEGIN
     UPDATE turns
     SET start_at = (SELECT CASE WHEN greatest(gate.start_at, turns.start_at) > clock() THEN gate.start_at ELSE turns.start_at END
-                    FROM group_gate(limits_of(_queue, name), _group) AS gate)
-    WHERE (queue, generation, group_name) = (_queue, generation_of(_queue), _group);
+                    FROM group_gate(_queue, limits_of(_id, name), _group) AS gate)
+    WHERE (queue, generation, group_name) = (_id, _queue.generation, _group);
 END $$;
 
 -- Does that for the next batch of groups.
 CREATE FUNCTION continue_recheck(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    _groups text[] := ARRAY(SELECT group_name FROM turns_of(_queue.id) WHERE group_name > _queue.recheck_after
+    _groups text[] := ARRAY(SELECT group_name FROM turns_of(_queue) WHERE group_name > _queue.recheck_after
                             ORDER BY group_name LIMIT batch_size());
 BEGIN
     PERFORM recheck_turns(_queue.id, unnest(_groups));
@@ -74,7 +77,7 @@ BEGIN
 END $$;
 
 -- Returns the rotations in the order of their levels. This is a loose index scan, with one lookup for each.
-CREATE FUNCTION rotations(_queue int) RETURNS TABLE (level int, name text) LANGUAGE sql STABLE AS $$
+CREATE FUNCTION rotations(_queue queues) RETURNS TABLE (level int, name text) LANGUAGE sql STABLE AS $$
     WITH RECURSIVE found (level, name) AS (
         SELECT -1, '' COLLATE "C"
         UNION ALL
@@ -85,7 +88,7 @@ CREATE FUNCTION rotations(_queue int) RETURNS TABLE (level int, name text) LANGU
     SELECT * FROM found WHERE level >= 0
 $$;
 
-CREATE FUNCTION rotation(_queue int, _level int, _name text, _until timestamptz) RETURNS SETOF turns LANGUAGE sql STABLE AS $$
+CREATE FUNCTION rotation(_queue queues, _level int, _name text, _until timestamptz) RETURNS SETOF turns LANGUAGE sql STABLE AS $$
     SELECT * FROM turns_of(_queue) WHERE (level, name) = (_level, _name) AND start_at < 'infinity' AND start_at <= _until
     ORDER BY start_at, position
 $$;

@@ -83,8 +83,12 @@ impl AdminStore for PostgresStore {
     async fn prune(&self, request: PruneRequest) -> Result<PruneReply> {
         let keep = request.keep.unwrap_or(DEFAULT_RETENTION_SIZE);
         let audit = request.actor.map(|actor| audit_json(AuditAction::Prune, &PruneRequest::description(keep), &actor));
-        let call =
-            self.call("prune", object! { "keep": bigint(keep), "min_age_ms": millis(request.min_age), "audit": audit });
+        // An operator expects an exact result, while a worker prunes again soon.
+        let sees_all = audit.is_some();
+        let call = self.call(
+            "prune",
+            object! { "keep": bigint(keep), "min_age_ms": millis(request.min_age), "sees_all": sees_all, "audit": audit },
+        );
         let Pruned { tasks, freed_bytes, kept_bytes } = call.in_queue(&request.queue).send().await?;
         Ok(PruneReply { report: PruneReport { tasks, freed_bytes, kept_bytes, _non_exhaustive: NonExhaustive }, keep })
     }

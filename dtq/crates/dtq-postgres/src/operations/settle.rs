@@ -14,7 +14,7 @@ use crate::json::{bigint, merge, millis, object};
 
 impl PostgresStore {
     pub(super) async fn settle_batch(&self, queue: &QueueName, batch: Vec<&Settlement>) -> Result<Vec<SettleOutcome>> {
-        let locks = batch.iter().copied().any(needs_lock);
+        let locks = batch.iter().copied().any(needs_lock) || has_repeats(&batch);
         let mut statuses = self.send_settlements(queue, &batch, locks).await?;
         if !locks && statuses.contains(&None) {
             // These tasks were locked, or their leases are stale.
@@ -33,9 +33,7 @@ impl PostgresStore {
         locks: bool,
     ) -> Result<Vec<Option<Status>>> {
         let settlements: Value = batch.iter().copied().map(settlement_json).collect();
-        let tasks: HashSet<_> = batch.iter().map(|settlement| &settlement.delivery.lease.task_id).collect();
-        let has_repeats = tasks.len() < batch.len();
-        self.call("settle", object! { "locks": locks, "has_repeats": has_repeats, "settlements": settlements })
+        self.call("settle", object! { "locks": locks, "has_repeats": has_repeats(batch), "settlements": settlements })
             .in_queue(queue)
             .attach(batch.iter().copied().map(result_of))
             .send()
@@ -70,6 +68,11 @@ fn settlement_json(settlement: &Settlement) -> Value {
 
 pub(super) fn result_of(settlement: &Settlement) -> Option<&Bytes> {
     if let Transition::Succeeded { result } = &settlement.transition { result.as_ref() } else { None }
+}
+
+fn has_repeats(batch: &[&Settlement]) -> bool {
+    let tasks: HashSet<_> = batch.iter().map(|settlement| &settlement.delivery.lease.task_id).collect();
+    tasks.len() < batch.len()
 }
 
 fn needs_lock(settlement: &Settlement) -> bool {
