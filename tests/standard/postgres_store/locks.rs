@@ -67,6 +67,40 @@ async fn two_claims_do_not_take_the_last_permit() {
 }
 
 #[tokio::test]
+async fn a_permit_that_becomes_free_during_a_claim_goes_to_the_highest_priority() {
+    let (server, admin) = own_server(&[]);
+    let w = World::postgres().await.through(&url_of(&server, "jobs"), dtq::PostgresOptions::default());
+    w.declare_limit("a", Some(1)).await;
+    // A claim stops after it has found that all permits are taken.
+    admin.run(
+        "ALTER FUNCTION dtq.gate_of RENAME TO real_gate_of;
+         CREATE FUNCTION dtq.gate_of(bigint, bigint, jsonb, timestamptz, timestamptz) RETURNS dtq.gate LANGUAGE sql AS $$
+             SELECT pg_advisory_xact_lock(1) WHERE $2 >= $1;
+             SELECT dtq.real_gate_of($1, $2, $3, $4, $5)
+         $$",
+    );
+
+    for groups in [[None, None], [None, Some("g")], [Some("g"), None], [Some("g"), Some("g")], [Some("g"), Some("h")]] {
+        let [urgent, other] = groups.map(|group| group.into_iter().fold(task("a"), TaskBuilder::group));
+        let running = w.running(task("a")).await;
+        let urgent = w.enqueue(urgent.priority(9)).await;
+        w.enqueue(other).await;
+
+        admin.run("SELECT pg_advisory_lock(1)");
+        let free_permit = async {
+            eventually("the claim waits", async || admin.run("SELECT pid FROM pg_locks WHERE NOT granted").pop()).await;
+            w.succeed(&running).await;
+            admin.run("SELECT pg_advisory_unlock(1)");
+        };
+        let (mut started, ()) = tokio::join!(w.claim(2), free_permit);
+        started.extend(w.claim(2).await);
+        assert_eq!(Vec::from_iter(started.iter().map(|task| &task.lease.task_id)), [&urgent], "{groups:?}");
+        w.succeed(&started[0]).await;
+        w.succeed(&w.claim_one().await).await;
+    }
+}
+
+#[tokio::test]
 async fn a_task_does_not_wait_for_one_that_ends_meanwhile() {
     let w = World::postgres().await;
     let ordered = || task("a").ordered("group", OnDeadLetter::Release);

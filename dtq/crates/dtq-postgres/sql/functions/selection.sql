@@ -7,6 +7,7 @@ CREATE TYPE claim AS (
     -- Set by the store:
     queue int, is_for_resumptions boolean, lease bigint, started bigint[], bytes_left bigint, due_schedules schedules[],
     skips_left int,     -- how many more tasks it may end, or groups it may put off
+    passed_level int,   -- up to this level, it has found no further task that may start
     restricted text[],  -- the names that have a limit or a hold, or that it may have to skip
     by_name boolean     -- true if such a name has queued tasks without a group
 );
@@ -160,6 +161,15 @@ BEGIN
     END LOOP;
 END $$;
 
+-- A limit can open during a claim, because time passes and a success needs no lock. Returns true if candidates would then use
+-- room that belongs to a task at a level that the claim has already passed.
+CREATE FUNCTION would_overtake(_claim claim, _queue queues, _candidates candidate[]) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM start_times(_queue)
+                   WHERE _level <= _claim.passed_level AND _start_at <= clock() AND _name <> ALL (skipped_names(_claim))
+                     AND (limits_of(_queue.id, _name)).counted_as IN (SELECT counted_as FROM unnest(_candidates)));
+END $$;
+
 -- Starts up to `_count` candidates, as far as the limits permit them together. Ends those whose time to live is over.
 CREATE FUNCTION start_candidates(INOUT _claim claim, _queue queues, _candidates candidate[], _count int) LANGUAGE plpgsql AS $$
 DECLARE
@@ -170,6 +180,11 @@ DECLARE
     _names text[] := '{}';
     _groups text[] := '{}';
 BEGIN
+    IF _claim.passed_level IS NOT NULL AND _candidates <> '{}' AND would_overtake(_claim, _queue, _candidates) THEN
+        -- This ends the claim, and its worker sends the next one at once.
+        _claim.skips_left := 0;
+        RETURN;
+    END IF;
     FOREACH _next IN ARRAY _candidates LOOP
         EXIT WHEN cardinality(_names) >= _count OR _claim.bytes_left <= 0 OR _claim.skips_left <= 0;
         CONTINUE WHEN _next.name = ANY (skipped_names(_claim))
@@ -198,14 +213,18 @@ BEGIN
     PERFORM count_starts(_claim, _queue, _chosen);
 END $$;
 
--- Merges the first tasks of each name that may start, so that the backlog of another name costs nothing.
+-- Merges the first tasks of each name that may start, so that the backlog of another name costs nothing. It reads each gate
+-- only once, so that all levels see the same room.
 CREATE FUNCTION first_of_each_name(_claim claim, _queue queues, _last_level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
         SELECT (task.id, limits.name, limits.counted_as, '', task.level, gate.room, NULL, NULL, gate.rate IS NOT NULL, task.position)::candidate
-        FROM ungrouped_lanes(_queue) AS own, limits_of(_queue.id, own.name) AS limits, name_gate(_queue, limits) AS gate, LATERAL (
-            SELECT id, level, position FROM ungrouped(_queue, own.level, own.name) LIMIT least(_count, gate.room)) AS task
-        WHERE own.level <= _last_level AND own.name <> ALL (skipped_names(_claim))
+        FROM (SELECT name, array_agg(level ORDER BY level) AS levels FROM ungrouped_lanes(_queue)
+              WHERE level <= _last_level AND name <> ALL (skipped_names(_claim)) GROUP BY name) AS own,
+             limits_of(_queue.id, own.name) AS limits, name_gate(_queue, limits) AS gate, LATERAL (
+            SELECT first.* FROM unnest(own.levels) AS own_level, LATERAL (
+                SELECT id, level, position FROM ungrouped(_queue, own_level, own.name) LIMIT _count) AS first
+            LIMIT least(_count, gate.room)) AS task
         ORDER BY task.level, task.position LIMIT _count);
 END $$;
 
@@ -340,9 +359,11 @@ BEGIN
     FOR _level IN SELECT DISTINCT level FROM rotations(_queue) ORDER BY level LOOP
         IF has_ungrouped(_queue, _level - 1) THEN
             _claim := start_some(_claim, _queue, _level - 1, _claim.slots, _of_groups => false);
+            _claim.passed_level := _level - 1;
         END IF;
         EXIT WHEN _claim.slots = 0 OR _claim.skips_left <= 0;
         _claim := take_turns(_claim, _queue, _level);
+        _claim.passed_level := _level;
     END LOOP;
     IF _claim.slots > 0 AND has_ungrouped(_queue) THEN
         _claim := start_some(_claim, _queue, level_of(0), _claim.slots, _of_groups => false);
@@ -350,16 +371,18 @@ BEGIN
 END $$;
 
 -- Returns for each name the earliest time at which its limits let a queued task start, among those that need no permit first.
-CREATE FUNCTION start_times(_queue queues) RETURNS TABLE (_name text, _start_at timestamptz) LANGUAGE plpgsql STABLE AS $$
+CREATE FUNCTION start_times(_queue queues) RETURNS TABLE (_name text, _level int, _start_at timestamptz) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     IF NOT has_ungrouped(_queue) AND NOT has_turns(_queue) THEN
         RETURN;
     END IF;
     RETURN QUERY
-    SELECT own.name, gate.start_at
-    FROM (SELECT DISTINCT name FROM ungrouped_lanes(_queue)) AS own, name_gate(_queue, limits_of(_queue.id, own.name)) AS gate WHERE gate.has_permit
+    SELECT own.name, own.level, gate.start_at
+    FROM (SELECT name, min(level) AS level FROM ungrouped_lanes(_queue) GROUP BY name) AS own,
+         name_gate(_queue, limits_of(_queue.id, own.name)) AS gate
+    WHERE gate.has_permit
     UNION ALL
-    SELECT own.name, greatest(gate.start_at, turn.start_at)
+    SELECT own.name, own.level, greatest(gate.start_at, turn.start_at)
     FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits, name_gate(_queue, limits) AS gate, LATERAL (
         SELECT turn.start_at FROM rotation(_queue, own.level, own.name, 'infinity') AS turn, group_gate(_queue, limits, turn.group_name) AS of_group
         WHERE of_group.has_permit LIMIT 1) AS turn
