@@ -73,6 +73,14 @@ packaging() {
 tools() {
     step "unit tests of the benchmarks"
     cargo test --locked --quiet --workspace --features standard,web --bin bench
+
+    step "a short benchmark on each store"
+    need_postgres
+    cargo build --locked --quiet --profile test --workspace --features standard,web --bin bench --example hello
+    for store in sqlite postgres redis; do
+        "${CARGO_TARGET_DIR:-target}/debug/bench" --store "$store" --phase single,batch,fleet --tasks 300
+        "${CARGO_TARGET_DIR:-target}/debug/bench" --store "$store" --profile drain --tasks 300
+    done
     step "browser, OpenAPI, deployment files and programs in other languages"
     cargo build-programs --locked
     # Each browser has several processes, so fewer tests run at once.

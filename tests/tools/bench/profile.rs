@@ -5,7 +5,6 @@
 //! hardly vary.
 
 use std::process::{Command, Stdio};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context as _, ensure};
@@ -27,18 +26,15 @@ pub(crate) enum Step {
     Drain,
 }
 
-/// The number of tasks that have not run yet.
-#[derive(Debug)]
-struct Left {
-    count: AtomicUsize,
-    none: Notify,
-}
+/// The number of tasks that have not run yet. As `#[state]`, it would be needed by the workers of every phase.
+static LEFT: AtomicUsize = AtomicUsize::new(0);
+static NONE_LEFT: Notify = Notify::const_new();
 
 #[dtq::task(queue = "profile", retention = "0s")]
-async fn profiled(#[state] left: &Arc<Left>, n: usize, padding: String) {
+async fn profiled(n: usize, padding: String) {
     let _ = (n, padding);
-    if left.count.fetch_sub(1, Ordering::AcqRel) == 1 {
-        left.none.notify_one();
+    if LEFT.fetch_sub(1, Ordering::AcqRel) == 1 {
+        NONE_LEFT.notify_one();
     }
 }
 
@@ -98,12 +94,12 @@ fn fill(args: &Args, place: &str) -> anyhow::Result<()> {
 }
 
 async fn drain(client: Client, args: &Args) -> anyhow::Result<()> {
-    let left = Arc::new(Left { count: AtomicUsize::new(args.tasks), none: Notify::new() });
+    LEFT.store(args.tasks, Ordering::Release);
     let mut app = App::new();
-    app.register::<profiled>().only_registered().state(left.clone());
+    app.register::<profiled>().only_registered();
     let config = WorkerConfig::new().concurrency(args.concurrency).queues([QueueName::new("profile")?]);
     let worker = Worker::new(client, app, config)?.start().await?;
-    left.none.notified().await;
+    NONE_LEFT.notified().await;
     ensure!(worker.stop().await.drained, "the worker was not drained");
     Ok(())
 }
