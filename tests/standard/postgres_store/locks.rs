@@ -70,7 +70,13 @@ async fn two_claims_do_not_take_the_last_permit() {
 async fn a_permit_that_becomes_free_during_a_claim_goes_to_the_highest_priority() {
     let (server, admin) = own_server(&[]);
     let w = World::postgres().await.through(&url_of(&server, "jobs"), dtq::PostgresOptions::default());
-    w.declare_limit("a", Some(1)).await;
+    w.declare_limit("by_name", Some(1)).await;
+    w.client()
+        .queue(dtq_tests::DEFAULT)
+        .group("one")
+        .set_limits(LimitChanges::new().task_concurrency("by_group", 1), "")
+        .await
+        .unwrap();
     // A claim stops after it has found that all permits are taken.
     admin.run(
         "ALTER FUNCTION dtq.gate_of RENAME TO real_gate_of;
@@ -80,10 +86,14 @@ async fn a_permit_that_becomes_free_during_a_claim_goes_to_the_highest_priority(
          $$",
     );
 
-    for groups in [[None, None], [None, Some("g")], [Some("g"), None], [Some("g"), Some("g")], [Some("g"), Some("h")]] {
-        let [urgent, other] = groups.map(|group| group.into_iter().fold(task("a"), TaskBuilder::group));
-        let running = w.running(task("a")).await;
+    let (one, another) = (Some("one"), Some("another"));
+    let by_name =
+        [[None, None], [None, one], [one, None], [one, one], [one, another]].map(|groups| ("by_name", groups));
+    for (name, groups) in by_name.into_iter().chain([("by_group", [one, one])]) {
+        let [urgent, other] = groups.map(|group| group.into_iter().fold(task(name), TaskBuilder::group));
+        let running = w.running(urgent.clone()).await;
         let urgent = w.enqueue(urgent.priority(9)).await;
+        let unrelated = w.enqueue(task("free").priority(0)).await;
         w.enqueue(other).await;
 
         admin.run("SELECT pg_advisory_lock(1)");
@@ -92,9 +102,10 @@ async fn a_permit_that_becomes_free_during_a_claim_goes_to_the_highest_priority(
             w.succeed(&running).await;
             admin.run("SELECT pg_advisory_unlock(1)");
         };
-        let (mut started, ()) = tokio::join!(w.claim(2), free_permit);
-        started.extend(w.claim(2).await);
-        assert_eq!(Vec::from_iter(started.iter().map(|task| &task.lease.task_id)), [&urgent], "{groups:?}");
+        let (mut started, ()) = tokio::join!(w.claim(3), free_permit);
+        assert_eq!(started.pop().map(|task| task.lease.task_id), Some(unrelated), "{name} {groups:?}");
+        started.extend(w.claim(3).await);
+        assert_eq!(Vec::from_iter(started.iter().map(|task| &task.lease.task_id)), [&urgent], "{name} {groups:?}");
         w.succeed(&started[0]).await;
         w.succeed(&w.claim_one().await).await;
     }

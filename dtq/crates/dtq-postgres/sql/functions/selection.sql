@@ -7,8 +7,9 @@ CREATE TYPE claim AS (
     -- Set by the store:
     queue int, is_for_resumptions boolean, lease bigint, started bigint[], bytes_left bigint, due_schedules schedules[],
     skips_left int,     -- how many more tasks it may end, or groups it may put off
-    passed_level int,   -- up to this level, it has found no further task that may start
     restricted text[],  -- the names that have a limit or a hold, or that it may have to skip
+    rooms jsonb,        -- see `measure_rooms`
+    counted text[],     -- the `counted_as` of each task that it has started since
     by_name boolean     -- true if such a name has queued tasks without a group
 );
 
@@ -74,6 +75,26 @@ CREATE FUNCTION ungrouped_lanes(_queue queues) RETURNS TABLE (level int, name te
     SELECT own, lane.name FROM ungrouped_levels(_queue) AS own, LATERAL (
         SELECT name FROM found WHERE name <> '' AND (SELECT true FROM ungrouped(_queue, own, found.name) LIMIT 1) OFFSET 0) AS lane
 $$;
+
+-- Reads how many tasks each restricted name may start. A limit can open during a claim, because time passes and a success needs no
+-- lock. If a claim saw that, it could give the room to a low priority after it has passed a higher one.
+CREATE FUNCTION measure_rooms(INOUT _claim claim, _queue queues) LANGUAGE plpgsql AS $$
+BEGIN
+    _claim.counted := '{}';
+    IF _claim.restricted <> '{}' THEN
+        _claim.rooms := jsonb_object_agg(name, (name_gate(_queue, limits_of(_queue.id, name))).room)
+        FROM (SELECT name FROM rotations(_queue) UNION SELECT name FROM ungrouped_lanes(_queue) WHERE _claim.by_name) AS queued
+        WHERE name = ANY (_claim.restricted);
+    END IF;
+END $$;
+
+-- Returns what is left of that, or NULL for any number. A restricted name whose first task has only just arrived has none.
+CREATE FUNCTION room_of_name(_claim claim, _limits limits) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN CASE WHEN _claim.rooms ? _limits.name
+                THEN int8larger((_claim.rooms ->> _limits.name)::bigint - cardinality(array_positions(_claim.counted, _limits.counted_as)), 0)
+                WHEN _limits.name = ANY (_claim.restricted) THEN 0 END;
+END $$;
 
 -- Gives queued tasks a lease. Their rows are locked.
 CREATE FUNCTION start_tasks(INOUT _claim claim, _ids bigint[]) LANGUAGE plpgsql AS $$
@@ -161,15 +182,6 @@ BEGIN
     END LOOP;
 END $$;
 
--- A limit can open during a claim, because time passes and a success needs no lock. Returns true if candidates would then use
--- room that belongs to a task at a level that the claim has already passed.
-CREATE FUNCTION would_overtake(_claim claim, _queue queues, _candidates candidate[]) RETURNS boolean LANGUAGE plpgsql AS $$
-BEGIN
-    RETURN EXISTS (SELECT FROM start_times(_queue)
-                   WHERE _level <= _claim.passed_level AND _start_at <= clock() AND _name <> ALL (skipped_names(_claim))
-                     AND (limits_of(_queue.id, _name)).counted_as IN (SELECT counted_as FROM unnest(_candidates)));
-END $$;
-
 -- Starts up to `_count` candidates, as far as the limits permit them together. Ends those whose time to live is over.
 CREATE FUNCTION start_candidates(INOUT _claim claim, _queue queues, _candidates candidate[], _count int) LANGUAGE plpgsql AS $$
 DECLARE
@@ -180,11 +192,6 @@ DECLARE
     _names text[] := '{}';
     _groups text[] := '{}';
 BEGIN
-    IF _claim.passed_level IS NOT NULL AND _candidates <> '{}' AND would_overtake(_claim, _queue, _candidates) THEN
-        -- This ends the claim, and its worker sends the next one at once.
-        _claim.skips_left := 0;
-        RETURN;
-    END IF;
     FOREACH _next IN ARRAY _candidates LOOP
         EXIT WHEN cardinality(_names) >= _count OR _claim.bytes_left <= 0 OR _claim.skips_left <= 0;
         CONTINUE WHEN _next.name = ANY (skipped_names(_claim))
@@ -210,21 +217,18 @@ BEGIN
         END IF;
     END LOOP;
     _claim := start_tasks(_claim, _ids);
+    _claim.counted := _claim.counted || _names;
     PERFORM count_starts(_claim, _queue, _chosen);
 END $$;
 
--- Merges the first tasks of each name that may start, so that the backlog of another name costs nothing. It reads each gate
--- only once, so that all levels see the same room.
+-- Merges the first tasks of each name that may start, so that the backlog of another name costs nothing.
 CREATE FUNCTION first_of_each_name(_claim claim, _queue queues, _last_level int, _count int) RETURNS candidate[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
-        SELECT (task.id, limits.name, limits.counted_as, '', task.level, gate.room, NULL, NULL, gate.rate IS NOT NULL, task.position)::candidate
-        FROM (SELECT name, array_agg(level ORDER BY level) AS levels FROM ungrouped_lanes(_queue)
-              WHERE level <= _last_level AND name <> ALL (skipped_names(_claim)) GROUP BY name) AS own,
-             limits_of(_queue.id, own.name) AS limits, name_gate(_queue, limits) AS gate, LATERAL (
-            SELECT first.* FROM unnest(own.levels) AS own_level, LATERAL (
-                SELECT id, level, position FROM ungrouped(_queue, own_level, own.name) LIMIT _count) AS first
-            LIMIT least(_count, gate.room)) AS task
+        SELECT (task.id, limits.name, limits.counted_as, '', task.level, room, NULL, NULL, limits.rate IS NOT NULL, task.position)::candidate
+        FROM ungrouped_lanes(_queue) AS own, limits_of(_queue.id, own.name) AS limits, room_of_name(_claim, limits) AS room, LATERAL (
+            SELECT id, level, position FROM ungrouped(_queue, own.level, own.name) LIMIT least(_count, room)) AS task
+        WHERE own.level <= _last_level AND own.name <> ALL (skipped_names(_claim))
         ORDER BY task.level, task.position LIMIT _count);
 END $$;
 
@@ -236,23 +240,27 @@ DECLARE
     _turns candidate[];
 BEGIN
     _turns := ARRAY(
-        SELECT (NULL, turn.name, limits.counted_as, turn.group_name, _level, of_name.room, of_group.room, turn.batch_left, true,
+        SELECT (NULL, turn.name, limits.counted_as, turn.group_name, _level, name_room, of_group.room, turn.batch_left, true,
                 turn.min_position)::candidate
         FROM (SELECT * FROM turns_of(_queue) WHERE batch_worker = _claim.worker ORDER BY batch_worker) AS turn,
-             limits_of(_queue.id, turn.name) AS limits, name_gate(_queue, limits) AS of_name, group_gate(_queue, limits, turn.group_name) AS of_group
-        WHERE turn.level = _level AND turn.name <> ALL (skipped_names(_claim)) AND least(of_name.room, of_group.room, 1) > 0
+             limits_of(_queue.id, turn.name) AS limits, room_of_name(_claim, limits) AS name_room, group_gate(_queue, limits, turn.group_name) AS of_group
+        WHERE turn.level = _level AND turn.name <> ALL (skipped_names(_claim)) AND least(name_room, of_group.room, 1) > 0
         LIMIT 1);
     IF _turns <> '{}' THEN
         RETURN _turns;
     END IF;
 
     RETURN ARRAY(
-        SELECT (NULL, own.name, limits.counted_as, turn.group_name, _level, of_name.room, turn.room, limits.declared ->> 'batch_size',
-                coalesce(of_name.rate, turn.rate) IS NOT NULL, turn.min_position)::candidate
-        FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits, name_gate(_queue, limits) AS of_name, LATERAL (
+        SELECT (NULL, own.name, limits.counted_as, turn.group_name, _level, name_room, turn.room, limits.declared ->> 'batch_size',
+                coalesce(limits.rate, turn.rate) IS NOT NULL, turn.min_position)::candidate
+        FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits, room_of_name(_claim, limits) AS name_room, LATERAL (
             SELECT turn.*, of_group.room, of_group.rate
             FROM rotation(_queue, _level, own.name, _now) AS turn, group_gate(_queue, limits, turn.group_name) AS of_group
-            WHERE of_group.has_permit LIMIT least(_count, of_name.room)) AS turn
+            WHERE of_group.has_permit
+              -- If its limit has opened since the claim has passed a higher priority of the group, that comes first.
+              AND (of_group.room = 0 OR (SELECT true FROM turns_of(_queue)
+                                         WHERE (group_name, name) = (turn.group_name, turn.name) AND level < _level LIMIT 1) IS NULL)
+            LIMIT least(_count, name_room)) AS turn
         WHERE own.level = _level AND own.name <> ALL (skipped_names(_claim))
         ORDER BY turn.start_at, turn.position LIMIT _count);
 END $$;
@@ -356,14 +364,13 @@ CREATE FUNCTION start_in_order(INOUT _claim claim, _queue queues) LANGUAGE plpgs
 DECLARE
     _level int;
 BEGIN
+    _claim := measure_rooms(_claim, _queue);
     FOR _level IN SELECT DISTINCT level FROM rotations(_queue) ORDER BY level LOOP
         IF has_ungrouped(_queue, _level - 1) THEN
             _claim := start_some(_claim, _queue, _level - 1, _claim.slots, _of_groups => false);
-            _claim.passed_level := _level - 1;
         END IF;
         EXIT WHEN _claim.slots = 0 OR _claim.skips_left <= 0;
         _claim := take_turns(_claim, _queue, _level);
-        _claim.passed_level := _level;
     END LOOP;
     IF _claim.slots > 0 AND has_ungrouped(_queue) THEN
         _claim := start_some(_claim, _queue, level_of(0), _claim.slots, _of_groups => false);
@@ -371,18 +378,16 @@ BEGIN
 END $$;
 
 -- Returns for each name the earliest time at which its limits let a queued task start, among those that need no permit first.
-CREATE FUNCTION start_times(_queue queues) RETURNS TABLE (_name text, _level int, _start_at timestamptz) LANGUAGE plpgsql STABLE AS $$
+CREATE FUNCTION start_times(_queue queues) RETURNS TABLE (_name text, _start_at timestamptz) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     IF NOT has_ungrouped(_queue) AND NOT has_turns(_queue) THEN
         RETURN;
     END IF;
     RETURN QUERY
-    SELECT own.name, own.level, gate.start_at
-    FROM (SELECT name, min(level) AS level FROM ungrouped_lanes(_queue) GROUP BY name) AS own,
-         name_gate(_queue, limits_of(_queue.id, own.name)) AS gate
-    WHERE gate.has_permit
+    SELECT own.name, gate.start_at
+    FROM (SELECT DISTINCT name FROM ungrouped_lanes(_queue)) AS own, name_gate(_queue, limits_of(_queue.id, own.name)) AS gate WHERE gate.has_permit
     UNION ALL
-    SELECT own.name, own.level, greatest(gate.start_at, turn.start_at)
+    SELECT own.name, greatest(gate.start_at, turn.start_at)
     FROM rotations(_queue) AS own, limits_of(_queue.id, own.name) AS limits, name_gate(_queue, limits) AS gate, LATERAL (
         SELECT turn.start_at FROM rotation(_queue, own.level, own.name, 'infinity') AS turn, group_gate(_queue, limits, turn.group_name) AS of_group
         WHERE of_group.has_permit LIMIT 1) AS turn
