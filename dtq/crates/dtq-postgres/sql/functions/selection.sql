@@ -259,7 +259,8 @@ BEGIN
             WHERE of_group.has_permit
               -- If its limit has opened since the claim has passed a higher priority of the group, that comes first.
               AND (of_group.room = 0 OR (SELECT true FROM turns_of(_queue)
-                                         WHERE (group_name, name) = (turn.group_name, turn.name) AND level < _level LIMIT 1) IS NULL)
+                                         WHERE group_name = turn.group_name AND name = ANY (limits.names) AND level < _level
+                                           AND name <> ALL (skipped_names(_claim)) LIMIT 1) IS NULL)
             LIMIT least(_count, name_room)) AS turn
         WHERE own.level = _level AND own.name <> ALL (skipped_names(_claim))
         ORDER BY turn.start_at, turn.position LIMIT _count);
