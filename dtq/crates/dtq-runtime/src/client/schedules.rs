@@ -1,4 +1,4 @@
-//! Management of schedules at run time: add, change, pause, resume, remove, run now, list.
+//! Management of schedules at run time: add, change, set, pause, resume, remove, run now, list.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use super::{Call, Client, EnqueueError, Handle};
 use crate::secret::{KEY_RING, KeyRing};
 use crate::task::definition::Task;
 
-/// The maximum number of attempts to run a schedule now, when its regular runs interfere.
+/// The maximum number of attempts to run or set a schedule, when other changes interfere.
 const MAX_TRIES: usize = 10;
 
 /// The error returned when a schedule cannot be created, changed or run.
@@ -44,8 +44,8 @@ pub enum ScheduleError {
     /// The queue already has the maximum of 1,000 schedules.
     #[error("the queue of {0} already has the maximum of 1000 schedules: remove one, or use another queue")]
     Full(ScheduleId),
-    /// The schedule changed during each attempt to run it.
-    #[error("schedule {0} kept changing while its run was being started: try again")]
+    /// The schedule changed during each attempt to run or set it.
+    #[error("schedule {0} kept changing during the call: try again")]
     Busy(ScheduleId),
     /// The store failed. The action may have been applied; it is safe to repeat.
     #[error(transparent)]
@@ -229,6 +229,30 @@ impl Schedules {
         let id = schedule.spec.id.clone();
         self.check(&schedule.spec)?;
         self.act(&id, ScheduleAction::Change(schedule.spec)).await
+    }
+
+    /// Adds a schedule, or [changes](Schedules::change) the one with its name and queue. Returns its id.
+    ///
+    /// Call this at every start for a schedule from your configuration. Any number of processes can do so at once, and the last
+    /// call wins. An identical schedule keeps its next run, and a paused one stays paused.
+    ///
+    /// # Errors
+    /// Returns [`ScheduleError::DeclaredInCode`] if a task declares a schedule with this name, [`ScheduleError::Full`] if the
+    /// queue has 1,000 others, [`ScheduleError::Enqueue`] if the call exceeds the client's limits, [`ScheduleError::Busy`] if
+    /// other processes keep adding and removing it, or [`ScheduleError::Store`] if the store fails.
+    pub async fn set(&self, schedule: NewSchedule) -> Result<ScheduleId, ScheduleError> {
+        // Only the call that succeeds changes anything, so this is still one transition.
+        for _ in 0..MAX_TRIES {
+            match self.change(schedule.clone()).await {
+                Err(ScheduleError::NotFound(_)) => {}
+                result => return result.map(|()| schedule.spec.id),
+            }
+            match self.add(schedule.clone()).await {
+                Err(ScheduleError::Exists(_)) => {}
+                result => return result,
+            }
+        }
+        Err(ScheduleError::Busy(schedule.spec.id))
     }
 
     fn check(&self, spec: &ScheduleSpec) -> Result<(), EnqueueError> {

@@ -128,6 +128,29 @@ async fn a_run_is_skipped_while_the_last_task_runs(w: &World) {
     worker.stop().await;
 }
 
+async fn a_schedule_can_be_set_at_every_start(w: &World) {
+    let fixture = WorkerFixture::new(w);
+    let worker = fixture.worker().await;
+    let schedules = fixture.client.schedules();
+    let starts = join_all(["a", "b", "a", "b"].map(|version| schedules.set(every_ten_minutes(version)))).await;
+    assert!(starts.iter().all(Result::is_ok), "{starts:?}");
+    let id = schedules.set(every_ten_minutes("old")).await.unwrap();
+    eventually("the next run is computed", async || schedule_info(&fixture, &id).await.schedule.next_run_at).await;
+    worker.stop().await;
+
+    // A run that becomes due during a restart is not lost.
+    w.advance(MINUTE * 10);
+    let before = schedule_info(&fixture, &id).await;
+    schedules.set(every_ten_minutes("old")).await.unwrap();
+    assert_eq!(schedule_info(&fixture, &id).await, before);
+    assert_eq!(before.schedule.spec.payload, r#"{"what":"old"}"#);
+
+    schedules.pause(&id).await.unwrap();
+    let more_often = NewSchedule::new("chimes", Recurrence::every(MINUTE * 5).unwrap(), &chimes::enqueue("new".into()));
+    schedules.set(more_often.unwrap()).await.unwrap();
+    assert_eq!(schedule_info(&fixture, &id).await.to_string(), "default:chimes: chimes, every 5 minutes; paused");
+}
+
 async fn an_operator_steers_a_schedule(w: &World) {
     let fixture = WorkerFixture::new(w);
     let worker = fixture.worker().await;
@@ -312,6 +335,7 @@ on_all_stores! {
     with_missed_all_each_missed_run_creates_a_task,
     a_run_does_not_wait_for_a_busy_worker,
     a_run_is_skipped_while_the_last_task_runs,
+    a_schedule_can_be_set_at_every_start,
     an_operator_steers_a_schedule,
     what_could_not_be_enqueued_is_no_schedule,
     a_schedule_that_is_added_while_all_slots_are_busy_creates_its_tasks,
