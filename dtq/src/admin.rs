@@ -1,4 +1,4 @@
-//! Listing tasks, and cancelling, running, requeuing, discarding or purging them in bulk.
+//! Listing tasks, and cancelling, changing, running, requeuing, discarding or purging them in bulk.
 //!
 //! [`Client::tasks`](crate::Client::tasks) returns a selection of [`Tasks`]. Narrow it with filters, then read it or
 //! apply an action. The CLI, the HTTP API and the dashboard are built on this module and use the same names. Every
@@ -17,6 +17,7 @@
 //! ```
 
 pub use dtq_runtime::admin::{
-    ActionOutcome, BulkError, BulkReport, ErrorGroup, ErrorGroups, KeyConflict, ParseFilterError, RefusedTask, Requeue,
-    RequeueError, TaskFilter, TaskPage, Tasks, TimeBound,
+    ActionOutcome, BulkError, BulkReport, ChangeError, ChangeRefusal, ErrorGroup, ErrorGroups, InvalidChanges,
+    KeyConflict, ParseFilterError, RefusedTask, Requeue, RequeueError, TaskChanges, TaskFilter, TaskPage, Tasks,
+    TimeBound,
 };

@@ -10,7 +10,7 @@ pub const TRANSITIONS: &[(Status, Status)] = &[
     (Delayed, Cancelled),
     (Delayed, Expired),
     (Queued, Running),
-    (Queued, Delayed), // a later call with its unique key rescheduled it
+    (Queued, Delayed), // a change, or a later call with its unique key, rescheduled it
     (Queued, Cancelled),
     (Queued, Expired),
     (Running, Running),  // reclaimed from a lost worker, attempt + 1

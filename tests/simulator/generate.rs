@@ -500,7 +500,12 @@ impl Generator {
     }
 
     fn verb(&mut self) -> Verb {
-        one_of!(self, "verb": 5 => Cancel, 2 => RunNow, 5 => Requeue, 1 => Discard, 1 => Purge, 1 => DropSignals)
+        one_of!(self, "verb":
+            5 => Cancel, 2 => RunNow, 5 => Requeue, 1 => Discard, 1 => Purge, 1 => DropSignals,
+            2 => Amend(ToPriority(self.pick(&[0, 5, 9]))),
+            2 => Amend(ToDelay(self.pick(&[0, 3, 77]))),
+            1 => Amend(ToAttempts(self.pick(&[1, 2, 4]))),
+        )
     }
 
     fn task_operation(&mut self) -> Operation {
@@ -525,6 +530,7 @@ impl Generator {
             2 => PurgeQueue(self.queue()),
             2 => AddSchedule(self.call(), self.schedule()),
             1 => ChangeSchedule(self.call(), self.schedule()),
+            1 => SetSchedule(self.call(), self.schedule()),
             1 => PauseSchedule(number),
             1 => ResumeSchedule(number),
             1 => RunScheduleNow(number),

@@ -123,6 +123,8 @@ pub(crate) struct TaskEntry {
     pub(crate) events: Vec<Event>,
     /// When an operator changed it.
     pub(crate) operations: Vec<Tick>,
+    /// The due time that its latest operation has given it, until it starts.
+    pub(crate) postponed_until: Option<Timestamp>,
     /// True if an operator cancelled it.
     pub(crate) is_cancelled_on_purpose: bool,
     /// When an operator cancelled it by force, unless it was running then.

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 /// Everything that a printed scenario names, and shorthands for writing one by hand.
 pub(crate) mod vocabulary {
     pub(crate) use super::{
-        Action::*, Behaviour::*, Call, CallOption::*, Change::*, Command::*, Function, Kind::*, Limit::*, Missed::*,
-        Mode::*, Operation::*, Queue::*, Scenario, Schedule, Selection::*, Setting::*, StoreCall::*, Target::*,
-        TaskOption::*, Verb::*, Version::*,
+        Action::*, Amendment::*, Behaviour::*, Call, CallOption::*, Change::*, Command::*, Function, Kind::*, Limit::*,
+        Missed::*, Mode::*, Operation::*, Queue::*, Scenario, Schedule, Selection::*, Setting::*, StoreCall::*,
+        Target::*, TaskOption::*, Verb::*, Version::*,
     };
     use super::{Command, FunctionId, TaskOption};
 
@@ -295,6 +295,7 @@ parts! {
         PurgeQueue(Queue),
         AddSchedule(Call, Schedule),
         ChangeSchedule(Call, Schedule),
+        SetSchedule(Call, Schedule),
         PauseSchedule(usize),
         ResumeSchedule(usize),
         RunScheduleNow(usize),
@@ -305,7 +306,11 @@ parts! {
 
     /// An action that applies to one task or to a selection.
     #[derive(Copy)]
-    pub(crate) enum Verb { Cancel, RunNow, Requeue, Discard, Purge, DropSignals }
+    pub(crate) enum Verb { Cancel, RunNow, Amend(Amendment), Requeue, Discard, Purge, DropSignals }
+
+    /// A change of a stored task.
+    #[derive(Copy)]
+    pub(crate) enum Amendment { ToPriority(u8), ToDelay(u64), ToAttempts(u32) }
 
     #[derive(Copy)]
     pub(crate) enum Selection {

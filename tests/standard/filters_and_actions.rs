@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::Request;
 use dtq::Client;
-use dtq::admin::Tasks;
+use dtq::admin::{ActionOutcome, ChangeRefusal, TaskChanges, Tasks};
 use dtq::store::Transition;
 use dtq::types::{ErrorKind, Failure, Status, TaskId};
 use dtq::web::Role;
@@ -12,6 +12,7 @@ use dtq_tests::{ProgramFixture, World, on_all_stores, task};
 use serde_json::{Value, json};
 
 use crate::dashboard::{between, encode, open, send, site};
+use crate::workflow_requests::first_advance;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HALF_HOUR: Duration = Duration::from_secs(1800);
@@ -358,6 +359,79 @@ async fn one_task_is_run_now_everywhere(w: &World) {
     }
 }
 
+async fn tasks_are_changed_everywhere(w: &World) {
+    let changes = TaskChanges::new().priority(1).delay(DAY).max_attempts(dtq::UNLIMITED_ATTEMPTS);
+    let typed = [("priority", "1"), ("delay", "1d"), ("max_attempts", "unlimited")];
+    let flags = typed.map(|(name, value)| format!("--{}={value}", name.replace('_', "-")));
+    let post = async |path: String, body: &Value| {
+        let request = Request::post(format!("/api/v1/{path}")).header("content-type", "application/json");
+        send(&site(w, Role::Operate), request, body.to_string()).await;
+    };
+
+    for front_end in FRONT_ENDS {
+        let [one, selected, other] =
+            [w.enqueue(task("a")).await, w.enqueue(task("b")).await, w.enqueue(task("a")).await];
+        match front_end {
+            FrontEnd::Rust => {
+                w.client().change(&one, changes, "").await.unwrap();
+                w.client().tasks().task("b").change(changes, "").await.unwrap();
+            }
+            FrontEnd::Cli => {
+                cli(w, &["change", &one.to_string()], &flags);
+                cli(w, &["change", "--task=b", "--yes"], &flags);
+            }
+            FrontEnd::Http => {
+                let mut body = json!({ "priority": 1, "delay": "1d", "max_attempts": "unlimited", "reason": "r" });
+                post(format!("tasks/{one}/change"), &body).await;
+                body["filter"] = json!({ "task": "b" });
+                post("tasks/change".to_owned(), &body).await;
+            }
+            FrontEnd::Dashboard => {
+                open(w, &format!("/task?id={one}")).await.press("Change", &typed).await;
+                open(w, "/tasks?filter=task:b").await.press("Change all", &typed).await;
+            }
+        }
+        for id in [one, selected] {
+            let task = w.record(&id).await;
+            assert!(task.due_at.unwrap().since(w.now()).abs_diff(DAY) < HALF_HOUR, "{front_end:?}");
+            assert_eq!(
+                (task.status, task.priority.level(), task.policy.max_attempts),
+                (Status::Delayed, 1, None),
+                "{front_end:?}"
+            );
+        }
+        assert_eq!(w.status(&other).await, Status::Queued, "{front_end:?}");
+    }
+}
+
+async fn a_change_follows_tasks_and_explains_those_that_it_leaves_out(w: &World) {
+    let workflow = w.running(task("a").workflow()).await;
+    w.store().advance(first_advance(&workflow.lease, Vec::new())).await.unwrap();
+    w.settle(&workflow, Transition::Snooze { delay: 2 * DAY }).await;
+    let outcome = w.client().change(&workflow.lease.task_id, TaskChanges::new().priority(1), "").await.unwrap();
+    assert_eq!(outcome, ActionOutcome::Unchangeable(ChangeRefusal::StartedWorkflow));
+    let ids = w.enqueue_many(2, || task("a")).await;
+    let short_lived = w.enqueue(task("a").ttl(DAY)).await;
+
+    // One task fails while the operator is typing.
+    let page = open(w, "/tasks").await;
+    w.advance(MINUTE);
+    w.settle(
+        &w.claim_one().await,
+        Transition::Retry { delay: MINUTE, failure: Failure::new(ErrorKind::Error, "down") },
+    )
+    .await;
+    let result = page.press("Change all", &[("delay", "1d")]).await;
+    result.shows("2 changed. 2 skipped");
+    result.shows(&format!("{short_lived} was not changed: its time to live"));
+
+    let at = w.now().plus(3 * DAY);
+    open(w, "/tasks").await.press("Change all", &[("at", &at.to_string())]).await;
+    for id in ids {
+        assert_eq!(w.record(&id).await.due_at, Some(at));
+    }
+}
+
 /// A new filter field needs a case in [`FILTERS`].
 #[tokio::test]
 async fn every_filter_field_has_a_case() {
@@ -373,4 +447,6 @@ on_all_stores!(
     a_filter_lists_the_same_tasks_everywhere,
     an_action_changes_the_same_tasks_everywhere,
     one_task_is_run_now_everywhere,
+    tasks_are_changed_everywhere,
+    a_change_follows_tasks_and_explains_those_that_it_leaves_out,
 );

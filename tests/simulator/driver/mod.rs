@@ -121,6 +121,7 @@ impl Driver<'_> {
             }
             Action::SetClockBack(seconds) => {
                 self.limits.forget_starts();
+                self.run.ledger().tasks.values_mut().for_each(|task| task.postponed_until = None);
                 self.platform.set_clock_back(Duration::from_secs(*seconds));
             }
 

@@ -3,7 +3,7 @@
 use dtq::store::ActionOutcome;
 use std::time::Duration;
 
-use dtq::admin::{BulkError, BulkReport};
+use dtq::admin::{BulkError, BulkReport, TaskChanges};
 use dtq::types::limits::{LimitChanges, Rate};
 use dtq::types::schedule::{ScheduleId, ScheduleSpec};
 use dtq::types::{Status, TaskId, TaskSummary};
@@ -13,7 +13,9 @@ use super::Driver;
 use crate::ledger::Cancellation;
 use crate::program::{HOURLY, policies};
 use crate::promises::{self, Bounds, Checked, Promise, Scope, Violation};
-use crate::scenario::{Call, FunctionId, Limit, Operation, Queue, Schedule, Selection, Target, Verb, Version};
+use crate::scenario::{
+    Amendment, Call, FunctionId, Limit, Operation, Queue, Schedule, Selection, Target, Verb, Version,
+};
 
 const REASON: &str = "the script says so";
 
@@ -28,6 +30,8 @@ struct Answer {
     has_discarded: bool,
     /// The effects that must be confirmed.
     unconfirmed: Vec<String>,
+    /// The task that a change by id has been applied to.
+    amended: Option<TaskId>,
 }
 
 impl Answer {
@@ -37,14 +41,17 @@ impl Answer {
 }
 
 impl Verb {
-    const fn command(self) -> &'static str {
+    fn command(self) -> String {
         match self {
-            Self::Cancel => "cancel",
-            Self::RunNow => "run-now",
-            Self::Requeue => "requeue",
-            Self::Discard => "dlq discard",
-            Self::Purge => "dlq purge",
-            Self::DropSignals => "drop-signals",
+            Self::Cancel => "cancel".into(),
+            Self::RunNow => "run-now".into(),
+            Self::Amend(Amendment::ToPriority(level)) => format!("change --priority {level}"),
+            Self::Amend(Amendment::ToDelay(seconds)) => format!("change --delay {seconds}s"),
+            Self::Amend(Amendment::ToAttempts(limit)) => format!("change --max-attempts {limit}"),
+            Self::Requeue => "requeue".into(),
+            Self::Discard => "dlq discard".into(),
+            Self::Purge => "dlq purge".into(),
+            Self::DropSignals => "drop-signals".into(),
         }
     }
 
@@ -52,10 +59,21 @@ impl Verb {
     const fn statuses(self) -> &'static [Status] {
         match self {
             Self::Cancel => &Status::UNFINISHED,
+            Self::Amend(_) => &Status::BACKLOG,
             Self::DropSignals => &[Status::Waiting],
             Self::RunNow => &[Status::Delayed, Status::Retrying],
             Self::Requeue => &[Status::DeadLettered, Status::Failed, Status::Cancelled, Status::Expired],
             Self::Discard | Self::Purge => &[Status::DeadLettered],
+        }
+    }
+}
+
+impl Amendment {
+    fn changes(self) -> TaskChanges {
+        match self {
+            Self::ToPriority(level) => TaskChanges::new().priority(level),
+            Self::ToDelay(seconds) => TaskChanges::new().delay(Duration::from_secs(seconds)),
+            Self::ToAttempts(limit) => TaskChanges::new().max_attempts(limit),
         }
     }
 }
@@ -81,6 +99,7 @@ impl Driver<'_> {
     async fn checked_answer(&mut self, operation: &Operation) -> Checked<Answer> {
         let (before, schedules) = (self.listing.clone(), self.schedule_states().await?);
         let now = self.run.ledger().note(String::new());
+        let began = self.client.store().now().await?;
         let answer = self.answer(operation).await?;
         let has_changed = self.inspect().await? || self.schedule_states().await? != schedules;
 
@@ -104,6 +123,7 @@ impl Driver<'_> {
             }
             let entry = ledger.task(&task.id);
             entry.operations.push(now);
+            entry.postponed_until = None;
             if matches!(operation, Operation::Bulk(Verb::Cancel, _) | Operation::PurgeQueue(_))
                 && after.is_some_and(|after| after.cancel_requested && !task.cancel_requested)
             {
@@ -112,6 +132,13 @@ impl Driver<'_> {
             entry.was_restarted |= restarts;
             entry.is_cancelled_on_purpose |=
                 cancels && after.is_none_or(|after| after.cancel_requested || after.status == Status::Cancelled);
+        }
+        if let Operation::One(Verb::Amend(amendment), _) | Operation::Bulk(Verb::Amend(amendment), _) = operation {
+            let is_changed = |task: &&TaskSummary| !before.contains(task) || answer.amended.as_ref() == Some(&task.id);
+            self.listing
+                .iter()
+                .filter(is_changed)
+                .for_each(|task| promises::check_change(self.run, *amendment, task, began));
         }
         if may_have_expired && self.platform.is_real_time() {
             return Ok(answer);
@@ -198,6 +225,16 @@ impl Driver<'_> {
                     return schedule_answer(schedules.change(new).await);
                 }
             }
+            Operation::SetSchedule(call, schedule) => {
+                if let Some(new) = self.new_schedule(call, *schedule).await? {
+                    return match schedules.set(new).await {
+                        Err(
+                            error @ (ScheduleError::Exists(_) | ScheduleError::NotFound(_) | ScheduleError::Busy(_)),
+                        ) => Err(Violation::new(Promise::CommandsWork, error)),
+                        result => schedule_answer(result),
+                    };
+                }
+            }
             Operation::PauseSchedule(number)
             | Operation::ResumeSchedule(number)
             | Operation::RunScheduleNow(number)
@@ -231,7 +268,7 @@ impl Driver<'_> {
 
     async fn apply_to_one(&self, verb: Verb, target: Target) -> Checked<Answer> {
         let Some(id) = self.select_for(verb, target) else { return Ok(Answer::default()) };
-        let announced = self.dry_run(verb.command(), &id.to_string()).await?;
+        let announced = self.dry_run(&verb.command(), &id.to_string()).await?;
         let answer = match verb {
             Verb::Cancel => {
                 self.note_repeated_cancellations(|task| task.id == id);
@@ -244,6 +281,11 @@ impl Driver<'_> {
                 Answer::of(is_applied(outcome))
             }
             Verb::RunNow => Answer::of(self.client.run_now(&id, REASON).await?.is_applied()),
+            Verb::Amend(amendment) => {
+                let outcome = self.client.change(&id, amendment.changes(), REASON).await;
+                let is_applied = outcome.map_err(|error| Violation::new(Promise::CommandsWork, error))?.is_applied();
+                Answer { amended: is_applied.then_some(id), ..Answer::of(is_applied) }
+            }
             Verb::Requeue => self.requeue(Some(id), &[]).await?,
             Verb::DropSignals => Answer::of(self.client.drop_unreadable_signals(&id, REASON).await?.is_applied()),
             Verb::Discard => Answer::of(self.client.discard(&id, REASON).await?.is_applied()),
@@ -283,7 +325,7 @@ impl Driver<'_> {
             flags += &format!(" --status {status}");
         }
 
-        let announced = self.dry_run(verb.command(), &flags).await?;
+        let announced = self.dry_run(&verb.command(), &flags).await?;
         let report = match verb {
             Verb::Cancel => {
                 let selected = self.client.tasks_matching(tasks.filter().clone()).list(self.listing.len()).await?;
@@ -292,9 +334,12 @@ impl Driver<'_> {
             }
             Verb::RunNow => tasks.run_now(REASON).await,
             Verb::Requeue | Verb::DropSignals => {
-                let arguments: Vec<_> = [verb.command(), "--yes"].into_iter().chain(flags.split_whitespace()).collect();
+                let command = verb.command();
+                let arguments: Vec<_> =
+                    [command.as_str(), "--yes"].into_iter().chain(flags.split_whitespace()).collect();
                 return Ok(Answer { announced, ..self.act(&arguments).await? });
             }
+            Verb::Amend(amendment) => tasks.change(amendment.changes(), REASON).await,
             Verb::Discard => tasks.discard(REASON).await,
             Verb::Purge => tasks.purge(REASON).await,
         };
@@ -343,6 +388,7 @@ impl Driver<'_> {
         Ok(Answer {
             changed: reply["done"].as_u64().or(Some((reply["outcome"] == "done").into())),
             announced: None,
+            amended: None,
             has_discarded: reply["discarded"].as_u64() > Some(0)
                 || reply["message"].as_str().is_some_and(|message| message.starts_with("discarded")),
             unconfirmed: effects.map(|effect| effect["confirmation"].as_str().unwrap().to_owned()).collect(),
@@ -475,7 +521,7 @@ fn bulk_answer(report: Result<BulkReport, BulkError>, announced: Option<u64>) ->
             changed: Some(report.done + report.requested),
             announced,
             has_discarded: report.discarded > 0,
-            unconfirmed: Vec::new(),
+            ..Answer::default()
         }),
         // The remedy is to wait, and the action is not applied to anything.
         Err(BulkError::Store(dtq::StoreError::ClockBehind(_))) => Ok(Answer::of(false)),

@@ -60,6 +60,7 @@ impl Driver<'_> {
         let witnesses = &earlier & &self.witnesses;
         events.iter().for_each(|(id, event)| self.limits.check(self.run, &witnesses, id, event));
         promises::check_priorities(self.run, &self.limits, previous, events);
+        promises::check_postponed(&mut self.run.ledger(), events);
         let schedules: Vec<_> = self.client.schedules().list().await?.into_iter().map(|info| info.schedule).collect();
         if !schedules.is_empty() && !self.is_outdated().await? {
             self.schedules.check(&mut self.run.ledger(), schedules, previous, &self.listing);

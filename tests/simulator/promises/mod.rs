@@ -2,6 +2,7 @@
 //! implementation of the store here.
 
 mod cancellation;
+mod changes;
 mod fates;
 mod limits;
 mod listing;
@@ -14,6 +15,7 @@ mod workflows;
 
 use std::fmt;
 
+pub(crate) use changes::{check_change, check_postponed};
 pub(crate) use limits::{Bounds, LimitMonitor, Scope, Witness};
 pub(crate) use listing::check_listing;
 pub(crate) use priorities::check_priorities;
@@ -102,6 +104,8 @@ pub(crate) enum Promise {
 
     /// A refused action changes nothing and triggers nothing.
     RefusedActionChangesNothing,
+    /// A changed task has its new option, and does not start before its new due time.
+    ChangesTakeEffect,
     /// A dry run counts what the action then does.
     DryRunCountsWhatTheActionDoes,
     /// Each listing pages to its end with pages of one, and shows each task once.

@@ -3,12 +3,13 @@
 use super::*;
 
 /// All commands of both.
-const VERBS: [&[&str]; 35] = [
+const VERBS: [&[&str]; 36] = [
     &["enqueue"],
     &["get"],
     &["list"],
     &["cancel"],
     &["run-now"],
+    &["change"],
     &["requeue"],
     &["dlq"],
     &["dlq", "list"],

@@ -98,7 +98,7 @@ impl Page {
     }
 
     #[track_caller]
-    fn shows(&self, words: &str) -> &Self {
+    pub(crate) fn shows(&self, words: &str) -> &Self {
         assert!(text(&self.html).contains(words), "{words:?} is not on {}: {}", self.path, text(&self.html));
         self
     }

@@ -1,11 +1,11 @@
 //! The model's manual actions.
 
-use dtq::store::{ActionOutcome, RequeueFrom};
+use dtq::store::{ActionOutcome, ChangeRefusal, RequeueFrom};
 use dtq::types::Status;
 use dtq::types::event::EventKind;
 
 use super::answers::{Answer, Entry};
-use super::operations::{Action, Ticks};
+use super::operations::{Action, Changes, Ticks};
 use super::pure::{Model, Task};
 
 impl Model {
@@ -34,10 +34,33 @@ impl Model {
                 return Answer::ActionOutcome(ActionOutcome::InvalidStatus(Status::Expired));
             }
             Action::RunNow => self.promote_task(number),
+            Action::Change(changes) => return Answer::ActionOutcome(self.change_task(number, changes)),
             Action::Discard => self.task(number).discarded = true,
             Action::Purge => self.tasks[number] = None,
         }
         Answer::ActionOutcome(ActionOutcome::Done)
+    }
+
+    fn change_task(&mut self, number: usize, changes: Changes) -> ActionOutcome {
+        let now = self.now;
+        let task = self.task(number);
+        if let Some(refusal) = refusal_of_change(task, changes, now) {
+            return refusal;
+        }
+        let old = task.new.clone();
+        task.new.priority = changes.priority.unwrap_or(old.priority);
+        task.new.max_attempts = changes.max_attempts.unwrap_or(old.max_attempts);
+        match (changes.delay, task.status) {
+            (Some(delay @ 1..), Status::Retrying) => {
+                task.failed_at = now;
+                self.reschedule(number, Status::Retrying, now + delay);
+            }
+            (Some(delay @ 1..), _) => self.reschedule(number, Status::Delayed, now + delay),
+            (Some(0), Status::Delayed | Status::Retrying) => self.promote_task(number),
+            (_, Status::Queued) if task.new != old => self.becomes_ready(number),
+            _ => {}
+        }
+        ActionOutcome::Done
     }
 
     fn unlist(&mut self, number: usize) {
@@ -76,6 +99,7 @@ impl Model {
 fn refusal(task: &Task, action: Action) -> Option<ActionOutcome> {
     let fits = match action {
         Action::RunNow => matches!(task.status, Status::Delayed | Status::Retrying),
+        Action::Change(_) => Status::BACKLOG.contains(&task.status),
         Action::Requeue(RequeueFrom::Finished) => task.status.is_terminal(),
         Action::Requeue(RequeueFrom::Unsuccessful) => task.status.is_terminal() && task.status != Status::Succeeded,
         Action::Requeue(RequeueFrom::DeadLetters) | Action::Discard | Action::Purge => {
@@ -88,4 +112,22 @@ fn refusal(task: &Task, action: Action) -> Option<ActionOutcome> {
     } else {
         (task.discarded && !undone_by_id).then_some(ActionOutcome::Discarded)
     }
+}
+
+fn refusal_of_change(task: &Task, changes: Changes, now: Ticks) -> Option<ActionOutcome> {
+    let next_attempt = task.attempt + u32::from(task.status == Status::Retrying);
+    let reason = if task.has_started() {
+        ChangeRefusal::StartedWorkflow
+    } else if task.reclaimed {
+        ChangeRefusal::Reclaimed
+    } else if task.expires <= now {
+        return Some(ActionOutcome::InvalidStatus(Status::Expired));
+    } else if changes.max_attempts.is_some_and(|limit| limit < next_attempt) {
+        ChangeRefusal::NoAttemptLeft
+    } else if changes.delay.is_some_and(|delay| now + delay >= task.expires) {
+        ChangeRefusal::WouldExpire
+    } else {
+        return None;
+    };
+    Some(ActionOutcome::Unchangeable(reason))
 }

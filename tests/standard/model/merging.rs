@@ -180,7 +180,7 @@ impl Model {
         }
     }
 
-    fn reschedule(&mut self, number: usize, status: Status, due: Ticks) {
+    pub(super) fn reschedule(&mut self, number: usize, status: Status, due: Ticks) {
         if self.task(number).status != status {
             self.change(number, status);
             self.event(number, EventKind::RetryScheduled);

@@ -166,11 +166,20 @@ pub(super) enum End {
     },
 }
 
+/// New options for a task.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Changes {
+    pub(super) priority: Option<u8>,
+    pub(super) delay: Option<Ticks>,
+    pub(super) max_attempts: Option<u32>,
+}
+
 /// A manual action.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Action {
     Requeue(RequeueFrom),
     RunNow,
+    Change(Changes),
     Discard,
     Purge,
 }
@@ -314,9 +323,19 @@ fn action() -> impl Strategy<Value = Action> {
         2 => Just(Action::Requeue(RequeueFrom::Unsuccessful)),
         1 => Just(Action::Requeue(RequeueFrom::Finished)),
         3 => Just(Action::RunNow),
+        8 => changes().prop_map(Action::Change),
         2 => Just(Action::Discard),
         1 => Just(Action::Purge),
     ]
+}
+
+fn changes() -> impl Strategy<Value = Changes> {
+    use proptest::option::of;
+    (of(0..=9_u8), of(0..=4_u64), of(1..=4_u32)).prop_map(|(priority, delay, max_attempts)| Changes {
+        priority,
+        delay,
+        max_attempts,
+    })
 }
 
 /// Similar tasks, as in one `enqueue_many`.

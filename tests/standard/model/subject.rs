@@ -192,6 +192,11 @@ impl<'r> Store<'r> {
                 let action = match *action {
                     Action::Requeue(from) => TaskAction::requeue(from),
                     Action::RunNow => TaskAction::RunNow,
+                    Action::Change(changes) => TaskAction::Change(dtq::store::CheckedChanges {
+                        priority: changes.priority.map(|level| dtq::types::Priority::new(level).unwrap()),
+                        due: changes.delay.map(time).map_or(Delay::None, Delay::After),
+                        max_attempts: changes.max_attempts,
+                    }),
                     Action::Discard => TaskAction::Discard,
                     Action::Purge => TaskAction::Purge,
                 };

@@ -122,7 +122,7 @@ operations! {
     Write:
         claim settle renew report begin_once end_once
         advance cancel_steps signal exchange due_kept_steps delete_kept_steps
-        cancel requeue run_now discard drop_signals prune pause set_limits list_queue
+        cancel requeue run_now change discard drop_signals prune pause set_limits list_queue
         heartbeat deregister declare release_receipts identity
         add_to_series try_lock_sampling set_session;
     Read:
@@ -131,9 +131,9 @@ operations! {
 }
 
 /// The manual actions once more, as functions that may only read.
-static DRY_RUNS: LazyLock<[Function; 5]> = LazyLock::new(|| {
-    let Library { cancel, requeue, run_now, discard, drop_signals, .. } = &LIBRARY;
-    [cancel, requeue, run_now, discard, drop_signals].map(|action| Function {
+static DRY_RUNS: LazyLock<[Function; 6]> = LazyLock::new(|| {
+    let Library { cancel, requeue, run_now, change, discard, drop_signals, .. } = &LIBRARY;
+    [cancel, requeue, run_now, change, discard, drop_signals].map(|action| Function {
         access: Access::DryRun,
         name: OnceLock::new(),
         script: OnceLock::new(),

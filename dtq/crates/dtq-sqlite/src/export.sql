@@ -40,7 +40,7 @@ WITH derived AS (
     FROM keys WHERE until <> :MERGED
 )
 SELECT seq AS id, queue, (SELECT name FROM queues WHERE id = queue) || ':' || priority || '-' || enqueued_at || '-' || seq AS public_id,
-       status AS "status:status", name, attempt, coalesce(raised_to, priority) AS priority, enqueued_at, started_at AS waiting_since,
+       status AS "status:status", name, attempt, coalesce(new_priority, priority) AS priority, enqueued_at, started_at AS waiting_since,
        ttl_end AS expires_at,
        CASE WHEN has_due_time AND key = ttl_end THEN coalesce(started_at + min(wait_ms, :NEVER), :NEVER) WHEN has_due_time THEN key END AS due_at,
        CASE WHEN has_due_time THEN key WHEN status = :queued AND NOT flags & :RECLAIMED THEN ttl_end END AS timer_at,

@@ -90,7 +90,7 @@ CREATE TABLE tasks (
     ttl_from      INTEGER,          -- when the time to live began, if at a merged call or at the insert into an outbox
     max_crashes   INTEGER NOT NULL,
     crashes       INTEGER NOT NULL DEFAULT 0, -- how many attempts were lost with their worker
-    raised_to     INTEGER,          -- its priority, if a merged call has raised it above the one in its id
+    new_priority  INTEGER,          -- replaces the priority in its id, after a merged call or a change
     schedule      TEXT,             -- the schedule whose later runs supersede its retries
     -- Manual actions after it had finished:
     requeues      INTEGER NOT NULL DEFAULT 0, -- number of requeues

@@ -24,7 +24,7 @@ macro_rules! head {
     () => {
         "seq, status, key, token, settled, attempt, priority, started_at, enqueued_at, max_attempts, timeout_ms,
          retention_ms, dead_letter, ttl_ms, cancel_reason, worker, keyed, flags, requeued_at, ttl_from, max_crashes,
-         raised_to, crashes, length(payload), coalesce(length(result), 0)"
+         new_priority, crashes, length(payload), coalesce(length(result), 0)"
     };
 }
 /// The columns of a [`Head`] and a [`Body`]. A large payload is left out, because a claim may read many more rows
@@ -306,7 +306,7 @@ pub(crate) struct Head {
     pub(crate) settled: i64,
     pub(crate) attempt: u32,
     pub(crate) priority: Priority,
-    /// The priority in its id. A merged call may have raised the other one.
+    /// The priority in its id. A merged call or a change may have replaced it since.
     pub(crate) first_priority: Priority,
     /// When the latest attempt began. For a task in the backlog, when it got its status.
     pub(crate) started_at: Timestamp,

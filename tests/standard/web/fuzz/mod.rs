@@ -77,6 +77,8 @@ fn valid_requests(now: &str) -> Vec<(&'static str, Value)> {
         ("POST /tasks/{workflow}/signals/{name}", json!("ann")),
         ("POST /tasks/{workflow}/signals/{name}", json!({ "by": ["ann", 1] })),
         ("POST /tasks/{delayed}/cancel", json!({ "reason": "r", "force": true })),
+        ("POST /tasks/{delayed}/change", json!({ "priority": 2, "delay": "1h", "max_attempts": 3, "reason": "r" })),
+        ("POST /tasks/change", json!({ "filter": of_tasks("delayed")["filter"], "priority": 2, "at": now })),
         ("POST /tasks/{delayed}/run-now", reason.clone()),
         (
             "POST /tasks/{dead}/requeue",

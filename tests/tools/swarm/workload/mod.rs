@@ -210,6 +210,16 @@ impl Run {
                 try_join_all((0..4).map(|_| self.publish(feature, "ReliableLists-"))).await?;
             }
             Feature::OperatorActions if item.variant < 3 => self.operate(queue, item.variant).await?,
+            Feature::OperatorActions if item.rng.bool() => {
+                // Each change races with the workers' claims.
+                let id = caller.submit(&key, || task().idempotency_key(caller.idempotency(&key))).await?;
+                let to = dtq::admin::TaskChanges::new();
+                for changes in
+                    [to.priority(9), to.delay(Duration::from_millis(millis)), to.priority(4).delay(Duration::ZERO)]
+                {
+                    eventually(async || self.client.change(&id, changes, "swarm").await).await?;
+                }
+            }
             Feature::OperatorActions => {
                 let id = caller.submit(&key, || task().idempotency_key(caller.idempotency(&key))).await?;
                 self.ledger.write(Event::Requeuing(id.clone()));

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use super::{Result, Store};
+use super::{ChangeRefusal, CheckedChanges, Result, Store};
 use crate::types::{Actor, AuditAction, Effect, QueueName, Status, TaskId, Timestamp};
 
 /// A request to act on tasks of one queue.
@@ -90,6 +90,12 @@ pub enum TaskAction {
     /// Promotes delayed and retrying tasks to `queued` now, as a claim does when they are due, with the same event. It
     /// does not apply to a task whose time to live has ended. It also resumes a waiting workflow that has unreadable signals.
     RunNow,
+    /// Gives tasks in the backlog new options: all of them, or none if there is a [`ChangeRefusal`].
+    ///
+    /// With a due time in the future, a retrying task keeps its status, and any other is `delayed`. If that is a new status, the
+    /// event is `RetryScheduled`. With a time that has passed, a delayed or retrying task is promoted as by [`TaskAction::RunNow`].
+    /// A task that stays queued moves to the end of its priority if an option differs, and keeps the time since which it is ready.
+    Change(CheckedChanges),
     /// Requests that unfinished workflows drop their unreadable signals, and resumes them.
     DropSignals,
     /// Removes dead letters from the list. Their records are marked as discarded and kept for the rest of their
@@ -117,11 +123,20 @@ impl TaskAction {
         Self::Requeue { from, payload: None, mode: RequeueMode::Continue }
     }
 
+    /// Returns the target for the audit log, given a description of the tasks.
+    pub fn audited_target(&self, tasks: String) -> String {
+        match self {
+            Self::Change(changes) => format!("{tasks} ({changes})"),
+            _ => tasks,
+        }
+    }
+
     /// Returns the action's name in the audit log.
     pub const fn audited_as(&self) -> AuditAction {
         match self {
             Self::Requeue { .. } => AuditAction::Requeue,
             Self::RunNow => AuditAction::RunNow,
+            Self::Change(_) => AuditAction::Change,
             Self::DropSignals => AuditAction::DropSignals,
             Self::Discard => AuditAction::Discard,
             Self::Purge => AuditAction::PurgeDeadLetters,
@@ -211,13 +226,15 @@ pub enum ActionOutcome {
     Unconfirmed(Vec<Effect>),
     /// The workflow was not requeued, because it could not continue. The text has the reason and the remedy.
     CannotContinue(String),
+    /// Nothing changed: the task cannot have one of the new options.
+    Unchangeable(ChangeRefusal),
     /// Nothing changed: the task has no unreadable signals.
     NoUnreadableSignals,
     /// The task was not requeued: its payload was [pruned].
     ///
     /// [pruned]: https://docs.rs/dtq/latest/dtq/struct.Queue.html#method.prune
     Pruned,
-    /// The task was not requeued: its name and its arguments were lost with a damaged record.
+    /// Nothing changed: the task's name and arguments were lost with a damaged record.
     Damaged,
     /// No record of the task: it never existed, was purged, or its retention is over.
     NotFound,
@@ -274,10 +291,11 @@ impl fmt::Display for ActionOutcome {
                 effects.iter().try_for_each(|effect| write!(f, "; {effect}"))
             }
             Self::CannotContinue(reason) => write!(f, "not requeued: {reason}"),
+            Self::Unchangeable(reason) => write!(f, "not changed: {reason}"),
             Self::NoUnreadableSignals => f.write_str("nothing changed: it has no unreadable signals"),
             Self::Pruned => f.write_str("not requeued: its arguments were pruned; enqueue a new task with another key"),
             Self::Damaged => {
-                f.write_str("not requeued: its record was damaged; enqueue a new task, and purge this one")
+                f.write_str("nothing changed: its record was damaged; enqueue a new task, and purge this one")
             }
             Self::NotFound => f.write_str("task not found: it never existed, or its retention period has ended"),
         }
@@ -302,6 +320,7 @@ pub enum OutcomeName {
     HasSteps,
     Unconfirmed,
     CannotContinue,
+    Unchangeable,
     NoUnreadableSignals,
     Pruned,
     Damaged,
@@ -323,6 +342,7 @@ impl From<&ActionOutcome> for OutcomeName {
             ActionOutcome::HasSteps => Self::HasSteps,
             ActionOutcome::Unconfirmed(_) => Self::Unconfirmed,
             ActionOutcome::CannotContinue(_) => Self::CannotContinue,
+            ActionOutcome::Unchangeable(_) => Self::Unchangeable,
             ActionOutcome::NoUnreadableSignals => Self::NoUnreadableSignals,
             ActionOutcome::Pruned => Self::Pruned,
             ActionOutcome::Damaged => Self::Damaged,

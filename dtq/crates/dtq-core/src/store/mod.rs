@@ -17,6 +17,7 @@
 // The contract.
 mod actions;
 mod admin;
+mod changes;
 mod errors;
 mod listing;
 mod manifest;
@@ -51,6 +52,7 @@ pub use admin::{
     QueueRequest, RECORD_OVERHEAD, SMALL_PAYLOAD,
 };
 use async_trait::async_trait;
+pub use changes::{ChangeRefusal, CheckedChanges};
 pub use errors::{Result, StoreError};
 pub use listing::{ListOrder, ListedTasks, MAX_SCAN, TaskPredicate, TaskQuery};
 pub use manifest::{

@@ -39,6 +39,8 @@ pub enum AuditAction {
     Requeue,
     /// Delayed or retrying tasks were queued before they were due.
     RunNow,
+    /// Tasks got another priority, due time or limit of attempts.
+    Change,
     /// Dead letters were discarded.
     Discard,
     /// Dead letters were deleted.
@@ -72,10 +74,11 @@ pub enum AuditAction {
 }
 
 impl AuditAction {
-    const ALL: [Self; 17] = [
+    const ALL: [Self; 18] = [
         Self::Cancel,
         Self::Requeue,
         Self::RunNow,
+        Self::Change,
         Self::Discard,
         Self::PurgeDeadLetters,
         Self::PurgeBacklog,
@@ -98,6 +101,7 @@ impl AuditAction {
             Self::Cancel => "cancel",
             Self::Requeue => "requeue",
             Self::RunNow => "run_now",
+            Self::Change => "change",
             Self::Discard => "discard",
             Self::PurgeDeadLetters => "purge_dead_letters",
             Self::PurgeBacklog => "purge_backlog",

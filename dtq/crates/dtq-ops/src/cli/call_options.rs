@@ -1,18 +1,21 @@
 //! The flags that override the options of a task. There is one for each [`NamedOption`].
 
+use std::marker::PhantomData;
+
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use dtq_runtime::admin::filter::parse_pair;
-use dtq_runtime::client::named_options::{NamedOption, ValueKind};
+use dtq_runtime::client::named_options::{NamedOption, OfCall, OfChange, OfSchedule, OptionSet, ValueKind};
 use dtq_runtime::client::overrides::Overrides;
 use serde_json::Value;
 
 /// The options of a call, as flags.
 #[derive(Debug, Clone, Default)]
-pub(super) struct OptionArgs<const IN_SCHEDULE: bool>(pub(super) Overrides);
+pub(super) struct OptionArgs<S: OptionSet>(pub(super) Overrides, PhantomData<S>);
 
-pub(super) type TaskOptionArgs = OptionArgs<false>;
-pub(super) type ScheduleOptionArgs = OptionArgs<true>;
+pub(super) type TaskOptionArgs = OptionArgs<OfCall>;
+pub(super) type ScheduleOptionArgs = OptionArgs<OfSchedule>;
+pub(super) type ChangeOptionArgs = OptionArgs<OfChange>;
 
 fn long_name(option: &NamedOption) -> String {
     option.name.replace('_', "-")
@@ -43,21 +46,20 @@ fn value(&NamedOption { name, kind, .. }: &NamedOption, matches: &ArgMatches) ->
     Some(match kind {
         ValueKind::Priority => Value::from(*matches.get_one::<u8>(name)?),
         ValueKind::Count => Value::from(*matches.get_one::<u32>(name)?),
-        ValueKind::Attempts => {
-            let text = matches.get_one::<String>(name)?;
-            text.parse::<u32>().map_or_else(|_| text.as_str().into(), Value::from)
-        }
         ValueKind::Boolean => Value::from(*matches.get_one::<bool>(name)?),
         ValueKind::Pairs => matches.get_many::<(String, String)>(name)?.cloned().collect(),
-        ValueKind::Queue | ValueKind::Duration | ValueKind::Time | ValueKind::Key | ValueKind::Mode => {
-            matches.get_one::<String>(name)?.as_str().into()
-        }
+        ValueKind::Attempts
+        | ValueKind::Queue
+        | ValueKind::Duration
+        | ValueKind::Time
+        | ValueKind::Key
+        | ValueKind::Mode => kind.value_of(matches.get_one::<String>(name)?),
     })
 }
 
 /// Returns the error of a flag. Other options in the message are named by their flags, too.
 fn invalid(option: &NamedOption, value: &Value, mut message: String) -> clap::Error {
-    for other in NamedOption::all(false) {
+    for other in OfCall::all() {
         message = message.replace(&format!("`{}`", other.name), &format!("`--{}`", long_name(other)));
     }
     clap::Error::raw(
@@ -66,9 +68,9 @@ fn invalid(option: &NamedOption, value: &Value, mut message: String) -> clap::Er
     )
 }
 
-impl<const IN_SCHEDULE: bool> Args for OptionArgs<IN_SCHEDULE> {
+impl<S: OptionSet> Args for OptionArgs<S> {
     fn augment_args(command: Command) -> Command {
-        command.args(NamedOption::all(IN_SCHEDULE).map(flag))
+        command.args(S::all().map(flag))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -76,14 +78,14 @@ impl<const IN_SCHEDULE: bool> Args for OptionArgs<IN_SCHEDULE> {
     }
 }
 
-impl<const IN_SCHEDULE: bool> FromArgMatches for OptionArgs<IN_SCHEDULE> {
+impl<S: OptionSet> FromArgMatches for OptionArgs<S> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut overrides = Overrides::default();
-        for option in NamedOption::all(IN_SCHEDULE) {
+        for option in S::all() {
             let Some(value) = value(option, matches) else { continue };
             (option.set)(&mut overrides, value.clone()).map_err(|error| invalid(option, &value, error))?;
         }
-        Ok(Self(overrides))
+        Ok(Self(overrides, PhantomData))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -66,7 +66,8 @@ pub(crate) struct BulkReportView {
     discarded: u64,
     /// The tasks that were not requeued because another task holds one of their keys.
     key_conflicts: Vec<KeyConflictView>,
-    /// The tasks that were not requeued because they have unconfirmed effects, or could not continue.
+    /// The tasks that were not requeued because they have unconfirmed effects or could not continue, and those that
+    /// cannot have the options of a change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     refused: Vec<ActionView>,
 }

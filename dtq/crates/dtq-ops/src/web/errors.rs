@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use dtq_core::store::{MAX_UNREAD_SIGNALS, OutcomeName, StoreError};
 use dtq_core::types::{Status, TaskId, Timestamp};
 use dtq_runtime::admin::enqueue_by_name::CallError;
-use dtq_runtime::admin::{BulkError, RequeueError};
+use dtq_runtime::admin::{BulkError, InvalidChanges, RequeueError};
 use dtq_runtime::client::{EnqueueError, ScheduleError};
 use dtq_runtime::registry::PayloadError;
 use dtq_runtime::workflow::SignalError;
@@ -279,6 +279,12 @@ impl From<EnqueueError> for HttpError {
             EnqueueError::DelayTooLong { .. } => Self::invalid(detail).at("delay"),
             _ => Self::invalid(detail),
         }
+    }
+}
+
+impl From<InvalidChanges> for HttpError {
+    fn from(error: InvalidChanges) -> Self {
+        Self::invalid(error.to_string())
     }
 }
 

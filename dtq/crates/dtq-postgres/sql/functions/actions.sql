@@ -3,7 +3,7 @@
 -- `name` names a `TaskAction`, and `statuses` are those that it applies to.
 CREATE TYPE action AS (
     name text, statuses status[], includes_discarded boolean, mode text, reason text, payload_hash bigint, has_secrets boolean,
-    force boolean, dry_run boolean
+    force boolean, dry_run boolean, priority int, delay_ms bigint, due_at_ms bigint, max_attempts bigint
 );
 
 CREATE FUNCTION outcome(_name text, _other text DEFAULT NULL) RETURNS jsonb STABLE
@@ -29,6 +29,26 @@ BEGIN
     RETURN CASE WHEN _other IS NOT NULL THEN outcome('key_conflict', _other) END;
 END $$;
 
+CREATE FUNCTION new_due_time(_change action, _now timestamptz) RETURNS timestamptz STABLE
+RETURN coalesce(from_millis(_change.due_at_ms), _now + millis(_change.delay_ms));
+
+-- Each reason is a `ChangeRefusal`.
+CREATE FUNCTION refusal_of_change(_task tasks, _change action) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    _due_at timestamptz := new_due_time(_change, clock());
+    _used_attempts bigint := CASE _task.status WHEN 'retrying' THEN _task.attempt ELSE _task.attempt - 1 END;
+    _reason text := CASE
+        WHEN _task.workflow_started THEN 'started_workflow'
+        WHEN _task.is_reclaimed THEN 'reclaimed'
+        WHEN _change.max_attempts IS NOT NULL AND _task.workflow THEN 'workflow_attempts'
+        WHEN _change.max_attempts <= _used_attempts THEN 'no_attempt_left'
+        WHEN _due_at IS NOT NULL AND _task.ordering <> 'merge' THEN 'ordered'
+        WHEN _change.due_at_ms IS NOT NULL AND _task.ordering = 'merge' THEN 'merges_calls'
+        WHEN _due_at >= _task.expires_at THEN 'would_expire' END;
+BEGIN
+    RETURN CASE WHEN _reason IS NOT NULL THEN outcome('unchangeable', _reason) END;
+END $$;
+
 -- Returns why only force cancels a task, if that is so.
 CREATE FUNCTION protection_of(_task tasks) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
@@ -50,9 +70,10 @@ BEGIN
         WHEN _action.name = 'run_now' AND _task.status = 'waiting' AND (workflow_of(_task.id)).has_unreadable_signals THEN NULL
         WHEN _task.status <> ALL (_action.statuses) THEN outcome('invalid_status', _task.status::text)
         -- The next claim records the expiry.
-        WHEN _action.name = 'run_now' AND has_expired(_task) THEN outcome('invalid_status', 'expired')
+        WHEN _action.name IN ('run_now', 'change') AND has_expired(_task) THEN outcome('invalid_status', 'expired')
         WHEN _action.name = 'drop_signals' AND (workflow_of(_task.id)).has_unreadable_signals IS NOT TRUE THEN outcome('no_unreadable_signals')
         WHEN _action.name IN ('cancel', 'purge_backlog') AND _action.force IS NOT TRUE THEN protection_of(_task)
+        WHEN _action.name = 'change' THEN refusal_of_change(_task, _action)
         WHEN _action.name = 'requeue' THEN refusal_of_requeue(_task, _action)
     END;
 END $$;
@@ -106,6 +127,34 @@ BEGIN
     PERFORM request_cancellation(lock_task(_task.id), _action.reason) WHERE _action.mode = 'cancel';
 END $$;
 
+CREATE FUNCTION change_task(_old tasks, _change action) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _due_at timestamptz := new_due_time(_change, _now);
+    _task tasks := _old;
+BEGIN
+    _task.priority := coalesce(_change.priority, _old.priority);
+    _task.max_attempts := nullif(coalesce(_change.max_attempts, _old.max_attempts), 4294967295);
+    IF _due_at > _now THEN
+        _task.due_is_absolute := _change.due_at_ms IS NOT NULL;
+    END IF;
+
+    IF _due_at > _now AND _task.status = 'retrying' THEN
+        -- A transition would count as a further retry.
+        _task.waiting_since := _now;
+        _task.due_at := _due_at;
+        PERFORM save(_task), note_work(_task.queue);
+    ELSIF _due_at > _now THEN
+        PERFORM reschedule(_task, 'delayed', _due_at);
+    ELSIF _due_at IS NOT NULL AND _task.status IN ('delayed', 'retrying') THEN
+        PERFORM promote(_task);
+    ELSIF _task.status <> 'queued' THEN
+        PERFORM save(_task);
+    ELSIF (_task.priority, _task.max_attempts) IS DISTINCT FROM (_old.priority, _old.max_attempts) THEN
+        PERFORM set_status(_task, 'queued', NULL);
+    END IF;
+END $$;
+
 CREATE FUNCTION apply_action(_task tasks, _action action, _payload bytea) RETURNS jsonb LANGUAGE plpgsql AS $$
 BEGIN
     IF _action.name = 'purge_backlog' AND NOT _task.workflow_started THEN
@@ -121,6 +170,7 @@ BEGIN
             ELSE
                 PERFORM promote(_task);
             END IF;
+        WHEN 'change' THEN PERFORM change_task(_task, _action);
         WHEN 'drop_signals' THEN PERFORM append_entries(_task.id, ARRAY['"drop_signals"']), wake(_task.id);
         WHEN 'requeue' THEN PERFORM requeue(_task, _action, _payload);
         WHEN 'discard' THEN PERFORM discard_dead_letter(_task);

@@ -93,9 +93,9 @@ BEGIN
     RETURN cleaned_at FROM cleanups WHERE queue = _queue;
 END $$;
 
--- Cleans up if a pause has passed since the last time. `_known` is from the start of the call, and usually saves reading that again.
-CREATE FUNCTION clean_up_after(_pause interval, _queue int, _known timestamptz, _events_to_keep bigint) RETURNS boolean
-RETURN is_within(_pause, _known) OR is_within(_pause, cleanup_time(_queue)) OR clean_up(_queue, _events_to_keep);
+-- Cleans up if a pause has passed since the last time. `_cleaned_at` is from the start of the call, and usually saves reading that again.
+CREATE FUNCTION clean_up_after(_pause interval, _queue int, _cleaned_at timestamptz, _events_to_keep bigint) RETURNS boolean
+RETURN is_within(_pause, _cleaned_at) OR is_within(_pause, cleanup_time(_queue)) OR clean_up(_queue, _events_to_keep);
 
 -- Each claim begins with a cleanup if one is due. But a queue may have no worker, or claims may always find it locked, so some calls
 -- also end with one. Returns their pause, or NULL for other calls. A depth limit reads all changes that are not summed up.

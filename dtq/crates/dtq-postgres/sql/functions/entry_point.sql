@@ -119,6 +119,7 @@ BEGIN
 
     _pause := late_cleanup_pause(_operation, _queue);
     IF _pause IS NOT NULL THEN
+        -- Unlike PERFORM, an assignment starts no executor.
         _is_clean := clean_up_after(_pause, _queue.id, _cleaned_at, _events_to_keep);
     END IF;
     IF current_setting('dtq.lacks_lock', true) = 'on' THEN

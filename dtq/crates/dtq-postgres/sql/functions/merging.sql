@@ -168,6 +168,7 @@ BEGIN
         PERFORM make_ready(_successor, 'queued', _level => -1);
     ELSIF _outcome = 'retry' THEN
         _successor.attempt := _task.attempt;
+        _successor.due_is_absolute := false;
         _successor.max_attempts := allow_attempts(_successor.max_attempts, _task.attempt, _successor.max_attempts);
         PERFORM reschedule(_successor, 'retrying', least(_due_at, timestamptz_larger(_now + _max_backoff, _own_due)));
     ELSIF greatest(_due_at, _now) < _own_due THEN

@@ -13,7 +13,7 @@ BEGIN
     END IF;
 END $$;
 
--- A recent cleanup shows that the sequence is not behind, which saves a busy queue that search.
+-- A recent cleanup shows that the sequence is not behind, so a busy queue can skip `catch_up_numbers`.
 CREATE FUNCTION numbers_may_lag(_cleaned_at timestamptz, _cleaned_number bigint) RETURNS boolean
 RETURN (is_within('5 s', _cleaned_at) AND _cleaned_number <= pg_sequence_last_value(to_regclass('numbers'))) IS NOT TRUE;
 

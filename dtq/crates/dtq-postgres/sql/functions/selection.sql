@@ -9,7 +9,7 @@ CREATE TYPE claim AS (
     skips_left int,     -- how many more tasks it may end, or groups it may put off
     restricted text[],  -- the names that have a limit or a hold, or that it may have to skip
     rooms jsonb,        -- see `measure_rooms`
-    counted text[],     -- the `counted_as` of each task that it has started since
+    counted text[],     -- the `counted_as` of each task that it has started after measuring those
     by_name boolean     -- true if such a name has queued tasks without a group
 );
 
@@ -88,7 +88,8 @@ BEGIN
     END IF;
 END $$;
 
--- Returns what is left of that, or NULL for any number. A restricted name whose first task has only just arrived has none.
+-- Returns how many more tasks with a name the claim may start, or NULL for any number. A restricted name whose
+-- first task has only just arrived has none.
 CREATE FUNCTION room_of_name(_claim claim, _limits limits) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS $$
 BEGIN
     RETURN CASE WHEN _claim.rooms ? _limits.name
@@ -257,7 +258,7 @@ BEGIN
             SELECT turn.*, of_group.room, of_group.rate
             FROM rotation(_queue, _level, own.name, _now) AS turn, group_gate(_queue, limits, turn.group_name) AS of_group
             WHERE of_group.has_permit
-              -- If its limit has opened since the claim has passed a higher priority of the group, that comes first.
+              -- The group's limit may have opened after the claim skipped its higher-priority tasks; those go first.
               AND (of_group.room = 0 OR (SELECT true FROM turns_of(_queue)
                                          WHERE group_name = turn.group_name AND name = ANY (limits.names) AND level < _level
                                            AND name <> ALL (skipped_names(_claim)) LIMIT 1) IS NULL)

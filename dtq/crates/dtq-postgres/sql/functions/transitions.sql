@@ -24,7 +24,7 @@ BEGIN
         max_attempts = _task.max_attempts, max_crashes = _task.max_crashes, timeout_ms = _task.timeout_ms,
         retention_ms = _task.retention_ms, ttl_ms = _task.ttl_ms, dead_letter = _task.dead_letter, workflow = _task.workflow,
         is_reclaimed = _task.is_reclaimed, is_suspect = _task.is_suspect, group_name = _task.group_name, has_group = _task.group_name <> '',
-        due_is_absolute = _task.due_is_absolute AND (_task.status = 'delayed' OR _task.status = 'waiting' AND _task.workflow_started),
+        due_is_absolute = _task.due_is_absolute AND (_task.status IN ('delayed', 'retrying') OR _task.status = 'waiting' AND _task.workflow_started),
         metadata = _task.metadata, on_failure = _task.on_failure
     WHERE id = _task.id;
 END $$;

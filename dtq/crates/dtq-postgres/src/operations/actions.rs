@@ -1,6 +1,8 @@
 //! The client's side of actions.sql.
 
-use dtq_core::store::{ActionOutcome, ActionRequest, RequeueFrom, RequeueMode, Result, Target, TaskAction};
+use dtq_core::store::{
+    ActionOutcome, ActionRequest, ChangeRefusal, RequeueFrom, RequeueMode, Result, Target, TaskAction,
+};
 use dtq_core::types::{Status, TaskId, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
@@ -9,7 +11,7 @@ use super::admin::audit_json;
 use super::enqueue::fingerprint;
 use super::settle::cancel_reason;
 use crate::PostgresStore;
-use crate::json::{merge, object};
+use crate::json::{merge, millis, object};
 
 #[derive(Deserialize)]
 #[serde(tag = "outcome", content = "other", rename_all = "snake_case")]
@@ -24,6 +26,7 @@ enum Outcome {
     Superseded(TaskId),
     /// Superseded, and therefore discarded.
     Obsolete(TaskId),
+    Unchangeable(ChangeRefusal),
     NoUnreadableSignals,
     Pruned,
     HasSteps,
@@ -68,6 +71,15 @@ fn action_json(action: &TaskAction) -> Value {
         TaskAction::Cancel { statuses, force } => merge(on_unfinished("cancel", statuses), object! { "force": force }),
         TaskAction::PurgeBacklog { statuses } => on_unfinished("purge_backlog", statuses),
         TaskAction::RunNow => on_unfinished("run_now", &[Status::Delayed, Status::Retrying]),
+        TaskAction::Change(changes) => merge(
+            on_unfinished("change", &Status::BACKLOG),
+            object! {
+                "priority": changes.priority,
+                "delay_ms": changes.delay().map(millis),
+                "due_at_ms": changes.instant().map(Timestamp::as_millis),
+                "max_attempts": changes.max_attempts,
+            },
+        ),
         TaskAction::DropSignals => on_unfinished("drop_signals", &[]),
         TaskAction::Discard => on_finished("discard", RequeueFrom::DeadLetters),
         TaskAction::Purge => on_finished("purge", RequeueFrom::DeadLetters),
@@ -98,6 +110,7 @@ impl From<Outcome> for ActionOutcome {
             Outcome::Superseded(by) => Self::Superseded { by, discarded: false },
             Outcome::Obsolete(by) => Self::Superseded { by, discarded: true },
             Outcome::NoUnreadableSignals => Self::NoUnreadableSignals,
+            Outcome::Unchangeable(reason) => Self::Unchangeable(reason),
             Outcome::Pruned => Self::Pruned,
             Outcome::HasSteps => Self::HasSteps,
             Outcome::Protected => Self::Protected,

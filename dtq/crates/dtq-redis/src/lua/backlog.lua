@@ -72,6 +72,12 @@ function backlog.withdraw(q, task)
   ready.forget_size(q, task.entry, task.payload)
 end
 
+-- Adds a withdrawn task with a new due time.
+function backlog.reschedule(q, task, status, time, delay)
+  backlog.delay(q, task, status, time, time == q.now and 0 or delay)
+  if status ~= task.status then queue.event(q, 'retry_scheduled', task.id, task.attempt) end
+end
+
 -- Makes a task ready. The caller has removed its due time.
 function backlog.promote(q, task)
   local is_retry = task.status == 'retrying'

@@ -65,12 +65,6 @@ local function own_due_time(q, task)
   return task.record.due == tasks.deadline(task) and math.huge or math.max(q.now, task.record.due)
 end
 
--- Adds a withdrawn task with a new due time.
-local function reschedule(q, task, status, time, delay)
-  backlog.delay(q, task, status, time, time == q.now and 0 or delay)
-  if status ~= task.status then queue.event(q, 'retry_scheduled', task.id, task.attempt) end
-end
-
 -- Stores the changes of a task with a due time that keeps its status.
 local function rewrite(q, task)
   local record = task.record
@@ -132,7 +126,7 @@ local function merge_into(q, task, call)
   adopt(q, task, call)
 
   if time then
-    reschedule(q, task, 'delayed', time, call.delay)
+    backlog.reschedule(q, task, 'delayed', time, call.delay)
   elseif moves and task.options.suspect then
     make_suspect(q, task)
   elseif moves then
@@ -180,10 +174,10 @@ function merging.take_over(q, task, successor, outcome, delay, has_failed)
     tasks.allow_attempts(successor, task.attempt, tasks.max_attempts(successor.options))
     queue.count(q, 'retries', 1)
     delay = math.min(delay, math.max(max_backoff(task, successor), own_due - q.now))
-    reschedule(q, successor, 'retrying', q.now + delay, delay)
+    backlog.reschedule(q, successor, 'retrying', q.now + delay, delay)
   elseif q.now + delay < own_due then
     backlog.withdraw(q, successor)
-    reschedule(q, successor, 'delayed', q.now + delay, delay)
+    backlog.reschedule(q, successor, 'delayed', q.now + delay, delay)
   else
     rewrite(q, successor)
   end

@@ -40,7 +40,7 @@
 --   enqueued                               when it was enqueued, if that is not the time in its id
 --   max_attempts (0 for no limit), max_crashes, timeout, retention, dead_letter, ttl, workflow
 --   crashes                                how many attempts were lost with their worker
---   priority                               if a merged call has raised it above the one in the id
+--   priority                               replaces the one in the id, after a merged call or a change
 --   ttl_from                               when `ttl` began, if at a merged call or at the insert into an outbox
 --   requeued                               `[times, attempts before, time]`
 --   group                                  see limits.lua
@@ -105,10 +105,14 @@ function tasks.max_attempts(options)
   return options.max_attempts == 0 and math.huge or options.max_attempts or tasks.MAX_ATTEMPTS
 end
 
+-- Sets that limit. From `UNLIMITED_ATTEMPTS` on, there is none.
+function tasks.set_max_attempts(task, limit)
+  task.options.max_attempts = limit >= MAX_COUNT and 0 or limit ~= tasks.MAX_ATTEMPTS and limit or nil
+end
+
 -- Raises the limit of attempts, so that `count` are left.
 function tasks.allow_attempts(task, used, count)
-  local limit = math.max(tasks.max_attempts(task.options), used + count)
-  task.options.max_attempts = limit >= MAX_COUNT and 0 or limit ~= tasks.MAX_ATTEMPTS and limit or nil
+  tasks.set_max_attempts(task, math.max(tasks.max_attempts(task.options), used + count))
 end
 
 -- Returns when a task was enqueued.

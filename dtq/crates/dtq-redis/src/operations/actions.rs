@@ -67,6 +67,12 @@ fn for_action(store: &RedisStore, request: &ActionRequest) -> Request {
             requeue.with(fields)
         }
         TaskAction::RunNow => start(&LIBRARY.run_now),
+        TaskAction::Change(changes) => start(&LIBRARY.change).with(json!({
+            "priority": changes.priority,
+            "delay": changes.delay().map(task_format::millis),
+            "at": changes.instant().map(task_format::instant),
+            "max_attempts": changes.max_attempts,
+        })),
         TaskAction::DropSignals => start(&LIBRARY.drop_signals),
         TaskAction::Discard => start(&LIBRARY.discard),
         TaskAction::Purge => start(&LIBRARY.discard).with(json!({ "delete": true })),
@@ -90,6 +96,9 @@ fn outcome(queue: &QueueName, fields: Fields<'_>) -> Option<ActionOutcome> {
         "damaged" => ActionOutcome::Damaged,
         "no_signals" => ActionOutcome::NoUnreadableSignals,
         "steps" => ActionOutcome::HasSteps,
-        status => ActionOutcome::InvalidStatus(task_format::status(status)?),
+        word => match task_format::status(word) {
+            Some(status) => ActionOutcome::InvalidStatus(status),
+            None => ActionOutcome::Unchangeable(serde_json::from_value(word.into()).ok()?),
+        },
     })
 }

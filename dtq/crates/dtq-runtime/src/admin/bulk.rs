@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use dtq_core::internal::counts::count;
 use dtq_core::store::{
-    ActionOutcome, ActionRequest, ListOrder, RequeueFrom, StoreError, Target, TaskAction, TaskQuery,
+    ActionOutcome, ActionRequest, ChangeRefusal, CheckedChanges, ListOrder, RequeueFrom, StoreError, Target,
+    TaskAction, TaskQuery,
 };
 use dtq_core::types::{ErrorKind, Status, TaskId, TaskSummary, Timestamp};
 use serde::Deserialize;
 use tokio::time::Instant;
 
+use super::changes::InvalidChanges;
 use super::filter::TaskFilter;
 use super::scan::Scan;
 use super::tasks::Tasks;
@@ -28,6 +30,8 @@ pub enum Action {
     Cancel,
     /// Queues delayed and retrying tasks at once.
     RunNow,
+    /// Gives tasks in the backlog new options.
+    Change(CheckedChanges),
     /// Runs finished tasks again.
     Requeue,
     /// Removes dead letters from their list.
@@ -46,6 +50,7 @@ impl Action {
         match self {
             Self::Cancel => "cancel",
             Self::RunNow => "run-now",
+            Self::Change(_) => "change",
             Self::Requeue => "requeue",
             Self::Discard => "discard",
             Self::Purge => "purge",
@@ -66,6 +71,7 @@ impl Action {
                 &[Status::Waiting, Status::Retrying, Status::Delayed, Status::Queued, Status::Running]
             }
             Self::RunNow => &[Status::Retrying, Status::Delayed],
+            Self::Change(_) => &[Status::Waiting, Status::Retrying, Status::Delayed, Status::Queued],
             Self::Requeue => &[Status::DeadLettered, Status::Failed, Status::Cancelled, Status::Expired],
             Self::Discard | Self::Purge => &[Status::DeadLettered],
         }
@@ -76,6 +82,7 @@ impl Action {
         match self {
             Self::Cancel => TaskAction::Cancel { statuses: Vec::new(), force: false },
             Self::RunNow => TaskAction::RunNow,
+            Self::Change(changes) => TaskAction::Change(changes),
             Self::Requeue => TaskAction::requeue(RequeueFrom::Unsuccessful),
             Self::DropSignals => TaskAction::DropSignals,
             Self::Discard => TaskAction::Discard,
@@ -89,6 +96,7 @@ impl Action {
         match self {
             Self::Cancel => "cancelled",
             Self::RunNow => "queued",
+            Self::Change(_) => "changed",
             Self::Requeue => "requeued",
             Self::Discard => "discarded",
             Self::Purge | Self::PurgeBacklog => "purged",
@@ -115,11 +123,14 @@ impl Action {
             (Self::Requeue, ActionOutcome::InvalidStatus(Status::Delayed | Status::Retrying)) => {
                 format!("{outcome}; use run-now to run it before it is due")
             }
+            (Self::Change(_), ActionOutcome::InvalidStatus(_)) => {
+                format!("{outcome}; only a task that is waiting to run can be changed")
+            }
             _ => outcome.to_string(),
         }
     }
 
-    /// Returns the action with a name.
+    /// Returns the action with a name, unless it needs options.
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Cancel, Self::RunNow, Self::Requeue, Self::Discard, Self::Purge, Self::PurgeBacklog, Self::DropSignals]
             .into_iter()
@@ -148,17 +159,18 @@ pub struct BulkReport {
     pub discarded: u64,
     /// The tasks that were not requeued because another task holds one of their keys.
     pub key_conflicts: Vec<KeyConflict>,
-    /// The tasks that were not requeued because they have unconfirmed effects, or could not continue.
+    /// The tasks that were not requeued because they have unconfirmed effects or could not continue, and those that
+    /// cannot have the options of a change.
     pub refused: Vec<RefusedTask>,
 }
 
-/// A task that was not requeued.
+/// A task that was not requeued or changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RefusedTask {
     /// The task.
     pub id: TaskId,
-    /// [`ActionOutcome::Unconfirmed`] or [`ActionOutcome::CannotContinue`].
+    /// [`ActionOutcome::Unconfirmed`], [`ActionOutcome::CannotContinue`] or [`ActionOutcome::Unchangeable`].
     pub outcome: ActionOutcome,
 }
 
@@ -184,7 +196,8 @@ impl BulkReport {
                 self.discarded += u64::from(discarded);
             }
             ActionOutcome::KeyConflict(holder) => self.key_conflicts.push(KeyConflict { id, holder }),
-            ActionOutcome::Unconfirmed(_) | ActionOutcome::CannotContinue(_) => {
+            ActionOutcome::Unchangeable(ChangeRefusal::StartedWorkflow) => self.skipped += 1,
+            ActionOutcome::Unconfirmed(_) | ActionOutcome::CannotContinue(_) | ActionOutcome::Unchangeable(_) => {
                 self.refused.push(RefusedTask { id, outcome });
             }
             _ => self.skipped += 1,
@@ -242,6 +255,9 @@ pub enum BulkError {
         /// The statuses to which the action applies.
         allowed: &'static [Status],
     },
+    /// The options of a change are invalid.
+    #[error(transparent)]
+    InvalidChanges(#[from] InvalidChanges),
     /// The store failed. The batches before the error stay applied.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -318,13 +334,17 @@ impl BulkAction {
         let mut scan = self.scan().await?.resume(after)?;
         loop {
             let tasks = self.next_page(&mut scan).await?.unwrap_or_default();
-            let need_force = report.need_force;
+            let (need_force, skipped, refused) = (report.need_force, report.skipped, report.refused.len());
             if self.apply(tasks, reason, &mut report).await? > 0 && self.needs_repeating() {
                 passes.extend();
             }
             if passes.current > 0 {
                 // These tasks stay in the selection, and the first pass has counted them.
                 report.need_force = need_force;
+                report.refused.truncate(refused);
+                if !self.action.cancels() {
+                    report.skipped = skipped;
+                }
             }
             if scan.cursor().is_none() {
                 if !passes.advance() {
@@ -340,7 +360,8 @@ impl BulkAction {
 
     /// Returns true if workers can move a task from a status that is read later to one that was already read.
     fn needs_repeating(&self) -> bool {
-        self.action.cancels() && self.tasks.filter.status.len() > 1
+        matches!(self.action, Action::Cancel | Action::PurgeBacklog | Action::Change(_))
+            && self.tasks.filter.status.len() > 1
     }
 
     async fn scan(&self) -> Result<Scan<'_>, StoreError> {
@@ -358,7 +379,7 @@ impl BulkAction {
     /// Returns true if the action also applies to running tasks that may still be waiting for their batch.
     fn includes_batches(&self) -> bool {
         let selected = &self.tasks.filter.status;
-        selected.contains(&Status::Queued) && !selected.contains(&Status::Running)
+        self.action.cancels() && selected.contains(&Status::Queued) && !selected.contains(&Status::Running)
     }
 
     /// Returns the next tasks to act on, or `None` at the end.
@@ -381,11 +402,13 @@ impl BulkAction {
         report.skipped_steps += self.remove_steps(&mut tasks).await?;
         let Some(first) = tasks.first() else { return Ok(0) };
         let client = &self.tasks.client;
+        let action = self.store_action(first.status);
         let request = ActionRequest {
             queue: first.id.queue().clone(),
             targets: tasks.iter().map(|task| Target { id: task.id.clone(), finished_at: task.finished_at }).collect(),
-            action: self.store_action(first.status),
-            description: TaskFilter { queue: Vec::new(), ..self.tasks.filter.clone() }.to_string(),
+            description: action
+                .audited_target(TaskFilter { queue: Vec::new(), ..self.tasks.filter.clone() }.to_string()),
+            action,
             actor: client.actor(reason),
             dry_run: false,
         };
@@ -513,8 +536,9 @@ impl BulkAction {
         let mut dry_run = super::dry_run::DryRun::new(&self.tasks.client, self.action == Action::Requeue).await?;
         while let Some(mut tasks) = self.next_page(&mut scan).await? {
             skipped.skipped_steps += self.remove_steps(&mut tasks).await?;
-            let may_be_refused = matches!(self.action, Action::Requeue | Action::RunNow | Action::DropSignals)
-                || self.action.cancels() && tasks.iter().any(|task| task.is_step || task.is_workflow);
+            let may_be_refused =
+                matches!(self.action, Action::Requeue | Action::RunNow | Action::Change(_) | Action::DropSignals)
+                    || self.action.cancels() && tasks.iter().any(|task| task.is_step || task.is_workflow);
             if may_be_refused && let Some(first) = tasks.first() {
                 tasks = dry_run
                     .filter(
@@ -570,8 +594,8 @@ async fn batch_task_names(client: &Client) -> BTreeSet<String> {
 struct Snapshot {
     /// The filter without its statuses.
     conditions: TaskFilter,
-    /// True if the action cancels the whole backlog. It then follows a task from one status to the next.
-    follows_tasks: bool,
+    /// True if the filter has all statuses of the backlog.
+    has_backlog: bool,
     action: Action,
     as_of: Timestamp,
 }
@@ -583,15 +607,28 @@ impl Snapshot {
     fn new(filter: &TaskFilter, action: Action, as_of: Timestamp) -> Self {
         let conditions = TaskFilter { status: Vec::new(), ..filter.clone() };
         let has_backlog = Status::BACKLOG.iter().all(|status| filter.status.contains(status));
-        Self { conditions, follows_tasks: action.cancels() && has_backlog, action, as_of }
+        Self { conditions, has_backlog, action, as_of }
+    }
+
+    /// Returns true if the action follows a task from one status to the next.
+    fn follows_tasks(&self, now: Timestamp) -> bool {
+        match self.action {
+            // Once the new due time has passed, such a task may be one that the action has already changed.
+            Action::Change(changes) => changes.due_at(self.as_of).is_none_or(|due| due > now),
+            action => action.cancels() && self.has_backlog,
+        }
     }
 
     fn contains(&self, task: &TaskSummary, now: Timestamp) -> bool {
         // A time in the future was recorded earlier, before the store's clock was set back.
         let is_later = |time: Timestamp| self.as_of < time && time <= now.plus(Self::MARGIN);
         let is_new = is_later(task.enqueued_at) || task.requeued_at.is_some_and(is_later);
-        let has_moved_on = !self.follows_tasks && task.status_since.is_some_and(is_later);
-        let is_done = task.cancel_requested && self.action.cancels();
+        let has_moved_on = !self.follows_tasks(now) && task.status_since.is_some_and(is_later);
+        let is_done = match self.action {
+            // A change can move a task to a part of the listing that is still to be read.
+            Action::Change(changes) => changes.are_in_effect(task, self.as_of, now),
+            action => action.cancels() && task.cancel_requested,
+        };
 
         self.conditions.matches(task, self.as_of) && !(is_new || has_moved_on || is_done)
     }

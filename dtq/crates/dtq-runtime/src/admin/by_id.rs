@@ -287,15 +287,12 @@ impl Client {
         indexes.sort_by_key(|&index| ids[index].queue());
         for indexes in indexes.chunk_by(|&a, &b| ids[a].queue() == ids[b].queue()) {
             let first = &ids[indexes[0]];
+            let tasks = if indexes.len() == 1 { first.to_string() } else { format!("{} tasks by id", indexes.len()) };
             let request = ActionRequest {
                 queue: first.queue().clone(),
                 targets: indexes.iter().map(|&index| ids[index].clone().into()).collect(),
                 action: action.clone(),
-                description: if indexes.len() == 1 {
-                    first.to_string()
-                } else {
-                    format!("{} tasks by id", indexes.len())
-                },
+                description: action.audited_target(tasks),
                 actor: self.actor(reason),
                 dry_run: false,
             };

@@ -2,6 +2,7 @@
 
 pub mod bulk;
 mod by_id;
+mod changes;
 mod dry_run;
 mod edited_arguments;
 pub mod enqueue_by_name;
@@ -16,8 +17,9 @@ pub mod unavailable;
 
 pub use bulk::{BulkError, BulkReport, KeyConflict, RefusedTask};
 pub use by_id::{Requeue, RequeueError};
+pub use changes::{ChangeError, InvalidChanges, TaskChanges};
 pub use dtq_core::internal::times::TimeBound;
-pub use dtq_core::store::ActionOutcome;
+pub use dtq_core::store::{ActionOutcome, ChangeRefusal};
 pub use error_groups::{ErrorGroup, ErrorGroups};
 pub use filter::{ParseFilterError, TaskFilter};
 pub use scan::TaskPage;

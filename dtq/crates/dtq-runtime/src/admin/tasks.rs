@@ -7,6 +7,7 @@ use dtq_core::store::{ListOrder, MAX_SCAN, StoreError};
 use dtq_core::types::{ErrorKind, NameError, QueueName, Status, TaskSummary};
 
 use super::bulk::{Action, BulkAction, BulkError, BulkReport};
+use super::changes::TaskChanges;
 use super::error_groups::{ErrorGroup, ErrorGroups};
 use super::filter::TaskFilter;
 use super::requeue_guard::RequeueGuard;
@@ -286,6 +287,19 @@ impl Tasks {
     /// the store fails. Batches that finished before the error stay applied.
     pub async fn run_now(&self, reason: impl Into<String>) -> Result<BulkReport, BulkError> {
         self.apply(Action::RunNow, reason.into()).await
+    }
+
+    /// Changes the tasks, as [`Client::change`] does. Without a status, the selection is the [backlog](Tasks::backlog).
+    ///
+    /// Tasks that already have these options are not counted, and workflows that have started are skipped. Other tasks that
+    /// cannot have them are [refused](BulkReport::refused).
+    ///
+    /// # Errors
+    /// Returns [`BulkError::InvalidChanges`] if no option is set or one is out of range, [`BulkError::InvalidStatus`] if the
+    /// action does not apply to the selection, or [`BulkError::Store`] if the store fails. Batches that finished before the
+    /// error stay applied.
+    pub async fn change(&self, changes: TaskChanges, reason: impl Into<String>) -> Result<BulkReport, BulkError> {
+        self.apply(Action::Change(changes.check(&self.client)?), reason.into()).await
     }
 
     /// Confirms effects for [`Tasks::requeue`], like [`Requeue::confirm`](super::Requeue::confirm). Tasks with other effects are

@@ -68,12 +68,58 @@ pub enum ValueKind {
     Pairs,
 }
 
-impl NamedOption {
-    /// Returns the options of a call, or those of a schedule's call, in the order in which they must be set.
-    pub fn all(in_schedule: bool) -> impl Iterator<Item = &'static Self> {
-        OPTIONS.iter().filter(move |option| option.in_schedules || !in_schedule)
+impl ValueKind {
+    /// Returns what a person has typed as a number if this kind has numbers, and otherwise as a text.
+    pub fn value_of(self, text: &str) -> Value {
+        match (self, text.parse::<u32>()) {
+            (Self::Priority | Self::Count | Self::Attempts, Ok(number)) => number.into(),
+            _ => text.into(),
+        }
     }
+}
 
+/// The options that one kind of request accepts.
+pub trait OptionSet {
+    /// Returns true if an option is one of them.
+    fn contains(option: &NamedOption) -> bool;
+
+    /// Returns them in the order in which they must be set.
+    fn all() -> impl Iterator<Item = &'static NamedOption> {
+        OPTIONS.iter().filter(|option| Self::contains(option))
+    }
+}
+
+/// The options of a call.
+#[derive(Debug, Clone, Default)]
+pub struct OfCall;
+
+/// The options of a schedule's call.
+#[derive(Debug, Clone, Default)]
+pub struct OfSchedule;
+
+/// The options that can be changed in a stored task.
+#[derive(Debug, Clone, Default)]
+pub struct OfChange;
+
+impl OptionSet for OfCall {
+    fn contains(_: &NamedOption) -> bool {
+        true
+    }
+}
+
+impl OptionSet for OfSchedule {
+    fn contains(option: &NamedOption) -> bool {
+        option.in_schedules
+    }
+}
+
+impl OptionSet for OfChange {
+    fn contains(option: &NamedOption) -> bool {
+        ["priority", "max_attempts", "delay", "at"].contains(&option.name)
+    }
+}
+
+impl NamedOption {
     const fn new(name: &'static str, kind: ValueKind, help: &'static str, set: Setter) -> Self {
         Self { name, kind, help, in_schedules: true, trust: Trust::Operator, set }
     }

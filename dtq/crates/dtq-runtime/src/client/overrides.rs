@@ -20,8 +20,8 @@ pub struct Overrides {
     pub delay: Delay,
     /// The keys that replace those built from the arguments.
     pub keys: Keys,
-    pub(super) priority: Option<u8>,
-    pub(super) max_attempts: Option<u32>,
+    pub(crate) priority: Option<u8>,
+    pub(crate) max_attempts: Option<u32>,
     pub(super) max_crashes: Option<u32>,
     pub(super) unique_mode: Option<UniqueMode>,
     pub(super) timeout: Option<Limit<Duration>>,

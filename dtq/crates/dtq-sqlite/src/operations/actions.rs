@@ -7,6 +7,7 @@ use dtq_core::types::{AuditAction, ErrorKind, EventKind, Failure, Status, Timest
 use rusqlite::params;
 
 use super::cancellations;
+use super::change::{change_task, refusal_of_change};
 use super::claim::promote_task;
 use super::transitions::TaskEnd;
 use crate::errors::JobResult;
@@ -77,6 +78,7 @@ fn one(txn: &mut QueueTxn<'_>, request: &ActionRequest, target: &Target) -> JobR
         }
         TaskAction::RunNow if head.status == Status::Waiting => txn.wake(head.seq)?,
         TaskAction::RunNow => promote_task(txn, &head)?,
+        TaskAction::Change(changes) => change_task(txn, head, changes)?,
         TaskAction::DropSignals => {
             txn.append(head.seq, &HistoryEntry::DropSignals)?;
             txn.wake(head.seq)?;
@@ -153,6 +155,7 @@ fn refusal(txn: &QueueTxn<'_>, head: &Head, action: &TaskAction, target: &Target
             }
             is_selected
         }
+        TaskAction::Change(changes) => return Ok(refusal_of_change(head, changes, txn.now)),
         TaskAction::DropSignals if head.status.is_terminal() => false,
         TaskAction::DropSignals => {
             return Ok((!txn.has_unreadable_signals(head)?).then_some(ActionOutcome::NoUnreadableSignals));

@@ -241,7 +241,13 @@ impl QueueTxn<'_> {
         (head.status != Status::Retrying && !head.flags.is_suspect() && due != own).then_some(due)
     }
 
-    fn reschedule(&mut self, head: &Head, status: Status, due: Timestamp, delay: Option<Duration>) -> JobResult<()> {
+    pub(super) fn reschedule(
+        &mut self,
+        head: &Head,
+        status: Status,
+        due: Timestamp,
+        delay: Option<Duration>,
+    ) -> JobResult<()> {
         self.delay(head, status, due, if due == self.now { Some(Duration::ZERO) } else { delay }, head.settled)?;
         if status != head.status {
             self.queue.event(EventKind::RetryScheduled, head.attempt, head.id());
@@ -299,7 +305,8 @@ impl QueueTxn<'_> {
     fn raise_priority(&self, head: &mut Head, priority: Priority) -> JobResult<()> {
         if priority > head.priority {
             head.priority = priority;
-            self.conn.execute("UPDATE tasks SET raised_to = ?2 WHERE seq = ?1", params![head.seq, priority.level()])?;
+            self.conn
+                .execute("UPDATE tasks SET new_priority = ?2 WHERE seq = ?1", params![head.seq, priority.level()])?;
         }
         Ok(())
     }

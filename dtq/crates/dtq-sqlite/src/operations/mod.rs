@@ -3,6 +3,7 @@
 mod actions;
 mod audit;
 mod cancellations;
+mod change;
 mod claim;
 mod cleanup;
 mod clock_steps;

@@ -1,4 +1,4 @@
-//! The commands that apply an action to tasks: `cancel`, `run-now`, `requeue`, `queue purge`, and those of `dlq`.
+//! The commands that apply an action to tasks: `cancel`, `run-now`, `change`, `requeue`, `queue purge`, and those of `dlq`.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use dtq_runtime::registry::payload_check;
 use dtq_runtime::registry::signature::Signature;
 use serde::Serialize;
 
+use crate::cli::call_options::ChangeOptionArgs;
 use crate::cli::confirm::Confirmation;
 use crate::cli::error::{CliError, CliResult, exit};
 use crate::cli::filter::FilterArgs;
@@ -136,7 +137,7 @@ impl Selection {
             return options.print_dry_run(session, action, selected, discarded);
         }
 
-        if !matches!(action, Action::Requeue | Action::RunNow) {
+        if !matches!(action, Action::Requeue | Action::RunNow | Action::Change(_)) {
             options.confirmation.ask(&describe_ids(session, action, ids).await?)?;
         }
         let outcomes = session.client_with_actor().act_on_ids(ids, request, &options.guard, &options.reason).await?;
@@ -166,14 +167,18 @@ impl ActionOptions {
         }
         if self.dry_run {
             if !self.json {
-                note_refusals(&preview.skipped);
+                note_refusals(action, &preview.skipped);
             }
             return self.print_dry_run(session, action, preview.counts.values().sum(), preview.skipped.discarded);
         }
         if preview.counts.is_empty() && preview.skipped.discarded == 0 {
             let has_matches = preview.skipped != BulkReport::default();
             if !has_matches {
-                note("no matching tasks");
+                note(if let Action::Change(_) = action {
+                    "no matching tasks need this change"
+                } else {
+                    "no matching tasks"
+                });
             }
             return if has_matches || self.json { self.print_report(session, action, preview.skipped) } else { Ok(()) };
         }
@@ -199,7 +204,7 @@ impl ActionOptions {
         session.out.line(&format!("{selected} would be {}{}", action.past_participle(), others.unwrap_or_default()))
     }
 
-    /// Prints the result of a bulk action. The exit code is 1 if a task could not be requeued.
+    /// Prints the result of a bulk action. The exit code is 1 if a task was refused.
     fn print_report(&self, session: &mut Session, action: Action, report: BulkReport) -> CliResult {
         let has_refusals = !report.key_conflicts.is_empty() || !report.refused.is_empty();
         if self.json {
@@ -208,7 +213,7 @@ impl ActionOptions {
             for conflict in &report.key_conflicts {
                 note(&format!("{}: {}", conflict.id, ActionOutcome::KeyConflict(conflict.holder.clone())));
             }
-            note_refusals(&report);
+            note_refusals(action, &report);
             if !self.quiet {
                 session.out.line(&report.summary(action))?;
             }
@@ -258,15 +263,15 @@ fn note_refusal(subject: &str, action: Action, outcome: &ActionOutcome) {
     note(&format!("  Check the history with `get ID`. If the requeue is still safe, add `--confirm {confirmations}`."));
 }
 
-/// Explains each distinct refusal of a bulk requeue once.
-fn note_refusals(report: &BulkReport) {
+/// Explains each distinct refusal of a bulk action once.
+fn note_refusals(action: Action, report: &BulkReport) {
     let mut groups = BTreeMap::new();
     for refused in &report.refused {
         groups.entry(refused.outcome.to_string()).or_insert((refused, 0)).1 += 1;
     }
     for (first, tasks) in groups.into_values() {
         let others = if tasks > 1 { format!(" and {} more", tasks - 1) } else { String::new() };
-        note_refusal(&format!("{}{others}", first.id), Action::Requeue, &first.outcome);
+        note_refusal(&format!("{}{others}", first.id), action, &first.outcome);
     }
 }
 
@@ -341,6 +346,23 @@ impl Cancel {
         }
         let request = TaskAction::Cancel { statuses: Vec::new(), force: true };
         self.selection.run_on_ids(session, Action::Cancel, &request, &ids).await
+    }
+}
+
+/// The tasks to change, and their new options.
+#[derive(Debug, Clone, Args)]
+pub(in crate::cli) struct Change {
+    #[command(flatten)]
+    options: ChangeOptionArgs,
+
+    #[command(flatten)]
+    selection: Selection,
+}
+
+impl Change {
+    pub(super) async fn run(&self, session: &mut Session) -> CliResult {
+        let changes = self.options.0.to_changes(&session.client).map_err(CliError::usage)?;
+        self.selection.run(session, Action::Change(changes)).await
     }
 }
 

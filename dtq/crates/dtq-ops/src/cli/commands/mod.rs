@@ -40,6 +40,8 @@ pub(super) enum StoreCommand {
     Cancel(actions::Cancel),
     /// Queue delayed and retrying tasks now, instead of at their due time
     RunNow(actions::Selection),
+    /// Change the priority, due time or attempts of tasks that are waiting to run
+    Change(actions::Change),
     /// Requeue finished tasks; their attempt count restarts at 1
     Requeue(actions::Requeue),
     /// List, requeue, discard and purge dead letters
@@ -95,6 +97,7 @@ impl StoreCommand {
             Self::List(command) => boxed_local(command.run(session)).await,
             Self::Cancel(command) => boxed_local(command.run(session)).await,
             Self::RunNow(selection) => boxed_local(selection.run(session, Action::RunNow)).await,
+            Self::Change(command) => boxed_local(command.run(session)).await,
             Self::Requeue(command) => boxed_local(command.run(session)).await,
             Self::Dlq(command) => boxed_local(command.run(session)).await,
             Self::Queue(command) => boxed_local(command.run(session)).await,

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::body::Body;
+use super::calls::ChangeOptionFields;
 use super::fields::{invalid, parse_field};
 use super::filters::{FilterField, for_dead_letters};
 use super::queues;
@@ -31,6 +32,10 @@ request_body! {
 
 request_body! {
     struct BulkRequeueRequest { filter: FilterField, effects: ConfirmField, part: PartFields }
+}
+
+request_body! {
+    struct BulkChangeRequest { filter: FilterField, options: ChangeOptionFields, part: PartFields }
 }
 
 request_body! {
@@ -105,6 +110,23 @@ pub(super) async fn run_now(
     Body(body): Body,
 ) -> HandlerResult {
     on_tasks(&site, &access, Action::RunNow, body.into_request()?).await
+}
+
+/// Changes the priority, due time or attempts of the tasks that match a filter and are waiting to run.
+#[utoipa::path(
+    post,
+    path = "/tasks/change",
+    operation_id = "changeTasks",
+    request_body = BulkChangeRequest,
+    responses((status = 200, body = BulkReply))
+)]
+pub(super) async fn change(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    Body(body): Body,
+) -> HandlerResult {
+    let BulkChangeRequest { filter, options, part } = body.into_request()?;
+    apply(&site, &access, Action::Change(options.overrides.to_changes(&site.client)?), filter.0, None, part).await
 }
 
 /// Requeues the finished tasks that match a filter. The filter must include a status.

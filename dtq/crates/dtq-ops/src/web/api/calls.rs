@@ -1,9 +1,11 @@
 //! The fields that describe a call of a task, for a new task and for a schedule.
 
+use std::marker::PhantomData;
+
 use dtq_core::types::schemas::{integer, string};
 use dtq_core::types::{MAX_KEY_LEN, Priority, QueueName, check_task_name};
 use dtq_runtime::admin::enqueue_by_name::NamedCall;
-use dtq_runtime::client::named_options::{NamedOption, ValueKind};
+use dtq_runtime::client::named_options::{NamedOption, OfCall, OfChange, OfSchedule, OptionSet, ValueKind};
 use dtq_runtime::client::overrides::Overrides;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -39,18 +41,20 @@ impl CallFields {
 
 /// The options of a call. Missing ones come from the definition of the task.
 #[derive(Default)]
-pub(super) struct OptionFields<const IN_SCHEDULE: bool> {
+pub(super) struct OptionFields<S: OptionSet> {
     pub(super) overrides: Overrides,
     pub(super) given: Vec<&'static NamedOption>,
+    set: PhantomData<S>,
 }
 
-pub(super) type TaskOptionFields = OptionFields<false>;
-pub(super) type ScheduleOptionFields = OptionFields<true>;
+pub(super) type TaskOptionFields = OptionFields<OfCall>;
+pub(super) type ScheduleOptionFields = OptionFields<OfSchedule>;
+pub(super) type ChangeOptionFields = OptionFields<OfChange>;
 
-impl<const IN_SCHEDULE: bool> FromFields for OptionFields<IN_SCHEDULE> {
+impl<S: OptionSet + Default> FromFields for OptionFields<S> {
     fn from_fields(fields: &mut Fields) -> Result<Self, HttpError> {
         let mut options = Self::default();
-        for option in NamedOption::all(IN_SCHEDULE) {
+        for option in S::all() {
             let Some(value) = fields.take(option.name)? else { continue };
             (option.set)(&mut options.overrides, value).map_err(|error| invalid(option.name, error))?;
             options.given.push(option);
@@ -59,18 +63,18 @@ impl<const IN_SCHEDULE: bool> FromFields for OptionFields<IN_SCHEDULE> {
     }
 }
 
-impl<const IN_SCHEDULE: bool> PartialSchema for OptionFields<IN_SCHEDULE> {
+impl<S: OptionSet> PartialSchema for OptionFields<S> {
     fn schema() -> RefOr<Schema> {
         let add = |object: ObjectBuilder, option: &NamedOption| {
             let nullable =
                 OneOfBuilder::new().item(ObjectBuilder::new().schema_type(Type::Null)).item(schema_of(option.kind));
             object.property(option.name, nullable.description(Some(format!("{}.", option.help))))
         };
-        NamedOption::all(IN_SCHEDULE).fold(ObjectBuilder::new(), add).into()
+        S::all().fold(ObjectBuilder::new(), add).into()
     }
 }
 
-impl<const IN_SCHEDULE: bool> ToSchema for OptionFields<IN_SCHEDULE> {}
+impl<S: OptionSet> ToSchema for OptionFields<S> {}
 
 fn schema_of(kind: ValueKind) -> RefOr<Schema> {
     match kind {

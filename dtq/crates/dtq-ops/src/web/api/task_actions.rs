@@ -1,4 +1,4 @@
-//! Routes that change one task: cancel, run now, requeue, discard, purge and signal.
+//! Routes that act on one task: cancel, run now, change, requeue, discard, purge and signal.
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -12,7 +12,8 @@ use serde_json::value::RawValue;
 use utoipa::{IntoParams, ToSchema};
 
 use super::body::{self, Body};
-use super::request::Reason;
+use super::calls::ChangeOptionFields;
+use super::request::{Reason, request_body};
 use crate::common::signals;
 use crate::views::{ActionView, CancellationView};
 use crate::web::errors::HttpError;
@@ -147,6 +148,33 @@ pub(super) async fn run_now(
     apply(&site, &access, Action::RunNow, &path.id()?, body.into_request()?).await
 }
 
+request_body! {
+    struct ChangeRequest { options: ChangeOptionFields, reason: Reason }
+}
+
+/// Changes the priority, due time or attempts of a task that is waiting to run.
+#[utoipa::path(
+    post,
+    path = "/tasks/{id}/change",
+    operation_id = "changeTask",
+    params(TaskPath),
+    request_body = ChangeRequest,
+    responses(
+        (status = 200, body = ActionView),
+        (status = 409, description = "The task is running or finished, or cannot have one of the options."),
+    )
+)]
+pub(super) async fn change(
+    State(site): SiteState,
+    Extension(access): Extension<Access>,
+    PathParams(path): PathParams<TaskPath>,
+    Body(body): Body,
+) -> HandlerResult {
+    let id = path.id()?;
+    let ChangeRequest { options, reason } = body.into_request()?;
+    apply(&site, &access, Action::Change(options.overrides.to_changes(&site.client)?), &id, reason).await
+}
+
 /// Removes a dead letter from its list, and keeps its record.
 #[utoipa::path(
     post,
@@ -210,7 +238,6 @@ pub(super) async fn drop_signals(
     apply(&site, &access, Action::DropSignals, &path.id()?, body.into_request()?).await
 }
 
-/// Applies an action that takes only a reason.
 async fn apply(site: &Site, access: &Access, action: Action, id: &TaskId, reason: Reason) -> HandlerResult {
     let status = site.client.get(id).await?.ok_or_else(HttpError::task_not_found)?.status;
     let outcome = site.client_for(access).act_on(id, action.by_id(), reason).await?;

@@ -57,7 +57,7 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
         "compensate" => return requeue(&visit, RequeueMode::Cancel).await,
         "skip-failed" => return requeue(&visit, RequeueMode::SkipFailed).await,
         _ => {
-            let action = fields.action()?;
+            let action = fields.action(&client)?;
             return on_tasks(&visit, action, action.by_id()).await;
         }
     }

@@ -26,7 +26,7 @@ pub(super) async fn apply(visit: Visit) -> Result<Response, HttpError> {
     if fields.text("confirm") != fields.text("word") {
         return Err(HttpError::invalid(format!("type “{}” to confirm; nothing was changed", fields.text("word"))));
     }
-    let action = fields.action()?;
+    let action = fields.action(&visit.client())?;
     let filter = parse_filter(fields.text("filter"))?;
     let is_selected = |queue| filter.queue.is_empty() || filter.queue.contains(queue);
     if let Some((queue, _)) = visit.overview().unreadable.iter().find(|(queue, _)| is_selected(queue)) {
@@ -56,14 +56,15 @@ pub(super) struct Progress {
     /// Dead letters that a later call has superseded.
     discarded: u64,
     unconfirmed: Unconfirmed,
+    /// Why the first task was refused, if any was.
+    refusal: Option<String>,
 }
 
 /// Returns the fields of the request, without those that have the state of an action in several parts.
 fn request(visit: &Visit) -> impl Iterator<Item = (&str, &str)> {
-    visit
-        .fields
-        .iter()
-        .filter(|(name, _)| !["after", "done", "requested", "skipped", "discarded", confirmation::FOUND].contains(name))
+    visit.fields.iter().filter(|(name, _)| {
+        !["after", "done", "requested", "skipped", "discarded", "refusal", confirmation::FOUND].contains(name)
+    })
 }
 
 impl Progress {
@@ -78,6 +79,7 @@ impl Progress {
             skipped: count("skipped")?,
             discarded: count("discarded")?,
             unconfirmed,
+            refusal: visit.fields.optional("refusal")?,
         })
     }
 
@@ -91,6 +93,9 @@ impl Progress {
             + report.skipped_steps
             + (report.key_conflicts.len() + report.refused.len()) as u64;
         self.unconfirmed.add(report);
+        if let Some(task) = report.refused.iter().find(|task| task.outcome.unconfirmed_effects().is_empty()) {
+            self.refusal.get_or_insert_with(|| format!("Task {} was {}.", task.id, task.outcome));
+        }
     }
 
     /// Returns the page with the result. `path` is where the request was sent.
@@ -105,6 +110,9 @@ impl Progress {
                 number(tasks)
             ),
         };
+        if let Some(refusal) = &self.refusal {
+            detail += &format!(" {refusal}");
+        }
         if self.discarded > 0 {
             detail += &format!(" {} discarded, because later calls have superseded them.", number(self.discarded));
         }
@@ -124,6 +132,7 @@ impl Progress {
             ("discarded", self.discarded),
         ];
         let state = counts.into_iter().map(|(name, count)| (name, count.to_string())).chain(self.unconfirmed.fields());
+        let state = state.chain(self.refusal.clone().map(|text| ("refusal", text)));
         let buttons = html! {
             form #next-part method="post" action="bulk" {
                 @for (name, value) in request(visit).chain([("after", cursor)]) { input type="hidden" name=(name) value=(value); }

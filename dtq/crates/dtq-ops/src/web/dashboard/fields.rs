@@ -7,6 +7,9 @@ use std::sync::Arc;
 use dtq_core::types::{QueueName, ScheduleId, TaskId};
 use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::admin::{ParseFilterError, TaskFilter};
+use dtq_runtime::client::Client;
+use dtq_runtime::client::named_options::{OfChange, OptionSet};
+use dtq_runtime::client::overrides::Overrides;
 
 use crate::web::errors::HttpError;
 
@@ -47,9 +50,22 @@ impl Fields {
     }
 
     /// Parses the field `action` of a form for tasks.
-    pub(super) fn action(&self) -> Result<Action, HttpError> {
+    pub(super) fn action(&self, client: &Client) -> Result<Action, HttpError> {
         let name = self.text("action");
+        if name == "change" {
+            return Ok(Action::Change(self.new_options()?.to_changes(client)?));
+        }
         Action::from_name(name).ok_or_else(|| HttpError::invalid(format!("unknown action {name:?}")))
+    }
+
+    /// Parses those fields of a change that are not empty.
+    fn new_options(&self) -> Result<Overrides, HttpError> {
+        let mut overrides = Overrides::default();
+        for option in OfChange::all().filter(|option| !self.text(option.name).is_empty()) {
+            (option.set)(&mut overrides, option.kind.value_of(self.text(option.name)))
+                .map_err(|error| HttpError::invalid(format!("{}: {error}", option.name)))?;
+        }
+        Ok(overrides)
     }
 
     /// Returns the page to show after a form. It is always a page of the dashboard.

@@ -167,3 +167,14 @@ pub(super) fn requeue_or_discard(form: Form<'_>, letters: &str, effect: &str) ->
     let effect = format!("{effect} A requeue discards those that a later call with their unique key has superseded.");
     form.ask(&requeue, &effect, &[("requeue", &requeue), ("discard", &discard), ("purge", &purge)])
 }
+
+/// Returns the button that gives tasks new options.
+pub(super) fn change(form: Form<'_>, label: &str, effect: &str) -> Markup {
+    let inputs = html! {
+        label { "Priority" input name="priority" type="number" min="0" max="9" placeholder="0 (lowest) to 9"; }
+        label { "Due in" input name="delay" placeholder="10m"; }
+        label { "Or due at" input name="at" placeholder="2026-05-01T08:00:00Z"; }
+        label { "Maximum attempts" input name="max_attempts" placeholder="A number, or unlimited"; }
+    };
+    form.with(inputs).ask(label, &format!("{effect} Leave a field empty to keep its value."), &[("change", label)])
+}

@@ -86,6 +86,7 @@ pub(super) fn describe(entry: &AuditEntry) -> String {
         AuditAction::Cancel => on_tasks("cancelled"),
         AuditAction::Requeue => on_tasks("requeued"),
         AuditAction::RunNow => format!("ran {} in {queue} early", count(entry.tasks, "task")),
+        AuditAction::Change => on_tasks("changed"),
         AuditAction::Discard => on_tasks("discarded"),
         AuditAction::PurgeDeadLetters | AuditAction::PurgeBacklog => on_tasks("purged"),
         AuditAction::Prune => on_tasks("pruned the records of"),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dtq_core::store::CheckedChanges;
 use dtq_core::types::{NonExhaustive, QueueName, Status, TaskSummary};
 use dtq_runtime::admin::bulk::Action;
 use dtq_runtime::admin::scan::Scan;
@@ -11,7 +12,7 @@ use maud::{Markup, html};
 use crate::common::overview::QueueState;
 use crate::text::phrases::{count, minute, number, time_of_day};
 use crate::web::dashboard::fields::{parse_filter, queue_link, task_link, tasks_link};
-use crate::web::dashboard::forms::{Form, requeue_or_discard};
+use crate::web::dashboard::forms::{Form, change, requeue_or_discard};
 use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Cell, excerpt, heads, status};
 use crate::web::dashboard::visit::Visit;
@@ -103,10 +104,11 @@ fn total(visit: &Visit, filter: &TaskFilter, statuses: &[Status]) -> u64 {
 }
 
 fn buttons(visit: &Visit, filter: &TaskFilter) -> Markup {
+    let on_all = [Action::Cancel, Action::RunNow, Action::Change(CheckedChanges::default()), Action::Requeue];
     let on_selected = [("requeue", "Requeue selected"), ("run-now", "Run selected now"), ("cancel", "Cancel selected")];
     html! {
         div.actions {
-            @for action in [Action::Cancel, Action::RunNow, Action::Requeue] { (bulk_button(visit, filter, action)) }
+            @for action in on_all { (bulk_button(visit, filter, action)) }
             (Form::new(visit).id("selected").ask("Selected", "Applies to the tasks selected in the list.", &on_selected))
         }
     }
@@ -133,6 +135,7 @@ fn bulk_button(visit: &Visit, filter: &TaskFilter, action: Action) -> Markup {
     let (label, effect) = match action {
         Action::Cancel => ("Cancel all", effect("unfinished task")),
         Action::RunNow => ("Run all now", effect("delayed or retrying task")),
+        Action::Change(_) => return change(form, "Change all", &effect("backlog task")),
         _ if is_dead_letters => return requeue_or_discard(form, "all", &effect("dead letter")),
         _ => (
             "Requeue all",

@@ -24,7 +24,7 @@ use crate::text::times::absolute;
 use crate::web::Role;
 use crate::web::dashboard::fields::{link, queue_link, task_link, tasks_link};
 use crate::web::dashboard::findings;
-use crate::web::dashboard::forms::Form;
+use crate::web::dashboard::forms::{Form, change};
 use crate::web::dashboard::layout::Page;
 use crate::web::dashboard::parts::{Severity, fact, next, or_notice, sentence, status};
 use crate::web::dashboard::visit::Visit;
@@ -171,6 +171,9 @@ fn buttons(visit: &Visit, task: &Record, history: &WorkflowHistory) -> Markup {
     html! {
         @if !task.status.is_terminal() {
             @if Action::RunNow.statuses().contains(&task.status) { (form().button("run-now", "Run now")) }
+            @if task.status != Status::Running && history.events.is_empty() {
+                (change(form(), "Change", "The task keeps its id. If it is queued, it goes to the end of its priority."))
+            }
             @if is_workflow {
                 (signal_form(form(), task, history))
                 @if history.events.iter().any(|event| event.kind == HistoryEventKind::Signal && event.state == HistoryEventState::Skipped) {

@@ -1,0 +1,106 @@
+//! New options for a task in the backlog.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::types::{Delay, Policy, Priority, Status, TaskSummary, Timestamp};
+
+/// The valid options of a [`TaskAction::Change`](super::TaskAction::Change).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct CheckedChanges {
+    /// The new priority.
+    pub priority: Option<Priority>,
+    /// The new due time. With [`Delay::None`], the task keeps its own.
+    pub due: Delay,
+    /// The new limit of attempts, which may be [`UNLIMITED_ATTEMPTS`](crate::types::UNLIMITED_ATTEMPTS).
+    pub max_attempts: Option<u32>,
+}
+
+impl CheckedChanges {
+    /// Returns the new due time if it is a delay.
+    pub const fn delay(&self) -> Option<Duration> {
+        if let Delay::After(delay) = self.due { Some(delay) } else { None }
+    }
+
+    /// Returns the new due time if it is an instant.
+    pub const fn instant(&self) -> Option<Timestamp> {
+        if let Delay::At(instant) = self.due { Some(instant) } else { None }
+    }
+
+    /// Returns the new due time of a task that is changed at `now`.
+    pub fn due_at(&self, now: Timestamp) -> Option<Timestamp> {
+        self.instant().or(self.delay().map(|delay| now.plus(delay)))
+    }
+
+    /// Returns true if a task already has these options. It has a delay if it got that between `since` and `now`.
+    pub fn are_in_effect(&self, task: &TaskSummary, since: Timestamp, now: Timestamp) -> bool {
+        let has_due_time = match self.due {
+            Delay::None => true,
+            Delay::At(at) if at > now => task.due_at == Some(at),
+            Delay::After(delay) if !delay.is_zero() => {
+                task.status_since >= Some(since)
+                    && task.due_at.is_some_and(|due| (since..=now).contains(&due.minus(delay)))
+            }
+            _ => matches!(task.status, Status::Queued | Status::Waiting),
+        };
+        has_due_time
+            && self.priority.is_none_or(|priority| priority == task.priority)
+            && self.max_attempts.is_none_or(|attempts| Policy::attempt_limit(attempts) == task.max_attempts)
+    }
+}
+
+/// Formats the options for the audit log, such as `priority 2, delay 10m`.
+impl fmt::Display for CheckedChanges {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let options = [
+            self.priority.map(|priority| format!("priority {priority}")),
+            self.delay().map(|delay| format!("delay {}", humantime::format_duration(delay))),
+            self.instant().map(|instant| format!("at {instant}")),
+            self.max_attempts.map(|attempts| match Policy::attempt_limit(attempts) {
+                Some(limit) => format!("max_attempts {limit}"),
+                None => "max_attempts unlimited".to_owned(),
+            }),
+        ];
+        f.write_str(&Vec::from_iter(options.into_iter().flatten()).join(", "))
+    }
+}
+
+/// Why a task in the backlog was not changed. `Display` gives the reason and the remedy.
+// The stores check these in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ChangeRefusal {
+    /// It is a workflow that has started.
+    StartedWorkflow,
+    /// It has lost its worker, and is about to run again.
+    Reclaimed,
+    /// It is a workflow, which has no limit of attempts.
+    WorkflowAttempts,
+    /// The new limit would leave it no attempt.
+    NoAttemptLeft,
+    /// It is in an ordered group, and so cannot get a due time.
+    Ordered,
+    /// Its unique key merges calls, so it cannot wait for an instant.
+    MergesCalls,
+    /// Its time to live would end before the new due time.
+    WouldExpire,
+}
+
+impl fmt::Display for ChangeRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::StartedWorkflow => "it is a workflow that has started; change its steps instead",
+            Self::Reclaimed => "it has lost its worker, and runs again before other tasks; to stop it, cancel it",
+            Self::WorkflowAttempts => "a workflow has no attempt limit; set one on its steps instead",
+            Self::NoAttemptLeft => "it has already used that many attempts; allow more, or cancel it",
+            Self::Ordered => {
+                "its due time would hold up its whole ordered group; pause the group instead, or use run-now to skip a backoff"
+            }
+            Self::MergesCalls => {
+                "calls with its unique key are merged, so it might not run at that time; give it a delay instead"
+            }
+            Self::WouldExpire => "its time to live would end first; choose an earlier time, or cancel it and enqueue a new task",
+        })
+    }
+}

@@ -1,0 +1,132 @@
+//! Changes the options of tasks that are waiting to run.
+
+use std::time::Duration;
+
+use dtq_core::store::{ActionOutcome, CheckedChanges, StoreError, TaskAction};
+use dtq_core::types::{Delay, Priority, TaskId, Timestamp, millis};
+
+use crate::client::Client;
+use crate::client::overrides::Overrides;
+
+/// New options for tasks that are waiting to run: see [`Client::change`] and [`Tasks::change`](super::Tasks::change). A task keeps
+/// the options that are not set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[must_use = "pass the changes to `change`"]
+pub struct TaskChanges {
+    priority: Option<u8>,
+    due: Delay,
+    max_attempts: Option<u32>,
+}
+
+impl TaskChanges {
+    /// Creates an empty set of changes.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the priority, from 0 (lowest) to 9 (highest).
+    pub fn priority(self, level: u8) -> Self {
+        Self { priority: Some(level), ..self }
+    }
+
+    /// Makes the task due this long after the change, by the store's clock. This replaces [`TaskChanges::at`].
+    ///
+    /// The delay can be at most [`ClientLimits::max_delay`](crate::ClientLimits::max_delay), 366 days by default.
+    pub fn delay(self, delay: Duration) -> Self {
+        // The stores count whole milliseconds, and a bulk change compares their due times with this.
+        Self { due: Delay::After(Duration::from_millis(millis(delay))), ..self }
+    }
+
+    /// Makes the task due at an instant of the store's clock, or at once if that has passed. This replaces [`TaskChanges::delay`].
+    pub fn at(self, instant: impl Into<Timestamp>) -> Self {
+        Self { due: Delay::At(instant.into()), ..self }
+    }
+
+    /// Sets the maximum number of attempts, including those that the task has used: at least 1, or
+    /// [`UNLIMITED_ATTEMPTS`](crate::UNLIMITED_ATTEMPTS).
+    pub fn max_attempts(self, attempts: u32) -> Self {
+        Self { max_attempts: Some(attempts), ..self }
+    }
+
+    pub(super) fn check(self, client: &Client) -> Result<CheckedChanges, InvalidChanges> {
+        let Self { priority, due, max_attempts } = self;
+        let invalid = |message: &str| Err(InvalidChanges(message.to_owned()));
+        if self == Self::new() {
+            return invalid("there is nothing to change: give a priority, a delay, a time or a number of attempts");
+        }
+        if max_attempts == Some(0) {
+            return invalid("the maximum number of attempts must be at least 1");
+        }
+        let max_delay = client.limits().max_delay;
+        match due {
+            Delay::At(at) if at >= Timestamp::NEVER => return invalid("the due time must be before the year 5138"),
+            Delay::After(delay) if delay > max_delay => {
+                let seconds = max_delay.as_secs();
+                return invalid(&format!(
+                    "the delay is longer than the limit of {seconds} s: shorten it, or give a time instead"
+                ));
+            }
+            _ => {}
+        }
+        let priority = priority.map(Priority::new).transpose().map_err(|error| InvalidChanges(error.to_string()))?;
+        Ok(CheckedChanges { priority, due, max_attempts })
+    }
+}
+
+impl Overrides {
+    /// Checks the options of a change that a front end has parsed.
+    pub fn to_changes(&self, client: &Client) -> Result<CheckedChanges, InvalidChanges> {
+        TaskChanges { priority: self.priority, due: self.delay, max_attempts: self.max_attempts }.check(client)
+    }
+}
+
+/// The error for [`TaskChanges`] that have no option, or one that is out of range. Nothing was changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidChanges(String);
+
+/// The error returned by [`Client::change`].
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum ChangeError {
+    /// The changes are invalid.
+    #[error(transparent)]
+    InvalidChanges(#[from] InvalidChanges),
+    /// The store failed. The task may have been changed, and the call is safe to repeat.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl Client {
+    /// Changes the priority, the due time or the attempts of a task that is waiting to run. It keeps its id and its keys.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use dtq::admin::TaskChanges;
+    ///
+    /// # async fn example(client: &dtq::Client, id: &dtq::types::TaskId) -> Result<(), Box<dyn std::error::Error>> {
+    /// let later = TaskChanges::new().priority(2).delay(Duration::from_secs(3600));
+    /// let outcome = client.change(id, later, "the meeting was moved").await?;
+    /// if !outcome.is_applied() {
+    ///     println!("{id}: {outcome}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The task gets all of the options or none. A queued task that changes goes to the end of its priority. The outcome is
+    /// [`ActionOutcome::InvalidStatus`] if the task is running or finished, and [`ActionOutcome::Unchangeable`] if an option
+    /// conflicts with one that it has.
+    ///
+    /// # Errors
+    /// Returns [`ChangeError::InvalidChanges`] if no option is set or one is out of range, or [`ChangeError::Store`] if the
+    /// store fails.
+    pub async fn change(
+        &self,
+        id: &TaskId,
+        changes: TaskChanges,
+        reason: impl Into<String>,
+    ) -> Result<ActionOutcome, ChangeError> {
+        Ok(self.act_on(id, TaskAction::Change(changes.check(self)?), reason).await?)
+    }
+}

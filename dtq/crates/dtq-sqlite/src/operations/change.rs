@@ -1,0 +1,65 @@
+//! `TaskAction::Change`, which states the rules.
+
+use dtq_core::store::{ActionOutcome, ChangeRefusal, CheckedChanges};
+use dtq_core::types::{Policy, Status, Timestamp};
+use rusqlite::params;
+
+use super::claim::promote_task;
+use crate::errors::JobResult;
+use crate::task_format::{Head, millis};
+use crate::transaction::QueueTxn;
+
+pub(super) fn refusal_of_change(head: &Head, changes: &CheckedChanges, now: Timestamp) -> Option<ActionOutcome> {
+    if !Status::BACKLOG.contains(&head.status) {
+        return Some(ActionOutcome::InvalidStatus(head.status));
+    }
+    // The next claim records the expiry.
+    if head.expired(now) {
+        return Some(ActionOutcome::InvalidStatus(Status::Expired));
+    }
+
+    let due = changes.due_at(now);
+    let used_attempts = if head.status == Status::Retrying { head.attempt } else { head.attempt - 1 };
+    let refusal = if head.flags.is_started_workflow() {
+        ChangeRefusal::StartedWorkflow
+    } else if head.flags.was_reclaimed() {
+        ChangeRefusal::Reclaimed
+    } else if changes.max_attempts.is_some() && head.policy.workflow {
+        ChangeRefusal::WorkflowAttempts
+    } else if changes.max_attempts.is_some_and(|limit| limit <= used_attempts) {
+        ChangeRefusal::NoAttemptLeft
+    } else if due.is_some() && head.flags.is_ordered() && !head.flags.merges_calls() {
+        ChangeRefusal::Ordered
+    } else if changes.instant().is_some() && head.flags.merges_calls() {
+        ChangeRefusal::MergesCalls
+    } else if due.zip(head.expires_at()).is_some_and(|(due, expiry)| due >= expiry) {
+        ChangeRefusal::WouldExpire
+    } else {
+        return None;
+    };
+    Some(ActionOutcome::Unchangeable(refusal))
+}
+
+pub(super) fn change_task(txn: &mut QueueTxn<'_>, mut head: Head, changes: &CheckedChanges) -> JobResult<()> {
+    let priority = changes.priority.unwrap_or(head.priority);
+    let max_attempts = changes.max_attempts.map_or(head.policy.max_attempts, Policy::attempt_limit);
+    let has_new_options = (priority, max_attempts) != (head.priority, head.policy.max_attempts);
+    if has_new_options {
+        (head.priority, head.policy.max_attempts) = (priority, max_attempts);
+        let sql = "UPDATE tasks SET new_priority = ?2, max_attempts = ?3 WHERE seq = ?1";
+        txn.conn.execute(sql, params![head.seq, priority.level(), max_attempts])?;
+    }
+
+    match (changes.due_at(txn.now), head.status) {
+        // A transition would count as a further retry.
+        (Some(due), Status::Retrying) if due > txn.now => {
+            let sql = "UPDATE tasks SET started_at = ?2, wait_ms = ?3 WHERE seq = ?1";
+            txn.conn.execute(sql, params![head.seq, txn.now.as_millis(), changes.delay().map(millis)])?;
+            txn.set_due(&head, due)
+        }
+        (Some(due), _) if due > txn.now => txn.reschedule(&head, Status::Delayed, due, changes.delay()),
+        (Some(_), Status::Delayed | Status::Retrying) => promote_task(txn, &head),
+        (_, Status::Queued) if has_new_options => txn.make_ready(&head, head.attempt, head.settled, head.started_at),
+        _ => Ok(()),
+    }
+}
