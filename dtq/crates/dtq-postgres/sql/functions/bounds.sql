@@ -60,7 +60,7 @@ CREATE FUNCTION clock_margin() RETURNS interval IMMUTABLE RETURN interval '1 s';
 -- Returns true if the clock was set back further, so that a transition could write below a bound.
 CREATE FUNCTION has_future_bounds(_queue queues) RETURNS boolean RETURN (_queue.mark).at > clock() + clock_margin();
 
--- Whoever takes the lock of a queue calls this.
+-- Call this after taking the lock of a queue.
 CREATE FUNCTION drop_future_bounds(_queue queues) RETURNS queues
 RETURN CASE WHEN has_future_bounds(_queue) THEN drop_bounds(_queue.id) ELSE _queue END;
 
