@@ -394,6 +394,10 @@ impl Generator {
             1 => vec![Enqueue(top), Wait(self.rng.u64(..20)), self.start(0, V2), wait],
             2 => [self.several(2..=4, Self::backlog), vec![wait]].concat(),
             1 => vec![self.backlog(), Operate(self.group_operation()), self.backlog(), wait, Operate(self.group_operation())],
+            3 => {
+                let (one, all) = (One(self.amend(), target), Bulk(self.amend(), self.selection()));
+                vec![Enqueue(call), self.backlog(), Operate(one), Wait(self.rng.u64(..40)), Operate(all), wait]
+            },
             // A canary.
             1 => vec![self.start(1, V2), wait.clone(), self.backlog(), wait.clone(), Stop(1), wait],
             1 => {
@@ -500,12 +504,15 @@ impl Generator {
     }
 
     fn verb(&mut self) -> Verb {
-        one_of!(self, "verb":
-            5 => Cancel, 2 => RunNow, 5 => Requeue, 1 => Discard, 1 => Purge, 1 => DropSignals,
-            2 => Amend(ToPriority(self.pick(&[0, 5, 9]))),
-            2 => Amend(ToDelay(self.pick(&[0, 3, 77]))),
-            1 => Amend(ToAttempts(self.pick(&[1, 2, 4]))),
-        )
+        one_of!(self, "verb": 5 => Cancel, 2 => RunNow, 3 => self.amend(), 5 => Requeue, 1 => Discard, 1 => Purge, 1 => DropSignals)
+    }
+
+    fn amend(&mut self) -> Verb {
+        Amend(one_of!(self, "amendment":
+            1 => ToPriority(self.pick(&[0, 5, 9])),
+            1 => ToDelay(self.pick(&[0, 3, 77])),
+            1 => ToAttempts(self.pick(&[1, 2, 4])),
+        ))
     }
 
     fn task_operation(&mut self) -> Operation {
