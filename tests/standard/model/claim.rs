@@ -61,13 +61,14 @@ impl Model {
     fn expire_ready(&mut self, queue: usize) {
         for number in self.expiring(queue) {
             if self.is_overdue(number) {
+                self.task(number).settled_by = None;
                 self.finish(number, Status::Expired, None);
             }
         }
     }
 
     fn promote(&mut self, queue: usize) {
-        // A workflow that is resumed by an expiring step is promoted by the next claim.
+        // A workflow that is resumed by a step that expires here is promoted by the next claim.
         for status in [Status::Waiting, Status::Delayed, Status::Retrying] {
             for number in self.of_status(queue, status) {
                 if self.task(number).due <= self.now {

@@ -24,11 +24,12 @@ mod workflows;
 
 use std::cell::Cell;
 
+use dtq::store::ClaimKind;
 use dtq_tests::{World, sized};
 use proptest::strategy::Strategy;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
 
-use self::operations::Operation;
+use self::operations::{ALL, ClaimRequest, Delay, End, New, Operation};
 use self::play::{Disagreement, play};
 use self::subject::Store;
 
@@ -108,6 +109,42 @@ fn assert_follows_the_model(start: impl AsyncFn() -> World) {
     }
     let expected = MIN_AVERAGE_LENGTH * cases as usize;
     assert!(cases < CASES / 2 || played.get() >= expected, "only {} operations were played", played.get());
+}
+
+/// Few generated sequences let a task expire after a release, or while its workflow is suspended.
+#[test]
+fn the_stores_agree_on_rare_expiries() {
+    let new = New {
+        queue: 0,
+        priority: 5,
+        delay: Delay::Now,
+        max_attempts: 1,
+        dead_letter: true,
+        retention: 10,
+        ttl: Some(1),
+        key: None,
+        unique: None,
+        has_common_arguments: false,
+    };
+    let claim = || {
+        Operation::Claim(ClaimRequest { kind: ClaimKind::Tasks, queue: 0, worker: 0, max: ALL, lease: 1, sweep: true })
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let suspend = End::Suspend { until: None, misses_an_entry: false };
+    let delayed = New { delay: Delay::After(1), ..new.clone() };
+    for (steps, end) in [(vec![], End::Release), (vec![new.clone()], suspend), (vec![delayed], suspend)] {
+        let operations = [
+            Operation::Enqueue(vec![new.clone()]),
+            claim(),
+            Operation::Turn { running: 0, reopens: false, steps, end: Some(end) },
+            Operation::Advance(2),
+            claim(),
+            Operation::Settle(vec![(0, end)]),
+        ];
+        let worlds = runtime.block_on(async { [World::sqlite().await, World::postgres().await, World::redis().await] });
+        let results = worlds.map(|world| play(&operations, &mut Store::new(&runtime, world)));
+        assert!(results.iter().all(Result::is_ok), "{results:#?}");
+    }
 }
 
 #[test]

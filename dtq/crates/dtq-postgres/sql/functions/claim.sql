@@ -19,23 +19,32 @@ CREATE FUNCTION time_to_timer(_queue queues, _known timestamptz) RETURNS bigint
 RETURN millis_until(CASE WHEN _known < horizon(_queue, clock()) THEN next_timer(_queue) ELSE _known END);
 
 -- Takes a batch of each status, so that a retry does not wait for a backlog of delayed tasks.
-CREATE FUNCTION fire_timers(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION fire_timers_of(_queue queues, _statuses status[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
     _id bigint;
     _task tasks;
 BEGIN
-    PERFORM leave_order(ARRAY(SELECT task FROM order_members WHERE queue = _queue.id AND held_until <= _now ORDER BY held_until LIMIT batch_size()));
-    FOR _id IN SELECT id FROM unnest('{delayed,retrying,waiting,queued}'::status[]) AS own, LATERAL (
+    FOR _id IN SELECT id FROM unnest(_statuses) AS own, LATERAL (
                    SELECT id, timer_at FROM tasks WHERE queue = _queue.id AND status = own AND timer_at BETWEEN _queue.min_time AND _now
                    ORDER BY timer_at, id LIMIT batch_size()) AS due
-               ORDER BY own <> 'queued', timer_at, own, id
+               ORDER BY timer_at, own, id
     LOOP
         _task := lock_task(_id);
         IF _task.timer_at <= _now THEN
             PERFORM promote(_task);
         END IF;
     END LOOP;
+END $$;
+
+-- Queued tasks expire first, because that can make their workflows due.
+CREATE FUNCTION fire_timers(_queue queues) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+BEGIN
+    PERFORM leave_order(ARRAY(SELECT task FROM order_members WHERE queue = _queue.id AND held_until <= _now ORDER BY held_until LIMIT batch_size()));
+    PERFORM fire_timers_of(_queue, '{queued}');
+    PERFORM fire_timers_of(_queue, '{delayed,retrying,waiting}');
 END $$;
 
 -- Gives new leases to the tasks that the worker owns but does not know of, because a reply was lost.

@@ -142,7 +142,8 @@ BEGIN
     -- A task that arrives while this waits for the disk must find the permit free.
     PERFORM unlock_early();
     -- Without the lock, the turns may have moved since the queue was read.
-    PERFORM note_work(_queue.id) WHERE _queue.concurrency IS NOT NULL OR _queue.generation <> (SELECT generation FROM queue_with_id(_queue.id)) OR EXISTS (
+    PERFORM note_work(_queue.id) WHERE _queue.concurrency IS NOT NULL
+      OR _queue.generation <> (SELECT generation FROM queue_with_id(_queue.id)) OR EXISTS (
         SELECT FROM jsonb_populate_recordset(NULL::settlement, _settlements) AS own, task_with_id(id_of(own.id)) AS task
         WHERE (SELECT true FROM turns_of(_queue) WHERE group_name = task.group_name LIMIT 1)
            OR (SELECT concurrency IS NOT NULL FROM limits WHERE queue = _queue.id AND name = task.name));

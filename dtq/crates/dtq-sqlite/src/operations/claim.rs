@@ -7,7 +7,9 @@ use dtq_core::types::{EventKind, Status, Timestamp};
 
 use super::deliveries::Deliveries;
 use super::transitions::TaskEnd;
-use super::{clock_steps, declared_limits, reclaim, redelivery, resumptions, schedule_runs, selection, suspects};
+use super::{
+    clock_steps, declared_limits, reclaim, redelivery, resumptions, schedule_runs, selection, steps, suspects,
+};
 use crate::errors::JobResult;
 use crate::task_format::{Head, PARKED, SEQUENCE_MASK, TaskFlags, status_code};
 use crate::transaction::expiry::{expires_at, from_expiring};
@@ -45,6 +47,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
     let needs_upkeep = needs_upkeep(&queue_txn)?;
     if needs_upkeep {
         expire_ready(&mut queue_txn)?;
+        queue_txn = wake_workflows(txn, claim)?;
     }
     queue_txn.release_expired_holds()?;
     if needs_upkeep {
@@ -54,6 +57,7 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
     redelivery::run(&mut queue_txn, &mut claimed)?;
     if needs_upkeep {
         reclaim::run(&mut queue_txn, &mut claimed)?;
+        queue_txn = wake_workflows(txn, claim)?;
     }
     queue_txn.start_followers()?;
     let has_suspects = start_tasks(&mut queue_txn, &mut claimed, needs_upkeep)?;
@@ -75,6 +79,12 @@ pub(super) fn run(txn: &mut Txn<'_>, claim: &Claim) -> JobResult<ClaimReply> {
         due_schedules,
         lost,
     })
+}
+
+/// Makes the workflows due whose steps the claim has ended, so that the rest of the claim sees them.
+fn wake_workflows<'t>(txn: &'t mut Txn<'_>, claim: &Claim) -> JobResult<QueueTxn<'t>> {
+    steps::wake_workflows(txn)?;
+    txn.queue_or_create(&claim.queue)
 }
 
 /// Returns true if a ready task has expired, a task is due, a lease has expired, or a suspect is waiting. Most claims find
