@@ -509,9 +509,9 @@ impl Generator {
 
     fn amend(&mut self) -> Verb {
         Amend(one_of!(self, "amendment":
-            1 => ToPriority(self.pick(&[0, 5, 9])),
-            1 => ToDelay(self.pick(&[0, 3, 77])),
-            1 => ToAttempts(self.pick(&[1, 2, 4])),
+            1 => Reprioritize(self.pick(&[0, 5, 9])),
+            1 => Postpone(self.pick(&[0, 3, 77])),
+            1 => AllowAttempts(self.pick(&[1, 2, 4])),
         ))
     }
 

@@ -310,7 +310,7 @@ parts! {
 
     /// A change of a stored task.
     #[derive(Copy)]
-    pub(crate) enum Amendment { ToPriority(u8), ToDelay(u64), ToAttempts(u32) }
+    pub(crate) enum Amendment { Reprioritize(u8), Postpone(u64), AllowAttempts(u32) }
 
     #[derive(Copy)]
     pub(crate) enum Selection {

@@ -45,9 +45,9 @@ impl Verb {
         match self {
             Self::Cancel => "cancel".into(),
             Self::RunNow => "run-now".into(),
-            Self::Amend(Amendment::ToPriority(level)) => format!("change --priority {level}"),
-            Self::Amend(Amendment::ToDelay(seconds)) => format!("change --delay {seconds}s"),
-            Self::Amend(Amendment::ToAttempts(limit)) => format!("change --max-attempts {limit}"),
+            Self::Amend(Amendment::Reprioritize(level)) => format!("change --priority {level}"),
+            Self::Amend(Amendment::Postpone(seconds)) => format!("change --delay {seconds}s"),
+            Self::Amend(Amendment::AllowAttempts(limit)) => format!("change --max-attempts {limit}"),
             Self::Requeue => "requeue".into(),
             Self::Discard => "dlq discard".into(),
             Self::Purge => "dlq purge".into(),
@@ -71,9 +71,9 @@ impl Verb {
 impl Amendment {
     fn changes(self) -> TaskChanges {
         match self {
-            Self::ToPriority(level) => TaskChanges::new().priority(level),
-            Self::ToDelay(seconds) => TaskChanges::new().delay(Duration::from_secs(seconds)),
-            Self::ToAttempts(limit) => TaskChanges::new().max_attempts(limit),
+            Self::Reprioritize(level) => TaskChanges::new().priority(level),
+            Self::Postpone(seconds) => TaskChanges::new().delay(Duration::from_secs(seconds)),
+            Self::AllowAttempts(limit) => TaskChanges::new().max_attempts(limit),
         }
     }
 }

@@ -14,10 +14,10 @@ use crate::scenario::{Amendment, Function};
 pub(crate) fn check_change(run: &Run, amendment: Amendment, task: &TaskSummary, began: Timestamp) {
     let mut ledger = run.ledger();
     let has_option = match amendment {
-        Amendment::ToPriority(level) => task.priority.level() == level,
-        Amendment::ToAttempts(limit) => task.max_attempts == Some(limit),
-        Amendment::ToDelay(0) => matches!(task.status, Status::Queued | Status::Waiting),
-        Amendment::ToDelay(seconds) => {
+        Amendment::Reprioritize(level) => task.priority.level() == level,
+        Amendment::AllowAttempts(limit) => task.max_attempts == Some(limit),
+        Amendment::Postpone(0) => matches!(task.status, Status::Queued | Status::Waiting),
+        Amendment::Postpone(seconds) => {
             // A merged call has a due time of its own.
             if !function_named(&task.task).is_some_and(|id| run.versions_of(id).any(Function::merges_calls)) {
                 ledger.task(&task.id).postponed_until = task.due_at;
