@@ -57,11 +57,13 @@ impl Keys<'_> {
         let private = self.private;
         let fields = entry.fields(IDEMPOTENCY, errors);
         let (template, key) = self.template(entry.main_value(&fields, IDEMPOTENCY, errors)?, true, errors)?;
-        let keep =
-            find(&fields, "keep").and_then(|keep| self.duration(keep, 1, errors)).map(|time| quote!(.keep(#time)));
+        let keep = find(&fields, "keep").and_then(|keep| self.duration(keep, 1, errors));
+        let mut def = set(&entry.key, &some(template));
+        def.extend(keep.as_ref().map(|time| quote!(def.idempotency_keep = #time;)));
+        let keep = keep.map(|_| quote!(.keep(<Self as #private::Task>::DEF.idempotency_keep)));
         let ty = quote!(#private::Idempotency);
         let function = key_function(&quote!(idempotency), &ty, &quote!(#ty::new(#key) #keep));
-        Some(Key { function, def: set(&entry.key, &some(template)), merges: false })
+        Some(Key { function, def, merges: false })
     }
 
     /// `unique` or `debounce`.

@@ -243,6 +243,7 @@ impl Task {
         let implementation = self.implementation();
         let failure_handling = self.failure_handling();
         let enqueue = self.enqueue();
+        let tasks = self.tasks();
         let by_key = self.by_key();
         let by_arguments = self.is_unique.then(|| self.by_arguments());
         let can_be_step = !self.effects.merges && !self.effects.holds_group;
@@ -254,7 +255,7 @@ impl Task {
             #vis struct #ident { #(#fields),* }
             #inherited_attributes
             #[allow(private_interfaces, dead_code)]
-            impl #ident { #enqueue #by_key #by_arguments }
+            impl #ident { #enqueue #tasks #by_key #by_arguments }
             #inherited_attributes
             impl #private::Task for #ident {
                 #output
@@ -364,6 +365,13 @@ impl Task {
         }
     }
 
+    /// The function that lists the stored tasks.
+    fn tasks(&self) -> TokenStream {
+        let Self { function: Function { vis, .. }, private, name, .. } = self;
+        let docs = format!("Selects the stored `{name}` tasks, to list, count, cancel or change them.");
+        quote!(#[doc = #docs] #vis fn tasks() -> #private::TaskList<Self> { #private::TaskList::new() })
+    }
+
     /// The function that finds a task by its key. Every task has it, because a call can set a key.
     fn by_key(&self) -> TokenStream {
         let Self { function: Function { vis, .. }, private, name, .. } = self;
@@ -424,6 +432,10 @@ impl Task {
         let secrets = self.arguments().filter(|argument| types::mentions(&argument.ty, "Secret"));
         let secrets: Vec<_> = secrets.map(Argument::names).collect();
         let secrets = (!secrets.is_empty()).then(|| quote!(def.secret_arguments = &[#(#secrets),*];));
+        let types = self.arguments().map(|argument| {
+            let (names, written, has_default) = (argument.names(), types::plain(&argument.ty), argument.default);
+            quote!((&[#names], #written, #has_default))
+        });
         let blocking = sig.asyncness.is_none();
         let kind = match self.function.body {
             Some(_) => quote!(def.blocking = #blocking;),
@@ -438,6 +450,7 @@ impl Task {
             #def
             def.arguments = &[#(#names),*];
             def.argument_aliases = &[#(#aliases),*];
+            def.argument_types = &[#(#types),*];
             #secrets
             #kind
             #workflow

@@ -12,7 +12,7 @@ pub use dtq_ops::web;
 pub use dtq_runtime::exports::*;
 #[cfg(feature = "sqlite")]
 pub use dtq_runtime::testing;
-pub use dtq_runtime::{driver, outbox, select};
+pub use dtq_runtime::{database, driver, outbox, select};
 
 /// Items that generated code refers to. They are not public API and may change in any release.
 #[doc(hidden)]

@@ -70,6 +70,15 @@ groups:
         annotations:
           summary: "The schedule {{ $labels.schedule }} is {{ $value | humanizeDuration }} late."
 
+      # Only a relay can count the rows of an outbox. Remove this rule for a week after you retire one.
+      - alert: DtqNoRelay
+        expr: dtq_outbox_relays == 0 and max_over_time(dtq_outbox_relays[7d]) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No relay is running, so committed tasks stay in the outbox. Start a worker that calls `app.outbox`."
+
       - alert: DtqOutboxStuck
         expr: dtq_outbox_relays_failing > 0 or dtq_outbox_oldest_seconds > 60
         for: 2m

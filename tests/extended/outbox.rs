@@ -17,7 +17,7 @@ async fn from_outbox(number: u32) {
 
 async fn commit(db: &AppDatabase, queue: &str, count: u32) {
     let mut tx = db.begin().await;
-    from_outbox::enqueue_many(0..count).queue(queue).in_transaction(&mut tx).await.unwrap();
+    from_outbox::enqueue_many(0..count).queue(queue).via_outbox(&mut tx).await.unwrap();
     tx.commit().await.unwrap();
 }
 

@@ -100,7 +100,7 @@ full-sizes() {
     step "the slow tests of the gate at their full sizes"
     cargo build-programs --locked
     run_tests conformance,workflows
-    run_tests runtime,standard --skip=::postgres:: --skip=::simulated:: --skip=follows_the_model
+    run_tests runtime,standard,transactions --skip=::postgres:: --skip=::simulated:: --skip=follows_the_model
 }
 
 models() {
@@ -186,6 +186,7 @@ postgres-servers() (
         step "Postgres $version"
         DTQ_TEST_POSTGRES="$installed/postgres-$version/bin" postgres_contract
         DTQ_TEST_POSTGRES="$installed/postgres-$version/bin" run_tests standard postgres_
+        DTQ_TEST_POSTGRES="$installed/postgres-$version/bin" run_tests transactions
     done
 )
 
@@ -194,7 +195,8 @@ pgbouncer() (
     cargo build-programs --locked
     step "PgBouncer in transaction mode"
     postgres_contract
-    run_tests standard postgres_store::{import,locks,transactions}:: postgres_follows
+    run_tests standard postgres_store::{import,locks}:: postgres_follows
+    run_tests transactions
 )
 
 on_server() ( # on_server PROGRAM TEST_PROGRAM FILTER...

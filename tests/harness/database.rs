@@ -4,7 +4,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dtq::outbox::{Database, DatabaseFuture, Dialect};
+use dtq::database::DatabaseFuture;
+use dtq::outbox::{Database, Dialect};
 use sqlx::any::AnyPoolOptions;
 use sqlx::{Any, AnyPool, AssertSqlSafe, Executor, Transaction};
 use tempfile::TempDir;

@@ -205,11 +205,7 @@ impl World {
     pub fn place(&self) -> String {
         match &self.home {
             #[cfg(feature = "standard")]
-            Home::Sql(Database::Postgres(schema), _) => {
-                // The application then has a server of its own, see `AppDatabase`.
-                let is_separate = std::env::var("DTQ_TEST_DATABASE").is_ok_and(|kind| kind == "postgres");
-                format!("{}&separate_outbox={is_separate}", schema.url())
-            }
+            Home::Sql(Database::Postgres(schema), _) => schema.url(),
             Home::Sql(Database::File(_), _) => self.file().to_string_lossy().into_owned(),
             Home::Sql(Database::Memory(_), _) => panic!("other processes cannot open an in-memory store"),
             Home::Redis(servers) => servers.worker_url(),
@@ -290,8 +286,7 @@ impl Home {
 #[cfg(feature = "standard")]
 fn open_postgres(url: &str, options: dtq::PostgresOptions, clock: &ManualClock) -> Arc<dyn Store> {
     let options = options.connect_timeout(STORE_TIMEOUT).response_timeout(STORE_TIMEOUT);
-    // The deadline of a workflow would wait for the built-in relay, which cannot pass it on a clock that stands still.
-    let options = options.separate_outbox(true).clock(Clock::Manual(clock.clone()));
+    let options = options.clock(Clock::Manual(clock.clone()));
     Arc::new(dtq::store::postgres::PostgresStore::new(url, options).expect("a valid URL"))
 }
 

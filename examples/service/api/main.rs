@@ -14,8 +14,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{post, put};
 use axum::{Json, Router};
 use dtq::prelude::*;
-use serde::Deserialize;
-use service_tasks::{Contact, database, onboard, send_webhook};
+use serde::{Deserialize, Serialize};
+use service_tasks::{Contact, database, export_events, onboard, send_webhook};
 use sqlx::PgPool;
 use tokio::net::TcpListener;
 use uuid::Uuid;
@@ -37,7 +37,8 @@ async fn main() -> anyhow::Result<()> {
 
 fn router(client: Client, pool: PgPool) -> Router {
     Router::new()
-        .route("/customers/{id}", put(sign_up))
+        .route("/customers/{id}", put(sign_up).delete(close_account))
+        .route("/customers/{id}/exports", post(start_export).get(list_exports))
         .route("/customers/{id}/events", post(publish))
         .layer(middleware::from_fn_with_state(client, with_request_id))
         .with_state(pool)
@@ -93,6 +94,47 @@ async fn publish(State(pool): State<PgPool>, Path(id): Path<i64>, event: String)
     send_webhook::enqueue(id, contact, event).in_transaction(&mut tx).await?;
     tx.commit().await?;
     Ok(StatusCode::ACCEPTED)
+}
+
+/// Enqueues an export, and stores the id of its task.
+async fn start_export(State(pool): State<PgPool>, Path(id): Path<i64>) -> Result<StatusCode, Unavailable> {
+    let mut tx = pool.begin().await?;
+    let task = export_events::enqueue(id).in_transaction(&mut tx).await?;
+    let insert = sqlx::query("INSERT INTO exports (customer, task) SELECT id, $2 FROM customers WHERE id = $1");
+    if insert.bind(id).bind(task.id().to_string()).execute(&mut *tx).await?.rows_affected() == 0 {
+        return Ok(StatusCode::NOT_FOUND);
+    }
+    tx.commit().await?;
+    Ok(StatusCode::ACCEPTED)
+}
+
+#[derive(Serialize)]
+struct Export {
+    id: i64,
+    status: String,
+    progress: Option<f64>,
+    file: Option<String>,
+}
+
+/// Shows a customer's latest exports. The state of each comes from its task.
+async fn list_exports(State(pool): State<PgPool>, Path(id): Path<i64>) -> Result<Json<Vec<Export>>, Unavailable> {
+    let sql = "SELECT exports.id, task.status, task.progress, task.result #>> '{}'
+               FROM exports JOIN dtq.task_records AS task ON task.id = exports.task
+               WHERE customer = $1 ORDER BY exports.id DESC LIMIT 20";
+    let rows = sqlx::query_as(sql).bind(id).fetch_all(&pool).await?;
+    Ok(Json(rows.into_iter().map(|(id, status, progress, file)| Export { id, status, progress, file }).collect()))
+}
+
+/// Deletes a customer and cancels their tasks, or does neither.
+async fn close_account(State(pool): State<PgPool>, Path(id): Path<i64>) -> Result<StatusCode, Unavailable> {
+    let (customer, reason) = (id.to_string(), "the account was closed");
+    let mut tx = pool.begin().await?;
+    sqlx::query("DELETE FROM customers WHERE id = $1").bind(id).execute(&mut *tx).await?;
+    export_events::tasks().group(&customer).cancel(reason).in_transaction(&mut tx).await?;
+    send_webhook::tasks().group(&customer).cancel(reason).in_transaction(&mut tx).await?;
+    onboard::tasks().group(&customer).cancel(reason).in_transaction(&mut tx).await?;
+    tx.commit().await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// A failed request. Its transaction is rolled back.

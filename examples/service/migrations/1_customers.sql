@@ -6,4 +6,4 @@ CREATE TABLE customers (
     credits     bigint NOT NULL DEFAULT 0
 );
 
-CREATE TABLE events (customer bigint NOT NULL REFERENCES customers, body text NOT NULL);
+CREATE TABLE events (customer bigint NOT NULL REFERENCES customers ON DELETE CASCADE, body text NOT NULL);

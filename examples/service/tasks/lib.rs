@@ -20,12 +20,16 @@ pub struct Contact {
 }
 
 /// Gives a new customer trial credits and a welcome email, and sends tips three days later.
-#[dtq::task]
+#[dtq::task(group = "{customer}")]
 pub async fn onboard(customer: i64, email: Secret<String>) -> Result<(), TaskError>;
 
 /// Adds the trial credits to a customer's balance.
 #[dtq::task]
 pub async fn grant_trial(customer: i64) -> Result<(), TaskError>;
+
+/// Returns a customer's events, one on each line. The result is available for a week.
+#[dtq::task(group = "{customer}", group_concurrency = 1, retention = "7d")]
+pub async fn export_events(customer: i64) -> Result<String, TaskError>;
 
 /// Sends an email.
 #[dtq::task(policy = OUTBOUND)]

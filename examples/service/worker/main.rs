@@ -10,11 +10,10 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::Parser;
-use dtq::outbox;
 use dtq::prelude::*;
 use network::{HttpError, Network};
 use ring::hmac;
-use service_tasks::{Contact, database, grant_trial, onboard, report_failure, send_email, send_webhook};
+use service_tasks::{Contact, database, export_events, grant_trial, onboard, report_failure, send_email, send_webhook};
 use sqlx::PgPool;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -65,17 +64,31 @@ async fn run_onboarding(flow: &Flow, customer: i64, email: Secret<String>) -> Re
     Ok(())
 }
 
-/// A task may run twice. The inbox makes sure that the customer gets the credits only once.
+/// A task may run twice, but only one attempt can commit its completion, and with it the credits.
 #[dtq::implement(grant_trial)]
-async fn add_credits(#[state] pool: &PgPool, customer: i64) -> Result<(), TaskError> {
+async fn add_credits(ctx: &Context, #[state] pool: &PgPool, customer: i64) -> Result<(), TaskError> {
     let mut tx = pool.begin().await?;
-    if outbox::first_time(&mut tx, customer.to_string(), 90 * DAY).await? {
-        sqlx::query("UPDATE customers SET credits = credits + 50 WHERE id = $1")
-            .bind(customer)
-            .execute(&mut *tx)
-            .await?;
-    }
+    sqlx::query("UPDATE customers SET credits = credits + 50 WHERE id = $1").bind(customer).execute(&mut *tx).await?;
+    ctx.complete_in(&mut tx, ()).await?;
     Ok(tx.commit().await?)
+}
+
+/// A real implementation uploads a file, and returns its address.
+#[dtq::implement(export_events)]
+async fn write_export(ctx: &Context, #[state] pool: &PgPool, customer: i64) -> Result<String, TaskError> {
+    let select = sqlx::query_scalar("SELECT body FROM events WHERE customer = $1").bind(customer);
+    let events: Vec<String> = select.fetch_all(pool).await?;
+    let mut file = String::new();
+    for (done, event) in (1_u32..).zip(&events) {
+        // Stands in for slow work.
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        if ctx.is_cancelled() {
+            return Err("the export was interrupted".into());
+        }
+        file.extend([event, "\n"]);
+        ctx.progress(f64::from(done) / events.len() as f64, format!("{done} of {} events", events.len()));
+    }
+    Ok(file)
 }
 
 /// A real implementation passes `to.expose()` to its email provider.

@@ -69,15 +69,22 @@ async fn a_new_customer_gets_tips_after_three_days(t: &TestApp) {
     t.drain().await.assert_all_succeeded().assert_ran::<send_email>(1);
 }
 
-#[dtq::test]
-async fn a_repeated_task_grants_the_trial_once(t: &TestApp) {
+#[tokio::test]
+async fn the_trial_is_granted_once_even_if_the_attempt_fails_after_its_commit() {
     let server = PostgresServer::start().unwrap();
     let pool = database::migrate(&server.url()).await.unwrap();
-    t.setup(|app| crate::set_up(app, pool.clone())).outbox(pool.clone()).await;
+    let t = TestApp::postgres(&server.url()).await;
+    t.setup(|app| {
+        crate::set_up(app, pool.clone());
+        app.middleware(async |_, next| {
+            next.run().await;
+            TaskError::new("the connection broke").into()
+        });
+    });
     sqlx::query("INSERT INTO customers VALUES (7, '', '', '', 0)").execute(&pool).await.unwrap();
-    grant_trial::enqueue_many([7, 7]).await.unwrap();
+    grant_trial::enqueue(7).await.unwrap();
 
-    t.drain().await.assert_all_succeeded().assert_ran::<grant_trial>(2);
+    t.run_to_end().await.assert_all_succeeded();
     let credits: i64 = sqlx::query_scalar("SELECT credits FROM customers").fetch_one(&pool).await.unwrap();
     assert_eq!(credits, 50);
 }

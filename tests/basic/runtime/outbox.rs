@@ -12,7 +12,7 @@ async fn relayed(_number: u32) {}
 
 async fn database_with_rows(count: u32) -> SimulatedDatabase {
     let database = SimulatedDatabase::default();
-    relayed::enqueue_many(0..count).in_transaction(&database).await.unwrap();
+    relayed::enqueue_many(0..count).via_outbox(&database).await.unwrap();
     database
 }
 

@@ -57,7 +57,7 @@ async fn eventful_run(w: &World) -> Vec<String> {
     let mut handles = Vec::new();
     for n in 0..12 {
         handles.push(client.scope(two_steps::enqueue(n).into_future()).await.unwrap());
-        client.scope(sometimes_fails::enqueue(100 + n).in_transaction(&database)).await.unwrap();
+        client.scope(sometimes_fails::enqueue(100 + n).via_outbox(&database)).await.unwrap();
     }
 
     workers[0].lose_next_reply("claim");

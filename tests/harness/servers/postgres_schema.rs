@@ -106,9 +106,10 @@ impl PostgresSchema {
 fn reuse(old: &str, new: &str) -> String {
     format!(
         "ALTER SCHEMA was_{old} RENAME TO {new};
-         DO $$ DECLARE name text; BEGIN
-             FOREACH name IN ARRAY '{{run, dispatch, repair, repair_after_truncation}}'::text[] LOOP
-                 EXECUTE regexp_replace(pg_get_functiondef(('{new}.' || name)::regproc), '{old}\\M', '{new}', 'g');
+         DO $$ DECLARE routine oid; BEGIN
+             FOR routine IN SELECT oid FROM pg_proc
+                            WHERE pronamespace = '{new}'::regnamespace AND (proname = 'run' OR proconfig::text ~ 'search_path') LOOP
+                 EXECUTE regexp_replace(pg_get_functiondef(routine), '{old}\\M', '{new}', 'g');
              END LOOP;
          END $$"
     )

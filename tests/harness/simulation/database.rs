@@ -4,7 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dtq::clock::Clock;
-use dtq::outbox::{Database, DatabaseFuture, Dialect, Transaction};
+use dtq::database::{DatabaseFuture, Transaction};
+use dtq::outbox::{Database, Dialect};
 use rusqlite::Connection;
 use rusqlite::functions::{Context, FunctionFlags};
 
@@ -59,6 +60,10 @@ impl SimulatedDatabase {
         select.query_map((), |row| row.get(0)).unwrap().map(Result::unwrap).collect()
     }
 
+    fn run(&self, sql: &str, parameter: String) -> rusqlite::Result<Vec<String>> {
+        self.conn.lock().unwrap().prepare_cached(sql)?.query_map([parameter], |row| row.get(0))?.collect()
+    }
+
     /// Returns the number of rows in the outbox.
     pub fn rows(&self) -> i64 {
         self.conn.lock().unwrap().query_row("SELECT count(*) FROM dtq_outbox", (), |row| row.get(0)).unwrap()
@@ -73,9 +78,7 @@ impl Database<Self> for SimulatedDatabase {
     fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
         Box::pin(async move {
             tokio::time::sleep(self.latency).await;
-            let conn = self.conn.lock().unwrap();
-            let rows = conn.prepare_cached(sql)?.query_map([parameter], |row| row.get(0))?.collect::<Result<_, _>>()?;
-            Ok(rows)
+            Ok(self.run(sql, parameter)?)
         })
     }
 }
@@ -85,10 +88,14 @@ impl Transaction<SimulatedDatabase> for &SimulatedDatabase {
         Dialect::Sqlite
     }
 
-    fn execute<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, u64>
+    fn is_open(&mut self) -> bool {
+        true
+    }
+
+    fn query<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, Vec<String>>
     where
         Self: 'a,
     {
-        Box::pin(async move { Ok(self.conn.lock().unwrap().execute(sql, [parameter])?.try_into()?) })
+        Box::pin(async move { Ok(self.run(sql, parameter)?) })
     }
 }

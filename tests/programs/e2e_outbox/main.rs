@@ -9,7 +9,7 @@ async fn main(app: &mut App) -> anyhow::Result<()> {
     let pool = dtq_tests::connect_pool(&std::env::var("DATABASE_URL")?);
     if let Ok(moment) = std::env::var("PRODUCER_STOPS") {
         let mut tx = pool.begin().await?;
-        tasks::numbered::enqueue(0, 0).in_transaction(&mut tx).await?;
+        tasks::numbered::enqueue(0, 0).via_outbox(&mut tx).await?;
         if moment == "after the commit" {
             tx.commit().await?;
         }

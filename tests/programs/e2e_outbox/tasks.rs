@@ -29,7 +29,7 @@ pub(crate) async fn credit(
     let is_first = outbox::first_time(&mut tx, format!("credit-{order}"), Duration::from_secs(3600)).await?;
     if is_first {
         sqlx::query("INSERT INTO credits VALUES ($1)").bind(i64::from(order)).execute(&mut *tx).await?;
-        numbered::enqueue(0, order).in_transaction(&mut tx).await?;
+        numbered::enqueue(0, order).via_outbox(&mut tx).await?;
     }
     die("before the commit");
     tx.commit().await?;

@@ -180,7 +180,7 @@ impl Driver<'_> {
     }
 
     async fn send(&self, call: SignalCall<impl Serialize + Unpin + Send>, through_outbox: bool) -> Checked {
-        match if through_outbox { call.in_transaction(self.database).await } else { call.await } {
+        match if through_outbox { call.via_outbox(self.database).await } else { call.await } {
             Ok(()) | Err(SignalError::Finished { .. } | SignalError::NotFound { .. }) => Ok(()),
             Err(error) => Err(Violation::new(Promise::CommandsWork, error)),
         }

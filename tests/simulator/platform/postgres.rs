@@ -53,11 +53,8 @@ impl Server for Postgres {
     }
 
     fn connect(&self, port: u16, calls: Arc<CallCounts>) -> Client {
-        let options = PostgresOptions::default()
-            .response_timeout(PATIENCE)
-            .connect_timeout(PATIENCE)
-            .separate_outbox(true)
-            .count_calls(calls);
+        let options =
+            PostgresOptions::default().response_timeout(PATIENCE).connect_timeout(PATIENCE).count_calls(calls);
         Client::postgres(&self.schema.url_at(port), options.clock(Clock::Manual(self.clock.clone()))).unwrap()
     }
 

@@ -232,8 +232,8 @@ impl Prepared<'_> {
     pub(crate) async fn commit(mut self, client: &Client, database: &SimulatedDatabase) {
         self.record_with_new_label(&Origin::Outbox);
         let result = match self.many() {
-            Some(_) => self.calls().on(client).in_transaction(database).await,
-            None => self.call().on(client).in_transaction(database).await,
+            Some(_) => self.calls().on(client).via_outbox(database).await,
+            None => self.call().on(client).via_outbox(database).await,
         };
         for label in &self.labels {
             self.run.ledger().reply(label, if result.is_ok() { Reply::Accepted } else { Reply::Refused });

@@ -1,4 +1,4 @@
-//! The service example: its API and its worker as separate programs, with encryption and an outbox.
+//! The service example: its API and its worker as separate programs, with encryption and transactions.
 
 use dtq::types::Status;
 use dtq_tests::{PostgresServer, Program, ProgramFixture, SqlSession, binary, cargo, drains, http, sized, stdout_of};
@@ -52,7 +52,16 @@ async fn the_service_delivers_in_order_and_reveals_no_secret() {
     let paid = publish(&address, 7, "invoice.paid").await;
     let lost = publish(&address, 8, "invoice.lost").await;
 
+    http::send(&address, "POST /customers/8/exports", &[], "").await;
+    let exports = async |customer| {
+        let response = http::send(&address, &format!("GET /customers/{customer}/exports"), &[], "").await;
+        serde_json::from_str::<Value>(&response.body).unwrap()
+    };
+    assert_eq!((exports(7).await, exports(8).await[0]["status"].as_str()), (json!([]), Some("queued")));
+
     let worker = start("service-worker", &["jobs", "worker"], &server);
+    let finished = json!([{"id": 1, "status": "succeeded", "progress": 1.0, "file": "invoice.lost\n"}]);
+    dtq_tests::eventually("the export has finished", async || (exports(8).await == finished).then_some(())).await;
     worker.logs("webhook received", 2).await;
     worker.logs("email sent", 3).await;
     worker.signal("TERM");

@@ -36,7 +36,7 @@ async fn a_worker_waits_for_the_lock_and_says_so_once() {
     let fixture = ProgramFixture::new(&w);
     let waiting = fixture.quick(1).await;
     let lock = lock(&w.file()).await;
-    assert_waits(&fixture, lock).await;
+    let _worker = assert_waits(&fixture, lock).await;
     assert_eq!(waiting.result(TIMEOUT).await.unwrap(), 1);
 }
 
@@ -49,13 +49,14 @@ async fn a_worker_waits_for_a_file_that_has_no_tables_yet() {
 }
 
 /// Starts a worker while the file is locked, releases the lock once the worker has logged the outage, and runs a task.
-async fn assert_waits(fixture: &ProgramFixture, lock: Connection) {
+async fn assert_waits(fixture: &ProgramFixture, lock: Connection) -> Program {
     let program = Program::start(Program::command(&[]).env("DTQ_URL", &fixture.url));
     program.logs("store call failed", 1).await;
     drop(lock);
     program.logs("store recovered", 1).await;
     assert_eq!(fixture.quick(2).await.result(TIMEOUT).await.unwrap(), 2);
     assert_eq!(program.lines(" WARN ").len(), 1, "{}", program.log());
+    program
 }
 
 /// The time limit of a command is the busy timeout, 5 s.

@@ -26,12 +26,12 @@ async fn a_commit_creates_one_task_and_a_rollback_none(w: &World) {
     f.relay().await;
 
     let mut rolled_back = f.db.begin().await;
-    numbered::enqueue(0, 1).in_transaction(&mut rolled_back).await.unwrap();
+    numbered::enqueue(0, 1).via_outbox(&mut rolled_back).await.unwrap();
     rolled_back.rollback().await.unwrap();
     f.commit(numbered::enqueue(0, 2)).await;
 
     let mut open = f.db.begin().await;
-    numbered::enqueue(0, 3).in_transaction(&mut *open).await.unwrap();
+    numbered::enqueue(0, 3).via_outbox(&mut *open).await.unwrap();
     f.relay_until(f.record::<numbered>()).await;
     assert_eq!(f.numbers().await, [(0, 2)]);
 
@@ -44,8 +44,8 @@ async fn many_calls_keep_their_order(w: &World) {
     let f = Fixture::new(w).await;
     let calls: Vec<_> = (0..300).map(|number| (0, number)).collect();
     let mut tx = f.db.begin().await;
-    numbered::enqueue_many(calls.clone()).in_transaction(&mut tx).await.unwrap();
-    numbered::enqueue_many(calls[..0].to_vec()).in_transaction(&mut tx).await.unwrap();
+    numbered::enqueue_many(calls.clone()).via_outbox(&mut tx).await.unwrap();
+    numbered::enqueue_many(calls[..0].to_vec()).via_outbox(&mut tx).await.unwrap();
     tx.commit().await.unwrap();
 
     f.relay().await;
@@ -63,7 +63,7 @@ async fn a_task_has_the_same_options_as_after_a_plain_enqueue(w: &World) {
     };
     let plain = w.record(call("plain").await.unwrap().id()).await;
     let mut tx = f.db.begin().await;
-    call("relayed").in_transaction(&mut tx).await.unwrap();
+    call("relayed").via_outbox(&mut tx).await.unwrap();
     tx.commit().await.unwrap();
     f.relay().await;
 
@@ -195,20 +195,20 @@ async fn one_transaction_starts_a_workflow_and_signals_it(w: &World) {
     let f = Fixture::new(w).await;
     let worker = f.worker().await;
     let mut tx = f.db.begin().await;
-    order::enqueue(17).in_transaction(&mut tx).await.unwrap();
-    order::by_key("17").signal(APPROVED, "by key".into()).in_transaction(&mut tx).await.unwrap();
+    order::enqueue(17).via_outbox(&mut tx).await.unwrap();
+    order::by_key("17").signal(APPROVED, "by key".into()).via_outbox(&mut tx).await.unwrap();
     tx.commit().await.unwrap();
 
     let handle = f.client.handle::<String>(f.record::<order>().await.id);
     for (value, commits) in [("rolled back", false), ("by id", true)] {
         let mut tx = f.db.begin().await;
-        handle.signal(APPROVED, value.into()).in_transaction(&mut tx).await.unwrap();
+        handle.signal(APPROVED, value.into()).via_outbox(&mut tx).await.unwrap();
         if commits { tx.commit().await } else { tx.rollback().await }.unwrap();
     }
     assert_eq!(handle.result(TIMEOUT).await.unwrap(), "17: by key, by id");
 
     let mut tx = f.db.begin().await;
-    handle.signal(APPROVED, "too late".into()).in_transaction(&mut tx).await.unwrap();
+    handle.signal(APPROVED, "too late".into()).via_outbox(&mut tx).await.unwrap();
     tx.commit().await.unwrap();
     f.db.relayed().await;
     assert_eq!(f.db.errors().await, [""; 0]);
@@ -220,7 +220,7 @@ async fn the_secret_in_a_signal_is_encrypted(w: &World) {
     f.commit(order::enqueue(17)).await;
     let mut tx = f.db.begin().await;
     let signal = order::by_key("17").on(&f.client).signal(Signal::new("pin"), Secret::new(1234));
-    signal.in_transaction(&mut tx).await.unwrap();
+    signal.via_outbox(&mut tx).await.unwrap();
     tx.commit().await.unwrap();
 
     let value = f.db.texts("SELECT payload FROM dtq_outbox WHERE task = 'pin'").await.remove(0);
@@ -234,10 +234,10 @@ async fn an_invalid_call_inserts_nothing_and_leaves_the_transaction_usable(w: &W
     let strict = f.client.with_limits(ClientLimits::default().max_payload(10));
     let mut tx = f.db.begin().await;
     let errors = [
-        (hello().on(&strict).in_transaction(&mut tx).await, "exceed the limit of 10 bytes"),
-        (hello().meta("a b", "").in_transaction(&mut tx).await, "meta is invalid"),
+        (hello().on(&strict).via_outbox(&mut tx).await, "exceed the limit of 10 bytes"),
+        (hello().meta("a b", "").via_outbox(&mut tx).await, "meta is invalid"),
         (
-            hook::enqueue(7, Secret::new(String::new())).on(&f.client).delay(HOUR).in_transaction(&mut tx).await,
+            hook::enqueue(7, Secret::new(String::new())).on(&f.client).delay(HOUR).via_outbox(&mut tx).await,
             "delay is invalid",
         ),
     ];
@@ -246,11 +246,11 @@ async fn an_invalid_call_inserts_nothing_and_leaves_the_transaction_usable(w: &W
         assert!(error.contains(words), "{error}");
     }
     for (key, name) in [("17", ""), ("17", "\0"), ("", "approved")] {
-        let sent = order::by_key(key).signal(Signal::new(name), ()).in_transaction(&mut tx).await;
+        let sent = order::by_key(key).signal(Signal::new(name), ()).via_outbox(&mut tx).await;
         assert!(matches!(sent, Err(SignalError::Invalid { .. })), "{sent:?}");
     }
 
-    hello().in_transaction(&mut tx).await.unwrap();
+    hello().via_outbox(&mut tx).await.unwrap();
     tx.commit().await.unwrap();
     assert_eq!(f.db.rows().await, 1);
 }
@@ -258,7 +258,7 @@ async fn an_invalid_call_inserts_nothing_and_leaves_the_transaction_usable(w: &W
 async fn a_missing_table_is_an_error_with_a_remedy_and_the_error_of_the_driver(w: &World) {
     let f = Fixture::new(w).await;
     f.db.execute("DROP TABLE dtq_outbox").await;
-    let error = hello().in_transaction(&mut f.db.begin().await).await.unwrap_err();
+    let error = hello().via_outbox(&mut f.db.begin().await).await.unwrap_err();
     assert!(matches!(error, EnqueueError::Database(_)), "{error:?}");
     assert!(error.to_string().contains("create the tables that the `outbox schema` command prints"), "{error}");
     assert!(error.source().unwrap().is::<sqlx::Error>());

@@ -84,7 +84,7 @@ async fn produce(f: &Fixture<'_>, producer: u32, stop: impl Fn() -> bool) -> Vec
     let mut committed = Vec::new();
     for number in (0..).take_while(|_| !stop()) {
         let mut tx = f.db.begin().await;
-        numbered::enqueue(producer, number).in_transaction(&mut tx).await.unwrap();
+        numbered::enqueue(producer, number).via_outbox(&mut tx).await.unwrap();
         // On Postgres, transactions commit in another order than they insert.
         lasting(Duration::from_millis(rng.u64(..4))).await;
         if rng.u8(..10) == 0 {

@@ -29,7 +29,7 @@ impl<'w> Fixture<'w> {
     /// Enqueues a task in a transaction of its own.
     pub(crate) async fn commit<T: Task>(&self, call: Call<T>) {
         let mut tx = self.db.begin().await;
-        call.on(&self.client).in_transaction(&mut tx).await.unwrap();
+        call.on(&self.client).via_outbox(&mut tx).await.unwrap();
         tx.commit().await.unwrap();
     }
 

@@ -3,7 +3,8 @@
 use dtq::store::{Heartbeat, Member};
 use std::time::Duration;
 
-use dtq::outbox::{Database, DatabaseFuture, Dialect, Relay};
+use dtq::database::DatabaseFuture;
+use dtq::outbox::{Database, Dialect, Relay};
 use dtq::types::outbox::{Backlog, RelayInfo};
 use dtq_tests::{
     AppDatabase, DEFAULT, ProgramFixture, RecordingPool, World, eventually, http, lasting, on_all_stores, with,
@@ -24,7 +25,8 @@ async fn doctor_says(w: &World, words: &str) -> String {
 
 async fn a_failing_row_is_shown_everywhere(w: &World) {
     let f = Fixture::new(w).await;
-    doctor_says(w, "0 relays").await;
+    let report = doctor_says(w, "no live workers").await;
+    assert_eq!(report.contains("0 relays"), w.client.store().transactions().is_none(), "{report}");
     // The relay needs no inbox.
     f.db.execute("DROP TABLE dtq_inbox").await;
     let relay = f.process(&[]);

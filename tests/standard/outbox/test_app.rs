@@ -20,11 +20,7 @@ async fn database(t: &TestApp) -> AppDatabase {
 async fn relay_enqueues_the_committed_rows_and_runs_none(t: &TestApp) {
     let db = database(t).await;
     let mut tx = db.begin().await;
-    numbered::enqueue_many((0..200).map(|n| (0, n)))
-        .delay(Duration::from_secs(60))
-        .in_transaction(&mut tx)
-        .await
-        .unwrap();
+    numbered::enqueue_many((0..200).map(|n| (0, n))).delay(Duration::from_secs(60)).via_outbox(&mut tx).await.unwrap();
     tx.commit().await.unwrap();
 
     t.relay().await;
@@ -34,7 +30,7 @@ async fn relay_enqueues_the_committed_rows_and_runs_none(t: &TestApp) {
 
 async fn commit(db: &AppDatabase, call: Call<numbered>) {
     let mut tx = db.begin().await;
-    call.in_transaction(&mut tx).await.unwrap();
+    call.via_outbox(&mut tx).await.unwrap();
     tx.commit().await.unwrap();
 }
 
@@ -65,7 +61,7 @@ async fn drain_runs_what_handlers_commit(t: &TestApp) {
     let db = database(t).await;
     db.execute("CREATE TABLE credits (number bigint)").await;
     let mut tx = db.begin().await;
-    credit::enqueue_many([(17, String::new()), (17, String::new())]).in_transaction(&mut tx).await.unwrap();
+    credit::enqueue_many([(17, String::new()), (17, String::new())]).via_outbox(&mut tx).await.unwrap();
     tx.commit().await.unwrap();
 
     t.drain().await.assert_all_succeeded().assert_ran::<credit>(2).assert_ran::<numbered>(1);

@@ -29,7 +29,7 @@ async fn collect(flow: &Flow, id: u32, wanted: usize) -> Vec<u32> {
 async fn commit_signals(fixture: &Fixture<'_>, key: &str, numbers: impl IntoIterator<Item = u32>) {
     let mut tx = fixture.db.begin().await;
     for number in numbers {
-        collect::by_key(key).on(&fixture.client).signal(NUMBER, number).in_transaction(&mut tx).await.unwrap();
+        collect::by_key(key).on(&fixture.client).signal(NUMBER, number).via_outbox(&mut tx).await.unwrap();
     }
     tx.commit().await.unwrap();
 }
@@ -109,7 +109,7 @@ async fn signals_beyond_the_unread_limit_keep_their_order(w: &World) {
     let worker = fixture.worker().await;
     eventually("it waits", || async { (w.status(handle.id()).await == Status::Waiting).then_some(()) }).await;
     let mut tx = fixture.db.begin().await;
-    handle.signal(NUMBER, 1600).in_transaction(&mut tx).await.unwrap();
+    handle.signal(NUMBER, 1600).via_outbox(&mut tx).await.unwrap();
     tx.commit().await.unwrap();
     fixture.db.relayed().await;
 
@@ -179,7 +179,7 @@ async fn a_relay_accepts_the_delay_that_the_producer_has_accepted(w: &World) {
     let delay = 1000 * 24 * HOUR;
     let producer = fixture.client.clone().with_limits(dtq::ClientLimits::new().max_delay(delay));
     let mut tx = fixture.db.begin().await;
-    render::enqueue(1, 1).delay(delay).on(&producer).in_transaction(&mut tx).await.unwrap();
+    render::enqueue(1, 1).delay(delay).on(&producer).via_outbox(&mut tx).await.unwrap();
     tx.commit().await.unwrap();
     fixture.relay().await;
     assert_eq!(w.stats().await.delayed, 1);

@@ -97,9 +97,13 @@ async fn exhausted_connections() {
     let limited = ProgramFixture::at(url_of(&server, "jobs"));
     let worker = limited.worker(&[]).await;
     admin.run("ALTER USER jobs CONNECTION LIMIT 0");
-    admin.run("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'jobs'");
+    // A connection that has just passed the old limit appears only later.
+    dtq_tests::eventually("the worker names the remedy", async || {
+        admin.run("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'jobs'");
+        worker.lines("raise the server's connection limit").pop()
+    })
+    .await;
     let handle = ProgramFixture::at(server.url()).quick(7).await;
-    worker.logs("raise the server's connection limit", 1).await;
 
     // A worker makes do with fewer connections than it would like.
     admin.run("ALTER USER jobs CONNECTION LIMIT 1");

@@ -19,6 +19,7 @@ async fn a_live_table_moves_without_losing_or_repeating_a_job() {
     let (server, db) = own_server(&["timezone=-5"]);
     let (fixture, old_worker) = (ProgramFixture::at(server.url()), SqlSession::open(&server.url()));
     let _worker = fixture.worker(&[]).await;
+    eventually("the tasks are declared", async || db.run("SELECT name FROM dtq.definitions").pop()).await;
     db.run(create_table);
 
     for end in ["COMMIT", "ROLLBACK"].repeat(3) {
@@ -28,6 +29,8 @@ async fn a_live_table_moves_without_losing_or_repeating_a_job() {
         old_worker.run(end);
     }
     db.run(r#"INSERT INTO jobs (kind, payload, run_at) VALUES ('quick', '{"n":1}', now() + '720 hours'), ('quick', '{"m":1}', now())"#);
+    assert_has(format!("{:?}", db.try_run(move_jobs)), "unknown argument");
+    db.run(r#"UPDATE jobs SET payload = '{"n":7}' WHERE id = 302"#);
     db.run(move_jobs);
     assert_eq!(db.run("SELECT id FROM jobs WHERE status = 'queued'"), ["301"]);
     db.run(&move_jobs.replace("AND run_at <= now()", ""));
@@ -37,15 +40,6 @@ async fn a_live_table_moves_without_losing_or_repeating_a_job() {
     );
 
     let queue = fixture.client.queue("default");
-    let error = eventually("the misfit has an error", async || {
-        db.run("SELECT error FROM dtq.dtq_outbox WHERE error <> ''").pop()
-    })
-    .await;
-    assert_has(error, "quick");
-    let query_in = |report: String| report.split('`').find(|part| part.starts_with("SELECT *")).map(str::to_owned);
-    let query = eventually("doctor reports it", async || query_in(fixture.dtq(&["doctor"]).out)).await;
-    assert_eq!(db.run(&query.replace('*', "task")), ["quick"]);
-    db.run(r#"UPDATE dtq.dtq_outbox SET payload = '{"n":7}', due_at = '-infinity' WHERE error <> ''"#);
     drains("jobs", async || 271 - queue.stats().await.unwrap().succeeded).await;
     assert_eq!(queue.stats().await.unwrap().unfinished(), 1);
 

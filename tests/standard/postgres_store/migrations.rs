@@ -74,7 +74,7 @@ async fn an_upgrade_fails_no_call_and_migrate_restores_what_was_dropped() {
 
     let script = owner.stdout(&["migrate", "--print"]).replace("OR _lacks_functions THEN", "OR true THEN");
     // It waits neither for a dump nor for a transaction of the application.
-    admin.run("BEGIN; SELECT FROM dtq.tasks, dtq.event_batches; LOCK dtq.dtq_outbox IN ROW EXCLUSIVE MODE");
+    admin.run("BEGIN; SELECT FROM dtq.tasks, dtq.event_batches; LOCK dtq.requests IN ROW EXCLUSIVE MODE");
     let upgrade = tokio::task::spawn_blocking(move || {
         SqlSession::open(&owner.url.replace("response_timeout=60s", "")).run(&script)
     });

@@ -12,7 +12,6 @@ mod round_trips;
 mod set_up;
 mod shared_database;
 mod tls;
-mod transactions;
 
 use dtq::types::OnDeadLetter;
 use dtq_tests::{PostgresServer, SqlSession, TaskBuilder, task};

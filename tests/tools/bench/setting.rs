@@ -58,7 +58,7 @@ impl Setting {
         match self {
             Self::Postgres { server, line } => {
                 let port = line.as_ref().map_or(server.port(), SlowLine::port);
-                format!("postgres://app@127.0.0.1:{port}/postgres?separate_outbox=true")
+                format!("postgres://app@127.0.0.1:{port}/postgres")
             }
             Self::Redis { line: Some(line), .. } => format!("redis://127.0.0.1:{}", line.port()),
             Self::Redis { server, .. } => server.url(),

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use dtq::outbox::Transaction;
+use dtq::database::Transaction;
 
 #[dtq::task]
 async fn charge(_order: u64) {}

@@ -58,7 +58,8 @@ SET LOCAL lock_timeout = '3s';
 SELECT newest, functions, types INTO _installed, _functions, _types FROM @schema@.schema_version;
 SET LOCAL search_path = @schema@, pg_temp;
 _lacks_tables := _installed = @version@ AND NOT '@relations@' <@ ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = _namespace);
-_lacks_functions := _installed = @version@ AND NOT _functions || '{run}' <@ ARRAY(SELECT proname::text FROM pg_proc WHERE pronamespace = _namespace);
+_lacks_functions := _installed = @version@ AND NOT _functions || '{run,submit,commit_request,enqueue,cancel,signal}'
+                                                    <@ ARRAY(SELECT proname::text FROM pg_proc WHERE pronamespace = _namespace);
 
 IF _installed < @version@ OR _lacks_tables OR _lacks_functions THEN
 

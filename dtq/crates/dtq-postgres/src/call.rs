@@ -58,6 +58,12 @@ impl PostgresStore {
         }
     }
 
+    /// Returns the time in milliseconds if a test has replaced the server's clock.
+    pub(crate) fn test_time(&self) -> Option<i64> {
+        let clock = &self.target.options.clock;
+        matches!(clock, Clock::Manual(_)).then(|| clock.now().as_millis())
+    }
+
     pub(crate) fn corrupt(&self, operation: &'static str, detail: impl ToString) -> StoreError {
         StoreError::Corrupt { operation, store: self.location.address.clone(), detail: detail.to_string() }
     }
@@ -160,13 +166,11 @@ impl Call {
     /// the session.
     async fn run(&self, session: &Session) -> Option<Result<Row, Error>> {
         let target = &self.store.target;
-        let test_time =
-            matches!(target.options.clock, Clock::Manual(_)).then(|| target.options.clock.now().as_millis());
         let options = object! {
             "event_log_size": bigint(target.options.event_log_size),
             // The server gives up first, so that the caller knows that nothing was changed.
             "lock_timeout_ms": millis(target.options.response_timeout / 4 * 3).clamp(1, i32::MAX.into()),
-            "test_time": test_time,
+            "test_time": self.store.test_time(),
         };
         let sql = format!("CALL {}({}, $1, $2, $3, $4, $5, NULL, NULL, NULL)", target.qualify("run"), schema::VERSION);
         let parameters: [(&(dyn ToSql + Sync), _); _] = [

@@ -1,7 +1,5 @@
 //! Puts the script together that creates the tables and the functions. `sql/install.sql` is its frame.
 
-use dtq_core::store::outbox_sql::Dialect;
-
 use crate::connection::url::Target;
 
 /// Increment this in each release that changes a table or a function.
@@ -11,7 +9,8 @@ pub(crate) const VERSION: i32 = 1;
 const OLDEST_VERSION: i32 = 1;
 
 /// One for each version. That of a version with only new functions is empty.
-const MIGRATIONS: [&str; VERSION as usize] = [include_str!("../sql/migrations/0001_tables.sql")];
+const MIGRATIONS: [&str; VERSION as usize] =
+    [concat!(include_str!("../sql/migrations/0001_tables.sql"), "\n", include_str!("../sql/migrations/0001_view.sql"))];
 
 macro_rules! functions {
     ($($file:ident)*) => { concat!($(include_str!(concat!("../sql/functions/", stringify!($file), ".sql")), "\n"),*) };
@@ -21,18 +20,19 @@ macro_rules! functions {
 const FUNCTIONS: &str = functions! {
     basics bounds queues notifications changes gates turns transitions history step_ends order keys enqueue merging schedules
     outbox clock_steps settle selection suspects claim resumptions cleanup attempts cancellation actions advance overrides manifests
-    registry inspect repair import probe entry_point
+    registry requests transactions arguments interface inspect repair import probe entry_point
 };
 
 /// Returns the script, which also lets these users use the store.
 pub(crate) fn script(target: &Target, users: &[String]) -> String {
     let guarded = |(number, sql)| format!("IF _installed < {number} OR _lacks_tables THEN\n{sql}END IF;\n\n");
-    let migrations = (1..).zip(MIGRATIONS).map(guarded).collect::<String>() + &outbox_tables();
+    let migrations = (1..).zip(MIGRATIONS).map(guarded).collect::<String>();
     let placeholders = [
         ("@migrations@", migrations.as_str()),
         ("@functions@", FUNCTIONS),
+        ("@settings@", include_str!("../sql/settings.sql")),
         ("@shadowing@", include_str!("../sql/shadowing.sql")),
-        ("@relations@", &created_names(&migrations, &[" IF NOT EXISTS "])),
+        ("@relations@", &created_names(&migrations, &[" IF NOT EXISTS ", " VIEW "])),
         ("@routines@", &created_names(FUNCTIONS, &["CREATE FUNCTION ", " AGGREGATE "])),
         ("@types@", &created_names(FUNCTIONS, &[" TYPE "])),
         ("@version@", &VERSION.to_string()),
@@ -44,17 +44,6 @@ pub(crate) fn script(target: &Target, users: &[String]) -> String {
     placeholders
         .into_iter()
         .fold(include_str!("../sql/install.sql").to_owned(), |script, (name, text)| script.replace(name, text))
-}
-
-/// The store owns its built-in outbox, which therefore needs no owner table. The condition matters: even for an existing index,
-/// `CREATE INDEX` would wait for the application's transactions, and block new ones.
-fn outbox_tables() -> String {
-    let tables = Dialect::Postgres.schema().split("\n\n").filter(|table| !table.contains("dtq_outbox_owner"));
-    let sql = Vec::from_iter(tables).join("\n\n");
-    let names = created_names(&sql, &[" IF NOT EXISTS "]);
-    format!(
-        "IF EXISTS (SELECT FROM unnest('{names}'::text[]) AS name WHERE to_regclass(name) IS NULL) THEN\n{sql}END IF;\n"
-    )
 }
 
 /// Returns an SQL array of the names that follow one of these keywords in a `CREATE` statement.

@@ -12,11 +12,12 @@ pub use linkme;
 // Exporting all of Tokio would make compiler errors name its types by this path.
 pub use tokio::select as tokio_select;
 
+pub use crate::admin::TaskList;
 pub use crate::client::{Call, CallMany, KeyLookup};
 pub use crate::context::Context;
 pub use crate::context::shared_state::StateType;
+pub use crate::database::drivers::{dialect_named, unblock};
 pub use crate::handler::batch::{each, only};
-pub use crate::outbox::drivers::{dialect_named, require_transaction, unblock};
 pub use crate::register;
 pub use crate::registry::Registration;
 #[cfg(feature = "linkme")]

@@ -6,9 +6,10 @@ pub use dtq_core::types::binary::Bytes;
 pub use dtq_core::types::task_error::{BoxError, ClassifiedError, IntoTaskError, ResultExt, TaskError};
 pub use dtq_core::types::{Idempotency, UNLIMITED_ATTEMPTS, UniqueMode};
 
+pub use crate::admin::{DecodeError, RowPage, TaskList, TaskRow};
 pub use crate::client::{
-    Call, CallMany, Calls, Client, ClientLimits, ClientScope, EnqueueError, Group, Handle, KeyLookup, NewSchedule,
-    Queue, ResultError, ScheduleError, ScheduleInfo, Schedules,
+    ActionCall, Call, CallMany, Calls, Client, ClientLimits, ClientScope, EnqueueError, Group, Handle, KeyLookup,
+    NewSchedule, Queue, ResultError, ScheduleError, ScheduleInfo, Schedules,
 };
 pub use crate::context::Context;
 pub use crate::context::once::{OnceFuture, OnceValue};

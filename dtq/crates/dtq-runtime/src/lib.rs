@@ -9,6 +9,7 @@ pub mod __private;
 pub mod admin;
 pub mod client;
 mod context;
+pub mod database;
 pub mod environment;
 pub mod exports;
 pub mod handler;

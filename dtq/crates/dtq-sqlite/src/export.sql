@@ -2,7 +2,7 @@
 -- parameters. Workers, relays and manifests are left out, because all programs have stopped.
 
 -- name: identity
-SELECT id, has_postgres_outbox FROM identity;
+SELECT id FROM identity;
 
 -- name: queues
 SELECT id, queues.name, 1 AS revision,

@@ -104,6 +104,9 @@ CREATE INDEX tasks_by_status ON tasks (queue, status, key);
 CREATE INDEX tasks_by_expiry ON tasks
     (queue, (coalesce(ttl_from, CASE WHEN requeued_at > enqueued_at THEN requeued_at ELSE enqueued_at END) + ttl_ms), seq)
     WHERE ttl_ms < 99999999999999 AND status = 3 AND flags & 640 = 0;
+-- For search.rs. The expressions keep other statements from using them.
+CREATE INDEX tasks_of_name ON tasks (name || '');
+CREATE INDEX tasks_of_group ON tasks (grp || '', name || '') WHERE grp IS NOT NULL;
 
 -- Failed attempts, the latest of each task.
 CREATE TABLE attempts (
@@ -142,6 +145,7 @@ CREATE TABLE keys (
     expires_at  INTEGER NOT NULL  -- when the key becomes free; the last possible instant if it does not expire
 ) STRICT;
 CREATE UNIQUE INDEX keys_held ON keys (queue, kind, key) WHERE held = 1;
+CREATE INDEX keys_by_text ON keys (substr(key, instr(key, '/') + 1));
 CREATE INDEX keys_of_task ON keys (task);
 CREATE INDEX keys_orphaned ON keys (queue, expires_at) WHERE orphaned = 1;
 
@@ -157,6 +161,7 @@ CREATE TABLE group_order (
     PRIMARY KEY (task, name)
 ) STRICT, WITHOUT ROWID;
 CREATE INDEX group_order_by_position ON group_order (queue, name, grp, position) WHERE position IS NOT NULL;
+CREATE INDEX group_order_by_key ON group_order (grp) WHERE substr(name, -1) = '/';
 CREATE INDEX group_order_held ON group_order (queue, held_until) WHERE held_until IS NOT NULL;
 
 -- The task names whose merging calls have recently come through an outbox.
@@ -289,8 +294,7 @@ CREATE INDEX receipts_by_expiry ON receipts (queue, expires_at);
 
 -- At most one row: the id by which outboxes know this store.
 CREATE TABLE identity (
-    id                  TEXT    NOT NULL PRIMARY KEY,
-    has_postgres_outbox INTEGER NOT NULL DEFAULT 0 -- 1 once a worker has relayed the application's own outbox on Postgres
+    id TEXT NOT NULL PRIMARY KEY
 ) STRICT;
 
 -- The latest report of each relay.

@@ -455,6 +455,11 @@ impl Head {
         self.status.is_terminal() && self.key <= now.as_millis()
     }
 
+    /// Returns how many attempts a task in the backlog has used.
+    pub(crate) fn used_attempts(&self) -> u32 {
+        if self.status == Status::Retrying { self.attempt } else { self.attempt - 1 }
+    }
+
     /// Returns true if the lease is the task's current lease.
     pub(crate) fn held_by(&self, lease: &Lease, token: &Token) -> bool {
         self.status == Status::Running && self.attempt == lease.attempt && self.token == token.grant

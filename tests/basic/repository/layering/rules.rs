@@ -34,6 +34,7 @@ fn layers(krate: &str) -> &'static [&'static str] {
             "registry",
             "subscriber",
             "admin",
+            "database",
             "outbox",
             "worker",
             "testing",

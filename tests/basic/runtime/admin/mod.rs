@@ -3,3 +3,4 @@
 mod bulk;
 mod purge;
 mod requeue;
+mod typed;

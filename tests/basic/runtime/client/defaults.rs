@@ -110,7 +110,7 @@ fn a_secret_in_a_transaction_never_gets_the_key_of_another_store() {
     }
 
     let database = dtq_tests::SimulatedDatabase::default();
-    let commit = |card| runtime().block_on(may_have_a_secret::enqueue(card).in_transaction(&database));
+    let commit = |card| runtime().block_on(may_have_a_secret::enqueue(card).via_outbox(&database));
     commit(None).unwrap();
     let error = commit(Some(Secret::new(4111))).unwrap_err();
     assert!(error.to_string().contains("several stores"), "{error}");

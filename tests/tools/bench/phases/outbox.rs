@@ -64,7 +64,7 @@ impl<'a> Application<'a> {
         let mut tx = self.database.pool.begin().await?;
         sqlx::query("INSERT INTO users (profile) VALUES ($1)").bind(&padding).execute(&mut *tx).await?;
         if let Some(number) = task {
-            noop::enqueue(number, padding).on(&self.client).in_transaction(&mut tx).await?;
+            noop::enqueue(number, padding).on(&self.client).via_outbox(&mut tx).await?;
         }
         before_commit();
         Ok(tx.commit().await?)

@@ -197,7 +197,7 @@ impl Run {
                         &key,
                         call.queue(queue).max_attempts(self.plan.max_attempts()).max_crashes(self.plan.max_crashes()),
                     )
-                    .in_transaction(&mut tx)
+                    .via_outbox(&mut tx)
                     .await?;
                 let is_committed = item.variant != 1;
                 if is_committed { tx.commit().await } else { tx.rollback().await }?;

@@ -1,7 +1,6 @@
 //! New options for a task in the backlog.
 
 use std::fmt;
-use std::time::Duration;
 
 use crate::types::{Delay, Policy, Priority, Status, TaskSummary, Timestamp};
 
@@ -17,19 +16,9 @@ pub struct CheckedChanges {
 }
 
 impl CheckedChanges {
-    /// Returns the new due time if it is a delay.
-    pub const fn delay(&self) -> Option<Duration> {
-        if let Delay::After(delay) = self.due { Some(delay) } else { None }
-    }
-
-    /// Returns the new due time if it is an instant.
-    pub const fn instant(&self) -> Option<Timestamp> {
-        if let Delay::At(instant) = self.due { Some(instant) } else { None }
-    }
-
     /// Returns the new due time of a task that is changed at `now`.
     pub fn due_at(&self, now: Timestamp) -> Option<Timestamp> {
-        self.instant().or(self.delay().map(|delay| now.plus(delay)))
+        self.due.instant().or(self.due.duration().map(|delay| now.plus(delay)))
     }
 
     /// Returns true if a task already has these options. It has a delay if it got that between `since` and `now`.
@@ -54,8 +43,8 @@ impl fmt::Display for CheckedChanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let options = [
             self.priority.map(|priority| format!("priority {priority}")),
-            self.delay().map(|delay| format!("delay {}", humantime::format_duration(delay))),
-            self.instant().map(|instant| format!("at {instant}")),
+            self.due.duration().map(|delay| format!("delay {}", humantime::format_duration(delay))),
+            self.due.instant().map(|instant| format!("at {instant}")),
             self.max_attempts.map(|attempts| match Policy::attempt_limit(attempts) {
                 Some(limit) => format!("max_attempts {limit}"),
                 None => "max_attempts unlimited".to_owned(),

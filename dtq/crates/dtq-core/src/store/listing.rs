@@ -19,6 +19,8 @@ pub struct TaskQuery {
     pub status: Status,
     /// The tasks to return.
     pub predicate: TaskPredicate,
+    /// A group to which the predicate is limited. If it has fewer than [`MAX_SCAN`] tasks, a store with an index examines only those.
+    pub group: Option<String>,
     /// The order.
     pub order: ListOrder,
     /// [`ListedTasks::next`] of the previous page.
@@ -36,6 +38,7 @@ impl TaskQuery {
             queue,
             status,
             predicate: Arc::new(|_, _| true),
+            group: None,
             order: ListOrder::OldestFirst,
             after: None,
             limit,

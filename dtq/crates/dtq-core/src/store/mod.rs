@@ -26,9 +26,11 @@ pub mod messages;
 mod outbox;
 mod schedules;
 mod schema;
+mod search;
 mod sessions;
 mod tasks;
 mod telemetry;
+mod transactions;
 mod workers;
 mod workflows;
 
@@ -60,8 +62,7 @@ pub use manifest::{
     QueueManifest, Strictest,
 };
 pub use outbox::{
-    BuiltInOutbox, OutboxRow, OutboxStore, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction,
-    WorkflowRef,
+    OutboxRow, OutboxStore, RECEIPT_RETENTION, RELEASED_RECEIPT_RETENTION, RelayOutcome, RowAction, WorkflowRef,
 };
 pub use schedules::{
     DueSchedule, MAX_SCHEDULES, RunOutcome, SCHEDULE_VISIBILITY_TIMEOUT, ScheduleAction, ScheduleOutcome,
@@ -70,6 +71,7 @@ pub use schedules::{
 pub use schema::{
     ImportOutcome, ImportProgress, ImportSource, MigrationOutcome, RowSink, SchemaState, ServerSchema, SourceSummary,
 };
+pub use search::{SearchRange, SearchStore, TaskSearch};
 pub use sessions::{MAX_SESSIONS, SessionId, SessionStore};
 pub use tasks::{
     BeginOnceRequest, CancellationQuery, Cancellations, Claim, ClaimKind, ClaimReply, EndOnceRequest, EnqueueOutcome,
@@ -77,6 +79,7 @@ pub use tasks::{
     SettleOutcome, Settlement, TaskStore, Transition, WaitRequest, WorkQuery,
 };
 pub use telemetry::{EventQuery, Measurement, QueueStatus, SeriesQuery, SeriesSelector, StoredPoints, TelemetryStore};
+pub use transactions::{Selection, TransactionOutcome, TransactionRequest, TransactionStore};
 pub use workers::{Fleet, Heartbeat, HeartbeatReply, HeartbeatScope, Member, WorkerStore, read_relay};
 pub use workflows::{
     AdvanceRequest, CancelMode, CancelStepsRequest, FailureStage, History, HistoryCursor, HistoryEntry, KeptStep,
@@ -101,6 +104,7 @@ pub trait Store:
     + OutboxStore
     + WorkerStore
     + AdminStore
+    + SearchStore
     + SessionStore
     + TelemetryStore
     + 'static
@@ -128,6 +132,11 @@ pub trait Store:
 
     /// Returns access to the store's tables, if they are in a database that an operator sets up.
     fn schema(&self) -> Option<&dyn ServerSchema> {
+        None
+    }
+
+    /// Returns access for the application's transactions, if they can share the store's database.
+    fn transactions(&self) -> Option<&dyn TransactionStore> {
         None
     }
 

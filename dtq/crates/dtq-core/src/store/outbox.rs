@@ -1,6 +1,5 @@
 //! Applies the rows of an outbox exactly once, however often relays send them.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -46,27 +45,6 @@ pub trait OutboxStore: Send + Sync {
 
     /// Returns the random id by which outboxes know this store. A store that has none takes `proposed`.
     async fn identity(&self, proposed: &str) -> Result<String>;
-
-    /// Records that the store owns an outbox in the application's Postgres database. A Postgres store then refuses to use its
-    /// built-in one.
-    async fn record_postgres_outbox(&self) -> Result<()> {
-        Ok(())
-    }
-
-    /// Returns the outbox and the inbox in the store's own database, if the application's transactions use those.
-    fn built_in_outbox(&self) -> Option<Arc<dyn BuiltInOutbox>> {
-        None
-    }
-}
-
-/// The outbox and the inbox in the schema of a Postgres store.
-#[async_trait]
-pub trait BuiltInOutbox: Send + Sync {
-    /// Returns the quoted name of the schema that has the tables.
-    fn schema(&self) -> String;
-
-    /// Runs one of those statements on a connection of the store.
-    async fn query(&self, sql: &'static str, parameter: String) -> Result<Vec<String>>;
 }
 
 /// A row of an outbox.

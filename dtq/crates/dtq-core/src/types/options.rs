@@ -28,6 +28,18 @@ pub enum Delay {
     At(Timestamp),
 }
 
+impl Delay {
+    /// Returns the value of [`Delay::After`].
+    pub const fn duration(self) -> Option<Duration> {
+        if let Self::After(duration) = self { Some(duration) } else { None }
+    }
+
+    /// Returns the value of [`Delay::At`].
+    pub const fn instant(self) -> Option<Timestamp> {
+        if let Self::At(instant) = self { Some(instant) } else { None }
+    }
+}
+
 /// What a dead letter does to its ordered group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -72,7 +72,7 @@ impl DatabaseProblem {
     #[doc(hidden)]
     pub fn new(message: String) -> Self {
         let remedy = table_remedy(&message).unwrap_or(
-            "check that the database is reachable; if you call `app.outbox`, give it its own small pool instead of the \
+            "check that the database is reachable; give `app.outbox` its own small pool instead of the \
              application's, and compare the tables with the output of the `outbox schema` command",
         );
         Self { message, remedy: remedy.to_owned(), _non_exhaustive: NonExhaustive }
@@ -91,34 +91,43 @@ impl DatabaseProblem {
 /// Returns the remedy if a table is missing or forbidden. Drivers have no error codes in common, but the message then
 /// names the table.
 fn table_remedy(message: &str) -> Option<&'static str> {
-    if message.contains(".dtq_") {
-        return Some(
-            "if this is the database of the Postgres store, run the `migrate` command or `Client::migrate`; if it is another one, add \
-             separate_outbox=true to the store's URL",
-        );
-    }
-    if message.contains("permission denied for schema") {
-        return Some("if that is the schema of the Postgres store, run `migrate --grant USER` as its owner");
-    }
-    let remedy = "if the store is in this database, set DTQ_URL or call `make_current` in this program, or in a test call \
-         `t.outbox` and run within `t.scope`; otherwise create the tables that the \
-         `outbox schema` command prints, and grant the database user read and write access";
+    let remedy = "create the tables that the `outbox schema` command prints, and grant the database user read and write access; \
+                  if the store is in this Postgres database, use `in_transaction` and `complete_in` instead";
     (message.contains("dtq_outbox") || message.contains("dtq_inbox")).then_some(remedy)
 }
 
-/// The outbox or the inbox in the application's database cannot be used.
+/// The same for the schema of a Postgres store.
+fn store_remedy(message: &str) -> Option<&'static str> {
+    if message.contains("permission denied") {
+        Some("run `migrate --grant USER` as the owner of dtq's tables")
+    } else if message.contains("does not exist") && !message.contains("prepared statement") {
+        Some(
+            "if this is the store's database, run the `migrate` command or `Client::migrate`; if it is another one, use `via_outbox`",
+        )
+    } else {
+        None
+    }
+}
+
+/// A call in the application's database has failed.
 ///
 /// Its [`source`](Error::source) is the error of the driver. Downcast that to recognize a serialization failure, for
-/// example. On Postgres, the transaction is aborted and must be rolled back.
+/// example. On Postgres, a statement that fails aborts its transaction.
 #[derive(Debug, Clone)]
 pub struct DatabaseError {
     source: Arc<dyn Error + Send + Sync>,
+    remedy: Option<&'static str>,
 }
 
 impl DatabaseError {
     #[doc(hidden)]
     pub fn new(source: BoxError) -> Self {
-        Self { source: source.into() }
+        Self { remedy: table_remedy(&with_causes(&*source)), source: source.into() }
+    }
+
+    #[doc(hidden)]
+    pub fn of_store(source: BoxError) -> Self {
+        Self { remedy: store_remedy(&with_causes(&*source)), source: source.into() }
     }
 
     #[doc(hidden)]
@@ -130,8 +139,8 @@ impl DatabaseError {
 impl fmt::Display for DatabaseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let message = with_causes(&*self.source);
-        let remedy = table_remedy(&message).map(|remedy| format!(" ({remedy})")).unwrap_or_default();
-        write!(f, "cannot use the outbox or the inbox{remedy}: {message}")
+        let remedy = self.remedy.map(|remedy| format!(" ({remedy})")).unwrap_or_default();
+        write!(f, "a call in the application's database failed{remedy}: {message}")
     }
 }
 

@@ -48,8 +48,6 @@ pub(crate) struct Overview {
     pub(crate) fleet_error: Option<StoreError>,
     pub(crate) workers: Vec<WorkerInfo>,
     pub(crate) relays: Vec<RelayInfo>,
-    /// The quoted schema of the built-in outbox, if the store has one.
-    pub(crate) outbox_schema: Option<String>,
     /// Oldest first.
     pub(crate) versions: Vec<ProgramVersion>,
     pub(crate) depth: CheckDepth,
@@ -118,7 +116,6 @@ impl Overview {
             fleet_error,
             workers,
             relays,
-            outbox_schema: client.store().built_in_outbox().map(|outbox| outbox.schema()),
             versions,
             depth,
             sample_size: match depth {

@@ -115,7 +115,10 @@ async fn check_all(
     });
     results.extend(workers.iter().filter_map(hanging));
     results.extend(busy_threads(workers, queues));
-    results.extend(relays(&overview, &findings));
+    // A store that joins the application's transactions rarely has an outbox.
+    if client.store().transactions().is_none() || !overview.relays.is_empty() {
+        results.extend(relays(&overview, &findings));
+    }
     results.extend(findings.iter().map(|finding| problem(finding, program)));
     results.extend(queues.iter().filter(|queue| queue.stats.dead_letters > 0).map(|queue| {
         let count = queue.stats.dead_letters;
@@ -196,11 +199,9 @@ fn relays(overview: &Overview, findings: &[Finding]) -> Option<CheckResult> {
         return None;
     }
     let has_problem = findings.iter().any(|finding| finding.kind.concerns_outbox());
-    Some(if overview.relays.is_empty() && overview.store.settings.iter().any(|(name, _)| *name == "outbox") {
-        CheckResult::ok("outbox", "0 relays; each worker runs one")
-    } else if overview.relays.is_empty() {
+    Some(if overview.relays.is_empty() {
         // Most programs have no outbox, and the store cannot tell.
-        CheckResult::ok("outbox", "0 relays; if you use `in_transaction`, a worker must call `app.outbox(pool)`")
+        CheckResult::ok("outbox", "0 relays; if you use `via_outbox`, a worker must call `app.outbox(pool)`")
     } else if has_problem {
         CheckResult::note("outbox", overview.outbox_summary())
     } else {

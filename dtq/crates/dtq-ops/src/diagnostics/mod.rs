@@ -156,7 +156,11 @@ impl Finding {
             Kind::OutboxUnusable => {
                 format!("{}; no committed row is lost", self.reported_remedy.as_deref().unwrap_or_default())
             }
-            Kind::OutboxFailing => self.reported_remedy.clone().unwrap_or_default(),
+            Kind::OutboxFailing => {
+                "list the rows with `SELECT * FROM dtq_outbox WHERE error IS NOT NULL`, then fix the cause, or correct or delete the \
+                 rows; the relays keep retrying those that have not expired"
+                    .into()
+            }
             Kind::OutboxBehind => {
                 "if the relays report an error, fix its cause; otherwise wait for them to catch up".into()
             }

@@ -14,14 +14,7 @@ const MAX_WAIT: Duration = Duration::from_secs(60);
 pub(super) fn find(overview: &Overview) -> impl Iterator<Item = Finding> {
     let backlog = overview.backlog().unwrap_or_default();
     let relays = &overview.relays;
-    [
-        unusable_database(relays),
-        failing(&backlog, overview.outbox_schema.as_deref()),
-        behind(&backlog, relays),
-        slow(relays),
-    ]
-    .into_iter()
-    .flatten()
+    [unusable_database(relays), failing(&backlog), behind(&backlog, relays), slow(relays)].into_iter().flatten()
 }
 
 fn unusable_database(relays: &[RelayInfo]) -> Option<Finding> {
@@ -33,16 +26,11 @@ fn unusable_database(relays: &[RelayInfo]) -> Option<Finding> {
     Some(Finding { reported_remedy: Some(problem.remedy.clone()), ..finding })
 }
 
-fn failing(backlog: &Backlog, schema: Option<&str>) -> Option<Finding> {
+fn failing(backlog: &Backlog) -> Option<Finding> {
     (backlog.failing > 0).then(|| {
         let headline = format!("{} in the outbox cannot be applied.", count(backlog.failing, "row"));
         let detail = backlog.last_error.as_ref().map(|error| format!("Latest error: {error}"));
-        let table = schema.map_or("dtq_outbox".into(), |schema| format!("{schema}.dtq_outbox"));
-        let remedy = format!(
-            "list the rows with `SELECT * FROM {table} WHERE error IS NOT NULL`, then fix the cause, or correct or delete the \
-             rows; the relays keep retrying those that have not expired"
-        );
-        Finding { reported_remedy: Some(remedy), ..Finding::new(Kind::OutboxFailing, headline, detail.unwrap_or_default()) }
+        Finding::new(Kind::OutboxFailing, headline, detail.unwrap_or_default())
     })
 }
 

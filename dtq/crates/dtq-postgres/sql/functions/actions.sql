@@ -9,9 +9,6 @@ CREATE TYPE action AS (
 CREATE FUNCTION outcome(_name text, _other text DEFAULT NULL) RETURNS jsonb STABLE
 RETURN jsonb_build_object('outcome', _name, 'other', _other);
 
-CREATE FUNCTION is_dead_letter(_task tasks) RETURNS boolean IMMUTABLE
-RETURN _task.status = 'dead_lettered' AND _task.discarded_at IS NULL;
-
 CREATE FUNCTION refusal_of_requeue(_task tasks, _action action) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _merges boolean := _task.ordering IS NOT DISTINCT FROM 'merge';
@@ -36,12 +33,11 @@ RETURN coalesce(from_millis(_change.due_at_ms), _now + millis(_change.delay_ms))
 CREATE FUNCTION refusal_of_change(_task tasks, _change action) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _due_at timestamptz := new_due_time(_change, clock());
-    _used_attempts bigint := CASE _task.status WHEN 'retrying' THEN _task.attempt ELSE _task.attempt - 1 END;
     _reason text := CASE
         WHEN _task.workflow_started THEN 'started_workflow'
         WHEN _task.is_reclaimed THEN 'reclaimed'
         WHEN _change.max_attempts IS NOT NULL AND _task.workflow THEN 'workflow_attempts'
-        WHEN _change.max_attempts <= _used_attempts THEN 'no_attempt_left'
+        WHEN _change.max_attempts <= used_attempts(_task) THEN 'no_attempt_left'
         WHEN _due_at IS NOT NULL AND _task.ordering <> 'merge' THEN 'ordered'
         WHEN _change.due_at_ms IS NOT NULL AND _task.ordering = 'merge' THEN 'merges_calls'
         WHEN _due_at >= _task.expires_at THEN 'would_expire' END;
@@ -191,6 +187,7 @@ BEGIN
     PERFORM lock_queue(_queue) WHERE NOT _action.dry_run;
     _now := clock();
     FOR _target IN SELECT * FROM jsonb_to_recordset(_request -> 'targets') AS target (id text, finished_at bigint) LOOP
+        _target.id := resolve_id(_target.id);
         SELECT * INTO _task FROM find_task(_target.id, _now) WHERE queue = _queue;
         IF _action.dry_run THEN
             _outcome := coalesce(refusal(_task, _action, _target.finished_at), outcome('done'));

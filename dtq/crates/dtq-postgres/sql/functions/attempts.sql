@@ -21,10 +21,20 @@ BEGIN
                     AND (public_id, lease, attempt, worker) = (_own.id, _own.lease, _own.attempt, _request ->> 'worker')
                     FOR NO KEY UPDATE SKIP LOCKED);
         _renewed := FOUND;
-        _replies := _replies || (SELECT json_build_object('renewed', _renewed, 'cancel_reason', cancel_reason)
-                                 FROM leased_task(_own) WHERE worker = _request ->> 'worker');
+        _replies := _replies || coalesce(
+            (SELECT json_build_object('renewed', _renewed, 'cancel_reason', cancel_reason) FROM leased_task(_own) WHERE worker = _request ->> 'worker'),
+            CASE WHEN was_completed(_own.id, _own.lease) THEN json '{"renewed": true}' END);
     END LOOP;
     RETURN to_json(_replies);
+END $$;
+
+-- See `TransactionStore::has_completed`. It is STABLE, so all its statements have one snapshot.
+CREATE FUNCTION has_completed(_lease lease) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    IF was_completed(_lease.id, _lease.lease) OR EXISTS (SELECT FROM requests WHERE (task, lease) = (_lease.id, _lease.lease)) THEN
+        RETURN true;
+    END IF;
+    RETURN false FROM tasks WHERE id = id_of(_lease.id);
 END $$;
 
 CREATE FUNCTION may_start(_leases jsonb) RETURNS json LANGUAGE plpgsql AS $$
@@ -58,7 +68,7 @@ DECLARE
     _stamp jsonb := jsonb_build_object('at', to_millis(clock()), 'attempt', _lease.attempt);
     _first bigint := _report -> 'first_line';
 BEGIN
-    IF NOT EXISTS (SELECT FROM leased_task(_lease)) THEN
+    IF NOT EXISTS (SELECT FROM leased_task(_lease)) AND NOT was_completed(_lease.id, _lease.lease) THEN
         RETURN false;
     END IF;
     UPDATE tasks SET has_checkpoint = true WHERE id = _task.id AND _checkpoint IS NOT NULL AND NOT has_checkpoint;

@@ -4,6 +4,9 @@
 CREATE FUNCTION clock() RETURNS timestamptz
 RETURN coalesce(nullif(current_setting('dtq.test_time', true), '')::timestamptz, date_bin('1 ms', clock_timestamp(), 'epoch'));
 
+CREATE FUNCTION set_test_time(_millis bigint) RETURNS text
+RETURN set_config('dtq.test_time', coalesce((timestamptz 'epoch' + _millis * interval '1 ms')::text, ''), true);
+
 -- Saturates after about 3,000 years.
 CREATE FUNCTION millis(_count bigint) RETURNS interval IMMUTABLE
 RETURN int8larger(-1e14::bigint, int8smaller(_count, 1e14::bigint)) * interval '1 ms';
@@ -20,6 +23,11 @@ CREATE FUNCTION millis_until(_at timestamptz) RETURNS bigint RETURN int8larger(t
 CREATE FUNCTION batch_size() RETURNS int IMMUTABLE RETURN 128;
 
 CREATE FUNCTION level_of(_priority int) RETURNS int IMMUTABLE RETURN 10 - _priority;
+
+CREATE FUNCTION public_id_of(_queue text, _priority int, _at timestamptz, _id bigint) RETURNS text STABLE
+RETURN concat(_queue, ':', _priority, '-', to_millis(_at), '-', _id);
+
+CREATE FUNCTION queue_of(_public_id text) RETURNS text IMMUTABLE RETURN split_part(_public_id, ':', 1);
 
 CREATE FUNCTION id_of(_public_id text) RETURNS bigint IMMUTABLE RETURN left(split_part(_public_id, '-', -1), 18)::bigint;
 
@@ -40,6 +48,12 @@ $$;
 CREATE FUNCTION task_with_id(_id bigint) RETURNS SETOF tasks LANGUAGE sql STABLE AS $$
     SELECT * FROM tasks WHERE id = _id LIMIT 1
 $$;
+
+-- Returns the id of the task that has absorbed a call, or else the same id.
+CREATE FUNCTION resolve_id(_public_id text) RETURNS text LANGUAGE plpgsql STABLE STRICT AS $$
+BEGIN
+    RETURN coalesce((SELECT task.public_id FROM merged_calls AS call, task_with_id(holder) AS task WHERE call.public_id = _public_id), _public_id);
+END $$;
 
 -- Undoes the escapes of src/json.rs, for JSON that becomes part of an attachment.
 CREATE FUNCTION unescaped(_value json) RETURNS text IMMUTABLE

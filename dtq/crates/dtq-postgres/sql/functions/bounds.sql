@@ -6,7 +6,7 @@
 --   `min_positions`  the queued tasks of each level; a group has its own bound in `turns`
 --   `min_by_name`    the same for frequent names, so that the backlog of one name does not hold the others back
 --   `min_time`       the ends of leases, timers, resumptions, and the deletion of records and keys
---   `min_change`     the rows of `changes`
+--   `min_change`     the rows of `changes` and `requests`
 --
 -- No live row may be below a bound. So these positions come from `numbers`, and no transition writes a time from before its call,
 -- apart from a `resume_at` of '-infinity', which has its own scan. But calls without the queue's lock commit in any order, so a bound
@@ -17,7 +17,7 @@
 -- It reads the statistics only every ten seconds, because Postgres 14 has to ask another process for them.
 CREATE FUNCTION needs_bounds(_queue queues) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    IF (SELECT date_bin('10 s', cleaned_at, 'epoch') = date_bin('10 s', clock(), 'epoch') FROM cleanups WHERE queue = _queue.id) THEN
+    IF date_bin('10 s', cleanup_time(_queue.id), 'epoch') = date_bin('10 s', clock(), 'epoch') THEN
         RETURN (_queue.mark).at IS NOT NULL;
     END IF;
     RETURN pg_stat_get_dead_tuples(to_regclass('tasks')) >= 10000;
@@ -70,8 +70,8 @@ RETURN least(_due_at, timestamptz_larger(_expires_at, _earliest));
 
 -- Returns the other calls that may write without the lock of their queue. `dispatch` marks them with a table lock that blocks nothing.
 CREATE FUNCTION running_calls() RETURNS text[]
-RETURN ARRAY(SELECT DISTINCT virtualtransaction FROM pg_locks
-             WHERE relation = to_regclass('cleanups') AND mode = 'RowShareLock' AND pid <> pg_backend_pid()
+RETURN ARRAY(SELECT DISTINCT CASE WHEN pid IS NULL THEN 'prepared' ELSE virtualtransaction END FROM pg_locks
+             WHERE relation = to_regclass('cleanups') AND mode = 'RowShareLock' AND pid IS DISTINCT FROM pg_backend_pid()
                AND database = (SELECT oid FROM pg_database WHERE datname = current_database()));
 
 -- Returns the position of the first queued task of each level, or at most the mark. Only the tasks that take no turns count.
@@ -144,13 +144,14 @@ BEGIN
     _mark.at := clock();
     _mark.number := nextval('numbers');
     _mark.calls := running_calls();
-    IF _mark.calls && _last.calls THEN
+    IF _mark.calls && _last.calls OR 'prepared' = ANY (_mark.calls) THEN
         RETURN;
     ELSIF _last.at IS NOT NULL THEN
         _queue.min_positions := first_positions(_queue);
         _queue.min_by_name := first_positions_by_name(_queue);
         _queue.min_time := first_time(_queue, least(_last.at, _mark.at) - clock_margin());
-        _queue.min_change := least(_last.number, (SELECT number FROM pending_changes(_queue) ORDER BY number LIMIT 1));
+        _queue.min_change := least(_last.number, (SELECT number FROM pending_changes(_queue) ORDER BY number LIMIT 1),
+                                   (SELECT position FROM committed_requests(_queue) LIMIT 1));
         _queue.generation := next_generation(_queue, _mark.events);
     END IF;
     UPDATE queues

@@ -30,7 +30,7 @@ BEGIN
 END $$;
 
 -- Ends a task as cancelled, unless it was dropped and is needed again.
-CREATE FUNCTION cancel(_task tasks, _reason text) RETURNS status LANGUAGE plpgsql AS $$
+CREATE FUNCTION finish_as_cancelled(_task tasks, _reason text) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
     _parent parents := CASE WHEN _task.is_step THEN parent_of(_task.id) END;
 BEGIN
@@ -56,7 +56,7 @@ BEGIN
 
     IF _force AND _task.status <> 'running' AND NOT has_steps(_task.id) THEN
         -- This needs no worker, so it also ends a workflow whose function no longer exists.
-        PERFORM cancel(_task, _task.cancel_reason);
+        PERFORM finish_as_cancelled(_task, _task.cancel_reason);
         RETURN 'done';
     ELSIF _task.status < 'queued' THEN
         PERFORM resume(_task);
@@ -79,7 +79,7 @@ BEGIN
     IF _task.workflow_started THEN
         RETURN cancel_workflow(_task, _reason, _force);
     ELSIF _task.status <> 'running' THEN
-        PERFORM cancel(_task, _reason);
+        PERFORM finish_as_cancelled(_task, _reason);
         RETURN 'done';
     ELSIF _task.cancel_reason IS NOT NULL THEN
         RETURN 'requested_before';

@@ -60,6 +60,7 @@ BEGIN
                    AND NOT _claim.holding @> jsonb_build_array(jsonb_build_object('id', public_id, 'lease', lease))
                  ORDER BY lease_until, id FOR NO KEY UPDATE
     LOOP
+        CONTINUE WHEN finish_if_completed(lock_attempt(_task.id));
         _more := _claim.slots = 0;
         EXIT WHEN _more;
         UPDATE tasks SET lease = _claim.lease, lease_ms = _claim.lease_ms, lease_until = _now + millis(_claim.lease_ms), started_at = _now
@@ -106,6 +107,10 @@ DECLARE
     _payloads bytea[];
 BEGIN
     IF _claim.started <> '{}' THEN
+        IF has_overtaken_action(_queue, _claim.started) THEN
+            -- `dispatch` then has the claim rolled back and repeated.
+            PERFORM set_config('dtq.has_overtaken', 'on', true);
+        END IF;
         SELECT json_agg(delivery), array_agg(task.payload) INTO _tasks, _payloads
         FROM unnest(_claim.started) AS own, task_with_id(own) AS task, LATERAL (
             SELECT public_id AS id, name, attempt, priority, crashes, metadata, is_reclaimed, is_suspect, has_checkpoint,

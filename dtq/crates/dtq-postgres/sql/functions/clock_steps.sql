@@ -34,5 +34,5 @@ END $$;
 
 CREATE FUNCTION clock_was_set_back(_queue int) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN cleaned_at >= clock() + interval '1 s' FROM cleanups WHERE queue = _queue;
+    RETURN cleanup_time(_queue) >= clock() + interval '1 s';
 END $$;

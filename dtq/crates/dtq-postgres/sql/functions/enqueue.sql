@@ -8,6 +8,7 @@ CREATE TYPE call AS (
     workflow boolean, idempotency_key text, key_retention_ms bigint, unique_key text, unique_period_ms bigint, ordering text,
     payload_hash bigint, has_secrets boolean, schedule text, origin origin, uses_outbox boolean, expires_on_arrival boolean,
     is_step boolean,
+    public_id text, waited_ms bigint,  -- of a call in a transaction: its id, and for how long it has been ready
     is_repeated boolean  -- an earlier call of the request has one of its keys, or its ordered group
 );
 
@@ -28,7 +29,7 @@ DECLARE
     _with_order bigint[];
 BEGIN
     WITH numbered AS (
-        SELECT call.*, nextval('numbers') AS id, _payloads[row_number() OVER ()] AS payload, expiry_of(call, _now) AS expires_at,
+        SELECT call.*, nextval('numbers') AS number, _payloads[row_number() OVER ()] AS payload, expiry_of(call, _now) AS expires_at,
                CASE WHEN _wait THEN 'infinity' ELSE nullif(due_time(call, _now), _now) END AS due_at
         FROM unnest(_calls) AS call
     ), inserted AS (
@@ -38,22 +39,23 @@ BEGIN
             name, names, priority, metadata, on_failure, payload, payload_hash,
             max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
             idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, due_is_absolute)
-        SELECT id, _queue.id, concat(_queue.name, ':', priority, '-', to_millis(_now), '-', id),
+        SELECT coalesce(id_of(public_id), number), _queue.id, coalesce(public_id, public_id_of(_queue.name, priority, _now, number)),
                CASE WHEN _wait THEN 'waiting' WHEN due_at IS NULL THEN 'queued' ELSE 'delayed'::status END,
-               _now, _now, due_at, expires_at, timer_of(due_at, expires_at, _now),
-               CASE WHEN due_at IS NULL THEN level_of(priority) END, CASE WHEN due_at IS NULL THEN id END,
+               CASE WHEN public_id IS NULL THEN _now ELSE _now - millis(age_ms) END, _now - millis(coalesce(waited_ms, 0)),
+               due_at, expires_at, timer_of(due_at, expires_at, _now),
+               CASE WHEN due_at IS NULL THEN level_of(priority) END, CASE WHEN due_at IS NULL THEN number END,
                coalesce(group_name, ''), (group_name <> '') IS TRUE, has_secrets IS TRUE, is_step IS TRUE,
                name, names, priority, metadata, on_failure, payload, payload_hash,
                max_attempts, max_crashes, timeout_ms, retention_ms, ttl_ms, dead_letter, workflow,
                idempotency_key, key_retention_ms, unique_key, unique_period_ms, ordering, schedule, (due_at_ms > to_millis(_now)) IS TRUE
         FROM numbered
-        RETURNING id, public_id, status, name, has_group, group_name, level, ordering,
+        RETURNING id, public_id, status, name, has_group, group_name, level, position, ordering,
                   idempotency_key IS NOT NULL OR unique_key IS NOT NULL AND ordering IS DISTINCT FROM 'merge' AS holds_keys
     ), recorded AS (
         INSERT INTO changes (queue, at, event, became, subjects, attempts)
         SELECT _queue.id, _now, 'queued', status, array_agg(public_id), array_agg(1::bigint) FROM inserted GROUP BY status
     )
-    SELECT array_agg(public_id), array_agg((name, group_name, level, id)::lane) FILTER (WHERE has_group AND status = 'queued'),
+    SELECT array_agg(public_id), array_agg((name, group_name, level, position)::lane) FILTER (WHERE has_group AND status = 'queued'),
            array_agg(id) FILTER (WHERE holds_keys), array_agg(id) FILTER (WHERE ordering IS NOT NULL)
     INTO _ids, _lanes, _with_keys, _with_order FROM inserted;
 
@@ -125,27 +127,13 @@ BEGIN
 END $$;
 
 -- Returns for each call the id of its new task, or an object that says why there is none.
-CREATE FUNCTION enqueue(_queue queues, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
+-- `_depth` is that of the queue if its limit applies.
+CREATE FUNCTION insert_calls(_queue queues, _calls call[], _payloads bytea[], _one_by_one int[], _depth bigint) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
-    _calls call[] := ARRAY(SELECT jsonb_populate_recordset(NULL::call, _request));
-    _has_keys boolean := _request @? '$[*].names';
-    _depth bigint;
-    _one_by_one int[] := '{}';
     _next int;
     _done int := 0;
     _outcomes json[];
 BEGIN
-    IF _has_keys OR _queue.max_depth IS NOT NULL OR _request @? '$[*].group_name' THEN
-        _queue := lock_queue(_queue.id);
-    END IF;
-    IF _queue.max_depth IS NOT NULL THEN
-        _depth := depth_of(_queue);
-    END IF;
-    IF _depth + cardinality(_calls) > _queue.max_depth THEN
-        _one_by_one := ARRAY(SELECT generate_subscripts(_calls, 1));
-    ELSIF _has_keys THEN
-        _one_by_one := contested_calls(_queue.id, _calls);
-    END IF;
     IF _one_by_one = '{}' THEN
         RETURN to_json(insert_tasks(_queue, _calls, _payloads));
     END IF;
@@ -165,6 +153,27 @@ BEGIN
         _done := _next;
     END LOOP;
     RETURN to_json(_outcomes);
+END $$;
+
+CREATE FUNCTION enqueue_calls(_queue queues, _request jsonb, _payloads bytea[]) RETURNS json LANGUAGE plpgsql AS $$
+DECLARE
+    _calls call[] := ARRAY(SELECT jsonb_populate_recordset(NULL::call, _request));
+    _has_keys boolean := _request @? '$[*].names';
+    _depth bigint;
+    _one_by_one int[] := '{}';
+BEGIN
+    IF _has_keys OR _queue.max_depth IS NOT NULL OR _request @? '$[*].group_name' THEN
+        _queue := lock_queue(_queue.id);
+    END IF;
+    IF _queue.max_depth IS NOT NULL THEN
+        _depth := depth_of(_queue);
+    END IF;
+    IF _depth + cardinality(_calls) > _queue.max_depth THEN
+        _one_by_one := ARRAY(SELECT generate_subscripts(_calls, 1));
+    ELSIF _has_keys THEN
+        _one_by_one := contested_calls(_queue.id, _calls);
+    END IF;
+    RETURN insert_calls(_queue, _calls, _payloads, _one_by_one, _depth);
 END $$;
 
 -- Like `FailureHandler::task_for`.

@@ -1,21 +1,18 @@
 -- Each call of the store is one `CALL run(..)`.
 
--- A queue outruns its statistics, so the planner is left only index scans and nested loops. The settings and the cached plans belong
--- to the functions, so they work behind a pooler, and never reach the application.
---
--- `_locks` are the queues to lock first. If this returns any, the call must be repeated with those.
-CREATE FUNCTION dispatch(_operation text, _name text, _request jsonb, _attachments bytea[], _options jsonb,
-                         INOUT _locks int[], OUT _body text, OUT _replied bytea[], OUT _work text, OUT _needs_flush boolean)
+-- Runs one transaction of a call. `_locks` are the queues to lock first. If this returns any, it must be rolled back and repeated with those.
+-- `_behind` are the queues in which the call has yet to catch up, see requests.sql. They are NULL before the first transaction and after the last.
+CREATE FUNCTION dispatch(_operation text, _name text, _request jsonb, _attachments bytea[], _options jsonb, INOUT _locks int[],
+                         INOUT _behind text[], OUT _body text, OUT _replied bytea[], OUT _work text, OUT _needs_flush boolean)
 LANGUAGE plpgsql
-SET search_path FROM CURRENT SET plan_cache_mode = force_generic_plan SET jit = off SET row_security = off
-SET enable_seqscan = off SET enable_bitmapscan = off SET enable_hashjoin = off SET enable_mergejoin = off
-SET enable_hashagg = off SET enable_memoize = off SET enable_material = off
+@settings@
 AS $$
 DECLARE
     _events_to_keep bigint := _options -> 'event_log_size';
     -- Unlike the timeout of a statement, that of a lock shows that nothing was changed.
     _lock_timeout_ms int := least((_options -> 'lock_timeout_ms')::int,
                                   nullif(date_part('epoch', current_setting('statement_timeout')::interval), 0) * 750);
+    _deadline timestamptz := statement_timestamp() + millis(_lock_timeout_ms);
     _queue queues;
     _found record;
     _cleaned_at timestamptz;
@@ -23,14 +20,14 @@ DECLARE
     _is_clean boolean;
     _reply reply;
 BEGIN
-    PERFORM set_config('lock_timeout', _lock_timeout_ms::text, true),
-            set_config('dtq.test_time', coalesce(from_millis((_options -> 'test_time')::bigint)::text, ''), true);
+    PERFORM set_config('lock_timeout', _lock_timeout_ms::text, true), set_test_time((_options -> 'test_time')::bigint);
     IF _name IS NOT NULL THEN
         SELECT queues, cleaned_at, cleaned_number INTO _found FROM queues LEFT JOIN cleanups ON queue = id WHERE name = _name;
         _queue := _found.queues;
+        _queue.name := _name;
         _cleaned_at := _found.cleaned_at;
         IF numbers_may_lag(_cleaned_at, _found.cleaned_number) THEN
-            PERFORM catch_up_numbers(greatest(_found.cleaned_number, (_queue.mark).number));
+            PERFORM catch_up_numbers(greatest(_found.cleaned_number, (_queue.mark).number, last_unknown_request()));
         END IF;
         IF _queue.id IS NULL AND (_operation IN ('enqueue', 'change_queue') OR _operation = 'relay' AND _request @? '$[*].call'
                                   OR _operation = 'change_schedule' AND _request ->> 'action' = 'add') THEN
@@ -40,6 +37,13 @@ BEGIN
     IF _locks IS NOT NULL THEN
         PERFORM unlock_early() FROM queues WHERE id = ANY (_locks) ORDER BY id FOR NO KEY UPDATE;
     END IF;
+
+    _behind := coalesce(_behind, queues_behind(_operation, _queue, _request));
+    IF _behind <> '{}' THEN
+        SELECT * INTO _locks, _behind FROM catch_up(_operation, _request, _deadline, _events_to_keep, _locks, _behind);
+        RETURN;
+    END IF;
+
     IF _operation IN ('enqueue', 'settle', 'claim') THEN
         -- See `running_calls`.
         LOCK cleanups IN ROW SHARE MODE;
@@ -49,7 +53,7 @@ BEGIN
     END IF;
 
     CASE _operation
-        WHEN 'enqueue' THEN _reply.body := enqueue(_queue, _request, _attachments);
+        WHEN 'enqueue' THEN _reply.body := enqueue_calls(_queue, _request, _attachments);
         WHEN 'settle' THEN _reply.body := settle(_queue, _request, _attachments);
         WHEN 'claim' THEN
             _is_clean := clean_up_after('1 s', _queue.id, _cleaned_at, _events_to_keep);
@@ -62,12 +66,13 @@ BEGIN
         WHEN 'report' THEN _reply.body := store_reports(_queue.id, _request, _attachments);
         WHEN 'begin_once' THEN _reply := begin_once(lock_queue(_queue.id), _request);
         WHEN 'end_once' THEN _reply.body := to_json(end_once(lock_queue(_queue.id), _request, _attachments[1]));
-        WHEN 'get' THEN _reply := get_task(_request #>> '{}');
+        WHEN 'get' THEN _reply := get_task(resolve_id(_request #>> '{}'));
+        WHEN 'has_completed' THEN _reply.body := to_json(has_completed(jsonb_populate_record(NULL::lease, _request)));
         WHEN 'find_by_key' THEN _reply.body := find_by_key(_queue.id, _request #>> '{}');
 
         WHEN 'history' THEN _reply := read_history(_request, clock());
         WHEN 'advance' THEN _reply.body := to_json(advance(lock_queue(_queue.id), _request, _attachments));
-        WHEN 'signal' THEN _reply.body := signal(lock_queue(_queue.id), _request, _attachments[1]);
+        WHEN 'signal' THEN _reply.body := send_signal(lock_queue(_queue.id), _request, _attachments[1]);
         WHEN 'unfinished_steps' THEN _reply.body := unfinished_steps(_request);
         WHEN 'cancel_steps' THEN PERFORM cancel_steps(lock_queue(_queue.id), _request);
         WHEN 'with_unreadable_signals' THEN _reply.body := with_unreadable_signals(_queue.id, _request::bigint);
@@ -79,8 +84,6 @@ BEGIN
         WHEN 'schedules' THEN _reply := list_schedules(_queue.id);
         WHEN 'relay' THEN _reply.body := relay(lock_queue(_queue.id), _request, _attachments);
         WHEN 'release_receipts' THEN PERFORM release_receipts(lock_queue(_queue.id), texts(_request));
-        WHEN 'outbox' THEN _reply.body := to_json(ARRAY(SELECT query_outbox(_request ->> 'statement', _request ->> 'parameter')));
-        WHEN 'record_postgres_outbox' THEN UPDATE identity SET has_postgres_outbox = true WHERE NOT has_postgres_outbox;
         WHEN 'identity' THEN _reply.body := to_json(identify(_request #>> '{}'));
 
         WHEN 'heartbeat' THEN _reply.body := heartbeat(_request, _events_to_keep);
@@ -91,15 +94,17 @@ BEGIN
         WHEN 'definitions' THEN
             _reply.body := coalesce(json_object_agg(name, definition), '{}') FROM definitions WHERE name = coalesce(_request #>> '{}', name);
 
-        WHEN 'queues' THEN _reply.body := to_json(ARRAY(SELECT name FROM queues ORDER BY name));
+        WHEN 'queues' THEN _reply.body := to_json(ARRAY(SELECT queue_names()));
         WHEN 'list' THEN _reply := list_tasks(_queue, _request);
+        WHEN 'search' THEN _reply := search_tasks(_queue.id, _request);
+        WHEN 'count' THEN _reply.body := to_json(count_tasks(_queue.id, _request));
         WHEN 'act' THEN _reply.body := act(_queue.id, _request, _attachments[1]);
         WHEN 'change_queue' THEN _reply.body := to_json(change_queue(lock_queue(_queue.id), _request));
         WHEN 'release_held_groups' THEN _reply.body := to_json(release_held_groups(lock_queue(_queue.id)));
         WHEN 'limits' THEN _reply.body := describe_limits(_queue.id);
         WHEN 'group_overrides' THEN _reply.body := read_overrides(_queue.id, _request);
         WHEN 'prune' THEN _reply.body := prune(_queue, _request);
-        WHEN 'counts' THEN _reply.body := counts_of(_queue);
+        WHEN 'counts' THEN _reply.body := counts_with_requests(_queue);
         WHEN 'audit' THEN _reply.body := read_audit(_queue.id, _request);
 
         WHEN 'queue_status' THEN _reply.body := queue_status(_queue);
@@ -122,15 +127,19 @@ BEGIN
         -- Unlike PERFORM, an assignment starts no executor.
         _is_clean := clean_up_after(_pause, _queue.id, _cleaned_at, _events_to_keep);
     END IF;
-    IF current_setting('dtq.lacks_lock', true) = 'on' THEN
-        _locks := _locks || _queue.id || noted('dtq.other_queues');
+    _locks := locks_for_repeat(_locks, _queue.id);
+    IF _locks IS NOT NULL THEN
         RETURN;
     END IF;
-    IF _operation IN ('claim', 'claim_resumptions') AND clock_timestamp() > statement_timestamp() + millis((_options -> 'lock_timeout_ms')::bigint) THEN
+    IF _operation IN ('claim', 'claim_resumptions') AND clock_timestamp() > _deadline THEN
         RAISE object_not_in_prerequisite_state USING MESSAGE = 'the claim took so long that its worker may no longer wait for it';
     END IF;
 
-    _locks := NULL;
+    _behind := NULL;
+    IF current_setting('dtq.has_overtaken', true) = 'on' THEN
+        _locks := '{}';
+        RETURN;
+    END IF;
     _body := _reply.body;
     _replied := _reply.attachments;
     _work := to_json(announce_noted_work(_queue));
@@ -146,6 +155,7 @@ DECLARE
     _oldest int;
     _newest int;
     _locks int[];
+    _behind text[];
     _needs_flush boolean;
 BEGIN
     LOOP
@@ -161,12 +171,15 @@ BEGIN
             RAISE 'it has schema version %, which no longer serves this version of dtq; upgrade this program', _newest USING ERRCODE = 'DQ000';
         END IF;
 
-        SELECT * INTO _locks, body, attachments, work, _needs_flush
-        FROM @schema@.dispatch(_operation, _queue, _request::pg_catalog.jsonb, _attachments, _options::pg_catalog.jsonb, _locks);
-        EXIT WHEN _locks IS NULL;
-        ROLLBACK;
+        SELECT * INTO _locks, _behind, body, attachments, work, _needs_flush
+        FROM @schema@.dispatch(_operation, _queue, _request::pg_catalog.jsonb, _attachments, _options::pg_catalog.jsonb, _locks, _behind);
+        IF _locks IS NOT NULL THEN
+            ROLLBACK;
+        ELSE
+            COMMIT;
+            EXIT WHEN _behind IS NULL;
+        END IF;
     END LOOP;
-    COMMIT;
 
     -- The log is written in order, so a second, tiny commit makes all earlier ones durable.
     IF _needs_flush THEN

@@ -41,7 +41,7 @@ RETURN cursor_at(_workflow, (_cursor -> 'position')::bigint) = _cursor;
 -- It is STABLE, so all its statements have one snapshot.
 CREATE FUNCTION read_history(_request jsonb, _now timestamptz, OUT _reply reply) LANGUAGE plpgsql STABLE AS $$
 DECLARE
-    _own workflows := workflow_of((SELECT id FROM find_task(_request ->> 'workflow', _now)));
+    _own workflows := workflow_of((SELECT id FROM find_task(resolve_id(_request ->> 'workflow'), _now)));
     _known bigint := CASE WHEN has_cursor(_own.task, _request -> 'after') THEN _request #> '{after,position}' ELSE '0' END;
 BEGIN
     SELECT json_build_object('now', to_millis(_now), 'times', coalesce(array_agg(to_millis(at)), '{}'),
@@ -101,28 +101,37 @@ BEGIN
     RETURN 'waiting';
 END $$;
 
--- Returns a `SignalOutcome`. 1,000 is `MAX_UNREAD_SIGNALS`.
+CREATE FUNCTION accepts_signals(_task tasks) RETURNS boolean IMMUTABLE RETURN _task.status <= 'running' OR is_dead_letter(_task);
+
+-- The limit is `MAX_UNREAD_SIGNALS`.
+CREATE FUNCTION has_too_many_signals(_workflow bigint) RETURNS boolean STABLE
+RETURN (SELECT signals - handled_signals >= 1000 FROM workflow_of(_workflow));
+
+CREATE FUNCTION append_signal(_task tasks, _entry bytea, _age_ms bigint) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO workflows AS old (task, queue, signals) VALUES (_task.id, _task.queue, 1) ON CONFLICT (task) DO UPDATE SET signals = old.signals + 1;
+    PERFORM append_entries(_task.id, ARRAY[convert_from(_entry, 'UTF8')], clock() - millis(_age_ms)), wake(_task.id);
+END $$;
+
+-- Returns a `SignalOutcome`.
 CREATE FUNCTION add_signal(_queue int, _workflow text, _entry bytea, _age_ms bigint) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
-    _task tasks := lock_task((SELECT id FROM find_task(_workflow, _now) WHERE queue = _queue));
+    _task tasks := lock_task((SELECT id FROM find_task(resolve_id(_workflow), _now) WHERE queue = _queue));
 BEGIN
     IF _task.id IS NULL THEN
         RETURN '"not_found"';
-    ELSIF _task.status > 'running' AND NOT is_dead_letter(_task) THEN
+    ELSIF NOT accepts_signals(_task) THEN
         RETURN jsonb_build_object('finished', _task.status);
-    END IF;
-    INSERT INTO workflows AS old (task, queue, signals) VALUES (_task.id, _queue, 1)
-    ON CONFLICT (task) DO UPDATE SET signals = old.signals + 1 WHERE old.signals - old.handled_signals < 1000;
-    IF NOT FOUND THEN
+    ELSIF has_too_many_signals(_task.id) THEN
         RETURN '"too_many"';
     END IF;
-    PERFORM append_entries(_task.id, ARRAY[convert_from(_entry, 'UTF8')], _now - millis(_age_ms)), wake(_task.id);
+    PERFORM append_signal(_task, _entry, _age_ms);
     RETURN '"stored"';
 END $$;
 
 -- A receipt recognizes a repeated call, for `RELEASED_RECEIPT_RETENTION`.
-CREATE FUNCTION signal(_queue queues, _request jsonb, _entry bytea) RETURNS jsonb LANGUAGE plpgsql AS $$
+CREATE FUNCTION send_signal(_queue queues, _request jsonb, _entry bytea) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _token text := concat_ws(' ', 'signal', _request ->> 'workflow', _request ->> 'id');
     _outcome jsonb := '"stored"';

@@ -4,7 +4,7 @@
 CREATE FUNCTION ensure_unused() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     IF EXISTS (SELECT FROM tasks UNION ALL SELECT FROM keys UNION ALL SELECT FROM once UNION ALL SELECT FROM audit
-               UNION ALL SELECT FROM members WHERE expires_at > clock()) THEN
+               UNION ALL SELECT FROM requests UNION ALL SELECT FROM members WHERE expires_at > clock()) THEN
         RAISE SQLSTATE 'DQ000' USING MESSAGE = 'it already has tasks, manual changes or running workers, so nothing was imported; '
             'import into a new schema, with schema=NAME in the URL, before you start any program on it';
     END IF;
@@ -13,7 +13,7 @@ END $$;
 CREATE FUNCTION begin_import() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     _tables text[] := ARRAY(SELECT quote_ident(tablename) FROM pg_tables
-                            WHERE schemaname = current_schema AND tablename = ANY ('@relations@') AND tablename NOT IN ('dtq_outbox', 'dtq_inbox'));
+                            WHERE schemaname = current_schema AND tablename = ANY ('@relations@'));
     _table text;
 BEGIN
     -- The first check keeps a mistake from locking a store that is in use.

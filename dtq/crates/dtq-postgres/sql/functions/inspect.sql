@@ -16,18 +16,57 @@ RETURN json_build_object(
     'waits_for', CASE WHEN _task.workflow_started THEN (workflow_of(_task.id)).waits_for END,
     'failures', coalesce(last_items(_task.failures, _failures), '{}'));
 
-CREATE FUNCTION get_task(_id text, OUT _reply reply) LANGUAGE plpgsql AS $$
+-- Each record has three attachments.
+CREATE FUNCTION read_records(_ids bigint[], OUT _reply reply) LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    SELECT coalesce(json_agg(json_build_object('task', task_json(own, 20), 'progress', progress, 'log', coalesce(log, '{}'),
+                                               'parent', CASE WHEN is_step THEN parent_of(id) END)), '[]'),
+           ARRAY(SELECT unnest(array_agg(ARRAY[payload, result, checkpoint])))
+    INTO _reply FROM unnest(_ids) AS wanted, task_with_id(wanted) AS own LEFT JOIN reports ON task = id;
+    -- Other calls see a transition before it is durable, but a caller may act on a result.
+    IF _reply.body::jsonb @? '$[*].task ? (@.finished_at != null)' THEN
+        PERFORM set_config('dtq.needs_flush', 'on', true) WHERE has_sequence_privilege('flushes', 'UPDATE');
+    END IF;
+END $$;
+
+CREATE FUNCTION get_task(_id text) RETURNS reply LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
 BEGIN
-    SELECT json_build_object('task', task_json(own, 20), 'progress', progress, 'log', coalesce(log, '{}'),
-                             'parent', CASE WHEN is_step THEN parent_of(id) END),
-           ARRAY[payload, result, checkpoint]
-    INTO _reply FROM find_task(_id, _now) AS own LEFT JOIN reports ON task = id;
-    -- Other calls see a transition before it is durable, but a caller may act on a result.
-    IF _reply.body #>> '{task,finished_at}' IS NOT NULL THEN
-        PERFORM set_config('dtq.needs_flush', 'on', true) WHERE has_sequence_privilege('flushes', 'UPDATE');
-    END IF;
+    RETURN read_records(ARRAY(SELECT id FROM find_task(_id, _now)));
+END $$;
+
+-- Returns a query for the ids of a `TaskSearch`. It has a part for each range of an index, and each part ends with `_tail`.
+CREATE FUNCTION search_query(_queue int, _search jsonb, _tail text) RETURNS text LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    _names text[] := nullif(texts(_search -> 'names'), '{}');
+    _conditions text := concat_ws(' AND ',
+        format($c$queue = %L AND coalesce(delete_at, 'infinity') > %L AND discarded_at IS NULL$c$, _queue, clock()),
+        $c$nullif(group_name, '') = $c$ || quote_literal(_search ->> 'group'),
+        'status = ANY (' || quote_literal(nullif(texts(_search -> 'statuses'), '{}')) || ')');
+    _ranges text[] := CASE
+        WHEN _search ? 'key' THEN ARRAY(
+            SELECT format('%I = %L AND name = ANY (%L) IS NOT FALSE', own, _search ->> 'key', _names) FROM unnest('{idempotency_key,unique_key}'::text[]) AS own)
+        WHEN _names IS NOT NULL THEN ARRAY(SELECT format($c$nullif(name, '') = %L$c$, unnest(_names)))
+        ELSE '{true}' END;
+BEGIN
+    RETURN string_agg(format('(SELECT id FROM tasks WHERE %s AND %s %s)', range, _conditions, _tail), ' UNION ') FROM unnest(_ranges) AS range;
+END $$;
+
+CREATE FUNCTION search_tasks(_queue int, _request jsonb) RETURNS reply LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    _is_reversed boolean := _request -> 'newest_first';
+    _order text := format(' ORDER BY id %s LIMIT %s', CASE WHEN _is_reversed THEN 'DESC' END, (_request -> 'limit')::bigint);
+    _range text := CASE WHEN _is_reversed THEN 'AND id < ' ELSE 'AND id > ' END || id_of(_request ->> 'after');
+    _ids bigint[];
+BEGIN
+    EXECUTE format('SELECT ARRAY(SELECT id FROM (%s) AS parts %s)', search_query(_queue, _request, concat(_range, _order)), _order) INTO _ids;
+    RETURN read_records(_ids);
+END $$;
+
+CREATE FUNCTION count_tasks(_queue int, _request jsonb, OUT _count bigint) LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    EXECUTE format('SELECT count(*) FROM (%s) AS parts', search_query(_queue, _request, '')) INTO _count;
 END $$;
 
 -- Returns the columns by which the tasks with a status are listed.
@@ -62,13 +101,17 @@ DECLARE
     _order text := format('ORDER BY major %1$s, minor %1$s LIMIT $5', CASE WHEN _is_reversed THEN 'DESC' END);
     _range text := CASE WHEN _request ? 'after' THEN
         format('AND (%I, %I) %s (($4).%1$I, ($4).%2$I)', _columns[1], _columns[2], CASE WHEN _is_reversed THEN '<' ELSE '>' END) END;
+    -- See `TaskQuery::group`. The limit is `MAX_SCAN`.
+    _of_group bigint[] := ARRAY(SELECT id FROM tasks WHERE nullif(group_name, '') = _request ->> 'group' LIMIT 1000);
+    _source text := CASE WHEN _request ? 'group' AND cardinality(_of_group) < 1000
+                         THEN '(SELECT * FROM tasks WHERE id = ANY ($7) OFFSET 0) AS tasks' ELSE 'tasks' END;
 BEGIN
     RETURN QUERY EXECUTE format(
         $page$SELECT id, replace(to_jsonb(major) #>> '{}', '+00:00', 'Z') || '_' || minor FROM (%s) AS parts %s$page$,
-        (SELECT string_agg(format('(SELECT id, %I AS major, %I AS minor FROM tasks WHERE queue = $1 AND %s %s %s)',
-                                  _columns[1], _columns[2], part, _range, _order), ' UNION ALL ') FROM unnest(_parts) AS part),
+        (SELECT string_agg(format('(SELECT id, %I AS major, %I AS minor FROM %s WHERE queue = $1 AND %s %s %s)',
+                                  _columns[1], _columns[2], _source, part, _range, _order), ' UNION ALL ') FROM unnest(_parts) AS part),
         _order)
-    USING _queue.id, _status, _now, _after, (_request -> 'limit')::int, _queue.min_time;
+    USING _queue.id, _status, _now, _after, (_request -> 'limit')::int, _queue.min_time, _of_group;
 END $$;
 
 -- Returns a page of tasks, each with its position, which `after` accepts. Returns NULL if that is invalid.
@@ -96,11 +139,12 @@ END $$;
 CREATE FUNCTION queue_status(_queue queues) RETURNS json LANGUAGE plpgsql AS $$
 BEGIN
     RETURN json_build_object(
-        'counts', counts_of(_queue),
+        'counts', counts_with_requests(_queue),
         'next_due_ms', millis_until(first_timer(_queue, 'infinity')),
         'failing_since', (SELECT to_millis(failing_since) FROM tasks WHERE queue = _queue.id AND failing_since IS NOT NULL
                           ORDER BY failing_since LIMIT 1),
-        'oldest_ready', (SELECT to_millis(min(waiting_since)) FROM generate_series(-3, level_of(0)) AS own, LATERAL (
+        'oldest_ready', (SELECT to_millis(least(min(waiting_since), (SELECT committed_at FROM committed_requests(_queue) LIMIT 1)))
+                         FROM generate_series(-3, level_of(0)) AS own, LATERAL (
             (SELECT waiting_since FROM queued_at(_queue, own, false) ORDER BY position LIMIT 1)
             UNION ALL
             (SELECT waiting_since FROM tasks WHERE queue = _queue.id AND level = own AND has_group AND position IS NOT NULL

@@ -30,7 +30,7 @@ RETURN delay(_task, _status, _due_at, CASE WHEN _status <> _task.status THEN 're
 CREATE FUNCTION adopt_options(INOUT _task tasks, _call call) LANGUAGE plpgsql AS $$
 BEGIN
     _task := extend_ttl(_task, _call.ttl_ms, expiry_of(_call, clock()));
-    _task.max_attempts := allow_attempts(_task.max_attempts, _task.attempt - (_task.status <> 'retrying')::int, _call.max_attempts);
+    _task.max_attempts := allow_attempts(_task.max_attempts, used_attempts(_task), _call.max_attempts);
     _task.retention_ms := greatest(_task.retention_ms, _call.retention_ms);
     _task.priority := greatest(_task.priority, _call.priority);
     _task.group_name := coalesce(_call.group_name, '');

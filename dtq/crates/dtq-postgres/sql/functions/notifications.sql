@@ -22,8 +22,11 @@ BEGIN
     IF _quiet_until BETWEEN _now AND _now + 2 * _period THEN
         RETURN;
     END IF;
-    UPDATE notifications SET quiet_until = CASE WHEN _is_busy THEN _now + _period ELSE _now END
-    WHERE ctid = (SELECT ctid FROM notifications WHERE queue = _queue.id AND claims = _claims FOR UPDATE SKIP LOCKED);
+    -- With an older snapshot, the update could abort the application's transaction.
+    IF current_setting('transaction_isolation') = 'read committed' THEN
+        UPDATE notifications SET quiet_until = CASE WHEN _is_busy THEN _now + _period ELSE _now END
+        WHERE ctid = (SELECT ctid FROM notifications WHERE queue = _queue.id AND claims = _claims FOR UPDATE SKIP LOCKED);
+    END IF;
 
     IF _is_busy THEN
         PERFORM notify(json_build_object('kind', 'busy', 'queue', _queue.name, 'claims', _claims, 'workers', count(*)))

@@ -118,9 +118,3 @@ BEGIN
     INSERT INTO identity VALUES (_proposed) ON CONFLICT DO NOTHING;
     RETURN id FROM identity;
 END $$;
-
--- Runs a statement of the built-in outbox, with the rights of the caller. The relay has the same statements for every outbox.
-CREATE FUNCTION query_outbox(_statement text, _parameter text) RETURNS SETOF text LANGUAGE plpgsql SET enable_seqscan = on AS $$
-BEGIN
-    RETURN QUERY EXECUTE _statement USING _parameter;
-END $$;

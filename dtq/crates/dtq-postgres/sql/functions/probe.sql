@@ -59,12 +59,12 @@ CREATE FUNCTION old_snapshots() RETURNS SETOF text LANGUAGE sql AS $$
     WHERE lag > 20000 ORDER BY lag DESC LIMIT 1
 $$;
 
--- A task leaves two dead rows before it finishes. `changes` has hardly any live ones, and would always seem bloated.
+-- A task leaves two dead rows before it finishes. `changes` and `requests` have hardly any live ones, and would always seem bloated.
 CREATE FUNCTION bloat() RETURNS SETOF text LANGUAGE sql AS $$
     SELECT format('the table %s has %s dead rows and %s live ones; if this lasts for minutes, end old transactions, check that autovacuum '
                   'keeps up, and run VACUUM %1$s', name, dead, live)
     FROM own_tables(), pg_stat_get_dead_tuples(id) AS dead, pg_stat_get_live_tuples(id) AS live
-    WHERE dead > greatest(100000, 5 * live) AND id <> to_regclass('changes') ORDER BY dead DESC LIMIT 1
+    WHERE dead > greatest(100000, 5 * live) AND id NOT IN (to_regclass('changes'), to_regclass('requests')) ORDER BY dead DESC LIMIT 1
 $$;
 
 CREATE FUNCTION table_locks(_modes text[], _effect text) RETURNS SETOF text LANGUAGE sql AS $$
@@ -90,20 +90,9 @@ BEGIN
     FROM queues JOIN pg_locks ON transactionid = queues.xmax WHERE granted AND transactionid = ANY (_holders) GROUP BY pid;
 END $$;
 
--- Finds rows in the built-in outbox for which there is no relay to report them.
-CREATE FUNCTION unrelayed_rows(_has_separate_outbox boolean) RETURNS SETOF text LANGUAGE sql AS $$
-    SELECT format('rows are waiting in %I.dtq_outbox (%s); %s', current_schema, count(*), CASE
-        WHEN _has_separate_outbox THEN 'a program lacks separate_outbox=true: correct its URL, and move the rows to your own outbox'
-        ELSE 'they are enqueued once a worker runs' END)
-    FROM dtq_outbox
-    WHERE _has_separate_outbox OR created_at < now() - interval '1 min' AND NOT EXISTS (SELECT FROM members WHERE NOT is_worker AND expires_at > now())
-    HAVING count(*) > 0
-$$;
-
 -- Returns the warnings, or raises an error if the store cannot work.
 CREATE FUNCTION probe(_request jsonb) RETURNS json LANGUAGE plpgsql SET enable_seqscan = on SET enable_hashjoin = on AS $$
 DECLARE
-    _has_separate_outbox boolean := _request -> 'separate_outbox';
     _problem text;
 BEGIN
     FOR _problem IN SELECT table_locks('{AccessExclusiveLock}', 'read') LOOP
@@ -118,14 +107,9 @@ BEGIN
     LOOP
         RAISE SQLSTATE 'DQ000' USING MESSAGE = _problem;
     END LOOP;
-    -- As after an import. The rows of that outbox would never be relayed, and `first_time` would forget its keys.
-    IF NOT _has_separate_outbox AND (SELECT has_postgres_outbox FROM identity) THEN
-        RAISE SQLSTATE 'DQ000' USING MESSAGE = 'the application already has its own outbox for this store; keep `app.outbox` and add '
-            'separate_outbox=true to the URL of every program, or follow "Switching to the built-in outbox" in the book';
-    END IF;
 
     RETURN to_json(ARRAY(
-        SELECT unsafe_settings() UNION ALL SELECT shadowing() UNION ALL SELECT unrelayed_rows(_has_separate_outbox)
+        SELECT unsafe_settings() UNION ALL SELECT shadowing()
         UNION ALL SELECT scarce_connections((_request -> 'connections')::bigint) UNION ALL SELECT old_snapshots() UNION ALL SELECT bloat()
         UNION ALL SELECT table_locks('{ShareLock,ShareRowExclusiveLock,ExclusiveLock}', 'write to') || '; wait for its transaction, or end it'
         UNION ALL SELECT queue_locks()));

@@ -39,7 +39,11 @@ BEGIN
     RETURN false;
 END $$;
 
--- The same for a sorted list of names. It creates missing queues.
+-- Returns NULL unless `also_lock` has failed.
+CREATE FUNCTION locks_for_repeat(_earlier int[], _own int) RETURNS int[]
+RETURN CASE WHEN current_setting('dtq.lacks_lock', true) = 'on' THEN _earlier || _own || noted('dtq.other_queues') END;
+
+-- Like `also_lock`, for a sorted list of names. It creates missing queues.
 CREATE FUNCTION also_lock_all(_names jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     IF _names = '[]' THEN
@@ -59,6 +63,12 @@ DECLARE
     _now timestamptz := clock();
 BEGIN
     RETURN lock_task((SELECT id FROM find_task(_public_id, _now)));
+END $$;
+
+-- Locks a task whose lease may end. Unlike `lock_task`, this excludes the commit of a completion, see `commit_request`.
+CREATE FUNCTION lock_attempt(_id bigint, OUT _task tasks) LANGUAGE plpgsql AS $$
+BEGIN
+    SELECT * INTO _task FROM tasks WHERE id = _id FOR UPDATE;
 END $$;
 
 CREATE FUNCTION lock_named(_name text) RETURNS void LANGUAGE plpgsql AS $$

@@ -13,6 +13,12 @@ BEGIN
     END IF;
 END $$;
 
+-- Returns the number of the last request if the sequence has not reached it.
+CREATE FUNCTION last_unknown_request() RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN number FROM requests WHERE number >= (SELECT last_value FROM numbers) ORDER BY number DESC LIMIT 1;
+END $$;
+
 -- A recent cleanup shows that the sequence is not behind, so a busy queue can skip `catch_up_numbers`.
 CREATE FUNCTION numbers_may_lag(_cleaned_at timestamptz, _cleaned_number bigint) RETURNS boolean
 RETURN (is_within('5 s', _cleaned_at) AND _cleaned_number <= pg_sequence_last_value(to_regclass('numbers'))) IS NOT TRUE;
@@ -91,7 +97,8 @@ BEGIN
     FOREACH _queue IN ARRAY _queues LOOP
         PERFORM rebuild(_queue);
     END LOOP;
-    PERFORM delete_details(ARRAY(SELECT task FROM (SELECT task FROM reports UNION SELECT task FROM workflows UNION SELECT task FROM parents) AS known
+    PERFORM delete_details(ARRAY(SELECT task FROM (SELECT task FROM reports UNION SELECT task FROM workflows UNION SELECT task FROM parents
+                                                   UNION SELECT holder FROM merged_calls) AS known
                                  WHERE is_missing(task)));
     FOR _step IN DELETE FROM steps WHERE is_missing(task) RETURNING * LOOP
         PERFORM record_ends(ARRAY[(_step, NULL, 'failed', 'in_doubt', '"its task was deleted from the database"')::step_end]);

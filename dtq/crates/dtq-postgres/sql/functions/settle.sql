@@ -60,12 +60,33 @@ BEGIN
     RETURN make_ready(_task, 'released', _position => nextval('numbers') - (1::bigint << 62));
 END $$;
 
+-- Lets a task succeed if its attempt has committed a completion. Call this after `lock_attempt`, before a lease ends in any other way.
+CREATE FUNCTION finish_if_completed(_task tasks) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    SELECT payload INTO _task.result FROM requests WHERE (task, lease) = (_task.public_id, _task.lease);
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    _task.settled_lease := _task.lease;
+    _task.settled_as := 'completed';
+    PERFORM finish(_task, 'succeeded'), note_free_permits(read_queue(_task.queue), jsonb_build_array(jsonb_build_object('id', _task.public_id)));
+    RETURN true;
+END $$;
+
+-- Returns true if that has happened. The function of the task may still be running.
+CREATE FUNCTION was_completed(_public_id text, _lease bigint) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM tasks WHERE id = id_of(_public_id) AND (settled_lease, settled_as) = (_lease, 'completed'));
+END $$;
+
 -- Returns the status of the task, or NULL if the lease is stale.
 CREATE FUNCTION settle_one(_settlement settlement, _result bytea) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
-    _task tasks := lock_task(id_of(_settlement.id));
+    _task tasks := lock_attempt(id_of(_settlement.id));
 BEGIN
-    IF _task.public_id IS DISTINCT FROM _settlement.id OR _task.delete_at <= clock() THEN
+    IF (_task.settled_lease, _task.settled_as) = (_settlement.lease, 'completed') THEN
+        RETURN 'succeeded';
+    ELSIF _task.public_id IS DISTINCT FROM _settlement.id OR _task.delete_at <= clock() THEN
         RETURN NULL;
     ELSIF (_task.settled_lease, _task.settled_as) = (_settlement.lease, _settlement.outcome) THEN
         RETURN _task.status;
@@ -73,6 +94,8 @@ BEGIN
         _task.attempt := _settlement.attempt;
         PERFORM record_change(_task, 'duplicate_absorbed');
         RETURN NULL;
+    ELSIF finish_if_completed(_task) THEN
+        RETURN 'succeeded';
     END IF;
 
     _task.settled_lease := _task.lease;
@@ -87,7 +110,7 @@ BEGIN
         RETURN finish(_task, 'succeeded');
     ELSIF _settlement.outcome = 'cancelled' OR _task.cancel_reason IS NOT NULL AND NOT _task.workflow_started THEN
         -- Another attempt would ignore the request. A workflow reads it, and decides itself when it ends.
-        RETURN cancel(_task, coalesce(_task.cancel_reason, _settlement.message));
+        RETURN finish_as_cancelled(_task, coalesce(_task.cancel_reason, _settlement.message));
     ELSIF _settlement.outcome = 'suspend' THEN
         RETURN suspend(_task, _settlement.suspension);
     END IF;
@@ -117,7 +140,7 @@ BEGIN
             SELECT ctid FROM tasks
             WHERE id = id_of(own.id) AND (public_id, lease, attempt) = (own.id, own.lease, own.attempt)
               AND (_has_lock OR NOT concerns_others(names, is_step, is_shared)) AND NOT (is_step AND requeues > 0)
-            FOR NO KEY UPDATE SKIP LOCKED) AS locked
+            FOR UPDATE SKIP LOCKED) AS locked
         WHERE own.outcome = 'succeeded' AND tasks.ctid = locked.ctid
         RETURNING ordinality, tasks.id, names, public_id, tasks.attempt, prunable_bytes, is_step OR is_shared AS is_awaited
     ), recorded AS (
@@ -169,7 +192,8 @@ BEGIN
     ELSE
         _statuses := ARRAY(
             SELECT CASE WHEN row_number() OVER () = ANY (_done) THEN 'succeeded'
-                        WHEN _locks THEN settle_one(own, _results[row_number() OVER ()]) END
+                        WHEN _locks THEN settle_one(own, _results[row_number() OVER ()])
+                        WHEN was_completed(own.id, own.lease) THEN 'succeeded' END
             FROM jsonb_populate_recordset(NULL::settlement, _settlements) AS own);
     END IF;
 
@@ -188,7 +212,7 @@ DECLARE
     _successor tasks;
 BEGIN
     IF _task.cancel_reason IS NOT NULL AND NOT _task.workflow_started THEN
-        RETURN cancel(_task, _task.cancel_reason);
+        RETURN finish_as_cancelled(_task, _task.cancel_reason);
     END IF;
     _task.crashes := _task.crashes + 1;
     _successor := successor_of(_task, _left > 0);
@@ -206,7 +230,7 @@ BEGIN
     RETURN set_status(_task, 'queued', NULL, _level);
 END $$;
 
--- Returns each `LostAttempt`. A locked task is being renewed or settled.
+-- Returns each `LostAttempt`. A locked task is being renewed, completed or settled.
 CREATE FUNCTION reclaim(_queue queues, OUT _lost json[]) LANGUAGE plpgsql AS $$
 DECLARE
     _now timestamptz := clock();
@@ -214,8 +238,9 @@ DECLARE
     _reason text;
 BEGIN
     FOR _task IN SELECT * FROM tasks WHERE queue = _queue.id AND lease_until BETWEEN _queue.min_time AND _now
-                 ORDER BY lease_until, id LIMIT batch_size() FOR NO KEY UPDATE SKIP LOCKED
+                 ORDER BY lease_until, id LIMIT batch_size() FOR UPDATE SKIP LOCKED
     LOOP
+        CONTINUE WHEN finish_if_completed(_task);
         _reason := format('worker %s died or was paused longer than its lease', _task.worker);
         _lost := _lost || json_build_object('id', _task.public_id, 'name', _task.name, 'attempt', _task.attempt, 'reason', _reason,
                                             'metadata', _task.metadata, 'status', end_lost_attempt(_task, _reason));

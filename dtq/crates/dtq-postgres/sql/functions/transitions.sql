@@ -6,6 +6,12 @@ CREATE FUNCTION resumption_level(_is_cancelled boolean) RETURNS int IMMUTABLE RE
 
 CREATE FUNCTION was_claimed(_task tasks) RETURNS boolean IMMUTABLE RETURN _task.started_at IS NOT NULL;
 
+CREATE FUNCTION is_dead_letter(_task tasks) RETURNS boolean IMMUTABLE
+RETURN _task.status = 'dead_lettered' AND _task.discarded_at IS NULL;
+
+CREATE FUNCTION used_attempts(_task tasks) RETURNS bigint IMMUTABLE
+RETURN CASE _task.status WHEN 'retrying' THEN _task.attempt ELSE _task.attempt - 1 END;
+
 CREATE FUNCTION has_expired(_task tasks) RETURNS boolean RETURN NOT _task.is_reclaimed AND (_task.expires_at <= clock()) IS TRUE;
 
 -- Writes what a transition can change. The payload, `has_checkpoint` and the flags of steps and workflows are updated directly.

@@ -175,6 +175,49 @@ CREATE INDEX IF NOT EXISTS tasks_by_deletion ON tasks (queue, status, delete_at,
 CREATE INDEX IF NOT EXISTS tasks_to_prune ON tasks (queue, coalesce(delete_at, 'infinity')) WHERE prunable_bytes IS NOT NULL;
 CREATE INDEX IF NOT EXISTS tasks_failing ON tasks (queue, failing_since) WHERE failing_since IS NOT NULL;
 
+-- These serve searches and the view. `commit_request` explains why the first has the lease.
+CREATE UNIQUE INDEX IF NOT EXISTS tasks_by_public_id ON tasks (public_id, lease);
+CREATE INDEX IF NOT EXISTS tasks_of_name ON tasks (nullif(name, ''), id) WHERE nullif(name, '') IS NOT NULL;
+CREATE INDEX IF NOT EXISTS tasks_of_group ON tasks (nullif(group_name, ''), nullif(name, ''), id) WHERE nullif(group_name, '') IS NOT NULL;
+CREATE INDEX IF NOT EXISTS tasks_of_idempotency_key ON tasks (idempotency_key, id) WHERE idempotency_key IS NOT NULL;
+CREATE INDEX IF NOT EXISTS tasks_of_unique_key ON tasks (unique_key, id) WHERE unique_key IS NOT NULL;
+
+-- The calls of the application's transactions that have not been applied yet, see transactions.sql.
+CREATE TABLE IF NOT EXISTS requests (
+    number          bigint PRIMARY KEY,
+    position        bigint,  -- in the order of the commits
+    called_at       timestamptz NOT NULL,
+    committed_at    timestamptz,
+    lease           bigint,  -- of a completion
+    done_id         bigint,  -- with `done_name`, the last task of a large group that it has reached
+    done_name       text COLLATE "C",
+    queue           text COLLATE "C" NOT NULL,  -- its name, because it may not exist yet
+    kind            text NOT NULL,              -- `enqueue`, `cancel`, `change`, `signal` or `complete`
+
+    -- Those of the new task, or those by which it selects tasks.
+    task            text COLLATE "C",  -- a public id
+    group_name      text COLLATE "C",
+    idempotency_key text COLLATE "C",
+    unique_key      text COLLATE "C",
+    names           text[] COLLATE "C",
+
+    body            jsonb,  -- a `call` or an `action`
+    payload         bytea   -- the arguments, the result, or a signal as a `HistoryEntry`
+) WITH (autovacuum_vacuum_cost_delay = 0, vacuum_truncate = off);
+CREATE INDEX IF NOT EXISTS requests_in_order ON requests (queue, position) WHERE position IS NOT NULL;
+CREATE INDEX IF NOT EXISTS requests_to_act ON requests (queue, coalesce(position, 0)) WHERE kind IN ('cancel', 'change');
+CREATE UNIQUE INDEX IF NOT EXISTS requests_by_task ON requests (task, lease);
+CREATE INDEX IF NOT EXISTS requests_by_group ON requests (group_name) WHERE group_name IS NOT NULL;
+CREATE INDEX IF NOT EXISTS requests_by_idempotency_key ON requests (idempotency_key) WHERE idempotency_key IS NOT NULL;
+CREATE INDEX IF NOT EXISTS requests_by_unique_key ON requests (unique_key) WHERE unique_key IS NOT NULL;
+
+-- The ids of such calls whose key already had a task.
+CREATE TABLE IF NOT EXISTS merged_calls (
+    holder    bigint NOT NULL,
+    public_id text COLLATE "C" PRIMARY KEY
+);
+CREATE INDEX IF NOT EXISTS merged_calls_by_holder ON merged_calls (holder);
+
 CREATE TABLE IF NOT EXISTS reports (
     task       bigint PRIMARY KEY,
     log_lease  bigint,  -- the lease that last wrote to the log,
@@ -398,10 +441,7 @@ CREATE TABLE IF NOT EXISTS outbox_names (
 );
 
 -- How outboxes know this store.
-CREATE TABLE IF NOT EXISTS identity (
-    id                  text PRIMARY KEY,
-    has_postgres_outbox boolean NOT NULL DEFAULT false  -- a worker has relayed an outbox that the application has created
-);
+CREATE TABLE IF NOT EXISTS identity (id text PRIMARY KEY);
 CREATE UNIQUE INDEX IF NOT EXISTS identity_has_one_row ON identity ((true));
 
 -- These three are described in changes.sql. The queue 0 has the events of workers.

@@ -23,7 +23,6 @@ pub struct PostgresOptions {
     pub(crate) credentials: Option<CredentialsProvider>,
     pub(crate) poll_interval: Duration,
     pub(crate) event_log_size: u64,
-    pub(crate) separate_outbox: bool,
     pub(crate) counts: Arc<CallCounts>,
     pub(crate) clock: Clock,
 }
@@ -47,7 +46,6 @@ impl Default for PostgresOptions {
             credentials: None,
             poll_interval: Duration::from_secs(1),
             event_log_size: 100_000,
-            separate_outbox: false,
             counts: Arc::default(),
             clock: Clock::default(),
         }
@@ -105,13 +103,6 @@ impl PostgresOptions {
     #[must_use]
     pub fn event_log_size(self, event_log_size: u64) -> Self {
         Self { event_log_size, ..self }
-    }
-
-    /// Makes `in_transaction` and `first_time` use tables that you create, as with the other stores, instead of those in the store's
-    /// schema. Set this if the application has another database than the store. Default: false.
-    #[must_use]
-    pub fn separate_outbox(self, separate_outbox: bool) -> Self {
-        Self { separate_outbox, ..self }
     }
 
     /// Counts the calls, for the project's own tests.

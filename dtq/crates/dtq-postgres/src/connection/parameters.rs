@@ -33,7 +33,7 @@ const VARIABLES: [(&str, &str); 15] = [
 ];
 
 /// The parameters that only a URL sets.
-const URL_ONLY: [&str; 14] = [
+const URL_ONLY: [&str; 13] = [
     // These belong to the driver.
     "keepalives",
     "keepalives_idle",
@@ -49,7 +49,6 @@ const URL_ONLY: [&str; 14] = [
     "pool_size",
     "response_timeout",
     "schema",
-    "separate_outbox",
 ];
 
 /// The names that sqlx also accepts, each with that of libpq.

@@ -62,7 +62,6 @@ impl Parameters {
             credentials: file.or(given.credentials),
             poll_interval: self.take_duration("poll_interval", given.poll_interval)?,
             event_log_size: self.take_parsed("event_log_size", given.event_log_size, "a whole number")?,
-            separate_outbox: self.take_parsed("separate_outbox", given.separate_outbox, "true or false")?,
             ..given
         };
         check_schema(&options.schema)?;

@@ -58,7 +58,7 @@ impl PostgresStore {
     }
 }
 
-fn action_json(action: &TaskAction) -> Value {
+pub(super) fn action_json(action: &TaskAction) -> Value {
     let on_unfinished = |name: &str, selected: &[Status]| {
         let statuses = Status::UNFINISHED.into_iter().filter(|status| selected.is_empty() || selected.contains(status));
         object! { "name": name, "statuses": Vec::from_iter(statuses) }
@@ -75,8 +75,8 @@ fn action_json(action: &TaskAction) -> Value {
             on_unfinished("change", &Status::BACKLOG),
             object! {
                 "priority": changes.priority,
-                "delay_ms": changes.delay().map(millis),
-                "due_at_ms": changes.instant().map(Timestamp::as_millis),
+                "delay_ms": changes.due.duration().map(millis),
+                "due_at_ms": changes.due.instant().map(Timestamp::as_millis),
                 "max_attempts": changes.max_attempts,
             },
         ),

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use dtq_core::internal::canonical;
 use dtq_core::store::{EnqueueOutcome, QueueFull, Refusal, Result};
 use dtq_core::types::{
-    CallOrigin, Delay, NewTask, OnDeadLetter, Policy, Priority, QueueName, TaskId, UniqueMode, stored_secrets,
+    CallOrigin, NewTask, OnDeadLetter, Policy, Priority, QueueName, TaskId, Timestamp, UniqueMode, stored_secrets,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -71,8 +71,8 @@ pub(super) fn call_json(task: &NewTask) -> Value {
         "metadata": (!task.metadata.is_empty()).then_some(&task.metadata),
         "on_failure": on_failure,
         "schedule": task.schedule,
-        "delay_ms": if let Delay::After(delay) = task.delay() { Some(millis(delay)) } else { None },
-        "due_at_ms": if let Delay::At(at) = task.delay() { Some(at.as_millis()) } else { None },
+        "delay_ms": task.delay().duration().map(millis),
+        "due_at_ms": task.delay().instant().map(Timestamp::as_millis),
         "age_ms": (!task.age.is_zero()).then(|| millis(task.age)),
     };
     let call = merge(required_fields(&task.task, task.priority, &task.policy), options);

@@ -11,6 +11,7 @@ mod schedules;
 mod settle;
 mod tasks;
 mod telemetry;
+mod transactions;
 mod wait;
 mod workers;
 mod workflows;
@@ -19,7 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use dtq_core::store::{Result, ServerSchema, SessionId, SessionStore, Store, StoreInfo, StoreLocation, StoreWarning};
+use dtq_core::store::{
+    Result, ServerSchema, SessionId, SessionStore, Store, StoreInfo, StoreLocation, StoreWarning, TransactionStore,
+};
 use dtq_core::types::Timestamp;
 use serde::Deserialize;
 
@@ -44,8 +47,7 @@ impl Store for PostgresStore {
     }
 
     async fn probe(&self) -> Result<Vec<StoreWarning>> {
-        let options = &self.target.options;
-        let request = object! { "separate_outbox": options.separate_outbox, "connections": options.pool_size + 1 };
+        let request = object! { "connections": self.target.options.pool_size + 1 };
         Ok(self.call("probe", request).send::<Vec<String>>().await?.into_iter().map(StoreWarning::new).collect())
     }
 
@@ -53,9 +55,6 @@ impl Store for PostgresStore {
         let Server { now, version, settings, size_bytes } = self.call("describe", SETTINGS).send().await?;
         let mut settings = Vec::from_iter(SETTINGS.into_iter().zip(settings).filter(|(_, value)| !value.is_empty()));
         settings.push(("size_bytes", size_bytes.to_string()));
-        if !self.target.options.separate_outbox {
-            settings.push(("outbox", self.target.qualify("dtq_outbox")));
-        }
         Ok(StoreInfo { product: "Postgres", version, now: now.into(), settings })
     }
 
@@ -64,6 +63,10 @@ impl Store for PostgresStore {
     }
 
     fn schema(&self) -> Option<&dyn ServerSchema> {
+        Some(self)
+    }
+
+    fn transactions(&self) -> Option<&dyn TransactionStore> {
         Some(self)
     }
 

@@ -1,13 +1,10 @@
 //! The client's side of outbox.sql.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use dtq_core::store::{
-    BuiltInOutbox, OutboxRow, OutboxStore, RelayOutcome, Result, RowAction, SignalOutcome, WorkflowRef,
-};
+use dtq_core::store::{OutboxRow, OutboxStore, RelayOutcome, Result, RowAction, SignalOutcome, WorkflowRef};
 use dtq_core::types::QueueName;
 use serde::Deserialize;
 use serde_json::Value;
@@ -59,25 +56,6 @@ impl OutboxStore for PostgresStore {
 
     async fn identity(&self, proposed: &str) -> Result<String> {
         self.call("identity", proposed).send().await
-    }
-
-    async fn record_postgres_outbox(&self) -> Result<()> {
-        self.call("record_postgres_outbox", ()).send().await
-    }
-
-    fn built_in_outbox(&self) -> Option<Arc<dyn BuiltInOutbox>> {
-        if self.target.options.separate_outbox { None } else { Some(Arc::new(self.clone())) }
-    }
-}
-
-#[async_trait]
-impl BuiltInOutbox for PostgresStore {
-    fn schema(&self) -> String {
-        self.target.quoted_schema()
-    }
-
-    async fn query(&self, sql: &'static str, parameter: String) -> Result<Vec<String>> {
-        self.call("outbox", object! { "statement": sql, "parameter": parameter }).send().await
     }
 }
 

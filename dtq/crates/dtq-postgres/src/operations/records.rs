@@ -1,15 +1,19 @@
 //! Reads the tasks that inspect.sql returns.
 
-use dtq_core::store::{BATCH, ListOrder, ListedTasks, Result, StoreError, TaskQuery};
+use async_trait::async_trait;
+use dtq_core::store::{
+    BATCH, ListOrder, ListedTasks, Result, SearchRange, SearchStore, StoreError, TaskQuery, TaskSearch,
+};
 use dtq_core::types::{
     Attempt, ErrorKind, Failure, FailureHandler, Fraction, LogLine, Metadata, NonExhaustive, Policy, Priority,
-    Progress, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary, Timestamp, WorkerId,
+    Progress, QueueName, Record, RequeueInfo, Status, StepKind, TaskId, TaskSummary, Timestamp, WorkerId,
 };
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::PostgresStore;
-use crate::call::Attachments;
-use crate::json::{Time, bigint, object};
+use crate::call::{Attachments, Call};
+use crate::json::{Time, bigint, merge, object};
 
 /// The result of `task_json`.
 #[derive(Deserialize)]
@@ -101,9 +105,7 @@ pub(super) fn enqueued_at(id: &TaskId) -> Timestamp {
 
 impl PostgresStore {
     pub(super) async fn read_record(&self, id: &TaskId) -> Result<Option<Record>> {
-        let (found, attachments) =
-            self.call("get", id.to_string()).send_for_attachments::<Option<TaskWithReports>>().await?;
-        Ok(found.map(|found| found.into_record(attachments)))
+        Ok(read_records(self.call("get", id.to_string())).await?.pop())
     }
 
     pub(super) async fn list_tasks(&self, query: &TaskQuery) -> Result<ListedTasks> {
@@ -114,6 +116,7 @@ impl PostgresStore {
             let request = object! {
                 "status": query.status,
                 "newest_first": query.order == ListOrder::NewestFirst,
+                "group": query.group,
                 "after": after,
                 "limit": size,
                 "preview": TaskSummary::PAYLOAD_PREVIEW,
@@ -139,6 +142,27 @@ impl PostgresStore {
             size = BATCH;
         }
     }
+}
+
+#[async_trait]
+impl SearchStore for PostgresStore {
+    async fn search(&self, queue: &QueueName, search: &TaskSearch, range: SearchRange) -> Result<Vec<Record>> {
+        let range = object! { "newest_first": range.order == ListOrder::NewestFirst, "after": range.after, "limit": bigint(range.limit) };
+        read_records(self.call("search", merge(search_json(search), range)).in_queue(queue)).await
+    }
+
+    async fn count(&self, queue: &QueueName, search: &TaskSearch) -> Result<u64> {
+        self.call("count", search_json(search)).in_queue(queue).send().await
+    }
+}
+
+fn search_json(TaskSearch { names, group, key, statuses }: &TaskSearch) -> Value {
+    object! { "names": names, "group": group, "key": key, "statuses": statuses }
+}
+
+async fn read_records(call: Call) -> Result<Vec<Record>> {
+    let (found, mut attachments) = call.send_for_attachments::<Vec<TaskWithReports>>().await?;
+    Ok(found.into_iter().map(|task| task.into_record(&mut attachments)).collect())
 }
 
 impl From<FailedAttempt> for Attempt {
@@ -199,7 +223,7 @@ impl Task {
 }
 
 impl TaskWithReports {
-    fn into_record(self, mut attachments: Attachments) -> Record {
+    fn into_record(self, attachments: &mut Attachments) -> Record {
         let Self { task, progress, log, parent } = self;
         let [payload, result, checkpoint] = std::array::from_fn(|_| attachments.take());
         let has_attempt = matches!(task.status, Status::Running | Status::Succeeded);

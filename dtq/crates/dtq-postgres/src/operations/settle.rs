@@ -33,11 +33,14 @@ impl PostgresStore {
         locks: bool,
     ) -> Result<Vec<Option<Status>>> {
         let settlements: Value = batch.iter().copied().map(settlement_json).collect();
-        self.call("settle", object! { "locks": locks, "has_repeats": has_repeats(batch), "settlements": settlements })
-            .in_queue(queue)
-            .attach(batch.iter().copied().map(result_of))
-            .send()
-            .await
+        self.call(
+            "settle",
+            object! { "locks": locks, "has_repeats": locks && has_repeats(batch), "settlements": settlements },
+        )
+        .in_queue(queue)
+        .attach(batch.iter().copied().map(result_of))
+        .send()
+        .await
     }
 }
 

@@ -83,7 +83,7 @@ local function adopt(q, task, call)
   local retention = math.max(own.retention or tasks.RETENTION, new.retention or tasks.RETENTION)
   own.retention = retention ~= tasks.RETENTION and retention or nil
   raise_priority(task, call.priority)
-  tasks.allow_attempts(task, task.status == 'retrying' and task.attempt or task.attempt - 1, tasks.max_attempts(new))
+  tasks.allow_attempts(task, tasks.used_attempts(task), tasks.max_attempts(new))
 end
 
 -- Returns the new due time of a task into which a call is merged, or nil if it keeps its own.

@@ -105,6 +105,11 @@ function tasks.max_attempts(options)
   return options.max_attempts == 0 and math.huge or options.max_attempts or tasks.MAX_ATTEMPTS
 end
 
+-- Returns how many attempts a task in the backlog has used.
+function tasks.used_attempts(task)
+  return task.status == 'retrying' and task.attempt or task.attempt - 1
+end
+
 -- Sets that limit. From `UNLIMITED_ATTEMPTS` on, there is none.
 function tasks.set_max_attempts(task, limit)
   task.options.max_attempts = limit >= MAX_COUNT and 0 or limit ~= tasks.MAX_ATTEMPTS and limit or nil

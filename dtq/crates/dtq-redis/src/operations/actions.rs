@@ -69,8 +69,8 @@ fn for_action(store: &RedisStore, request: &ActionRequest) -> Request {
         TaskAction::RunNow => start(&LIBRARY.run_now),
         TaskAction::Change(changes) => start(&LIBRARY.change).with(json!({
             "priority": changes.priority,
-            "delay": changes.delay().map(task_format::millis),
-            "at": changes.instant().map(task_format::instant),
+            "delay": changes.due.duration().map(task_format::millis),
+            "at": changes.due.instant().map(task_format::instant),
             "max_attempts": changes.max_attempts,
         })),
         TaskAction::DropSignals => start(&LIBRARY.drop_signals),

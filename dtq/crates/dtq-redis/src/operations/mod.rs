@@ -36,9 +36,9 @@ use dtq_core::store::{
     EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor, KeptStep, KeyMatches, ListedTasks,
     Measurement, OnceState, OutboxRow, OutboxStore, OverrideQuery, PruneReply, PruneRequest, QueueRequest, QueueStatus,
     RelayOutcome, RenewOutcome, Renewal, Report, Result, RunOutcome, ScheduleOutcome, ScheduleRequest, ScheduleRun,
-    ScheduleStore, Schedules, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome,
-    SignalRequest, Store, StoreInfo, StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskStore, TelemetryStore,
-    WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
+    ScheduleStore, Schedules, SearchStore, SeriesQuery, SessionId, SessionStore, SettleOutcome, Settlement,
+    SignalOutcome, SignalRequest, Store, StoreInfo, StoreLocation, StoreWarning, StoredPoints, TaskQuery, TaskStore,
+    TelemetryStore, WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
 };
 use dtq_core::types::{
     AuditEntry, Delivery, EventPage, GroupOverride, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp,
@@ -46,6 +46,8 @@ use dtq_core::types::{
 use tokio::runtime::Handle;
 
 use super::RedisStore;
+
+impl SearchStore for RedisStore {}
 
 #[async_trait]
 impl Store for RedisStore {

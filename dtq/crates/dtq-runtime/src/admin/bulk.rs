@@ -14,11 +14,11 @@ use dtq_core::types::{ErrorKind, Status, TaskId, TaskSummary, Timestamp};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::changes::InvalidChanges;
 use super::filter::TaskFilter;
 use super::scan::Scan;
 use super::tasks::Tasks;
 use crate::client::Client;
+use crate::client::changes::InvalidChanges;
 
 /// How many tasks an action reads at once.
 const PAGE_SIZE: usize = 512;

@@ -2,7 +2,6 @@
 
 pub mod bulk;
 mod by_id;
-mod changes;
 mod dry_run;
 mod edited_arguments;
 pub mod enqueue_by_name;
@@ -13,14 +12,16 @@ pub mod requeue_guard;
 pub mod scan;
 mod series;
 mod tasks;
+mod typed;
 pub mod unavailable;
 
+pub use crate::client::changes::{ChangeError, InvalidChanges, TaskChanges};
 pub use bulk::{BulkError, BulkReport, KeyConflict, RefusedTask};
 pub use by_id::{Requeue, RequeueError};
-pub use changes::{ChangeError, InvalidChanges, TaskChanges};
 pub use dtq_core::internal::times::TimeBound;
 pub use dtq_core::store::{ActionOutcome, ChangeRefusal};
 pub use error_groups::{ErrorGroup, ErrorGroups};
 pub use filter::{ParseFilterError, TaskFilter};
 pub use scan::TaskPage;
 pub use tasks::Tasks;
+pub use typed::{DecodeError, RowPage, TaskList, TaskRow};

@@ -111,10 +111,10 @@ impl<'a> Scan<'a> {
             }
         }
 
-        let progress = tasks.progress.clone();
+        let (progress, conditions) = (tasks.progress.clone(), tasks.conditions.clone());
         let predicate = Arc::new(move |task: &TaskSummary, now| {
             progress.scanned.fetch_add(1, Ordering::Relaxed);
-            predicate(task, now)
+            conditions.matches(task) && predicate(task, now)
         });
         Ok(Self {
             tasks,
@@ -199,6 +199,7 @@ impl<'a> Scan<'a> {
             queue: queue.clone(),
             status,
             predicate: self.predicate.clone(),
+            group: self.tasks.filter.group.clone(),
             order: if status.is_terminal() { self.finished_order } else { self.tasks.order },
             after: self.within.clone(),
             limit,

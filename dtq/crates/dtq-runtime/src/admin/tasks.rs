@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use dtq_core::internal::times::TimeBound;
-use dtq_core::store::{ListOrder, MAX_SCAN, StoreError};
+use dtq_core::store::{ListOrder, MAX_SCAN, StoreError, TaskSearch};
 use dtq_core::types::{ErrorKind, NameError, QueueName, Status, TaskSummary};
 
 use super::bulk::{Action, BulkAction, BulkError, BulkReport};
-use super::changes::TaskChanges;
 use super::error_groups::{ErrorGroup, ErrorGroups};
 use super::filter::TaskFilter;
 use super::requeue_guard::RequeueGuard;
 use super::scan::{Progress, Scan, TaskPage};
-use crate::client::{Client, Queue};
+use crate::client::action_call::{Place, Targets};
+use crate::client::changes::TaskChanges;
+use crate::client::{ActionCall, Client, Queue};
 
 /// The tasks that match a [`TaskFilter`]. Start with [`Client::tasks`], [`Queue::tasks`] or [`Queue::dead_letters`].
 ///
@@ -27,7 +28,8 @@ use crate::client::{Client, Queue};
 /// # Ok(()) }
 /// ```
 ///
-/// A listing is ordered by status, and within a status by queue.
+/// A listing is ordered by status, and within a status by queue. For the order of enqueueing and typed arguments, use a
+/// [`TaskList`](crate::TaskList).
 ///
 /// # Bulk actions
 ///
@@ -38,6 +40,8 @@ use crate::client::{Client, Queue};
 pub struct Tasks {
     pub(super) client: Client,
     pub(super) filter: TaskFilter,
+    /// What a [`TaskList`](super::TaskList) demands in addition.
+    pub(super) conditions: TaskSearch,
     pub(super) order: ListOrder,
     /// An invalid queue name, which the first call to the store reports.
     pub(super) invalid_queue: Option<NameError>,
@@ -54,6 +58,7 @@ impl Client {
         Tasks {
             client: self.clone(),
             filter: TaskFilter::default(),
+            conditions: TaskSearch::default(),
             order: ListOrder::OldestFirst,
             invalid_queue: None,
             progress: Arc::default(),
@@ -263,8 +268,11 @@ impl Tasks {
     /// # Errors
     /// Returns [`BulkError::InvalidStatus`] if the action does not apply to the selection, or [`BulkError::Store`] if
     /// the store fails. Batches that finished before the error stay applied.
-    pub async fn cancel(&self, reason: impl Into<String>) -> Result<BulkReport, BulkError> {
-        self.apply(Action::Cancel, reason.into()).await
+    pub fn cancel(&self, reason: impl Into<String>) -> ActionCall<Result<BulkReport, BulkError>> {
+        let tasks = self.clone();
+        ActionCall::new(self.targets(), None, reason.into(), |reason| async move {
+            tasks.apply(Action::Cancel, reason).await
+        })
     }
 
     /// Cancels the tasks like [`Tasks::cancel`], and deletes them, which frees their space and their keys. Without a status,
@@ -298,8 +306,24 @@ impl Tasks {
     /// Returns [`BulkError::InvalidChanges`] if no option is set or one is out of range, [`BulkError::InvalidStatus`] if the
     /// action does not apply to the selection, or [`BulkError::Store`] if the store fails. Batches that finished before the
     /// error stay applied.
-    pub async fn change(&self, changes: TaskChanges, reason: impl Into<String>) -> Result<BulkReport, BulkError> {
-        self.apply(Action::Change(changes.check(&self.client)?), reason.into()).await
+    pub fn change(&self, changes: TaskChanges, reason: impl Into<String>) -> ActionCall<Result<BulkReport, BulkError>> {
+        let tasks = self.clone();
+        ActionCall::new(self.targets(), Some(changes), reason.into(), |reason| async move {
+            tasks.apply(Action::Change(changes.check(&tasks.client)?), reason).await
+        })
+    }
+
+    fn targets(&self) -> Targets {
+        let mut rest = self.filter.clone();
+        let queue = rest.queue.pop();
+        let statuses = std::mem::take(&mut rest.status);
+        let search =
+            TaskSearch { names: Vec::from_iter(rest.task.take()), group: rest.group.take(), key: None, statuses };
+        let is_complete = queue.is_some() && self.invalid_queue.is_none() && rest == TaskFilter::default();
+        Targets {
+            place: Place { client: Some(self.client.clone()), queue: queue.unwrap_or_default().to_string() },
+            selection: if is_complete { search.to_selection() } else { None },
+        }
     }
 
     /// Confirms effects for [`Tasks::requeue`], like [`Requeue::confirm`](super::Requeue::confirm). Tasks with other effects are

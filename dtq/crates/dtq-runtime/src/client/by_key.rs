@@ -7,9 +7,10 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use dtq_core::internal::poll_or_keep;
-use dtq_core::store::StoreError;
+use dtq_core::store::{Selection, StoreError};
 
-use super::{Client, Handle, current};
+use super::action_call::{Place, Targets};
+use super::{Client, Handle};
 use crate::task::definition::{Task, TaskDef};
 
 /// A lookup in flight. It is not generic over the task, so that it is compiled once.
@@ -45,8 +46,7 @@ pub struct KeyLookup<T: Task> {
 pub(crate) struct KeyQuery {
     pub(crate) def: &'static TaskDef,
     pub(crate) key: String,
-    pub(crate) queue: String,
-    pub(crate) client: Option<Client>,
+    pub(crate) place: Place,
     /// True if an equal idempotency key does not count.
     is_unique: bool,
 }
@@ -57,8 +57,7 @@ impl<T: Task> KeyLookup<T> {
         let query = KeyQuery {
             def: const { &T::DEF },
             key: key.into(),
-            queue: T::DEF.queue.to_owned(),
-            client: None,
+            place: Place::in_queue(T::DEF.queue),
             is_unique: false,
         };
         Self { query, lookup: None, task: PhantomData }
@@ -74,13 +73,13 @@ impl<T: Task> KeyLookup<T> {
 
     /// Searches this queue instead of the task's own.
     pub fn queue(mut self, name: impl Into<String>) -> Self {
-        self.query.queue = name.into();
+        self.query.place.queue = name.into();
         self
     }
 
     /// Uses this client instead of the current one.
     pub fn on(mut self, client: &Client) -> Self {
-        self.query.client = Some(client.clone());
+        self.query.place.client = Some(client.clone());
         self
     }
 
@@ -95,11 +94,19 @@ impl KeyQuery {
         format!("`{}` with the key {:?}", self.def.name, self.key)
     }
 
+    pub(crate) fn targets(&self) -> Targets {
+        let names = self.def.names().map(str::to_owned).collect();
+        Targets {
+            place: self.place.clone(),
+            selection: Some(Selection::Key { names, key: self.key.clone(), is_unique: self.is_unique }),
+        }
+    }
+
     /// Returns the tasks with the key, newest first.
     pub(crate) fn start(self) -> Lookup {
         Box::pin(async move {
-            let client = self.client.map_or_else(|| current::get(false), Ok)?;
-            let mut found = client.store().find_by_key(client.queue(self.queue).name()?, &self.key).await?;
+            let (client, queue) = self.place.resolve()?;
+            let mut found = client.store().find_by_key(&queue, &self.key).await?;
             let idempotent = self.def.names().find_map(|name| found.idempotent.remove(name));
             let unique = self.def.names().filter_map(|name| found.unique.remove(name)).max_by_key(Vec::len);
             let ids = match idempotent {

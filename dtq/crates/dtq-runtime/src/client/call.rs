@@ -116,13 +116,25 @@ impl Options {
         poll_or_keep(request, in_flight, cx)
     }
 
+    /// Returns the client of calls, and their complete and checked tasks.
+    fn prepared(&self, calls: OneOrMany<'_>) -> Result<(Client, Vec<NewTask>), EnqueueError> {
+        let client = self.client()?;
+        let tasks = self.encode(&client.encoder, calls, Route::Direct)?;
+        Ok((client, tasks))
+    }
+
+    fn encode(&self, encoder: &Encoder, calls: OneOrMany<'_>, route: Route) -> Result<Vec<NewTask>, EnqueueError> {
+        let mut tasks = encoder.with_secrets(|| self.tasks_of(calls, encoder.limits.max_payload))?;
+        encoder.prepare(&mut tasks)?;
+        stamp(&mut tasks, route);
+        Ok(tasks)
+    }
+
     /// Returns the complete and checked tasks of calls. Opens no store.
     fn for_outbox(&self, calls: OneOrMany<'_>) -> Result<Vec<NewTask>, EnqueueError> {
         let encoder = Encoder::of(self.client.as_ref());
         let encoder = encoder.map_err(|detail| EnqueueError::Unencodable { task: self.def.name.to_owned(), detail })?;
-        let mut tasks = encoder.with_secrets(|| self.tasks_of(calls, encoder.limits.max_payload))?;
-        encoder.prepare(&mut tasks)?;
-        stamp(&mut tasks, Route::Outbox);
+        let tasks = self.encode(&encoder, calls, Route::Outbox)?;
         if let Some(flag) = &encoder.needs_relay {
             flag.store(true, Ordering::Relaxed);
         }
@@ -378,8 +390,8 @@ impl<T: Task> Call<T> {
         self.options.for_outbox(OneOrMany::One(&self.args))
     }
 
-    pub(crate) fn named_client(&self) -> Option<&Client> {
-        self.options.client.as_ref()
+    pub(crate) fn prepared(&self) -> Result<(Client, Vec<NewTask>), EnqueueError> {
+        self.options.prepared(OneOrMany::One(&self.args))
     }
 
     pub(crate) fn has_overrides(&self) -> bool {
@@ -475,8 +487,8 @@ impl<T: Task> CallMany<T> {
         self.options.for_outbox(OneOrMany::Many(&self.calls))
     }
 
-    pub(crate) fn named_client(&self) -> Option<&Client> {
-        self.options.client.as_ref()
+    pub(crate) fn prepared(&self) -> Result<(Client, Vec<NewTask>), EnqueueError> {
+        self.options.prepared(OneOrMany::Many(&self.calls))
     }
 
     pub(crate) fn len(&self) -> usize {

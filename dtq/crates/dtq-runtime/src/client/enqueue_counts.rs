@@ -39,9 +39,9 @@ impl Counters {
     }
 }
 
-/// Counts a task that a relay has created.
-pub(crate) fn count_relayed(task: &NewTask) {
-    counter(task).fetch_add(1, Ordering::Relaxed);
+/// Counts tasks like this one, from a relay or from a transaction that may yet be rolled back.
+pub(crate) fn add(task: &NewTask, count: usize) {
+    counter(task).fetch_add(count as u64, Ordering::Relaxed);
 }
 
 fn counter(task: &NewTask) -> Arc<AtomicU64> {

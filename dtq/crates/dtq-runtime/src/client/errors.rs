@@ -129,7 +129,8 @@ pub enum EnqueueError {
         /// The store's error. It is part of this error's text, so it is not its `source` as well.
         cause: StoreError,
     },
-    /// The application's database did not accept the rows of [`Call::in_transaction`](super::Call::in_transaction).
+    /// [`Call::in_transaction`](super::Call::in_transaction) or [`Call::via_outbox`](super::Call::via_outbox) failed in the
+    /// application's database.
     #[error(transparent)]
     Database(#[from] DatabaseError),
 }

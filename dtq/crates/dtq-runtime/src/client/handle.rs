@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::{Client, ResultError};
+use super::{ActionCall, Client, ResultError};
 
 /// A handle to an enqueued task whose result type is `T`.
 ///
@@ -57,7 +57,7 @@ pub struct Handle<T> {
 }
 
 impl<T> Handle<T> {
-    pub(super) fn new(client: Client, id: TaskId, created: bool) -> Self {
+    pub(crate) fn new(client: Client, id: TaskId, created: bool) -> Self {
         Self { client, id, created, other_arguments: false, result: PhantomData }
     }
 
@@ -70,7 +70,7 @@ impl<T> Handle<T> {
     }
 
     /// Changes the result type.
-    pub(super) fn of<U>(self) -> Handle<U> {
+    pub(crate) fn of<U>(self) -> Handle<U> {
         let Self { client, id, created, other_arguments, .. } = self;
         Handle { client, id, created, other_arguments, result: PhantomData }
     }
@@ -82,7 +82,8 @@ impl<T> Handle<T> {
 
     /// Returns true if the call found an existing task with the same key instead of creating one.
     ///
-    /// That task may have finished. This is also true for a handle from [`Client::handle`] or a `by_key` lookup.
+    /// That task may have finished. This is also true for a handle from [`Client::handle`] or a `by_key` lookup. A call in a
+    /// transaction finds that task only at its commit, so use [`Handle::merged_into`] for it.
     pub fn is_duplicate(&self) -> bool {
         !self.created
     }
@@ -100,6 +101,15 @@ impl<T> Handle<T> {
     /// Returns a [`StoreError`] if the store fails.
     pub async fn record(&self) -> Result<Option<Record>, StoreError> {
         self.client.get(&self.id).await
+    }
+
+    /// Returns the id of the task that has absorbed a [call in a transaction](crate::Call::in_transaction), because it had the same
+    /// key. All other methods then apply to that task. Returns `None` if the call has created a task, or has not committed.
+    ///
+    /// # Errors
+    /// Returns a [`StoreError`] if the store fails.
+    pub async fn merged_into(&self) -> Result<Option<TaskId>, StoreError> {
+        Ok(self.record().await?.map(|record| record.id).filter(|id| *id != self.id))
     }
 
     /// Returns the task's status, or `None` if the task has finished and its retention has ended.
@@ -122,8 +132,8 @@ impl<T> Handle<T> {
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
-    pub async fn cancel(&self, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
-        self.client.cancel(&self.id, reason).await
+    pub fn cancel(&self, reason: impl Into<String>) -> ActionCall<Result<ActionOutcome, StoreError>> {
+        self.client.cancel(&self.id, reason)
     }
 
     pub(crate) fn client(&self) -> &Client {
@@ -206,6 +216,8 @@ impl Handle<()> {
                 status = Some(record.status);
             }
             match record {
+                // The events of a merged call have the id of its task.
+                Some(Ok(Some(record))) if record.id != self.id => return Ok(ControlFlow::Continue(record.id)),
                 Some(Ok(Some(record))) if record.status.is_terminal() => {
                     return match record.superseded_by() {
                         Some(successor) => Ok(ControlFlow::Continue(successor)),

@@ -1,10 +1,12 @@
 //! The client: enqueues tasks, reads and cancels them, and manages queues. It uses the store only through the [`Store`]
 //! trait.
 
+pub(crate) mod action_call;
 mod actor;
 mod batching;
 mod by_key;
 mod call;
+pub(crate) mod changes;
 mod completion;
 mod current;
 mod defaults;
@@ -31,6 +33,8 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+pub use action_call::ActionCall;
+use action_call::Targets;
 use batching::Batcher;
 pub use by_key::KeyLookup;
 pub(crate) use by_key::KeyQuery;
@@ -115,8 +119,6 @@ struct Inner {
     watch: CompletionWatcher,
     /// Callback for the store's reply to each enqueued task.
     recorder: Option<Recorder>,
-    /// The quoted schema of the built-in outbox. A test may set it later.
-    outbox_schema: OnceLock<String>,
     /// The URL from which the client was created. It may contain a password.
     url: OnceLock<String>,
 }
@@ -175,11 +177,6 @@ impl Client {
         Self::opened(url, connect::redis(url, options)?)
     }
 
-    /// Returns the client whose settings apply to a call in a database transaction, unless it would have to be created.
-    pub(crate) fn existing() -> Result<Option<Self>, StoreError> {
-        current::for_encoding()
-    }
-
     fn opened(url: &str, store: Arc<dyn Store>) -> Result<Self, StoreError> {
         let key_ring = KeyRing::from_env().map_err(StoreError::InvalidKeyRing)?;
         let client = Self::with_store(store).with_key_ring(key_ring);
@@ -230,8 +227,8 @@ impl Client {
         self.encoder.with_secrets(function)
     }
 
-    /// Creates the client of a test. It invokes a callback for each enqueued task, and sets a flag for each call in a
-    /// transaction.
+    /// Creates the client of a test. It invokes a callback for each enqueued task, and sets a flag for each call through
+    /// an outbox.
     #[cfg(feature = "sqlite")]
     pub(crate) fn recorded(
         store: Arc<dyn Store>,
@@ -244,16 +241,11 @@ impl Client {
         client
     }
 
-    pub(crate) fn outbox_schema(&self) -> &OnceLock<String> {
-        &self.inner.outbox_schema
-    }
-
     fn new(store: Arc<dyn Store>, recorder: Option<Recorder>) -> Self {
-        let outbox_schema = store.built_in_outbox().map_or_else(OnceLock::new, |outbox| outbox.schema().into());
         let batcher = Batcher::new(store.clone());
         let watch = CompletionWatcher::new(store.clone());
         Self {
-            inner: Arc::new(Inner { store, batcher, watch, recorder, outbox_schema, url: OnceLock::new() }),
+            inner: Arc::new(Inner { store, batcher, watch, recorder, url: OnceLock::new() }),
             actor: actor::default(),
             handler: None,
             encoder: Encoder::new(KeyRing::empty()),
@@ -446,7 +438,8 @@ impl Client {
         Ok(replies::into_results(self, replies, names.as_ref()))
     }
 
-    /// Returns the record of a task, or `None` if the task never existed or its retention has ended.
+    /// Returns the record of a task, or `None` if the task never existed or its retention has ended. For the id of a
+    /// [merged call](Handle::merged_into), it returns the record of the task that has absorbed it.
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
@@ -485,8 +478,11 @@ impl Client {
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
-    pub async fn cancel(&self, id: &TaskId, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
-        ActionRequest::cancel(id, false, self.actor(reason)).send_one(&*self.inner.store).await
+    pub fn cancel(&self, id: &TaskId, reason: impl Into<String>) -> ActionCall<Result<ActionOutcome, StoreError>> {
+        let (client, id) = (self.clone(), id.clone());
+        ActionCall::new(Targets::of_id(self, &id), None, reason.into(), |reason| async move {
+            ActionRequest::cancel(&id, false, client.actor(reason)).send_one(&**client.store()).await
+        })
     }
 
     /// Returns a handle to the task with this id, whose result type is `T`. This does not contact the store.

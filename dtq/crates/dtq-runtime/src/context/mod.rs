@@ -1,5 +1,6 @@
 //! The context of an attempt: its number, deadline, cancellation, progress and checkpoints.
 
+pub(crate) mod completion;
 pub(crate) mod once;
 pub(crate) mod progress;
 pub(crate) mod shared_state;
@@ -9,12 +10,12 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
+use completion::Completion;
 use dtq_core::store::Store;
 use dtq_core::types::task_error::{ClassifiedError, IntoTaskError, TaskError};
 use dtq_core::types::{Delivery, Lease, Metadata, Priority, QueueName, TaskId, Timestamp};
 use once::{OnceFuture, OnceResults, OnceValue};
-use progress::{PendingReports, Reporting, SendResult};
+use progress::{Reporting, SendResult};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shared_state::States;
@@ -28,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 /// - identify the attempt: [`task_id`](Self::task_id), [`attempt`](Self::attempt), [`meta`](Self::meta);
 /// - stop in time: [`cancelled`](Self::cancelled), [`is_cancelled`](Self::is_cancelled), [`deadline`](Self::deadline);
 /// - report to clients and operators: [`progress`](Self::progress), [`log`](Self::log);
-/// - avoid repeating work in a retry: [`checkpoint`](Self::checkpoint), [`once`](Self::once).
+/// - avoid repeating work in a retry: [`checkpoint`](Self::checkpoint), [`once`](Self::once), [`complete_in`](Self::complete_in).
 ///
 /// A context is cheap to clone. To call a task function directly in a unit test, pass [`Context::detached`].
 ///
@@ -67,6 +68,8 @@ struct Inner {
     states: Arc<States>,
     once: OnceResults,
     reporting: Reporting,
+    /// `None` in a detached context.
+    completion: Option<Completion>,
     /// The end of the task's time to live.
     expires: Option<Instant>,
 }
@@ -84,8 +87,8 @@ impl Context {
         cancellation: CancellationToken,
         states: Arc<States>,
         store: Arc<dyn Store>,
-        pending_reports: Arc<PendingReports>,
-        checkpoint: Option<Bytes>,
+        reporting: Reporting,
+        completion: Completion,
     ) -> Self {
         // Both times are the store's, so this machine's clock does not matter.
         let left = delivery.expires_at.map(|end| end.since(delivery.claimed_at));
@@ -101,7 +104,8 @@ impl Context {
             cancellation,
             states,
             once: OnceResults { store: Some(store), keys: Mutex::default() },
-            reporting: Reporting::new(Some(pending_reports), checkpoint, delivery.metadata.clone()),
+            reporting,
+            completion: Some(completion),
             expires: left.and_then(|left| Instant::now().checked_add(left)),
         };
         Self { inner: Arc::new(inner) }
@@ -126,6 +130,7 @@ impl Context {
             states: Arc::default(),
             once: OnceResults { store: None, keys: Mutex::default() },
             reporting: Reporting::new(None, None, Metadata::new()),
+            completion: None,
             expires: None,
         };
         Self { inner: Arc::new(inner) }
@@ -345,6 +350,10 @@ impl Context {
         F: Future<Output = Result<T, E>> + Send + 'a,
     {
         Box::pin(self.inner.once.once(&self.inner.lease, key.into(), ttl, work))
+    }
+
+    pub(crate) fn completion(&self) -> Option<&Completion> {
+        self.inner.completion.as_ref()
     }
 
     pub(crate) fn lease(&self) -> &Lease {

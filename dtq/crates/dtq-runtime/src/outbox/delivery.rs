@@ -259,7 +259,7 @@ impl Answers<'_> {
     fn accept(&self, action: RowAction, outcome: RelayOutcome) -> Accepted {
         if let (RowAction::Enqueue(task), RelayOutcome::Enqueue(outcome)) = (&action, &outcome) {
             match outcome {
-                EnqueueOutcome::New(_) => enqueue_counts::count_relayed(task),
+                EnqueueOutcome::New(_) => enqueue_counts::add(task, 1),
                 EnqueueOutcome::Existing { id, other_arguments: true }
                 | EnqueueOutcome::Refused(Refusal::InProgress { id, other_arguments: true }) => {
                     tracing::warn!(task = task.task, existing = %id, "outbox row skipped: a task with different arguments has its key");

@@ -6,9 +6,9 @@ use std::time::Duration;
 use dtq_core::types::{DatabaseError, MAX_KEY_LEN};
 use futures_util::future::BoxFuture;
 
-use super::built_in::Tables;
-use super::drivers::{BlockingTransaction, Transaction};
 use crate::client::Client;
+use crate::database::drivers::{BlockingTransaction, Transaction};
+use crate::database::statement::{Connection, Statement, run, run_blocking};
 
 /// Longer retentions count as this one, which every database can add to the current time.
 const MAX_RETENTION: Duration = Duration::from_secs(1000 * 365 * 24 * 3600);
@@ -45,25 +45,18 @@ pub struct InboxKey {
     key: String,
     /// The name and the aliases of its task. A shared key has the empty name.
     scopes: BTreeSet<&'static str>,
-    /// Those of the client that was current when the key was created.
-    tables: Tables,
 }
 
 impl InboxKey {
     /// Creates a key that belongs to the running task function or subscriber, so that others can use the same text. It stays valid
     /// if the task is renamed with an alias.
     pub fn new(key: impl Into<String>) -> Self {
-        Self { key: key.into(), tables: Tables::of(None), scopes: Client::handler_names().collect() }
+        Self { key: key.into(), scopes: Client::handler_names().collect() }
     }
 
     /// Creates a key that all tasks share. It also works outside of a task.
     pub fn shared(key: impl Into<String>) -> Self {
-        Self { key: key.into(), tables: Tables::of(None), scopes: BTreeSet::from([""]) }
-    }
-
-    /// Returns true if a statement has inserted a row for each scope.
-    fn is_new(&self, inserted: u64) -> bool {
-        inserted == self.scopes.len() as u64
+        Self { key: key.into(), scopes: BTreeSet::from([""]) }
     }
 }
 
@@ -79,13 +72,14 @@ impl<T: AsRef<str>> From<T> for InboxKey {
 /// A task runs at least once. If its handler writes only when this function returns true, and in the same transaction,
 /// those writes happen exactly once. A concurrent attempt with the same key waits until that transaction ends.
 ///
-/// Build the key from the arguments, such as an order id, and not from the task's id: a task that is restored after a
+/// Build the key from an argument that no other call has, such as a payment id, and not from the task's id: a task that is restored after a
 /// failover has a new id. Each task function has its own keys, unless you pass [`InboxKey::shared`]. The key is
 /// remembered for at least `keep`, and then a relay deletes it.
 ///
 /// ```
 /// use std::time::Duration;
-/// use dtq::outbox::{self, InboxError, Transaction};
+/// use dtq::database::Transaction;
+/// use dtq::outbox::{self, InboxError};
 ///
 /// const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 ///
@@ -104,10 +98,7 @@ pub fn first_time<'a, M>(
     key: impl Into<InboxKey>,
     keep: Duration,
 ) -> BoxFuture<'a, Result<bool, InboxError>> {
-    let key = key.into();
-    let inserted =
-        parameter(&key, keep).map(|parameter| key.tables.execute(transaction, |sql| sql.insert_key, parameter));
-    Box::pin(async move { Ok(key.is_new(inserted?.await?)) })
+    run(transaction, |connection| insert_key(connection, key.into(), keep))
 }
 
 /// Like [`first_time`], for a synchronous driver.
@@ -119,11 +110,14 @@ pub fn first_time_blocking<M>(
     key: impl Into<InboxKey>,
     keep: Duration,
 ) -> Result<bool, InboxError> {
-    let key = key.into();
-    Ok(key.is_new(key.tables.execute_blocking(transaction, |sql| sql.insert_key, parameter(&key, keep)?)?))
+    run_blocking(transaction, |connection| insert_key(connection, key.into(), keep))
 }
 
-fn parameter(InboxKey { key, scopes, .. }: &InboxKey, keep: Duration) -> Result<String, InboxError> {
+fn insert_key(
+    connection: Connection,
+    InboxKey { key, scopes }: InboxKey,
+    keep: Duration,
+) -> Result<Statement<bool, InboxError>, InboxError> {
     if !(1..=MAX_KEY_LEN).contains(&key.len()) || key.contains('\0') {
         return Err(InboxError::InvalidKey);
     }
@@ -133,6 +127,10 @@ fn parameter(InboxKey { key, scopes, .. }: &InboxKey, keep: Duration) -> Result<
     if scopes.is_empty() {
         return Err(InboxError::NoTask);
     }
+    connection.require_transaction()?;
     let keys: Vec<_> = scopes.iter().map(|scope| format!("{scope}/{key}")).collect();
-    Ok(serde_json::json!([keys, keep.min(MAX_RETENTION).as_secs_f64()]).to_string())
+    let parameter = serde_json::json!([keys, keep.min(MAX_RETENTION).as_secs_f64()]).to_string();
+    Ok(Statement::new(connection.dialect.statements().insert_key, parameter, move |inserted| {
+        inserted.len() == keys.len()
+    }))
 }

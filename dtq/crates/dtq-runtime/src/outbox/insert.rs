@@ -5,10 +5,10 @@ use dtq_core::types::{DatabaseError, NewTask};
 use futures_util::future::BoxFuture;
 use serde::Serialize;
 
-use super::built_in::Tables;
-use super::drivers::{BlockingTransaction, Transaction};
 use super::row_format::{self, Columns};
-use crate::client::{Call, CallGuard, CallMany, Client, EnqueueError};
+use crate::client::{Call, CallMany, EnqueueError};
+use crate::database::drivers::{BlockingTransaction, Transaction};
+use crate::database::statement::{Connection, Statement, run, run_blocking};
 use crate::task::definition::Task;
 use crate::workflow::{SignalCall, SignalError};
 
@@ -25,19 +25,16 @@ impl<T: Task> Call<T> {
     /// # Errors
     /// Returns [`EnqueueError::Database`] if the connection is not in a transaction, or if the statement fails.
     /// If the call is invalid, no statement is run.
-    pub fn in_transaction<'a, M>(
-        self,
-        transaction: impl Transaction<M> + 'a,
-    ) -> BoxFuture<'a, Result<(), EnqueueError>> {
-        insert(transaction, self.named_client(), task_rows(self.for_outbox()))
+    pub fn via_outbox<'a, M>(self, transaction: impl Transaction<M> + 'a) -> BoxFuture<'a, Result<(), EnqueueError>> {
+        run(transaction, |connection| insert(connection, &task_rows(self.for_outbox()?)?))
     }
 
-    /// Like [`Call::in_transaction`], for a synchronous driver.
+    /// Like [`Call::via_outbox`], for a synchronous driver.
     ///
     /// # Errors
-    /// See [`Call::in_transaction`].
-    pub fn in_transaction_blocking<M>(self, transaction: impl BlockingTransaction<M>) -> Result<(), EnqueueError> {
-        insert_blocking(transaction, self.named_client(), &task_rows(self.for_outbox())?)
+    /// See [`Call::via_outbox`].
+    pub fn via_outbox_blocking<M>(self, transaction: impl BlockingTransaction<M>) -> Result<(), EnqueueError> {
+        run_blocking(transaction, |connection| insert(connection, &task_rows(self.for_outbox()?)?))
     }
 }
 
@@ -45,20 +42,17 @@ impl<T: Task> CallMany<T> {
     /// Enqueues the tasks in order if and when a database transaction commits. One statement inserts all rows.
     ///
     /// # Errors
-    /// See [`Call::in_transaction`].
-    pub fn in_transaction<'a, M>(
-        self,
-        transaction: impl Transaction<M> + 'a,
-    ) -> BoxFuture<'a, Result<(), EnqueueError>> {
-        insert(transaction, self.named_client(), task_rows(self.for_outbox()))
+    /// See [`Call::via_outbox`].
+    pub fn via_outbox<'a, M>(self, transaction: impl Transaction<M> + 'a) -> BoxFuture<'a, Result<(), EnqueueError>> {
+        run(transaction, |connection| insert(connection, &task_rows(self.for_outbox()?)?))
     }
 
-    /// Like [`CallMany::in_transaction`], for a synchronous driver.
+    /// Like [`CallMany::via_outbox`], for a synchronous driver.
     ///
     /// # Errors
-    /// See [`Call::in_transaction`].
-    pub fn in_transaction_blocking<M>(self, transaction: impl BlockingTransaction<M>) -> Result<(), EnqueueError> {
-        insert_blocking(transaction, self.named_client(), &task_rows(self.for_outbox())?)
+    /// See [`Call::via_outbox`].
+    pub fn via_outbox_blocking<M>(self, transaction: impl BlockingTransaction<M>) -> Result<(), EnqueueError> {
+        run_blocking(transaction, |connection| insert(connection, &task_rows(self.for_outbox()?)?))
     }
 }
 
@@ -72,19 +66,16 @@ impl<T: Serialize> SignalCall<T> {
     /// # Errors
     /// Returns [`SignalError::Invalid`] before any statement is run, or [`SignalError::Database`] if the statement
     /// fails.
-    pub fn in_transaction<'a, M>(
-        self,
-        transaction: impl Transaction<M> + 'a,
-    ) -> BoxFuture<'a, Result<(), SignalError>> {
-        insert(transaction, self.named_client(), self.rows())
+    pub fn via_outbox<'a, M>(self, transaction: impl Transaction<M> + 'a) -> BoxFuture<'a, Result<(), SignalError>> {
+        run(transaction, |connection| insert(connection, &self.rows()?))
     }
 
-    /// Like [`SignalCall::in_transaction`], for a synchronous driver.
+    /// Like [`SignalCall::via_outbox`], for a synchronous driver.
     ///
     /// # Errors
-    /// See [`SignalCall::in_transaction`].
-    pub fn in_transaction_blocking<M>(self, transaction: impl BlockingTransaction<M>) -> Result<(), SignalError> {
-        insert_blocking(transaction, self.named_client(), &self.rows()?)
+    /// See [`SignalCall::via_outbox`].
+    pub fn via_outbox_blocking<M>(self, transaction: impl BlockingTransaction<M>) -> Result<(), SignalError> {
+        run_blocking(transaction, |connection| insert(connection, &self.rows()?))
     }
 
     fn rows(&self) -> Result<Vec<Columns>, SignalError> {
@@ -92,32 +83,11 @@ impl<T: Serialize> SignalCall<T> {
     }
 }
 
-fn task_rows(tasks: Result<Vec<NewTask>, EnqueueError>) -> Result<Vec<Columns>, EnqueueError> {
-    tasks?.into_iter().map(row_format::write_task).collect()
+fn task_rows(tasks: Vec<NewTask>) -> Result<Vec<Columns>, EnqueueError> {
+    tasks.into_iter().map(row_format::write_task).collect()
 }
 
-// This is not an `async fn`, whose lifetimes would keep the futures of some callers from being `Send`.
-fn insert<'a, M, E: From<DatabaseError> + Send + 'a>(
-    transaction: impl Transaction<M> + 'a,
-    client: Option<&Client>,
-    rows: Result<Vec<Columns>, E>,
-) -> BoxFuture<'a, Result<(), E>> {
-    if CallGuard::intercept() {
-        return Box::pin(std::future::pending());
-    }
-    let inserted = rows.map(|rows| Tables::of(client).execute(transaction, |sql| sql.insert, json(&rows)));
-    Box::pin(async { inserted?.await.map(drop).map_err(E::from) })
-}
-
-fn insert_blocking<M, E: From<DatabaseError>>(
-    transaction: impl BlockingTransaction<M>,
-    client: Option<&Client>,
-    rows: &[Columns],
-) -> Result<(), E> {
-    if CallGuard::intercept() {
-        return Err(
-            DatabaseError::new("a workflow must not write to a database: move this call into a step".into()).into()
-        );
-    }
-    Tables::of(client).execute_blocking(transaction, |sql| sql.insert, json(&rows)).map(drop).map_err(E::from)
+fn insert<E: From<DatabaseError>>(connection: Connection, rows: &[Columns]) -> Result<Statement<(), E>, E> {
+    connection.require_transaction()?;
+    Ok(Statement::new(connection.dialect.statements().insert, json(&rows), drop))
 }

@@ -1,11 +1,11 @@
 //! Enqueues tasks inside a transaction of the application's database, with the transactional outbox pattern.
 //!
-//! [`Call::in_transaction`](crate::Call::in_transaction) inserts a row into the *outbox*, the `dtq_outbox` table in
+//! [`Call::via_outbox`](crate::Call::via_outbox) inserts a row into the *outbox*, the `dtq_outbox` table in
 //! your Postgres or SQLite database. A [`Relay`] in the workers enqueues the committed rows. So a commit creates
 //! exactly one task, and a rollback creates none. In the other direction, [`first_time`] lets a handler apply its
 //! database writes only once.
 //!
-//! If the store is your Postgres database, it has these tables and each worker relays them, so you need only step 2. Otherwise:
+//! If the store is your Postgres database, you need none of this: see [`database`](crate::database). Otherwise:
 //!
 //! 1. Create the tables with your own migration. `dtq outbox schema postgres` and [`Dialect::schema`] have the
 //!    statements.
@@ -13,7 +13,7 @@
 //! 3. Give the worker a small connection pool of its own, with [`App::outbox`](crate::App::outbox).
 //!
 //! ```
-//! use dtq::outbox::Transaction;
+//! use dtq::database::Transaction;
 //! use dtq::prelude::*;
 //!
 //! #[dtq::task]
@@ -21,7 +21,7 @@
 //!
 //! /// With sqlx, the type of `tx` is `&mut sqlx::Transaction<'_, Postgres>`.
 //! async fn after_insert<M>(tx: impl Transaction<M>, user: u64) -> Result<(), EnqueueError> {
-//!     welcome::enqueue(user).in_transaction(tx).await
+//!     welcome::enqueue(user).via_outbox(tx).await
 //! }
 //! ```
 //!
@@ -29,12 +29,10 @@
 //! a relay, committed rows wait in the table. An idle relay polls every 100 ms by default, and the task then runs at
 //! least once, like any other.
 //!
-//! The "Database transactions" chapter of the dtq book has a complete program, and explains how to write outbox rows
+//! The "The outbox" chapter of the dtq book has a complete program, and explains how to write outbox rows
 //! from other languages.
 
 // In the application's transaction.
-mod built_in;
-pub(crate) mod drivers;
 mod inbox;
 mod insert;
 mod row_format;
@@ -55,9 +53,9 @@ mod table;
 mod test_relay;
 mod waiting_rows;
 
-pub use drivers::{BlockingTransaction, Database, DatabaseFuture, Transaction};
+pub use crate::database::drivers::Database;
 pub use dtq_core::store::outbox_sql::Dialect;
-pub use dtq_core::types::outbox::{Backlog, DatabaseError, DatabaseProblem, RelayInfo};
+pub use dtq_core::types::outbox::{Backlog, DatabaseProblem, RelayInfo};
 pub use inbox::{InboxError, InboxKey, first_time, first_time_blocking};
 pub(crate) use ownership::find_other_owner;
 pub use relay::Relay;

@@ -12,7 +12,6 @@ use dtq_core::types::{DatabaseError, DatabaseProblem, NonExhaustive};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::Dialect;
 use super::status::{Activity, RETRY_PAUSE, Status};
 use super::table::{Outbox, Owner};
 
@@ -62,18 +61,6 @@ pub(super) async fn keep_checking(outbox: &Outbox, store: &dyn Store, status: &S
 
 /// `own_id`: the id that the store had at an earlier check.
 async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Result<Ownership, DatabaseError> {
-    if outbox.is_built_in {
-        return Ok(Ownership::Own(String::new()));
-    }
-    if outbox.dialect() == Dialect::Postgres && store.built_in_outbox().is_some() {
-        return Ok(Ownership::Foreign(DatabaseProblem {
-            message: "transactions use the outbox that the Postgres store has built in, but this program relays another one".to_owned(),
-            remedy: "to keep your own `dtq_outbox` and `dtq_inbox` tables, add separate_outbox=true to the store's URL in every \
-                     program; if you have no such tables, remove `app.outbox(..)`".to_owned(),
-            _non_exhaustive: NonExhaustive,
-        }));
-    }
-
     let location = location(store);
     let owner = outbox.owner().await?;
     let local_owner = owner.as_ref().filter(|owner| owner.location == location && is_local(store));
@@ -92,10 +79,6 @@ async fn check(outbox: &Outbox, store: &dyn Store, own_id: Option<&str>) -> Resu
         None => outbox.claim(&own).await?,
     };
     if owner.store == own.store || own_id == Some(&owner.store) {
-        let must_record = own_id.is_none() && outbox.dialect() == Dialect::Postgres;
-        if must_record && !matches!(timeout(TIMEOUT, store.record_postgres_outbox()).await, Ok(Ok(()))) {
-            return Ok(Ownership::Unknown);
-        }
         return Ok(Ownership::Own(owner.store));
     }
     Ok(Ownership::Foreign(DatabaseProblem {

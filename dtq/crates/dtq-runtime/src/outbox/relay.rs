@@ -6,8 +6,7 @@
 //! 1. Read a batch of due rows.
 //! 2. Send the rows of each queue in order. The store writes a receipt with each, and ignores rows that have one.
 //! 3. Delete the rows whose receipt is a minute old, and make the others due by then. So each row is sent twice, and
-//!    the second delivery restores a write that the store has lost in a failover. The rows of a built-in outbox are deleted at
-//!    once, because a failover that loses the write also loses the deletion.
+//!    the second delivery restores a write that the store has lost in a failover.
 //! 4. Release the receipts of the deleted rows.
 
 use std::collections::{BTreeMap, HashSet};
@@ -25,13 +24,13 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::delivery::{Answered, Failing};
-use super::drivers::Database;
 use super::in_flight::InFlight;
 use super::locked_rows::LockedRows;
 use super::ownership;
 use super::status::{Activity, RETRY_PAUSE, Status};
 use super::table::{Batch, Omit, Outbox, Postponement, RowState};
 use crate::client::Client;
+use crate::database::drivers::Database;
 use crate::environment::worker_config::DEFAULT_OUTBOX_POLL;
 use crate::registry::{Registry, RegistryError};
 use crate::workflow::relay_progress::RelayProgress;
@@ -51,10 +50,6 @@ const EXPIRED_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The pause after a slow read is ten times its duration, up to this limit.
 const MAX_SLOW_PAUSE: Duration = Duration::from_secs(5);
-
-/// Many programs never use their built-in outbox. It is read at this interval unless it has had rows within [`BUSY_TIME`].
-const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-const BUSY_TIME: Duration = Duration::from_secs(600);
 
 /// How long a stopping relay waits for its last round, and then for the store.
 const STOP_TIMEOUT: Duration = Duration::from_millis(900);
@@ -157,13 +152,12 @@ struct Rounds<'a> {
     in_flight: InFlight,
     locked: LockedRows,
     releases: JoinSet<()>,
-    had_rows_at: Option<Instant>,
 }
 
 impl<'a> Rounds<'a> {
     fn new(relay: &'a Relay, status: &'a Status) -> Self {
         let in_flight = InFlight::new(relay.outbox.clone(), relay.client.clone(), relay.registry.clone());
-        Self { relay, status, in_flight, locked: LockedRows::default(), releases: JoinSet::new(), had_rows_at: None }
+        Self { relay, status, in_flight, locked: LockedRows::default(), releases: JoinSet::new() }
     }
 
     async fn run(mut self, mut is_owner: watch::Receiver<bool>, stopping: &CancellationToken) {
@@ -174,14 +168,6 @@ impl<'a> Rounds<'a> {
             // The jitter keeps relays from reading the same rows at the same time.
             let jitter = 0.75 + fastrand::f64() / 4.0;
             stopping.run_until_cancelled(timeout(pause.mul_f64(jitter), self.in_flight.one_ends())).await;
-            if self.relay.outbox.is_built_in && self.had_rows_at.is_none_or(|at| at.elapsed() > BUSY_TIME) {
-                stopping
-                    .run_until_cancelled(timeout(
-                        IDLE_INTERVAL.saturating_sub(pause),
-                        self.relay.progress.wanted.notified(),
-                    ))
-                    .await;
-            }
         }
         self.releases.join_all().await;
     }
@@ -200,7 +186,6 @@ impl<'a> Rounds<'a> {
         let Batch { rows, is_full } = outbox.read_due(&omit, client.limits().max_payload).await?;
         let read_time = read_at.elapsed();
         self.status.record_read(read_time);
-        self.had_rows_at = rows.first().map(|_| read_at).or(self.had_rows_at);
 
         // New rows are read first, the oldest before the others.
         let left_behind = rows
@@ -231,8 +216,7 @@ impl<'a> Rounds<'a> {
         let mut confirmed = Vec::new();
         let retry_interval = retry_interval(self.status.failing_rows());
         for one in answered {
-            let is_final = one.result.is_ok() && self.relay.outbox.is_built_in;
-            match postponement(one, retry_interval).filter(|_| !is_final) {
+            match postponement(one, retry_interval) {
                 Some(postponement) => drop(postponed.insert(one.row.token.as_str(), postponement)),
                 None => confirmed.push(one.row.token.as_str()),
             }

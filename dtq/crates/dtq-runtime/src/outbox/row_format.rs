@@ -159,9 +159,12 @@ pub(super) fn write_signal(EncodedSignal { recipient, name, value }: EncodedSign
     let (queue, resolved) = match recipient {
         Recipient::Id(_, id) => (id.queue().clone(), Resolved::SignalById(id)),
         Recipient::Key(query) if (1..=MAX_KEY_LEN).contains(&query.key.len()) => {
-            let queue = QueueName::new(&query.queue).map_err(|error| invalid(error.to_string()))?;
+            let queue = QueueName::new(&query.place.queue).map_err(|error| invalid(error.to_string()))?;
             let names = query.def.names().map(str::to_owned).collect();
             (queue, Resolved::SignalByKey { names, key: query.key })
+        }
+        Recipient::Each(..) => {
+            return Err(invalid("an outbox row names one workflow: signal each by its id or its key".into()));
         }
         Recipient::Key(_) => return Err(invalid(format!("a workflow key must be 1 to {MAX_KEY_LEN} bytes long"))),
     };

@@ -14,10 +14,8 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::built_in::StorePool;
 use super::clocks::Reading;
-use super::drivers::{Database, DatabaseFuture};
-use crate::client::Client;
+use crate::database::drivers::{Database, DatabaseFuture};
 
 /// The bytes that a row may have in addition to the largest payload.
 const MAX_OVERHEAD: usize = 64 << 10;
@@ -36,8 +34,6 @@ const EXPIRY_BATCH: usize = 1000;
 #[doc(hidden)]
 pub struct Outbox {
     database: Arc<dyn Database<()>>,
-    /// True if they are in the schema of the store, which therefore owns them, and cannot lose a write without them.
-    pub(super) is_built_in: bool,
 }
 
 /// A database without its marker type.
@@ -137,12 +133,7 @@ pub(super) enum Postponement {
 
 impl Outbox {
     pub(crate) fn new<M: 'static>(database: impl Database<M>) -> Self {
-        Self { database: Arc::new(Unmarked(database, PhantomData)), is_built_in: false }
-    }
-
-    /// Returns the outbox that a client's store has built in.
-    pub fn built_in(client: &Client) -> Option<Self> {
-        Some(Self { database: Arc::new(StorePool(client.store().built_in_outbox()?)), is_built_in: true })
+        Self { database: Arc::new(Unmarked(database, PhantomData)) }
     }
 
     pub(super) fn dialect(&self) -> Dialect {

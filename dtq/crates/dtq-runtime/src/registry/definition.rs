@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dtq_core::internal::boxed;
 use dtq_core::store::StoreError;
-use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy, UniqueMode};
+use dtq_core::types::{Backoff, FailureHandler, OnDeadLetter, Policy, UniqueMode, millis};
 use futures_util::future::BoxFuture;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,9 @@ pub struct Definition {
     pub(crate) backoff: Option<String>,
     /// A template over the arguments, such as `order-{order}`.
     pub(crate) idempotency_key: Option<String>,
+    /// How long that key is remembered.
+    #[serde(default)]
+    idempotency_keep_ms: u64,
     /// The template of the unique key; `{..}` stands for all arguments.
     pub(crate) unique: Option<String>,
     /// How calls with that key are combined: `latest`, `until_finished`, or an object with `debounce` or `period_ms`.
@@ -52,6 +55,9 @@ pub struct Definition {
     pub(crate) batch: bool,
     pub(crate) arguments: Vec<String>,
     pub(crate) argument_aliases: Vec<String>,
+    #[serde(default)]
+    #[cfg_attr(feature = "web", schema(inline))]
+    argument_types: Vec<ArgumentDefinition>,
     /// The arguments that are secrets. Only a program with the task function can encode them.
     pub(crate) secret_arguments: Vec<String>,
     pub(crate) schedule: Option<String>,
@@ -65,6 +71,17 @@ pub struct Definition {
     /// True if neither this program nor a worker defines the task. It then has default options.
     #[serde(skip)]
     pub is_unknown: bool,
+}
+
+/// What the SQL interface of Postgres checks an argument against.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "web", derive(utoipa::ToSchema))]
+struct ArgumentDefinition {
+    /// Its name, and then its aliases.
+    names: Vec<String>,
+    /// Its Rust type, as it is written.
+    r#type: String,
+    has_default: bool,
 }
 
 impl Definition {
@@ -117,6 +134,7 @@ impl Definition {
             has_limits: def.defaults().has_limits,
             backoff: backoff(def),
             idempotency_key: def.idempotency_key.map(str::to_owned),
+            idempotency_keep_ms: millis(def.idempotency_keep),
             unique: def.unique.map(str::to_owned),
             unique_mode: def.unique_mode,
             group: def.group.map(str::to_owned),
@@ -126,6 +144,15 @@ impl Definition {
             batch: def.batch.is_some(),
             arguments: owned(def.arguments),
             argument_aliases: owned(def.argument_aliases),
+            argument_types: def
+                .argument_types
+                .iter()
+                .map(|&(names, written, has_default)| ArgumentDefinition {
+                    names: owned(names),
+                    r#type: written.to_owned(),
+                    has_default,
+                })
+                .collect(),
             secret_arguments: owned(def.secret_arguments),
             schedule: recurrence(def),
             file: def.location.file().to_owned(),

@@ -6,7 +6,7 @@ use super::signature::Signature;
 use crate::context::shared_state::StateType;
 use crate::handler;
 use crate::handler::{ExecutionCall, HandlerFuture, batch};
-use crate::task::definition::TaskDef;
+use crate::task::definition::{Task, TaskDef};
 use crate::task::erased::{self, Decoder};
 use crate::task::implementation::Implementation;
 use crate::workflow;
@@ -30,6 +30,8 @@ pub struct Registration {
     pub identity: fn() -> TypeId,
     /// Returns the id of the task's type.
     pub(crate) task_identity: fn() -> TypeId,
+    /// Returns the id of the result type.
+    pub(crate) result_type: fn() -> TypeId,
 }
 
 impl Registration {
@@ -49,6 +51,7 @@ impl Registration {
             decode: erased::decode_boxed::<T::Task>,
             identity: TypeId::of::<T>,
             task_identity: TypeId::of::<T::Task>,
+            result_type: TypeId::of::<<T::Task as Task>::Output>,
         }
     }
 

@@ -166,6 +166,9 @@ pub struct TaskDef {
     /// The template of the idempotency key.
     #[doc(hidden)]
     pub idempotency_key: Option<&'static str>,
+    /// How long that key is remembered.
+    #[doc(hidden)]
+    pub idempotency_keep: Duration,
     /// The template of the unique key.
     #[doc(hidden)]
     pub unique: Option<&'static str>,
@@ -178,6 +181,9 @@ pub struct TaskDef {
     /// Other names of payload arguments, such as their former names.
     #[doc(hidden)]
     pub argument_aliases: &'static [&'static str],
+    /// For each argument: its name and aliases, its type as it is written, and whether it has a default.
+    #[doc(hidden)]
+    pub argument_types: &'static [(&'static [&'static str], &'static str, bool)],
     /// The names and aliases of the arguments whose written types mention [`Secret`](crate::Secret).
     #[doc(hidden)]
     pub secret_arguments: &'static [&'static str],
@@ -277,10 +283,12 @@ impl TaskDef {
             batch: None,
             backoff: Backoff::DEFAULT,
             idempotency_key: None,
+            idempotency_keep: Idempotency::DEFAULT_KEEP,
             unique: None,
             unique_mode: UniqueMode::Latest,
             arguments: &[],
             argument_aliases: &[],
+            argument_types: &[],
             secret_arguments: &[],
             aliases: &[],
             cron: None,

@@ -11,6 +11,7 @@ use dtq_core::types::task_error::{Directive, IntoTaskError, TaskError};
 use dtq_core::types::{ErrorKind, Failure, binary};
 use serde::Serialize;
 
+use crate::context::completion::check_result_size;
 use crate::secret::Secret;
 
 /// How an attempt ended, as [middleware](crate::App::middleware) sees it. A [`TaskError`](crate::TaskError) converts
@@ -49,15 +50,12 @@ pub enum AttemptOutcome {
 impl AttemptOutcome {
     /// Turns a result of more than `limit` bytes into a permanent failure, because the store might reject it.
     pub(crate) fn limit_result(self, limit: usize) -> Self {
-        match self {
-            Self::Succeeded(Some(result)) if result.len() > limit => {
-                let size = result.len();
-                let message =
-                    format!("the result is {size} bytes, but the limit is {limit} (WorkerConfig::max_result)");
-                Self::Failed(Failure::new(ErrorKind::Unencodable, message))
-            }
-            outcome => outcome,
+        if let Self::Succeeded(Some(result)) = &self
+            && let Err(message) = check_result_size(result, limit)
+        {
+            return Self::Failed(Failure::new(ErrorKind::Unencodable, message));
         }
+        self
     }
 
     /// Returns the error of a failed attempt. The task may run again.

@@ -233,7 +233,7 @@ impl TestApp {
 }
 
 #[allow(clippy::panic, reason = "a test fails by panicking")]
-fn ok<T>(reply: dtq_core::store::Result<T>, caller: Caller) -> T {
+pub(super) fn ok<T>(reply: dtq_core::store::Result<T>, caller: Caller) -> T {
     reply.unwrap_or_else(|error| panic!("{caller}: {error}"))
 }
 

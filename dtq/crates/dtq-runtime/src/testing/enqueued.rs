@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtq_core::internal::suggest;
 use dtq_core::store;
 use dtq_core::types::stored_secrets::redacted_text;
-use dtq_core::types::{Delay, Delivery, Metadata, NewTask, Priority, TaskId};
+use dtq_core::types::{Delay, Delivery, Metadata, NewTask, Priority, Record, TaskId};
 
 use super::{TestApp, format_duration};
 use crate::task::definition::Task;
@@ -86,6 +86,17 @@ impl CallLog {
         }
     }
 
+    /// Adds the missing ones among the tasks of a Postgres store, whose numbers give their order.
+    pub(super) fn record_stored(&mut self, records: Vec<Record>) {
+        for Record { id, task, payload, priority, metadata, due_at, enqueued_at, .. } in records {
+            if !self.0.iter().any(|known| known.id == id) {
+                let delay = due_at.map_or(Delay::None, |due_at| Delay::After(due_at.since(enqueued_at)));
+                self.0.push(RecordedCall { id, task, payload, priority, delay, metadata });
+            }
+        }
+        self.0.sort_by_key(|call| call.id.number());
+    }
+
     fn of<T: Task>(&self) -> impl Iterator<Item = &RecordedCall> {
         let names = |recorded: &&RecordedCall| T::DEF.has_name(&recorded.task);
         self.0.iter().filter(names)
@@ -100,10 +111,7 @@ impl CallLog {
 impl RecordedCall {
     fn decoded<T: Task>(&self) -> Result<EnqueuedCall<T>, String> {
         let args = T::from_payload(&self.payload)?;
-        let delay = match self.delay {
-            Delay::After(delay) => Some(delay),
-            _ => None,
-        };
+        let delay = self.delay.duration();
         Ok(EnqueuedCall { id: self.id.clone(), args, priority: self.priority, delay, metadata: self.metadata.clone() })
     }
 
@@ -147,7 +155,7 @@ impl TestApp {
     /// Panics when the stored arguments of a call cannot be decoded.
     #[track_caller]
     pub fn enqueued<T: Task>(&self) -> Vec<EnqueuedCall<T>> {
-        self.assert_relayed();
+        self.update_call_log();
         // A closure would hide the caller's line from the panic.
         let mut calls = Vec::new();
         for call in self.call_log().decoded::<T>() {
@@ -165,7 +173,7 @@ impl TestApp {
     /// Panics when there is no such call. The message lists the enqueued calls.
     #[track_caller]
     pub fn assert_enqueued<T: Task>(&self, matches: impl Fn(&T) -> bool) -> EnqueuedCall<T> {
-        self.assert_relayed();
+        self.update_call_log();
         let found = self.call_log().decoded::<T>().into_iter().flatten().find(|call| matches(call));
         match found {
             Some(call) => call,
@@ -179,7 +187,7 @@ impl TestApp {
     /// Panics when there is such a call. The message shows it.
     #[track_caller]
     pub fn assert_not_enqueued<T: Task>(&self, matches: impl Fn(&T) -> bool) {
-        self.assert_relayed();
+        self.update_call_log();
         let unwanted: Vec<String> = {
             let call_log = self.call_log();
             let matches = |recorded: &&RecordedCall| recorded.decoded::<T>().is_ok_and(|call| matches(&call));

@@ -28,6 +28,7 @@ mod duration;
 mod enqueued;
 pub(crate) mod harness;
 mod outbox;
+mod postgres;
 mod replay;
 mod report;
 mod schedules;
@@ -44,6 +45,7 @@ use std::time::Duration;
 
 use dtq_core::internal::clock::{Clock, ManualClock};
 use dtq_core::internal::lock;
+use dtq_core::store::{Store, StoreError};
 use dtq_core::types::Timestamp;
 use dtq_core::types::task_error::TaskError;
 pub use duration::IntoDuration;
@@ -60,7 +62,7 @@ use crate::task::definition::Task;
 use crate::task::implementation::Implementation;
 use crate::task::outcome::{AttemptOutcome, Storable, settled};
 use crate::worker::app::App;
-use crate::worker::declare_bounded_queues;
+use crate::worker::declare_for_producers;
 
 /// The environment of one test: an in-memory store, a manual clock, and the program's tasks with their shared state.
 ///
@@ -121,7 +123,7 @@ pub struct TestApp {
     /// The tasks whose functions the test replaces, and how often it has done so.
     mocks: Arc<Mutex<HashMap<&'static str, u32>>>,
     call_log: Arc<Mutex<CallLog>>,
-    /// True if a task was enqueued in a transaction since the last relay.
+    /// True if a task was enqueued through an outbox since the last relay.
     needs_relay: Arc<AtomicBool>,
     schedules: Schedules,
     /// Locked while tasks are claimed and leases are renewed. The clock advances only before or after that, so that
@@ -134,12 +136,16 @@ impl TestApp {
     ///
     /// # Panics
     /// Panics when there is not enough memory, or no thread can be started.
-    #[allow(clippy::panic, reason = "a test fails by panicking")]
     #[allow(clippy::new_without_default, reason = "a default is cheap and cannot fail")]
     pub fn new() -> Self {
+        Self::with_store(connect::in_memory)
+    }
+
+    #[allow(clippy::panic, reason = "a test fails by panicking")]
+    fn with_store(open: impl FnOnce(Clock) -> Result<Arc<dyn Store>, StoreError>) -> Self {
         let clock = ManualClock::new();
-        let store = connect::in_memory(Clock::Manual(clock.clone()))
-            .unwrap_or_else(|error| panic!("the in-memory store could not be opened: {error}"));
+        let store = open(Clock::Manual(clock.clone()))
+            .unwrap_or_else(|error| panic!("the test's store could not be opened: {error}"));
         let call_log: Arc<Mutex<CallLog>> = Arc::default();
         let notes = Arc::clone(&call_log);
         let needs_relay = Arc::<AtomicBool>::default();
@@ -293,11 +299,13 @@ impl TestApp {
         let schedules = self.schedules.clone();
         let store = self.client.store().clone();
         let caller = Location::caller();
+        let call_log = self.call_log.clone();
         let relay = self.relay_outboxes(caller);
         // The returned type does not contain `S`, so that the compiler reports a wrong `S` only once.
         Box::pin(async move {
             // The delays of committed rows begin before the clock moves. A drain reports the rows that fail.
             relay.await;
+            drain::ok(postgres::record_commits(&*store, &call_log).await, caller);
             let _step = step.lock().await;
             schedules.advance(&*store, &clock, by, caller).await;
             // Lets futures continue that wait for the time that was reached.
@@ -316,7 +324,7 @@ impl TestApp {
             client.use_on_runtime(RuntimeUser::Test);
             // The first drain reports an invalid registry, or a store that fails.
             if let Ok(registry) = registry {
-                let _ = declare_bounded_queues(&client, &registry).await;
+                let _ = declare_for_producers(&client, &registry).await;
             }
             client.into_scope(future).await
         }

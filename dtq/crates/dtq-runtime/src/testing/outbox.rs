@@ -4,64 +4,24 @@ use std::panic::Location;
 use std::sync::atomic::Ordering;
 
 use dtq_core::internal::lock;
-use dtq_core::store::outbox_sql::{Dialect, qualify};
 
 use super::TestApp;
 use super::drain::Caller;
-use crate::outbox::{Database, DatabaseFuture, relay_for_test};
+use crate::outbox::{Database, relay_for_test};
 
-const NO_OUTBOX: &str = "the test has no outbox: call `t.outbox(pool.clone()).await` first";
-
-/// Finds the schema of the table `$1` in the search path, or else those of all built-in outboxes.
-const FIND_SCHEMAS: &str = "SELECT relnamespace::regnamespace::text FROM pg_class AS own WHERE relname = $1::text
-    AND coalesce(oid = to_regclass($1::text), relnamespace IN (SELECT relnamespace FROM pg_class WHERE relname = 'claim_states'))";
-
-/// A pool whose outbox may be outside of its search path.
-struct InSchema<D>(D, String);
-
-#[diagnostic::do_not_recommend]
-impl<M, D: Database<M>> Database<M> for InSchema<D> {
-    fn dialect(&self) -> Dialect {
-        Dialect::Postgres
-    }
-
-    fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
-        self.0.query(qualify(sql, &self.1), parameter)
-    }
-}
+const NO_OUTBOX: &str = "the test has no outbox: call `t.outbox(pool.clone())` first";
 
 #[allow(clippy::panic, reason = "a test fails by panicking")]
 impl TestApp {
-    /// Gives the test the [outbox](crate::outbox) of a database: your own tables, or else those of a Postgres store in it. Call this
-    /// before the first `in_transaction`. The tasks still go to the test's in-memory store.
-    ///
-    /// Each test needs its own database, on which no worker runs.
-    ///
-    /// # Panics
-    /// Panics if a Postgres database cannot be reached, has no outbox, or has several stores and none is in its search path.
-    pub async fn outbox<M: 'static>(&self, pool: impl Database<M>) -> &Self {
-        if pool.dialect() != Dialect::Postgres {
-            lock(&self.app).outbox(pool);
-            return self;
-        }
-        let schema = match pool.query(FIND_SCHEMAS, "dtq_outbox".into()).await.as_deref() {
-            Ok([schema]) => schema.clone(),
-            Ok([]) => panic!(
-                "the test's database has no outbox: call `Client::migrate` for it, or add the output of `migrate --print` to its \
-                 migrations, or that of `outbox schema postgres` if your store is elsewhere"
-            ),
-            Ok(schemas) => panic!("the test's database has several stores: add one of {schemas:?} to its search_path"),
-            Err(error) => panic!("cannot find the test's outbox: {error}"),
-        };
-        let first = self.client.outbox_schema().get_or_init(|| schema.clone());
-        assert!(*first == schema, "the test already has an outbox in the schema {first}");
-        lock(&self.app).outbox(InSchema(pool, schema));
+    /// Gives the test the [outbox](crate::outbox) of a database, like [`App::outbox`](crate::App::outbox). Each test needs its own.
+    pub fn outbox<M: 'static>(&self, pool: impl Database<M>) -> &Self {
+        lock(&self.app).outbox(pool);
         self
     }
 
     /// Enqueues the committed rows of the [outbox](crate::outbox) without running any task.
     ///
-    /// After enqueuing in a transaction, call this before assertions such as [`TestApp::assert_enqueued`], which
+    /// After a call of `via_outbox`, call this before assertions such as [`TestApp::assert_enqueued`], which
     /// otherwise panic. [`TestApp::drain`] and [`TestApp::advance`] relay automatically.
     ///
     /// The outbox comes from [`TestApp::outbox`], or from the [set-up function](TestApp::setup).
@@ -102,9 +62,10 @@ impl TestApp {
         }
     }
 
-    /// Fails if calls may still be in the outbox, where no assertion sees them.
+    /// Prepares an assertion on the calls. Fails if some may still be in the outbox, where no assertion sees them.
     #[track_caller]
-    pub(super) fn assert_relayed(&self) {
+    pub(super) fn update_call_log(&self) {
+        self.record_commits_now();
         let remedy = "call `t.relay().await` after its commit or rollback, and before this assertion";
         assert!(!self.needs_relay.load(Ordering::Relaxed), "a task was enqueued in a transaction: {remedy}");
     }

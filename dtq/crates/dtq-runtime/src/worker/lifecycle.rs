@@ -95,7 +95,7 @@ impl Worker {
     /// - `WorkerError::Subscriber` if a subscriber is invalid or has no server to read from.
     /// - [`WorkerError::Store`] if the [URL for subscribers](WorkerConfig::subscribe_url) is invalid.
     pub fn new(client: Client, mut app: App, mut config: WorkerConfig) -> Result<Self, WorkerError> {
-        let outboxes = app.outboxes().into_iter().chain(Outbox::built_in(&client)).collect();
+        let outboxes = app.outboxes();
         let services = std::mem::take(&mut app.services);
         let (registry, subscribers, states) = app.checked()?;
         if config.queues.is_empty() {

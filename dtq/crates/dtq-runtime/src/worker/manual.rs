@@ -40,8 +40,11 @@ pub(crate) struct ManualWorker {
     _reporter: AbortOnDropHandle<()>,
 }
 
-/// Declares the queues that have a depth limit, which must apply before the first claim.
-pub(crate) async fn declare_bounded_queues(client: &Client, registry: &Registry) -> Result<()> {
+/// Declares what must apply before the first claim: depth limits, and the definitions for the SQL interface.
+pub(crate) async fn declare_for_producers(client: &Client, registry: &Registry) -> Result<()> {
+    if client.store().transactions().is_some() {
+        Part::new("test", ManifestPart::Definitions(registry.definitions())).declare(&**client.store()).await?;
+    }
     let mut bounded = registry.queue_limits();
     bounded.retain(|_, limits| limits.max_depth.is_some());
     for queue in bounded.into_keys().filter_map(|name| name.parse().ok()).collect::<BTreeSet<QueueName>>() {

@@ -25,6 +25,6 @@ pub use health::readiness::Readiness;
 pub use health::subscriber_stats::SubscriberStats;
 pub use lifecycle::{RunningWorker, ShutdownReport, Worker};
 #[cfg(feature = "sqlite")]
-pub(crate) use manual::{Claimed, ManualWorker, declare_bounded_queues, run_due_schedules};
+pub(crate) use manual::{Claimed, ManualWorker, declare_for_producers, run_due_schedules};
 
 pub use crate::environment::worker_config::{QueueOrder, WorkerConfig};

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::signals::{Recipient, Signal, SignalCall};
-use crate::client::{KeyLookup, ResultError};
+use crate::client::{ActionCall, KeyLookup, ResultError};
 use crate::task::definition::Task;
 
 impl<T: Task> KeyLookup<T> {
@@ -27,14 +27,15 @@ impl<T: Task> KeyLookup<T> {
     ///
     /// # Errors
     /// Returns a [`StoreError`] if the store fails.
-    pub async fn cancel(self, reason: impl Into<String>) -> Result<ActionOutcome, StoreError> {
-        let reason = reason.into();
-        let mut outcome = ActionOutcome::NotFound;
-        let lookup = self.query().clone().start();
-        for task in lookup.await? {
-            outcome = task.cancel(reason.as_str()).await?;
-        }
-        Ok(outcome)
+    pub fn cancel(self, reason: impl Into<String>) -> ActionCall<Result<ActionOutcome, StoreError>> {
+        let query = self.query().clone();
+        ActionCall::new(query.targets(), None, reason.into(), |reason| async move {
+            let mut outcome = ActionOutcome::NotFound;
+            for task in query.start().await? {
+                outcome = task.cancel(reason.as_str()).await?;
+            }
+            Ok(outcome)
+        })
     }
 
     /// Returns the record of the task with this key, or `None` if there is none.

@@ -69,8 +69,8 @@ pub enum SignalError {
     /// The store failed. The signal may have been sent if [`StoreError::may_be_applied`] is true.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The application's database did not accept the row of
-    /// [`SignalCall::in_transaction`](crate::SignalCall::in_transaction).
+    /// [`SignalCall::in_transaction`](crate::SignalCall::in_transaction) or
+    /// [`SignalCall::via_outbox`](crate::SignalCall::via_outbox) failed in the application's database.
     #[error(transparent)]
     Database(#[from] DatabaseError),
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use dtq_core::internal::lock;
 use dtq_core::types::{QueueName, Timestamp};
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// The bounds of the time after which a deadline that waits for a relay is checked again.
@@ -21,8 +20,6 @@ const BACKLOG_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct RelayProgress {
     watermarks: Mutex<Watermarks>,
-    /// Wakes an idle relay, because a workflow may be waiting for it.
-    pub(crate) wanted: Notify,
 }
 
 #[derive(Debug)]
@@ -51,7 +48,7 @@ pub(super) struct Horizon {
 impl Default for RelayProgress {
     fn default() -> Self {
         let latest = Watermark { read_at: Instant::now(), age: Duration::from_secs(u32::MAX.into()) };
-        Self { watermarks: Mutex::new(Watermarks { latest, behind: HashMap::new() }), wanted: Notify::new() }
+        Self { watermarks: Mutex::new(Watermarks { latest, behind: HashMap::new() }) }
     }
 }
 

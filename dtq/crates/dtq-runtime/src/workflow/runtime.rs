@@ -80,7 +80,6 @@ impl Runtime {
     /// Returns how far the slowest relay of the worker has come in a queue.
     pub(super) fn watermark(&self, queue: &QueueName) -> Option<Watermark> {
         let Host::Worker(relays) = &self.host else { return None };
-        relays.iter().for_each(|relay| relay.wanted.notify_one());
         relays.iter().map(|relay| relay.of(queue)).max_by_key(Watermark::lag)
     }
 

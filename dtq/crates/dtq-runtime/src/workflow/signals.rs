@@ -8,13 +8,16 @@ use std::task::{Context, Poll};
 
 use dtq_core::internal::ids::unique_id;
 use dtq_core::internal::{codec, poll_or_keep};
-use dtq_core::store::{ActionOutcome, ActionRequest, SignalOutcome, SignalRequest, StoreError};
-use dtq_core::types::TaskId;
+use dtq_core::store::{
+    ActionOutcome, ActionRequest, SearchRange, SignalOutcome, SignalRequest, StoreError, TaskSearch,
+};
+use dtq_core::types::{Status, TaskId};
 use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::errors::SignalError;
+use crate::client::action_call::{Place, Targets};
 use crate::client::{Client, Encoder, Handle, KeyQuery};
 
 const MAX_NAME: usize = 256;
@@ -96,6 +99,27 @@ pub(crate) fn encode<T: Serialize>(name: &str, value: &T) -> Result<Box<RawValue
 pub(crate) enum Recipient {
     Id(Client, TaskId),
     Key(KeyQuery),
+    /// Each unfinished workflow that a search finds.
+    Each(Place, TaskSearch),
+}
+
+impl Recipient {
+    pub(crate) fn targets(&self) -> Targets {
+        match self {
+            Self::Id(client, id) => Targets::of_id(client, id),
+            Self::Key(query) => query.targets(),
+            Self::Each(place, search) => Targets { place: place.clone(), selection: search.to_selection() },
+        }
+    }
+
+    pub(crate) fn not_found(&self) -> SignalError {
+        let workflow = match self {
+            Self::Id(_, id) => id.to_string(),
+            Self::Key(query) => query.describe(),
+            Self::Each(_, search) => search.names.join(" or "),
+        };
+        SignalError::NotFound { workflow }
+    }
 }
 
 /// A signal that has not been sent yet.
@@ -125,7 +149,7 @@ pub(crate) struct EncodedSignal {
 }
 
 impl<T: Serialize> SignalCall<T> {
-    pub(super) fn new(recipient: Recipient, signal: Signal<T>, value: T) -> Self {
+    pub(crate) fn new(recipient: Recipient, signal: Signal<T>, value: T) -> Self {
         Self { recipient, name: signal.name.into_owned(), value, request: None }
     }
 
@@ -137,10 +161,10 @@ impl<T: Serialize> SignalCall<T> {
         Ok(EncodedSignal { recipient: self.recipient.clone(), name: self.name.clone(), value })
     }
 
-    pub(crate) fn named_client(&self) -> Option<&Client> {
+    fn named_client(&self) -> Option<&Client> {
         match &self.recipient {
             Recipient::Id(client, _) => Some(client),
-            Recipient::Key(query) => query.client.as_ref(),
+            Recipient::Key(KeyQuery { place, .. }) | Recipient::Each(place, _) => place.client.as_ref(),
         }
     }
 }
@@ -168,23 +192,43 @@ impl<T> fmt::Debug for SignalCall<T> {
 
 impl EncodedSignal {
     async fn send(self) -> Result<(), SignalError> {
-        let Self { recipient, name, value } = self;
-        let (client, id) = match recipient {
-            Recipient::Id(client, id) => (client, id),
+        match &self.recipient {
+            Recipient::Id(client, id) => self.send_to(client, id).await,
             Recipient::Key(query) => {
-                let workflow = query.describe();
-                let handle = query.start().await?.pop().ok_or(SignalError::NotFound { workflow })?;
-                (handle.client().clone(), handle.id().clone())
+                let handle = query.clone().start().await?.pop().ok_or_else(|| self.recipient.not_found())?;
+                self.send_to(handle.client(), handle.id()).await
             }
-        };
-
-        let request = SignalRequest { workflow: id.clone(), id: unique_id().simple().to_string(), name, value };
-        match client.store().signal(request).await? {
-            SignalOutcome::Stored => Ok(()),
-            SignalOutcome::Finished(status) => Err(SignalError::Finished { id, status }),
-            SignalOutcome::TooMany => Err(SignalError::TooManyUnread { id }),
-            SignalOutcome::NotFound => Err(SignalError::NotFound { workflow: id.to_string() }),
+            Recipient::Each(place, search) => self.send_to_each(place, search).await,
         }
+    }
+
+    async fn send_to_each(&self, place: &Place, search: &TaskSearch) -> Result<(), SignalError> {
+        let (client, queue) = place.resolve()?;
+        let unfinished = TaskSearch { statuses: Status::UNFINISHED.into(), ..search.clone() };
+        let workflows = client.store().search(&queue, &unfinished, SearchRange::ALL).await?;
+        for workflow in workflows.iter().filter(|workflow| search.includes(workflow.status)) {
+            match self.send_to(&client, &workflow.id).await {
+                // It has ended since the search.
+                Err(SignalError::Finished { .. } | SignalError::NotFound { .. }) => {}
+                result => result?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn send_to(&self, client: &Client, id: &TaskId) -> Result<(), SignalError> {
+        let (name, value) = (self.name.clone(), self.value.clone());
+        let request = SignalRequest { workflow: id.clone(), id: unique_id().simple().to_string(), name, value };
+        signal_result(client.store().signal(request).await?, id.clone())
+    }
+}
+
+pub(crate) fn signal_result(outcome: SignalOutcome, id: TaskId) -> Result<(), SignalError> {
+    match outcome {
+        SignalOutcome::Stored => Ok(()),
+        SignalOutcome::Finished(status) => Err(SignalError::Finished { id, status }),
+        SignalOutcome::TooMany => Err(SignalError::TooManyUnread { id }),
+        SignalOutcome::NotFound => Err(SignalError::NotFound { workflow: id.to_string() }),
     }
 }
 

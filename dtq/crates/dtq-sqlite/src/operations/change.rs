@@ -19,7 +19,7 @@ pub(super) fn refusal_of_change(head: &Head, changes: &CheckedChanges, now: Time
     }
 
     let due = changes.due_at(now);
-    let used_attempts = if head.status == Status::Retrying { head.attempt } else { head.attempt - 1 };
+    let used_attempts = head.used_attempts();
     let refusal = if head.flags.is_started_workflow() {
         ChangeRefusal::StartedWorkflow
     } else if head.flags.was_reclaimed() {
@@ -30,7 +30,7 @@ pub(super) fn refusal_of_change(head: &Head, changes: &CheckedChanges, now: Time
         ChangeRefusal::NoAttemptLeft
     } else if due.is_some() && head.flags.is_ordered() && !head.flags.merges_calls() {
         ChangeRefusal::Ordered
-    } else if changes.instant().is_some() && head.flags.merges_calls() {
+    } else if changes.due.instant().is_some() && head.flags.merges_calls() {
         ChangeRefusal::MergesCalls
     } else if due.zip(head.expires_at()).is_some_and(|(due, expiry)| due >= expiry) {
         ChangeRefusal::WouldExpire
@@ -54,10 +54,10 @@ pub(super) fn change_task(txn: &mut QueueTxn<'_>, mut head: Head, changes: &Chec
         // A transition would count as a further retry.
         (Some(due), Status::Retrying) if due > txn.now => {
             let sql = "UPDATE tasks SET started_at = ?2, wait_ms = ?3 WHERE seq = ?1";
-            txn.conn.execute(sql, params![head.seq, txn.now.as_millis(), changes.delay().map(millis)])?;
+            txn.conn.execute(sql, params![head.seq, txn.now.as_millis(), changes.due.duration().map(millis)])?;
             txn.set_due(&head, due)
         }
-        (Some(due), _) if due > txn.now => txn.reschedule(&head, Status::Delayed, due, changes.delay()),
+        (Some(due), _) if due > txn.now => txn.reschedule(&head, Status::Delayed, due, changes.due.duration()),
         (Some(_), Status::Delayed | Status::Retrying) => promote_task(txn, &head),
         (_, Status::Queued) if has_new_options => txn.make_ready(&head, head.attempt, head.settled, head.started_at),
         _ => Ok(()),

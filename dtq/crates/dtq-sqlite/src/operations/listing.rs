@@ -1,7 +1,7 @@
 //! `list`: lists the tasks that have one queue and status.
 
 use bytes::Bytes;
-use dtq_core::store::{ListOrder, ListedTasks, TaskQuery};
+use dtq_core::store::{ListOrder, ListedTasks, MAX_SCAN, TaskQuery};
 use dtq_core::types::{Failure, NonExhaustive, Status, TaskSummary, Timestamp};
 use rusqlite::params;
 
@@ -50,10 +50,18 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
         last = Cursor { key: now, seq: i64::MAX };
     }
 
+    let group = small_group(view, query)?;
     // One more than the limit, to find out whether there are more.
-    let params =
-        params![query.queue.as_str(), status_code(query.status), last.key, last.seq, sql_int(query.max_scan + 1)];
-    let rows: Vec<i64> = view.conn.query_all(&statement(query.status, newest), params, |row| row.get(0))?;
+    let params = params![
+        query.queue.as_str(),
+        status_code(query.status),
+        last.key,
+        last.seq,
+        sql_int(query.max_scan + 1),
+        group
+    ];
+    let rows: Vec<i64> =
+        view.conn.query_all(&statement(query.status, newest, group.is_some()), params, |row| row.get(0))?;
 
     let mut page = ListedTasks { tasks: Vec::new(), next: None, now: view.now };
     let mut examined = 0;
@@ -75,6 +83,14 @@ pub(super) fn list(view: &View<'_>, query: &TaskQuery) -> JobResult<ListedTasks>
     Ok(page)
 }
 
+/// See [`TaskQuery::group`].
+fn small_group<'a>(view: &View<'_>, query: &'a TaskQuery) -> JobResult<Option<&'a str>> {
+    let Some(group) = &query.group else { return Ok(None) };
+    let sql = "SELECT 1 FROM tasks WHERE grp || '' = ?1 AND grp IS NOT NULL LIMIT 1 OFFSET ?2 - 1";
+    let is_large = view.conn.query_optional(sql, params![group, sql_int(MAX_SCAN)], |_| Ok(()))?.is_some();
+    Ok(if is_large { None } else { Some(group) })
+}
+
 fn read_task(view: &View<'_>, query: &TaskQuery, seq: i64) -> JobResult<(TaskSummary, Head)> {
     let sql = concat!(
         "SELECT ",
@@ -94,11 +110,16 @@ fn read_task(view: &View<'_>, query: &TaskQuery, seq: i64) -> JobResult<(TaskSum
 ///
 /// Ready tasks that were skipped are in another part of the index. The query reads each part only as far as the page
 /// needs.
-fn statement(status: Status, newest: bool) -> String {
+fn statement(status: Status, newest: bool, has_group: bool) -> String {
+    let source = if has_group {
+        "INDEXED BY tasks_of_group WHERE grp || '' = ?6 AND grp IS NOT NULL"
+    } else {
+        "WHERE ?6 IS NULL"
+    };
     let (sign, order) = if newest { ("<", " DESC") } else { (">", "") };
     let part = |place: &str, by: &str| {
         format!(
-            "SELECT seq, key FROM tasks WHERE queue = (SELECT id FROM queues WHERE name = ?1) AND status = ?2
+            "SELECT seq, key FROM tasks {source} AND queue = (SELECT id FROM queues WHERE name = ?1) AND status = ?2
              AND {place} ORDER BY {by} LIMIT ?5"
         )
     };

@@ -287,7 +287,7 @@ impl QueueTxn<'_> {
             ],
         )?;
 
-        let used = if head.status == Status::Retrying { head.attempt } else { head.attempt - 1 };
+        let used = head.used_attempts();
         self.allow_attempts(head, used, call.policy.max_attempts)?;
         self.raise_priority(head, call.priority)
     }

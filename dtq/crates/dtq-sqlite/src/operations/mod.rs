@@ -34,6 +34,7 @@ mod resumptions;
 mod schedule_changes;
 mod schedule_runs;
 mod schedules;
+mod search;
 mod selection;
 mod series;
 mod sessions;
@@ -57,9 +58,10 @@ use dtq_core::store::{
     EndOnceRequest, EnqueueOutcome, EventQuery, Fleet, Heartbeat, HeartbeatReply, History, HistoryCursor, KeptStep,
     KeyMatches, ListedTasks, Measurement, OnceState, OutboxRow, OutboxStore, OverrideQuery, PruneReply, PruneRequest,
     QueueChange, QueueRequest, QueueStatus, RelayOutcome, RenewOutcome, Renewal, Report, Result, RunOutcome,
-    ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SeriesQuery, SessionId, SessionStore,
-    SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo, StoreLocation, StoreWarning,
-    StoredPoints, TaskQuery, TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore, WorkflowStore,
+    ScheduleOutcome, ScheduleRequest, ScheduleRun, ScheduleStore, Schedules, SearchRange, SearchStore, SeriesQuery,
+    SessionId, SessionStore, SettleOutcome, Settlement, SignalOutcome, SignalRequest, Store, StoreInfo, StoreLocation,
+    StoreWarning, StoredPoints, TaskQuery, TaskSearch, TaskStore, TelemetryStore, WaitRequest, WorkQuery, WorkerStore,
+    WorkflowStore,
 };
 use dtq_core::types::{
     AuditEntry, Delivery, EventPage, GroupOverride, NewTask, QueueLimits, QueueName, Record, TaskId, Timestamp,
@@ -167,6 +169,19 @@ impl TaskStore for SqliteStore {
 }
 
 #[async_trait]
+impl SearchStore for SqliteStore {
+    async fn search(&self, queue: &QueueName, search: &TaskSearch, range: SearchRange) -> Result<Vec<Record>> {
+        let (queue, search) = (queue.clone(), search.clone());
+        self.read("search", move |view| search::search(view, &queue, &search, &range)).await
+    }
+
+    async fn count(&self, queue: &QueueName, search: &TaskSearch) -> Result<u64> {
+        let (queue, search) = (queue.clone(), search.clone());
+        self.read("count", move |view| search::count(view, &queue, &search)).await
+    }
+}
+
+#[async_trait]
 impl WorkflowStore for SqliteStore {
     async fn history(&self, workflow: &TaskId, after: &HistoryCursor) -> Result<History> {
         let workflow = workflow.clone();
@@ -240,10 +255,6 @@ impl OutboxStore for SqliteStore {
 
     async fn release_receipts(&self, _: &QueueName, tokens: Vec<String>) -> Result<()> {
         self.write("release_receipts", move |txn| outbox::release_receipts(txn, &tokens)).await
-    }
-
-    async fn record_postgres_outbox(&self) -> Result<()> {
-        self.write("record outbox", |txn| outbox::record_postgres_outbox(txn.conn)).await
     }
 
     async fn identity(&self, proposed: &str) -> Result<String> {

@@ -185,8 +185,3 @@ pub(super) fn identity(conn: &Connection, proposed: &str) -> JobResult<String> {
     conn.execute("INSERT INTO identity (id) SELECT ?1 WHERE NOT EXISTS (SELECT 1 FROM identity)", [proposed])?;
     conn.query_one("SELECT id FROM identity", (), |row| row.get(0))
 }
-
-/// Records that the application has an outbox of its own on Postgres. An import of this file needs to know that.
-pub(super) fn record_postgres_outbox(conn: &Connection) -> JobResult<()> {
-    conn.execute("UPDATE identity SET has_postgres_outbox = 1 WHERE has_postgres_outbox = 0", ())
-}

@@ -8,7 +8,7 @@ dtq::driver!(diesel::Postgres);
 
 fn produce(pool: &Pool<ConnectionManager<PgConnection>>) -> Result {
     let rolled_back: Result = PgConnection::establish(&variable("POSTGRES"))?.transaction(|conn| {
-        note::enqueue("rolled back".into()).in_transaction_blocking(conn)?;
+        note::enqueue("rolled back".into()).via_outbox_blocking(conn)?;
         Err("on purpose".into())
     });
     assert_eq!(rolled_back.unwrap_err().to_string(), "on purpose");
@@ -19,7 +19,7 @@ fn produce(pool: &Pool<ConnectionManager<PgConnection>>) -> Result {
     pool.get()?.transaction(|conn| {
         assert!(first_time_blocking(&mut *conn, InboxKey::shared("diesel"), KEEP)?);
         assert!(!first_time_blocking(&mut *conn, InboxKey::shared("diesel"), KEEP)?);
-        Ok(note::enqueue("diesel".into()).in_transaction_blocking(&mut *conn)?)
+        Ok(note::enqueue("diesel".into()).via_outbox_blocking(&mut *conn)?)
     })
 }
 

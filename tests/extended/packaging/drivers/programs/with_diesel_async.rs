@@ -10,7 +10,7 @@ dtq::driver!(diesel_async::deadpool);
 async fn produce(pool: Pool<AsyncPgConnection>) -> Result {
     let mut own = AsyncPgConnection::establish(&variable("POSTGRES")).await?;
     let rolled_back = own.transaction(async |conn| -> Result {
-        note::enqueue("rolled back".into()).in_transaction(conn).await?;
+        note::enqueue("rolled back".into()).via_outbox(conn).await?;
         Err("on purpose".into())
     });
     assert_eq!(rolled_back.await.unwrap_err().to_string(), "on purpose");
@@ -22,7 +22,7 @@ async fn produce(pool: Pool<AsyncPgConnection>) -> Result {
     let committed = pooled.transaction(async |conn| -> Result {
         assert!(first_time(&mut *conn, InboxKey::shared("diesel_async"), KEEP).await?);
         assert!(!first_time(&mut *conn, InboxKey::shared("diesel_async"), KEEP).await?);
-        Ok(note::enqueue("diesel_async".into()).in_transaction(conn).await?)
+        Ok(note::enqueue("diesel_async".into()).via_outbox(conn).await?)
     });
     committed.await
 }

@@ -7,13 +7,13 @@ dtq::driver!(sea_orm::Postgres);
 
 async fn produce(db: DatabaseConnection) -> Result {
     let tx = db.begin().await?;
-    note::enqueue("rolled back".into()).in_transaction(&tx).await?;
+    note::enqueue("rolled back".into()).via_outbox(&tx).await?;
     tx.rollback().await?;
 
     let tx = db.begin().await?;
     assert!(first_time(&tx, InboxKey::shared("sea_orm"), KEEP).await?);
     assert!(!first_time(&tx, InboxKey::shared("sea_orm"), KEEP).await?);
-    note::enqueue("sea_orm".into()).in_transaction(&tx).await?;
+    note::enqueue("sea_orm".into()).via_outbox(&tx).await?;
     Ok(tx.commit().await?)
 }
 

@@ -11,13 +11,13 @@ macro_rules! run {
         let for_relay = pool.clone();
         let produce = async move {
             let mut tx = pool.begin().await?;
-            note::enqueue("rolled back".into()).in_transaction(&mut tx).await?;
+            note::enqueue("rolled back".into()).via_outbox(&mut tx).await?;
             tx.rollback().await?;
 
             let mut tx = pool.begin().await?;
             assert!(first_time(&mut tx, InboxKey::shared($name), KEEP).await?);
             assert!(!first_time(&mut tx, InboxKey::shared($name), KEEP).await?);
-            note::enqueue($name.into()).in_transaction(&mut *tx).await?;
+            note::enqueue($name.into()).via_outbox(&mut *tx).await?;
             Result::Ok(tx.commit().await?)
         };
         tokio::spawn(produce).await??;

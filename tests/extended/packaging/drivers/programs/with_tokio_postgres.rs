@@ -11,11 +11,11 @@ async fn produce_without_pool() -> Result {
     let (mut client, connection) = tokio_postgres::connect(&variable("POSTGRES"), NoTls).await?;
     tokio::spawn(connection);
     let tx = client.transaction().await?;
-    note::enqueue("rolled back".into()).in_transaction(&tx).await?;
+    note::enqueue("rolled back".into()).via_outbox(&tx).await?;
     tx.rollback().await?;
 
     let tx = client.transaction().await?;
-    note::enqueue("tokio_postgres".into()).in_transaction(&tx).await?;
+    note::enqueue("tokio_postgres".into()).via_outbox(&tx).await?;
     Ok(tx.commit().await?)
 }
 
@@ -24,7 +24,7 @@ async fn produce(pool: Pool) -> Result {
     let tx = client.transaction().await?;
     assert!(first_time(&tx, InboxKey::shared("deadpool"), KEEP).await?);
     assert!(!first_time(&tx, InboxKey::shared("deadpool"), KEEP).await?);
-    note::enqueue("deadpool_postgres".into()).in_transaction(&tx).await?;
+    note::enqueue("deadpool_postgres".into()).via_outbox(&tx).await?;
     Ok(tx.commit().await?)
 }
 

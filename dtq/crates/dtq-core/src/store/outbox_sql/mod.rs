@@ -1,10 +1,5 @@
 //! The SQL of the outbox and the inbox, for each supported database.
 
-use std::collections::BTreeSet;
-use std::sync::Mutex;
-
-use crate::internal::lock;
-
 /// The kind of the application's database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -15,20 +10,9 @@ pub enum Dialect {
     Sqlite,
 }
 
-/// Returns a statement that uses the tables in a Postgres schema, whose name is quoted.
-pub fn qualify(sql: &str, schema: &str) -> &'static str {
-    // Drivers need static statements. There are few, so each is kept for the life of the process.
-    static KNOWN: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
-    let sql = sql.replace("dtq_", &format!("{schema}.dtq_"));
-    let mut known = lock(&KNOWN);
-    let sql = known.get(&*sql).copied().unwrap_or_else(|| sql.leak());
-    known.insert(sql);
-    sql
-}
-
 impl Dialect {
     /// Returns the statements that create the `dtq_outbox`, `dtq_outbox_owner` and `dtq_inbox` tables unless they exist.
-    /// Put them in a migration of the application. A Postgres store has its own, so they are not needed in its database.
+    /// Put them in a migration of the application.
     pub const fn schema(self) -> &'static str {
         match self {
             Self::Postgres => include_str!("postgres.sql"),
@@ -79,7 +63,7 @@ pub struct Statements {
     pub find_lock_waits: &'static str,
     /// Takes any value. Returns a row if row-level security applies to the relay's statements on the outbox.
     pub find_row_security: &'static str,
-    /// Takes `[keys, retention]`, and inserts the keys that are not in the inbox.
+    /// Takes `[keys, retention]`, and inserts and returns the keys that are not in the inbox.
     pub insert_key: &'static str,
     /// Takes a number. Deletes at most that many expired keys, and returns a row for each.
     pub delete_expired_keys: &'static str,
@@ -153,7 +137,7 @@ const POSTGRES: Statements = Statements {
     find_row_security: "SELECT $1::text WHERE row_security_active('dtq_outbox')",
     insert_key: "INSERT INTO dtq_inbox (key, expires_at)
         SELECT json_array_elements_text($1::text::json -> 0), now() + ($1::text::json ->> 1)::float8 * interval '1 second'
-        ON CONFLICT DO NOTHING",
+        ON CONFLICT DO NOTHING RETURNING key",
     delete_expired_keys: "DELETE FROM dtq_inbox
         WHERE key = ANY (ARRAY(SELECT key FROM dtq_inbox WHERE expires_at <= now()
             ORDER BY expires_at LIMIT $1::text::int FOR UPDATE SKIP LOCKED))
@@ -217,7 +201,7 @@ const SQLITE: Statements = Statements {
     find_row_security: "SELECT ?1 WHERE false",
     insert_key: with_now!(
         "INSERT INTO dtq_inbox (key, expires_at) SELECT value," NOW "+ (?1 ->> 1) FROM json_each(?1, '$[0]') WHERE true
-        ON CONFLICT DO NOTHING"
+        ON CONFLICT DO NOTHING RETURNING key"
     ),
     delete_expired_keys: with_now!(
         "DELETE FROM dtq_inbox

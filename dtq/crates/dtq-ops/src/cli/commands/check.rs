@@ -48,7 +48,6 @@ pub(in crate::cli) async fn run(
         registry,
         runtime: Runtime::new(0, Host::Check).map_err(CliError::failure)?,
     };
-    let outboxes = &Vec::from_iter(outboxes.iter().cloned().chain(Outbox::built_in(&session.client)));
     let mut report = Report::default();
     // Rows come first, so that one which is relayed meanwhile is found as a task.
     check_outboxes(&checker, outboxes, &row_queues, &mut report).await?;
@@ -115,7 +114,7 @@ fn print(session: &mut Session, found: &[IncompatibleTasksView], has_outbox: boo
     for IncompatibleTasksView { queue, task, count, reason, example, .. } in found {
         table.row([queue.into(), task.into(), count.into(), example.into(), reason.into()]);
     }
-    let outbox = if has_outbox { " and in the outbox" } else { " (no outbox was checked)" };
+    let outbox = if has_outbox { " and in the outbox" } else { "" };
     session.out.table(&table, &format!("this program can run every task in the checked queues{outbox}"))?;
     found.iter().filter(|tasks| !tasks.workflows.is_empty()).try_for_each(|tasks| name_workflows(session, tasks))
 }

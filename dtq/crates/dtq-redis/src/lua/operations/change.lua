@@ -14,7 +14,7 @@ local function refusal_of_change(q, task, changes, time)
   if tasks.is_expired(q, task) then return 'expired' end -- The next claim records the expiry.
 
   local options = task.options
-  local used_attempts = task.status == 'retrying' and task.attempt or task.attempt - 1
+  local used_attempts = tasks.used_attempts(task)
   if tasks.is_started_workflow(task) then return 'started_workflow' end
   if options.reclaimed then return 'reclaimed' end
   if changes.max_attempts and options.workflow then return 'workflow_attempts' end

@@ -22,6 +22,8 @@ use super::blocking::Handler;
 use super::settle::Finished;
 use super::{policy, run_handler};
 use crate::context::Context;
+use crate::context::completion::Completion;
+use crate::context::progress::Reporting;
 use crate::environment::traces;
 use crate::handler::{ExecutionCall, panics};
 use crate::registry::Registration;
@@ -282,10 +284,7 @@ impl Executor {
             };
         }
 
-        let states = worker.states.clone();
-        let store = worker.client.store().clone();
-        let reports = worker.pending_reports.clone();
-        let ctx = Context::of(registration.def.name, delivery, token.clone(), states, store, reports, checkpoint);
+        let ctx = self.context(delivery, registration, token.clone(), checkpoint);
         let returned = registration.def.blocking.then(CancellationToken::new);
         let thread = worker.slots.threads.thread(returned.as_ref());
         let payloads = others.iter().map(|member| member.delivery.payload.clone()).collect();
@@ -321,7 +320,7 @@ impl Executor {
                 Box::pin(self.wait_for_workflow(lease, |step| step.step_kind == Some(StepKind::Undoable))).await;
             }
         };
-        let ended = tokio::select! {
+        let mut ended = tokio::select! {
             biased;
             true = must_stop_now => {
                 token.cancel();
@@ -329,6 +328,9 @@ impl Executor {
             }
             ended = run_handler(worker, identity, &token, delivery.policy.timeout, grace, may_be_dropped, handler) => ended,
         };
+        if let Some(result) = ctx.completion().and_then(Completion::latest_result) {
+            ended = Box::pin(self.outcome_after_completion(lease, result, ended)).await;
+        }
         traces::attempt_ended(span, ended.as_ref().and_then(AttemptOutcome::failure));
         let has_failed = ended.as_ref().is_some_and(|ended| ended.failures().next().is_some());
         worker.counts.ran(delivery, registration.def.name, began.elapsed(), has_failed);
@@ -353,6 +355,49 @@ impl Executor {
         // The store rejects reports of a settled attempt.
         ctx.reports_written().await;
         ended
+    }
+
+    fn context(
+        &self,
+        delivery: &Delivery,
+        task: &Registration,
+        token: CancellationToken,
+        checkpoint: Option<Bytes>,
+    ) -> Context {
+        let WorkerState { client, config, states, pending_reports, .. } = &*self.worker;
+        let reporting = Reporting::new(Some(pending_reports.clone()), checkpoint, delivery.metadata.clone());
+        let can_complete = task.def.batch.is_none() && !task.def.workflow;
+        let completion =
+            Completion::new(can_complete.then(task.result_type), config.max_result, client.key_ring().clone());
+        Context::of(task.def.name, delivery, token, states.clone(), client.store().clone(), reporting, completion)
+    }
+
+    /// Returns how an attempt has ended that has called [`Context::complete_in`]. It has succeeded if and only if that was committed.
+    async fn outcome_after_completion(
+        &self,
+        lease: &Lease,
+        result: Option<Bytes>,
+        ended: Option<AttemptOutcome>,
+    ) -> Option<AttemptOutcome> {
+        let Some(store) = self.worker.store().transactions() else { return ended };
+        let mut outage = self.worker.outage("check the completion of a task");
+        let has_completed =
+            self.worker.abort.run_until_cancelled(outage.until_answered(|| store.has_completed(lease))).await?;
+        let message = match (has_completed, &ended) {
+            (Ok(Some(true)), _) => {
+                if let Some(failure) = ended.as_ref().and_then(AttemptOutcome::failure) {
+                    tracing::warn!(id = %lease.task_id, error = ?failure.message, "error after a committed completion; the task has succeeded");
+                }
+                return Some(AttemptOutcome::Succeeded(result));
+            }
+            (Ok(Some(false)), Some(AttemptOutcome::Succeeded(_))) => {
+                "the transaction of `complete_in` was not committed; commit it before the function returns".to_owned()
+            }
+            // If it was committed, the store ignores this retry.
+            (Err(error), _) => format!("its completion could not be checked: {error}"),
+            _ => return ended,
+        };
+        Some(AttemptOutcome::Retry { after: None, failure: Failure::new(ErrorKind::Error, message) })
     }
 
     /// Waits for the hanging function of a step, if its settlement could start a compensation or a final step.

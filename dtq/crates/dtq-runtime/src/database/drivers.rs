@@ -10,7 +10,7 @@ use super::Dialect;
 /// The result of a statement. The error is that of the driver.
 pub type DatabaseFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, BoxError>> + Send + 'a>>;
 
-/// An open transaction of the application's database, or a connection that is in one.
+/// An open transaction of the application's database, or a connection that may be in one.
 ///
 /// [`driver!`](crate::driver) implements this trait for the common drivers. For another one, implement it for a
 /// reference to the driver's transaction. `M` is any public type of your crate, which satisfies the orphan rule.
@@ -26,9 +26,11 @@ pub trait Transaction<M> {
     /// Returns the kind of the database.
     fn dialect(&self) -> Dialect;
 
-    /// Runs a statement with one text parameter, and returns the number of rows that it changed. Should return an error
-    /// if no transaction is open.
-    fn execute<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, u64>
+    /// Returns true if a transaction is open, and false if each statement commits by itself.
+    fn is_open(&mut self) -> bool;
+
+    /// Runs a statement with one text parameter, and returns the only column of its rows, which is text.
+    fn query<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, Vec<String>>
     where
         Self: 'a;
 }
@@ -44,14 +46,17 @@ pub trait BlockingTransaction<M> {
     /// Returns the kind of the database.
     fn dialect(&self) -> Dialect;
 
-    /// Runs a statement with one text parameter, and returns the number of rows that it changed.
+    /// Returns true if a transaction is open, and false if each statement commits by itself.
+    fn is_open(&mut self) -> bool;
+
+    /// Runs a statement with one text parameter, and returns the only column of its rows, which is text.
     ///
     /// # Errors
     /// Returns the error of the driver.
-    fn execute(self, sql: &'static str, parameter: String) -> Result<u64, BoxError>;
+    fn query(self, sql: &'static str, parameter: String) -> Result<Vec<String>, BoxError>;
 }
 
-/// A connection pool of the application's database, for a [`Relay`](super::Relay).
+/// A connection pool of the application's database, for a [`Relay`](crate::outbox::Relay).
 ///
 /// [`driver!`](crate::driver) implements this trait for the common drivers. `M` is as in [`Transaction`].
 #[diagnostic::on_unimplemented(
@@ -75,13 +80,6 @@ pub fn dialect_named(name: &str) -> Dialect {
     if name.eq_ignore_ascii_case("sqlite") { Dialect::Sqlite } else { Dialect::Postgres }
 }
 
-/// Returns an error unless a connection is in a transaction.
-pub fn require_transaction(is_in_transaction: bool) -> Result<(), BoxError> {
-    let rule = "the connection is not in a transaction, so the statement would commit without your own writes; begin one through the \
-                driver, such as with `pool.begin()` or `conn.transaction(..)`";
-    if is_in_transaction { Ok(()) } else { Err(rule.into()) }
-}
-
 /// Runs the call of a synchronous driver on a thread where it may block.
 pub fn unblock<T: Send + 'static>(
     call: impl FnOnce() -> Result<T, BoxError> + Send + 'static,
@@ -89,7 +87,7 @@ pub fn unblock<T: Send + 'static>(
     Box::pin(async { tokio::task::spawn_blocking(call).await? })
 }
 
-/// Lets dtq use the transactions and the pool of a database driver. See [`outbox`](crate::outbox).
+/// Lets dtq use the transactions and the pool of a database driver. See [`database`](crate::database).
 ///
 /// dtq depends on no driver. This macro implements [`Transaction`] and [`Database`] for the version that your crate
 /// uses. Call it once for each driver in a program, outside of any function. In a workspace, call it in a crate that
@@ -97,12 +95,14 @@ pub fn unblock<T: Send + 'static>(
 ///
 /// | `driver!(..)` | Enqueue with | [`App::outbox`](crate::App::outbox) takes |
 /// |---|---|---|
-/// | `sqlx::Postgres`, `sqlx::Sqlite`, `sqlx::Any` (0.8.6 and 0.9) | `.in_transaction(&mut tx).await`, also with the connection of a transaction | `Pool` |
+/// | `sqlx::Postgres`, `sqlx::Sqlite`, `sqlx::Any` (0.8.6 and 0.9) | `.in_transaction(&mut tx).await` | `Pool` |
 /// | `sea_orm::Postgres` (2) | `.in_transaction(&tx).await` | `DatabaseConnection` |
 /// | `tokio_postgres` (0.7.19 or later) | `.in_transaction(&tx).await` | nothing: it has no pool |
 /// | `deadpool_postgres` | `.in_transaction(&tx).await` | `Pool` |
 /// | `diesel::Postgres` (2, with the `r2d2` feature) | `.in_transaction_blocking(&mut *conn)` | `r2d2::Pool` |
 /// | `diesel_async::deadpool`, `diesel_async::bb8` (0.10, for Postgres) | `.in_transaction(&mut *conn).await` | `Pool` |
+///
+/// Each also accepts a connection in place of a transaction, so a helper function needs only one version.
 ///
 /// The driver's crate must be a direct dependency and must not be renamed. `sqlx::Any` supports Postgres and SQLite.
 #[macro_export]
@@ -122,24 +122,16 @@ macro_rules! driver {
     };
     (sea_orm::Postgres) => {
         $crate::driver!(@scope {
-            use ::sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseTransaction, DbBackend, Statement};
+            use ::sea_orm::{ConnectionTrait, DatabaseConnection, DatabaseExecutor, DatabaseTransaction, DbBackend, Statement};
 
-            fn statement(sql: &'static str, parameter: String) -> Statement {
-                Statement::from_sql_and_values(DbBackend::Postgres, sql, [parameter.into()])
+            async fn texts(connection: &impl ConnectionTrait, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
+                let rows = connection.query_all_raw(Statement::from_sql_and_values(DbBackend::Postgres, sql, [parameter.into()])).await?;
+                rows.iter().map(|row| Ok(row.try_get_by_index(0)?)).collect()
             }
 
-            impl Transaction<Driver> for &DatabaseTransaction {
-                fn dialect(&self) -> Dialect {
-                    Dialect::Postgres
-                }
-
-                fn execute<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, u64>
-                where
-                    Self: 'a,
-                {
-                    Box::pin(async move { Ok(self.execute_raw(statement(sql, parameter)).await?.rows_affected()) })
-                }
-            }
+            $crate::driver!(@transaction &DatabaseTransaction, texts, |_own| "postgres", true);
+            $crate::driver!(@transaction &DatabaseConnection, texts, |_own| "postgres", false);
+            $crate::driver!(@transaction &DatabaseExecutor<'_>, texts, |_own| "postgres", !::std::matches!(_own, DatabaseExecutor::Connection(_)));
 
             impl Database<Driver> for DatabaseConnection {
                 fn dialect(&self) -> Dialect {
@@ -147,24 +139,25 @@ macro_rules! driver {
                 }
 
                 fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
-                    Box::pin(async move {
-                        let rows = self.query_all_raw(statement(sql, parameter)).await?;
-                        rows.iter().map(|row| Ok(row.try_get_by_index(0)?)).collect()
-                    })
+                    Box::pin(texts(self, sql, parameter))
                 }
             }
         });
     };
     (tokio_postgres) => {
         $crate::driver!(@scope {
-            $crate::driver!(@tokio_postgres ::tokio_postgres::Transaction<'_>, ::tokio_postgres::types::Type::TEXT);
+            use ::tokio_postgres::types::Type;
+
+            $crate::driver!(@tokio_postgres ::tokio_postgres::Transaction<'_>, true);
+            $crate::driver!(@tokio_postgres ::tokio_postgres::Client, false);
         });
     };
     (deadpool_postgres) => {
         $crate::driver!(@scope {
             use ::deadpool_postgres::tokio_postgres::types::Type;
 
-            $crate::driver!(@tokio_postgres ::deadpool_postgres::Transaction<'_>, Type::TEXT);
+            $crate::driver!(@tokio_postgres ::deadpool_postgres::Transaction<'_>, true);
+            $crate::driver!(@tokio_postgres ::deadpool_postgres::Client, false);
 
             impl Database<Driver> for ::deadpool_postgres::Pool {
                 fn dialect(&self) -> Dialect {
@@ -172,10 +165,7 @@ macro_rules! driver {
                 }
 
                 fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
-                    Box::pin(async move {
-                        let rows = self.get().await?.query_typed(sql, &[(&parameter, Type::TEXT)]).await?;
-                        rows.iter().map(|row| Ok(row.try_get(0)?)).collect()
-                    })
+                    Box::pin(async move { Transaction::<Driver>::query(&self.get().await?, sql, parameter).await })
                 }
             }
         });
@@ -186,30 +176,16 @@ macro_rules! driver {
             use ::diesel::r2d2::{ConnectionManager, Pool, PooledConnection};
             use ::diesel::sql_types::Text;
             use ::diesel::{PgConnection, RunQueryDsl};
-            use $crate::outbox::BlockingTransaction;
+            use $crate::database::BlockingTransaction;
 
-            impl BlockingTransaction<Driver> for &mut PgConnection {
-                fn dialect(&self) -> Dialect {
-                    Dialect::Postgres
-                }
-
-                fn execute(self, sql: &'static str, parameter: String) -> Result<u64, $crate::BoxError> {
-                    let depth = AnsiTransactionManager::transaction_manager_status_mut(self).transaction_depth()?;
-                    $crate::__private::require_transaction(depth.is_some())?;
-                    Ok(::diesel::sql_query(sql).bind::<Text, _>(parameter).execute(self)?.try_into()?)
-                }
+            fn texts(connection: &mut PgConnection, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
+                let lines = ::diesel::sql_query(sql).bind::<Text, _>(parameter).load::<Line>(connection)?;
+                Ok(lines.into_iter().map(|line| line.0).collect())
             }
 
-            impl BlockingTransaction<Driver> for &mut PooledConnection<ConnectionManager<PgConnection>> {
-                fn dialect(&self) -> Dialect {
-                    Dialect::Postgres
-                }
-
-                fn execute(self, sql: &'static str, parameter: String) -> Result<u64, $crate::BoxError> {
-                    BlockingTransaction::<Driver>::execute(&mut **self, sql, parameter)
-                }
-            }
-
+            $crate::driver!(@diesel_is_open PgConnection);
+            $crate::driver!(@diesel_transaction PgConnection);
+            $crate::driver!(@diesel_transaction PooledConnection<ConnectionManager<PgConnection>>);
             $crate::driver!(@diesel_line);
 
             impl Database<Driver> for Pool<ConnectionManager<PgConnection>> {
@@ -219,10 +195,7 @@ macro_rules! driver {
 
                 fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
                     let pool = self.clone();
-                    $crate::__private::unblock(move || {
-                        let lines = ::diesel::sql_query(sql).bind::<Text, _>(parameter).load::<Line>(&mut pool.get()?)?;
-                        Ok(lines.into_iter().map(|line| line.0).collect())
-                    })
+                    $crate::__private::unblock(move || texts(&mut *pool.get()?, sql, parameter))
                 }
             }
         });
@@ -233,37 +206,15 @@ macro_rules! driver {
             use ::diesel_async::pooled_connection::$pool::Pool;
             use ::diesel_async::{AnsiTransactionManager, AsyncPgConnection, TransactionManager};
 
-            impl Transaction<Driver> for &mut AsyncPgConnection {
-                fn dialect(&self) -> Dialect {
-                    Dialect::Postgres
-                }
-
-                fn execute<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, u64>
-                where
-                    Self: 'a,
-                {
-                    Box::pin(async move {
-                        let depth = AnsiTransactionManager::transaction_manager_status_mut(self).transaction_depth()?;
-                        $crate::__private::require_transaction(depth.is_some())?;
-                        let query = ::diesel::sql_query(sql).bind::<Text, _>(parameter);
-                        Ok(::diesel_async::RunQueryDsl::execute(query, self).await?.try_into()?)
-                    })
-                }
+            async fn texts(connection: &mut AsyncPgConnection, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
+                let query = ::diesel::sql_query(sql).bind::<Text, _>(parameter);
+                let lines = ::diesel_async::RunQueryDsl::load::<Line>(query, connection).await?;
+                Ok(lines.into_iter().map(|line| line.0).collect())
             }
 
-            impl Transaction<Driver> for &mut $crate::driver!(@diesel_async_connection $pool) {
-                fn dialect(&self) -> Dialect {
-                    Dialect::Postgres
-                }
-
-                fn execute<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, u64>
-                where
-                    Self: 'a,
-                {
-                    Transaction::<Driver>::execute(&mut **self, sql, parameter)
-                }
-            }
-
+            $crate::driver!(@diesel_is_open AsyncPgConnection);
+            $crate::driver!(@transaction &mut AsyncPgConnection, texts, |_own| "postgres", is_open(_own));
+            $crate::driver!(@transaction &mut $crate::driver!(@diesel_async_connection $pool), texts, |_own| "postgres", is_open(_own));
             $crate::driver!(@diesel_line);
 
             impl Database<Driver> for Pool<AsyncPgConnection> {
@@ -272,11 +223,7 @@ macro_rules! driver {
                 }
 
                 fn query(&self, sql: &'static str, parameter: String) -> DatabaseFuture<'_, Vec<String>> {
-                    Box::pin(async move {
-                        let query = ::diesel::sql_query(sql).bind::<Text, _>(parameter);
-                        let lines = ::diesel_async::RunQueryDsl::load::<Line>(query, &mut *self.get().await?).await?;
-                        Ok(lines.into_iter().map(|line| line.0).collect())
-                    })
+                    Box::pin(async move { texts(&mut *self.get().await?, sql, parameter).await })
                 }
             }
         });
@@ -284,6 +231,26 @@ macro_rules! driver {
 
     (@diesel_async_connection deadpool) => { ::diesel_async::pooled_connection::deadpool::Object<AsyncPgConnection> };
     (@diesel_async_connection bb8) => { ::diesel_async::pooled_connection::bb8::PooledConnection<'_, AsyncPgConnection> };
+    (@diesel_is_open $connection:ty) => {
+        fn is_open(connection: &mut $connection) -> bool {
+            AnsiTransactionManager::transaction_manager_status_mut(connection).transaction_depth().is_ok_and(|depth| depth.is_some())
+        }
+    };
+    (@diesel_transaction $connection:ty) => {
+        impl BlockingTransaction<Driver> for &mut $connection {
+            fn dialect(&self) -> Dialect {
+                Dialect::Postgres
+            }
+
+            fn is_open(&mut self) -> bool {
+                is_open(self)
+            }
+
+            fn query(self, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
+                texts(self, sql, parameter)
+            }
+        }
+    };
     (@diesel_line) => {
         struct Line(String);
 
@@ -298,36 +265,17 @@ macro_rules! driver {
     // The closures return the name of the database.
     (@sqlx $database:ident, $connection_type:ident, |$connection:ident| $of_connection:expr, |$pool:ident| $of_pool:expr) => {
         $crate::driver!(@scope {
-            impl Transaction<Driver> for &mut ::sqlx::$connection_type {
-                fn dialect(&self) -> Dialect {
-                    let $connection = self;
-                    $crate::__private::dialect_named($of_connection)
-                }
-
-                fn execute<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, u64>
-                where
-                    Self: 'a,
-                {
-                    Box::pin(async move {
-                        $crate::__private::require_transaction(::sqlx::Connection::is_in_transaction(self))?;
-                        Ok(::sqlx::query(sql).bind(parameter).execute(self).await?.rows_affected())
-                    })
-                }
+            async fn texts(connection: &mut ::sqlx::$connection_type, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
+                Ok(::sqlx::query_scalar(sql).bind(parameter).fetch_all(connection).await?)
             }
 
-            impl Transaction<Driver> for &mut ::sqlx::Transaction<'_, ::sqlx::$database> {
-                fn dialect(&self) -> Dialect {
-                    let $connection = self;
-                    $crate::__private::dialect_named($of_connection)
-                }
-
-                fn execute<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, u64>
-                where
-                    Self: 'a,
-                {
-                    Transaction::<Driver>::execute(&mut **self, sql, parameter)
-                }
+            fn is_open(connection: &::sqlx::$connection_type) -> bool {
+                ::sqlx::Connection::is_in_transaction(connection)
             }
+
+            $crate::driver!(@transaction &mut ::sqlx::$connection_type, texts, |$connection| $of_connection, is_open($connection));
+            $crate::driver!(@transaction &mut ::sqlx::Transaction<'_, ::sqlx::$database>, texts, |$connection| $of_connection, is_open($connection));
+            $crate::driver!(@transaction &mut ::sqlx::pool::PoolConnection<::sqlx::$database>, texts, |$connection| $of_connection, is_open($connection));
 
             impl Database<Driver> for ::sqlx::Pool<::sqlx::$database> {
                 fn dialect(&self) -> Dialect {
@@ -342,17 +290,34 @@ macro_rules! driver {
         });
     };
     // Typed statements need no preparation, so they work behind any connection pooler.
-    (@tokio_postgres $transaction:ty, $text:expr) => {
-        impl Transaction<Driver> for &$transaction {
-            fn dialect(&self) -> Dialect {
-                Dialect::Postgres
+    (@tokio_postgres $connection:ty, $is_open:expr) => {
+        const _: () = {
+            async fn texts(connection: &$connection, sql: &'static str, parameter: String) -> Result<Vec<String>, $crate::BoxError> {
+                let rows = connection.query_typed(sql, &[(&parameter, Type::TEXT)]).await?;
+                rows.iter().map(|row| Ok(row.try_get(0)?)).collect()
             }
 
-            fn execute<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, u64>
+            $crate::driver!(@transaction &$connection, texts, |_own| "postgres", $is_open);
+        };
+    };
+    // Both expressions can refer to the connection as `$own`.
+    (@transaction $connection:ty, $query:ident, |$own:ident| $database:expr, $is_open:expr) => {
+        impl Transaction<Driver> for $connection {
+            fn dialect(&self) -> Dialect {
+                let $own = self;
+                $crate::__private::dialect_named($database)
+            }
+
+            fn is_open(&mut self) -> bool {
+                let $own = self;
+                $is_open
+            }
+
+            fn query<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, Vec<String>>
             where
                 Self: 'a,
             {
-                Box::pin(async move { Ok(self.execute_typed(sql, &[(&parameter, $text)]).await?) })
+                Box::pin($query(self, sql, parameter))
             }
         }
     };
@@ -361,7 +326,8 @@ macro_rules! driver {
         #[allow(unused_imports, unused_qualifications, unreachable_pub, missing_docs, missing_debug_implementations)]
         const _: () = {
             use ::std::prelude::rust_2021::{Box, Ok, Result, String, Vec};
-            use $crate::outbox::{Database, DatabaseFuture, Dialect, Transaction};
+            use $crate::database::{DatabaseFuture, Dialect, Transaction};
+            use $crate::outbox::Database;
 
             pub struct Driver;
 
@@ -372,7 +338,7 @@ macro_rules! driver {
         ::std::compile_error!(
             "dtq has no driver with this name: choose `sqlx::Postgres`, `sqlx::Sqlite`, `sqlx::Any`, `sea_orm::Postgres`, \
              `tokio_postgres`, `deadpool_postgres`, `diesel::Postgres`, `diesel_async::deadpool` or `diesel_async::bb8`, \
-             or implement the traits in `dtq::outbox` yourself"
+             or implement the traits in `dtq::database` yourself"
         );
     };
 }

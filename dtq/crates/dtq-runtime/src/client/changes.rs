@@ -5,10 +5,12 @@ use std::time::Duration;
 use dtq_core::store::{ActionOutcome, CheckedChanges, StoreError, TaskAction};
 use dtq_core::types::{Delay, Priority, TaskId, Timestamp, millis};
 
-use crate::client::Client;
-use crate::client::overrides::Overrides;
+use super::action_call::Targets;
+use super::overrides::Overrides;
+use super::{ActionCall, Client, Handle, KeyLookup};
+use crate::task::definition::Task;
 
-/// New options for tasks that are waiting to run: see [`Client::change`] and [`Tasks::change`](super::Tasks::change). A task keeps
+/// New options for tasks that are waiting to run: see [`Client::change`] and [`Tasks::change`](crate::admin::Tasks::change). A task keeps
 /// the options that are not set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[must_use = "pass the changes to `change`"]
@@ -33,8 +35,7 @@ impl TaskChanges {
     ///
     /// The delay can be at most [`ClientLimits::max_delay`](crate::ClientLimits::max_delay), 366 days by default.
     pub fn delay(self, delay: Duration) -> Self {
-        // The stores count whole milliseconds, and a bulk change compares their due times with this.
-        Self { due: Delay::After(Duration::from_millis(millis(delay))), ..self }
+        Self { due: Delay::After(delay), ..self }
     }
 
     /// Makes the task due at an instant of the store's clock, or at once if that has passed. This replaces [`TaskChanges::delay`].
@@ -48,7 +49,7 @@ impl TaskChanges {
         Self { max_attempts: Some(attempts), ..self }
     }
 
-    pub(super) fn check(self, client: &Client) -> Result<CheckedChanges, InvalidChanges> {
+    pub(crate) fn check(self, client: &Client) -> Result<CheckedChanges, InvalidChanges> {
         let Self { priority, due, max_attempts } = self;
         let invalid = |message: &str| Err(InvalidChanges(message.to_owned()));
         if self == Self::new() {
@@ -69,6 +70,8 @@ impl TaskChanges {
             _ => {}
         }
         let priority = priority.map(Priority::new).transpose().map_err(|error| InvalidChanges(error.to_string()))?;
+        // The stores count whole milliseconds, and a bulk change compares their due times with this.
+        let due = due.duration().map_or(due, |delay| Delay::After(Duration::from_millis(millis(delay))));
         Ok(CheckedChanges { priority, due, max_attempts })
     }
 }
@@ -121,12 +124,44 @@ impl Client {
     /// # Errors
     /// Returns [`ChangeError::InvalidChanges`] if no option is set or one is out of range, or [`ChangeError::Store`] if the
     /// store fails.
-    pub async fn change(
+    pub fn change(
         &self,
         id: &TaskId,
         changes: TaskChanges,
         reason: impl Into<String>,
-    ) -> Result<ActionOutcome, ChangeError> {
-        Ok(self.act_on(id, TaskAction::Change(changes.check(self)?), reason).await?)
+    ) -> ActionCall<Result<ActionOutcome, ChangeError>> {
+        let (client, id) = (self.clone(), id.clone());
+        ActionCall::new(Targets::of_id(self, &id), Some(changes), reason.into(), |reason| async move {
+            Ok(client.act_on(&id, TaskAction::Change(changes.check(&client)?), reason).await?)
+        })
+    }
+}
+
+impl<T> Handle<T> {
+    /// Changes the task if it is waiting to run. See [`Client::change`].
+    pub fn change(
+        &self,
+        changes: TaskChanges,
+        reason: impl Into<String>,
+    ) -> ActionCall<Result<ActionOutcome, ChangeError>> {
+        self.client().change(self.id(), changes, reason)
+    }
+}
+
+impl<T: Task> KeyLookup<T> {
+    /// Changes the task with this key if it is waiting to run. See [`Client::change`]. The outcome is [`ActionOutcome::NotFound`] if no
+    /// task has the key.
+    pub fn change(
+        self,
+        changes: TaskChanges,
+        reason: impl Into<String>,
+    ) -> ActionCall<Result<ActionOutcome, ChangeError>> {
+        let query = self.query().clone();
+        ActionCall::new(query.targets(), Some(changes), reason.into(), |reason| async move {
+            match query.start().await?.first() {
+                Some(task) => task.change(changes, reason).await,
+                None => Ok(ActionOutcome::NotFound),
+            }
+        })
     }
 }

@@ -1,0 +1,135 @@
+//! Finds the tasks of a name, a group or a key, in the order in which they were enqueued.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures_util::future::try_join_all;
+
+use super::{AdminStore, BATCH, ListOrder, MAX_SCAN, Result, Selection, TaskQuery, TaskStore};
+use crate::types::{QueueName, Record, Status, TaskId, TaskSummary};
+
+/// The conditions of a search. Discarded dead letters never match.
+#[derive(Debug, Clone, Default)]
+pub struct TaskSearch {
+    /// The task has one of these names. Empty for all names.
+    pub names: Vec<String>,
+    /// The task is in this group.
+    pub group: Option<String>,
+    /// The task has this idempotency key or unique key, whether it still holds it or not.
+    pub key: Option<String>,
+    /// The task has one of these statuses. Empty for all statuses.
+    pub statuses: Vec<Status>,
+}
+
+impl TaskSearch {
+    /// Returns true if a task meets all conditions.
+    pub fn matches(&self, task: &TaskSummary) -> bool {
+        (self.names.is_empty() || self.names.contains(&task.task))
+            && (self.group.is_none() || self.group == task.group)
+            && (self.key.is_none() || self.key == task.idempotency_key || self.key == task.unique_key)
+            && self.includes(task.status)
+    }
+
+    /// Returns true if tasks with this status can match.
+    pub fn includes(&self, status: Status) -> bool {
+        self.statuses.is_empty() || self.statuses.contains(&status)
+    }
+
+    /// Returns the same unfinished tasks for a request in a transaction, unless that cannot express the conditions.
+    pub fn to_selection(&self) -> Option<Selection> {
+        let has_all_statuses = Status::UNFINISHED.into_iter().all(|status| self.includes(status));
+        match &self.group {
+            Some(group) if self.key.is_none() && has_all_statuses => {
+                Some(Selection::Group { names: self.names.clone(), group: group.clone() })
+            }
+            _ => None,
+        }
+    }
+}
+
+/// A page of a search.
+#[derive(Debug, Clone)]
+pub struct SearchRange {
+    /// Whether it begins with the oldest task or the newest.
+    pub order: ListOrder,
+    /// The last task of the previous page. It need not exist any more.
+    pub after: Option<TaskId>,
+    /// The maximum number of tasks.
+    pub limit: usize,
+}
+
+impl SearchRange {
+    /// All tasks, the oldest first.
+    pub const ALL: Self = Self { order: ListOrder::OldestFirst, after: None, limit: usize::MAX };
+}
+
+/// Searches. The provided methods read the whole queue, for a store that has no indexes.
+#[async_trait]
+pub trait SearchStore: AdminStore + TaskStore {
+    /// Returns a page of the matching tasks. Only the last page has fewer than requested.
+    async fn search(&self, queue: &QueueName, search: &TaskSearch, range: SearchRange) -> Result<Vec<Record>> {
+        let mut ids = Vec::from_iter(scan(self, queue, search).await?);
+        if range.order == ListOrder::NewestFirst {
+            ids.reverse();
+        }
+        if let Some(last) = &range.after {
+            ids.retain(|id| if range.order == ListOrder::NewestFirst { id < last } else { id > last });
+        }
+
+        let mut records = Vec::new();
+        for chunk in ids.chunks(range.limit.clamp(1, BATCH)) {
+            // A task may have changed or ended since the scan.
+            let found = try_join_all(chunk.iter().map(|id| self.get(id))).await?;
+            records.extend(found.into_iter().flatten().filter(|record| search.matches(&record.into())));
+            if records.len() >= range.limit {
+                break;
+            }
+        }
+        records.truncate(range.limit);
+        Ok(records)
+    }
+
+    /// Returns the number of matching tasks.
+    async fn count(&self, queue: &QueueName, search: &TaskSearch) -> Result<u64> {
+        Ok(scan(self, queue, search).await?.len() as u64)
+    }
+}
+
+/// Follows the life of a task, including a retry or a suspension, so that a scan also finds a task that moves on meanwhile.
+const SCAN_ORDER: [Status; 13] = {
+    use Status::{Cancelled, DeadLettered, Delayed, Expired, Failed, Queued, Retrying, Running, Succeeded, Waiting};
+    [
+        Delayed,
+        Retrying,
+        Waiting,
+        Queued,
+        Running,
+        Delayed,
+        Retrying,
+        Waiting,
+        Succeeded,
+        Failed,
+        DeadLettered,
+        Cancelled,
+        Expired,
+    ]
+};
+
+async fn scan(store: &(impl AdminStore + ?Sized), queue: &QueueName, search: &TaskSearch) -> Result<BTreeSet<TaskId>> {
+    let mut ids = BTreeSet::new();
+    for status in SCAN_ORDER.into_iter().filter(|&status| search.includes(status)) {
+        let search = search.clone();
+        let mut query = TaskQuery::new(queue.clone(), status, MAX_SCAN);
+        query.predicate = Arc::new(move |task, _| search.matches(task));
+        loop {
+            let page = store.list(query.clone()).await?;
+            ids.extend(page.tasks.into_iter().map(|task| task.id));
+            query.after = page.next;
+            if query.after.is_none() {
+                break;
+            }
+        }
+    }
+    Ok(ids)
+}

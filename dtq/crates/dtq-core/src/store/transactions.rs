@@ -1,0 +1,78 @@
+//! Calls inside the application's transactions, for a store that shares their database.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use serde_json::value::RawValue;
+
+use super::{ChangeRefusal, CheckedChanges, QueueFull, Result, SignalOutcome};
+use crate::types::{Actor, Lease, NewTask, QueueName, TaskId};
+
+/// Lets the application make requests on its own connection, at any isolation level.
+///
+/// - The requests of a transaction take effect at its commit, in their order. Every later call of the store sees their effects.
+///   Delays, times to live and signals count from the request.
+/// - Until its commit, a transaction holds no lock that a call of the store or another request needs.
+/// - If a key of a new task is taken, its id leads to the task that holds the key, for as long as that has a record.
+#[async_trait]
+pub trait TransactionStore: Send + Sync {
+    /// Returns the statement for a request, and its only parameter.
+    fn statement(&self, queue: &QueueName, request: TransactionRequest) -> (&'static str, String);
+
+    /// Reads the only value that this statement returns.
+    fn outcome(&self, queue: &QueueName, reply: &str) -> Result<TransactionOutcome>;
+
+    /// Returns whether an attempt has committed a [completion](TransactionRequest::Complete), or `None` if its task is deleted.
+    async fn has_completed(&self, lease: &Lease) -> Result<Option<bool>>;
+}
+
+/// What a transaction asks of one queue.
+#[derive(Debug, Clone)]
+pub enum TransactionRequest {
+    /// Enqueues all of these tasks, or none if the queue is full.
+    Enqueue(Vec<NewTask>),
+    /// Cancels tasks.
+    Cancel(Selection, Actor),
+    /// Changes tasks in the backlog.
+    Change(Selection, CheckedChanges, Actor),
+    /// Sends the signal with this name and value.
+    Signal(Selection, String, Box<RawValue>),
+    /// Lets a task succeed with this result. Both the statement and the commit fail unless the lease is current. Afterwards, the
+    /// attempt can still renew and report, and its settlement changes nothing.
+    Complete(Lease, Option<Bytes>),
+}
+
+/// The tasks that a request applies to, as of its commit.
+#[derive(Debug, Clone)]
+pub enum Selection {
+    /// One task.
+    Id(TaskId),
+    /// The tasks that hold a key.
+    Key {
+        /// The name of the task, and its aliases.
+        names: Vec<String>,
+        /// The idempotency key or the unique key.
+        key: String,
+        /// True if an equal idempotency key does not count.
+        is_unique: bool,
+    },
+    /// The unfinished tasks of a group.
+    Group {
+        /// The name of the task and its aliases, or none for all tasks.
+        names: Vec<String>,
+        /// The group.
+        group: String,
+    },
+}
+
+/// The reply to a [`TransactionRequest`]. After a refusal, the transaction can continue without the request.
+#[derive(Debug, Clone)]
+pub enum TransactionOutcome {
+    /// The request is recorded. An enqueue has an id for each task.
+    Accepted(Vec<TaskId>),
+    /// The tasks would exceed the depth limit.
+    Full(QueueFull),
+    /// The task with the id or the key cannot get these options.
+    Unchangeable(ChangeRefusal),
+    /// The workflow with the id or the key cannot receive a signal.
+    NotSent(SignalOutcome, Option<TaskId>),
+}

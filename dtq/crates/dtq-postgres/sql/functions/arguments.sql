@@ -1,0 +1,146 @@
+-- Checks arguments that were written in SQL, and derives what a Rust caller would derive from them.
+
+-- An `ArgumentDefinition` with its value in a call. `type` is the Rust type without its path and an outer `Option`.
+CREATE TYPE argument AS (name text, type text, is_nullable boolean, has_default boolean, value jsonb);
+
+CREATE FUNCTION is_integer_type(_type text) RETURNS boolean IMMUTABLE RETURN _type ~ '^[iu](8|16|32|64|128|size)$';
+
+-- Returns true if Rust formats the values of a type as JSON does.
+CREATE FUNCTION is_plain_type(_type text) RETURNS boolean IMMUTABLE RETURN is_integer_type(_type) OR _type IN ('String', 'bool', 'Uuid');
+
+-- Returns what a value should be, or NULL if it fits its type or only a worker can tell.
+CREATE FUNCTION expected_value(_type text, _value jsonb) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+    _count numeric;
+    _least numeric;
+    _kind text := CASE WHEN _type = 'String' THEN 'string' WHEN _type = 'bool' THEN 'boolean'
+                       WHEN _type IN ('f32', 'f64') THEN 'number' WHEN _type LIKE 'Vec<%' THEN 'array' END;
+BEGIN
+    IF is_integer_type(_type) THEN
+        _count := trunc(2 ^ replace(substr(_type, 2), 'size', '64')::numeric);
+        _least := CASE WHEN _type LIKE 'i%' THEN -div(_count, 2) ELSE 0 END;
+        IF _value::text ~ '^-?[0-9]+$' AND _value >= to_jsonb(_least) AND _value < to_jsonb(_least + _count) THEN
+            RETURN NULL;
+        END IF;
+        RETURN format('an integer from %s to %s', _least, _least + _count - 1);
+    ELSIF _type = 'Uuid' AND _value::text !~ '^"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"$' THEN
+        RETURN 'a UUID in lowercase, with hyphens';
+    END IF;
+    RETURN CASE WHEN jsonb_typeof(_value) <> _kind THEN 'a JSON ' || _kind END;
+END $$;
+
+-- The messages quote no value, because the server logs them. The size is the default of `ClientLimits::max_payload`.
+CREATE FUNCTION checked_arguments(_definition jsonb, _given jsonb, OUT _arguments argument[]) LANGUAGE plpgsql AS $$
+DECLARE
+    _prefix text := format('task %s: ', _definition -> 'name');
+    _declared record;
+    _argument argument;
+    _count int;
+BEGIN
+    PERFORM reject(_prefix || CASE
+        WHEN jsonb_typeof(_given) IS DISTINCT FROM 'object' THEN 'the arguments must be a JSON object, with a field for each'
+        ELSE fault_of_json(_given, 1 << 20) END);
+    PERFORM reject(format('%sunknown argument %s; the task takes %s', _prefix, to_json(name), _definition -> 'arguments'))
+    FROM jsonb_object_keys(_given) AS name WHERE NOT (_definition -> 'arguments' ? name OR _definition -> 'argument_aliases' ? name);
+
+    _arguments := '{}';
+    FOR _declared IN SELECT * FROM jsonb_to_recordset(_definition -> 'argument_types') AS own (names text[], type text, has_default boolean) LOOP
+        _argument.name := _declared.names[1];
+        _argument.has_default := _declared.has_default;
+        _argument.type := regexp_replace(_declared.type, '[[:alnum:]_]*::| ', '', 'g');
+        _argument.is_nullable := _argument.type LIKE 'Option<%';
+        _argument.type := coalesce(substring(_argument.type, '^Option<(.*)>$'), _argument.type);
+        SELECT (array_agg(_given -> name))[1], count(*) INTO _argument.value, _count FROM unnest(_declared.names) AS name WHERE _given ? name;
+
+        PERFORM reject(format('%sthe argument "%s" ', _prefix, _argument.name) || CASE
+            WHEN _count > 1 THEN 'is given under several of its names; use only one'
+            WHEN _count = 0 THEN CASE WHEN NOT (_argument.is_nullable OR _argument.has_default) THEN 'is missing' END
+            WHEN _argument.is_nullable AND _argument.value = 'null' THEN NULL
+            WHEN _definition -> 'secret_arguments' ? _argument.name THEN 'is a secret, which SQL cannot encrypt; pass an id instead, or enqueue from Rust'
+            ELSE 'must be ' || expected_value(_argument.type, _argument.value) END);
+        _arguments := _arguments || _argument;
+    END LOOP;
+END $$;
+
+-- Returns why arguments or a signal cannot be stored, if that is so. See `stored_secrets::reject` and `codec::MAX_DEPTH`.
+CREATE FUNCTION fault_of_json(_value jsonb, _max_bytes int) RETURNS text IMMUTABLE
+RETURN CASE WHEN octet_length(_value::text) > _max_bytes THEN format('the JSON exceeds %s bytes; store the data in a table, and pass its id', _max_bytes)
+            WHEN _value @? 'strict $.**{120}' THEN 'the JSON is nested 120 levels deep; flatten it'
+            WHEN _value @? '$.**."$secret"' OR _value @? '$.**."$serde_json::private::RawValue"' THEN 'the JSON has a reserved field such as "$secret"; rename it'
+       END;
+
+-- Like `float_text` in canonical.rs.
+CREATE FUNCTION float_text(_number float8) RETURNS text LANGUAGE plpgsql IMMUTABLE SET extra_float_digits = 1 AS $$
+DECLARE
+    _shortest numeric := _number::text;
+    _parts text[] := string_to_array(trim(to_char(_shortest, '9.9999999999999999EEEE')), 'e');
+BEGIN
+    RETURN CASE WHEN _number = trunc(_number) AND abs(_number) < 2 ^ 53 THEN _shortest::text
+                ELSE rtrim(rtrim(_parts[1], '0'), '.') || 'e' || _parts[2]::int END;
+END $$;
+
+-- Returns the text that a `Fingerprint` hashes.
+CREATE FUNCTION canonical_text(_value jsonb) RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    IF jsonb_typeof(_value) = 'object' THEN
+        RETURN concat('{', string_agg(to_json(key) || ':' || canonical_text(value), ',' ORDER BY key COLLATE "C"), '}')
+        FROM jsonb_each(_value) WHERE value <> 'null';
+    ELSIF jsonb_typeof(_value) = 'array' THEN
+        RETURN concat('[', string_agg(canonical_text(value), ','), ']') FROM jsonb_array_elements(_value);
+    ELSIF jsonb_typeof(_value) = 'number' AND _value::text LIKE '%.%' THEN
+        RETURN float_text(_value::float8);
+    END IF;
+    RETURN _value::text;
+END $$;
+
+-- Like `canonical::payload_hash`. This is FNV-1a, whose prime is 2^40 + 435, in two halves because a `bigint` does not wrap.
+CREATE FUNCTION payload_hash(_arguments jsonb) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    _mask constant bigint := (1::bigint << 32) - 1;
+    _bytes bytea := convert_to(canonical_text(_arguments) || chr(10), 'UTF8');
+    _high bigint := x'cbf29ce4'::bigint;
+    _low bigint := x'84222325'::bigint;
+BEGIN
+    FOR _index IN 0..length(_bytes) - 1 LOOP
+        _low := _low # get_byte(_bytes, _index);
+        _high := (_high * 435 + (_low * 435 >> 32) + (_low << 8)) & _mask;
+        _low := _low * 435 & _mask;
+    END LOOP;
+    RETURN _high << 32 | _low;
+END $$;
+
+-- Like `key_of_arguments` in keys.rs. Returns NULL if only Rust can build the key.
+CREATE FUNCTION key_of_arguments(_arguments argument[]) RETURNS text LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    _text text := canonical_text(coalesce(jsonb_object_agg(name, value), '{}')) FROM unnest(_arguments);
+BEGIN
+    IF EXISTS (SELECT FROM unnest(_arguments) WHERE NOT is_plain_type(type) OR value IS NULL AND NOT is_nullable) THEN
+        RETURN NULL;
+    ELSIF octet_length(_text) > 512 THEN
+        RETURN 'sha256:' || translate(encode(sha256(convert_to(_text, 'UTF8')), 'base64'), '+/=', '-_');
+    END IF;
+    RETURN _text;
+END $$;
+
+-- Like `key` in keys.rs. Returns NULL if only Rust can build the key.
+CREATE FUNCTION key_of_template(_template text, _arguments argument[]) RETURNS text LANGUAGE plpgsql STABLE STRICT AS $$
+DECLARE
+    _backslash constant text := chr(92);
+    _parts text[] := regexp_split_to_array(_template, '[{}]');
+    _key text := _parts[1];
+    _text text;
+    _separator text;
+BEGIN
+    IF _template = '{..}' THEN
+        RETURN key_of_arguments(_arguments);
+    END IF;
+    FOR _index IN 2..cardinality(_parts) BY 2 LOOP
+        _text := value #>> '{}' FROM unnest(_arguments) WHERE _parts[_index] IN (name, '_' || name) AND is_plain_type(type);
+        IF _index + 1 < cardinality(_parts) THEN
+            _separator := replace(left(_parts[_index + 1], 1), _backslash, '');
+            _text := replace(replace(_text, _backslash, _backslash || _backslash), _separator, _backslash || _separator);
+        END IF;
+        _key := _key || _text || _parts[_index + 1];
+    END LOOP;
+    RETURN _key;
+END $$;

@@ -1,0 +1,185 @@
+-- The stable functions `enqueue`, `cancel` and `signal`, see docs/reference/sql.md.
+--
+-- They run with the rights of their owner, so that each needs only its own grant. Their callers are not trusted: an invalid request
+-- could not be applied, and would stop its queue. An upgrade replaces them in place, which keeps their grants.
+
+CREATE FUNCTION definition_of(_task text, OUT _definition jsonb) LANGUAGE plpgsql AS $$
+BEGIN
+    SELECT definition::jsonb INTO _definition FROM definitions WHERE name = _task;
+    IF NOT FOUND THEN
+        PERFORM reject(format('no worker has declared the task %L; check its name, or start a worker that has its function once', _task));
+    END IF;
+END $$;
+
+-- Returns the name that a call uses, and then the other names of its task.
+CREATE FUNCTION names_of(_task text, _definition jsonb) RETURNS text[] IMMUTABLE
+RETURN _task || array_remove((_definition ->> 'name') || texts(_definition -> 'aliases'), _task);
+
+-- Like `check_key` in validation.rs. It also applies the escape of src/json.rs.
+CREATE FUNCTION checked_key(_parameter text, _key text) RETURNS text LANGUAGE plpgsql STRICT AS $$
+BEGIN
+    PERFORM reject(_parameter || CASE WHEN octet_length(_key) NOT BETWEEN 1 AND 512 THEN ' must be 1 to 512 bytes long; build it from ids'
+                                      WHEN starts_with(_key, 'dtq-submitter:') THEN ' must not start with the reserved "dtq-submitter:"' END);
+    RETURN replace(_key, chr(1), chr(1) || chr(2));
+END $$;
+
+-- Returns the key that the caller has passed, or else that of the task's template.
+CREATE FUNCTION key_of_call(_parameter text, _given text, _template text, _arguments argument[]) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    _key text := coalesce(_given, key_of_template(_template, _arguments));
+BEGIN
+    IF _key IS NULL AND _template IS NOT NULL THEN
+        PERFORM reject(format('SQL can fill in the template "%s" only with integers, booleans, strings and UUIDs that the call has; '
+                              'pass %s => the text that Rust would build', _template, _parameter));
+    END IF;
+    RETURN checked_key(_parameter, _key);
+END $$;
+
+-- Gives a call that has its keys the options that belong to them, like `key_fields` in enqueue.rs.
+CREATE FUNCTION add_key_options(INOUT _call call, _definition jsonb, _arguments jsonb) LANGUAGE plpgsql AS $$
+DECLARE
+    _mode jsonb := CASE WHEN _call.unique_key IS NOT NULL THEN _definition -> 'unique_mode' END;
+BEGIN
+    _call.ordering := coalesce(CASE WHEN _mode = '"latest"' OR _mode ? 'debounce' THEN 'merge' END, _definition ->> 'ordered');
+    _call.unique_period_ms := _mode -> 'period_ms';
+    _call.max_wait_ms := _mode #> '{debounce,max_wait_ms}';
+    _call.delay_ms := coalesce(_call.delay_ms, (_mode #> '{debounce,wait_ms}')::bigint);
+    IF _call.idempotency_key IS NOT NULL THEN
+        _call.key_retention_ms := _definition -> 'idempotency_keep_ms';
+        _call.retention_ms := greatest(_call.retention_ms, _call.key_retention_ms);
+    END IF;
+    IF coalesce(_call.idempotency_key, _call.unique_key, _call.ordering) IS NOT NULL THEN
+        _call.names := names_of(_call.name, _definition);
+        _call.payload_hash := payload_hash(_arguments);
+        _call.has_secrets := false;
+    END IF;
+END $$;
+
+-- Like `Metadata::validation_error`.
+CREATE FUNCTION is_valid_metadata(_metadata jsonb) RETURNS boolean LANGUAGE plpgsql IMMUTABLE STRICT AS $$
+BEGIN
+    IF jsonb_typeof(_metadata) <> 'object' THEN
+        RETURN false;
+    END IF;
+    RETURN count(*) FILTER (WHERE key <> 'traceparent') <= 16 AND every(
+        key ~ '^[a-zA-Z0-9_.-]{1,64}$' AND jsonb_typeof(value) = 'string' AND octet_length(value #>> '{}') <= 256 AND value #>> '{}' !~ '[[:cntrl:]]'
+    ) IS NOT FALSE FROM jsonb_each(_metadata);
+END $$;
+
+-- Returns the first rule of validation.rs that a call breaks. The times are the default `max_delay` and `Timestamp::NEVER`.
+CREATE FUNCTION fault_of_call(_call call, _definition jsonb) RETURNS text
+RETURN CASE
+    WHEN _call.priority NOT BETWEEN 0 AND 9 THEN 'priorities range from 0 (lowest) to 9 (highest)'
+    WHEN NOT is_valid_metadata(_call.metadata) THEN
+        'metadata must be an object of up to 16 strings with at most 256 bytes and no control characters, whose keys match [a-zA-Z0-9_.-]{1,64}'
+    WHEN _definition ->> 'ordered' IS NOT NULL
+         AND (_call.priority <> (_definition -> 'priority')::int OR _call.ordering = 'merge' OR coalesce(_call.delay_ms, _call.due_at_ms) IS NOT NULL) THEN
+        'its groups are ordered, so leave out priority, delay, due_at and unique_key'
+    WHEN _call.due_at_ms IS NOT NULL AND _call.ordering = 'merge' THEN 'its calls are merged, so it might not run at that time; pass delay instead of due_at'
+    WHEN _call.due_at_ms IS NOT NULL AND _call.delay_ms IS NOT NULL THEN 'pass either delay or due_at'
+    WHEN millis(_call.delay_ms) NOT BETWEEN '0' AND '366 days' THEN 'the delay must be between 0 and 366 days; for other times, pass due_at'
+    WHEN _call.due_at_ms >= 99999999999999 THEN 'due_at must be before the year 5138'
+    WHEN due_time(_call, clock()) >= expiry_of(_call, clock()) THEN 'it would expire before it is due; choose an earlier time, or raise its ttl'
+END;
+
+CREATE OR REPLACE FUNCTION enqueue(
+    task text, arguments jsonb DEFAULT '{}', priority int DEFAULT NULL, delay interval DEFAULT NULL, due_at timestamptz DEFAULT NULL,
+    group_name text DEFAULT NULL, idempotency_key text DEFAULT NULL, unique_key text DEFAULT NULL, metadata jsonb DEFAULT NULL
+) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
+@settings@
+AS $$
+DECLARE
+    _definition jsonb := definition_of(task);
+    _queue queues := begin_request(_definition ->> 'queue');
+    _arguments argument[] := checked_arguments(_definition, arguments);
+    -- A definition has the priority and the policy under the same names. Its other fields differ.
+    _call call := jsonb_populate_record(NULL::call, _definition - 'schedule');
+    _outcome jsonb;
+BEGIN
+    _call.name := task;
+    _call.priority := coalesce(priority, _call.priority);
+    _call.metadata := nullif(metadata, '{}');
+    _call.on_failure := (_call.on_failure - 'task') || jsonb_build_object('name', _call.on_failure -> 'task');
+    _call.delay_ms := ceil(extract(epoch FROM delay) * 1000);
+    _call.due_at_ms := to_millis(timestamptz_larger('epoch', timestamptz_smaller(due_at, '9999-01-01')));
+    _call.group_name := key_of_call('group_name', group_name, _definition ->> 'group', _arguments);
+    _call.idempotency_key := key_of_call('idempotency_key', idempotency_key, _definition ->> 'idempotency_key', _arguments);
+    _call.unique_key := key_of_call('unique_key', unique_key, _definition ->> 'unique', _arguments);
+    _call := add_key_options(_call, _definition, arguments);
+    PERFORM reject(format('task "%s": ', task) || fault_of_call(_call, _definition));
+
+    _outcome := submit_calls(_queue, jsonb_build_array(jsonb_strip_nulls(to_jsonb(_call)) || jsonb_build_object('payload', arguments::text)));
+    IF _outcome ? 'full' THEN
+        RAISE configuration_limit_exceeded USING MESSAGE = format(
+            'queue "%s" is full: its depth limit is %s; try again later, or raise the limit', _queue.name, _queue.max_depth);
+    END IF;
+    RETURN _outcome #>> '{enqueued,0}';
+END $$;
+
+-- Returns a request with its queue and the tasks that it names.
+CREATE FUNCTION request_for(_kind text, _id text, _task text, _key text, _group text, OUT _request requests) LANGUAGE plpgsql AS $$
+DECLARE
+    _definition jsonb;
+BEGIN
+    PERFORM reject(CASE
+        WHEN num_nonnulls(_id, _key, _group) <> 1 OR num_nonnulls(_id, _task) <> 1 THEN 'pass either id, or task with key or group_name; none may be NULL'
+        WHEN _id !~ '^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,63}:[0-9]-[0-9]{1,18}-[0-9]{1,18}$' THEN
+            format('%L is not a task id; ids look like default:5-1796025140123-7', left(_id, 100)) END);
+    _request.kind := _kind;
+    IF _id IS NOT NULL THEN
+        _request.task := _id;
+        _request.queue := queue_of(_id);
+        RETURN;
+    END IF;
+
+    _definition := definition_of(_task);
+    IF _kind = 'signal' AND _definition -> 'workflow' = 'false' THEN
+        PERFORM reject(format('task "%s" is not a workflow, so it receives no signals', _task));
+    END IF;
+    _request.queue := _definition ->> 'queue';
+    _request.names := names_of(_task, _definition);
+    _request.group_name := checked_key('group_name', _group);
+    _request.unique_key := checked_key('key', _key);
+    _request.idempotency_key := _request.unique_key;
+END $$;
+
+CREATE OR REPLACE FUNCTION cancel(
+    id text DEFAULT NULL, reason text DEFAULT '', task text DEFAULT NULL, key text DEFAULT NULL, group_name text DEFAULT NULL
+) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
+@settings@
+AS $$
+DECLARE
+    _request requests := request_for('cancel', id, task, key, group_name);
+    _reason text := left(coalesce(reason, ''), 1000);
+    _target text := concat_ws(' ', id, 'task:' || task, 'key:' || key, 'group:' || group_name);
+BEGIN
+    _request.body := jsonb_build_object(
+        'name', 'cancel', 'statuses', enum_range(NULL, 'running'::status), 'reason', _reason,
+        'audit', jsonb_build_object('action', 'cancel', 'target', _target, 'actor', session_user, 'reason', _reason));
+    PERFORM submit_action(begin_request(_request.queue), _request);
+END $$;
+
+-- The limits are those of signals.rs.
+CREATE OR REPLACE FUNCTION signal(
+    name text, value jsonb DEFAULT 'null', id text DEFAULT NULL, task text DEFAULT NULL, key text DEFAULT NULL, group_name text DEFAULT NULL
+) RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
+@settings@
+AS $$
+DECLARE
+    _prefix constant text := 'the signal was not sent: ';
+    _request requests := request_for('signal', id, task, key, group_name);
+    _refusal jsonb;
+BEGIN
+    PERFORM reject(_prefix || CASE WHEN octet_length(name) BETWEEN 1 AND 256 THEN fault_of_json(value, 64 << 10)
+                                   ELSE 'its name must be 1 to 256 bytes long' END);
+    _request.payload := convert_to(format('{"signal":{"name":%s,"value":%s}}', to_json(name), coalesce(value, 'null')), 'UTF8');
+    _refusal := submit_action(begin_request(_request.queue), _request) -> 'signal';
+    IF _refusal IS NOT NULL THEN
+        RAISE object_not_in_prerequisite_state USING MESSAGE = format('%sthe workflow %L ', _prefix, coalesce(id, key)) || CASE _refusal
+            WHEN '"not_found"' THEN 'never existed, or its retention period has ended'
+            WHEN '"too_many"' THEN 'has 1000 unread signals; check that it is running, and that it waits for them'
+            ELSE 'has ended as ' || (_refusal ->> 'finished') END;
+    END IF;
+END $$;
+
+REVOKE ALL ON FUNCTION enqueue, cancel, signal FROM PUBLIC;

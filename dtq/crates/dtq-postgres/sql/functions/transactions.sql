@@ -1,0 +1,194 @@
+-- What runs in the application's transactions, at any isolation level. See `TransactionStore`.
+--
+-- Such a transaction can stay open for long, so it locks nothing. It only inserts *requests*, which requests.sql applies after the
+-- commit. It reads other requests only as a last resort, because serializable transactions would then abort each other.
+--
+-- Each entry point has a SET clause for `synchronous_commit`, which undoes any `unlock_early` when the function returns.
+
+CREATE FUNCTION reject(_message text) RETURNS void LANGUAGE plpgsql STRICT AS $$
+BEGIN
+    RAISE invalid_parameter_value USING MESSAGE = _message;
+END $$;
+
+-- Only the name is set if the queue does not exist yet. Creating it would make other transactions wait for this one.
+CREATE FUNCTION queue_named(_name text, OUT _queue queues) LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    SELECT * INTO _queue FROM queues WHERE name = _name;
+    _queue.name := _name;
+END $$;
+
+-- Returns a `QueueFull` if these calls exceed the depth limit. A call whose key has a task adds none.
+CREATE FUNCTION refusal_of_depth(_queue queues, _calls jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    _depth bigint := depth_of(_queue);
+    _new bigint := count(*) FROM jsonb_populate_recordset(NULL::call, _calls)
+                   WHERE NOT EXISTS (SELECT FROM holders_of(_queue.id, names, idempotency_key, unique_key));
+BEGIN
+    IF current_setting('transaction_isolation') <> 'serializable' THEN
+        _depth := _depth + count(*) FROM committed_requests(_queue) WHERE kind = 'enqueue';
+    END IF;
+    RETURN CASE WHEN _new > 0 AND _depth + _new > _queue.max_depth THEN jsonb_build_object('depth', _depth, 'limit', _queue.max_depth) END;
+END $$;
+
+-- Each call has its `payload` as text. Returns their ids as `enqueued`, or else `full`.
+CREATE FUNCTION submit_calls(_queue queues, _calls jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    _now timestamptz := clock();
+    _full jsonb := CASE WHEN _queue.max_depth IS NOT NULL THEN refusal_of_depth(_queue, _calls) END;
+    _ids jsonb;
+BEGIN
+    IF _full IS NOT NULL THEN
+        RETURN jsonb_build_object('full', _full);
+    END IF;
+    WITH inserted AS (
+        INSERT INTO requests (number, queue, kind, called_at, task, group_name, idempotency_key, unique_key, body, payload)
+        SELECT number, _queue.name, 'enqueue', _now, public_id_of(_queue.name, (call -> 'priority')::int, _now, number),
+               call ->> 'group_name', call ->> 'idempotency_key', call ->> 'unique_key', call - 'payload', convert_to(call ->> 'payload', 'UTF8')
+        FROM (SELECT value AS call, nextval('numbers') AS number FROM jsonb_array_elements(_calls)) AS numbered
+        RETURNING task
+    )
+    SELECT jsonb_agg(task) INTO _ids FROM inserted;
+    RETURN jsonb_build_object('enqueued', _ids);
+END $$;
+
+-- Returns a `SignalOutcome` if the workflow cannot receive a signal. A request may be applied at any moment, so after looking
+-- for one, this looks for its task again.
+CREATE FUNCTION refusal_of_signal(_signal requests) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    _task tasks;
+BEGIN
+    FOR _pass IN 1..2 LOOP
+        SELECT task.* INTO _task FROM unnest(named_targets((queue_named(_signal.queue)).id, _signal)) AS own, task_with_id(own) AS task;
+        IF accepts_signals(_task) THEN
+            RETURN jsonb_build_object('signal', 'too_many', 'id', _task.public_id) WHERE has_too_many_signals(_task.id);
+        ELSIF _pass = 1 AND EXISTS (
+            SELECT FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key))
+            WHERE kind = 'enqueue' AND (task = _signal.task OR _signal.unique_key IN (idempotency_key, unique_key) AND body -> 'names' ?| _signal.names))
+        THEN
+            RETURN NULL;
+        END IF;
+    END LOOP;
+    RETURN CASE WHEN _task.id IS NULL THEN '{"signal": "not_found"}'
+                ELSE jsonb_build_object('signal', jsonb_build_object('finished', _task.status), 'id', _task.public_id) END;
+END $$;
+
+-- Records a cancellation, a change or a signal. Returns NULL, or why the one task that it names cannot take it.
+CREATE FUNCTION submit_action(_queue queues, _action requests) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    _refusal jsonb;
+BEGIN
+    _action.queue := _queue.name;
+    _action.task := resolve_id(_action.task);
+    IF _action.kind = 'signal' AND _action.group_name IS NULL THEN
+        _refusal := refusal_of_signal(_action);
+    ELSIF _action.task IS NOT NULL AND _queue.id IS NULL AND current_setting('transaction_isolation') = 'read committed' THEN
+        -- An invented id must not create a queue.
+        IF NOT EXISTS (SELECT FROM requests WHERE task = _action.task UNION ALL SELECT FROM queues WHERE name = _queue.name) THEN
+            RETURN NULL;
+        END IF;
+    ELSIF _action.kind = 'change' AND _action.group_name IS NULL THEN
+        SELECT jsonb_build_object('unchangeable', reason -> 'other') INTO _refusal
+        FROM unnest(named_targets(_queue.id, _action)) AS own, task_with_id(own) AS task,
+             refusal_of_change(task, jsonb_populate_record(NULL::action, _action.body)) AS reason
+        WHERE task.status < 'running' AND reason IS NOT NULL;
+    END IF;
+
+    IF _refusal IS NULL THEN
+        _action.number := nextval('numbers');
+        _action.called_at := clock();
+        INSERT INTO requests SELECT _action.*;
+    END IF;
+    RETURN _refusal;
+END $$;
+
+-- This aborts the transaction, so its writes cannot commit even if the caller ignores the error.
+CREATE FUNCTION reject_completion(_task text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    RAISE SQLSTATE 'DQ002' USING MESSAGE = format(
+        'task %s cannot be completed: this attempt has lost its lease, or has already completed it; return this error from the task', _task);
+END $$;
+
+CREATE FUNCTION submit_completion(_queue queues, _lease lease, _result bytea) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    INSERT INTO requests (number, queue, kind, called_at, task, lease, payload)
+    SELECT nextval('numbers'), _queue.name, 'complete', clock(), public_id, lease, _result FROM leased_task(_lease)
+    ON CONFLICT DO NOTHING;
+    IF NOT FOUND THEN
+        PERFORM reject_completion(_lease.id);
+    END IF;
+END $$;
+
+-- Every call in a transaction begins with this.
+CREATE FUNCTION begin_request(_name text, _test_time bigint DEFAULT NULL, OUT _queue queues) LANGUAGE plpgsql AS $$
+BEGIN
+    IF current_setting('session_replication_role') = 'replica' THEN
+        PERFORM reject('session_replication_role is replica, which disables the trigger that dtq needs; reset it before this call');
+    END IF;
+    PERFORM set_test_time(_test_time);
+    _queue := queue_named(_name);
+    IF NOT EXISTS (SELECT FROM cleanups WHERE queue = _queue.id AND NOT numbers_may_lag(cleaned_at, cleaned_number)) THEN
+        PERFORM catch_up_numbers((_queue.mark).number);
+    END IF;
+END $$;
+
+-- The entry point of Rust programs. It does not read `schema_version`, because an upgrade would then wait for the transaction.
+CREATE OR REPLACE FUNCTION submit(_text text) RETURNS text LANGUAGE plpgsql SET synchronous_commit = on
+@settings@
+AS $$
+DECLARE
+    _request jsonb := _text;
+    _payload bytea := convert_to(_request ->> 'payload', 'UTF8');
+    _queue queues;
+    _action requests;
+BEGIN
+    IF (_request -> 'version')::int NOT BETWEEN @oldest_version@ AND @version@ THEN
+        RAISE SQLSTATE 'DQ000' USING MESSAGE = format(
+            'the store has schema version @version@, and this program needs %s; run `migrate`, or upgrade the program', _request -> 'version');
+    END IF;
+    _queue := begin_request(_request ->> 'queue', (_request -> 'test_time')::bigint);
+
+    IF _request ? 'calls' THEN
+        RETURN submit_calls(_queue, _request -> 'calls');
+    ELSIF _request ? 'lease' THEN
+        PERFORM submit_completion(_queue, jsonb_populate_record(NULL::lease, _request -> 'lease'), _payload);
+        RETURN 'null';
+    END IF;
+    _action := jsonb_populate_record(NULL::requests, _request -> 'action');
+    _action.payload := _payload;
+    RETURN coalesce(submit_action(_queue, _action), 'null');
+END $$;
+
+-- Runs for each request while its transaction commits, so its locks never wait for a client. It gives the request its position,
+-- and wakes the workers. The committing user may have no other right than to call a function of interface.sql.
+CREATE OR REPLACE FUNCTION commit_request() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
+@settings@
+AS $$
+DECLARE
+    _queue queues;
+BEGIN
+    -- See `running_calls`.
+    LOCK cleanups IN ROW SHARE MODE;
+    UPDATE requests SET position = nextval('numbers'), committed_at = date_bin('1 ms', clock_timestamp(), 'epoch') WHERE ctid = NEW.ctid;
+
+    IF NEW.kind = 'complete' THEN
+        -- The lease is part of a unique index. So this lock conflicts with its end, even after an old snapshot, but not with a renewal.
+        PERFORM FROM tasks WHERE (public_id, lease) = (NEW.task, NEW.lease) FOR KEY SHARE;
+        IF NOT FOUND THEN
+            PERFORM reject_completion(NEW.task);
+        END IF;
+        RETURN NULL;
+    END IF;
+
+    _queue := queue_named(NEW.queue);
+    PERFORM announce_work(_queue, CASE NEW.kind WHEN 'signal' THEN 'resumptions' ELSE 'tasks' END);
+    IF NEW.kind = 'cancel' THEN
+        PERFORM notify('{"kind": "cancellation"}');
+    END IF;
+    RETURN NULL;
+END $$;
+
+IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass('requests') AND tgname = 'commit_request') THEN
+    REVOKE ALL ON FUNCTION commit_request FROM PUBLIC;
+    CREATE CONSTRAINT TRIGGER commit_request AFTER INSERT ON requests INITIALLY DEFERRED
+    FOR EACH ROW EXECUTE FUNCTION commit_request();
+END IF;

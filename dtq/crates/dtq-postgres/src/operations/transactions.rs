@@ -1,0 +1,124 @@
+//! The client's side of transactions.sql.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+use async_trait::async_trait;
+use dtq_core::internal::lock;
+use dtq_core::store::{
+    ChangeRefusal, QueueFull, Result, Selection, SignalOutcome, TaskAction, TransactionOutcome, TransactionRequest,
+    TransactionStore,
+};
+use dtq_core::types::{Actor, Lease, NewTask, QueueName, TaskId};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::actions::action_json;
+use super::admin::audit_json;
+use super::claim::lease_json;
+use super::enqueue::call_json;
+use super::settle::cancel_reason;
+use super::workflows::signal_entry;
+use crate::json::{self, merge, object};
+use crate::{PostgresStore, schema};
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Reply {
+    Accepted,
+    Enqueued { enqueued: Vec<TaskId> },
+    Full { full: Depth },
+    Unchangeable { unchangeable: ChangeRefusal },
+    NotSent { signal: SignalOutcome, id: Option<TaskId> },
+}
+
+#[derive(Deserialize)]
+struct Depth {
+    depth: u64,
+    limit: u32,
+}
+
+#[async_trait]
+impl TransactionStore for PostgresStore {
+    fn statement(&self, queue: &QueueName, request: TransactionRequest) -> (&'static str, String) {
+        let common = object! { "version": schema::VERSION, "queue": queue, "test_time": self.test_time() };
+        let sql = intern(format!("SELECT {}($1::pg_catalog.text)", self.target.qualify("submit")));
+        (sql, json::encode(&merge(common, request_json(request))))
+    }
+
+    fn outcome(&self, queue: &QueueName, reply: &str) -> Result<TransactionOutcome> {
+        Ok(match json::decode(reply).map_err(|error| self.corrupt("submit", error))? {
+            Reply::Accepted => TransactionOutcome::Accepted(Vec::new()),
+            Reply::Enqueued { enqueued } => TransactionOutcome::Accepted(enqueued),
+            Reply::Full { full: Depth { depth, limit } } => {
+                TransactionOutcome::Full(QueueFull { queue: queue.clone(), depth, limit })
+            }
+            Reply::Unchangeable { unchangeable } => TransactionOutcome::Unchangeable(unchangeable),
+            Reply::NotSent { signal, id } => TransactionOutcome::NotSent(signal, id),
+        })
+    }
+
+    async fn has_completed(&self, lease: &Lease) -> Result<Option<bool>> {
+        self.call("has_completed", lease_json(lease)).in_queue(lease.task_id.queue()).send().await
+    }
+}
+
+/// Drivers need static statements. There is one for each schema, so each is kept for the life of the process.
+fn intern(sql: String) -> &'static str {
+    static KNOWN: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
+    let mut known = lock(&KNOWN);
+    let sql = known.get(&*sql).copied().unwrap_or_else(|| sql.leak());
+    known.insert(sql);
+    sql
+}
+
+/// A driver passes only one text, so the attachments are part of the request. They are JSON, and therefore UTF-8.
+fn request_json(request: TransactionRequest) -> Value {
+    let with_payload =
+        |fields, payload: Option<&[u8]>| merge(fields, object! { "payload": payload.map(String::from_utf8_lossy) });
+    match request {
+        TransactionRequest::Enqueue(tasks) => {
+            let call = |task: &NewTask| with_payload(call_json(task), Some(&task.payload));
+            object! { "calls": Value::from_iter(tasks.iter().map(call)) }
+        }
+        TransactionRequest::Cancel(tasks, actor) => {
+            audited(&tasks, &TaskAction::Cancel { statuses: Vec::new(), force: false }, &actor)
+        }
+        TransactionRequest::Change(tasks, changes, actor) => audited(&tasks, &TaskAction::Change(changes), &actor),
+        TransactionRequest::Signal(tasks, name, value) => {
+            let action = merge(selection_json(&tasks), object! { "kind": "signal" });
+            with_payload(object! { "action": action }, Some(&signal_entry(name, value)))
+        }
+        TransactionRequest::Complete(lease, result) => {
+            with_payload(object! { "lease": lease_json(&lease) }, result.as_deref())
+        }
+    }
+}
+
+fn audited(tasks: &Selection, action: &TaskAction, actor: &Actor) -> Value {
+    let audit = audit_json(action.audited_as(), &action.audited_target(describe(tasks)), actor);
+    let body = merge(action_json(action), object! { "reason": cancel_reason(&actor.reason), "audit": audit });
+    object! { "action": merge(selection_json(tasks), object! { "kind": body["name"], "body": body }) }
+}
+
+/// Returns the columns of `requests` that select tasks.
+fn selection_json(tasks: &Selection) -> Value {
+    match tasks {
+        Selection::Id(id) => object! { "task": id },
+        Selection::Key { names, key, is_unique } => {
+            object! { "names": names, "unique_key": key, "idempotency_key": (!is_unique).then_some(key) }
+        }
+        Selection::Group { names, group } => {
+            object! { "names": (!names.is_empty()).then_some(names), "group_name": group }
+        }
+    }
+}
+
+fn describe(tasks: &Selection) -> String {
+    let task = |names: &[String]| names.first().map(|name| format!("task:{name} ")).unwrap_or_default();
+    match tasks {
+        Selection::Id(id) => id.to_string(),
+        Selection::Key { names, key, .. } => format!("{}key:{key}", task(names)),
+        Selection::Group { names, group } => format!("{}group:{group}", task(names)),
+    }
+}

@@ -1,0 +1,91 @@
+//! Cancellations and changes as values, so that they can also be part of a database transaction.
+
+use std::fmt;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use dtq_core::store::{Selection, StoreError};
+use dtq_core::types::{QueueName, TaskId};
+use futures_util::future::BoxFuture;
+
+use super::Client;
+use super::changes::TaskChanges;
+
+/// A cancellation or a change that has not been sent yet.
+///
+/// Await it to apply it and get its result `R`, or use [`ActionCall::in_transaction`] to apply it when a database transaction commits.
+#[must_use = "an action does nothing until it is awaited"]
+pub struct ActionCall<R> {
+    direct: BoxFuture<'static, R>,
+    pub(crate) deferred: DeferredAction,
+}
+
+/// The same action for a transaction.
+#[derive(Debug)]
+pub(crate) struct DeferredAction {
+    pub(crate) targets: Targets,
+    /// `None` for a cancellation.
+    pub(crate) changes: Option<TaskChanges>,
+    pub(crate) reason: String,
+}
+
+/// The tasks of an action or a signal in a transaction.
+#[derive(Debug)]
+pub(crate) struct Targets {
+    pub(crate) place: Place,
+    /// `None` if a transaction cannot select these tasks.
+    pub(crate) selection: Option<Selection>,
+}
+
+impl Targets {
+    pub(crate) fn of_id(client: &Client, id: &TaskId) -> Self {
+        Self {
+            place: Place { client: Some(client.clone()), queue: id.queue().to_string() },
+            selection: Some(Selection::Id(id.clone())),
+        }
+    }
+}
+
+/// Where to look for tasks, as a caller has given it.
+#[derive(Debug, Clone)]
+pub(crate) struct Place {
+    /// `None` for the current client.
+    pub(crate) client: Option<Client>,
+    pub(crate) queue: String,
+}
+
+impl Place {
+    pub(crate) fn in_queue(queue: &str) -> Self {
+        Self { client: None, queue: queue.to_owned() }
+    }
+
+    pub(crate) fn resolve(&self) -> Result<(Client, QueueName), StoreError> {
+        Ok((self.client.clone().map_or_else(Client::current, Ok)?, QueueName::new(&self.queue)?))
+    }
+}
+
+impl<R> ActionCall<R> {
+    /// `direct` takes the reason, and applies the action without a transaction.
+    pub(crate) fn new<F: Future<Output = R> + Send + 'static>(
+        targets: Targets,
+        changes: Option<TaskChanges>,
+        reason: String,
+        direct: impl FnOnce(String) -> F,
+    ) -> Self {
+        Self { direct: Box::pin(direct(reason.clone())), deferred: DeferredAction { targets, changes, reason } }
+    }
+}
+
+impl<R> Future for ActionCall<R> {
+    type Output = R;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<R> {
+        self.direct.as_mut().poll(cx)
+    }
+}
+
+impl<R> fmt::Debug for ActionCall<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ActionCall").field(&self.deferred).finish()
+    }
+}

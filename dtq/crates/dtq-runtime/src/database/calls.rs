@@ -1,0 +1,218 @@
+//! Enqueues, cancels, changes and signals in the application's transaction.
+
+use std::sync::Arc;
+
+use dtq_core::store::{
+    ChangeRefusal, QueueFull, Selection, SignalOutcome, StoreError, TransactionOutcome, TransactionRequest,
+};
+use dtq_core::types::{DatabaseError, MAX_KEY_LEN, NewTask};
+use futures_util::TryFutureExt;
+use futures_util::future::BoxFuture;
+use serde::Serialize;
+
+use super::drivers::{BlockingTransaction, Transaction};
+use super::statement::{Connection, Statement, run, run_blocking};
+use crate::client::action_call::{DeferredAction, Targets};
+use crate::client::{ActionCall, Call, CallMany, Client, EnqueueError, Handle, enqueue_counts};
+use crate::task::definition::Task;
+use crate::workflow::signals::{EncodedSignal, signal_result};
+use crate::workflow::{SignalCall, SignalError};
+
+impl<T: Task> Call<T> {
+    /// Enqueues the task when a transaction commits, and returns its handle at once. The store must be in the same Postgres
+    /// database: see [`database`](crate::database). On a connection without a transaction, the call commits by itself.
+    ///
+    /// Keys are checked at the commit. If another task has the key, the handle and its id lead to that task, and
+    /// [`Handle::merged_into`] says so. The delay and the time to live count from this call.
+    ///
+    /// # Errors
+    /// Returns [`EnqueueError::Database`] if the store is elsewhere or the statement fails, and [`EnqueueError::QueueFull`] if the
+    /// committed tasks have reached the depth limit. If the call is invalid, no statement is run.
+    pub fn in_transaction<'a, M>(
+        self,
+        transaction: impl Transaction<M> + 'a,
+    ) -> BoxFuture<'a, Result<Handle<T::Output>, EnqueueError>> {
+        Box::pin(run(transaction, |connection| enqueue(connection, self.prepared()?)).map_ok(only_handle))
+    }
+
+    /// Like [`Call::in_transaction`], for a synchronous driver.
+    ///
+    /// # Errors
+    /// See [`Call::in_transaction`].
+    pub fn in_transaction_blocking<M>(
+        self,
+        transaction: impl BlockingTransaction<M>,
+    ) -> Result<Handle<T::Output>, EnqueueError> {
+        run_blocking(transaction, |connection| enqueue(connection, self.prepared()?)).map(only_handle)
+    }
+}
+
+impl<T: Task> CallMany<T> {
+    /// Enqueues all tasks in order when a transaction commits, with one statement, and returns their handles.
+    ///
+    /// # Errors
+    /// See [`Call::in_transaction`]. After an error, none of the tasks is enqueued.
+    #[allow(clippy::type_complexity, reason = "an alias would hide the result")]
+    pub fn in_transaction<'a, M>(
+        self,
+        transaction: impl Transaction<M> + 'a,
+    ) -> BoxFuture<'a, Result<Vec<Handle<T::Output>>, EnqueueError>> {
+        Box::pin(run(transaction, |connection| enqueue(connection, self.prepared()?)).map_ok(all_handles))
+    }
+
+    /// Like [`CallMany::in_transaction`], for a synchronous driver.
+    ///
+    /// # Errors
+    /// See [`Call::in_transaction`].
+    pub fn in_transaction_blocking<M>(
+        self,
+        transaction: impl BlockingTransaction<M>,
+    ) -> Result<Vec<Handle<T::Output>>, EnqueueError> {
+        run_blocking(transaction, |connection| enqueue(connection, self.prepared()?)).map(all_handles)
+    }
+}
+
+/// The statement returns exactly one handle for each task.
+fn enqueue(
+    connection: Connection,
+    (client, tasks): (Client, Vec<NewTask>),
+) -> Result<Statement<Vec<Handle<()>>, EnqueueError>, EnqueueError> {
+    let Some(first) = tasks.first().cloned() else { return Ok(Statement::Unneeded(Vec::new())) };
+    let count = tasks.len();
+    Statement::request(
+        connection,
+        client.store().clone(),
+        first.queue.clone(),
+        TransactionRequest::Enqueue(tasks),
+        move |outcome| match outcome {
+            TransactionOutcome::Accepted(ids) if ids.len() == count => {
+                enqueue_counts::add(&first, count);
+                Ok(ids.into_iter().map(|id| Handle::new(client.clone(), id, true)).collect())
+            }
+            TransactionOutcome::Full(QueueFull { queue, depth, limit }) => {
+                Err(EnqueueError::QueueFull { queue, depth, limit, enqueued: Arc::default() })
+            }
+            other => Err(DatabaseError::new(format!("unexpected reply {other:?}").into()).into()),
+        },
+    )
+}
+
+fn only_handle<T>(mut handles: Vec<Handle<()>>) -> Handle<T> {
+    handles.remove(0).of()
+}
+
+fn all_handles<T>(handles: Vec<Handle<()>>) -> Vec<Handle<T>> {
+    handles.into_iter().map(Handle::of).collect()
+}
+
+/// The error returned by [`ActionCall::in_transaction`].
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum ActionError {
+    /// The changes or the selection are invalid. No statement was run.
+    #[error("{0}")]
+    Invalid(String),
+    /// The task cannot get these options. The transaction can continue without the change.
+    #[error("the task cannot be changed: {0}")]
+    Unchangeable(ChangeRefusal),
+    /// There is no current client, or the queue name is invalid. No statement was run.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The store is not in the transaction's database, or the statement failed.
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+}
+
+impl<R> ActionCall<R> {
+    /// Cancels or changes the tasks when a transaction commits. The store must be in the same Postgres database: see
+    /// [`database`](crate::database).
+    ///
+    /// The tasks are selected at the commit, by their id, their key or their group, and it is no error if there are none. A task that
+    /// has not started by the commit of its cancellation never starts. A change skips running and finished tasks. The
+    /// [audit log](crate::Queue::audit) records the action, and any tasks that have refused it.
+    ///
+    /// # Errors
+    /// Returns [`ActionError::Unchangeable`] if a change conflicts with the task that it names, [`ActionError::Invalid`] for any other
+    /// kind of selection, and [`ActionError::Database`] if the store is elsewhere or the statement fails.
+    pub fn in_transaction<'a, M>(
+        self,
+        transaction: impl Transaction<M> + 'a,
+    ) -> BoxFuture<'a, Result<(), ActionError>> {
+        run(transaction, |connection| act(connection, self.deferred))
+    }
+
+    /// Like [`ActionCall::in_transaction`], for a synchronous driver.
+    ///
+    /// # Errors
+    /// See [`ActionCall::in_transaction`].
+    pub fn in_transaction_blocking<M>(self, transaction: impl BlockingTransaction<M>) -> Result<(), ActionError> {
+        run_blocking(transaction, |connection| act(connection, self.deferred))
+    }
+}
+
+fn act(connection: Connection, action: DeferredAction) -> Result<Statement<(), ActionError>, ActionError> {
+    let DeferredAction { targets, changes, reason } = action;
+    let selection = selection_of(&targets).map_err(ActionError::Invalid)?;
+    let (client, queue) = targets.place.resolve()?;
+    let request = match changes {
+        None => TransactionRequest::Cancel(selection, client.actor(reason)),
+        Some(changes) => {
+            let changes = changes.check(&client).map_err(|error| ActionError::Invalid(error.to_string()))?;
+            TransactionRequest::Change(selection, changes, client.actor(reason))
+        }
+    };
+    Statement::request(connection, client.store().clone(), queue, request, |outcome| match outcome {
+        TransactionOutcome::Unchangeable(reason) => Err(ActionError::Unchangeable(reason)),
+        _ => Ok(()),
+    })
+}
+
+fn selection_of(targets: &Targets) -> Result<Selection, String> {
+    match &targets.selection {
+        None => Err("a transaction selects tasks by an id, with `by_key`, or as one group of one queue, as in \
+                     `export::tasks().group(\"7\")`; use one of these without further conditions, or act after the commit"
+            .into()),
+        Some(Selection::Key { key: text, .. } | Selection::Group { group: text, .. }) if !(1..=MAX_KEY_LEN).contains(&text.len()) => {
+            Err(format!("a key or a group must be 1 to {MAX_KEY_LEN} bytes long"))
+        }
+        Some(selection) => Ok(selection.clone()),
+    }
+}
+
+impl<T: Serialize> SignalCall<T> {
+    /// Sends the signal when a transaction commits. The store must be in the same Postgres database: see
+    /// [`database`](crate::database).
+    ///
+    /// The same transaction can enqueue the workflow first. If the workflow ends before the commit, the signal has no effect.
+    ///
+    /// # Errors
+    /// Returns the errors of [`Client::signal`], after which the transaction can continue, or [`SignalError::Database`] if the store
+    /// is elsewhere or the statement fails.
+    pub fn in_transaction<'a, M>(
+        self,
+        transaction: impl Transaction<M> + 'a,
+    ) -> BoxFuture<'a, Result<(), SignalError>> {
+        run(transaction, |connection| signal(connection, self.encoded()?))
+    }
+
+    /// Like [`SignalCall::in_transaction`], for a synchronous driver.
+    ///
+    /// # Errors
+    /// See [`SignalCall::in_transaction`].
+    pub fn in_transaction_blocking<M>(self, transaction: impl BlockingTransaction<M>) -> Result<(), SignalError> {
+        run_blocking(transaction, |connection| signal(connection, self.encoded()?))
+    }
+}
+
+fn signal(connection: Connection, signal: EncodedSignal) -> Result<Statement<(), SignalError>, SignalError> {
+    let EncodedSignal { recipient, name, value } = signal;
+    let targets = recipient.targets();
+    let selection = selection_of(&targets).map_err(|detail| SignalError::Invalid { name: name.clone(), detail })?;
+    let (client, queue) = targets.place.resolve()?;
+    let request = TransactionRequest::Signal(selection, name, value);
+    Statement::request(connection, client.store().clone(), queue, request, move |outcome| match outcome {
+        TransactionOutcome::NotSent(outcome, Some(id)) => signal_result(outcome, id),
+        TransactionOutcome::NotSent(SignalOutcome::NotFound, None) => Err(recipient.not_found()),
+        _ => Ok(()),
+    })
+}

@@ -1,0 +1,112 @@
+//! Runs a statement on the application's connection, with an async or a synchronous driver.
+
+use std::sync::Arc;
+
+use dtq_core::store::outbox_sql::Dialect;
+use dtq_core::store::{Store, TransactionOutcome, TransactionRequest, TransactionStore};
+use dtq_core::types::task_error::BoxError;
+use dtq_core::types::{DatabaseError, QueueName};
+use futures_util::future::BoxFuture;
+
+use super::drivers::{BlockingTransaction, Transaction};
+use crate::client::CallGuard;
+
+/// What is known about a connection before a statement is chosen.
+#[derive(Clone, Copy)]
+pub(crate) struct Connection {
+    pub(crate) dialect: Dialect,
+    is_in_transaction: bool,
+}
+
+impl Connection {
+    pub(crate) fn require_transaction(self) -> Result<(), DatabaseError> {
+        let rule = "the connection is not in a transaction, so the statement would commit without your own writes; begin one through the \
+                    driver, such as with `pool.begin()` or `conn.transaction(..)`";
+        if self.is_in_transaction { Ok(()) } else { Err(DatabaseError::new(rule.into())) }
+    }
+}
+
+type Reader<T, E> = Box<dyn FnOnce(Result<Vec<String>, BoxError>) -> Result<T, E> + Send>;
+
+/// A statement, and how to read its reply.
+pub(crate) enum Statement<T, E> {
+    Query {
+        sql: &'static str,
+        parameter: String,
+        read: Reader<T, E>,
+    },
+    /// The result is known without the database.
+    Unneeded(T),
+}
+
+impl<T, E: From<DatabaseError>> Statement<T, E> {
+    pub(crate) fn new(
+        sql: &'static str,
+        parameter: String,
+        read: impl FnOnce(Vec<String>) -> T + Send + 'static,
+    ) -> Self {
+        Self::Query { sql, parameter, read: Box::new(|rows| Ok(read(rows.map_err(DatabaseError::new)?))) }
+    }
+
+    /// Returns the statement of a request to a store in the same database.
+    pub(super) fn request(
+        connection: Connection,
+        store: Arc<dyn Store>,
+        queue: QueueName,
+        request: TransactionRequest,
+        read: impl FnOnce(TransactionOutcome) -> Result<T, E> + Send + 'static,
+    ) -> Result<Self, E> {
+        let (sql, parameter) = transactions_of(&*store, connection)?.statement(&queue, request);
+        let read: Reader<T, E> = Box::new(move |rows| {
+            let reply = rows.map_err(DatabaseError::of_store)?.concat();
+            let outcome = transactions_of(&*store, connection)?.outcome(&queue, &reply);
+            read(outcome.map_err(|error| DatabaseError::new(error.into()))?)
+        });
+        Ok(Self::Query { sql, parameter, read })
+    }
+}
+
+fn transactions_of(store: &dyn Store, connection: Connection) -> Result<&dyn TransactionStore, DatabaseError> {
+    store.transactions().filter(|_| connection.dialect == Dialect::Postgres).ok_or_else(|| {
+        let message = format!(
+            "this call needs the store in the transaction's own Postgres database, but the store is at {}; set DTQ_URL to that \
+             database, or use `TestApp::postgres` in a test; with a store elsewhere, enqueue and signal with `via_outbox`, \
+             write only once with `outbox::first_time`, and cancel or change tasks after the commit",
+            store.location().address
+        );
+        DatabaseError::new(message.into())
+    })
+}
+
+// This is not an `async fn`, whose lifetimes would keep the futures of some callers from being `Send`.
+pub(crate) fn run<'a, M, T: Send + 'a, E: Send + 'a>(
+    mut transaction: impl Transaction<M> + 'a,
+    prepare: impl FnOnce(Connection) -> Result<Statement<T, E>, E>,
+) -> BoxFuture<'a, Result<T, E>> {
+    if CallGuard::intercept() {
+        return Box::pin(std::future::pending());
+    }
+    match prepare(Connection { dialect: transaction.dialect(), is_in_transaction: transaction.is_open() }) {
+        Ok(Statement::Query { sql, parameter, read }) => {
+            let rows = transaction.query(sql, parameter);
+            Box::pin(async { read(rows.await) })
+        }
+        Ok(Statement::Unneeded(result)) => Box::pin(std::future::ready(Ok(result))),
+        Err(error) => Box::pin(std::future::ready(Err(error))),
+    }
+}
+
+pub(crate) fn run_blocking<M, T, E: From<DatabaseError>>(
+    mut transaction: impl BlockingTransaction<M>,
+    prepare: impl FnOnce(Connection) -> Result<Statement<T, E>, E>,
+) -> Result<T, E> {
+    if CallGuard::intercept() {
+        return Err(
+            DatabaseError::new("a workflow must not write to a database: move this call into a step".into()).into()
+        );
+    }
+    match prepare(Connection { dialect: transaction.dialect(), is_in_transaction: transaction.is_open() })? {
+        Statement::Query { sql, parameter, read } => read(transaction.query(sql, parameter)),
+        Statement::Unneeded(result) => Ok(result),
+    }
+}

@@ -1,0 +1,75 @@
+//! A test whose store is its own Postgres database.
+
+use std::sync::Mutex;
+
+use dtq_core::internal::lock;
+use dtq_core::store::{Result, SearchRange, Store, TaskSearch};
+use dtq_core::types::task_error::BoxError;
+
+use super::TestApp;
+use super::enqueued::CallLog;
+
+#[allow(clippy::panic, reason = "a test fails by panicking")]
+impl TestApp {
+    /// Creates an app whose store is the Postgres database at `url`, to test code that uses [transactions](crate::database) or dtq's
+    /// SQL interface. It creates dtq's tables if they are missing. The clock and everything else work as with [`TestApp::new`].
+    ///
+    /// Each test needs its own database, on which no worker runs.
+    ///
+    /// ```no_run
+    /// # use dtq::prelude::*;
+    /// # #[dtq::task] async fn welcome(user: u64) {}
+    /// # async fn sign_up() {}
+    /// # async fn test(url: &str) {
+    /// let t = TestApp::postgres(url).await;
+    /// t.scope(sign_up()).await;
+    /// t.assert_enqueued::<welcome>(|args| args.user == 1);
+    /// t.drain().await.assert_all_succeeded();
+    /// # }
+    /// ```
+    ///
+    /// # Panics
+    /// Panics if the database cannot be used, or if a worker runs on it.
+    #[cfg(feature = "postgres")]
+    pub async fn postgres(url: &str) -> Self {
+        use crate::environment::connect::{self, PostgresOptions};
+
+        let app = Self::with_store(|clock| connect::postgres(url, PostgresOptions::default().clock(clock)));
+        let workers = app.client.workers().await.unwrap_or_else(|error| panic!("{error}"));
+        assert!(
+            workers.is_empty(),
+            "a worker runs on the test's database, and would take its tasks: give the test its own database"
+        );
+        // This declares the tasks, which the SQL interface needs.
+        app.scope(async {}).await;
+        app
+    }
+
+    /// Like [`record_commits`], for an assertion. That is not async, so it waits for another thread.
+    #[track_caller]
+    pub(super) fn record_commits_now(&self) {
+        let (store, call_log) = (&**self.client.store(), &*self.call_log);
+        if store.transactions().is_none() {
+            return;
+        }
+        let record = || -> Result<(), BoxError> {
+            Ok(tokio::runtime::Builder::new_current_thread().build()?.block_on(record_commits(store, call_log))?)
+        };
+        match std::thread::scope(|threads| threads.spawn(record).join()) {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => panic!("the committed tasks cannot be read: {error}"),
+            Err(panic) => std::panic::resume_unwind(panic),
+        }
+    }
+}
+
+/// Adds the tasks that transactions have committed to the log, because they do not pass through the test's client.
+pub(super) async fn record_commits(store: &dyn Store, call_log: &Mutex<CallLog>) -> Result<()> {
+    if store.transactions().is_some() {
+        for queue in store.queues().await? {
+            let records = store.search(&queue, &TaskSearch::default(), SearchRange::ALL).await?;
+            lock(call_log).record_stored(records);
+        }
+    }
+    Ok(())
+}

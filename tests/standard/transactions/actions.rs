@@ -1,0 +1,140 @@
+//! Cancellations, changes and signals take effect at their commit, in the order of the calls.
+
+use dtq::SignalError;
+use dtq::admin::{ChangeRefusal, TaskChanges};
+use dtq::database::ActionError;
+use dtq::store::BATCH;
+use dtq::types::Status;
+use dtq_tests::{TIMEOUT, claim_request};
+
+use crate::fixture::{Fixture, HOUR, PAID, assert_has, echo, hook, order, sync};
+
+#[tokio::test]
+async fn a_cancellation_reaches_the_tasks_before_it_and_none_after_it() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let (by_id, by_key, by_group) = (echo::enqueue(0).await?, sync::enqueue(7, 0).await?, hook::enqueue(7, 0).await?);
+    let kept = echo::enqueue(1).group("7").await?;
+    let mut tx = f.begin().await;
+    kept.cancel("rolled back").in_transaction(&mut tx).await?;
+    tx.rollback().await?;
+
+    let mut tx = f.begin().await;
+    let own = hook::enqueue(7, 0).in_transaction(&mut tx).await?;
+    by_id.cancel("by id").in_transaction(&mut tx).await?;
+    sync::by_key("user-7").cancel("by key").in_transaction(&mut tx).await?;
+    hook::tasks().group("7").cancel("by group").in_transaction(&mut tx).await?;
+    let concurrent = hook::enqueue(7, 0).await?;
+    sync::enqueue(7, 1).in_transaction(&mut tx).await?;
+    let later = hook::enqueue(7, 1).in_transaction(&mut tx).await?;
+    tx.commit().await?;
+
+    let statuses = [by_id.id(), by_key.id(), by_group.id(), own.id(), concurrent.id()].map(|id| f.view(id, "status"));
+    assert_eq!(statuses, ["cancelled"; 5]);
+    assert_eq!(f.view(kept.id(), "status"), "queued");
+    f.assert_status(later.id(), Status::Queued).await;
+    let report = f.drain().await;
+    assert_eq!(
+        (report.results::<echo>(), report.results::<hook>(), report.results::<sync>()),
+        (vec![1], vec![1], vec![(7, 1)])
+    );
+    assert_eq!(
+        f.sql.run("SELECT reason || ' ' || tasks FROM audit ORDER BY number"),
+        ["by id 1", "by key 1", "by group 3"]
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn no_task_of_a_large_group_starts_after_its_cancellation() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let mut tx = f.begin().await;
+    echo::enqueue_many([0; 5 * BATCH]).group("7").in_transaction(&mut tx).await?;
+    hook::enqueue_many([(7, 0), (8, 1)]).in_transaction(&mut tx).await?;
+    f.client().queue("default").tasks().group("7").cancel("all names").in_transaction(&mut tx).await?;
+    tx.commit().await?;
+    assert_eq!(f.client().store().claim(claim_request(BATCH)).await?.deliveries.len(), 1);
+    assert_eq!(f.client().queue("default").stats().await?.unfinished(), 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_cancellation_that_commits_during_a_claim_wins() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let task = echo::enqueue(1).await?;
+    let blocker = f.schema.session();
+    blocker.run("BEGIN; LOCK changes IN SHARE MODE");
+    let cancel = async {
+        f.store_waits().await;
+        task.cancel("just in time").in_transaction(&mut f.pool.acquire().await.unwrap()).await.unwrap();
+        blocker.run("COMMIT");
+    };
+    let (claimed, ()) = tokio::join!(f.client().store().claim(claim_request(1)), cancel);
+    assert!(claimed?.deliveries.is_empty());
+    f.assert_status(task.id(), Status::Cancelled).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_running_task_is_asked_to_stop() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let task = echo::enqueue(1).await?;
+    f.crash_worker().await;
+    task.cancel("stop").in_transaction(&mut f.pool.acquire().await?).await?;
+    assert_eq!(f.view(task.id(), "status || ' ' || cancel_requested"), "running true");
+    let query = dtq::store::CancellationQuery { queues: vec![task.id().queue().clone()], after: None, wait: TIMEOUT };
+    assert_eq!(f.client().store().cancellations(query).await?.tasks, [task.id().clone()]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn changes_apply_in_order_and_a_conflict_is_reported() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let (ordered, change) = (hook::enqueue(7, 1).await?, TaskChanges::new());
+    let mut tx = f.begin().await;
+    let task = echo::enqueue(1).group("7").idempotency_key("k").in_transaction(&mut tx).await?;
+    task.change(change.priority(9).max_attempts(2), "").in_transaction(&mut tx).await?;
+    echo::by_key("k").change(change.priority(1), "").in_transaction(&mut tx).await?;
+    let refused = ordered.change(change.delay(HOUR), "").in_transaction(&mut tx).await;
+    assert!(matches!(refused, Err(ActionError::Unchangeable(ChangeRefusal::Ordered))), "{refused:?}");
+    let group = f.client().queue("default").tasks().group("7");
+    group.change(change.delay(HOUR), "").in_transaction(&mut tx).await?;
+    for unsupported in [group.clone().meta("a", "b"), group.status(Status::Queued), f.client().tasks().group("7")] {
+        assert_has(unsupported.cancel("").in_transaction(&mut tx).await.unwrap_err(), "one group of one queue");
+    }
+    tx.commit().await?;
+
+    let record = task.record().await?.unwrap();
+    assert_eq!(
+        (record.priority.level(), record.policy.max_attempts, record.due_at),
+        (1, Some(2), Some(f.now().plus(HOUR)))
+    );
+    assert_has(
+        f.sql.run("SELECT target FROM audit").concat(),
+        &format!("1 refused, such as {} (ordered)", ordered.id()),
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn signals_reach_workflows_by_id_key_and_group() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let waiting = order::enqueue(1).await?;
+    let _ = f.drain().await;
+    let mut tx = f.begin().await;
+    let unknown = order::by_key("order-2").signal(PAID, 0).in_transaction(&mut tx).await;
+    assert!(matches!(unknown, Err(SignalError::NotFound { .. })), "{unknown:?}");
+    let new = order::enqueue_many([2, 3]).group("7").in_transaction(&mut tx).await?;
+    order::enqueue(1).in_transaction(&mut tx).await?.signal(PAID, 1).in_transaction(&mut tx).await?;
+    order::by_key("order-2").signal(PAID, 2).in_transaction(&mut tx).await?;
+    order::tasks().group("7").signal(PAID, 3).in_transaction(&mut tx).await?;
+    tx.commit().await?;
+
+    f.drain().await.assert_all_succeeded();
+    assert_eq!(
+        [waiting.result(TIMEOUT).await?, new[0].result(TIMEOUT).await?, new[1].result(TIMEOUT).await?],
+        [1, 2, 3]
+    );
+    let late = waiting.signal(PAID, 0).in_transaction(&mut f.begin().await).await;
+    assert!(matches!(late, Err(SignalError::Finished { status: Status::Succeeded, .. })), "{late:?}");
+    Ok(())
+}

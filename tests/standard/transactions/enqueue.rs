@@ -1,0 +1,159 @@
+//! A committed task exists.
+
+use dtq::ActionOutcome;
+use dtq::prelude::*;
+use dtq::types::Status;
+use dtq::types::limits::LimitChanges;
+use dtq_tests::{PostgresServer, ProgramFixture, SqlSession, TIMEOUT, connect_pool};
+
+use crate::fixture::{Fixture, HOUR, assert_has, echo, hook, sync};
+
+#[tokio::test]
+async fn only_what_is_committed_runs_in_the_order_of_the_calls() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let mut tx = f.begin().await;
+    let lost = echo::enqueue(0).in_transaction(&mut tx).await?;
+    tx.rollback().await?;
+
+    let mut tx = f.begin().await;
+    let first = echo::enqueue(1).idempotency_key("k").in_transaction(&mut tx).await?;
+    let mut savepoint = sqlx::Connection::begin(&mut *tx).await?;
+    echo::enqueue(0).in_transaction(&mut savepoint).await?;
+    savepoint.rollback().await?;
+    echo::enqueue_many([2, 3]).in_transaction(&mut tx).await?;
+    assert!(echo::enqueue_many([]).in_transaction(&mut tx).await?.is_empty());
+    hook::enqueue_many([(7, 1), (7, 2)]).in_transaction(&mut tx).await?;
+    f.assert_not_enqueued::<echo>(|_| true);
+    tx.commit().await?;
+    echo::enqueue(4).await?;
+    hook::enqueue(7, 3).await?;
+    echo::enqueue(5).in_transaction(&mut f.pool.acquire().await?).await?;
+
+    assert!(f.enqueued::<echo>().iter().map(|call| call.n).eq(1..=5));
+    let report = f.drain().await;
+    assert_eq!((report.results::<echo>(), report.results::<hook>()), (vec![1, 2, 3, 4, 5], vec![1, 2, 3]));
+    assert_eq!((first.result(TIMEOUT).await?, lost.status().await?), (1, None));
+    Ok(())
+}
+
+#[tokio::test]
+async fn without_a_worker_committed_tasks_are_counted_and_reported() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let mut tx = f.begin().await;
+    echo::enqueue_many(0..314).queue("mail").in_transaction(&mut tx).await?;
+    tx.commit().await?;
+    f.sql.run("UPDATE requests SET called_at = called_at - interval '1 hour', committed_at = committed_at - interval '1 hour'");
+
+    let operator = ProgramFixture::at(f.schema.url());
+    assert_eq!(operator.client.queues().await?, ["mail".parse()?]);
+    assert_eq!(operator.client.queue("mail").stats().await?.queued, 314);
+    assert!(operator.client.queue("mail").latency().await? >= Some(HOUR));
+    let report = operator.dtq(&["doctor"]).out;
+    assert!(report.contains("No worker") && report.contains("mail") && report.contains("314"), "{report}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_delayed_task_is_cancelled_by_its_key_right_after_its_commit() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    for n in 0..50 {
+        let mut tx = f.begin().await;
+        echo::enqueue(n).delay(HOUR).idempotency_key(n.to_string()).in_transaction(&mut tx).await?;
+        tx.commit().await?;
+        assert_eq!(echo::by_key(n.to_string()).cancel("not needed").await?, ActionOutcome::Done);
+    }
+    f.run_to_end().await.assert_nothing_ran();
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_delay_and_a_time_to_live_count_from_the_call() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let client = Client::connect(&f.schema.url())?;
+    let mut tx = f.begin().await;
+    let due = echo::enqueue(1).delay(HOUR).on(&client).in_transaction(&mut tx).await?;
+    let expired = echo::enqueue(2).ttl(HOUR).on(&client).in_transaction(&mut tx).await?;
+    tx.commit().await?;
+    assert_eq!(f.view(due.id(), "status"), "delayed");
+    f.sql.run("UPDATE requests SET called_at = called_at - interval '2 hours'");
+
+    client.store().claim(dtq_tests::claim_request(2)).await?;
+    assert_eq!([due.status().await?, expired.status().await?], [Status::Running, Status::Expired].map(Some));
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_id_of_a_merged_call_leads_to_its_task_and_the_last_commit_wins() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let (mut slow, mut quick) = (f.begin().await, f.begin().await);
+    let merged = sync::enqueue(7, 2).in_transaction(&mut slow).await?;
+    let first = sync::enqueue(7, 1).in_transaction(&mut quick).await?;
+    quick.commit().await?;
+    slow.commit().await?;
+    assert_eq!([first.merged_into().await?, merged.merged_into().await?], [None, Some(first.id().clone())]);
+
+    let (result, report) = tokio::join!(merged.result(TIMEOUT / 2), f.drain());
+    report.assert_ran::<sync>(1);
+    assert_eq!(result?, (7, 2));
+    assert_eq!(
+        f.view(merged.id(), "concat_ws(' ', merged_into, status, result)"),
+        format!("{} succeeded [7, 2]", first.id())
+    );
+    assert_eq!(merged.cancel("too late").await?, ActionOutcome::InvalidStatus(Status::Succeeded));
+
+    f.advance(2 * HOUR).await;
+    f.drain().await.assert_nothing_ran();
+    assert_eq!(f.sql.run("SELECT count(*) FROM merged_calls"), ["0"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_full_queue_refuses_new_tasks_and_the_transaction_continues() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    f.client().queue("default").set_limits(LimitChanges::new().depth(2), "").await?;
+    sync::enqueue(7, 1).await?;
+    echo::enqueue(1).in_transaction(&mut f.pool.acquire().await?).await?;
+
+    let mut tx = f.begin().await;
+    assert!(matches!(echo::enqueue(2).in_transaction(&mut tx).await, Err(EnqueueError::QueueFull { depth: 2, .. })));
+    sync::enqueue(7, 2).in_transaction(&mut tx).await?;
+    tx.commit().await?;
+    assert_eq!(f.drain().await.assert_ran::<echo>(1).results::<sync>(), [(7, 2)]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_commit_notifies_idle_workers_and_stays_durable() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let mut listener = sqlx::postgres::PgListener::connect(&f.schema.url_at(f.schema.port())).await?;
+    listener.listen(&format!("dtq.{}", f.schema.name())).await?;
+    let mut tx = f.begin().await;
+    sqlx::query("SET LOCAL synchronous_commit = remote_apply").execute(&mut *tx).await?;
+    echo::enqueue(1).in_transaction(&mut tx).await?;
+    sqlx::query("SET CONSTRAINTS ALL IMMEDIATE").execute(&mut *tx).await?;
+    let durability: String = sqlx::query_scalar("SHOW synchronous_commit").fetch_one(&mut *tx).await?;
+    assert_eq!(durability, "remote_apply");
+    tx.commit().await?;
+    assert_has(dtq_tests::promptly("the notification", listener.recv()).await?.payload(), r#""work""#);
+    Ok(())
+}
+
+#[tokio::test]
+async fn what_cannot_work_names_its_remedy() -> anyhow::Result<()> {
+    let server = PostgresServer::start()?;
+    SqlSession::open(&server.url()).run("CREATE USER stranger");
+    let client = Client::connect(&server.url())?;
+    let error = async |url: &str, client: &Client| {
+        let mut tx = connect_pool(url).begin().await.unwrap();
+        echo::enqueue(1).on(client).in_transaction(&mut tx).await.unwrap_err()
+    };
+    assert_has(error(&server.url(), &client).await, "Client::migrate");
+    client.migrate().await?;
+    assert_has(
+        error(&format!("postgres://stranger@127.0.0.1:{}/postgres", server.port()), &client).await,
+        "migrate --grant",
+    );
+    assert_has(error("sqlite::memory:", &client).await, "via_outbox");
+    assert_has(error(&server.url(), &Client::connect("sqlite::memory:")?).await, "TestApp::postgres");
+    Ok(())
+}

@@ -1,0 +1,12 @@
+//! Tasks as part of the application's data: transactions and SQL in the database of a Postgres store.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod actions;
+mod completion;
+mod enqueue;
+mod fixture;
+mod isolation;
+#[path = "../../programs/e2e_transfers/tasks.rs"]
+mod program;
+mod scale;
+mod sql;
