@@ -75,6 +75,7 @@ pub use dtq_runtime::registry;
 /// - `enqueue(args..)` returns a [`Call`], which does nothing until it is awaited.
 /// - `enqueue_many(items)` returns a [`CallMany`]. Each item is one argument, or a tuple of several.
 /// - `by_key(key)` returns a [`KeyLookup`], which finds a task by its idempotency key or unique key.
+/// - `tasks()` returns a [`TaskList`], which lists the stored tasks with their types.
 /// - With `unique` or `debounce`, `by_arguments(args..)` looks up the unique key that these arguments have.
 ///
 /// ```

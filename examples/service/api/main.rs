@@ -72,7 +72,7 @@ async fn sign_up(
         return Ok(StatusCode::CONFLICT);
     }
 
-    onboard::enqueue(id, Secret::new(form.email)).in_transaction(&mut tx).await?;
+    onboard::enqueue(id, Secret::new(form.email)).group(id.to_string()).in_transaction(&mut tx).await?;
     tx.commit().await?;
     Ok(StatusCode::CREATED)
 }

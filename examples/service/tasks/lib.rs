@@ -20,7 +20,7 @@ pub struct Contact {
 }
 
 /// Gives a new customer trial credits and a welcome email, and sends tips three days later.
-#[dtq::task(group = "{customer}")]
+#[dtq::task]
 pub async fn onboard(customer: i64, email: Secret<String>) -> Result<(), TaskError>;
 
 /// Adds the trial credits to a customer's balance.

@@ -7,7 +7,7 @@ DECLARE
     _field constant text := '"[$]secret":"[^"]*"';
 BEGIN
     RETURN regexp_replace(regexp_replace(convert_from(_stored, 'UTF8'), '[{]' || _field || '[}]', '"[redacted]"', 'g'),
-                          '(?<=[{,])' || _field, '"$secret":"[redacted]"', 'g');
+                          '(?<=[{,])' || _field, '"$secret":"[redacted]"', 'g')::jsonb;
 EXCEPTION WHEN data_exception OR statement_too_complex THEN
     RETURN NULL;
 END $$;
