@@ -120,7 +120,7 @@ impl Options {
     /// Returns dtq's plan for a scenario, without a URL.
     fn plan_for(&self, scenario: Scenario) -> Plan {
         let (workers, rate, seconds) = match scenario {
-            Scenario::Fleet | Scenario::MixedFleet => (8, 200, 10),
+            Scenario::Fleet | Scenario::MixedFleet | Scenario::Transactions => (8, 200, 10),
             Scenario::Idle => (1, 0, 30),
             Scenario::Soak => (1, usize::MAX, 1800),
             _ => (1, 200, 10),
@@ -128,7 +128,7 @@ impl Options {
         let rate = self.rate.map_or(rate, NonZero::get);
         let seconds = self.seconds.map_or(seconds, NonZero::get);
         let tasks = match scenario {
-            Scenario::Single | Scenario::Fleet | Scenario::MixedFleet => rate * seconds,
+            _ if scenario.has_timetable() => rate * seconds,
             Scenario::Idle | Scenario::Soak => 0,
             Scenario::Queues => 200,
             _ => 100_000,

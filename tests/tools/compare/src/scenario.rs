@@ -38,6 +38,8 @@ pub(crate) enum Scenario {
     Fleet,
     /// The same with 20% unique tasks, and 20% in 100 groups with a concurrency limit
     MixedFleet,
+    /// The same on Postgres, with each enqueue in a transaction of the application
+    Transactions,
     /// One task in each of many queues, each after the previous one has run
     Queues,
     /// No tasks
@@ -63,15 +65,15 @@ impl Scenario {
             (StoreKind::Postgres, Self::Drain | Self::Single | Self::Fleet | Self::Idle) => {
                 &[Library::River, Library::Table, Library::Graphile, Library::Apalis]
             }
-            (StoreKind::Postgres, Self::MixedFleet) => &[Library::River],
+            (StoreKind::Postgres, Self::MixedFleet | Self::Transactions) => &[Library::River],
             _ => &[],
         }
     }
 
     pub(crate) fn kind_of(self, number: usize) -> Kind {
         match (self, number % 5) {
-            (Self::MixedFleet, 1) => Kind::Unique,
-            (Self::MixedFleet, 3) => Kind::InGroup(number / 5 % 100),
+            (Self::MixedFleet | Self::Transactions, 1) => Kind::Unique,
+            (Self::MixedFleet | Self::Transactions, 3) => Kind::InGroup(number / 5 % 100),
             _ => Kind::Plain,
         }
     }
@@ -82,7 +84,7 @@ impl Scenario {
     }
 
     pub(crate) fn has_timetable(self) -> bool {
-        matches!(self, Self::Single | Self::Fleet | Self::MixedFleet)
+        matches!(self, Self::Single | Self::Fleet | Self::MixedFleet | Self::Transactions)
     }
 
     /// Returns true if all tasks are enqueued before the workers start.

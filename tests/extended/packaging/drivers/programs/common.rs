@@ -40,3 +40,21 @@ pub async fn print_first_note<M: 'static>(pool: impl Database<M>) -> Result {
     worker.stop().await;
     Ok(())
 }
+
+/// A task that does not start by itself.
+pub fn later() -> dtq::Call<note> {
+    note::enqueue("later".into()).delay(10 * KEEP)
+}
+
+/// Runs a task with the store in its own database. It must enqueue [`later`] on a plain connection. Then it must cancel that task in
+/// a transaction, and complete with its id.
+pub async fn run_in_own_database<T: dtq::Task<Output = TaskId>>(call: dtq::Call<T>) -> Result {
+    let client = Client::connect(&variable("POSTGRES"))?;
+    let mut app = App::new();
+    app.state(unbounded_channel::<String>().0);
+    let worker = Worker::new(client.clone(), app, WorkerConfig::new())?.start().await?;
+    let cancelled = call.max_attempts(1).on(&client).await?.result(KEEP).await?;
+    assert_eq!(client.get(&cancelled).await?.unwrap().status, dtq::types::Status::Cancelled);
+    worker.stop().await;
+    Ok(())
+}

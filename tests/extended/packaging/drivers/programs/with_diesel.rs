@@ -2,7 +2,7 @@ use diesel::r2d2::{ConnectionManager, Pool};
 use diesel::{Connection, PgConnection};
 use dtq::outbox::{InboxKey, first_time_blocking};
 
-use crate::common::{KEEP, Result, note, print_first_note, variable};
+use crate::common::{KEEP, Result, later, note, print_first_note, run_in_own_database, variable};
 
 dtq::driver!(diesel::Postgres);
 
@@ -23,7 +23,18 @@ fn produce(pool: &Pool<ConnectionManager<PgConnection>>) -> Result {
     })
 }
 
+#[dtq::task]
+fn on_diesel(ctx: &dtq::Context) -> Result<dtq::TaskId> {
+    let mut conn = PgConnection::establish(&variable("POSTGRES"))?;
+    let task = later().in_transaction_blocking(&mut conn)?;
+    conn.transaction(|conn| {
+        task.cancel("").in_transaction_blocking(&mut *conn)?;
+        Ok(ctx.complete_in_blocking(conn, task.id().clone())?)
+    })
+}
+
 pub async fn run() -> Result {
+    run_in_own_database(on_diesel::enqueue()).await?;
     let pool = Pool::new(ConnectionManager::new(variable("POSTGRES")))?;
     let for_relay = pool.clone();
     // Outside of any runtime.

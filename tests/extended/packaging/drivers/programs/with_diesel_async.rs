@@ -3,7 +3,7 @@ use diesel_async::pooled_connection::deadpool::Pool;
 use diesel_async::{AsyncConnection, AsyncPgConnection};
 use dtq::outbox::{InboxKey, first_time};
 
-use crate::common::{KEEP, Result, note, print_first_note, variable};
+use crate::common::{KEEP, Result, later, note, print_first_note, run_in_own_database, variable};
 
 dtq::driver!(diesel_async::deadpool);
 
@@ -27,7 +27,19 @@ async fn produce(pool: Pool<AsyncPgConnection>) -> Result {
     committed.await
 }
 
+#[dtq::task]
+async fn on_diesel_async(ctx: &dtq::Context) -> Result<dtq::TaskId> {
+    let mut conn = AsyncPgConnection::establish(&variable("POSTGRES")).await?;
+    let task = later().in_transaction(&mut conn).await?;
+    let committed = conn.transaction(async |conn| {
+        task.cancel("").in_transaction(&mut *conn).await?;
+        Ok(ctx.complete_in(conn, task.id().clone()).await?)
+    });
+    committed.await
+}
+
 pub async fn run() -> Result {
+    run_in_own_database(on_diesel_async::enqueue()).await?;
     let manager = AsyncDieselConnectionManager::new(variable("POSTGRES"));
     let pool = Pool::builder(manager).build()?;
     tokio::spawn(produce(pool.clone())).await??;

@@ -1,7 +1,7 @@
 use dtq::outbox::{InboxKey, first_time};
 use sea_orm::{Database, DatabaseConnection, TransactionTrait};
 
-use crate::common::{KEEP, Result, note, print_first_note, variable};
+use crate::common::{KEEP, Result, later, note, print_first_note, run_in_own_database, variable};
 
 dtq::driver!(sea_orm::Postgres);
 
@@ -17,7 +17,19 @@ async fn produce(db: DatabaseConnection) -> Result {
     Ok(tx.commit().await?)
 }
 
+#[dtq::task]
+async fn on_sea_orm(ctx: &dtq::Context) -> Result<dtq::TaskId> {
+    let db = Database::connect(variable("POSTGRES")).await?;
+    let task = later().in_transaction(&db).await?;
+    let tx = db.begin().await?;
+    task.cancel("").in_transaction(&tx).await?;
+    let id = ctx.complete_in(&tx, task.id().clone()).await?;
+    tx.commit().await?;
+    Ok(id)
+}
+
 pub async fn run() -> Result {
+    run_in_own_database(on_sea_orm::enqueue()).await?;
     let db = Database::connect(variable("POSTGRES")).await?;
     tokio::spawn(produce(db.clone())).await??;
     print_first_note(db).await

@@ -1,6 +1,6 @@
 use dtq::outbox::{InboxKey, first_time};
 
-use crate::common::{KEEP, Result, note, print_first_note, variable};
+use crate::common::{KEEP, Result, later, note, print_first_note, run_in_own_database, variable};
 
 dtq::driver!(sqlx::Postgres);
 dtq::driver!(sqlx::Sqlite);
@@ -25,7 +25,19 @@ macro_rules! run {
     };
 }
 
+#[dtq::task]
+async fn on_sqlx(ctx: &dtq::Context) -> Result<dtq::TaskId> {
+    let pool = sqlx::PgPool::connect(&variable("POSTGRES")).await?;
+    let task = later().in_transaction(&mut pool.acquire().await?).await?;
+    let mut tx = pool.begin().await?;
+    task.cancel("").in_transaction(&mut tx).await?;
+    let id = ctx.complete_in(&mut tx, task.id().clone()).await?;
+    tx.commit().await?;
+    Ok(id)
+}
+
 pub async fn run() -> Result {
+    run_in_own_database(on_sqlx::enqueue()).await?;
     run!(sqlx::PgPool, "POSTGRES", "sqlx::Postgres");
     run!(sqlx::SqlitePool, "SQLITE", "sqlx::Sqlite");
     Ok(())

@@ -3,9 +3,10 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use dtq::types::QueueName;
 use dtq::{App, Client, Flow, TaskError, Worker, WorkerConfig};
+use sqlx::PgPool;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -16,6 +17,8 @@ use super::{
 };
 use crate::figure::Figure;
 use crate::scenario::{Kind, Scenario};
+
+dtq::driver!(sqlx::Postgres);
 
 const CHAIN_STEPS: usize = 10;
 const SMALL_SHOP: usize = 1_000_000;
@@ -85,6 +88,8 @@ async fn charge_within_limit(shop: usize, order: usize, note: String) {
 
 pub(super) struct Dtq {
     client: Client,
+    /// The connections of the application.
+    pool: Option<PgPool>,
     scenario: Scenario,
     config: WorkerConfig,
 }
@@ -120,7 +125,8 @@ impl Endpoint for Dtq {
         if let Some(concurrency) = plan.concurrency {
             config = config.concurrency(concurrency);
         }
-        Ok(Self { client, scenario: plan.scenario, config })
+        let pool = (plan.scenario == Scenario::Transactions).then(|| PgPool::connect_lazy(&plan.url)).transpose()?;
+        Ok(Self { client, pool, scenario: plan.scenario, config })
     }
 
     async fn enqueue(&self, numbers: Range<usize>) -> Result<()> {
@@ -148,6 +154,17 @@ impl Endpoint for Dtq {
                 Kind::Unique => drop(refresh::enqueue(first, note()).on(client).await?),
                 Kind::InGroup(shop) => drop(charge_within_limit::enqueue(shop, first, note()).on(client).await?),
             },
+            Scenario::Transactions => {
+                let mut tx = self.pool.as_ref().context("there is no pool")?.begin().await?;
+                match self.scenario.kind_of(first) {
+                    Kind::Plain => drop(charge::enqueue(first, note()).on(client).in_transaction(&mut tx).await?),
+                    Kind::Unique => drop(refresh::enqueue(first, note()).on(client).in_transaction(&mut tx).await?),
+                    Kind::InGroup(shop) => drop(
+                        charge_within_limit::enqueue(shop, first, note()).on(client).in_transaction(&mut tx).await?,
+                    ),
+                }
+                tx.commit().await?;
+            }
             Scenario::Queues => drop(charge::enqueue(first, note()).queue(queue_name(first)).on(client).await?),
         }
         Ok(())

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use anyhow::Result;
 use riverqueue::migrate::PostgresMigrator;
-use riverqueue::sqlx::PgPool;
 use riverqueue::{BoxError, Client, InsertOpts, Job, QueueConfig, UniqueOpts, WorkContext, WorkOutcome, Workers};
+use sqlx::PgPool;
 use tokio_util::sync::CancellationToken;
 
 use super::{CONCURRENCY, Charge, Endpoint, Plan, handle};
@@ -18,6 +18,7 @@ async fn charge(_: WorkContext, job: Job<Charge>) -> Result<WorkOutcome, BoxErro
 
 pub(super) struct River {
     client: Client,
+    pool: PgPool,
     scenario: Scenario,
 }
 
@@ -29,7 +30,8 @@ impl Endpoint for River {
         workers.add_fn(charge)?;
         let queue = QueueConfig::new(plan.concurrency.unwrap_or(CONCURRENCY));
         Ok(Self {
-            client: Client::builder(pool).workers(workers).queue("default", queue).build()?,
+            client: Client::builder(pool.clone()).workers(workers).queue("default", queue).build()?,
+            pool,
             scenario: plan.scenario,
         })
     }
@@ -37,11 +39,18 @@ impl Endpoint for River {
     async fn enqueue(&self, numbers: Range<usize>) -> Result<()> {
         if numbers.len() > 1 {
             self.client.insert_many(numbers.map(Charge::new)).await?;
-        } else if self.scenario.kind_of(numbers.start) == Kind::Unique {
-            let unique = InsertOpts::default().with_unique(UniqueOpts::default().with_by_args(true));
-            self.client.insert(Charge::new(numbers.start)).opts(unique).await?;
+            return Ok(());
+        }
+        let mut insert = self.client.insert(Charge::new(numbers.start));
+        if self.scenario.kind_of(numbers.start) == Kind::Unique {
+            insert = insert.opts(InsertOpts::default().with_unique(UniqueOpts::default().with_by_args(true)));
+        }
+        if self.scenario == Scenario::Transactions {
+            let mut tx = self.pool.begin().await?;
+            insert.tx(&mut tx).await?;
+            tx.commit().await?;
         } else {
-            self.client.insert(Charge::new(numbers.start)).await?;
+            insert.await?;
         }
         Ok(())
     }
