@@ -71,7 +71,8 @@ impl Fixture {
 
     pub(crate) async fn complete(&self, tx: &mut Transaction, lease: &Lease) -> sqlx::Result<()> {
         let request = TransactionRequest::Complete(lease.clone(), Some("7".into()));
-        let (sql, parameter) = self.client().store().transactions().unwrap().statement(lease.task_id.queue(), request);
+        let (sql, parameter) =
+            self.client().store().transactions().unwrap().statement(lease.task_id.queue(), request).await;
         sqlx::query(sql).bind(parameter).execute(&mut **tx).await.map(drop)
     }
 
@@ -136,6 +137,22 @@ async fn a_completion_that_commits_during_a_reclaim_or_a_settlement_wins() -> an
         }
         f.assert_status(&lease.task_id, Status::Succeeded).await;
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_settlement_does_not_wait_for_a_slow_commit() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    let task = echo::enqueue(0).await?;
+    let store = f.client().store();
+    let delivery = store.claim(claim_request(1)).await?.deliveries.remove(0);
+    // The commit of a completion takes this lock.
+    let commit = f.schema.session();
+    commit.run("BEGIN; SELECT FROM tasks FOR KEY SHARE");
+
+    let release = dtq::store::Settlement { delivery, transition: dtq::store::Transition::Release };
+    dtq_tests::promptly("the settlement", store.settle(vec![release])).await?;
+    f.assert_status(task.id(), Status::Running).await;
     Ok(())
 }
 

@@ -147,8 +147,13 @@ async fn what_cannot_work_names_its_remedy() -> anyhow::Result<()> {
         let mut tx = connect_pool(url).begin().await.unwrap();
         echo::enqueue(1).on(client).in_transaction(&mut tx).await.unwrap_err()
     };
-    assert_has(error(&server.url(), &client).await, "Client::migrate");
-    client.migrate().await?;
+    // The first call creates the tables.
+    echo::enqueue(1).on(&client).in_transaction(&mut connect_pool(&server.url()).begin().await?).await?;
+
+    let elsewhere = format!("postgres://jobs@127.0.0.1:{}/template1", server.port());
+    assert_has(error(&elsewhere, &client).await, "DTQ_URL names this database");
+    Client::connect(&elsewhere)?.migrate().await?;
+    assert_has(error(&elsewhere, &client).await, "a store other than the client's");
     assert_has(
         error(&format!("postgres://stranger@127.0.0.1:{}/postgres", server.port()), &client).await,
         "migrate --grant",

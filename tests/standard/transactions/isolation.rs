@@ -13,6 +13,7 @@ use crate::program::ISOLATION_LEVELS;
 /// Makes each kind of call. All such transactions use the same keys and groups, and a queue that is new at first.
 async fn begin_with_calls(f: &Fixture, level: &str, lease: &Lease) -> anyhow::Result<Transaction> {
     let mut tx = f.begin_at(level).await;
+    sqlx::query("SET CONSTRAINTS ALL IMMEDIATE").execute(&mut *tx).await?;
     sync::by_key("user-7").change(TaskChanges::new().priority(9), "").in_transaction(&mut tx).await?;
     sync::by_key("user-7").cancel("").in_transaction(&mut tx).await?;
     sync::enqueue(7, 1).in_transaction(&mut tx).await?;
@@ -21,6 +22,7 @@ async fn begin_with_calls(f: &Fixture, level: &str, lease: &Lease) -> anyhow::Re
     echo::enqueue(1).queue("new").in_transaction(&mut tx).await?;
     order::by_key("order-1").signal(dtq::Signal::new("ignored"), ()).in_transaction(&mut tx).await?;
     f.complete(&mut tx, lease).await?;
+    sqlx::query("SET CONSTRAINTS ALL IMMEDIATE").execute(&mut *tx).await?;
     Ok(tx)
 }
 
@@ -33,6 +35,8 @@ async fn open_transactions_delay_no_task_and_no_other_transaction() -> anyhow::R
     for level in ISOLATION_LEVELS.repeat(2) {
         open.push(promptly(level, begin_with_calls(&f, level, &f.running().await)).await?);
     }
+
+    assert_eq!(f.sql.run("SELECT running_calls()"), ["{}"]);
 
     let end = Instant::now() + Duration::from_secs(sized(0, 60));
     for (round, level) in ISOLATION_LEVELS.iter().cycle().enumerate() {

@@ -10,3 +10,4 @@ mod isolation;
 mod program;
 mod scale;
 mod sql;
+mod unattended;

@@ -70,6 +70,7 @@ async fn after_a_large_commit_a_call_waits_only_for_what_concerns_it() -> anyhow
     let mut tx = f.begin().await;
     echo::enqueue_many([0; 20 * BATCH]).in_transaction(&mut tx).await?;
     sync::enqueue(7, 1).in_transaction(&mut tx).await?;
+    echo::tasks().group("unrelated").cancel("").in_transaction(&mut tx).await?;
     tx.commit().await?;
 
     sync::enqueue(8, 1).await?;

@@ -19,7 +19,7 @@ use connection::pool::Pool;
 use connection::url::Target;
 use dtq_core::store::{Result, StoreError, StoreLocation};
 use notifications::Notifications;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
 
 /// A store that keeps tasks in Postgres. Clones share their connections.
@@ -31,6 +31,7 @@ pub struct PostgresStore {
     notifications: Arc<Notifications>,
     io: Arc<IoThread>,
     refused_migration: Arc<Mutex<Option<(Instant, StoreError)>>>,
+    identity: Arc<OnceCell<Option<String>>>,
 }
 
 impl PostgresStore {
@@ -47,7 +48,15 @@ impl PostgresStore {
         let address = target.address();
         let location =
             StoreLocation { unique_name: address.clone(), address, is_cluster: false, has_remote_locks: true };
-        Ok(Self { location: Arc::new(location), target, pool, notifications, io, refused_migration: Arc::default() })
+        Ok(Self {
+            location: Arc::new(location),
+            target,
+            pool,
+            notifications,
+            io,
+            refused_migration: Arc::default(),
+            identity: Arc::default(),
+        })
     }
 
     fn unusable(&self, detail: String) -> StoreError {

@@ -15,8 +15,10 @@ use crate::types::{Actor, Lease, NewTask, QueueName, TaskId};
 /// - If a key of a new task is taken, its id leads to the task that holds the key, for as long as that has a record.
 #[async_trait]
 pub trait TransactionStore: Send + Sync {
-    /// Returns the statement for a request, and its only parameter.
-    fn statement(&self, queue: &QueueName, request: TransactionRequest) -> (&'static str, String);
+    /// Returns the statement for a request, and its only parameter. The statement fails in the database of another store.
+    ///
+    /// Only the first call waits, to ask the store for its identity. It needs no runtime.
+    async fn statement(&self, queue: &QueueName, request: TransactionRequest) -> (&'static str, String);
 
     /// Reads the only value that this statement returns.
     fn outcome(&self, queue: &QueueName, reply: &str) -> Result<TransactionOutcome>;

@@ -102,7 +102,7 @@ fn store_remedy(message: &str) -> Option<&'static str> {
         Some("run `migrate --grant USER` as the owner of dtq's tables")
     } else if message.contains("does not exist") && !message.contains("prepared statement") {
         Some(
-            "if this is the store's database, run the `migrate` command or `Client::migrate`; if it is another one, use `via_outbox`",
+            "check that DTQ_URL names this database, and run `migrate`; if the store must be elsewhere, enqueue with `via_outbox`",
         )
     } else {
         None

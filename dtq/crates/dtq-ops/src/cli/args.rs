@@ -190,7 +190,7 @@ pub(super) enum Command {
     Serve(ServeArgs),
     /// Create an API key for the dashboard and the HTTP API
     Key(KeyArgs),
-    /// Set up the outbox, which enqueues tasks inside database transactions
+    /// Set up an outbox, for transactions in a database that is not the store
     #[command(subcommand)]
     Outbox(OutboxCommand),
     #[command(flatten)]

@@ -39,7 +39,7 @@ DECLARE
 BEGIN
     PERFORM reject(_prefix || CASE
         WHEN jsonb_typeof(_given) IS DISTINCT FROM 'object' THEN 'the arguments must be a JSON object, with a field for each'
-        ELSE fault_of_json(_given, 1 << 20) END);
+        ELSE json_error(_given, 1 << 20) END);
     PERFORM reject(format('%sunknown argument %s; the task takes %s', _prefix, to_json(name), _definition -> 'arguments'))
     FROM jsonb_object_keys(_given) AS name WHERE NOT (_definition -> 'arguments' ? name OR _definition -> 'argument_aliases' ? name);
 
@@ -63,7 +63,7 @@ BEGIN
 END $$;
 
 -- Returns why arguments or a signal cannot be stored, if that is so. See `stored_secrets::reject` and `codec::MAX_DEPTH`.
-CREATE FUNCTION fault_of_json(_value jsonb, _max_bytes int) RETURNS text IMMUTABLE
+CREATE FUNCTION json_error(_value jsonb, _max_bytes int) RETURNS text IMMUTABLE
 RETURN CASE WHEN octet_length(_value::text) > _max_bytes THEN format('the JSON exceeds %s bytes; store the data in a table, and pass its id', _max_bytes)
             WHEN _value @? 'strict $.**{120}' THEN 'the JSON is nested 120 levels deep; flatten it'
             WHEN _value @? '$.**."$secret"' OR _value @? '$.**."$serde_json::private::RawValue"' THEN 'the JSON has a reserved field such as "$secret"; rename it'

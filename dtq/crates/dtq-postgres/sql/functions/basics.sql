@@ -4,6 +4,10 @@
 CREATE FUNCTION clock() RETURNS timestamptz
 RETURN coalesce(nullif(current_setting('dtq.test_time', true), '')::timestamptz, date_bin('1 ms', clock_timestamp(), 'epoch'));
 
+-- Converts a time of a row in `requests` to that clock, and NULL to the present. A test's clock stands still until the row is applied.
+CREATE FUNCTION time_of(_at timestamptz) RETURNS timestamptz
+RETURN CASE WHEN current_setting('dtq.test_time', true) <> '' THEN clock() ELSE least(_at, clock()) END;
+
 CREATE FUNCTION set_test_time(_millis bigint) RETURNS text
 RETURN set_config('dtq.test_time', coalesce((timestamptz 'epoch' + _millis * interval '1 ms')::text, ''), true);
 

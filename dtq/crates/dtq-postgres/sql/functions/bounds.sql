@@ -69,6 +69,7 @@ CREATE FUNCTION timer_of(_due_at timestamptz, _expires_at timestamptz, _earliest
 RETURN least(_due_at, timestamptz_larger(_expires_at, _earliest));
 
 -- Returns the other calls that may write without the lock of their queue. `dispatch` marks them with a table lock that blocks nothing.
+-- An application's transaction keeps that lock when it is prepared, but not its name.
 CREATE FUNCTION running_calls() RETURNS text[]
 RETURN ARRAY(SELECT DISTINCT CASE WHEN pid IS NULL THEN 'prepared' ELSE virtualtransaction END FROM pg_locks
              WHERE relation = to_regclass('cleanups') AND mode = 'RowShareLock' AND pid IS DISTINCT FROM pg_backend_pid()
@@ -149,7 +150,7 @@ BEGIN
     ELSIF _last.at IS NOT NULL THEN
         _queue.min_positions := first_positions(_queue);
         _queue.min_by_name := first_positions_by_name(_queue);
-        _queue.min_time := first_time(_queue, least(_last.at, _mark.at) - clock_margin());
+        _queue.min_time := first_time(_queue, least(_last.at, time_of(first_commit(_queue))) - clock_margin());
         _queue.min_change := least(_last.number, (SELECT number FROM pending_changes(_queue) ORDER BY number LIMIT 1),
                                    (SELECT position FROM committed_requests(_queue) LIMIT 1));
         _queue.generation := next_generation(_queue, _mark.events);

@@ -60,7 +60,7 @@ BEGIN
                    AND NOT _claim.holding @> jsonb_build_array(jsonb_build_object('id', public_id, 'lease', lease))
                  ORDER BY lease_until, id FOR NO KEY UPDATE
     LOOP
-        CONTINUE WHEN finish_if_completed(lock_attempt(_task.id));
+        CONTINUE WHEN NOT try_lock_lease(_task.id) OR finish_if_completed(lock_task(_task.id));
         _more := _claim.slots = 0;
         EXIT WHEN _more;
         UPDATE tasks SET lease = _claim.lease, lease_ms = _claim.lease_ms, lease_until = _now + millis(_claim.lease_ms), started_at = _now

@@ -44,6 +44,7 @@ DECLARE
     _now timestamptz := clock();
     _ids bigint[];
     _locked queues;
+    _applied_until timestamptz;
     _is_done boolean;
 BEGIN
     SELECT * INTO _locked FROM queues WHERE id = _queue FOR NO KEY UPDATE SKIP LOCKED;
@@ -54,12 +55,14 @@ BEGIN
     _locked := drop_future_bounds(_locked);
     PERFORM update_bounds(_locked);
 
-    _ids := ARRAY(SELECT id FROM expired_records(_locked, _now, _max_rows) LIMIT _max_rows);
+    -- A request needs the keys and the records that existed at its commit.
+    _applied_until := time_of(first_commit(_locked));
+    _ids := ARRAY(SELECT id FROM expired_records(_locked, _applied_until, _max_rows) LIMIT _max_rows);
     PERFORM delete_records(_queue, _ids), unlock_early();
     DELETE FROM cancellations WHERE queue = _queue AND (SELECT lease FROM tasks WHERE id = task) IS NULL;
     DELETE FROM outbox_names WHERE queue = _queue AND expires_at <= _now;
     WITH old_keys AS (
-        DELETE FROM keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM keys WHERE queue = _queue AND expires_at BETWEEN _locked.min_time AND _now
+        DELETE FROM keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM keys WHERE queue = _queue AND expires_at BETWEEN _locked.min_time AND _applied_until
                                                  ORDER BY expires_at LIMIT _max_rows))
         RETURNING 1
     ), old_states AS (

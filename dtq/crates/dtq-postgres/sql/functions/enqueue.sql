@@ -8,7 +8,7 @@ CREATE TYPE call AS (
     workflow boolean, idempotency_key text, key_retention_ms bigint, unique_key text, unique_period_ms bigint, ordering text,
     payload_hash bigint, has_secrets boolean, schedule text, origin origin, uses_outbox boolean, expires_on_arrival boolean,
     is_step boolean,
-    public_id text, waited_ms bigint,  -- of a call in a transaction: its id, and for how long it has been ready
+    public_id text, committed_at timestamptz, waited_ms bigint,  -- of a call in a transaction; the last is how long it has been ready
     is_repeated boolean  -- an earlier call of the request has one of its keys, or its ordered group
 );
 
@@ -89,7 +89,8 @@ END $$;
 -- Returns the outcome of a call if another task has one of its keys.
 CREATE FUNCTION task_of_key(_queue queues, _call call, _payload bytea) RETURNS json LANGUAGE plpgsql AS $$
 DECLARE
-    _holder text := holder_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names);
+    _at timestamptz := time_of(_call.committed_at);
+    _holder text := holder_of(_queue.id, '{idempotency}', _call.idempotency_key, _call.names, _now => _at);
     _is_repeated boolean := _holder IS NOT NULL;
     _task record;
 BEGIN
@@ -98,7 +99,7 @@ BEGIN
     ELSIF NOT _is_repeated AND _call.ordering = 'merge' THEN
         RETURN merge_call(_queue, _call, _payload);
     END IF;
-    _holder := coalesce(_holder, holder_of(_queue.id, '{unique,unique_for_period}', _call.unique_key, _call.names));
+    _holder := coalesce(_holder, holder_of(_queue.id, '{unique,unique_for_period}', _call.unique_key, _call.names, _now => _at));
     IF _holder IS NULL THEN
         RETURN NULL;
     END IF;

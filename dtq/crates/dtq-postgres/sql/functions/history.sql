@@ -104,8 +104,8 @@ END $$;
 CREATE FUNCTION accepts_signals(_task tasks) RETURNS boolean IMMUTABLE RETURN _task.status <= 'running' OR is_dead_letter(_task);
 
 -- The limit is `MAX_UNREAD_SIGNALS`.
-CREATE FUNCTION has_too_many_signals(_workflow bigint) RETURNS boolean STABLE
-RETURN (SELECT signals - handled_signals >= 1000 FROM workflow_of(_workflow));
+CREATE FUNCTION has_too_many_signals(_workflow bigint, _pending bigint DEFAULT 0) RETURNS boolean STABLE
+RETURN (SELECT coalesce(signals - handled_signals, 0) + _pending >= 1000 FROM workflow_of(_workflow));
 
 CREATE FUNCTION append_signal(_task tasks, _entry bytea, _age_ms bigint) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN

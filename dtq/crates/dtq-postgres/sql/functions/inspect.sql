@@ -143,7 +143,7 @@ BEGIN
         'next_due_ms', millis_until(first_timer(_queue, 'infinity')),
         'failing_since', (SELECT to_millis(failing_since) FROM tasks WHERE queue = _queue.id AND failing_since IS NOT NULL
                           ORDER BY failing_since LIMIT 1),
-        'oldest_ready', (SELECT to_millis(least(min(waiting_since), (SELECT committed_at FROM committed_requests(_queue) LIMIT 1)))
+        'oldest_ready', (SELECT to_millis(least(min(waiting_since), first_commit(_queue)))
                          FROM generate_series(-3, level_of(0)) AS own, LATERAL (
             (SELECT waiting_since FROM queued_at(_queue, own, false) ORDER BY position LIMIT 1)
             UNION ALL

@@ -7,7 +7,7 @@ CREATE FUNCTION definition_of(_task text, OUT _definition jsonb) LANGUAGE plpgsq
 BEGIN
     SELECT definition::jsonb INTO _definition FROM definitions WHERE name = _task;
     IF NOT FOUND THEN
-        PERFORM reject(format('no worker has declared the task %L; check its name, or start a worker that has its function once', _task));
+        PERFORM reject(format('no worker has declared the task %L; check its name, or start a worker that defines it', _task));
     END IF;
 END $$;
 
@@ -67,7 +67,7 @@ BEGIN
 END $$;
 
 -- Returns the first rule of validation.rs that a call breaks. The times are the default `max_delay` and `Timestamp::NEVER`.
-CREATE FUNCTION fault_of_call(_call call, _definition jsonb) RETURNS text
+CREATE FUNCTION call_error(_call call, _definition jsonb) RETURNS text
 RETURN CASE
     WHEN _call.priority NOT BETWEEN 0 AND 9 THEN 'priorities range from 0 (lowest) to 9 (highest)'
     WHEN NOT is_valid_metadata(_call.metadata) THEN
@@ -106,7 +106,7 @@ BEGIN
     _call.idempotency_key := key_of_call('idempotency_key', idempotency_key, _definition ->> 'idempotency_key', _arguments);
     _call.unique_key := key_of_call('unique_key', unique_key, _definition ->> 'unique', _arguments);
     _call := add_key_options(_call, _definition, arguments);
-    PERFORM reject(format('task "%s": ', task) || fault_of_call(_call, _definition));
+    PERFORM reject(format('task "%s": ', task) || call_error(_call, _definition));
 
     _outcome := submit_calls(_queue, jsonb_build_array(jsonb_strip_nulls(to_jsonb(_call)) || jsonb_build_object('payload', arguments::text)));
     IF _outcome ? 'full' THEN
@@ -170,12 +170,12 @@ DECLARE
     _request requests := request_for('signal', id, task, key, group_name);
     _refusal jsonb;
 BEGIN
-    PERFORM reject(_prefix || CASE WHEN octet_length(name) BETWEEN 1 AND 256 THEN fault_of_json(value, 64 << 10)
+    PERFORM reject(_prefix || CASE WHEN octet_length(name) BETWEEN 1 AND 256 THEN json_error(value, 64 << 10)
                                    ELSE 'its name must be 1 to 256 bytes long' END);
     _request.payload := convert_to(format('{"signal":{"name":%s,"value":%s}}', to_json(name), coalesce(value, 'null')), 'UTF8');
     _refusal := submit_action(begin_request(_request.queue), _request) -> 'signal';
     IF _refusal IS NOT NULL THEN
-        RAISE object_not_in_prerequisite_state USING MESSAGE = format('%sthe workflow %L ', _prefix, coalesce(id, key)) || CASE _refusal
+        RAISE object_not_in_prerequisite_state USING MESSAGE = format('%sthe workflow %L ', _prefix, coalesce(id, key, group_name)) || CASE _refusal
             WHEN '"not_found"' THEN 'never existed, or its retention period has ended'
             WHEN '"too_many"' THEN 'has 1000 unread signals; check that it is running, and that it waits for them'
             ELSE 'has ended as ' || (_refusal ->> 'finished') END;

@@ -5,15 +5,19 @@ CREATE FUNCTION keys_named(_queue int, _key text, _names text[]) RETURNS SETOF k
 $$;
 
 -- Returns the task that holds a key under one of these names. Only a key with a period outlasts the record of its task.
-CREATE FUNCTION holder_of(_queue int, _kinds key_kind[], _key text, _names text[], _except text DEFAULT '') RETURNS text
-LANGUAGE plpgsql STRICT AS $$
-DECLARE
-    _now timestamptz := clock();
+CREATE FUNCTION holder_of(_queue int, _kinds key_kind[], _key text, _names text[], _except text DEFAULT '', _now timestamptz DEFAULT clock())
+RETURNS text LANGUAGE plpgsql STRICT AS $$
 BEGIN
     RETURN holder FROM keys_named(_queue, _key, _names)
     WHERE kind = ANY (_kinds) AND holder <> _except AND coalesce(expires_at, 'infinity') > _now
       AND (kind IN ('unique_for_period', 'latest_call') OR (SELECT true FROM find_task(holder, _now)))
     ORDER BY array_position(_names, name) LIMIT 1;
+END $$;
+
+-- The period of a call in a transaction begins at its commit.
+CREATE FUNCTION period_start(_task bigint) RETURNS timestamptz LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN time_of((SELECT committed_at FROM requests WHERE number = _task));
 END $$;
 
 -- Gives new or requeued tasks their keys, which are all different.
@@ -25,7 +29,7 @@ BEGIN
         ('idempotency', idempotency_key, NULL),
         (CASE WHEN unique_period_ms IS NULL THEN 'unique' ELSE 'unique_for_period'::key_kind END,
          CASE WHEN _with_unique_keys AND ordering IS DISTINCT FROM 'merge' THEN unique_key END,
-         clock() + millis(unique_period_ms))) AS own (kind, key, expires_at)
+         CASE WHEN unique_period_ms IS NOT NULL THEN period_start(id) + millis(unique_period_ms) END)) AS own (kind, key, expires_at)
     WHERE id = ANY (_ids) AND key IS NOT NULL
     ON CONFLICT (queue, key, name, kind) DO UPDATE SET holder = excluded.holder, expires_at = excluded.expires_at;
 END $$;

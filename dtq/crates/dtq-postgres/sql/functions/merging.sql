@@ -114,7 +114,8 @@ BEGIN
 
     IF _call.idempotency_key IS NOT NULL THEN
         INSERT INTO keys (queue, kind, key, name, holder, expires_at)
-        SELECT _queue.id, 'idempotency', _call.idempotency_key, unnest(_call.names), _last.public_id, clock() + millis(_call.key_retention_ms)
+        SELECT _queue.id, 'idempotency', _call.idempotency_key, unnest(_call.names), _last.public_id,
+               time_of(_call.committed_at) + millis(_call.key_retention_ms)
         ON CONFLICT (queue, key, name, kind) DO UPDATE SET holder = excluded.holder, expires_at = excluded.expires_at;
     END IF;
     PERFORM set_latest_calls(_queue.id, ARRAY[_call], ARRAY[_last.public_id]);

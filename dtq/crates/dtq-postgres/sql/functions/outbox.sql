@@ -115,6 +115,6 @@ END $$;
 
 CREATE FUNCTION identify(_proposed text) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
-    INSERT INTO identity VALUES (_proposed) ON CONFLICT DO NOTHING;
+    INSERT INTO identity VALUES (coalesce(_proposed, gen_random_uuid()::text)) ON CONFLICT DO NOTHING;
     RETURN id FROM identity;
 END $$;

@@ -65,10 +65,11 @@ BEGIN
     RETURN lock_task((SELECT id FROM find_task(_public_id, _now)));
 END $$;
 
--- Locks a task whose lease may end. Unlike `lock_task`, this excludes the commit of a completion, see `commit_request`.
-CREATE FUNCTION lock_attempt(_id bigint, OUT _task tasks) LANGUAGE plpgsql AS $$
+-- Call this after `lock_task`, before ending a lease. Returns false if the attempt is just committing its completion. That commit may
+-- wait for the application, so a call with the queue's lock must not wait for it.
+CREATE FUNCTION try_lock_lease(_id bigint) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    SELECT * INTO _task FROM tasks WHERE id = _id FOR UPDATE;
+    RETURN EXISTS (SELECT FROM tasks WHERE id = _id FOR UPDATE SKIP LOCKED);
 END $$;
 
 CREATE FUNCTION lock_named(_name text) RETURNS void LANGUAGE plpgsql AS $$

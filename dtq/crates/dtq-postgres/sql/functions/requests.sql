@@ -4,8 +4,13 @@
 -- of them. After a very large commit, it continues only while it depends on those that are left.
 
 CREATE FUNCTION committed_requests(_queue queues) RETURNS SETOF requests LANGUAGE sql STABLE AS $$
-    SELECT * FROM requests WHERE queue = _queue.name AND position >= coalesce(_queue.min_change, 0) ORDER BY position
+    SELECT * FROM requests WHERE queue = _queue.name AND position >= coalesce(_queue.min_change, 0) ORDER BY position, number
 $$;
+
+CREATE FUNCTION first_commit(_queue queues) RETURNS timestamptz LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN committed_at FROM committed_requests(_queue) LIMIT 1;
+END $$;
 
 -- The requests that can keep a task from starting. The expression selects the index `requests_to_act`.
 CREATE FUNCTION committed_actions(_queue queues) RETURNS SETOF requests LANGUAGE sql STABLE AS $$
@@ -20,15 +25,17 @@ CREATE FUNCTION requests_mentioning(_queue text, _text text) RETURNS SETOF reque
 $$;
 
 -- Returns the tasks with one of two keys, the oldest first. As in `KeyLookup`, an idempotency key takes precedence.
-CREATE FUNCTION holders_of(_queue int, _names text[], _idempotency_key text, _unique_key text) RETURNS SETOF bigint LANGUAGE plpgsql AS $$
+CREATE FUNCTION holders_of(_queue int, _names text[], _idempotency_key text, _unique_key text, _at timestamptz) RETURNS SETOF bigint
+LANGUAGE plpgsql AS $$
 DECLARE
-    _holder text := holder_of(_queue, '{idempotency}', _idempotency_key, _names);
+    _holder text := holder_of(_queue, '{idempotency}', _idempotency_key, _names, _now => _at);
 BEGIN
     IF _holder IS NOT NULL THEN
         RETURN NEXT id_of(_holder);
         RETURN;
     END IF;
-    RETURN QUERY SELECT id_of(holder) FROM holder_of(_queue, '{unique,unique_for_period}', _unique_key, _names) AS holder WHERE holder IS NOT NULL;
+    RETURN QUERY SELECT id_of(holder) FROM holder_of(_queue, '{unique,unique_for_period}', _unique_key, _names, _now => _at) AS holder
+                 WHERE holder IS NOT NULL;
     RETURN QUERY SELECT task FROM unnest(_names) AS own, members_of(_queue, true, _unique_key, own) GROUP BY task ORDER BY min(position);
 END $$;
 
@@ -36,13 +43,13 @@ END $$;
 -- and a change to the latter. A cancellation ends the successor first, so that it never becomes ready.
 CREATE FUNCTION named_targets(_queue int, _request requests) RETURNS bigint[] LANGUAGE plpgsql AS $$
 DECLARE
-    _now timestamptz := clock();
+    _at timestamptz := time_of(_request.committed_at);
     _id text := resolve_id(_request.task);
 BEGIN
     IF _id IS NOT NULL THEN
-        RETURN ARRAY(SELECT id FROM find_task(_id, _now));
+        RETURN ARRAY(SELECT id FROM find_task(_id, _at));
     END IF;
-    RETURN ARRAY(SELECT id FROM holders_of(_queue, _request.names, _request.idempotency_key, _request.unique_key) WITH ORDINALITY AS holder (id)
+    RETURN ARRAY(SELECT id FROM holders_of(_queue, _request.names, _request.idempotency_key, _request.unique_key, _at) WITH ORDINALITY AS holder (id)
                  ORDER BY CASE _request.kind WHEN 'signal' THEN ordinality ELSE -ordinality END
                  LIMIT CASE WHEN _request.kind <> 'cancel' THEN 1 END);
 END $$;
@@ -55,18 +62,17 @@ BEGIN
         SELECT id FROM tasks
         WHERE nullif(group_name, '') = _request.group_name AND queue = _queue AND status <= 'running'
           AND (_request.names IS NULL OR name = ANY (_request.names))
-          AND (nullif(name, ''), id) < (coalesce(_request.done_name, chr(127)), coalesce(_request.done_id, 0))
+          AND (nullif(name, ''), id) < (coalesce(_request.cursor_name, chr(127)), coalesce(_request.cursor_id, 0))
         ORDER BY nullif(name, '') DESC, id DESC LIMIT batch_size());
 END $$;
 
--- Returns how long ago the call was made. A test's clock does not advance before its requests are applied.
-CREATE FUNCTION age_of(_called_at timestamptz) RETURNS bigint
-RETURN CASE WHEN current_setting('dtq.test_time', true) <> '' THEN 0 ELSE greatest(to_millis(clock()) - to_millis(_called_at), 0) END;
+CREATE FUNCTION age_of(_at timestamptz) RETURNS bigint RETURN greatest(to_millis(clock()) - to_millis(time_of(_at)), 0);
 
 CREATE FUNCTION call_of(_request requests, _is_repeated boolean, OUT _call call) LANGUAGE plpgsql AS $$
 BEGIN
     _call := jsonb_populate_record(NULL::call, _request.body);
     _call.public_id := _request.task;
+    _call.committed_at := _request.committed_at;
     _call.age_ms := age_of(_request.called_at);
     _call.delay_ms := _call.delay_ms - _call.age_ms;
     _call.waited_ms := greatest(least(age_of(_request.committed_at), -_call.delay_ms, to_millis(clock()) - _call.due_at_ms), 0);
@@ -141,13 +147,13 @@ DECLARE
     _ids bigint[];
 BEGIN
     IF _request.kind = 'complete' THEN
-        PERFORM finish_if_completed(lock_attempt(id_of(_request.task)));
+        PERFORM finish_if_completed(lock_task(id_of(_request.task)));
         RETURN 1;
     END IF;
     _ids := CASE WHEN _request.group_name IS NULL THEN named_targets(_queue, _request) ELSE group_targets(_queue, _request) END;
     PERFORM apply_to_tasks(_queue, _request, _ids);
     IF cardinality(_ids) = batch_size() THEN
-        UPDATE requests SET (done_name, done_id) = (SELECT name, id FROM task_with_id(_ids[batch_size()])) WHERE number = _request.number;
+        UPDATE requests SET (cursor_name, cursor_id) = (SELECT name, id FROM task_with_id(_ids[batch_size()])) WHERE number = _request.number;
     END IF;
     RETURN cardinality(_ids);
 END $$;
@@ -193,19 +199,20 @@ BEGIN
 END $$;
 
 -- Returns the queues in which a call must catch up. A user who may only read sees the tasks as they are.
-CREATE FUNCTION queues_behind(_operation text, _queue queues, _request jsonb, OUT _names text[]) LANGUAGE plpgsql AS $$
+CREATE FUNCTION queues_behind(_operation text, _queue queues, _input jsonb, OUT _names text[]) LANGUAGE plpgsql AS $$
 BEGIN
-    IF _operation IN ('report', 'declare_queue', 'add_to_series', 'series', 'due_kept_steps') OR _request -> 'locks' = 'false' THEN
+    IF _operation IN ('report', 'declare_queue', 'add_to_series', 'series', 'due_kept_steps') OR _input -> 'locks' = 'false' THEN
         _names := '{}';
-    ELSIF _queue.name IS NOT NULL THEN
+    ELSIF _queue.name IS NOT NULL AND NOT _input ? 'other_queues' THEN
         _names := ARRAY(SELECT queue FROM committed_requests(_queue) LIMIT 1);
     ELSE
         _names := CASE
-            WHEN _operation = 'get' THEN ARRAY[queue_of(_request #>> '{}')]
-            WHEN _operation = 'history' THEN ARRAY[queue_of(_request ->> 'workflow')]
-            WHEN _operation = 'may_start' THEN ARRAY(SELECT DISTINCT queue_of(value ->> 'id') FROM jsonb_array_elements(_request))
-            WHEN _operation = 'next_work' THEN texts(_request -> 'names')
-            WHEN _operation IN ('cancellations', 'events') THEN texts(_request -> 'queues') END;
+            WHEN _queue.name IS NOT NULL THEN _queue.name || texts(_input -> 'other_queues')
+            WHEN _operation = 'get' THEN ARRAY[queue_of(_input #>> '{}')]
+            WHEN _operation = 'history' THEN ARRAY[queue_of(_input ->> 'workflow')]
+            WHEN _operation = 'may_start' THEN ARRAY(SELECT DISTINCT queue_of(value ->> 'id') FROM jsonb_array_elements(_input))
+            WHEN _operation = 'next_work' THEN texts(_input -> 'names')
+            WHEN _operation IN ('cancellations', 'events') THEN texts(_input -> 'queues') END;
         _names := ARRAY(SELECT own FROM unnest(_names) AS own, queue_named(own) AS named WHERE (SELECT true FROM committed_requests(named) LIMIT 1));
     END IF;
     IF _names <> '{}' AND (current_setting('transaction_read_only')::boolean OR NOT has_table_privilege('requests', 'DELETE')) THEN
@@ -214,18 +221,21 @@ BEGIN
 END $$;
 
 -- Returns true if the remaining requests can change the outcome of a call, other than by the order of unrelated tasks.
-CREATE FUNCTION depends_on_requests(_operation text, _queue queues, _request jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION depends_on_requests(_operation text, _queue queues, _input jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    IF _operation IN ('claim', 'claim_resumptions', 'may_start') THEN
-        RETURN EXISTS (SELECT FROM committed_actions(_queue));
-    ELSIF _operation IN ('list', 'search', 'count') AND NOT _request ?| '{group,key}' THEN
+    IF _operation IN ('claim', 'claim_resumptions') THEN
+        -- `has_overtaken_action` can check a few.
+        RETURN EXISTS (SELECT FROM committed_actions(_queue) OFFSET batch_size());
+    ELSIF _operation = 'may_start' AND NOT EXISTS (SELECT FROM committed_actions(_queue)) THEN
+        RETURN false;
+    ELSIF _operation IN ('list', 'search', 'count') AND NOT _input ?| '{group,key}' THEN
         RETURN true;
     END IF;
 
     -- Any text in the call may be an id, a key or a group. A request may name the same task in another way.
     RETURN EXISTS (
         WITH texts AS (
-            SELECT DISTINCT resolve_id(value #>> '{}') AS text FROM jsonb_path_query(_request, 'strict $.** ? (@.type() == "string")') AS value
+            SELECT DISTINCT resolve_id(value #>> '{}') AS text FROM jsonb_path_query(_input, 'strict $.** ? (@.type() == "string")') AS value
         ), related AS (
             SELECT unnest(ARRAY[public_id, group_name, idempotency_key, unique_key]) FROM texts, LATERAL (
                 SELECT * FROM tasks WHERE public_id = text
@@ -236,7 +246,7 @@ BEGIN
 END $$;
 
 -- Applies a batch in the first of the queues `_behind`. `dispatch` explains the results.
-CREATE FUNCTION catch_up(_operation text, _request jsonb, _deadline timestamptz, _events_to_keep bigint, INOUT _locks int[], INOUT _behind text[])
+CREATE FUNCTION catch_up(_operation text, _input jsonb, _deadline timestamptz, _events_to_keep bigint, INOUT _locks int[], INOUT _behind text[])
 LANGUAGE plpgsql AS $$
 DECLARE
     _queue queues := queue_named(_behind[1]);
@@ -252,13 +262,13 @@ BEGIN
     _locks := locks_for_repeat(_locks, _queue.id);
     IF _locks IS NULL THEN
         PERFORM clean_up_after(late_cleanup_pause('enqueue', _queue), _queue.id, NULL, _events_to_keep), announce_noted_work(_queue);
-        IF _is_done OR NOT depends_on_requests(_operation, _queue, _request) THEN
+        IF _is_done OR NOT depends_on_requests(_operation, _queue, _input) THEN
             _behind := _behind[2:];
         END IF;
     END IF;
 END $$;
 
--- Returns true if a cancellation or a change has committed during a claim, and names a task that the claim has started.
+-- Returns true if a cancellation or a change that is not applied yet may concern a task that a claim has started.
 CREATE FUNCTION has_overtaken_action(_queue queues, _started bigint[]) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
     _action requests;
@@ -269,7 +279,12 @@ BEGIN
             RETURN true;
         END IF;
     END LOOP;
-    RETURN false;
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    -- An action may also name a call that will be merged into such a task.
+    RETURN EXISTS (SELECT FROM unnest(_started) AS own, task_with_id(own), unnest(ARRAY[idempotency_key, unique_key]) AS key
+                   WHERE (SELECT true FROM requests_mentioning(_queue.name, key) LIMIT 1));
 END $$;
 
 -- Like `counts_of`, but calls that have not been applied yet count as queued.

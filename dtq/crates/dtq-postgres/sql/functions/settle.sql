@@ -60,7 +60,7 @@ BEGIN
     RETURN make_ready(_task, 'released', _position => nextval('numbers') - (1::bigint << 62));
 END $$;
 
--- Lets a task succeed if its attempt has committed a completion. Call this after `lock_attempt`, before a lease ends in any other way.
+-- Lets a task succeed if its attempt has committed a completion. Call this after `try_lock_lease`, before a lease ends in any other way.
 CREATE FUNCTION finish_if_completed(_task tasks) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     SELECT payload INTO _task.result FROM requests WHERE (task, lease) = (_task.public_id, _task.lease);
@@ -82,7 +82,7 @@ END $$;
 -- Returns the status of the task, or NULL if the lease is stale.
 CREATE FUNCTION settle_one(_settlement settlement, _result bytea) RETURNS status LANGUAGE plpgsql AS $$
 DECLARE
-    _task tasks := lock_attempt(id_of(_settlement.id));
+    _task tasks := lock_task(id_of(_settlement.id));
 BEGIN
     IF (_task.settled_lease, _task.settled_as) = (_settlement.lease, 'completed') THEN
         RETURN 'succeeded';
@@ -93,6 +93,9 @@ BEGIN
     ELSIF (_task.lease, _task.attempt) IS DISTINCT FROM (_settlement.lease, _settlement.attempt) THEN
         _task.attempt := _settlement.attempt;
         PERFORM record_change(_task, 'duplicate_absorbed');
+        RETURN NULL;
+    ELSIF NOT try_lock_lease(_task.id) THEN
+        -- If that commit fails, the task is reclaimed.
         RETURN NULL;
     ELSIF finish_if_completed(_task) THEN
         RETURN 'succeeded';

@@ -22,7 +22,7 @@ CREATE FUNCTION refusal_of_depth(_queue queues, _calls jsonb) RETURNS jsonb LANG
 DECLARE
     _depth bigint := depth_of(_queue);
     _new bigint := count(*) FROM jsonb_populate_recordset(NULL::call, _calls)
-                   WHERE NOT EXISTS (SELECT FROM holders_of(_queue.id, names, idempotency_key, unique_key));
+                   WHERE NOT EXISTS (SELECT FROM holders_of(_queue.id, names, idempotency_key, unique_key, clock()));
 BEGIN
     IF current_setting('transaction_isolation') <> 'serializable' THEN
         _depth := _depth + count(*) FROM committed_requests(_queue) WHERE kind = 'enqueue';
@@ -55,12 +55,22 @@ END $$;
 -- for one, this looks for its task again.
 CREATE FUNCTION refusal_of_signal(_signal requests) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
+    _pending bigint := 0;
     _task tasks;
 BEGIN
+    IF current_setting('transaction_isolation') <> 'serializable' THEN
+        _pending := count(*) FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key, _signal.group_name)) WHERE kind = 'signal';
+    END IF;
+    IF _signal.group_name IS NOT NULL THEN
+        RETURN jsonb_build_object('signal', 'too_many', 'id', public_id) FROM tasks
+        WHERE nullif(group_name, '') = _signal.group_name AND nullif(name, '') = ANY (_signal.names) AND queue_of(public_id) = _signal.queue
+          AND status <= 'running' AND has_too_many_signals(id, _pending) LIMIT 1;
+    END IF;
+
     FOR _pass IN 1..2 LOOP
         SELECT task.* INTO _task FROM unnest(named_targets((queue_named(_signal.queue)).id, _signal)) AS own, task_with_id(own) AS task;
         IF accepts_signals(_task) THEN
-            RETURN jsonb_build_object('signal', 'too_many', 'id', _task.public_id) WHERE has_too_many_signals(_task.id);
+            RETURN jsonb_build_object('signal', 'too_many', 'id', _task.public_id) WHERE has_too_many_signals(_task.id, _pending);
         ELSIF _pass = 1 AND EXISTS (
             SELECT FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key))
             WHERE kind = 'enqueue' AND (task = _signal.task OR _signal.unique_key IN (idempotency_key, unique_key) AND body -> 'names' ?| _signal.names))
@@ -72,14 +82,14 @@ BEGIN
                 ELSE jsonb_build_object('signal', jsonb_build_object('finished', _task.status), 'id', _task.public_id) END;
 END $$;
 
--- Records a cancellation, a change or a signal. Returns NULL, or why the one task that it names cannot take it.
+-- Records a cancellation, a change or a signal. Returns NULL, or why a task that it names cannot take it.
 CREATE FUNCTION submit_action(_queue queues, _action requests) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _refusal jsonb;
 BEGIN
     _action.queue := _queue.name;
     _action.task := resolve_id(_action.task);
-    IF _action.kind = 'signal' AND _action.group_name IS NULL THEN
+    IF _action.kind = 'signal' THEN
         _refusal := refusal_of_signal(_action);
     ELSIF _action.task IS NOT NULL AND _queue.id IS NULL AND current_setting('transaction_isolation') = 'read committed' THEN
         -- An invented id must not create a queue.
@@ -105,7 +115,7 @@ END $$;
 CREATE FUNCTION reject_completion(_task text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     RAISE SQLSTATE 'DQ002' USING MESSAGE = format(
-        'task %s cannot be completed: this attempt has lost its lease, or has already completed it; return this error from the task', _task);
+        'task %s cannot be completed, because this attempt has lost its lease or has already completed it', _task);
 END $$;
 
 CREATE FUNCTION submit_completion(_queue queues, _lease lease, _result bytea) RETURNS void LANGUAGE plpgsql AS $$
@@ -124,7 +134,9 @@ BEGIN
     IF current_setting('session_replication_role') = 'replica' THEN
         PERFORM reject('session_replication_role is replica, which disables the trigger that dtq needs; reset it before this call');
     END IF;
-    PERFORM set_test_time(_test_time);
+    -- The application may have made all constraints immediate.
+    SET CONSTRAINTS commit_request DEFERRED;
+    PERFORM set_test_time(_test_time), set_config('dtq.position', '', true);
     _queue := queue_named(_name);
     IF NOT EXISTS (SELECT FROM cleanups WHERE queue = _queue.id AND NOT numbers_may_lag(cleaned_at, cleaned_number)) THEN
         PERFORM catch_up_numbers((_queue.mark).number);
@@ -144,6 +156,10 @@ BEGIN
     IF (_request -> 'version')::int NOT BETWEEN @oldest_version@ AND @version@ THEN
         RAISE SQLSTATE 'DQ000' USING MESSAGE = format(
             'the store has schema version @version@, and this program needs %s; run `migrate`, or upgrade the program', _request -> 'version');
+    ELSIF EXISTS (SELECT FROM identity WHERE id <> _request ->> 'store') THEN
+        RAISE SQLSTATE 'DQ000' USING MESSAGE = format(
+            'the database %I has a store other than the client''s, whose workers would not see this call; '
+            'set DTQ_URL to this database, and restart the program', current_database());
     END IF;
     _queue := begin_request(_request ->> 'queue', (_request -> 'test_time')::bigint);
 
@@ -158,17 +174,26 @@ BEGIN
     RETURN coalesce(submit_action(_queue, _action), 'null');
 END $$;
 
--- Runs for each request while its transaction commits, so its locks never wait for a client. It gives the request its position,
+-- Runs for each request while its transaction commits, so its locks never wait for a client. It gives them all one position,
 -- and wakes the workers. The committing user may have no other right than to call a function of interface.sql.
 CREATE OR REPLACE FUNCTION commit_request() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET synchronous_commit = on
 @settings@
 AS $$
 DECLARE
+    _position bigint := nullif(current_setting('dtq.position', true), '');
     _queue queues;
 BEGIN
-    -- See `running_calls`.
-    LOCK cleanups IN ROW SHARE MODE;
-    UPDATE requests SET position = nextval('numbers'), committed_at = date_bin('1 ms', clock_timestamp(), 'epoch') WHERE ctid = NEW.ctid;
+    IF _position IS NULL AND current_query() ~* 'set[[:space:]]+constraints' AND NEW.committed_at IS DISTINCT FROM statement_timestamp() THEN
+        -- That statement fires the trigger early, so this schedules it again. It does so only once, because the query may also commit.
+        SET CONSTRAINTS commit_request DEFERRED;
+        UPDATE requests SET kind = kind, committed_at = statement_timestamp() WHERE ctid = NEW.ctid;
+        RETURN NULL;
+    ELSIF _position IS NULL THEN
+        -- See `running_calls`.
+        LOCK cleanups IN ROW SHARE MODE;
+        _position := set_config('dtq.position', nextval('numbers')::text, true);
+    END IF;
+    UPDATE requests SET position = _position, committed_at = date_bin('1 ms', clock_timestamp(), 'epoch') WHERE ctid = NEW.ctid;
 
     IF NEW.kind = 'complete' THEN
         -- The lease is part of a unique index. So this lock conflicts with its end, even after an old snapshot, but not with a renewal.
@@ -189,6 +214,6 @@ END $$;
 
 IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = to_regclass('requests') AND tgname = 'commit_request') THEN
     REVOKE ALL ON FUNCTION commit_request FROM PUBLIC;
-    CREATE CONSTRAINT TRIGGER commit_request AFTER INSERT ON requests INITIALLY DEFERRED
+    CREATE CONSTRAINT TRIGGER commit_request AFTER INSERT OR UPDATE OF kind ON requests INITIALLY DEFERRED
     FOR EACH ROW EXECUTE FUNCTION commit_request();
 END IF;

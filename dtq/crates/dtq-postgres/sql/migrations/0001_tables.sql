@@ -185,12 +185,12 @@ CREATE INDEX IF NOT EXISTS tasks_of_unique_key ON tasks (unique_key, id) WHERE u
 -- The calls of the application's transactions that have not been applied yet, see transactions.sql.
 CREATE TABLE IF NOT EXISTS requests (
     number          bigint PRIMARY KEY,
-    position        bigint,  -- in the order of the commits
+    position        bigint,  -- of its transaction, in the order of the commits
     called_at       timestamptz NOT NULL,
     committed_at    timestamptz,
     lease           bigint,  -- of a completion
-    done_id         bigint,  -- with `done_name`, the last task of a large group that it has reached
-    done_name       text COLLATE "C",
+    cursor_id       bigint,  -- with `cursor_name`, the last task of a large group that it has reached
+    cursor_name     text COLLATE "C",
     queue           text COLLATE "C" NOT NULL,  -- its name, because it may not exist yet
     kind            text NOT NULL,              -- `enqueue`, `cancel`, `change`, `signal` or `complete`
 
@@ -204,12 +204,12 @@ CREATE TABLE IF NOT EXISTS requests (
     body            jsonb,  -- a `call` or an `action`
     payload         bytea   -- the arguments, the result, or a signal as a `HistoryEntry`
 ) WITH (autovacuum_vacuum_cost_delay = 0, vacuum_truncate = off);
-CREATE INDEX IF NOT EXISTS requests_in_order ON requests (queue, position) WHERE position IS NOT NULL;
+CREATE INDEX IF NOT EXISTS requests_in_order ON requests (queue, position, number) WHERE position IS NOT NULL;
 CREATE INDEX IF NOT EXISTS requests_to_act ON requests (queue, coalesce(position, 0)) WHERE kind IN ('cancel', 'change');
 CREATE UNIQUE INDEX IF NOT EXISTS requests_by_task ON requests (task, lease);
-CREATE INDEX IF NOT EXISTS requests_by_group ON requests (group_name) WHERE group_name IS NOT NULL;
-CREATE INDEX IF NOT EXISTS requests_by_idempotency_key ON requests (idempotency_key) WHERE idempotency_key IS NOT NULL;
-CREATE INDEX IF NOT EXISTS requests_by_unique_key ON requests (unique_key) WHERE unique_key IS NOT NULL;
+CREATE INDEX IF NOT EXISTS requests_by_group ON requests (group_name, kind) WHERE group_name IS NOT NULL;
+CREATE INDEX IF NOT EXISTS requests_by_idempotency_key ON requests (idempotency_key, kind) WHERE idempotency_key IS NOT NULL;
+CREATE INDEX IF NOT EXISTS requests_by_unique_key ON requests (unique_key, kind) WHERE unique_key IS NOT NULL;
 
 -- The ids of such calls whose key already had a task.
 CREATE TABLE IF NOT EXISTS merged_calls (
@@ -440,9 +440,10 @@ CREATE TABLE IF NOT EXISTS outbox_names (
     PRIMARY KEY (queue, name)
 );
 
--- How outboxes know this store.
+-- How clients and outboxes recognize this store.
 CREATE TABLE IF NOT EXISTS identity (id text PRIMARY KEY);
 CREATE UNIQUE INDEX IF NOT EXISTS identity_has_one_row ON identity ((true));
+INSERT INTO identity VALUES (gen_random_uuid()) ON CONFLICT DO NOTHING;
 
 -- These three are described in changes.sql. The queue 0 has the events of workers.
 CREATE TABLE IF NOT EXISTS changes (

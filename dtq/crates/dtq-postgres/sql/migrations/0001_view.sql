@@ -20,7 +20,16 @@ SELECT calls.id, calls.number, split_part(calls.id, ':', 1) AS queue, calls.name
        CASE WHEN completion.task IS NOT NULL THEN 'succeeded'
             -- Another `xmax` may belong to a claim that has started the task before the cancellation.
             WHEN (task.id IS NULL OR task.status < 'running' AND NOT (task.workflow_started OR task.is_step) AND task.xmax IN ('0', task.xmin))
-                 AND cancellation.exists THEN 'cancelled'
+                 AND cancellation.exists
+                 -- If calls share a key, only applying them shows which one the cancellation reaches.
+                 AND NOT EXISTS (
+                     SELECT FROM unnest(ARRAY[calls.idempotency_key, calls.unique_key]) AS key, LATERAL (
+                         SELECT number FROM requests WHERE kind = 'enqueue' AND (idempotency_key = key OR unique_key = key)
+                         UNION ALL
+                         SELECT id FROM tasks WHERE idempotency_key = key OR unique_key = key AND (status <= 'running' OR unique_period_ms > 0)
+                         OFFSET 0) AS rival
+                     WHERE rival.number <> calls.number)
+                THEN 'cancelled'
             WHEN task.id IS NOT NULL THEN task.status::text
             WHEN pending.due_at > statement_timestamp() THEN 'delayed'
             ELSE 'queued' END AS status,
@@ -62,14 +71,15 @@ CROSS JOIN LATERAL (
 ) AS pending (due_at)
 CROSS JOIN LATERAL (
     SELECT EXISTS (
-        SELECT FROM requests AS own
-        WHERE own.kind = 'cancel' AND own.queue = split_part(calls.id, ':', 1)
-          AND (own.names IS NULL OR coalesce(task.name, calls.name) = ANY (own.names))
-          AND (own.task = coalesce(task.public_id, calls.id) OR own.group_name = coalesce(task.group_name, calls.group_name)
-               OR own.idempotency_key = coalesce(task.idempotency_key, calls.idempotency_key)
-               OR own.unique_key = coalesce(task.unique_key, calls.unique_key))
-          -- Only the requests of the reader's own transaction have no position.
-          AND (calls.kind IS NULL OR coalesce(own.position > calls.position, own.position IS NULL AND own.number > calls.number)))
+        SELECT FROM (
+            SELECT * FROM requests WHERE kind = 'cancel' AND requests.task = coalesce(task.public_id, calls.id)
+            UNION ALL SELECT * FROM requests WHERE kind = 'cancel' AND group_name = coalesce(task.group_name, calls.group_name)
+            UNION ALL SELECT * FROM requests WHERE kind = 'cancel' AND idempotency_key = coalesce(task.idempotency_key, calls.idempotency_key)
+            UNION ALL SELECT * FROM requests WHERE kind = 'cancel' AND unique_key = coalesce(task.unique_key, calls.unique_key)
+            OFFSET 0) AS own
+        WHERE own.queue = split_part(calls.id, ':', 1) AND (own.names IS NULL OR coalesce(task.name, calls.name) = ANY (own.names))
+          -- The requests of the reader's own transaction have no position yet, and an array sorts NULL last.
+          AND (calls.kind IS NULL OR ARRAY[own.position, own.number] > ARRAY[calls.position, calls.number]))
 ) AS cancellation
 -- A union has no statistics, so the planner expects each id to match 0.5% of it. It expects as few rows to pass `IS NULL`, which
 -- offsets that, and keeps a small join from reading all tasks.

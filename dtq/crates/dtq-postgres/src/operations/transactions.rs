@@ -40,8 +40,11 @@ struct Depth {
 
 #[async_trait]
 impl TransactionStore for PostgresStore {
-    fn statement(&self, queue: &QueueName, request: TransactionRequest) -> (&'static str, String) {
-        let common = object! { "version": schema::VERSION, "queue": queue, "test_time": self.test_time() };
+    async fn statement(&self, queue: &QueueName, request: TransactionRequest) -> (&'static str, String) {
+        // The application's connection may work while the store's own do not, so a failure only skips the check.
+        let store = self.identity.get_or_init(|| async { self.call("identity", Value::Null).send().await.ok() }).await;
+        let common =
+            object! { "version": schema::VERSION, "store": store, "queue": queue, "test_time": self.test_time() };
         let sql = intern(format!("SELECT {}($1::pg_catalog.text)", self.target.qualify("submit")));
         (sql, json::encode(&merge(common, request_json(request))))
     }

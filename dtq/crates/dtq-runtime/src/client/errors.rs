@@ -192,7 +192,9 @@ pub enum ResultError {
         status: Option<Status>,
     },
     /// The task never existed, or it is finished and its retention is over.
-    #[error("task {id} is unknown: it never existed, or its `retention` period has ended")]
+    #[error(
+        "task {id} is unknown: it never existed, its transaction has not committed, or its `retention` period has ended"
+    )]
     NotFound {
         /// The task.
         id: TaskId,

@@ -30,9 +30,9 @@ impl Completion {
         &self,
         encode: impl FnOnce() -> Result<StoredResult, String>,
     ) -> Result<StoredResult, String> {
-        let expected = self
-            .result_type
-            .ok_or("middleware cannot complete a batch or a workflow; call it in the function of a single task")?;
+        let expected = self.result_type.ok_or(
+            "a batch or a workflow cannot complete in a transaction; call it in the function of a single task",
+        )?;
         if expected != TypeId::of::<R>() {
             return Err(format!(
                 "`{}` is not the task's result type; pass the value that the function returns",

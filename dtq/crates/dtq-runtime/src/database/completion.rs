@@ -65,6 +65,6 @@ impl Context {
             .begin::<R>(|| result.stored())
             .map_err(|rule| TaskError::permanent(format!("complete_in: {rule}")))?;
         let request = TransactionRequest::Complete(self.lease().clone(), stored);
-        Statement::request(connection, store, self.task_id().queue().clone(), request, |_| Ok(result))
+        Ok(Statement::request(connection, store, self.task_id().queue().clone(), request, |_| Ok(result)))
     }
 }

@@ -22,7 +22,7 @@ pub type DatabaseFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, BoxError>
     note = "if `tx` is already a reference, as in a helper function, pass `&mut *tx` or `tx`",
     note = "with Diesel, call the function whose name ends in `_blocking`"
 )]
-pub trait Transaction<M> {
+pub trait Transaction<M>: Send {
     /// Returns the kind of the database.
     fn dialect(&self) -> Dialect;
 

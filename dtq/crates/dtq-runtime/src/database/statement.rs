@@ -31,8 +31,8 @@ type Reader<T, E> = Box<dyn FnOnce(Result<Vec<String>, BoxError>) -> Result<T, E
 /// A statement, and how to read its reply.
 pub(crate) enum Statement<T, E> {
     Query {
-        sql: &'static str,
-        parameter: String,
+        /// Yields the SQL and its parameter.
+        text: BoxFuture<'static, Result<(&'static str, String), DatabaseError>>,
         read: Reader<T, E>,
     },
     /// The result is known without the database.
@@ -45,7 +45,10 @@ impl<T, E: From<DatabaseError>> Statement<T, E> {
         parameter: String,
         read: impl FnOnce(Vec<String>) -> T + Send + 'static,
     ) -> Self {
-        Self::Query { sql, parameter, read: Box::new(|rows| Ok(read(rows.map_err(DatabaseError::new)?))) }
+        Self::Query {
+            text: Box::pin(std::future::ready(Ok((sql, parameter)))),
+            read: Box::new(|rows| Ok(read(rows.map_err(DatabaseError::new)?))),
+        }
     }
 
     /// Returns the statement of a request to a store in the same database.
@@ -55,14 +58,17 @@ impl<T, E: From<DatabaseError>> Statement<T, E> {
         queue: QueueName,
         request: TransactionRequest,
         read: impl FnOnce(TransactionOutcome) -> Result<T, E> + Send + 'static,
-    ) -> Result<Self, E> {
-        let (sql, parameter) = transactions_of(&*store, connection)?.statement(&queue, request);
+    ) -> Self {
+        let text = Box::pin({
+            let (store, queue) = (store.clone(), queue.clone());
+            async move { Ok(transactions_of(&*store, connection)?.statement(&queue, request).await) }
+        });
         let read: Reader<T, E> = Box::new(move |rows| {
             let reply = rows.map_err(DatabaseError::of_store)?.concat();
             let outcome = transactions_of(&*store, connection)?.outcome(&queue, &reply);
             read(outcome.map_err(|error| DatabaseError::new(error.into()))?)
         });
-        Ok(Self::Query { sql, parameter, read })
+        Self::Query { text, read }
     }
 }
 
@@ -79,7 +85,7 @@ fn transactions_of(store: &dyn Store, connection: Connection) -> Result<&dyn Tra
 }
 
 // This is not an `async fn`, whose lifetimes would keep the futures of some callers from being `Send`.
-pub(crate) fn run<'a, M, T: Send + 'a, E: Send + 'a>(
+pub(crate) fn run<'a, M, T: Send + 'a, E: From<DatabaseError> + Send + 'a>(
     mut transaction: impl Transaction<M> + 'a,
     prepare: impl FnOnce(Connection) -> Result<Statement<T, E>, E>,
 ) -> BoxFuture<'a, Result<T, E>> {
@@ -87,10 +93,10 @@ pub(crate) fn run<'a, M, T: Send + 'a, E: Send + 'a>(
         return Box::pin(std::future::pending());
     }
     match prepare(Connection { dialect: transaction.dialect(), is_in_transaction: transaction.is_open() }) {
-        Ok(Statement::Query { sql, parameter, read }) => {
-            let rows = transaction.query(sql, parameter);
-            Box::pin(async { read(rows.await) })
-        }
+        Ok(Statement::Query { text, read }) => Box::pin(async move {
+            let (sql, parameter) = text.await?;
+            read(transaction.query(sql, parameter).await)
+        }),
         Ok(Statement::Unneeded(result)) => Box::pin(std::future::ready(Ok(result))),
         Err(error) => Box::pin(std::future::ready(Err(error))),
     }
@@ -106,7 +112,15 @@ pub(crate) fn run_blocking<M, T, E: From<DatabaseError>>(
         );
     }
     match prepare(Connection { dialect: transaction.dialect(), is_in_transaction: transaction.is_open() })? {
-        Statement::Query { sql, parameter, read } => read(transaction.query(sql, parameter)),
+        Statement::Query { text, read } => {
+            let (sql, parameter) = block_on(text)?;
+            read(transaction.query(sql, parameter))
+        }
         Statement::Unneeded(result) => Ok(result),
     }
+}
+
+/// Waits for a future that needs no runtime. It also works inside a Tokio task that has used up its budget.
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
+    pollster::block_on(tokio::task::coop::unconstrained(future))
 }

@@ -219,8 +219,8 @@ impl TestApp {
         let counted: Vec<String> = others.iter().map(|(name, count)| format!("`{name}` ({count})")).collect();
         match (of_task.len(), counted.len()) {
             (0, 0) => message.push_str(
-                "\n  nothing was enqueued: a call does nothing until it is awaited, and a thread that was not started \
-                 by the test's runtime uses a different store",
+                "\n  nothing was enqueued: a call does nothing until it is awaited and its transaction commits, and a thread \
+                 that was not started by the test's runtime uses a different store",
             ),
             (_, 0) => {}
             (0, _) => message.push_str(&format!("\n  enqueued: {}", counted.join(", "))),

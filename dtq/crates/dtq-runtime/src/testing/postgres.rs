@@ -4,10 +4,10 @@ use std::sync::Mutex;
 
 use dtq_core::internal::lock;
 use dtq_core::store::{Result, SearchRange, Store, TaskSearch};
-use dtq_core::types::task_error::BoxError;
 
 use super::TestApp;
 use super::enqueued::CallLog;
+use crate::database::statement::block_on;
 
 #[allow(clippy::panic, reason = "a test fails by panicking")]
 impl TestApp {
@@ -29,7 +29,7 @@ impl TestApp {
     /// ```
     ///
     /// # Panics
-    /// Panics if the database cannot be used, or if a worker runs on it.
+    /// Panics if the database cannot be used, if it already has tasks, or if a worker runs on it.
     #[cfg(feature = "postgres")]
     pub async fn postgres(url: &str) -> Self {
         use crate::environment::connect::{self, PostgresOptions};
@@ -40,25 +40,21 @@ impl TestApp {
             workers.is_empty(),
             "a worker runs on the test's database, and would take its tasks: give the test its own database"
         );
+        let leftovers = app.client.tasks().list(1).await.unwrap_or_else(|error| panic!("{error}"));
+        assert!(
+            leftovers.is_empty(),
+            "the test's database already has tasks: give each run of the test a new database"
+        );
         // This declares the tasks, which the SQL interface needs.
         app.scope(async {}).await;
         app
     }
 
-    /// Like [`record_commits`], for an assertion. That is not async, so it waits for another thread.
+    /// Like [`record_commits`], for an assertion, which is not async.
     #[track_caller]
     pub(super) fn record_commits_now(&self) {
-        let (store, call_log) = (&**self.client.store(), &*self.call_log);
-        if store.transactions().is_none() {
-            return;
-        }
-        let record = || -> Result<(), BoxError> {
-            Ok(tokio::runtime::Builder::new_current_thread().build()?.block_on(record_commits(store, call_log))?)
-        };
-        match std::thread::scope(|threads| threads.spawn(record).join()) {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => panic!("the committed tasks cannot be read: {error}"),
-            Err(panic) => std::panic::resume_unwind(panic),
+        if let Err(error) = block_on(record_commits(&**self.client.store(), &self.call_log)) {
+            panic!("the committed tasks cannot be read: {error}");
         }
     }
 }
