@@ -10,8 +10,8 @@ use fastrand::Rng;
 use crate::platform::LONG_WAIT;
 use crate::scenario::vocabulary::*;
 use crate::scenario::{
-    Action, Behaviour, CallOption, Change, Command, FunctionId, Kind, Limit, Operation, Queue, Selection, Setting,
-    Slot, Target, TaskOption, Verb, Version,
+    Action, Amendment, Behaviour, CallOption, Change, Command, Effect, FunctionId, Kind, Limit, Operation, Queue,
+    Request, Selection, Setting, Slot, Target, TaskOption, Verb, Version,
 };
 
 const HOUR: u64 = 3600;
@@ -31,6 +31,15 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
     generator.add_functions();
     generator.add_changes();
     generator.add_script();
+    generator.scenario
+}
+
+/// Returns the scenario of a seed, with about half of its work moved into transactions. It needs a Postgres store.
+#[cfg_attr(not(feature = "standard"), allow(dead_code, reason = "the basic tier has no Postgres"))]
+pub(crate) fn scenario_with_transactions(seed: u64) -> Scenario {
+    let scenario = if seed.is_multiple_of(5) { saga_scenario(seed) } else { scenario(seed) };
+    let mut generator = Generator { scenario, ..Generator::new(!seed) };
+    generator.add_transactions();
     generator.scenario
 }
 
@@ -508,11 +517,15 @@ impl Generator {
     }
 
     fn amend(&mut self) -> Verb {
-        Amend(one_of!(self, "amendment":
+        Amend(self.amendment())
+    }
+
+    fn amendment(&mut self) -> Amendment {
+        one_of!(self, "amendment":
             1 => Reprioritize(self.pick(&[0, 5, 9])),
             1 => Postpone(self.pick(&[0, 3, 77])),
             1 => AllowAttempts(self.pick(&[1, 2, 4])),
-        ))
+        )
     }
 
     fn task_operation(&mut self) -> Operation {
@@ -565,5 +578,50 @@ impl Generator {
             1 => TaskRatePerMinute(self.function(), self.pick(&[1, 60])),
             2 => NoLimits,
         )
+    }
+}
+
+/// Transactions.
+impl Generator {
+    fn add_transactions(&mut self) {
+        for function in &mut self.scenario.functions {
+            if matches!(function.kind, Async(_)) && self.rng.u8(..3) > 0 {
+                function.options.push(Transactional);
+            }
+        }
+        for action in std::mem::take(&mut self.scenario.script) {
+            let requests = match &action {
+                _ if self.rng.bool() => None,
+                Enqueue(call) => Some(vec![Submit(call.clone())]),
+                Commit(calls) => Some(calls.iter().cloned().map(Submit).collect()),
+                &Send { workflow, signal, .. } => Some(vec![self.act(Notify(signal), Some(workflow))]),
+                &Operate(One(Cancel, target)) => Some(vec![self.act(Withdraw, Some(target))]),
+                &Operate(One(Amend(amendment), target)) => Some(vec![self.act(Adjust(amendment), Some(target))]),
+                _ => None,
+            };
+            let action = requests.map_or(action, |requests| self.transaction(requests));
+            self.scenario.script.push(action);
+        }
+    }
+
+    /// Returns a transaction that begins with these requests.
+    fn transaction(&mut self, mut requests: Vec<Request>) -> Action {
+        for _ in 0..self.rng.u8(..5) {
+            let (target, amendment) = (self.rng.bool().then(|| self.target()), self.amendment());
+            requests.push(one_of!(self, "request":
+                2 => self.act(Withdraw, target),
+                3 => self.act(Adjust(amendment), target),
+                1 => self.act(Notify(0), target),
+                2 => requests[0].clone(),
+                2 => Submit(self.call()),
+                2 => StayOpen(self.pick(&[30, 1200])),
+            ));
+        }
+        requests.extend((self.rng.u8(..6) == 0).then_some(RollBack));
+        Transact(requests)
+    }
+
+    fn act(&mut self, effect: Effect, target: Option<Target>) -> Request {
+        Act(effect, self.pick(&[ById, ByKey, ByKey, ByGroup, ByGroup]), target)
     }
 }

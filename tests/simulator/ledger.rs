@@ -75,6 +75,8 @@ pub(crate) struct CallEntry {
 pub(crate) enum Origin {
     /// A producer or a task.
     Direct,
+    /// A transaction in the store's database. Only one is open at a time.
+    Transaction,
     Outbox,
     Step(TaskId),
     Detached(TaskId),
@@ -145,6 +147,10 @@ pub(crate) struct TaskEntry {
     pub(crate) revivals: usize,
     /// True if an operator or such a call may have made it run again from its beginning.
     pub(crate) was_restarted: bool,
+    /// If it has called `complete_in`: how many of these transactions have committed.
+    pub(crate) completions: Option<usize>,
+    /// True if a version of its function has run that does not call `complete_in`.
+    pub(crate) has_run_without_transaction: bool,
     /// The `on_failure` tasks that ran for it.
     pub(crate) failure_handlers: BTreeSet<TaskId>,
 }
@@ -224,6 +230,11 @@ impl Ledger {
         self.task(id).cancellations.push((now, cancellation));
     }
 
+    pub(crate) fn note_completion(&mut self, id: &TaskId) {
+        self.note(format!("{id} has committed its completion"));
+        *self.task(id).completions.get_or_insert(0) += 1;
+    }
+
     /// Records that an execution of a workflow has reached a command.
     pub(crate) fn reach(&mut self, label: Label) {
         self.reached.entry(label).or_insert(self.trace.len());
@@ -279,7 +290,11 @@ impl Ledger {
     /// Returns a tick by which a call had certainly reached the store.
     pub(crate) fn stored_by(&self, label: &str) -> Option<Tick> {
         let call = &self.calls[label];
-        let replied = call.reply.as_ref().filter(|_| call.origin == Origin::Direct).map(|(at, _)| *at);
+        let replied = call
+            .reply
+            .as_ref()
+            .filter(|_| matches!(call.origin, Origin::Direct | Origin::Transaction))
+            .map(|(at, _)| *at);
         let identified = self.tasks_of(label).filter_map(|(_, task)| task.identified);
         replied.into_iter().chain(identified).chain(call.runs.first().copied()).min()
     }
@@ -287,6 +302,9 @@ impl Ledger {
     /// Returns true if a call was stored or committed before another one began.
     pub(crate) fn precedes(&self, label: &str, other: &CallEntry) -> bool {
         let call = &self.calls[label];
+        if call.origin == Origin::Transaction && other.origin == Origin::Transaction {
+            return call.began < other.began;
+        }
         let committed = call.reply.as_ref().filter(|_| call.origin == Origin::Outbox).map(|(at, _)| *at);
         committed.or_else(|| self.stored_by(label)).is_some_and(|at| at < other.began)
     }
@@ -304,7 +322,7 @@ impl Origin {
     pub(crate) const fn workflow(&self) -> Option<&TaskId> {
         match self {
             Self::Step(workflow) | Self::Detached(workflow) => Some(workflow),
-            Self::Direct | Self::Outbox => None,
+            Self::Direct | Self::Transaction | Self::Outbox => None,
         }
     }
 }

@@ -43,7 +43,7 @@ fn generated_scenarios_keep_the_promises_on_redis() {
 #[cfg(feature = "standard")]
 fn generated_scenarios_keep_the_promises_on_postgres() {
     search::search(
-        generate::scenario,
+        generate::scenario_with_transactions,
         platform::real_time::run::<platform::postgres::Postgres>,
         first_seed()..first_seed() + cases(1),
         1,

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 /// Everything that a printed scenario names, and shorthands for writing one by hand.
 pub(crate) mod vocabulary {
     pub(crate) use super::{
-        Action::*, Amendment::*, Behaviour::*, Call, CallOption::*, Change::*, Command::*, Function, Kind::*, Limit::*,
-        Missed::*, Mode::*, Operation::*, Queue::*, Scenario, Schedule, Selection::*, Setting::*, StoreCall::*,
-        Target::*, TaskOption::*, Verb::*, Version::*,
+        Action::*, Address::*, Amendment::*, Behaviour::*, Call, CallOption::*, Change::*, Command::*, Effect::*,
+        Function, Kind::*, Limit::*, Missed::*, Mode::*, Operation::*, Queue::*, Request::*, Scenario, Schedule,
+        Selection::*, Setting::*, StoreCall::*, Target::*, TaskOption::*, Verb::*, Version::*,
     };
     use super::{Command, FunctionId, TaskOption};
 
@@ -101,6 +101,8 @@ parts! {
         SingleBatch,
         Debounce(u64),
         Scheduled(Schedule),
+        /// On Postgres, an async function finishes with `complete_in`.
+        Transactional,
     }
 
     #[derive(Copy, PartialOrd, Ord)]
@@ -227,6 +229,8 @@ parts! {
         Enqueue(Call),
         /// A producer commits calls to the outbox.
         Commit(Vec<Call>),
+        /// A producer commits a transaction in the database of a Postgres store. Other stores skip this.
+        Transact(Vec<Request>),
         Send { workflow: Target, signal: u8, through_outbox: bool },
         /// Sends the first signal to the task of function 0 that has the default key.
         SendByKey { through_outbox: bool },
@@ -256,6 +260,24 @@ parts! {
         /// Loses the reply to the producer's next enqueue.
         LoseProducerReply,
     }
+
+    /// A part of a transaction.
+    pub(crate) enum Request {
+        Submit(Call),
+        /// Without a target, it applies to the latest call of the transaction.
+        Act(Effect, Address, Option<Target>),
+        /// Lets the workers run for this many milliseconds.
+        StayOpen(u64),
+        RollBack,
+    }
+
+    /// A cancellation, a change or a signal.
+    #[derive(Copy)]
+    pub(crate) enum Effect { Withdraw, Adjust(Amendment), Notify(u8) }
+
+    #[derive(Copy)]
+    #[allow(clippy::enum_variant_names, reason = "other enums have the shorter names")]
+    pub(crate) enum Address { ById, ByKey, ByGroup }
 
     #[derive(Copy)]
     pub(crate) enum Setting { Slots(usize), NoCache, Weighted, OnlyQueue(Queue), NoRelay, PruneEarly, FailUnknownTasks }

@@ -4,6 +4,7 @@ mod ending;
 mod fleet;
 mod operator;
 mod state;
+mod transaction;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -96,6 +97,7 @@ impl Driver<'_> {
                     call.commit(producer.client(), self.database).await;
                 }
             }
+            Action::Transact(requests) => self.transact(requests).await?,
             &Action::Send { workflow, signal, through_outbox } => {
                 if let Some(id) = self.select_workflow(workflow) {
                     self.send_signal(&id, signal, through_outbox).await?;

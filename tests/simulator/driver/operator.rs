@@ -17,7 +17,7 @@ use crate::scenario::{
     Amendment, Call, FunctionId, Limit, Operation, Queue, Schedule, Selection, Target, Verb, Version,
 };
 
-const REASON: &str = "the script says so";
+pub(super) const REASON: &str = "the script says so";
 
 /// What the operator was told about an action.
 #[derive(Debug, Default)]
@@ -69,7 +69,7 @@ impl Verb {
 }
 
 impl Amendment {
-    fn changes(self) -> TaskChanges {
+    pub(super) fn changes(self) -> TaskChanges {
         match self {
             Self::Reprioritize(level) => TaskChanges::new().priority(level),
             Self::Postpone(seconds) => TaskChanges::new().delay(Duration::from_secs(seconds)),

@@ -5,6 +5,7 @@ pub(crate) mod postgres;
 pub(crate) mod real_time;
 pub(crate) mod redis;
 pub(crate) mod simulated;
+pub(crate) mod transaction;
 
 use std::time::Duration;
 

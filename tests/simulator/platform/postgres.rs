@@ -10,6 +10,7 @@ use dtq_tests::{PostgresSchema, SqlSession};
 
 use super::real_time::{PATIENCE, Server};
 use super::simulated::LASTING_TABLES;
+use super::transaction::{Database, Session};
 
 /// The further tables that keep their rows after all tasks are gone.
 const OWN_LASTING_TABLES: &[&str] =
@@ -73,9 +74,18 @@ impl Server for Postgres {
         self.clock.set(self.clock.now().minus(by));
     }
 
+    fn database(&self) -> Option<Database> {
+        let connect = |url: &str| -> Session {
+            let session = SqlSession::open(url);
+            Box::new(move |sql| Ok(session.try_run(sql)?))
+        };
+        Some(Database { url: self.schema.url_at(self.schema.port()).split_once('?')?.0.to_owned(), connect })
+    }
+
     fn revision(&self) -> Option<String> {
         let row_versions = self.session.run(
-            "SELECT concat(xmin, ctid, delete_at > clock()) FROM tasks UNION ALL SELECT concat(xmin, ctid) FROM workflows"
+            "SELECT concat(xmin, ctid, delete_at > clock()) FROM tasks UNION ALL SELECT concat(xmin, ctid) FROM workflows
+             UNION ALL SELECT number::text FROM requests",
         );
         Some(row_versions.join(" "))
     }

@@ -17,6 +17,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::sync::CancellationToken;
 
+use super::transaction::Database;
 use super::{LONG_WAIT, Platform, Process, WorkerProgram};
 use crate::driver;
 use crate::program::Run;
@@ -48,6 +49,11 @@ pub(crate) trait Server {
 
     fn set_back(&self, by: Duration);
 
+    /// Returns the store's database, if the application's transactions can use it.
+    fn database(&self) -> Option<Database> {
+        None
+    }
+
     /// See [`Platform::revision`].
     fn revision(&self) -> Option<String> {
         None
@@ -65,10 +71,10 @@ pub(crate) fn run<S: Server>(scenario: &Scenario) -> Arc<Run> {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
 
-    let run = Run::real(scenario, SPEED);
     // The proxies share this thread with the driver, so they have passed on what a frozen worker sent when the driver reads twice.
     runtime().block_on(async {
         let server = S::start();
+        let run = Run::real(scenario, SPEED, server.database());
         let database = SimulatedDatabase::default();
         let producer = ProxiedProcess::connect(&server).await;
         let platform = RealTime {
@@ -78,8 +84,8 @@ pub(crate) fn run<S: Server>(scenario: &Scenario) -> Arc<Run> {
             producer,
         };
         driver::drive(&platform, &database, &run).await;
-    });
-    run
+        run
+    })
 }
 
 fn runtime() -> Runtime {

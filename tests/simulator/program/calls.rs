@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::functions::asynchronous;
 use super::{Definition, Run, function_named};
 use crate::ledger::{CallEntry, Label, Ledger, Origin, Reply, Role};
+use crate::platform::transaction::Transaction;
 use crate::scenario::{Behaviour, Call, CallOption, Function, FunctionId, Kind, TaskOption, Version, find};
 
 /// The arguments that all functions take, besides their key and their group.
@@ -226,6 +227,20 @@ impl Prepared<'_> {
         for (label, result) in self.labels.iter().zip(results) {
             record_reply(&mut self.run.ledger(), label, result);
         }
+    }
+
+    /// Enqueues the call in a transaction. Returns its handles, or records that it was refused.
+    pub(crate) fn submit(mut self, client: &Client, transaction: &Transaction) -> Vec<(Label, Handle<String>)> {
+        self.record_with_new_label(&Origin::Transaction);
+        let handles = match self.many() {
+            Some(_) => self.calls().on(client).in_transaction_blocking(transaction),
+            None => self.call().on(client).in_transaction_blocking(transaction).map(|handle| vec![handle]),
+        };
+        if let Err(error) = &handles {
+            self.run.ledger().note(error.to_string());
+            self.labels.iter().for_each(|label| self.run.ledger().reply(label, Reply::Refused));
+        }
+        self.labels.into_iter().zip(handles.unwrap_or_default()).collect()
     }
 
     /// Commits the call to the outbox, and records the reply.

@@ -10,8 +10,9 @@ use tokio_util::sync::CancellationToken;
 use super::workflow::DECLARED;
 use super::{Arc, Input, Run, Witnessed, function_named, identify};
 use crate::ledger::{CallEntry, Mismatch, Origin, Reply};
+use crate::platform::transaction::Transaction;
 use crate::promises::Promise;
-use crate::scenario::{Behaviour, Function, Kind, Queue, Version};
+use crate::scenario::{Behaviour, Function, Kind, Queue, TaskOption, Version};
 
 type Returned = Result<String, TaskError>;
 
@@ -46,6 +47,7 @@ pub(crate) async fn asynchronous(
 ) -> Returned {
     let _ = (group, added);
     let is_first_run = process.record_run(&input, ctx.metadata());
+    let transaction = process.begin_completion(ctx, input.behaviour)?;
     process.work(ctx, key, input.behaviour, is_first_run).await?;
     let returned = process.outcome(input.behaviour, is_first_run, ctx.task_id().to_string());
     if process.exit.is_cancelled() {
@@ -53,6 +55,12 @@ pub(crate) async fn asynchronous(
     }
     if returned.is_ok() {
         process.make_calls(ctx).await?;
+        if let Some(transaction) = transaction {
+            transaction.commit()?;
+            process.run.ledger().note_completion(ctx.task_id());
+            // Whatever happens to the attempt from here on, the task has succeeded.
+            process.work(ctx, key, input.behaviour, false).await?;
+        }
     }
     returned
 }
@@ -102,6 +110,20 @@ impl Process {
             ledger.rate_limited.extend(input.function);
         }
         ledger.run(&label) == 1
+    }
+
+    /// Calls `complete_in` before the work, so that anything can happen between the call and its commit.
+    fn begin_completion(&self, ctx: &Context, behaviour: Option<Behaviour>) -> Result<Option<Transaction>, TaskError> {
+        let task = function_named(ctx.task()).and_then(|id| self.run.program(self.version).task(id));
+        let is_transactional = task.is_some_and(|task| task.function.options.contains(&TaskOption::Transactional));
+        let transaction = if is_transactional { self.run.begin() } else { None };
+        self.run.ledger().task(ctx.task_id()).has_run_without_transaction |= transaction.is_none();
+        if let Some(transaction) = &transaction {
+            self.run.ledger().task(ctx.task_id()).completions.get_or_insert(0);
+            let padding = if behaviour == Some(Behaviour::ReturnTooMuch) { MAX_RESULT } else { 0 };
+            ctx.complete_in_blocking(transaction, ctx.task_id().to_string() + &" ".repeat(padding))?;
+        }
+        Ok(transaction)
     }
 
     /// Does the part of a behaviour that takes time or uses the context.

@@ -5,6 +5,7 @@
 
 mod calls;
 mod functions;
+pub(crate) mod names;
 mod workflow;
 
 use std::cell::RefCell;
@@ -23,6 +24,7 @@ pub(crate) use functions::{MAX_RESULT, ON_PURPOSE};
 pub(crate) use workflow::signal;
 
 use crate::ledger::Ledger;
+use crate::platform::transaction::{Database, Transaction};
 use crate::promises::Witness;
 use crate::scenario::{
     Change, Function, FunctionId, Kind, Missed, Mode, Queue, Scenario, Schedule, TaskOption, Version,
@@ -41,6 +43,7 @@ pub(crate) struct Run {
     programs: [Program; 2],
     /// Divides the durations that a worker measures on its own clock.
     speed: u32,
+    database: Option<Database>,
     ledger: Mutex<Ledger>,
 }
 
@@ -70,27 +73,27 @@ static REAL_RUN: Mutex<Option<Arc<Run>>> = Mutex::new(None);
 impl Run {
     /// Begins a run on this thread.
     pub(crate) fn simulated(scenario: &Scenario) -> Arc<Self> {
-        let run = Self::new(scenario, 1);
+        let run = Self::new(scenario, 1, None);
         SIMULATED_RUN.set(Some(run.clone()));
         run
     }
 
     /// Begins a run on all threads that have no simulated one. There can be only one at a time.
-    pub(crate) fn real(scenario: &Scenario, speed: u32) -> Arc<Self> {
-        let run = Self::new(scenario, speed);
+    pub(crate) fn real(scenario: &Scenario, speed: u32, database: Option<Database>) -> Arc<Self> {
+        let run = Self::new(scenario, speed, database);
         SIMULATED_RUN.set(None);
         *REAL_RUN.lock().unwrap() = Some(run.clone());
         run
     }
 
-    fn new(scenario: &Scenario, speed: u32) -> Arc<Self> {
+    fn new(scenario: &Scenario, speed: u32, database: Option<Database>) -> Arc<Self> {
         assert!(
             scenario.is_valid(),
             "the application of this scenario would not compile, see `Scenario::is_valid`:\n{scenario}"
         );
         assert!(scenario.functions.iter().all(|function| usize::from(function.id) < NAMES.len()), "ids end at 3");
         let programs = [Version::V1, Version::V2].map(|version| Program::new(scenario, version, speed));
-        Arc::new(Self { scenario: scenario.clone(), programs, speed, ledger: Mutex::default() })
+        Arc::new(Self { scenario: scenario.clone(), programs, speed, database, ledger: Mutex::default() })
     }
 
     fn current() -> Arc<Self> {
@@ -99,6 +102,11 @@ impl Run {
 
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Begins a transaction, if the store is on Postgres.
+    pub(crate) fn begin(&self) -> Option<Transaction> {
+        Some(self.database.as_ref()?.begin(self.scenario.seed))
     }
 
     pub(crate) const fn program(&self, version: Version) -> &Program {
@@ -213,7 +221,7 @@ fn definition(function: &Function, failure_handler: &'static TaskDef, speed: u32
 
     for option in &function.options {
         match *option {
-            TaskOption::InQueue(_) | TaskOption::DefaultRetries => {}
+            TaskOption::InQueue(_) | TaskOption::DefaultRetries | TaskOption::Transactional => {}
             TaskOption::Priority(level) => def.priority = level,
             TaskOption::MaxAttempts(attempts) => def.policy.max_attempts = Some(attempts),
             TaskOption::FixedBackoff(delay) => def.backoff = Backoff::Fixed(seconds(delay)),

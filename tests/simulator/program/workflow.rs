@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::functions::{ON_PURPOSE, asynchronous};
-use super::{Definition, Input, Prepared, Run};
+use super::{Definition, Input, Prepared, Run, names};
 use crate::ledger::{Label, Origin, Role, StepResult, TRY};
 use crate::scenario::{Call, CallOption, Change, Command, Kind, Version};
 
@@ -46,13 +46,9 @@ pub(super) async fn second_version(
     interpret(flow, Version::V2, (key, group), input).await
 }
 
-/// Has the names of function 0, because a lookup by key takes them from a type. It is never registered.
-#[dtq::task(name = "f0", aliases = ["g0"])]
-pub(crate) async fn first_function(_flow: &Flow) {}
-
 impl Run {
     /// Returns a lookup of function 0 by the default key, if that is a workflow with an idempotency key.
-    pub(crate) fn first_workflow_by_key(&self, version: Version) -> Option<KeyLookup<first_function>> {
+    pub(crate) fn first_workflow_by_key(&self, version: Version) -> Option<KeyLookup<names::f0>> {
         let function = &self.program(version).task(0)?.function;
         (function.is_workflow() && function.has_idempotency_key())
             .then(|| KeyLookup::new("0").queue(function.queue().name()))

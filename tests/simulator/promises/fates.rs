@@ -47,6 +47,13 @@ pub(super) fn check(run: &Run, ledger: &Ledger) -> Vec<Violation> {
             report(Promise::LimitsHold, format!("{id} survived too many crashes"));
         }
 
+        let successes = task.ends().filter(|end| end.kind == EventKind::Succeeded).count();
+        if let Some(commits) = task.completions
+            && (commits > successes || commits < successes && !task.has_run_without_transaction)
+        {
+            report(Promise::CompletionsCommitOnce, format!("{id} has {commits} commits and {successes} successes"));
+        }
+
         let failures =
             task.events.iter().filter(|event| event.is_failure() || event.kind == EventKind::Expired).count();
         let handles_failures = ledger.call_of(id).is_some_and(|call| {

@@ -41,6 +41,10 @@ pub(crate) enum Promise {
     FailuresAreHandledOnce,
     /// A step, a checkpoint and `ctx.once` return what belongs to them.
     ResultsBelongToTheirCall,
+    /// From the commit of a transaction on, its handles lead to their tasks, and what it has cancelled cannot start.
+    CommitsTakeEffect,
+    /// A task that calls `complete_in` commits exactly one transaction for each success.
+    CompletionsCommitOnce,
 
     /// The tasks of an ordered group run one at a time, in the order of the calls.
     OrderedWorkRunsInOrder,

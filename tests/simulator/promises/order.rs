@@ -86,7 +86,7 @@ fn is_same_group(one: &CallEntry, other: &CallEntry) -> bool {
 /// Returns true if the callers know that one call was made before the other.
 fn is_before(run: &Run, ledger: &Ledger, one: &Member<'_>, other: &Member<'_>) -> bool {
     let is_same_caller = match (&one.call.origin, &other.call.origin) {
-        (Origin::Outbox, Origin::Outbox) => {
+        (Origin::Outbox, Origin::Outbox) | (Origin::Transaction, Origin::Transaction) => {
             return (one.call.began, one.call.index) < (other.call.began, other.call.index);
         }
         (one, other) => one.workflow().is_some() && one.workflow() == other.workflow(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use dtq::prelude::*;
 use serde::{Deserialize, Serialize};
 
+use crate::database::Database;
 use crate::ledger::{End, Event, Execution, Ledger, Receipt, now};
 use crate::plan::{Feature, Kind};
 use crate::workload::workflows;
@@ -70,7 +71,7 @@ pub(crate) enum Behavior {
 
 impl Job {
     /// Ends an execution as designed. The result of a success is the token of the execution.
-    fn finish(&self, ctx: &Context, mut execution: Execution<'_>) -> Result<String, TaskError> {
+    fn finish(&self, ctx: &Context, execution: &mut Execution<'_>) -> Result<String, TaskError> {
         let failure = || (End::Failed, Err(TaskError::new("fails on purpose")));
         let outcome;
         (execution.end, outcome) = match self.behavior {
@@ -100,16 +101,52 @@ async fn pause(millis: u64) {
 
 #[dtq::task(queue = "main", backoff = exponential(base = "100ms", cap = "1s", jitter = 0.5))]
 pub(crate) async fn work(ctx: &Context, #[state] ledger: &Ledger, job: Job) -> Result<String, TaskError> {
-    let execution = ledger.begin(ctx, &job.key);
+    let mut execution = ledger.begin(ctx, &job.key);
     pause(job.millis).await;
-    job.finish(ctx, execution)
+    let token = job.finish(ctx, &mut execution)?;
+    if let Some(database) = Database::sometimes() {
+        ledger.write(Event::Completing { task: ctx.task_id().clone(), token: token.clone() });
+        execution.end = End::Dropped;
+        let mut execution = Some(execution);
+        // An error would use up an attempt. A repetition after a successful commit must be refused like a lost lease.
+        while let Err(error) = complete(ctx, database, &token, &mut execution).await {
+            if error.to_string().contains("has lost its lease") {
+                return Err(error);
+            }
+            tracing::warn!(%error, "the completion is repeated");
+            pause(20).await;
+        }
+    }
+    Ok(token)
+}
+
+/// Writes the token together with the task's success. The execution ends before the commit, which is its settlement.
+async fn complete(
+    ctx: &Context,
+    database: &Database,
+    token: &str,
+    execution: &mut Option<Execution<'_>>,
+) -> Result<(), TaskError> {
+    let mut tx = database.begin().await?;
+    ctx.complete_in(&mut tx, token.to_owned()).await?;
+    sqlx::query("INSERT INTO writes VALUES ($1, $2)")
+        .bind(ctx.task_id().to_string())
+        .bind(token)
+        .execute(&mut *tx)
+        .await?;
+    // A fault needs some time to fall between the call and its commit.
+    pause(10).await;
+    if let Some(mut execution) = execution.take() {
+        execution.end = End::Succeeded;
+    }
+    Ok(tx.commit().await?)
 }
 
 #[dtq::task(queue = "threads")]
 pub(crate) fn plain(ctx: &Context, #[state] ledger: &Ledger, job: Job) -> Result<String, TaskError> {
-    let execution = ledger.begin(ctx, &job.key);
+    let mut execution = ledger.begin(ctx, &job.key);
     std::thread::sleep(Duration::from_millis(job.millis));
-    job.finish(ctx, execution)
+    job.finish(ctx, &mut execution)
 }
 
 /// `checks/concurrency.rs` has the same limits.

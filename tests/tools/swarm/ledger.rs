@@ -44,10 +44,14 @@ pub(crate) enum Event {
     Expected { key: String, sent: Micros },
     /// A transaction with a task for the outbox has ended.
     Transaction { key: String, is_committed: bool },
+    /// The transaction that has enqueued this task is rolled back.
+    RolledBack(TaskId),
     /// The task is about to be cancelled.
     Cancelling(TaskId),
     /// The store has replied that the task is cancelled and will not run.
     Cancelled(TaskId),
+    /// A transaction had committed the cancellation of a task by this time, in milliseconds on the store's clock.
+    CancellationCommitted { task: TaskId, by: i64 },
     /// The operator cancels and requeues this task.
     Requeuing(TaskId),
     /// A signal for this workflow was sent again after an error, so it may arrive twice.
@@ -57,6 +61,8 @@ pub(crate) enum Event {
 
     /// A handler has begun an attempt. The token identifies this execution, and is the result if it succeeds.
     Began { token: String, task: TaskId, key: String, attempt: u32 },
+    /// That execution is about to call `complete_in`.
+    Completing { task: TaskId, token: String },
     /// That execution has ended.
     Ended { token: String, end: End },
     /// A handler has completed the item with this key.

@@ -10,6 +10,7 @@
 
 mod chart;
 mod checks;
+mod database;
 mod faults;
 mod fleet;
 mod handlers;

@@ -9,6 +9,7 @@ use anyhow::{Context, bail, ensure};
 use dtq::{Client, KeyRing, PostgresOptions, RedisOptions, SqliteOptions, Synchronous};
 use dtq_tests::{Appendonly, Cluster, PostgresServer, RedisServer, Sentinels, ServerConfig, SqlSession, replication};
 
+use crate::database::Database;
 use crate::plan::{Durability, Kind, Plan, Store, WORKERS};
 use crate::stalls;
 use crate::worker::SHORT;
@@ -65,6 +66,7 @@ impl Servers {
                 );
                 SqlSession::open(&server.url())
                     .try_run("CREATE USER jobs; GRANT CREATE ON DATABASE postgres TO jobs")?;
+                Database::create(folder, &server.url())?;
                 Self::Postgres(server)
             }
             Store::Redis => {

@@ -9,6 +9,7 @@ use dtq::{App, Client, Worker, WorkerConfig};
 use dtq_tests::{AppDatabase, connect_pool};
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::database::Database;
 use crate::ledger::{Event, Ledger};
 use crate::plan::{Feature, Plan};
 use crate::run::eventually;
@@ -35,6 +36,7 @@ impl Arguments {
         tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
         dtq_tests::end_with_parent();
         let plan = Plan::read(&self.folder)?;
+        Database::open(&self.folder)?;
         let client = eventually(async || servers::connect(&plan, &self.url)).await?;
         Ok((plan, client, Ledger::open(&self.folder, &self.name)?))
     }

@@ -10,6 +10,7 @@ use dtq::{EventQuery, HistoryEventState};
 use futures_util::future::try_join_all;
 use serde::de::DeserializeOwned;
 
+use crate::database::Database;
 use crate::ledger::{Accepted, End, Entry, Event, Micros, Promise, SECOND, Window, now};
 use crate::plan::{Feature, Kind, Plan};
 use crate::run::Run;
@@ -41,6 +42,8 @@ pub(super) struct Snapshot {
     pub(super) changes: Vec<Change>,
     /// The steps in the history of each workflow.
     pub(super) steps: HashMap<TaskId, Vec<Step>>,
+    /// The tasks and the tokens of the attempts that have committed with `complete_in`.
+    pub(super) writes: Vec<(TaskId, String)>,
 }
 
 /// An event of the store.
@@ -294,6 +297,7 @@ impl Snapshot {
             }
         }
         ensure!(!snapshot.changes.is_empty(), "the store has no events");
+        snapshot.writes = Database::take_writes().await?;
         Ok(snapshot)
     }
 }

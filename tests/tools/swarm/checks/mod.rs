@@ -5,6 +5,7 @@
 //! because nothing happened.
 
 mod cancellation;
+mod completions;
 mod concurrency;
 mod coverage;
 mod dead_letters;
@@ -23,6 +24,7 @@ mod round_robin;
 mod secrets;
 #[cfg(test)]
 mod story;
+mod transactions;
 mod workflows;
 
 use std::path::Path;
@@ -38,7 +40,7 @@ pub(crate) use recovery::every_worker_runs_new_work;
 type Check = fn(&Evidence) -> anyhow::Result<usize>;
 
 /// The file name of each check, and the features with which it must examine something.
-const CHECKS: [(&str, Check, &[Feature]); 16] = [
+const CHECKS: [(&str, Check, &[Feature]); 18] = [
     ("outcomes", outcomes::check, &[Tasks, Delays, Retries, Failures, Expiry, PlainFunctions]),
     ("repeats", repeats::check, &[Retries]),
     ("ends", ends::check, &[Tasks]),
@@ -52,6 +54,8 @@ const CHECKS: [(&str, Check, &[Feature]); 16] = [
     ("on_failure", on_failure::check, &[OnFailure, OrderedGroups]),
     ("secrets", secrets::check, &[OnFailure, OrderedGroups]),
     ("outbox", outbox::check, &[Outbox]),
+    ("transactions", transactions::check, &[]),
+    ("completions", completions::check, &[]),
     ("workflows", workflows::check, &[Workflows]),
     ("reliable_lists", reliable_lists::check, &[]),
     ("coverage", coverage::check, &[]),

@@ -3,6 +3,7 @@
 //! The producer process enqueues the tasks in `producer.rs`. The main process makes all other calls.
 
 pub(crate) mod producer;
+mod transactions;
 pub(crate) mod workflows;
 
 use dtq::store::ActionOutcome;
@@ -17,6 +18,7 @@ use futures_util::future::try_join_all;
 use redis::FromRedisValue;
 use tokio::time::sleep;
 
+use crate::database::Database;
 use crate::handlers::{self, Behavior, ITEM, Job, batched, debounced, resumed, simple, work};
 use crate::ledger::{Accepted, Event, Ledger, Micros, Promise, now};
 use crate::plan::{Feature, Plan};
@@ -97,6 +99,9 @@ impl Caller<'_> {
 
     /// Repeats a call while the store is unavailable. Any other error fails the run.
     async fn enqueue<T: Task>(&self, key: &str, call: impl Fn() -> Call<T>) -> anyhow::Result<Reply> {
+        if let Some(database) = Database::sometimes() {
+            return Box::pin(self.enqueue_in(database, || self.label(key, call()))).await;
+        }
         let reply = eventually(async || {
             let sent = now();
             match self.label(key, call()).await {
@@ -131,9 +136,19 @@ impl Caller<'_> {
         Ok(accepted)
     }
 
-    async fn cancel(&self, Accepted { id, promise, .. }: &Accepted, after: Duration) -> anyhow::Result<()> {
+    async fn cancel(&self, task @ Accepted { id, promise, .. }: &Accepted, after: Duration) -> anyhow::Result<()> {
         sleep(after).await;
         self.ledger.write(Event::Cancelling(id.clone()));
+        if let Some(database) = Database::sometimes() {
+            Box::pin(self.cancel_in(database, task)).await?;
+            // Meanwhile, the workers must notice the commit by themselves.
+            sleep(after).await;
+            let record = eventually(async || self.client.get(id).await).await?;
+            if matches!(promise, Promise::Task(_)) && record.is_some_and(|record| record.status == Status::Cancelled) {
+                self.ledger.write(Event::Cancelled(id.clone()));
+            }
+            return Ok(());
+        }
         let is_cancelled = match eventually(async || self.client.cancel(id, "swarm").await).await? {
             ActionOutcome::Done => true,
             // The reply to an earlier call was lost. A workflow may have started by then, and its steps can outlast it.
@@ -214,9 +229,12 @@ impl Run {
                 // Each change races with the workers' claims.
                 let id = caller.submit(&key, || task().idempotency_key(caller.idempotency(&key))).await?;
                 let to = dtq::admin::TaskChanges::new();
-                for changes in
-                    [to.priority(9), to.delay(Duration::from_millis(millis)), to.priority(4).delay(Duration::ZERO)]
-                {
+                let last = to.priority(4).delay(Duration::ZERO);
+                if let Some(database) = Database::sometimes() {
+                    // In any other order, the task would never run.
+                    return caller.change_in(database, &id, &[to.priority(9).delay(NEVER), last]).await;
+                }
+                for changes in [to.priority(9), to.delay(Duration::from_millis(millis)), last] {
                     eventually(async || self.client.change(&id, changes, "swarm").await).await?;
                 }
             }

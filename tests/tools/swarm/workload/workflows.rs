@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use dtq::prelude::*;
 use dtq::types::Status;
-use dtq::{Idempotency, SignalError};
+use dtq::{Idempotency, KeyLookup, SignalCall, SignalError};
 use futures_util::future::{join, try_join, try_join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::{Item, NEVER};
+use crate::database::Database;
 use crate::handlers::{Behavior, Job, needs_file, simple, work};
 use crate::ledger::{Accepted, Event, Promise};
+use crate::plan::Store;
 use crate::run::{Run, eventually};
 
 const APPROVED: Signal<()> = Signal::new("approved");
@@ -184,7 +186,9 @@ impl Run {
         let accepted = match scenario {
             Scenario::FanOut(count) => self.begin(&key, scenario, || fan_out::enqueue(steps(), count)).await?,
             Scenario::Race => self.begin(&key, scenario, || race::enqueue(steps(), coin, review, deadline)).await?,
-            Scenario::Tally(_) => self.begin(&key, scenario, || tally::enqueue(steps(), Vec::new())).await?,
+            Scenario::Tally(_) => {
+                self.begin(&key, scenario, || tally::enqueue(steps(), Vec::new()).group(&key)).await?
+            }
             Scenario::Booking => self.begin(&key, scenario, || booking::enqueue(steps(), deadline / 2)).await?,
             Scenario::Compensation => self.begin(&key, scenario, || booking::enqueue(steps(), NEVER)).await?,
             Scenario::Repair => self.begin(&key, scenario, || repair::enqueue(steps(), true)).await?,
@@ -200,11 +204,11 @@ impl Run {
             Scenario::Booking => self.caller().cancel(&accepted, soon).await?,
             Scenario::Race => {
                 sleep(soon).await;
-                self.signal(id, APPROVED, ()).await?;
+                self.signal(id, || self.client.signal(id, APPROVED, ())).await?;
             }
             Scenario::Tally(count) => {
                 for number in (1..=count).map(Some).chain([None]) {
-                    self.signal(id, NUMBER, number).await?;
+                    self.count(&accepted, number).await?;
                     sleep(Duration::from_millis(30)).await;
                 }
             }
@@ -242,15 +246,29 @@ impl Run {
     }
 
     /// Sends a signal. The workflow may have ended without it, or after an earlier call whose reply was lost.
-    async fn signal<T: Serialize + Copy>(&self, id: &TaskId, signal: Signal<T>, value: T) -> anyhow::Result<()> {
-        eventually(async || match self.client.signal(id, signal.clone(), value).await {
-            Ok(()) | Err(SignalError::Finished { .. } | SignalError::NotFound { .. }) => Ok(()),
-            Err(error) => {
-                self.ledger.write(Event::SignalRepeated(id.clone()));
-                Err(error)
-            }
-        })
-        .await
+    async fn signal<T: Serialize>(&self, id: &TaskId, call: impl Fn() -> SignalCall<T>) -> anyhow::Result<()> {
+        let unless_ended = |result| match result {
+            Err(SignalError::Finished { .. } | SignalError::NotFound { .. }) => Ok(()),
+            result => result,
+        };
+        let send = async || {
+            let Some(database) = Database::sometimes() else { return Ok(unless_ended(call().await)?) };
+            let mut tx = database.begin().await?;
+            unless_ended(call().in_transaction(&mut tx).await)?;
+            anyhow::Ok(tx.commit().await?)
+        };
+        eventually(async || send().await.inspect_err(|_| self.ledger.write(Event::SignalRepeated(id.clone())))).await
+    }
+
+    /// Sends a number to a tally. On Postgres, it also finds the workflow by its key or by its group.
+    async fn count(&self, Accepted { key, id, .. }: &Accepted, number: Option<u32>) -> anyhow::Result<()> {
+        let (client, queue) = (&self.client, id.queue().as_str());
+        let call = || match (self.plan.store, fastrand::u8(..3)) {
+            (Store::Postgres, 0) => KeyLookup::<tally>::new(key).queue(queue).on(client).signal(NUMBER, number),
+            (Store::Postgres, 1) => tally::tasks().group(key).queue(queue).on(client).signal(NUMBER, number),
+            _ => client.signal(id, NUMBER, number),
+        };
+        self.signal(id, call).await
     }
 
     /// Cancels and requeues the workflows that are ready for it, and removes those that need nothing more. It may be
@@ -283,7 +301,7 @@ impl Run {
                 File::create(self.folder.join(key))?;
                 self.client.requeue([id.clone()]).send("swarm").await?;
             }
-            (Tally(_), Status::Waiting) if self.plan.may_lose_accepted() => self.signal(id, NUMBER, None).await?,
+            (Tally(_), Status::Waiting) if self.plan.may_lose_accepted() => self.count(accepted, None).await?,
             (_, status) => return Ok(!status.is_terminal()),
         }
         Ok(true)

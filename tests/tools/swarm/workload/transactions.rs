@@ -1,0 +1,83 @@
+//! The same calls in transactions. Each is repeated until its commit is confirmed.
+
+use dtq::admin::TaskChanges;
+use dtq::database::ActionError;
+use dtq::types::TaskId;
+use dtq::{Call, KeyLookup, Task};
+
+use super::{Caller, Reply};
+use crate::database::Database;
+use crate::handlers::work;
+use crate::ledger::{Accepted, Event, Promise, now};
+use crate::plan::Feature;
+use crate::run::eventually;
+
+impl Caller<'_> {
+    /// Some calls are first made in a transaction that is rolled back.
+    pub(super) async fn enqueue_in<T: Task>(
+        &self,
+        database: &Database,
+        call: impl Fn() -> Call<T>,
+    ) -> anyhow::Result<Reply> {
+        let sent = now();
+        let handle = eventually(async || {
+            if fastrand::u8(..8) == 0 {
+                let mut tx = database.begin().await?;
+                self.ledger.write(Event::RolledBack(call().in_transaction(&mut tx).await?.id().clone()));
+                tx.rollback().await?;
+            }
+            let mut tx = database.begin().await?;
+            let handle = call().in_transaction(&mut tx).await?;
+            tx.commit().await?;
+            anyhow::Ok(handle)
+        })
+        .await?;
+        let holder = eventually(async || handle.merged_into().await).await?;
+        Ok(Reply { is_new: holder.is_none(), id: holder.unwrap_or_else(|| handle.id().clone()), sent })
+    }
+
+    pub(super) async fn cancel_in(
+        &self,
+        database: &Database,
+        Accepted { key, id, promise, .. }: &Accepted,
+    ) -> anyhow::Result<()> {
+        let is_keyed_work =
+            matches!(promise, Promise::Task(design) if design.is_keyed && design.feature == Feature::Cancellation);
+        let by = eventually(async || {
+            let cancel = if is_keyed_work {
+                KeyLookup::<work>::new(key).queue(id.queue().as_str()).on(self.client).cancel("swarm")
+            } else {
+                self.client.cancel(id, "swarm")
+            };
+            let mut tx = database.begin().await?;
+            cancel.in_transaction(&mut tx).await?;
+            tx.commit().await?;
+            anyhow::Ok(database.now().await?)
+        })
+        .await?;
+        // A workflow runs again to compensate.
+        if let Promise::Task(_) = promise {
+            self.ledger.write(Event::CancellationCommitted { task: id.clone(), by });
+        }
+        Ok(())
+    }
+
+    pub(super) async fn change_in(
+        &self,
+        database: &Database,
+        id: &TaskId,
+        changes: &[TaskChanges],
+    ) -> anyhow::Result<()> {
+        eventually(async || {
+            let mut tx = database.begin().await?;
+            for changes in changes {
+                match self.client.change(id, *changes, "swarm").in_transaction(&mut tx).await {
+                    Err(ActionError::Unchangeable(_)) => {}
+                    result => result?,
+                }
+            }
+            anyhow::Ok(tx.commit().await?)
+        })
+        .await
+    }
+}
