@@ -39,12 +39,12 @@ impl Driver<'_> {
             match request {
                 Request::Submit(call) => {
                     let Some(call) = run.prepare(self.version, call, began) else { continue };
-                    let handles = call.submit(self.client, &transaction);
+                    let handles = call.submit(self.client, &transaction).await;
                     pending.extend(handles.into_iter().map(|(label, handle)| Pending::Call(label, handle)));
                 }
                 &Request::Act(effect, address, target) => {
                     let Some(addressee) = self.addressee(address, target, &pending) else { continue };
-                    if self.request(effect, &addressee, &transaction)? {
+                    if self.request(effect, &addressee, &transaction).await? {
                         pending.push(Pending::Action(effect, addressee));
                     }
                 }
@@ -80,16 +80,16 @@ impl Driver<'_> {
     }
 
     /// Returns false if the request is refused.
-    fn request(&self, effect: Effect, to: &Addressee, transaction: &Transaction) -> Checked<bool> {
+    async fn request(&self, effect: Effect, to: &Addressee, transaction: &Transaction) -> Checked<bool> {
         match to.call.function.id {
-            0 => self.request_as::<names::f0>(effect, to, transaction),
-            1 => self.request_as::<names::f1>(effect, to, transaction),
-            2 => self.request_as::<names::f2>(effect, to, transaction),
-            _ => self.request_as::<names::f3>(effect, to, transaction),
+            0 => self.request_as::<names::f0>(effect, to, transaction).await,
+            1 => self.request_as::<names::f1>(effect, to, transaction).await,
+            2 => self.request_as::<names::f2>(effect, to, transaction).await,
+            _ => self.request_as::<names::f3>(effect, to, transaction).await,
         }
     }
 
-    fn request_as<T: Task>(&self, effect: Effect, to: &Addressee, transaction: &Transaction) -> Checked<bool> {
+    async fn request_as<T: Task>(&self, effect: Effect, to: &Addressee, transaction: &Transaction) -> Checked<bool> {
         let queue = to.id.queue().as_str();
         let by_id = self.client.handle::<String>(to.id.clone());
         let by_key = KeyLookup::<T>::new(to.call.key.to_string()).queue(queue).on(self.client);
@@ -98,9 +98,9 @@ impl Driver<'_> {
         macro_rules! send {
             ($($call:tt)+) => {
                 match to.address {
-                    Address::ById => by_id.$($call)+.in_transaction_blocking(transaction),
-                    Address::ByKey => by_key.$($call)+.in_transaction_blocking(transaction),
-                    Address::ByGroup => by_group.$($call)+.in_transaction_blocking(transaction),
+                    Address::ById => by_id.$($call)+.in_transaction(transaction).await,
+                    Address::ByKey => by_key.$($call)+.in_transaction(transaction).await,
+                    Address::ByGroup => by_group.$($call)+.in_transaction(transaction).await,
                 }
             };
         }

@@ -1,7 +1,7 @@
 //! The application's transactions in the database of a Postgres store.
 
 use dtq::BoxError;
-use dtq::database::{BlockingTransaction, Dialect};
+use dtq::database::{DatabaseFuture, Dialect};
 
 /// Runs SQL on one connection, and returns the values of its rows.
 pub(crate) type Session = Box<dyn Fn(&str) -> Result<Vec<String>, BoxError> + Send + Sync>;
@@ -33,7 +33,7 @@ impl Transaction {
     }
 }
 
-impl BlockingTransaction<Transaction> for &Transaction {
+impl dtq::database::Transaction<Transaction> for &Transaction {
     fn dialect(&self) -> Dialect {
         Dialect::Postgres
     }
@@ -42,7 +42,10 @@ impl BlockingTransaction<Transaction> for &Transaction {
         true
     }
 
-    fn query(self, sql: &'static str, parameter: String) -> Result<Vec<String>, BoxError> {
-        self.0(&sql.replace("$1", &format!("$text${parameter}$text$")))
+    fn query<'a>(self, sql: &'static str, parameter: String) -> DatabaseFuture<'a, Vec<String>>
+    where
+        Self: 'a,
+    {
+        Box::pin(async move { self.0(&sql.replace("$1", &format!("$text${parameter}$text$"))) })
     }
 }

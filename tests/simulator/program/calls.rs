@@ -230,11 +230,11 @@ impl Prepared<'_> {
     }
 
     /// Enqueues the call in a transaction. Returns its handles, or records that it was refused.
-    pub(crate) fn submit(mut self, client: &Client, transaction: &Transaction) -> Vec<(Label, Handle<String>)> {
+    pub(crate) async fn submit(mut self, client: &Client, transaction: &Transaction) -> Vec<(Label, Handle<String>)> {
         self.record_with_new_label(&Origin::Transaction);
         let handles = match self.many() {
-            Some(_) => self.calls().on(client).in_transaction_blocking(transaction),
-            None => self.call().on(client).in_transaction_blocking(transaction).map(|handle| vec![handle]),
+            Some(_) => self.calls().on(client).in_transaction(transaction).await,
+            None => self.call().on(client).in_transaction(transaction).await.map(|handle| vec![handle]),
         };
         if let Err(error) = &handles {
             self.run.ledger().note(error.to_string());

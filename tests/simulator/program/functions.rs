@@ -47,7 +47,7 @@ pub(crate) async fn asynchronous(
 ) -> Returned {
     let _ = (group, added);
     let is_first_run = process.record_run(&input, ctx.metadata());
-    let transaction = process.begin_completion(ctx, input.behaviour)?;
+    let transaction = process.begin_completion(ctx, input.behaviour).await?;
     process.work(ctx, key, input.behaviour, is_first_run).await?;
     let returned = process.outcome(input.behaviour, is_first_run, ctx.task_id().to_string());
     if process.exit.is_cancelled() {
@@ -113,7 +113,11 @@ impl Process {
     }
 
     /// Calls `complete_in` before the work, so that anything can happen between the call and its commit.
-    fn begin_completion(&self, ctx: &Context, behaviour: Option<Behaviour>) -> Result<Option<Transaction>, TaskError> {
+    async fn begin_completion(
+        &self,
+        ctx: &Context,
+        behaviour: Option<Behaviour>,
+    ) -> Result<Option<Transaction>, TaskError> {
         let task = function_named(ctx.task()).and_then(|id| self.run.program(self.version).task(id));
         let is_transactional = task.is_some_and(|task| task.function.options.contains(&TaskOption::Transactional));
         let transaction = if is_transactional { self.run.begin() } else { None };
@@ -121,7 +125,7 @@ impl Process {
         if let Some(transaction) = &transaction {
             self.run.ledger().task(ctx.task_id()).completions.get_or_insert(0);
             let padding = if behaviour == Some(Behaviour::ReturnTooMuch) { MAX_RESULT } else { 0 };
-            ctx.complete_in_blocking(transaction, ctx.task_id().to_string() + &" ".repeat(padding))?;
+            ctx.complete_in(transaction, ctx.task_id().to_string() + &" ".repeat(padding)).await?;
         }
         Ok(transaction)
     }
