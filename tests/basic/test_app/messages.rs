@@ -31,8 +31,8 @@ async fn charged() {}
 async fn a_task_of_a_similar_name_may_be_meant(t: &TestApp) {
     assert_eq!(
         said(|| t.assert_enqueued::<charge>(|_| true)),
-        "no call of `testing_charge` was enqueued\n  nothing was enqueued: a call does nothing until it is awaited, \
-         and a thread that was not started by the test's runtime uses a different store"
+        "no call of `testing_charge` was enqueued\n  nothing was enqueued: a call does nothing until it is awaited \
+         and its transaction commits, and a thread that was not started by the test's runtime uses a different store"
     );
     charged::enqueue_many([(), ()]).await.unwrap();
     assert_eq!(

@@ -55,7 +55,7 @@ async fn the_service_delivers_in_order_and_reveals_no_secret() {
     http::send(&address, "POST /customers/8/exports", &[], "").await;
     let exports = async |customer| {
         let response = http::send(&address, &format!("GET /customers/{customer}/exports"), &[], "").await;
-        serde_json::from_str::<Value>(&response.body).unwrap()
+        response.body
     };
     assert_eq!((exports(7).await, exports(8).await[0]["status"].as_str()), (json!([]), Some("queued")));
 

@@ -26,7 +26,7 @@ async fn doctor_says(w: &World, words: &str) -> String {
 async fn a_failing_row_is_shown_everywhere(w: &World) {
     let f = Fixture::new(w).await;
     let report = doctor_says(w, "no live workers").await;
-    assert_eq!(report.contains("0 relays"), w.client.store().transactions().is_none(), "{report}");
+    assert_eq!(report.contains("0 relays"), !w.is_postgres(), "{report}");
     // The relay needs no inbox.
     f.db.execute("DROP TABLE dtq_inbox").await;
     let relay = f.process(&[]);

@@ -98,7 +98,7 @@ async fn exhausted_connections() {
     let worker = limited.worker(&[]).await;
     admin.run("ALTER USER jobs CONNECTION LIMIT 0");
     // A connection that has just passed the old limit appears only later.
-    dtq_tests::eventually("the worker names the remedy", async || {
+    eventually("the worker names the remedy", async || {
         admin.run("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'jobs'");
         worker.lines("raise the server's connection limit").pop()
     })

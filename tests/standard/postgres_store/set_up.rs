@@ -66,7 +66,7 @@ async fn a_user_without_the_right_gets_the_tables_from_a_migration() {
     assert_eq!(shop.quick(3).await.result(TIMEOUT).await.unwrap(), 3);
 
     let book = std::fs::read_to_string(workspace_dir().join("docs/operations/postgres.md")).unwrap();
-    let grants: String = script.split_inclusive('\n').filter(|line| line.starts_with("GRANT")).collect();
+    let grants: String = script.split_inclusive('\n').filter(|line| line.ends_with("TO %1$I;\n")).collect();
     assert_has(book, &format!("```sql\n{}```", grants.replace("%1$I", "shop")));
 }
 

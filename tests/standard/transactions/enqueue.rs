@@ -150,7 +150,7 @@ async fn what_cannot_work_names_its_remedy() -> anyhow::Result<()> {
     // The first call creates the tables.
     echo::enqueue(1).on(&client).in_transaction(&mut connect_pool(&server.url()).begin().await?).await?;
 
-    let elsewhere = format!("postgres://jobs@127.0.0.1:{}/template1", server.port());
+    let elsewhere = format!("{}/template1", server.url().rsplit_once('/').unwrap().0);
     assert_has(error(&elsewhere, &client).await, "DTQ_URL names this database");
     Client::connect(&elsewhere)?.migrate().await?;
     assert_has(error(&elsewhere, &client).await, "a store other than the client's");

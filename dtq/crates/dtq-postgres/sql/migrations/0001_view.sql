@@ -20,11 +20,12 @@ SELECT calls.id, calls.number, split_part(calls.id, ':', 1) AS queue, calls.name
        CASE WHEN completion.task IS NOT NULL THEN 'succeeded'
             -- Another `xmax` may belong to a claim that has started the task before the cancellation.
             WHEN (task.id IS NULL OR task.status < 'running' AND NOT (task.workflow_started OR task.is_step) AND task.xmax IN ('0', task.xmin))
-                 AND cancellation.exists
+                 AND cancellation.place IS NOT NULL
                  -- If calls share a key, only applying them shows which one the cancellation reaches.
                  AND NOT EXISTS (
                      SELECT FROM unnest(ARRAY[calls.idempotency_key, calls.unique_key]) AS key, LATERAL (
-                         SELECT number FROM requests WHERE kind = 'enqueue' AND (idempotency_key = key OR unique_key = key)
+                         SELECT number FROM requests
+                         WHERE kind = 'enqueue' AND (idempotency_key = key OR unique_key = key) AND ARRAY[position, number] < cancellation.place
                          UNION ALL
                          SELECT id FROM tasks WHERE idempotency_key = key OR unique_key = key AND (status <= 'running' OR unique_period_ms > 0)
                          OFFSET 0) AS rival
@@ -43,7 +44,7 @@ SELECT calls.id, calls.number, split_part(calls.id, ':', 1) AS queue, calls.name
        (report.progress -> 'millionths')::float8 / 1000000 AS progress,
        report.progress ->> 'message' AS progress_message,
        task.failures[cardinality(task.failures)] ->> 'message' AS last_error,
-       coalesce(task.status <= 'running', true) AND (task.cancel_reason IS NOT NULL OR cancellation.exists) AS cancel_requested,
+       coalesce(task.status <= 'running', true) AND (task.cancel_reason IS NOT NULL OR cancellation.place IS NOT NULL) AS cancel_requested,
        CASE WHEN task.id <> calls.number THEN task.public_id END AS merged_into,
        coalesce(task.enqueued_at, calls.called_at) AS enqueued_at,
        coalesce(nullif(task.due_at, 'infinity'), pending.due_at) AS due_at,
@@ -70,8 +71,8 @@ CROSS JOIN LATERAL (
     SELECT coalesce(to_timestamp((calls.body -> 'due_at_ms')::float8 / 1000), calls.called_at + (calls.body -> 'delay_ms')::float8 * interval '1 ms')
 ) AS pending (due_at)
 CROSS JOIN LATERAL (
-    SELECT EXISTS (
-        SELECT FROM (
+    SELECT (
+        SELECT min(ARRAY[own.position, own.number]) FROM (
             SELECT * FROM requests WHERE kind = 'cancel' AND requests.task = coalesce(task.public_id, calls.id)
             UNION ALL SELECT * FROM requests WHERE kind = 'cancel' AND group_name = coalesce(task.group_name, calls.group_name)
             UNION ALL SELECT * FROM requests WHERE kind = 'cancel' AND idempotency_key = coalesce(task.idempotency_key, calls.idempotency_key)
@@ -80,7 +81,7 @@ CROSS JOIN LATERAL (
         WHERE own.queue = split_part(calls.id, ':', 1) AND (own.names IS NULL OR coalesce(task.name, calls.name) = ANY (own.names))
           -- The requests of the reader's own transaction have no position yet, and an array sorts NULL last.
           AND (calls.kind IS NULL OR ARRAY[own.position, own.number] > ARRAY[calls.position, calls.number]))
-) AS cancellation
+) AS cancellation (place)
 -- A union has no statistics, so the planner expects each id to match 0.5% of it. It expects as few rows to pass `IS NULL`, which
 -- offsets that, and keeps a small join from reading all tasks.
 WHERE calls.hidden_as IS NULL AND coalesce(task.delete_at > statement_timestamp(), true);

@@ -337,6 +337,7 @@ mod tests {
             decode: |_| unreachable!("these tests decode nothing"),
             identity: TypeId::of::<T>,
             task_identity: TypeId::of::<T>,
+            result_type: TypeId::of::<()>,
         }
     }
 

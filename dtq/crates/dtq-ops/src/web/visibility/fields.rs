@@ -125,9 +125,13 @@ const DEFINITION: Visible = Fields(
     &[
         POLICY,
         "name aliases queue priority concurrency has_limits backoff idempotency_key unique group ordered blocking batch",
-        "arguments argument_aliases secret_arguments schedule file line",
+        "idempotency_keep_ms arguments argument_aliases secret_arguments schedule file line",
     ],
-    &[("unique_mode", Everything), ("on_failure", scalars(&[POLICY, "task argument priority"]))],
+    &[
+        ("unique_mode", Everything),
+        ("argument_types", scalars(&["names type has_default"])),
+        ("on_failure", scalars(&[POLICY, "task argument priority"])),
+    ],
 );
 pub(in crate::web) const DEFINITIONS: Visible = Fields(&[PAGE], &[("items", DEFINITION)]);
 
