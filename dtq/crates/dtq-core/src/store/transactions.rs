@@ -10,7 +10,7 @@ use crate::types::{Actor, Lease, NewTask, QueueName, TaskId};
 /// Lets the application make requests on its own connection, at any isolation level.
 ///
 /// - The requests of a transaction take effect at its commit, in their order. Every later call of the store sees their effects.
-///   Delays, times to live and signals count from the request.
+///   Delays and times to live count from the request.
 /// - Until its commit, a transaction holds no lock that a call of the store or another request needs.
 /// - If a key of a new task is taken, its id leads to the task that holds the key, for as long as that has a record.
 #[async_trait]

@@ -12,9 +12,10 @@ BEGIN
     RETURN committed_at FROM committed_requests(_queue) LIMIT 1;
 END $$;
 
--- The requests that can keep a task from starting. The expression selects the index `requests_to_act`.
+-- The requests that can keep a task from starting. The expressions select the index `requests_to_act`.
 CREATE FUNCTION committed_actions(_queue queues) RETURNS SETOF requests LANGUAGE sql STABLE AS $$
-    SELECT * FROM requests WHERE queue = _queue.name AND kind IN ('cancel', 'change') AND coalesce(position, 0) >= coalesce(_queue.min_change, 0)
+    SELECT * FROM requests
+    WHERE queue = _queue.name AND ARRAY[kind] <@ '{cancel,change}' AND coalesce(position, 0) >= coalesce(_queue.min_change, 0)
 $$;
 
 CREATE FUNCTION requests_mentioning(_queue text, _text text) RETURNS SETOF requests LANGUAGE sql STABLE AS $$
@@ -111,7 +112,6 @@ END $$;
 -- Applies a cancellation, a change or a signal. Its caller has gone, so the audit log gets what a task has refused.
 CREATE FUNCTION apply_to_tasks(_queue int, _request requests, _ids bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    _age bigint := age_of(_request.called_at);
     _action action := jsonb_populate_record(NULL::action, _request.body);
     _audit jsonb := _request.body -> 'audit';
     _id bigint;
@@ -120,11 +120,11 @@ DECLARE
     _applied bigint := 0;
     _refused text[];
 BEGIN
-    _action.delay_ms := _action.delay_ms - _age;
+    _action.delay_ms := _action.delay_ms - age_of(_request.called_at);
     FOREACH _id IN ARRAY _ids LOOP
         _task := lock_task(_id);
         IF _request.kind = 'signal' THEN
-            PERFORM append_signal(_task, _request.payload, _age) WHERE accepts_signals(_task);
+            PERFORM append_signal(_task, _request.payload, age_of(_request.committed_at)) WHERE accepts_signals(_task);
             CONTINUE;
         END IF;
         _outcome := coalesce(refusal(_task, _action, NULL), apply_action(_task, _action, NULL));

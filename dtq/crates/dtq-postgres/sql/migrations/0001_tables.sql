@@ -205,7 +205,8 @@ CREATE TABLE IF NOT EXISTS requests (
     payload         bytea   -- the arguments, the result, or a signal as a `HistoryEntry`
 ) WITH (autovacuum_vacuum_cost_delay = 0, vacuum_truncate = off);
 CREATE INDEX IF NOT EXISTS requests_in_order ON requests (queue, position, number) WHERE position IS NOT NULL;
-CREATE INDEX IF NOT EXISTS requests_to_act ON requests (queue, coalesce(position, 0)) WHERE kind IN ('cancel', 'change');
+-- With IN, the planner would also read all of this index to find one cancellation.
+CREATE INDEX IF NOT EXISTS requests_to_act ON requests (queue, coalesce(position, 0)) WHERE ARRAY[kind] <@ '{cancel,change}';
 CREATE UNIQUE INDEX IF NOT EXISTS requests_by_task ON requests (task, lease);
 CREATE INDEX IF NOT EXISTS requests_by_group ON requests (group_name, kind) WHERE group_name IS NOT NULL;
 CREATE INDEX IF NOT EXISTS requests_by_idempotency_key ON requests (idempotency_key, kind) WHERE idempotency_key IS NOT NULL;
