@@ -19,9 +19,11 @@ const COMMON: &str = r#"
     tokio = "1"
 "#;
 
-/// Creates a program from these modules of the folder `programs`. Each has a `run` function.
+/// Creates a program from these modules of the folder `programs`. Each has a function for each route.
 fn program(name: &str, dependencies: &str, modules: &[(&str, &str)]) -> PathBuf {
-    let calls: String = modules.iter().map(|(module, _)| format!("{module}::run().await.unwrap();")).collect();
+    let calls_of = |route| modules.iter().map(move |(module, _)| format!("{module}::{route}().await.unwrap();"));
+    // The first calls name no client, so they come before the process has a second store.
+    let calls: String = ["via_outbox", "in_transaction"].into_iter().flat_map(calls_of).collect();
     let declarations: String = modules.iter().map(|(module, _)| format!("mod {module};")).collect();
     let main = format!("#![deny(warnings)] mod common; {declarations} #[tokio::main] async fn main() {{ {calls} }}");
     let folder = beside(name, &format!("{COMMON}{dependencies}"), &main);

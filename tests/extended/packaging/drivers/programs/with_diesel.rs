@@ -24,7 +24,7 @@ fn produce(pool: &Pool<ConnectionManager<PgConnection>>) -> Result {
 }
 
 #[dtq::task]
-fn on_diesel(ctx: &dtq::Context) -> Result<dtq::TaskId> {
+fn on_diesel(ctx: &dtq::Context) -> Result<dtq::types::TaskId> {
     let mut conn = PgConnection::establish(&variable("POSTGRES"))?;
     let task = later().in_transaction_blocking(&mut conn)?;
     conn.transaction(|conn| {
@@ -33,8 +33,11 @@ fn on_diesel(ctx: &dtq::Context) -> Result<dtq::TaskId> {
     })
 }
 
-pub async fn run() -> Result {
-    run_in_own_database(on_diesel::enqueue()).await?;
+pub async fn in_transaction() -> Result {
+    run_in_own_database(on_diesel::enqueue()).await
+}
+
+pub async fn via_outbox() -> Result {
     let pool = Pool::new(ConnectionManager::new(variable("POSTGRES")))?;
     let for_relay = pool.clone();
     // Outside of any runtime.

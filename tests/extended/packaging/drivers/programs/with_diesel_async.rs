@@ -28,7 +28,7 @@ async fn produce(pool: Pool<AsyncPgConnection>) -> Result {
 }
 
 #[dtq::task]
-async fn on_diesel_async(ctx: &dtq::Context) -> Result<dtq::TaskId> {
+async fn on_diesel_async(ctx: &dtq::Context) -> Result<dtq::types::TaskId> {
     let mut conn = AsyncPgConnection::establish(&variable("POSTGRES")).await?;
     let task = later().in_transaction(&mut conn).await?;
     let committed = conn.transaction(async |conn| {
@@ -38,8 +38,11 @@ async fn on_diesel_async(ctx: &dtq::Context) -> Result<dtq::TaskId> {
     committed.await
 }
 
-pub async fn run() -> Result {
-    run_in_own_database(on_diesel_async::enqueue()).await?;
+pub async fn in_transaction() -> Result {
+    run_in_own_database(on_diesel_async::enqueue()).await
+}
+
+pub async fn via_outbox() -> Result {
     let manager = AsyncDieselConnectionManager::new(variable("POSTGRES"));
     let pool = Pool::builder(manager).build()?;
     tokio::spawn(produce(pool.clone())).await??;

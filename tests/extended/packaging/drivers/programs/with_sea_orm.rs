@@ -18,7 +18,7 @@ async fn produce(db: DatabaseConnection) -> Result {
 }
 
 #[dtq::task]
-async fn on_sea_orm(ctx: &dtq::Context) -> Result<dtq::TaskId> {
+async fn on_sea_orm(ctx: &dtq::Context) -> Result<dtq::types::TaskId> {
     let db = Database::connect(variable("POSTGRES")).await?;
     let task = later().in_transaction(&db).await?;
     let tx = db.begin().await?;
@@ -28,8 +28,11 @@ async fn on_sea_orm(ctx: &dtq::Context) -> Result<dtq::TaskId> {
     Ok(id)
 }
 
-pub async fn run() -> Result {
-    run_in_own_database(on_sea_orm::enqueue()).await?;
+pub async fn in_transaction() -> Result {
+    run_in_own_database(on_sea_orm::enqueue()).await
+}
+
+pub async fn via_outbox() -> Result {
     let db = Database::connect(variable("POSTGRES")).await?;
     tokio::spawn(produce(db.clone())).await??;
     print_first_note(db).await

@@ -26,7 +26,7 @@ macro_rules! run {
 }
 
 #[dtq::task]
-async fn on_sqlx(ctx: &dtq::Context) -> Result<dtq::TaskId> {
+async fn on_sqlx(ctx: &dtq::Context) -> Result<dtq::types::TaskId> {
     let pool = sqlx::PgPool::connect(&variable("POSTGRES")).await?;
     let task = later().in_transaction(&mut pool.acquire().await?).await?;
     let mut tx = pool.begin().await?;
@@ -36,8 +36,11 @@ async fn on_sqlx(ctx: &dtq::Context) -> Result<dtq::TaskId> {
     Ok(id)
 }
 
-pub async fn run() -> Result {
-    run_in_own_database(on_sqlx::enqueue()).await?;
+pub async fn in_transaction() -> Result {
+    run_in_own_database(on_sqlx::enqueue()).await
+}
+
+pub async fn via_outbox() -> Result {
     run!(sqlx::PgPool, "POSTGRES", "sqlx::Postgres");
     run!(sqlx::SqlitePool, "SQLITE", "sqlx::Sqlite");
     Ok(())

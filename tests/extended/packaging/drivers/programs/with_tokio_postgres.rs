@@ -29,7 +29,7 @@ async fn produce(pool: Pool) -> Result {
 }
 
 #[dtq::task]
-async fn on_tokio_postgres(ctx: &dtq::Context) -> Result<dtq::TaskId> {
+async fn on_tokio_postgres(ctx: &dtq::Context) -> Result<dtq::types::TaskId> {
     let (mut client, connection) = tokio_postgres::connect(&variable("POSTGRES"), NoTls).await?;
     tokio::spawn(connection);
     let task = later().in_transaction(&client).await?;
@@ -41,7 +41,7 @@ async fn on_tokio_postgres(ctx: &dtq::Context) -> Result<dtq::TaskId> {
 }
 
 #[dtq::task]
-async fn on_deadpool(ctx: &dtq::Context) -> Result<dtq::TaskId> {
+async fn on_deadpool(ctx: &dtq::Context) -> Result<dtq::types::TaskId> {
     let mut client = Pool::builder(Manager::new(variable("POSTGRES").parse()?, NoTls)).build()?.get().await?;
     let task = later().in_transaction(&client).await?;
     let tx = client.transaction().await?;
@@ -51,9 +51,12 @@ async fn on_deadpool(ctx: &dtq::Context) -> Result<dtq::TaskId> {
     Ok(id)
 }
 
-pub async fn run() -> Result {
+pub async fn in_transaction() -> Result {
     run_in_own_database(on_tokio_postgres::enqueue()).await?;
-    run_in_own_database(on_deadpool::enqueue()).await?;
+    run_in_own_database(on_deadpool::enqueue()).await
+}
+
+pub async fn via_outbox() -> Result {
     let pool = Pool::builder(Manager::new(variable("POSTGRES").parse()?, NoTls)).build()?;
     tokio::spawn(produce_without_pool()).await??;
     print_first_note(pool.clone()).await?;
