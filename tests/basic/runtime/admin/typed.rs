@@ -66,7 +66,7 @@ async fn actions_reach_exactly_the_listed_tasks(w: &World) {
     let client = w.client();
     let listed = [task("build_docs").group("7").key("k"), task("compile_docs").group("7")];
     let others = [task("build_docs").group("8"), task("other").group("7")];
-    let ids = w.enqueue_new(listed.into_iter().chain(others).map(|task| task.build()).collect()).await;
+    let ids = w.enqueue_new(listed.into_iter().chain(others).map(dtq_tests::TaskBuilder::build).collect()).await;
     let group = build_docs::tasks().group("7").on(&client);
 
     group.signal(Signal::new("go"), ()).await.unwrap();
