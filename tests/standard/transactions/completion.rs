@@ -5,7 +5,7 @@ use std::time::Duration;
 use dtq::prelude::*;
 use dtq::store::{Claim, RenewOutcome, Renewal, TransactionRequest};
 use dtq::types::{Lease, Status, Timestamp};
-use dtq_tests::{PostgresServer, Program, SqlSession, TIMEOUT, claim_request, connect_pool, drains, lasting, sized};
+use dtq_tests::{PostgresServer, Program, SqlSession, TIMEOUT, claim_request, connect_pool, drains, eventually, sized};
 use sqlx::AnyPool;
 
 use crate::fixture::{Fixture, HOUR, Transaction, assert_has, echo};
@@ -159,7 +159,7 @@ async fn a_settlement_does_not_wait_for_a_slow_commit() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfers_are_booked_once_under_killed_and_frozen_workers_and_a_restarted_server() -> anyhow::Result<()> {
     const LEASE: Duration = Duration::from_secs(2);
-    let (count, rounds): (u32, u32) = sized((600, 1), (10_000, 5));
+    let (count, rounds): (u32, u32) = sized((1000, 1), (10_000, 5));
     let mut server = PostgresServer::start_durable()?;
     let url = server.url();
     let client = Client::connect(&format!("{url}?response_timeout=60s"))?;
@@ -182,9 +182,16 @@ async fn transfers_are_booked_once_under_killed_and_frozen_workers_and_a_restart
         booked(progress(1)).await;
         killed.kill();
         booked(progress(2)).await;
+
+        // The worker freezes between `complete_in` and its commit, until it has lost its leases.
+        let sql = SqlSession::open(&url);
+        sql.run("BEGIN; LOCK bookings IN SHARE MODE");
+        let waiting = "SELECT pid FROM pg_locks WHERE relation = 'bookings'::regclass AND NOT granted";
+        eventually("a transfer waits", async || sql.run(waiting).pop()).await;
         frozen.signal("STOP");
-        lasting(LEASE).await;
+        sql.run("CREATE TEMP TABLE held AS SELECT id, lease FROM dtq.tasks WHERE status = 'running'; COMMIT");
         let _successor = start();
+        drains("leases", async || sql.run("SELECT id FROM held NATURAL JOIN dtq.tasks").len() as u64).await;
         booked(progress(3)).await;
         frozen.signal("CONT");
         booked(progress(3) + 20).await;
