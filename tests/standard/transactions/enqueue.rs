@@ -123,6 +123,18 @@ async fn a_full_queue_refuses_new_tasks_and_the_transaction_continues() -> anyho
 }
 
 #[tokio::test]
+async fn a_full_queue_refuses_the_successor_of_a_running_task() -> anyhow::Result<()> {
+    let f = Fixture::new().await;
+    f.client().queue("default").set_limits(LimitChanges::new().depth(1), "").await?;
+    sync::enqueue(7, 1).await?;
+    f.crash_worker().await;
+    echo::enqueue(1).await?;
+    let successor = sync::enqueue(7, 2).in_transaction(&mut f.begin().await).await;
+    assert!(matches!(successor, Err(EnqueueError::QueueFull { .. })), "{successor:?}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_commit_notifies_idle_workers_and_stays_durable() -> anyhow::Result<()> {
     let f = Fixture::new().await;
     let mut listener = sqlx::postgres::PgListener::connect(&f.schema.url_at(f.schema.port())).await?;

@@ -95,6 +95,10 @@ async fn bad_input_raises_an_error_with_a_remedy() {
         ("cancel(task => 'echo', group_name => NULL)", "none may be NULL"),
         ("signal('paid', task => 'echo', key => 'k')", "not a workflow"),
         ("signal('paid', task => 'order', key => 'k')", "never existed"),
+        (
+            r#"signal('paid', id => id) FROM enqueue('order', '{"id": 1}') AS id, generate_series(0, 1000)"#,
+            "1000 unread",
+        ),
     ] {
         let error = f.sql.try_run(&format!("SELECT {call}")).expect_err(call);
         assert_has(error.as_db_error().unwrap().message(), remedy);

@@ -19,7 +19,7 @@ use connection::pool::Pool;
 use connection::url::Target;
 use dtq_core::store::{Result, StoreError, StoreLocation};
 use notifications::Notifications;
-use tokio::sync::{Mutex, OnceCell};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 /// A store that keeps tasks in Postgres. Clones share their connections.
@@ -31,7 +31,7 @@ pub struct PostgresStore {
     notifications: Arc<Notifications>,
     io: Arc<IoThread>,
     refused_migration: Arc<Mutex<Option<(Instant, StoreError)>>>,
-    identity: Arc<OnceCell<Option<String>>>,
+    for_transactions: Arc<operations::transactions::Cache>,
 }
 
 impl PostgresStore {
@@ -55,7 +55,7 @@ impl PostgresStore {
             notifications,
             io,
             refused_migration: Arc::default(),
-            identity: Arc::default(),
+            for_transactions: Arc::default(),
         })
     }
 

@@ -11,7 +11,7 @@ use dtq_tests::{World, on_all_stores, task};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-#[dtq::task(group = "{project}", aliases = ["compile_docs"])]
+#[dtq::task(aliases = ["compile_docs"])]
 async fn build_docs(_project: u32, number: u32) -> u32 {
     number
 }
@@ -32,7 +32,7 @@ async fn numbers(list: &TaskList<build_docs>) -> Vec<u32> {
 
 async fn pages_follow_the_order_of_enqueueing_across_statuses(w: &World) {
     let client = w.client();
-    let call = |number| build_docs::enqueue(7, number).on(&client);
+    let call = |number| build_docs::enqueue(7, number).group("7").on(&client);
     call(1).unique("a/b").await.unwrap();
     w.settle(&w.claim_one().await, Transition::Succeeded { result: Some("1".into()) }).await;
     call(2).unique("a/b").await.unwrap();

@@ -207,20 +207,24 @@ mod redis_only {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn however_often_tasks_tell_a_worker_writes_a_few_times_a_second() {
+    async fn a_worker_sends_at_most_four_reports_a_second() {
         let w = World::redis().await;
         let fixture = WorkerFixture::new(&w);
         let worker = fixture.worker().await;
         let handles = chatters::enqueue_many([(), (), ()]).on(&fixture.client).await.unwrap();
         fixture.probe.wait_for("runs", 3).await;
+        let began = std::time::Instant::now();
         let mut monitor = Monitor::start(w.server());
-        lasting(Duration::from_secs(2)).await;
-        let writes = monitor
-            .seen(w.server())
-            .iter()
-            .filter(|line| line.contains("FCALL") && line.contains("millionths"))
-            .count();
-        assert!((4..=10).contains(&writes), "{writes} reports in two seconds, of three tasks together");
+        let mut writes = 0;
+        while writes < 8 {
+            assert!(began.elapsed() < TIMEOUT, "only {writes} reports were sent");
+            lasting(Duration::from_millis(100)).await;
+            let lines = monitor.seen(w.server());
+            writes += lines.iter().filter(|line| line.contains("FCALL") && line.contains("millionths")).count();
+        }
+        // A busy machine only raises this bound.
+        let allowed = began.elapsed().as_millis() / 250 + 3;
+        assert!(writes as u128 <= allowed, "{writes} reports of three tasks in {:?}", began.elapsed());
         for handle in &handles {
             handle.cancel("enough").await.unwrap();
         }

@@ -1,7 +1,7 @@
 -- Checks arguments that were written in SQL, and derives what a Rust caller would derive from them.
 
 -- An `ArgumentDefinition` with its value in a call. `type` is the Rust type without its path and an outer `Option`.
-CREATE TYPE argument AS (name text, type text, is_nullable boolean, has_default boolean, value jsonb);
+CREATE TYPE argument AS (name text, type text, is_nullable boolean, value jsonb);
 
 CREATE FUNCTION is_integer_type(_type text) RETURNS boolean IMMUTABLE RETURN _type ~ '^[iu](8|16|32|64|128|size)$';
 
@@ -46,7 +46,6 @@ BEGIN
     _arguments := '{}';
     FOR _declared IN SELECT * FROM jsonb_to_recordset(_definition -> 'argument_types') AS own (names text[], type text, has_default boolean) LOOP
         _argument.name := _declared.names[1];
-        _argument.has_default := _declared.has_default;
         _argument.type := regexp_replace(_declared.type, '[[:alnum:]_]*::| ', '', 'g');
         _argument.is_nullable := _argument.type LIKE 'Option<%';
         _argument.type := coalesce(substring(_argument.type, '^Option<(.*)>$'), _argument.type);
@@ -54,7 +53,7 @@ BEGIN
 
         PERFORM reject(format('%sthe argument "%s" ', _prefix, _argument.name) || CASE
             WHEN _count > 1 THEN 'is given under several of its names; use only one'
-            WHEN _count = 0 THEN CASE WHEN NOT (_argument.is_nullable OR _argument.has_default) THEN 'is missing' END
+            WHEN _count = 0 THEN CASE WHEN NOT (_argument.is_nullable OR _declared.has_default) THEN 'is missing' END
             WHEN _argument.is_nullable AND _argument.value = 'null' THEN NULL
             WHEN _definition -> 'secret_arguments' ? _argument.name THEN 'is a secret, which SQL cannot encrypt; pass an id instead, or enqueue from Rust'
             ELSE 'must be ' || expected_value(_argument.type, _argument.value) END);

@@ -287,12 +287,16 @@ BEGIN
                    WHERE (SELECT true FROM requests_mentioning(_queue.name, key) LIMIT 1));
 END $$;
 
+CREATE FUNCTION pending_calls(_queue queues) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    RETURN count(*) FROM committed_requests(_queue) WHERE kind = 'enqueue';
+END $$;
+
 -- Like `counts_of`, but calls that have not been applied yet count as queued.
 CREATE FUNCTION counts_with_requests(_queue queues, OUT _counts jsonb) LANGUAGE plpgsql STABLE AS $$
 BEGIN
     _counts := counts_of(_queue);
-    _counts := _counts || jsonb_build_object('queued', coalesce((_counts -> 'queued')::bigint, 0) + count(*))
-               FROM committed_requests(_queue) WHERE kind = 'enqueue';
+    _counts := _counts || jsonb_build_object('queued', coalesce((_counts -> 'queued')::bigint, 0) + pending_calls(_queue));
 END $$;
 
 -- A loose index scan adds the queues that have only requests so far.

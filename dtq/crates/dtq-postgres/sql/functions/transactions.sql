@@ -17,15 +17,17 @@ BEGIN
     _queue.name := _name;
 END $$;
 
--- Returns a `QueueFull` if these calls exceed the depth limit. A call whose key has a task adds none.
+-- Returns a `QueueFull` if these calls exceed the depth limit. A call whose key has a task adds none, unless it becomes a successor.
 CREATE FUNCTION refusal_of_depth(_queue queues, _calls jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
 DECLARE
     _depth bigint := depth_of(_queue);
-    _new bigint := count(*) FROM jsonb_populate_recordset(NULL::call, _calls)
-                   WHERE NOT EXISTS (SELECT FROM holders_of(_queue.id, names, idempotency_key, unique_key, clock()));
+    _new bigint := count(*) FROM jsonb_populate_recordset(NULL::call, _calls) AS call WHERE NOT EXISTS (
+        SELECT FROM holders_of(_queue.id, call.names, call.idempotency_key, call.unique_key, clock()) AS own, task_with_id(own) AS holder
+        WHERE call.ordering IS DISTINCT FROM 'merge' OR holder.idempotency_key = call.idempotency_key
+           OR holder.status <> 'running' AND NOT holder.workflow_started);
 BEGIN
     IF current_setting('transaction_isolation') <> 'serializable' THEN
-        _depth := _depth + count(*) FROM committed_requests(_queue) WHERE kind = 'enqueue';
+        _depth := _depth + pending_calls(_queue);
     END IF;
     RETURN CASE WHEN _new > 0 AND _depth + _new > _queue.max_depth THEN jsonb_build_object('depth', _depth, 'limit', _queue.max_depth) END;
 END $$;
@@ -57,6 +59,7 @@ CREATE FUNCTION refusal_of_signal(_signal requests) RETURNS jsonb LANGUAGE plpgs
 DECLARE
     _pending bigint := 0;
     _task tasks;
+    _requested text;
 BEGIN
     IF current_setting('transaction_isolation') <> 'serializable' THEN
         _pending := count(*) FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key, _signal.group_name)) WHERE kind = 'signal';
@@ -71,11 +74,12 @@ BEGIN
         SELECT task.* INTO _task FROM unnest(named_targets((queue_named(_signal.queue)).id, _signal)) AS own, task_with_id(own) AS task;
         IF accepts_signals(_task) THEN
             RETURN jsonb_build_object('signal', 'too_many', 'id', _task.public_id) WHERE has_too_many_signals(_task.id, _pending);
-        ELSIF _pass = 1 AND EXISTS (
-            SELECT FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key))
-            WHERE kind = 'enqueue' AND (task = _signal.task OR _signal.unique_key IN (idempotency_key, unique_key) AND body -> 'names' ?| _signal.names))
-        THEN
-            RETURN NULL;
+        END IF;
+        EXIT WHEN _pass = 2;
+        SELECT task INTO _requested FROM requests_mentioning(_signal.queue, coalesce(_signal.task, _signal.unique_key))
+        WHERE kind = 'enqueue' AND (task = _signal.task OR _signal.unique_key IN (idempotency_key, unique_key) AND body -> 'names' ?| _signal.names);
+        IF FOUND THEN
+            RETURN jsonb_build_object('signal', 'too_many', 'id', _requested) WHERE has_too_many_signals(id_of(_requested), _pending);
         END IF;
     END LOOP;
     RETURN CASE WHEN _task.id IS NULL THEN '{"signal": "not_found"}'

@@ -11,7 +11,7 @@ mod schedules;
 mod settle;
 mod tasks;
 mod telemetry;
-mod transactions;
+pub(crate) mod transactions;
 mod wait;
 mod workers;
 mod workflows;

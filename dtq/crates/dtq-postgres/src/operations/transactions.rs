@@ -1,7 +1,8 @@
 //! The client's side of transactions.sql.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use dtq_core::internal::lock;
@@ -22,6 +23,8 @@ use super::workflows::signal_entry;
 use crate::json::{self, merge, object};
 use crate::{PostgresStore, schema};
 
+const LOOKUP_PAUSE: Duration = Duration::from_secs(10);
+
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Reply {
@@ -38,14 +41,50 @@ struct Depth {
     limit: u32,
 }
 
+/// What all statements of a store have in common.
+#[derive(Default)]
+pub(crate) struct Cache {
+    statement: OnceLock<&'static str>,
+    identity: OnceLock<String>,
+    first_lookup: tokio::sync::OnceCell<()>,
+    /// Locked during a lookup in the background.
+    later_lookup: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl PostgresStore {
+    /// The application's connection may work while the store's own do not, so only the first lookup delays a transaction.
+    async fn identity_if_known(&self) -> Option<&String> {
+        let cache = &self.for_transactions;
+        cache.first_lookup.get_or_init(|| self.look_up_identity()).await;
+        if cache.identity.get().is_none()
+            && let Ok(guard) = cache.later_lookup.clone().try_lock_owned()
+        {
+            let store = self.clone();
+            self.io.handle.spawn(async move {
+                store.look_up_identity().await;
+                drop(store);
+                tokio::time::sleep(LOOKUP_PAUSE).await;
+                drop(guard);
+            });
+        }
+        cache.identity.get()
+    }
+
+    async fn look_up_identity(&self) {
+        if let Ok(identity) = self.call("identity", Value::Null).send().await {
+            self.for_transactions.identity.get_or_init(|| identity);
+        }
+    }
+}
+
 #[async_trait]
 impl TransactionStore for PostgresStore {
     async fn statement(&self, queue: &QueueName, request: TransactionRequest) -> (&'static str, String) {
-        // The application's connection may work while the store's own do not, so a failure only skips the check.
-        let store = self.identity.get_or_init(|| async { self.call("identity", Value::Null).send().await.ok() }).await;
+        let store = self.identity_if_known().await;
         let common =
             object! { "version": schema::VERSION, "store": store, "queue": queue, "test_time": self.test_time() };
-        let sql = intern(format!("SELECT {}($1::pg_catalog.text)", self.target.qualify("submit")));
+        let new_statement = || intern(format!("SELECT {}($1::pg_catalog.text)", self.target.qualify("submit")));
+        let sql = self.for_transactions.statement.get_or_init(new_statement);
         (sql, json::encode(&merge(common, request_json(request))))
     }
 

@@ -96,9 +96,7 @@ async fn a_limit_that_no_version_declares_any_more_ends(w: &World) {
     assert_eq!(w.limits().await.tasks.len(), 2);
     w.advance(DECLARATION_TTL);
     let worker = fixture.worker().await;
-    // The worker also declares the groups and aliases of other tests' tasks.
-    let has_ended = async || w.limits().await.tasks.iter().all(|own| !own.task.starts_with("wide")).then_some(());
-    eventually("neither name is limited", has_ended).await;
+    eventually("nothing is limited", || async { w.limits().await.tasks.is_empty().then_some(()) }).await;
     worker.stop().await;
 }
 
